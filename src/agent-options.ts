@@ -40,8 +40,8 @@ export interface AgentOptions {
    */
   readonly engineSocketPath?: string;
   /**
-   * Absolute path of the network driver's socket for this host's engine. Absent if the driver is
-   * off.
+   * Absolute path of the Unix socket on which the agent serves its Docker network driver. Absent if
+   * the driver is off.
    */
   readonly dockerPluginSocketPath?: string;
   /**
@@ -49,7 +49,7 @@ export interface AgentOptions {
    * default route.
    */
   readonly advertiseAddress?: string;
-  /** Address on which a manager accepts sessions of nodes. */
+  /** Address on which a manager listens for control connections (sessions) from nodes. */
   readonly listenAddress: ListenAddress;
   /** UDP and TCP port of the memberlist protocol. */
   readonly gossipPort: number;

@@ -12,8 +12,8 @@ import { systemLog } from './io/system.ts';
  */
 export async function runAgent(options: AgentOptions): Promise<void> {
   limitFreeMemory();
-  // The packet threads load their code while the main thread loads the rest of the agent. Packets
-  // of running tasks wait until all threads have loaded.
+  // The packet forwarding threads load their code while the main thread loads the rest of the
+  // agent. Packets of running tasks wait until all threads have loaded.
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const threads = Array.from({ length: packetThreads }, () => new PacketThread());
   const { HostAgent } = await import('./host-agent.ts');
@@ -33,13 +33,11 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     collectWhenIdle();
     await stopped.promise.finally(() => agent.stop());
   } finally {
-    await Promise.all(threads.map((thread) => thread.close())); // Outside a cluster, no node closes the packet threads.
+    await Promise.all(threads.map((thread) => thread.close())); // A host outside a cluster must close its unused packet threads here.
   }
 }
 
-/**
- * Adds context to a system error that names a path, such as a file found where a directory belongs.
- */
+/** Prefixes "Cannot start the agent" to a file system error. Returns other errors unchanged. */
 function toStartError(error: unknown): unknown {
   const hasPath = error instanceof Error && 'syscall' in error && 'path' in error;
   return hasPath ? new Error(`Cannot start the agent: ${error.message}`, { cause: error }) : error;

@@ -27,14 +27,14 @@ const SOCKET_INTERVAL_MS = 2_000;
 /** API paths that a host can serve without the cluster state. */
 const HOST_PATHS: ReadonlySet<string> = new Set(['/_ping', '/info', '/version']);
 
-/** Agent configuration with the number of packet threads resolved. */
+/** Agent configuration in which the number of packet forwarding threads is always set. */
 export interface HostAgentOptions extends AgentOptions {
   readonly packetThreads: number;
 }
 
 /**
- * Agent of one host. Wires the components to the operating system, and starts and stops them in
- * order.
+ * Agent of one host. Creates the API servers, the Docker Engine client and the cluster membership,
+ * and starts and stops them in order.
  */
 export class HostAgent {
   readonly #options: HostAgentOptions;
@@ -42,8 +42,8 @@ export class HostAgent {
   readonly #engine: Engine;
   readonly #watcher: EngineWatcher;
   /**
-   * Subscription to the kernel's network changes. Undefined until the host has passed the
-   * prerequisite checks.
+   * Subscription to the kernel's notifications of network changes. Undefined until the agent has
+   * checked the host's prerequisites.
    */
   #changes: KernelChanges | undefined;
   readonly #reconciler: HostReconciler;
@@ -66,11 +66,11 @@ export class HostAgent {
   }
 
   /**
-   * Serves the API and resumes the work of the previous agent.
+   * Starts serving the API. Resumes the cluster membership that this host had before the agent
+   * restarted.
    *
    * @param threads - Packet threads for the data plane, used if this host is in a cluster.
-   * @throws {Error} if a prerequisite is missing or a resource is in use; nothing keeps running
-   *   then
+   * @throws {Error} if a prerequisite is missing or a resource is in use; the agent then stops
    */
   async start(threads: readonly PacketThread[]): Promise<void> {
     this.#membership.loadSaved();
@@ -96,7 +96,10 @@ export class HostAgent {
     this.#log.info({ socket: socketPath, inCluster }, 'agent ready');
   }
 
-  /** Stops the agent. Tasks keep running, and their flows are kept for the next agent. */
+  /**
+   * Stops the agent. Tasks keep running, and the connection tracking table is kept for the next
+   * agent process.
+   */
   async stop(): Promise<void> {
     await this.#reconciler.close();
     for (const server of this.#servers) await server.close();
@@ -105,7 +108,10 @@ export class HostAgent {
     this.#changes?.close();
   }
 
-  /** Registers a server, and recreates its socket file whenever the file is deleted. */
+  /**
+   * Tracks an HTTP server for shutdown, and recreates its Unix socket file whenever the file is
+   * deleted.
+   */
   #serveSocket(path: string, server: HttpServer): void {
     this.#servers.push(server);
     this.#reconciler.add({
@@ -118,9 +124,9 @@ export class HostAgent {
   }
 
   /**
-   * Serves weft's network driver to the engine. Outside a cluster the driver refuses requests,
-   * which is faster than the engine's search for a missing driver. The agent continues if the
-   * socket cannot be opened.
+   * Serves weft's network driver to the Docker Engine. Outside a cluster the driver refuses
+   * requests, because the engine would search a long time for a missing driver. The agent continues
+   * if the driver's socket cannot be opened.
    */
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;
@@ -210,8 +216,8 @@ async function requirePrerequisites(): Promise<void> {
 }
 
 /**
- * Returns the manager's API if the manager should serve `path`. Until the manager is ready, the
- * host serves {@link HOST_PATHS} itself and other requests wait.
+ * Returns the manager's API handler if the manager should serve `path`. While the manager starts,
+ * the agent answers `/_ping`, `/info` and `/version` itself, and other requests wait.
  */
 function managerApiFor(
   path: string,

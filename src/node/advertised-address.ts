@@ -16,21 +16,27 @@ import type { AddressChoice, Identity } from './files/identity.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 
 /**
- * Delay before the node replaces a lost address with another existing address of the same
- * interface.
+ * Delay before a node that lost its advertised IP address switches to another existing address of
+ * the same interface.
  */
 const RETURN_MS = 2_000;
-/** Delay before the node replaces a lost address with an address of another interface. */
+/**
+ * Delay before a node that lost its advertised IP address switches to an address of another
+ * interface.
+ */
 const OTHER_DEVICE_MS = 15_000;
-/** MTU to assume if no agent has recorded the interface's MTU. */
+/** Default MTU of the underlay interface, used if the node's identity file records no MTU. */
 const MTU_BYTES_DEFAULT = 1_500;
 
 /**
- * Delay from a kernel notification to the check of the addresses. One check covers a burst of
- * changes.
+ * Delay between a kernel address notification and the check of the host's IP addresses. One check
+ * covers a burst of changes.
  */
 const CHECK_DELAY_MS = 500;
-/** Interval between searches for a replacement while the advertised address is missing. */
+/**
+ * Interval between searches for a new IP address to advertise while the host lacks its advertised
+ * address.
+ */
 const SEARCH_INTERVAL_MS = 1_000;
 
 /** Advertised address of a node, and how the address was chosen. */
@@ -40,8 +46,8 @@ export interface Advertised {
 }
 
 /**
- * Underlay interface and address of a node, and the request or flag that selected them. See
- * {@link AddressChoice}.
+ * Underlay interface and IP address of a node, with the `--advertise-addr` setting that selected
+ * them. See {@link AddressChoice}.
  */
 export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
   readonly underlay: Underlay;
@@ -49,25 +55,26 @@ export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
 
 export interface AddressWatchDeps {
   readonly log: Log;
-  /** Underlay interface and address that the node uses when the watcher starts. */
+  /** Underlay interface and IP address that the node uses when address monitoring starts. */
   readonly underlay: Underlay;
   /**
-   * Finds the advertised address or a replacement. `missingMs` is the time since the address was
-   * lost.
+   * Looks up the advertised IP address on the host's interfaces, or finds a replacement.
+   * `missingMs` is the time since the host lost the address.
    */
   readonly locate: (missingMs: number) => Promise<Underlay>;
   /** Called when the host loses its advertised address, and when that address returns. */
   readonly onMissing: (isMissing: boolean) => void;
   /**
-   * Called once, when the node must restart on another underlay address or interface. The watcher
-   * has already stopped by then.
+   * Called once, when the node must restart on another underlay address or interface. Address
+   * monitoring has already stopped by then.
    */
   readonly onMoved: (underlay: Underlay) => void;
 }
 
 /**
- * Finds the underlay of a node at agent startup. Replaces a lost address, unless a request or flag
- * named that address. A changed `--advertise-addr` also changes the address.
+ * Finds the underlay interface and IP address of a node at agent startup. Replaces an address that
+ * the host has lost, unless the operator chose that address. A changed `--advertise-addr` also
+ * changes the address.
  *
  * @param flag - Value of the agent's `--advertise-addr`.
  */
@@ -99,12 +106,13 @@ export async function findMemberUnderlay(
 }
 
 /**
- * Finder of a node's advertised address, or its replacement, after the host's interfaces change.
+ * Lookup of a node's advertised IP address on the host's interfaces. Picks a replacement if the
+ * address is gone.
  */
 export class UnderlayFinder {
   readonly #ip: IpCommand;
   readonly #advertised: Advertised;
-  /** Addresses that the host had when the advertised address was last present. */
+  /** All IP addresses of the host at the last check that still found the advertised address. */
   #others: ReadonlySet<string> = new Set();
 
   constructor(ip: IpCommand, advertised: Advertised) {
@@ -141,8 +149,8 @@ export class UnderlayFinder {
 }
 
 /**
- * Returns the identity of a node that starts or restarts on the given underlay, with a new
- * generation.
+ * Returns the node's identity, updated with the given underlay address and a higher gossip
+ * generation (restart counter).
  *
  * @param nowMs - Milliseconds since the Unix epoch.
  */
@@ -154,7 +162,8 @@ export function identityAt(
   const { advertiseAddress, addressChoice: before, listenAddress } = identity;
   const { address, device, mtuBytes } = underlay;
   const hasMoved = address !== advertiseAddress;
-  // The gossip generation must increase even if the clock was set back.
+  // Peers detect a restart by a higher gossip generation number, so it must increase even if the
+  // clock was set back.
   const generation = Math.max(nowMs, identity.generation + 1);
   const movedAtMs = hasMoved ? generation : before?.movedAtMs;
   const renewed = (text: string): string => {
@@ -274,8 +283,8 @@ export class AddressWatch {
 }
 
 /**
- * Subscribes to the kernel's address notifications. Returns undefined on failure, and the watch
- * then polls.
+ * Subscribes to the kernel's IP address notifications. Returns undefined on failure, and the caller
+ * then polls the addresses.
  */
 function openEvents(log: Log): AddressEvents | undefined {
   try {

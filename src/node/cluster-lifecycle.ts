@@ -49,7 +49,10 @@ export type ClusterLifecycleDeps = Pick<
   'log' | 'engine' | 'reconciler' | 'onFailure'
 >;
 
-/** Addresses, private key and managers that this host has after creating or joining a cluster. */
+/**
+ * Own addresses, private key and manager addresses that this host has after creating or joining a
+ * cluster.
+ */
 interface Joining extends ChosenAddresses {
   /** Private key of the node's certificate. */
   readonly key: string;
@@ -58,7 +61,10 @@ interface Joining extends ChosenAddresses {
   readonly manager?: ManagerHost;
 }
 
-/** Identity and certificate that the previous agent saved, and the node's current underlay. */
+/**
+ * Node identity and certificate loaded from disk, with the node's current underlay interface and
+ * address.
+ */
 type RecalledMember = Pick<MemberFacts, 'identity' | 'tls'> & ChosenUnderlay;
 
 /** Cluster membership of this host. Runs `init`, `join` and `leave`, one change at a time. */
@@ -67,19 +73,26 @@ export class ClusterLifecycle {
   readonly #options: HostOptions;
   readonly #files: NodeFiles;
   readonly #ip = new IpCommand();
-  /** Node and manager of this host. Undefined while the host is not in a cluster. */
+  /**
+   * Running node and manager components of this host. Undefined while the host is not in a cluster.
+   */
   #member: ClusterMember | undefined;
   #changes: Promise<unknown> = Promise.resolve();
-  /** True while a join or init writes keys on a host that is not in a cluster yet. */
+  /**
+   * True while `join` or `init` writes private key files on a host that is not in a cluster yet.
+   */
   #writesKeys = false;
   #obstacle: string | undefined;
-  /** Pending read of the node identity and certificate that the previous agent saved. */
+  /** Promise of the node identity and certificate, which the agent reads from disk at startup. */
   #recalled: Promise<RecalledMember | undefined> = Promise.resolve(undefined);
   /** Identity of this host while its node starts, or restarts at another address. */
   #starting: Identity | undefined;
   readonly #gate = new RequestGate();
   #addressWatch: AddressWatch | undefined;
-  /** Preloaded packet threads. The first node that this agent starts takes them. */
+  /**
+   * Packet forwarding threads that were loaded at agent startup. The data plane takes them over
+   * when it first starts.
+   */
   #threads: readonly PacketThread[] | undefined;
 
   constructor(deps: ClusterLifecycleDeps, options: HostOptions) {
@@ -106,12 +119,15 @@ export class ClusterLifecycle {
     return this.#member?.certificate;
   }
 
-  /** Condition of this host's manager. Undefined on a worker. */
+  /** Status of this host's manager, such as leading, following or locked. Undefined on a worker. */
   get condition(): ManagerCondition | undefined {
     return this.#member?.condition;
   }
 
-  /** Last recovery of this host's cluster; undefined if the host knows of none. */
+  /**
+   * Report of the cluster's last recovery (`--force-new-cluster` or `--restore`). Undefined if this
+   * host knows of none.
+   */
   get recovery(): RecoveryReport | undefined {
     return this.#member?.recovery.report;
   }
@@ -131,7 +147,7 @@ export class ClusterLifecycle {
     );
   }
 
-  /** Reason why this host is not in a cluster although it has cluster files. */
+  /** Reason why this host is not in a cluster although its state directory holds files of one. */
   get obstacle(): string | undefined {
     return this.#obstacle;
   }
@@ -146,11 +162,12 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Starts reading the saved identity and locating the underlay. {@link resume} uses the result.
+   * Starts reading the node's saved identity and finding its underlay interface, in preparation for
+   * {@link resume}.
    */
   loadSaved(): void {
     this.#recalled = this.#loadSaved();
-    this.#recalled.catch(() => {}); // `resume` handles a failed read later.
+    this.#recalled.catch(() => {}); // `resume` reports a failure to read the saved identity.
   }
 
   async #loadSaved(): Promise<RecalledMember | undefined> {
@@ -165,8 +182,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Resumes the membership that {@link loadSaved} found. Restores packet forwarding for running tasks
-   * first. If the node's files are missing or damaged, the host stays outside the cluster and
+   * Restarts this host's node from its saved identity, and restores packet forwarding for running
+   * tasks first. If the node's files are missing or damaged, the host stays outside the cluster and
    * {@link problems} explains why.
    *
    * @param threads - Packet threads for the data plane, used once this host is in a cluster.
@@ -174,7 +191,8 @@ export class ClusterLifecycle {
    */
   async resume(threads: readonly PacketThread[]): Promise<void> {
     this.#threads = threads;
-    // A concurrent `init` must not replace the cluster that is being resumed.
+    // A concurrent `weft init` must not create a new cluster while the agent resumes its saved
+    // membership.
     await this.#exclusively(async () => {
       const recalled = await this.#recalled.catch((error: unknown) => {
         if (!(error instanceof FileError)) throw error;
@@ -326,8 +344,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Schedules a retry for a node that joined but cannot become a manager yet. Returns the error for
-   * the client.
+   * Schedules another promotion attempt for a node that joined but cannot become a manager yet.
+   * Returns the 503 error for the join request.
    */
   #postponePromotion(cause: HttpError): LocalApiError {
     this.#member?.retryRole();
@@ -396,8 +414,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Stops the node and the manager. Tasks keep running, and their flows are kept for the next
-   * agent.
+   * Stops this host's node and manager. Tasks keep running, and the connection tracking table is
+   * kept for the next agent process.
    */
   async close(): Promise<void> {
     this.#addressWatch?.close();
@@ -414,8 +432,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Runs an init or join exclusively. Deletes the newly written keys if the host ends up outside a
-   * cluster.
+   * Runs `init` or `join` while no other membership change runs. Deletes newly written key files if
+   * the host ends up outside a cluster.
    */
   #entering<Result>(change: () => Promise<Result>): Promise<Result> {
     return this.#exclusively(async () => {
@@ -485,8 +503,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Saves the managers' join response and starts the node. Keys are saved separately from the
-   * identity.
+   * Saves the identity, certificate and gossip keys from a manager's join response, then starts the
+   * node. Keys go into separate files.
    */
   async #become(
     { gossipKeys, certificate, trust, ...joined }: JoinResponse,
@@ -564,7 +582,7 @@ export class ClusterLifecycle {
     if (!isExpired) {
       if (node.manager !== undefined) {
         if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
-        if (!node.session.isOutdated) return; // The node already found the recovered cluster.
+        if (!node.session.isOutdated) return; // The node has already reconnected to the recovered cluster.
       }
       await seekManagers(node, managers, () => node.session.isUnknown);
     }
@@ -572,7 +590,8 @@ export class ClusterLifecycle {
       await this.#certifyAgain(member, request, digest);
       await seekManagers(node, managers);
     }
-    // A node reads its ingress address only at startup, so a changed address needs a restart.
+    // A node reads its address on the ingress network only at startup, so a changed address needs a
+    // restart.
     if (node.assignments?.ingressAddress !== ingressAddress) await this.#move(member, underlay);
   }
 

@@ -22,7 +22,8 @@ import { ManagerRequests } from './session/manager-requests.ts';
 const ROLE_RETRY_MS = 1_000;
 
 /**
- * Map from the condition of this host's manager to the state that the node reports to the leader.
+ * Map from the local manager's status (leading, following, locked, …) to the reachability that the
+ * node reports to the leader.
  */
 const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManagerState>> = {
   leading: 'reachable',
@@ -52,12 +53,15 @@ export interface MemberFacts {
   readonly tls: TlsIdentity;
   /** Interface and address at which other nodes reach this host. */
   readonly underlay: Underlay;
-  /** Manager of a cluster that this host is creating. That manager exists before the first node. */
+  /**
+   * Manager of the cluster that this host is creating. During `init`, the manager starts before the
+   * host's own node.
+   */
   readonly manager?: ManagerHost;
 }
 
 /**
- * Components of a host that is in a cluster: its certificate, its node and, on a manager, the
+ * Components that run on a host in a cluster: the TLS certificate, the node and, if promoted, the
  * manager.
  */
 export class ClusterMember {
@@ -116,7 +120,7 @@ export class ClusterMember {
    * Starts this host's node.
    *
    * @param threads - Preloaded packet threads for the data plane, if any.
-   * @throws {Error} if a port is in use or a file is damaged; nothing keeps running then
+   * @throws {Error} if a port is in use or a file is damaged; all started components then stop
    */
   static async start(
     deps: ClusterMemberDeps,
@@ -147,7 +151,10 @@ export class ClusterMember {
     return this.#manager;
   }
 
-  /** Condition of this host's manager, including a pending promotion. Undefined on a worker. */
+  /**
+   * Status of this host's manager, such as leading or following. A pending promotion counts as
+   * starting. Undefined on a worker.
+   */
   get condition(): ManagerCondition | undefined {
     if (this.#manager !== undefined || this.#identity.role !== 'manager')
       return this.#manager?.condition;
@@ -155,7 +162,7 @@ export class ClusterMember {
     return { state: 'starting', ...(reason !== undefined && { reason }) };
   }
 
-  /** Client for this host's requests to managers outside the session. */
+  /** Client for single requests to the managers, such as a certificate renewal or a leave. */
   get requests(): ManagerRequests {
     return new ManagerRequests({
       trust: () => this.certificate.identity,
@@ -168,7 +175,7 @@ export class ClusterMember {
     return this.#node?.likelyManagers ?? [];
   }
 
-  /** Restarts this host's manager if the host was a manager under the previous agent. */
+  /** Restarts this host's manager if the host was a manager before the agent restarted. */
   async resumeManager(): Promise<void> {
     const { role, nodeId } = this.#identity;
     if (role === 'manager') {
@@ -183,22 +190,25 @@ export class ClusterMember {
   }
 
   /**
-   * Starts the session. Call this after the local manager listens, because the session may try that
-   * manager first.
+   * Opens the node's session to the leader. Call this after this host's manager listens, because
+   * the node may try that manager first.
    */
   connect(): void {
     this.#node?.session.start(this.likelyManagers);
   }
 
-  /** Schedules background attempts to switch to the role in the certificate, until one succeeds. */
+  /**
+   * Retries this host's promotion or demotion in the background, until its role matches its
+   * certificate.
+   */
   retryRole(): void {
     clearTimeout(this.#roleRetry);
     this.#roleRetry = setTimeout(() => void this.#keepFollowingRole(), ROLE_RETRY_MS).unref();
   }
 
   /**
-   * Starts or removes the manager to match the role in the certificate. Must run inside
-   * {@link ClusterMemberDeps.exclusively}.
+   * Starts or removes this host's manager to match the role in the node's certificate. Must run
+   * inside {@link ClusterMemberDeps.exclusively}.
    *
    * @throws {Error} if the other managers cannot admit this host yet
    */
@@ -226,7 +236,10 @@ export class ClusterMember {
     this.#node?.session.managerChanged();
   }
 
-  /** Cancels a pending promotion, because this host is about to stop or leave the cluster. */
+  /**
+   * Cancels this host's pending promotion to manager, because the host is about to stop or leave
+   * the cluster.
+   */
   stopWaiting(): void {
     this.#ending.abort(new Error('This host is leaving its cluster or stopping'));
   }
@@ -249,8 +262,8 @@ export class ClusterMember {
   }
 
   /**
-   * Stops the node and the manager. Tasks keep running, and their flows are kept for the next
-   * agent.
+   * Stops this host's node and manager. Tasks keep running, and the connection tracking table is
+   * kept for the next agent process.
    */
   async close(): Promise<void> {
     this.recovery.watch.close();
@@ -304,15 +317,15 @@ export class ClusterMember {
   }
 
   async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {
-    // A manager that a cluster recovery superseded still has the manager role in its certificate.
-    // No certificate renewal would trigger its promotion, so start the promotion here.
+    // A certificate renewal normally triggers a promotion. A manager from before a cluster recovery
+    // already has a manager certificate, so start its promotion here.
     if (this.#isPromotedAgain(assignments)) void this.#keepFollowingRole();
     await this.recovery.assigned(assignments, before);
   }
 
   /**
-   * Checks whether a recovered cluster has promoted this host while the host's manager still holds
-   * the state from before the recovery.
+   * Checks whether this host was promoted after a cluster recovery but still holds the cluster
+   * state from before that recovery.
    */
   #isPromotedAgain(assignments: AssignmentSet | undefined): boolean {
     return (
@@ -338,7 +351,10 @@ export class ClusterMember {
     void this.#keepFollowingRole();
   }
 
-  /** Switches to the role in the certificate, and schedules a retry on failure. Never rejects. */
+  /**
+   * Promotes or demotes this host to match the role in its certificate. Schedules a retry on
+   * failure, and never rejects.
+   */
   async #keepFollowingRole(): Promise<void> {
     const { log, exclusively } = this.#deps;
     try {

@@ -20,8 +20,8 @@ export interface HostOptions {
   /** Address or interface to advertise, unless the init or join request names one. */
   readonly advertiseAddress?: string;
   /**
-   * Address on which this host's manager accepts sessions, unless the init or join request names
-   * one.
+   * Default address on which this host's manager accepts connections from nodes. An init or join
+   * request can override it.
    */
   readonly listenAddress: { readonly host: string; readonly port: number };
   readonly gossipPort: number;
@@ -40,7 +40,10 @@ export interface HostOptions {
   readonly dns?: NamesOptions;
 }
 
-/** Host's part of a join request, and the private key that belongs to it. */
+/**
+ * Fields of a join request that describe this host, plus the private key of the requested
+ * certificate.
+ */
 export interface HostJoinRequest extends Omit<JoinRequest, 'token' | 'availability'> {
   /** Private key of the requested certificate. Must never be sent. */
   readonly key: string;
@@ -68,8 +71,8 @@ export async function newJoinRequest(
 }
 
 /**
- * Builds the node description for the managers. The node adds the engine and certificate details
- * later.
+ * Builds the description of this host that its node reports to the managers. Docker Engine and
+ * certificate details are added later.
  */
 export function describeHost(
   { hostname, labels, genericResources }: HostOptions,

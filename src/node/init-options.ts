@@ -10,8 +10,8 @@ import {
 import type { StateSettings } from './manager/manager-files.ts';
 
 /**
- * Converts an init request to the options of the new cluster. The host supplies the remaining
- * options.
+ * Converts a `POST /swarm/init` request to options for the new cluster: address pools, VXLAN port,
+ * gossip settings and spec.
  */
 export function clusterInitOptions(
   request: InitRequest,
@@ -27,8 +27,8 @@ export function clusterInitOptions(
 }
 
 /**
- * Returns the request's cluster spec. The top-level `AutoLockManagers` sets the spec's field of
- * that name (moby `daemon/cluster/swarm.go`).
+ * Returns the cluster spec of an init request. Copies the request's `AutoLockManagers` into the
+ * spec, as Docker does (moby `daemon/cluster/swarm.go`).
  */
 function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpecRequest {
   return AutoLockManagers === true

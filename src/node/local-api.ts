@@ -31,13 +31,19 @@ import type { RecoveryReport } from './node-recovery.ts';
 /** Maximum size of a request body on the agent's own routes, such as init and join. */
 const BODY_BYTES_MAX = 1024 * 1024;
 
-/** Operations that the local API needs from the agent, inside or outside a cluster. */
+/**
+ * Agent operations behind the HTTP API on the agent's Unix socket. Available whether or not the
+ * host is in a cluster.
+ */
 export interface LocalAgent {
   /** Version of weft. */
   readonly weftVersion: string;
   /** Returns the OpenAPI document of the whole API. */
   readonly apiDocument: () => Promise<Json>;
-  /** Returns the manager's API, or undefined unless this host's manager can serve `path`. */
+  /**
+   * Returns the request handler of this host's manager, or undefined if no local manager can serve
+   * `path`.
+   */
   readonly managerApi: (
     path: string,
   ) => ((request: Request) => Response | Promise<Response>) | undefined;
@@ -45,8 +51,8 @@ export interface LocalAgent {
   readonly hasStarted: () => Promise<boolean>;
   readonly isInCluster: () => boolean;
   /**
-   * Returns the reason why this host is not in a cluster despite its cluster files. Returns
-   * undefined without such files.
+   * Returns the reason why this host is not in a cluster although its state directory holds files
+   * of one. Returns undefined without such files.
    */
   readonly obstacle: () => string | undefined;
   /** Creates a cluster and returns the node's ID. */
@@ -57,9 +63,15 @@ export interface LocalAgent {
   readonly unlock: (unlockKey: string) => Promise<void>;
   /** Checks whether this host's manager waits for its unlock key. */
   readonly isLocked: () => boolean;
-  /** Returns the condition of this host's manager, or undefined on a worker. */
+  /**
+   * Returns the status of this host's manager, such as leading, following or locked. Returns
+   * undefined on a worker.
+   */
   readonly condition: () => ManagerCondition | undefined;
-  /** Returns the last recovery of this host's cluster. */
+  /**
+   * Returns the report of the cluster's last recovery (`--force-new-cluster` or `--restore`), if
+   * any.
+   */
   readonly recovery: () => RecoveryReport | undefined;
   /** Returns the location of the cluster store. Rejects unless this host is a manager. */
   readonly store: () => Promise<StoreReport>;
@@ -154,8 +166,8 @@ export function localApi(agent: LocalAgent): Hono {
 }
 
 /**
- * Responds with 503 and the reason why this host cannot serve cluster requests. Adds `Retry-After`
- * while a promotion proceeds normally.
+ * Responds with 503 and the reason why this host cannot serve manager requests. Adds `Retry-After`
+ * while a promotion to manager is in progress without errors.
  */
 function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
   if (agent.isLocked()) return context.json({ message: LOCKED }, 503);
@@ -174,8 +186,8 @@ function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
 }
 
 /**
- * Returns the message for a host outside a cluster. Does not suggest `init` if the host still has
- * files of an earlier cluster.
+ * Returns the "not a swarm manager" error text for a host outside a cluster. Does not suggest
+ * `init` if the host still has files of an earlier cluster.
  */
 function notInCluster(obstacle: string | undefined): string {
   if (obstacle === undefined) return NOT_IN_CLUSTER;

@@ -30,7 +30,10 @@ import { isRefusal, type ManagerRequests } from './session/manager-requests.ts';
 const INVITATION_TIMEOUT_MS = 60_000;
 const INVITATION_RETRY_MS = 1_000;
 
-/** Parts of a host's cluster membership that its manager uses. */
+/**
+ * Identity, certificate and other components of this host's node that the manager on the same host
+ * uses.
+ */
 interface ManagerMember {
   readonly identity: Identity;
   readonly certificate: NodeCertificate;
@@ -109,8 +112,8 @@ export async function followRole(
 }
 
 /**
- * Requests an invitation until the other managers can admit this host. etcd adds members one at a
- * time, and each takes a while.
+ * Asks the leader to admit this host as a manager, and retries until the timeout. Retries are
+ * needed because etcd adds only one member at a time.
  *
  * @throws the abort reason of `signal`, or the managers' refusal
  */

@@ -217,7 +217,10 @@ function addGossipMetrics(metrics: Metrics, node: () => Node | undefined): void 
   });
 }
 
-/** Adds metrics that show how far this node's endpoint table lags behind its peers. */
+/**
+ * Adds metrics that show how far this node's gossiped copy of the cluster's endpoints lags behind
+ * its peers.
+ */
 function addConvergenceMetrics(metrics: Metrics, node: () => Node | undefined): void {
   const stats = () => node()?.peers.syncStats();
   metrics.add({

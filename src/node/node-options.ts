@@ -26,16 +26,19 @@ export interface NodeDeps {
   readonly onFailure: (error: Error) => void;
   /** Called when gossip declares another node dead. */
   readonly onPeerFailed: (nodeId: string) => void;
-  /** Returns the state of this host's manager. */
+  /**
+   * Returns the status of this host's manager, such as reachable or locked, for reports to the
+   * leader.
+   */
   readonly managerState: () => ReportedManagerState;
-  /** Called with new assignments before the node applies them. */
+  /** Called with the leader's new task and network assignments, before the node applies them. */
   readonly onAssigned: (
     assignments: AssignmentSet,
     before: AssignmentSet | undefined,
   ) => Promise<void>;
   /**
-   * Tracker that distinguishes the cluster that this host follows from the clusters before a
-   * recovery.
+   * Tracker of the cluster's latest recovery, by which the node recognizes managers with an
+   * obsolete cluster state.
    */
   readonly recoveries: RecoveryWatch;
   /** Docker Engine of this host, which may be down. Undefined if the agent uses no engine. */
@@ -50,7 +53,10 @@ export interface NodeOptions {
   readonly description: NodeDescription;
   /** Private key for the node's encrypted sessions with peers. */
   readonly encryptionKey: Uint8Array;
-  /** File of the gossip keys. Already holds the keys from the join response. */
+  /**
+   * File that stores the gossip encryption keys. The keys received when joining the cluster are
+   * already written.
+   */
   readonly gossipKeyFile: GossipKeyFile;
   readonly assignmentFile: AssignmentFile;
   /** Directory for files that must survive a reboot. */

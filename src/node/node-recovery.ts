@@ -6,7 +6,10 @@ import type { Identity, RecoveryLosses } from './files/identity.ts';
 import type { Node } from './node.ts';
 import { RecoveryWatch, readSide, SIDE_KEY, undoAdvice } from './session/recovery-watch.ts';
 
-/** Maximum length of one list of lost changes in `weft status`. The log has the whole list. */
+/**
+ * Maximum number of characters that `weft status` shows per list of changes lost in a cluster
+ * recovery. The agent's log has the whole list.
+ */
 const LIST_CHARS_MAX = 400;
 
 export interface NodeRecoveryDeps {
@@ -16,26 +19,31 @@ export interface NodeRecoveryDeps {
   /** Saves a change to the node's identity file. */
   readonly remember: (change: Pick<Identity, 'recovered' | 'losses'>) => Promise<void>;
   readonly node: () => Node | undefined;
-  /** Stops this host's manager if the recovery supersedes its state. */
+  /** Stops this host's manager if a cluster recovery has made its cluster state obsolete. */
   readonly checkManager: () => Promise<void>;
 }
 
 /** Last recovery of the cluster, as `weft status` shows it. */
 export interface RecoveryReport extends RecoveryLosses {
-  /** Summary such as `forced on host1 at 2026-01-31T12:00:00Z`. */
+  /** Summary of the cluster recovery, such as `forced on host1 at 2026-01-31T12:00:00Z`. */
   readonly description: string;
-  /** Command that undoes the recovery by restoring `backup`. */
+  /**
+   * Command that undoes the cluster recovery by restoring the backup of the earlier cluster state.
+   */
   readonly advice?: string;
 }
 
 /**
- * Node's side of a recovery. Switches this host to the recovered cluster, announces the switch by
- * gossip, and records lost tasks and changes.
+ * Handling of a cluster recovery (`--force-new-cluster` or `--restore`) on a node. Switches to the
+ * new managers, announces the switch by gossip, and records lost tasks and changes.
  */
 export class NodeRecovery {
   readonly watch: RecoveryWatch;
   readonly #deps: NodeRecoveryDeps;
-  /** JSON of this node's last gossip announcement of a recovered cluster. */
+  /**
+   * JSON of the cluster recovery that this node last announced by gossip, kept to skip duplicate
+   * announcements.
+   */
   #announced = '';
 
   constructor(deps: NodeRecoveryDeps) {
@@ -47,7 +55,10 @@ export class NodeRecovery {
     );
   }
 
-  /** Last recovery for `weft status`. Undefined if this host knows of no recovery. */
+  /**
+   * Report of the last cluster recovery for `weft status`. Undefined if this host knows of no
+   * recovery.
+   */
   get report(): RecoveryReport | undefined {
     const { recovered, losses = {} } = this.#deps.identity();
     if (recovered === undefined) return undefined;
@@ -55,7 +66,7 @@ export class NodeRecovery {
     return { description: describeRecovery(recovered.recovery), ...losses, ...advice };
   }
 
-  /** Repeats the gossip announcement of the recovered cluster after the node starts. */
+  /** Announces the last cluster recovery by gossip again after the node restarts. */
   resume(): void {
     const { followed } = this.watch;
     if (followed === undefined) return;
@@ -65,8 +76,8 @@ export class NodeRecovery {
   }
 
   /**
-   * Inspects assignments before the node applies them. Records the tasks that stop because the
-   * recovered cluster lacks them.
+   * Inspects the leader's task assignments before the node applies them. After a cluster recovery,
+   * records the tasks that must stop because the recovered cluster lacks them.
    */
   async assigned(
     { recovery, managers, tasks }: AssignmentSet,
@@ -87,8 +98,8 @@ export class NodeRecovery {
   }
 
   /**
-   * Checks whether one of `managers` manages the latest recovered cluster. If so, this host starts
-   * following that cluster.
+   * Checks whether one of the given addresses is a manager of the most recently recovered cluster.
+   * If so, this host switches to that cluster.
    */
   async isManagedAt(managers: readonly string[]): Promise<boolean> {
     for (const manager of managers) {
@@ -115,8 +126,8 @@ export class NodeRecovery {
     this.#announce(side);
     void checkManager();
     await remember({ recovered: side, losses: {} });
-    // The recovered cluster may use other gossip keys. Peers must receive the announcement before
-    // this node switches keys.
+    // The recovered cluster may use other gossip keys. Peers must learn of the recovery by gossip
+    // before this node switches keys.
     await node()?.peers.settled([]);
     if (this.watch.followed === side && node()?.session.isOutdated === true) node()?.seek(managers);
   }

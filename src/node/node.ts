@@ -46,17 +46,19 @@ interface NodeResources {
 }
 
 /**
- * This host as a node of a cluster. Connects the data plane, gossip, tasks and the session with the
- * leader. Everything except the session keeps working without a manager.
+ * This host as a node of a cluster. Ties together the data plane, gossip, the tasks and the
+ * connection to the leader. Everything except that connection keeps working without a manager.
  */
 export class Node {
   /** DNS service of this node. Undefined if DNS is off. */
   readonly names: Names | undefined;
-  /** Publisher of the cluster's ports on this host. */
+  /** Component that makes the services' published ports reachable on this host. */
   readonly publishedPorts: PortPublisher;
   /** Integration with this host's Docker Engine. Undefined if the agent uses no engine. */
   readonly dockerIntegration: DockerIntegration | undefined;
-  /** Diagnostics for operators, such as captures and flow listings. */
+  /**
+   * Network diagnostics for operators, such as packet captures and lists of tracked connections.
+   */
   readonly diagnostics: Diagnostics;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
@@ -72,11 +74,17 @@ export class Node {
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #nextPortId = 1;
-  /** Assignments that wait to be applied. Only the newest set is kept: see {@link NewestOnly}. */
+  /**
+   * Task and network assignments from the leader that wait to be applied. Only the newest set is
+   * kept: see {@link NewestOnly}.
+   */
   readonly #assignments: NewestOnly<AssignmentSet>;
-  /** Tail of the queue that serializes the node's steps, such as applying assignments. */
+  /**
+   * Promise of the node's last queued operation, such as applying assignments. Chaining onto this
+   * promise runs operations one at a time.
+   */
   #work: Promise<void> = Promise.resolve();
-  /** Aborted when the node is closed. */
+  /** Controller that aborts when the node is closed. */
   readonly #stopped = new AbortController();
 
   private constructor(deps: NodeDeps, options: NodeOptions, resources: NodeResources) {
@@ -116,11 +124,12 @@ export class Node {
   }
 
   /**
-   * Starts the node and adopts the tasks of the previous agent. The caller starts the session.
+   * Starts the node and adopts the tasks that kept running across an agent restart. Does not
+   * connect to the leader yet.
    *
    * @param threads - Preloaded packet threads, if any. Their number must match
    *   `options.packetThreads`.
-   * @throws {Error} if a port is in use or a file is damaged; nothing keeps running then
+   * @throws {Error} if a port is in use or a file is damaged; all started components then stop
    */
   static async start(
     deps: NodeDeps,
@@ -144,7 +153,8 @@ export class Node {
     );
     const known = new AssignmentCache(options.assignmentFile);
     const cached = await known.read().catch(() => undefined);
-    // Gossip settings in the cached assignments are newer than those from the join response.
+    // Prefer the gossip settings that the leader sent last, because they are newer than those
+    // received when joining.
     const settings = cached?.gossip ?? identity.gossip ?? LEGACY_GOSSIP_SETTINGS;
     node = new Node(deps, options, { fdStore, known, transport, settings });
     try {
@@ -169,12 +179,12 @@ export class Node {
     return this.#transport.dataPlane;
   }
 
-  /** Paths to the other nodes' VTEPs. */
+  /** Monitor of the underlay paths to the other nodes' VTEPs: round-trip time, loss and MTU. */
   get paths(): PathMonitor {
     return this.#transport.paths;
   }
 
-  /** Encrypted sessions with peers. */
+  /** Encrypted data plane sessions with other nodes. */
   get encryption(): Encryption {
     return this.#transport.encryption;
   }
@@ -184,12 +194,15 @@ export class Node {
     return this.#transport.innerMtuBytes;
   }
 
-  /** Latest assignments from the leader. */
+  /** Tasks, networks and services that the leader last assigned to this node. */
   get assignments(): AssignmentSet | undefined {
     return this.#cache.current;
   }
 
-  /** Address (`host:port`) of the connected manager. Undefined without a session. */
+  /**
+   * Address (`host:port`) of the manager that this node is connected to. Undefined while
+   * disconnected.
+   */
   get manager(): string | undefined {
     return this.#manager;
   }
@@ -262,8 +275,8 @@ export class Node {
   }
 
   /**
-   * Removes all tasks. Stops waiting if the engine is unreachable, and leaves its containers in
-   * place.
+   * Removes all tasks of this node. If the Docker Engine is unreachable, stops waiting and leaves
+   * the containers in place.
    */
   async #removeTasks(): Promise<void> {
     const removed = this.tasks.removeAll().then(() => 'removed');
@@ -273,7 +286,10 @@ export class Node {
     this.#deps.log.warn({}, 'task containers may keep running: the engine does not respond');
   }
 
-  /** Stops the node. Tasks keep running and keep their interfaces for the next agent. */
+  /**
+   * Stops the node. Tasks keep running and keep their network interfaces, so that a restarted agent
+   * can adopt them.
+   */
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#stopped.abort();
@@ -457,9 +473,9 @@ export class Node {
   }
 
   /**
-   * Restores the previous agent's state while packets queue in the kernel. Restores the endpoints
-   * before it balances services and starts gossip. A table without those endpoints would end the
-   * flows of tasks that never stopped.
+   * Restores the node's saved state after an agent restart, while packets queue in the kernel.
+   * Restores the task endpoints before it builds the load balancing tables and starts gossip.
+   * Tables without those endpoints would break the connections of running tasks.
    */
   async #start(): Promise<void> {
     await this.#gossip.loadSaved();
@@ -483,7 +499,8 @@ export class Node {
   }
 
   /**
-   * Waits until all live nodes have applied the announcements of this node and of `nodes`.
+   * Waits until all live nodes have applied the endpoint changes that this node and `nodes` have
+   * gossiped.
    *
    * @returns the names of the nodes that did not confirm in time
    */
@@ -494,7 +511,7 @@ export class Node {
 
   /** Waits until this node has applied all assignments and gossip updates received so far. */
   async #applied(): Promise<void> {
-    await this.#work; // The node's queue also holds changes to published ports.
+    await this.#work; // The node's work queue also holds pending changes to published ports.
     await this.#tables.apply();
   }
 
@@ -536,8 +553,8 @@ export class Node {
   }
 
   /**
-   * Applies assignments from the leader. Gossip keys, secrets and configs are split off, so that
-   * the assignment cache never holds them.
+   * Applies the leader's assignments to this node. Keeps gossip keys, secrets and configs out of
+   * the copy that is cached on disk.
    */
   async #assigned({ gossipKeys, contents = [], ...assignments }: AssignmentSet): Promise<void> {
     if (this.#isClosed) return;
@@ -545,7 +562,7 @@ export class Node {
     await this.#deps.onAssigned(assignments, this.assignments);
     await this.#gossip.takeKeys(gossipKeys);
     this.#gossip.compareSettings(assignments.gossip);
-    // Networks, DNS names and the host interface must exist before tasks start.
+    // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
     await this.#define(assignments);
     await this.#defineNames(assignments);
     await this.publishedPorts.prepare(assignments);
@@ -560,7 +577,7 @@ export class Node {
     try {
       this.names?.define(assignments, await canHaveIpv6(this.overlayMtuBytes));
     } catch (error) {
-      this.#failed(error, 'names'); // Networks and tasks work without DNS.
+      this.#failed(error, 'names'); // A DNS failure is not fatal, because networks and tasks work without DNS.
     }
   }
 
@@ -573,8 +590,8 @@ export class Node {
   }
 
   /**
-   * Handles an interface that another process deleted. Replaces the affected task. The reconciler
-   * recreates the host interface.
+   * Handles a TAP interface that another process deleted. A task that lost its interface is
+   * replaced. The host's `weft0` is recreated by the periodic network repair.
    */
   #portGone(portId: number): void {
     const { log } = this.#deps;
@@ -587,7 +604,7 @@ export class Node {
     if (id !== undefined) this.#tasks.executor.cutOff(id);
   }
 
-  /** Queues a step to run after all earlier steps, and logs its failure. */
+  /** Queues an operation of the node to run after all earlier operations, and logs its failure. */
   #enqueue(what: string, step: () => Promise<void>): void {
     this.#work = this.#work.then(step).catch((error: unknown) => this.#failed(error, what));
   }

@@ -13,23 +13,26 @@ import type { HostOptions } from './host-options.ts';
 import { fileState } from './manager/cluster-store.ts';
 import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
 
-/** Reason why a host is not in a cluster although it has cluster files. */
+/** Reason why a host is not in a cluster although its state directory holds files of one. */
 export interface Obstacle {
   /** Message for the operator that names the faulty file and the remedy. */
   readonly message: string;
   /**
-   * Operations that the host refuses because of its leftover cluster files: replacing the cluster
-   * state, or any change. A former worker may simply rejoin, so it refuses nothing.
+   * Operations that the host refuses because of leftover cluster files: none, overwriting the
+   * cluster state, or any change. A former worker refuses none, because it may simply rejoin.
    */
   readonly forbids: 'nothing' | 'replacement' | 'changes';
 }
 
 type OrphanOptions = Pick<HostOptions, 'stateDirectory' | 'runDirectory' | 'netnsPrefix'>;
 
-/** Maximum number of backups to keep when an orphaned state is backed up. */
+/**
+ * Maximum number of backups to keep when backing up the cluster state of a host that lost its node
+ * identity.
+ */
 const BACKUPS_KEPT = 24;
 
-/** Cluster state on a host whose node files are missing or damaged. */
+/** Cluster state left on a host whose node identity or certificate file is missing or damaged. */
 export class OrphanedState {
   readonly #node: NodeFiles;
   readonly #manager: ManagerFiles;
@@ -44,7 +47,8 @@ export class OrphanedState {
   }
 
   /**
-   * Explains why this host is not in a cluster. Returns undefined if the host has no cluster files.
+   * Explains why this host is not in a cluster despite leftover cluster files. Returns undefined if
+   * there are no such files.
    */
   async explain(): Promise<Obstacle | undefined> {
     const fault = await this.#node.loadSaved().then(
@@ -76,8 +80,8 @@ export class OrphanedState {
   }
 
   /**
-   * Backs up an orphaned cluster state, then logs and returns why this host is not in a cluster.
-   * Returns undefined if the host has no cluster files.
+   * Backs up any leftover cluster state, then logs and returns why this host cannot resume its
+   * membership. Returns undefined if the host has no cluster files.
    */
   async report(): Promise<string | undefined> {
     if ((await this.explain())?.forbids === 'replacement') await this.#backUp();
@@ -158,8 +162,8 @@ export class OrphanedState {
   }
 
   /**
-   * Stops the process tasks of the node whose files are missing or damaged. Container tasks are
-   * stopped when this host next joins a cluster.
+   * Stops the tasks that run as host processes, on a host that lost its node identity. Container
+   * tasks are stopped when this host next joins a cluster.
    */
   async #endTasks(): Promise<void> {
     const { stateDirectory, netnsPrefix } = this.#options;

@@ -16,7 +16,10 @@ const MANAGER_START_MS = 10_000;
 export class RequestGate {
   #started = Promise.withResolvers<true>();
 
-  /** Waits until the gate opens. Returns false after a timeout. */
+  /**
+   * Holds an API request until the agent knows this host's cluster role. Returns false after a
+   * timeout.
+   */
   async hasStarted(): Promise<boolean> {
     const { promise: late, resolve } = Promise.withResolvers<false>();
     const timer = setTimeout(() => resolve(false), START_TIMEOUT_MS);
@@ -25,7 +28,10 @@ export class RequestGate {
     return hasStarted;
   }
 
-  /** Opens the gate once this host's manager has opened the cluster store, or after a timeout. */
+  /**
+   * Lets the waiting API requests proceed once this host's manager has opened the cluster store, or
+   * after a timeout.
+   */
   async open(manager?: ManagerHost): Promise<void> {
     const { resolve } = this.#started;
     if (manager !== undefined && !manager.isLocked) {
@@ -34,7 +40,7 @@ export class RequestGate {
     resolve(true);
   }
 
-  /** Delays requests until the next {@link RequestGate.open}. */
+  /** Makes new API requests wait until the next {@link RequestGate.open}. */
   close(): void {
     this.#started = Promise.withResolvers();
   }

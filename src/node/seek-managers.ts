@@ -3,11 +3,14 @@ import { SYSTEM_CLOCK } from '../io/system.ts';
 import { LocalApiError } from './common/local-api-error.ts';
 import type { Node } from './node.ts';
 
-/** Timeout for a manager to respond. Several managers need some seconds to elect a leader. */
+/**
+ * Timeout for a node to reconnect to managers at new addresses. The managers may need some seconds
+ * to elect a leader.
+ */
 const TIMEOUT_MS = 50_000;
 /** Timeout for the first status report of a node that has just joined. */
 const READY_TIMEOUT_MS = 10_000;
-/** Interval between checks of the session's state. */
+/** Interval between checks whether the node has connected to the leader and is ready. */
 const POLL_INTERVAL_MS = 100;
 
 /**
@@ -39,8 +42,8 @@ export async function untilReady(node: Node | undefined): Promise<void> {
 }
 
 /**
- * Checks whether a node has sent a status report to its current cluster and has applied that
- * cluster's assignments.
+ * Checks whether a node has reported its status to the current leader and has applied assignments
+ * from that leader's cluster.
  */
 function isReady({ session, assignments }: Node): boolean {
   if (!session.hasReported || session.isOutdated || assignments === undefined) return false;

@@ -91,7 +91,9 @@ export async function nodeStatus(
   };
 }
 
-/** Returns the published TCP ports on which this node's tasks do not listen, by task ID. */
+/**
+ * Returns, by task ID, the published TCP ports on which each of this node's tasks is not listening.
+ */
 function closedPortsOf(node: Node): ReadonlyMap<string, readonly string[]> {
   return new Map(
     [...node.peers.view.own()].flatMap(({ taskId, closedPorts = [] }) =>
@@ -113,7 +115,10 @@ function certificateStatus({
   };
 }
 
-/** Returns the state of the paths to the peers' VTEPs. Times are in milliseconds. */
+/**
+ * Returns the state, MTU, round-trip time and loss of the underlay path to each peer's VTEP. Times
+ * are in milliseconds.
+ */
 function pathStatus({ paths }: Node): readonly Readonly<Record<string, unknown>>[] {
   return paths.reports().map(({ node, address, port, state, mtuBytes, roundTrips, lossRatio }) => ({
     node,

@@ -15,15 +15,18 @@ import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
 import type { ReadContent } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';
 
-/** Cluster networks as they exist in this node's engine. */
+/**
+ * Creates and releases the Docker networks that represent the cluster's overlay networks on this
+ * node.
+ */
 export interface EngineNetworks {
   /**
-   * Creates a cluster network in the engine unless it exists. Idempotent.
+   * Creates the Docker network for an overlay network, unless it exists. Idempotent.
    *
    * @throws {Error} if the network cannot be created; the message is a complete sentence
    */
   ensure(networkId: string): Promise<TaskEngineNetwork>;
-  /** Releases a network that no prepared task uses any more. */
+  /** Releases the Docker network of an overlay network that no task on this node uses any more. */
   release(networkId: string): Promise<void>;
 }
 
@@ -78,9 +81,9 @@ export class ContainerCreator {
   }
 
   /**
-   * Adopts an existing container with the task's name. A previous agent or a request whose response
-   * was lost may have created the container. Removes a container that never started, because it may
-   * be incomplete.
+   * Adopts an existing container that has the task's name. The container may date from before an
+   * agent restart, or from a create request whose response was lost. Removes a container that never
+   * started, because it may be incomplete.
    *
    * @returns true if a container was adopted
    * @throws {RuntimeError} if the container does not belong to this task

@@ -19,9 +19,9 @@ const CLUSTER_LABEL = 'weft.cluster';
 /** Container label that holds the node id, as in Docker Swarm. */
 const NODE_LABEL = 'com.docker.swarm.node.id';
 
-/** A cluster network as it exists in this node's engine. */
+/** Docker network that represents one of the cluster's overlay networks on this node. */
 export interface TaskEngineNetwork {
-  /** Name of the network in the engine. */
+  /** Name of the network in the Docker Engine. */
   readonly name: string;
   /** Addresses of the network's DNS servers, which are its gateway addresses. */
   readonly nameservers: readonly string[];
@@ -34,20 +34,20 @@ export interface ContainerPlace {
   /** Networks of the task, in the order of its attachments. */
   readonly networks: readonly TaskEngineNetwork[];
   /**
-   * True if the engine accepts all networks in the create request. Otherwise each network after the
-   * first needs a `connect` request.
+   * True if the Docker Engine accepts several networks when it creates a container. Otherwise each
+   * network after the first needs a `connect` request.
    */
   readonly takesAllNetworks: boolean;
   /**
-   * Paths of the task's secrets and configs in the engine's mount namespace, in the order of the
-   * task's `files`.
+   * Paths of the task's secrets and configs in the Docker Engine's mount namespace, in the order of
+   * the task's `files`.
    */
   readonly filePaths: readonly string[];
 }
 
 /** An attachment of a task's container to one network. */
 export interface TaskEndpoint {
-  /** Name of the network in the engine. */
+  /** Name of the network in the Docker Engine. */
   readonly network: string;
   readonly request: EndpointRequest;
 }
@@ -97,7 +97,10 @@ export function containerRequest(
   };
 }
 
-/** Returns the endpoints of a task's container, in the order of the task's attachments. */
+/**
+ * Returns the network endpoints (network name, IP and MAC addresses) of a task's container, in the
+ * order of the task's attachments.
+ */
 export function taskEndpoints(
   { attachments }: TaskAssignment,
   { networks }: Pick<ContainerPlace, 'networks'>,
@@ -109,8 +112,8 @@ export function taskEndpoints(
 }
 
 /**
- * Returns the stop grace period in whole seconds, the engine's unit. Rounds up so that the period
- * is never shortened.
+ * Returns the stop grace period in whole seconds, the Docker Engine's unit. Rounds up so that the
+ * period is never shortened.
  */
 export function graceSeconds({ stopGraceMs }: TaskAssignment): number {
   return Math.ceil(stopGraceMs / 1_000);
@@ -139,7 +142,8 @@ function commandOf({
 }
 
 /**
- * Returns the environment variables that identify the task. Process tasks get the same variables.
+ * Returns the `WEFT_*` environment variables that identify a task. Tasks that run as host processes
+ * get the same variables.
  */
 function taskVariables({ id, name, slot, serviceName }: TaskAssignment): readonly string[] {
   return [
@@ -151,8 +155,8 @@ function taskVariables({ id, name, slot, serviceName }: TaskAssignment): readonl
 }
 
 /**
- * Returns the container's labels. The spec cannot override the labels that identify the task,
- * service, node and cluster.
+ * Returns the container's labels. The service spec cannot override the labels that identify the
+ * task, service, node and cluster.
  */
 function labelsOf(
   task: TaskAssignment,
@@ -251,7 +255,8 @@ function resourcesOf(
     ...(memoryBytes === undefined
       ? {}
       : optionalField('MemorySwap', memorySwap(memoryBytes, swapBytes))),
-    // The engine refuses a reservation above the memory limit, so the limit caps the reservation.
+    // The Docker Engine refuses a memory reservation above the memory limit, so cap the reservation
+    // at the limit.
     ...optionalField('MemoryReservation', atMost(reservedMemoryBytes, memoryBytes)),
     ...optionalField('MemorySwappiness', memorySwappiness),
     ...optionalField('PidsLimit', pids),

@@ -13,7 +13,7 @@ export interface DockerFilesDeps {
   readonly run: RunCommand;
   readonly content: ReadContent;
   /**
-   * Returns the pid of the engine, which may have its own mount namespace.
+   * Returns the pid of the Docker Engine, which may have its own mount namespace.
    *
    * @throws {EngineError} if the engine is unreachable
    */
@@ -31,7 +31,9 @@ export class DockerFiles {
   #work: Promise<unknown> = Promise.resolve();
 
   /**
-   * @param directory - Path in the engine's mount namespace. No other agent may use the directory.
+   * @param directory - Directory for the tasks' secret and config files, as the Docker Engine sees
+   *   it.
+   *   No other agent may use the directory.
    */
   constructor(deps: DockerFilesDeps, directory: string) {
     this.#deps = deps;
@@ -59,7 +61,7 @@ export class DockerFiles {
     });
   }
 
-  /** Removes the files of a task, if there are any. */
+  /** Removes the secret and config files of a task, if there are any. */
   async remove(taskId: string): Promise<void> {
     await this.#serially(async () => {
       const root = this.#root();
@@ -68,7 +70,7 @@ export class DockerFiles {
     });
   }
 
-  /** Removes the files of all tasks that are not in `taskIds`. */
+  /** Removes the secret and config files of all tasks that are not in `taskIds`. */
   async sweep(taskIds: ReadonlySet<string>): Promise<void> {
     await this.#serially(async () => {
       const root = this.#root();
@@ -80,7 +82,7 @@ export class DockerFiles {
 
   #serially<Result>(step: () => Promise<Result>): Promise<Result> {
     const done = this.#work.then(step);
-    this.#work = done.catch(() => {}); // A failed step must not block later steps.
+    this.#work = done.catch(() => {}); // A failed file operation must not block the operations queued after it.
     return done;
   }
 
@@ -116,8 +118,8 @@ export class DockerFiles {
 
   async #inEngine(argv: readonly string[]): Promise<void> {
     const pid = String(this.#deps.enginePid());
-    // umount(8) reads /proc/self. The engine's /proc has that entry only for processes in the
-    // engine's pid namespace.
+    // Enter the Docker Engine's pid namespace too. umount(8) reads /proc/self, which exists only
+    // for processes in that namespace.
     await this.#deps.run(['nsenter', '--target', pid, '--mount', '--pid', '--', ...argv]);
   }
 }

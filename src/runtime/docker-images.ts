@@ -16,10 +16,12 @@ export interface DockerImagesDeps {
   readonly log: Log;
 }
 
-/** Pulls the images of tasks into the engine. */
+/** Pulls the container images of tasks into the Docker Engine. */
 export class DockerImages {
   readonly #deps: DockerImagesDeps;
-  /** Pulls in progress, by image and credentials. BOUNDED by the tasks of this node. */
+  /**
+   * Image pulls in progress, by image and registry credentials. BOUNDED by the tasks of this node.
+   */
   readonly #pulls = new Map<string, Promise<void>>();
 
   constructor(deps: DockerImagesDeps) {

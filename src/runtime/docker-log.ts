@@ -1,22 +1,28 @@
 import type { LogRecord } from './task-runtime.ts';
 
-/** Size of a frame header: the stream type, three zero bytes and the big-endian payload length. */
+/**
+ * Size of a frame header in Docker's log stream: the stream type, three zero bytes and the
+ * big-endian payload length.
+ */
 const HEADER_BYTES = 8;
 /**
- * Maximum payload of a frame. The engine splits records at 16 KiB, but some log drivers return
- * longer records.
+ * Maximum payload of a frame in Docker's log stream. Docker splits lines at 16 KiB, but some log
+ * drivers return longer lines.
  */
 const FRAME_BYTES_MAX = 1_048_576;
 const STDERR = 2;
-/** Stream type of a frame that carries an engine error (moby `pkg/stdcopy`: Systemerr). */
+/**
+ * Stream type that marks an error message in Docker's multiplexed log stream (moby `pkg/stdcopy`:
+ * Systemerr).
+ */
 const SYSTEM_ERROR = 3;
 const NEWLINE = 0x0a;
 
 /**
- * Parses a container's log stream into records.
+ * Parses a container's log stream into timestamped lines.
  *
- * @param bytes - Log stream from the engine, with timestamps. The stream consists of frames unless
- *   the container has a TTY (Docker API, `ContainerAttach`: stream format).
+ * @param bytes - Log stream from the Docker Engine, with timestamps. The stream consists of frames
+ *   unless the container has a TTY (Docker API, `ContainerAttach`: stream format).
  * @throws {Error} if the framing is invalid, or if the engine sends an error frame
  */
 export async function* logRecords(
@@ -36,7 +42,7 @@ interface Piece {
 }
 
 async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // The buffer is BOUNDED by one log frame plus one chunk.
+  let pending = Buffer.alloc(0); // The buffer of unparsed container log data is BOUNDED by one log frame plus one network read.
   for await (const chunk of bytes) {
     pending = pending.length === 0 ? Buffer.from(chunk) : Buffer.concat([pending, chunk]);
     let at = 0;
@@ -55,7 +61,7 @@ async function* frames(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> 
 }
 
 async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
-  let pending = Buffer.alloc(0); // The buffer is BOUNDED by FRAME_BYTES_MAX plus one chunk.
+  let pending = Buffer.alloc(0); // The buffer for an unfinished log line is BOUNDED by FRAME_BYTES_MAX plus one network read.
   for await (const chunk of bytes) {
     pending = Buffer.concat([pending, chunk]);
     let at = 0;
@@ -73,8 +79,8 @@ async function* lines(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Piece> {
 }
 
 /**
- * Parses a payload of the form `<RFC 3339 time> <text>`. Text without a line ending continues in
- * the next payload.
+ * Parses a Docker log entry of the form `<RFC 3339 time> <text>`. Text without a line ending
+ * continues in the next entry.
  *
  * @param end - Line ending to strip. A TTY adds a carriage return.
  */

@@ -24,13 +24,13 @@ import {
 } from './task-runtime.ts';
 
 /**
- * Timeout for the engine to respond at agent startup. After the timeout, the agent trusts its saved
- * task states.
+ * Timeout for the Docker Engine to respond at agent startup. After the timeout, the agent trusts
+ * its saved task states.
  */
 const ADOPT_TIMEOUT_MS = 2_000;
 /**
- * Timeout for an unreachable engine while a task prepares or starts. The task then fails, so that
- * another node can run its replacement.
+ * Maximum time that a starting task waits for an unreachable Docker Engine. The task then fails, so
+ * that another node can run its replacement.
  */
 const START_TIMEOUT_MS = 30_000;
 
@@ -43,8 +43,8 @@ export interface DockerRuntimeDeps {
   readonly files: DockerFiles;
   readonly content: ReadContent;
   /**
-   * Returns the path of a procfs for the engine's pid namespace, or undefined if the engine is
-   * unreachable.
+   * Returns the path of a procfs for the Docker Engine's pid namespace, or undefined if the engine
+   * is unreachable.
    */
   readonly procDirectory: () => string | undefined;
 }
@@ -68,8 +68,8 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   /**
-   * Implements {@link TaskRuntime.adopt}. Every connection to the engine also removes the
-   * containers of unknown tasks.
+   * Finds the containers of the saved tasks after an agent restart. From then on, each connection
+   * to the Docker Engine removes the containers of unknown tasks.
    */
   async adopt(remembered: readonly RememberedTask[]): Promise<readonly AdoptedTask[]> {
     for (const { task, pid } of remembered) {
@@ -87,8 +87,8 @@ export class DockerRuntime implements TaskRuntime {
     const found = { taskId, netnsPath: undefined };
     if (task.hasEnded) return [{ ...found, state: 'ended', exit: await task.ended }];
     if (state === undefined) {
-      // The container is missing or the engine is unreachable. A started task counts as running
-      // until the engine reports otherwise.
+      // The task's container is missing, or the Docker Engine is unreachable. A started task counts
+      // as running until the engine reports otherwise.
       return pid === undefined ? [] : [{ ...found, state: 'running', pid }];
     }
     if (state.status === 'created') return [{ ...found, state: 'prepared' }];
@@ -127,9 +127,7 @@ export class DockerRuntime implements TaskRuntime {
     return this.#require(taskId).ended;
   }
 
-  /**
-   * Implements {@link TaskRuntime.stop}. Waits without a timeout while the engine is unreachable.
-   */
+  /** Stops a task's container. Waits without a timeout while the Docker Engine is unreachable. */
   async stop(assignment: TaskAssignment): Promise<void> {
     const task = this.#tasks.find(assignment.id);
     if (task === undefined || task.hasEnded || !task.isStarted) return;
@@ -156,9 +154,9 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   /**
-   * Implements {@link TaskRuntime.release}. Leaves the container in place for its log and for
-   * inspection. If the engine is unreachable, returns at once and defers the release until the
-   * reconnect.
+   * Kills a task's container and frees its secret files and networks. Keeps the container for its
+   * log and for inspection. If the Docker Engine is unreachable, returns at once and finishes after
+   * the reconnect.
    */
   async release(taskId: string): Promise<void> {
     const task = this.#tasks.find(taskId);
@@ -169,13 +167,14 @@ export class DockerRuntime implements TaskRuntime {
     try {
       await this.#releaseResources(task);
     } catch (error) {
-      // After an EngineError, the release stays pending until the engine reconnects.
+      // If the Docker Engine is unreachable, the task's resources are released after the reconnect.
       if (!(error instanceof EngineError)) throw error;
     }
   }
 
   /**
-   * Implements {@link TaskRuntime.remove}. Waits without a timeout while the engine is unreachable.
+   * Removes a task's container and frees its resources. Waits without a timeout while the Docker
+   * Engine is unreachable.
    */
   async remove(taskId: string): Promise<void> {
     const task = this.#tasks.find(taskId);
@@ -202,7 +201,9 @@ export class DockerRuntime implements TaskRuntime {
     for (const networkId of networkIds) if (!used.has(networkId)) await networks.release(networkId);
   }
 
-  /** Implements {@link TaskRuntime.logs}. With `follow`, first waits for the task to start. */
+  /**
+   * Yields the log lines of a task's container. With `follow`, first waits for the task to start.
+   */
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const task = this.#tasks.find(taskId);
     if (task === undefined) return;
@@ -232,7 +233,7 @@ export class DockerRuntime implements TaskRuntime {
     return this.#tasks.find(taskId)?.containerId;
   }
 
-  /** Resolves once the engine has been unreachable for `timeoutMs`. */
+  /** Resolves once the Docker Engine has been unreachable for `timeoutMs`. */
   async isAwayFor(timeoutMs: number): Promise<void> {
     await this.#tasks.availability.waitForOutage(timeoutMs);
   }
@@ -242,7 +243,8 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   /**
-   * Runs engine calls for a starting task, and retries them while the engine is unreachable.
+   * Runs Docker API calls for a starting task, and retries them while the Docker Engine is
+   * unreachable.
    *
    * @throws {RuntimeError} if the engine refuses a call or stays unreachable for
    *   {@link START_TIMEOUT_MS}
@@ -263,8 +265,8 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   /**
-   * Removes the files of unknown tasks and completes deferred releases. Runs on every connection to
-   * the engine.
+   * Cleans up after each connection to the Docker Engine. Removes the secret files of unknown
+   * tasks, and finishes task cleanups that an outage delayed.
    */
   async #connected(): Promise<void> {
     const { files, log } = this.#deps;

@@ -8,7 +8,9 @@ const ENDED: ReadonlySet<string> = new Set(['exited', 'dead', 'removing']);
 /** Placeholder result for an unhealthy container that has no recorded health checks. */
 const NO_OUTPUT: HealthResult = { exitCode: 1, output: '' };
 
-/** Observed state of one task's container, built from the engine's events and inspect responses. */
+/**
+ * Observed state of one task's container, built from Docker Engine events and inspect responses.
+ */
 export class DockerTask {
   readonly id: string;
   /** Name of both the task and its container. */
@@ -17,11 +19,11 @@ export class DockerTask {
   readonly ended: Promise<TaskExit>;
   /** Id of the container. Undefined until the container is created or found. */
   containerId: string | undefined;
-  /** Ids of the cluster networks that the task holds in the engine. */
+  /** Ids of the overlay networks whose Docker networks the task still uses. */
   networkIds: readonly string[] = [];
   /**
-   * True if the task's resources still need releasing. The release is retried when the engine
-   * reconnects.
+   * True if the task's secret files and networks still have to be released. The release is retried
+   * when the Docker Engine reconnects.
    */
   isReleasePending = false;
   readonly #clock: Clock;
@@ -30,8 +32,8 @@ export class DockerTask {
   #state: RunState | undefined;
   #end: (exit: TaskExit) => void = () => {};
   /**
-   * Callbacks that wait for the next state change. BOUNDED by the task's log readers and one health
-   * watch; emptied at every change.
+   * Callbacks that wait for the container's next state change. BOUNDED by the task's log readers
+   * and one health monitor; emptied at every change.
    */
   #waiting: (() => void)[] = [];
 
@@ -49,25 +51,25 @@ export class DockerTask {
     return this.#isStarted;
   }
 
-  /** True if the container has exited or the task was abandoned. */
+  /** True if the task's container has exited, or the agent has stopped tracking the task. */
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
 
-  /** Container state that the engine last reported. */
+  /** Container state that the Docker Engine last reported. */
   get state(): RunState | undefined {
     return this.#state;
   }
 
   /**
-   * Marks the task as started without confirmation from the engine, for example after an agent
-   * restart.
+   * Marks the task as started without confirmation from the Docker Engine, for example after an
+   * agent restart.
    */
   assumeStarted(): void {
     this.#isStarted = true;
   }
 
-  /** Updates the task from the container state that the engine reported. */
+  /** Updates the task from the container state that the Docker Engine reported. */
   observe(state: RunState): void {
     this.#state = state;
     this.containerId = state.id;
@@ -112,8 +114,8 @@ export class DockerTask {
         check();
       });
     return {
-      // The watch may begin while the engine is unreachable. A container that turns out to have no
-      // health check counts as healthy.
+      // Health monitoring may begin while the Docker Engine is unreachable. A container that turns
+      // out to have no health check counts as healthy.
       healthy: until(() => (this.#isHealthy() ? true : undefined)).then(() => undefined),
       unhealthy: until(() => this.#unhealthy()),
       close: () => {

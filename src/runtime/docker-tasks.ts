@@ -7,7 +7,7 @@ import { nodeLabels, TASK_LABEL } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
 import { EngineAvailability } from './engine-availability.ts';
 
-/** Maximum number of containers that are inspected, released or removed concurrently. */
+/** Maximum number of containers that the agent inspects, cleans up or removes concurrently. */
 const CONCURRENCY_MAX = 16;
 
 export interface DockerTasksDeps {
@@ -16,8 +16,7 @@ export interface DockerTasksDeps {
   readonly client: Pick<RunClient, 'inspect' | 'list' | 'remove'>;
   readonly watcher: Pick<EngineWatcher, 'follow'>;
   /**
-   * Callback that runs after every connection to the engine, once all container states are
-   * refreshed.
+   * Called after every connection to the Docker Engine, once all container states are refreshed.
    */
   readonly onConnected: () => Promise<void>;
 }
@@ -28,10 +27,10 @@ export interface DockerOwner {
   readonly nodeId: string;
 }
 
-/** Tracks this node's container tasks and updates them from the engine's events. */
+/** Tracks this node's container tasks and updates them from Docker Engine events. */
 export class DockerTasks {
   /**
-   * Availability of the engine. The engine counts as available once it is connected and all
+   * Availability of the Docker Engine. The engine counts as available once it is connected and all
    * container states are refreshed.
    */
   readonly availability: EngineAvailability = new EngineAvailability();
@@ -47,8 +46,8 @@ export class DockerTasks {
   }
 
   /**
-   * Subscribes to the engine's events. Start tracking all known tasks first, because each
-   * connection to the engine removes the containers of untracked tasks.
+   * Subscribes to Docker Engine events. Register all known tasks first, because each connection to
+   * the engine removes the containers of unregistered tasks.
    */
   follow(): void {
     this.#unfollow = this.#deps.watcher.follow({
@@ -58,7 +57,7 @@ export class DockerTasks {
     });
   }
 
-  /** Unsubscribes from the engine's events and stops tracking all tasks. */
+  /** Unsubscribes from Docker Engine events and stops tracking all tasks. */
   async close(): Promise<void> {
     this.availability.close();
     await this.#unfollow?.();
@@ -74,7 +73,10 @@ export class DockerTasks {
     return this.#tasks.get(taskId);
   }
 
-  /** Returns the tracked task for an assignment. Starts tracking the task if it is new. */
+  /**
+   * Returns the object that tracks an assigned task's container, and creates the object for a new
+   * task.
+   */
   open({ id, name, attachments }: TaskAssignment): DockerTask {
     const known = this.#tasks.get(id);
     if (known !== undefined) return known;
@@ -106,8 +108,8 @@ export class DockerTasks {
   }
 
   /**
-   * Refreshes all tasks after a connection to the engine, then removes the containers of unknown
-   * tasks.
+   * Refreshes all container states after connecting to the Docker Engine, then removes the
+   * containers of unknown tasks.
    */
   async #connected(): Promise<void> {
     const { client, log } = this.#deps;

@@ -2,48 +2,48 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { EngineError } from '../io/engine.ts';
 
 /**
- * Delay before retrying a call that could not reach the engine. The disconnect may not have been
- * detected yet.
+ * Delay before retrying an API call that could not reach the Docker Engine. The agent may not have
+ * noticed the outage yet.
  */
 const RETRY_DELAY_MS = 200;
 
-/** Limits on the wait for an unreachable engine. */
+/** Timeout and abort signal for a call that waits for an unreachable Docker Engine. */
 export interface WaitOptions {
-  /** Maximum total wait, in milliseconds. Default: unlimited. */
+  /** Maximum total time to wait for the Docker Engine, in milliseconds. Default: unlimited. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
 }
 
-/** Tracks whether the engine is reachable, and holds back engine calls during an outage. */
+/** Tracks whether the Docker Engine is reachable, and delays API calls during an outage. */
 export class EngineAvailability {
   #isAvailable = false;
   #isClosed = false;
   /**
-   * Callbacks that wait for the availability to change. BOUNDED by the tasks of this node; emptied
-   * at every change.
+   * Callbacks that wait for the Docker Engine to become reachable or unreachable. BOUNDED by the
+   * tasks of this node; emptied at every change.
    */
   #waiting: (() => void)[] = [];
 
-  /** True if the engine was reachable at the last update. */
+  /** True if the Docker Engine was last known to be reachable. */
   get isAvailable(): boolean {
     return this.#isAvailable;
   }
 
-  /** Records whether the engine is reachable. */
+  /** Records whether the Docker Engine is reachable. */
   set(isAvailable: boolean): void {
     this.#isAvailable = isAvailable;
     this.#wake();
   }
 
-  /** Rejects all waiting and future calls. */
+  /** Rejects all waiting and future calls to the Docker Engine. */
   close(): void {
     this.#isClosed = true;
     this.#wake();
   }
 
   /**
-   * Runs `calls` once the engine is available, and retries if the engine becomes unreachable. The
-   * calls must be idempotent.
+   * Runs Docker API calls once the Docker Engine is reachable, and retries them after an outage.
+   * The calls must be idempotent.
    *
    * @throws {EngineError} if the outage exceeds the timeout, or after
    *   {@link EngineAvailability.close}
@@ -66,7 +66,7 @@ export class EngineAvailability {
   }
 
   /**
-   * Waits until the engine is available.
+   * Waits until the Docker Engine is reachable.
    *
    * @returns false if `timeoutMs` passes first
    */
@@ -77,7 +77,7 @@ export class EngineAvailability {
     );
   }
 
-  /** Resolves once the engine has been unreachable for `timeoutMs`. */
+  /** Resolves once the Docker Engine has been unreachable for `timeoutMs`. */
   async waitForOutage(timeoutMs: number): Promise<void> {
     for (;;) {
       if (!this.#isAvailable && !(await this.waitUntilAvailable(timeoutMs))) return;
@@ -86,8 +86,8 @@ export class EngineAvailability {
   }
 
   /**
-   * Waits until the engine is available, and returns the time waited in milliseconds. Throws on
-   * timeout, abort or close.
+   * Waits until the Docker Engine is reachable, and returns the time waited in milliseconds. Throws
+   * on timeout, abort or close.
    */
   async #wait(timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
     const startMs = performance.now();

@@ -14,19 +14,19 @@ import {
 import { RuntimeError, type TaskExit } from './task-runtime.ts';
 
 /**
- * Interval between liveness checks of a task's process. The checks detect an exit that a killed
- * supervisor could not record.
+ * Interval between checks that a task's process is alive. The checks detect an exit even if the
+ * supervising shell was killed.
  */
 const LIVENESS_INTERVAL_MS = 1_000;
 
 /**
- * Timeout for the exit file to appear after both the task and its supervisor have exited. The
- * timeout expires just before the next liveness check.
+ * Timeout for a task's exit code file to appear after the task and its supervising shell have
+ * exited. The timeout expires just before the next liveness check.
  */
 const EXIT_FILE_GRACE_MS = 900;
 /**
- * Timeout for a running supervisor to write the exit file. The write takes milliseconds, or seconds
- * on an overloaded host.
+ * Timeout for a task's supervising shell to write the exit code to a file. The write takes
+ * milliseconds, or seconds on an overloaded host.
  */
 const SUPERVISOR_GRACE_MS = 10_000;
 
@@ -36,15 +36,18 @@ const SUPERVISOR_GRACE_MS = 10_000;
  */
 const OUTPUT_GRACE_MS = 200;
 /**
- * Timeout for a task's last output to reach the output files. The timeout guards against a hung
- * disk.
+ * Timeout for an exited task's remaining stdout and stderr to reach the disk. The timeout guards
+ * against a hung disk.
  */
 const OUTPUT_TIMEOUT_MS = 10_000;
 
-/** Interval between checks for the supervisor's exit while it writes a task's last output. */
+/**
+ * Interval between checks whether a task's supervising shell has written the remaining output and
+ * exited.
+ */
 const OUTPUT_POLL_INTERVAL_MS = 5;
 
-/** Interval between reads of the `process` file, in case the directory watch misses an event. */
+/** Interval between reads of a starting task's pid file, in case inotify misses an event. */
 const FALLBACK_POLL_INTERVAL_MS = 1_000;
 
 /**
@@ -54,14 +57,14 @@ const FALLBACK_POLL_INTERVAL_MS = 1_000;
 const START_POLL_INTERVAL_MS = 5;
 
 /**
- * Detects the exit of a task's process, even if a previous agent started the process.
- * {@link ExitWatch.check} detects a recorded exit at once. Polling detects the exit within seconds
- * if the supervisor was killed.
+ * Detects the exit of a task's process, even across an agent restart. {@link ExitWatch.check} finds
+ * the exit code that the task's supervising shell wrote. If that shell was killed, polling detects
+ * the exit within seconds.
  */
 export class ExitWatch {
   /**
-   * Promise that resolves when the process has exited. Never rejects, and stays pending after
-   * {@link ExitWatch.close}.
+   * Promise that resolves when the task's process has exited. Never rejects, and stays pending
+   * after {@link ExitWatch.close}.
    */
   readonly exit: Promise<TaskExit>;
   readonly #clock: Clock;
@@ -83,11 +86,11 @@ export class ExitWatch {
   }
 
   /**
-   * Checks whether the process has exited. Call this method on every change in the task's state
-   * directory.
+   * Checks whether the task's process has exited. Call this method on every change in the task's
+   * state directory.
    */
   async check(): Promise<void> {
-    // The supervisor writes the exit file only after the process has exited.
+    // The supervising shell writes the exit code file only after the task's process has exited.
     if (this.#isClosed || (await isRunning(this.#identity))) return;
     const exit = await readExit(this.#directory);
     if (exit === undefined) await this.#onGoneSilently();
@@ -116,7 +119,7 @@ export class ExitWatch {
 }
 
 /**
- * Reads the identity of a task's process from the task's state directory.
+ * Reads the pid, start time and boot id of a task's process from the task's state directory.
  *
  * @returns undefined if the task never started
  */
@@ -138,8 +141,8 @@ export async function readExit(directory: string): Promise<TaskExit | undefined>
 }
 
 /**
- * Waits until all output of an exited task is in the output files. The supervisor's exit signals
- * that moment.
+ * Waits until all stdout and stderr of an exited task is in its output files. The task's
+ * supervising shell exits at that moment.
  *
  * @param directory - State directory of the task.
  * @param killAll - Kills the task's remaining processes, which may hold the output pipes open.
@@ -158,12 +161,12 @@ export async function awaitLastOutput(
 }
 
 /**
- * Waits for a supervisor to write the `process` file, and returns the identity of the task's
- * process.
+ * Waits for a task's supervising shell to write the pid file. Returns the pid, start time and boot
+ * id of the task's process.
  *
  * @param directory - State directory of the task, watched by `watcher`.
- * @param ended - Resolves when the supervisor has exited.
- * @throws {RuntimeError} if the supervisor exits without writing the file
+ * @param ended - Resolves when the supervising shell has exited.
+ * @throws {RuntimeError} if the shell exits without writing the file
  */
 export async function awaitProcess(
   directory: string,
@@ -175,7 +178,8 @@ export async function awaitProcess(
     hasEnded = true;
   });
   for (;;) {
-    // Subscribe before reading, because the file may appear between the read and the wait.
+    // Subscribe to directory changes before reading the pid file, because the file may appear
+    // between the read and the wait.
     const change = new Promise<void>((resolve) => watcher.once('change', () => resolve()));
     const wasEnded = hasEnded;
     const identity = await readProcessFile(directory);
@@ -183,7 +187,7 @@ export async function awaitProcess(
     if (wasEnded) {
       throw new RuntimeError({ code: 'START_FAILED', reason: 'its supervisor exited early' });
     }
-    // The timer covers an event that the directory watch misses.
+    // Also poll for the pid file, in case inotify misses an event.
     const pollTimer = delay(FALLBACK_POLL_INTERVAL_MS);
     await Promise.race([change, ended, pollTimer]);
   }
@@ -202,8 +206,8 @@ export async function awaitEntry(
 ): Promise<boolean> {
   for (const kind of kinds) {
     const host = await readlink(`/proc/self/ns/${kind}`);
-    // The wait is BOUNDED, because the commands of confinedLaunch() either enter the namespace or
-    // exit. The loop polls because Linux has no event for setns(2).
+    // Poll, because Linux has no event for setns(2). The wait is BOUNDED, because the task's
+    // launcher either enters the namespace or exits.
     while ((await readlink(`/proc/${identity.pid}/ns/${kind}`).catch(() => host)) === host) {
       if (!(await isRunning(identity))) return false;
       await delay(START_POLL_INTERVAL_MS);

@@ -25,20 +25,23 @@ export interface HealthWatchDeps {
 /** Result of one health check. */
 export interface CheckResult {
   /**
-   * Exit code of the check; 0 means healthy. Undefined if the check timed out, was killed or could
-   * not start.
+   * Exit code of the health check; 0 means healthy. Undefined if the check timed out, was killed or
+   * could not start.
    */
   readonly exitCode: number | undefined;
   /**
-   * Output of the check, or the reason why it did not finish. BOUNDED by
+   * Output of the health check, or the reason why it did not finish. BOUNDED by
    * {@link CHECK_OUTPUT_BYTES_MAX}.
    */
   readonly output: string;
-  /** Start time of the check, on the agent's monotonic clock. */
+  /** Start time of the health check, on the agent's monotonic clock. */
   readonly startedAtMs: number;
 }
 
-/** Health status of a task. A task is `starting` until a check succeeds or too many checks fail. */
+/**
+ * Health status of a task. A task is `starting` until a health check succeeds or too many checks
+ * fail.
+ */
 export type Health = 'starting' | 'healthy' | 'unhealthy';
 
 /** Runs a task's health check periodically until the task is unhealthy. Checks never overlap. */
@@ -64,7 +67,7 @@ export class HealthWatch implements TaskHealth {
     void this.#watch();
   }
 
-  /** Kills the running check and schedules no further checks. */
+  /** Kills the running health check and schedules no further checks. */
   close(): void {
     this.#closed.abort();
   }
@@ -103,7 +106,9 @@ export class HealthWatch implements TaskHealth {
     }
   }
 
-  /** Formats the output of a check that timed out, in moby's wording (`daemon/health.go`). */
+  /**
+   * Formats the output of a health check that timed out, in moby's wording (`daemon/health.go`).
+   */
   #timeoutOutput(output: string): string {
     const late = `Health check exceeded timeout (${this.#deps.timeoutMs / 1_000}s)`;
     return output === '' ? late : `${late}: ${output}`;
@@ -119,13 +124,13 @@ export class HealthState {
   readonly #taskStartedAtMs: number;
   #health: Health;
   #failures = 0;
-  /** Latest check results. BOUNDED by RESULTS_MAX. */
+  /** Latest health check results. BOUNDED by RESULTS_MAX. */
   #results: readonly CheckResult[] = [];
 
   /**
-   * @param taskStartedAtMs - Start time of the task on the monotonic clock. Negative if the task is
-   *   older than the clock.
-   * @param isHealthy - True if a check already succeeded under a previous agent.
+   * @param taskStartedAtMs - Start time of the task on the agent's monotonic clock. Negative if the
+   *   task started before that clock's origin.
+   * @param isHealthy - True if a health check succeeded before the agent restarted.
    */
   constructor(check: HealthCheckAssignment, taskStartedAtMs: number, isHealthy: boolean) {
     this.#check = check;
@@ -137,14 +142,14 @@ export class HealthState {
     return this.#health;
   }
 
-  /** Latest check results, oldest first. */
+  /** Latest health check results, oldest first. */
   get results(): readonly CheckResult[] {
     return this.#results;
   }
 
   /**
-   * Returns the delay before the next check. The delay counts from the task's start or from the end
-   * of the previous check.
+   * Returns the delay before the next health check. The delay counts from the task's start or from
+   * the end of the previous check.
    */
   intervalMs(nowMs: number): number {
     const { intervalMs, startIntervalMs } = this.#check;
@@ -152,8 +157,8 @@ export class HealthState {
   }
 
   /**
-   * Records a check result. Failures during the start period do not count. The first success ends
-   * the start period.
+   * Records a health check result. Failures during the start period do not count. The first success
+   * ends the start period.
    */
   record(result: CheckResult): void {
     this.#results = [...this.#results, result].slice(-RESULTS_MAX);

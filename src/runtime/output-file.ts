@@ -2,24 +2,29 @@ import { type FileHandle, open, rm, truncate } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
 import type { RunCommand } from '../io/process.ts';
 
-/** Maximum line length, as in Docker (16 KiB). Longer lines are split into pieces of this size. */
+/**
+ * Maximum length of a line in a task's log, as in Docker (16 KiB). Longer lines are split into
+ * pieces of this size.
+ */
 const LINE_BYTES_MAX = 16 * 1024;
 
 const READ_CHUNK_BYTES = 64 * 1024;
 
 /**
- * Minimum amount of consumed output to deallocate at once. Each deallocation spawns fallocate(1).
+ * Minimum amount of already read task output to free at once by hole punching. Each hole spawns
+ * fallocate(1).
  */
 const DISCARD_STEP_BYTES = 4 * 1024 * 1024;
 
 /**
- * Maximum unread output. A larger backlog is dropped, so that a fast writer cannot fill the disk.
+ * Maximum amount of task output that the agent has not read yet. A larger backlog is dropped, so
+ * that a fast writer cannot fill the disk.
  */
 const BACKLOG_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
- * Maximum apparent file size before the file is truncated. ext4 limits a file to 16 TiB, holes
- * included.
+ * Maximum apparent size of a task's sparse stdout or stderr file before it is truncated. ext4
+ * limits a file to 16 TiB, holes included.
  */
 const FILE_BYTES_MAX = 1024 ** 4;
 
@@ -27,7 +32,7 @@ const FILE_BYTES_MAX = 1024 ** 4;
 export interface OutputLine {
   readonly line: string;
   readonly partial: boolean;
-  /** File offset after the line and its newline. */
+  /** Offset in the task's stdout or stderr file just after this line and its newline. */
   readonly endBytes: number;
 }
 
@@ -44,10 +49,11 @@ export class OutputFile {
   readonly #path: string;
   #file: FileHandle | undefined;
   /**
-   * File offset of the next read. `#rest` holds the bytes between `recordedBytes` and this offset.
+   * Offset of the next read in the task's stdout or stderr file. The bytes before it may include a
+   * buffered, unfinished line.
    */
   #readBytes = 0;
-  /** Unfinished last line, shorter than LINE_BYTES_MAX. */
+  /** Last line of the task's output that has no newline yet. Shorter than LINE_BYTES_MAX. */
   #rest: Buffer = Buffer.alloc(0);
   #discardedBytes = 0;
   #canPunch = true;
@@ -58,19 +64,23 @@ export class OutputFile {
     this.#path = path;
   }
 
-  /** File offset up to which {@link OutputFile.read} has returned lines. */
+  /**
+   * Offset in the task's stdout or stderr file up to which {@link OutputFile.read} has returned
+   * lines.
+   */
   get recordedBytes(): number {
     return this.#readBytes - this.#rest.length;
   }
 
-  /** Resumes reading at the offset that a previous agent reached. */
+  /** Resumes reading a task's output file at the offset reached before the agent restarted. */
   resumeAt(recordedBytes: number): void {
     this.#readBytes = recordedBytes;
-    this.#discardedBytes = 0; // The previous agent may not have deallocated its consumed output.
+    this.#discardedBytes = 0; // Output that was read before the agent restarted may still occupy disk space.
   }
 
   /**
-   * Moves the read offset back to `recordedBytes`, after a failure to save the lines that follow.
+   * Moves the read offset of a task's output file back, so that lines that could not be saved are
+   * read again.
    */
   rewind(recordedBytes: number): void {
     this.#readBytes = recordedBytes;
@@ -78,7 +88,7 @@ export class OutputFile {
   }
 
   /**
-   * Reads the next lines.
+   * Reads the next lines of a task's stdout or stderr file.
    *
    * @param isFinal - True if all writers have exited. An unfinished last line then counts as
    *   complete.
@@ -100,7 +110,7 @@ export class OutputFile {
   }
 
   /**
-   * Frees the disk space of the output that was already read.
+   * Frees the disk space of the task output that the agent has already read.
    *
    * @param stepBytes - Minimum number of bytes to free. Below this amount the call does nothing.
    */
@@ -140,7 +150,7 @@ export class OutputFile {
 
   async #open(): Promise<FileHandle | undefined> {
     this.#file ??= await open(this.#path, 'r').catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return undefined; // The task has not started, or its log is finished.
+      if (error.code === 'ENOENT') return undefined; // The output file does not exist before the task starts, or after all its output is in the task's log.
       throw error;
     });
     return this.#file;
@@ -149,7 +159,8 @@ export class OutputFile {
   async #fitToSize(file: FileHandle): Promise<void> {
     const { size } = await file.stat();
     if (size < this.#readBytes) {
-      // A task that writes to the file directly can truncate it, for example with `> /dev/stdout`.
+      // A task that writes directly to its output file can truncate the file, for example with `>
+      // /dev/stdout`.
       this.#readBytes = 0;
       this.#discardedBytes = 0;
       this.#rest = Buffer.alloc(0);

@@ -75,7 +75,7 @@ export interface ProcessRuntimeOptions {
   readonly logLimits?: LogLimits;
 }
 
-/** Resources and process state of a prepared or adopted task. */
+/** Namespaces, log and process state of a task that runs as a host process. */
 interface TaskHandle {
   readonly directory: string;
   /** Name of the task's network namespace and of its cgroup. */
@@ -93,9 +93,9 @@ interface TaskHandle {
 /**
  * Runs tasks as host processes, each in its own network namespace.
  *
- * Tasks outlive the agent. A supervisor ({@link supervisorLaunch}) is each task's parent and writes
- * its output to files. The task's state directory holds everything that the next agent needs to
- * adopt the task.
+ * Tasks survive an agent restart. A supervising shell ({@link supervisorLaunch}) is each task's
+ * parent and writes its output to files. The task's state directory holds everything that a
+ * restarted agent needs to adopt the task.
  */
 export class ProcessRuntime implements TaskRuntime {
   readonly #clock: Clock;
@@ -150,8 +150,8 @@ export class ProcessRuntime implements TaskRuntime {
 
   async prepare(task: TaskAssignment): Promise<string> {
     await resolveTaskEnvironment(task, runCommand);
-    // Create the state directory first: after a crash, the next agent finds the namespace and the
-    // cgroup through the directory.
+    // Create the task's state directory first. After a crash, the agent finds the task's namespace
+    // and cgroup through that directory.
     const handle = await this.#open(task.id).catch((error: unknown) =>
       this.#throwStateError(error),
     );
@@ -227,8 +227,8 @@ export class ProcessRuntime implements TaskRuntime {
         const timer = delay(graceMs, undefined, { signal: grace.signal }).catch(() => {});
         await Promise.race([exit, timer]);
         grace.abort();
-        // Kill the main process directly, because #killAll() may miss a process that left the
-        // network namespace.
+        // Kill the task's main process by pid, because killing by network namespace misses a
+        // process that left the namespace.
         await signalProcess(identity, 'SIGKILL');
       }
     }
@@ -287,7 +287,7 @@ export class ProcessRuntime implements TaskRuntime {
   }
 
   #directory(taskId: string): string {
-    // The task id becomes part of a path and of a namespace name.
+    // Validate the task id, because it becomes part of a file path and of a network namespace name.
     invariant(
       /^[A-Za-z0-9_-]+$/.test(taskId),
       `a task id is a plain file name, not ${JSON.stringify(taskId)}`,
@@ -322,7 +322,7 @@ export class ProcessRuntime implements TaskRuntime {
       else if (!String(name).endsWith(PROBE_SUFFIX)) void handle.watch?.check();
       else if (existsSync(join(directory, String(name)))) log.noteDropped();
     });
-    // If the directory watch fails, ExitWatch still detects the task's exit by polling.
+    // If inotify fails on the task's directory, polling still detects the task's exit.
     handle.watcher.on('error', (error) => {
       this.#log.warn({ error, directory }, 'cannot watch a task directory');
     });
@@ -342,8 +342,8 @@ export class ProcessRuntime implements TaskRuntime {
   }
 
   /**
-   * Waits for the last output of an exited task. Returns `exit`, with `outOfMemory` set if the
-   * cgroup recorded an OOM kill.
+   * Waits until an exited task's remaining output is written. Returns the exit status, with
+   * `outOfMemory` set if the cgroup recorded an OOM kill.
    */
   async #completeExit(handle: TaskHandle, exit: TaskExit): Promise<TaskExit> {
     if (!(await awaitLastOutput(handle.directory, () => this.#killAll(handle)))) {
@@ -356,7 +356,8 @@ export class ProcessRuntime implements TaskRuntime {
 }
 
 /**
- * Checks that the disk has space for a supervisor's state, by writing and deleting one block.
+ * Checks that the disk has space for a task's pid and exit code files, by writing and deleting one
+ * block.
  *
  * @throws {Error} the operating system's error, such as ENOSPC
  */
@@ -371,10 +372,7 @@ function releaseConfinement(handle: TaskHandle): void {
   handle.confinement = undefined;
 }
 
-/**
- * Returns a task's start time in epoch milliseconds, which is the mtime of the supervisor's
- * `process` file.
- */
+/** Returns a task's start time in epoch milliseconds, which is the mtime of the task's pid file. */
 function startedAtMs(directory: string): number {
   return statSync(join(directory, PROCESS_FILE)).mtimeMs;
 }

@@ -30,7 +30,10 @@ export class SecretStore {
    */
   #state: 'unknown' | 'ready' | 'removed' = 'unknown';
 
-  /** @param directory - Subdirectory of the run directory, used only by this store. */
+  /**
+   * @param directory - Directory under the agent's run directory that holds only secret and config
+   *   files.
+   */
   constructor(deps: SecretStoreDeps, directory: string) {
     this.#deps = deps;
     this.#directory = directory;
@@ -43,11 +46,14 @@ export class SecretStore {
     return this.#contents.get(id);
   }
 
-  /** Loads the files that a previous agent wrote. Call this method once, before any other. */
+  /**
+   * Loads the secrets and configs that were saved before the agent restarted. Call this method
+   * once, before any other.
+   */
   async loadSaved(): Promise<void> {
     for (const name of await readdir(this.#directory).catch(() => [])) {
       const data = await readFile(join(this.#directory, name)).catch(() => undefined);
-      // A half-written file ends in `.new`, so its name is not a valid id.
+      // Skip half-written secret files: their names end in `.new`, so they are not valid ids.
       if (data !== undefined && isId(name)) this.#contents.set(name, data);
     }
   }

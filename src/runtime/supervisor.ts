@@ -1,8 +1,14 @@
 import { type ProcessIdentity, SYSTEM_PATH } from '../io/process.ts';
 
-/** Suffix of the files that a supervisor writes to test whether a full disk has space again. */
+/**
+ * Suffix of the file that a task's supervising shell writes to test whether a full disk has space
+ * again.
+ */
 export const PROBE_SUFFIX = '.probe';
-/** Line that the supervisor inserts into a task's output to mark dropped output. */
+/**
+ * Line that is inserted into a task's output where output was dropped because the disk was full or
+ * read-only.
+ */
 export const DROPPED_LINE = 'weft: output is missing here: the disk was full or read-only';
 
 /**
@@ -74,10 +80,7 @@ printf '%03d\\n' "$code" 1<>"$state/exit.new"
 wait "$out" "$err"
 `;
 
-/**
- * Name of the file in a task's state directory that identifies the task's process. See
- * {@link parseProcessFile}.
- */
+/** Name of a task's pid file, in the task's state directory. See {@link parseProcessFile}. */
 export const PROCESS_FILE = 'process';
 /**
  * Name of the file in a task's state directory that holds the exit code. See {@link parseExitFile}.
@@ -93,23 +96,27 @@ shift
 exec "$@"
 `;
 
-/** Shell script that closes {@link MOUNT_NAMESPACE_FD}, then executes a command. */
+/**
+ * Shell script that closes the inherited file descriptor of the task's mount namespace, then
+ * executes a command.
+ */
 const CLOSE_NAMESPACE_SCRIPT = 'exec "$@" 5<&-';
 
 /**
- * File descriptor of the task's mount namespace, if the task has one. Descriptors 3 and 4 are the
- * read ends of the output pipes.
+ * Number of the file descriptor through which a starting task inherits its mount namespace.
+ * Descriptors 3 and 4 are the read ends of the output pipes.
  */
 const MOUNT_NAMESPACE_FD = 5;
 /**
- * Value of {@link ConfinedCommand.mountNamespace} for a process that inherits the namespace as
- * {@link MOUNT_NAMESPACE_FD}.
+ * Path of the task's mount namespace for a process that inherits the namespace as a file
+ * descriptor.
  */
 export const INHERITED_MOUNT_NAMESPACE: string = `/proc/self/fd/${MOUNT_NAMESPACE_FD}`;
 
 /**
- * Pattern that splits a variable into pieces of at most 30,000 characters, each of up to 4 bytes.
- * Linux refuses a variable above 128 KiB, including its name (execve(2), MAX_ARG_STRLEN).
+ * Pattern that splits an environment variable into pieces of at most 30,000 characters, each of up
+ * to 4 bytes. Linux refuses a variable above 128 KiB, including its name (execve(2),
+ * MAX_ARG_STRLEN).
  */
 const VARIABLE_PIECE = /.{1,30000}/gsu;
 
@@ -135,7 +142,10 @@ export interface ConfinedCommand {
   readonly env: Readonly<Record<string, string>>;
 }
 
-/** A command for the supervisor to start, with the task's state directory. */
+/**
+ * Command of a task's main process, with the directory in which its pid, output and exit code are
+ * saved.
+ */
 export interface SupervisedCommand extends ConfinedCommand {
   readonly stateDirectory: string;
 }
@@ -172,8 +182,8 @@ export interface SupervisorLaunch {
 }
 
 /**
- * Builds the command line of a supervisor. `setsid` gives the task its own process group, so that
- * one signal can kill all its processes.
+ * Builds the command line of the shell that supervises a task. `setsid` gives the task its own
+ * process group, so that one signal can kill all its processes.
  */
 export function supervisorLaunch(
   tools: SupervisorTools,
@@ -235,8 +245,8 @@ export function confinedLaunch(tools: SupervisorTools, command: ConfinedCommand)
 }
 
 /**
- * Wraps a task's variables so that they cannot affect the programs that launch the task. For
- * example, `LD_PRELOAD=x` becomes the value of `WEFT_0`.
+ * Wraps a task's environment variables so that they cannot affect the programs that launch the
+ * task. For example, `LD_PRELOAD=x` becomes the value of `WEFT_0`.
  *
  * `env --split-string` later expands `${WEFT_0}` to one operand, regardless of its content. Every
  * name and value thus arrives unchanged. Neither appears on a command line, which every user of the
@@ -270,8 +280,8 @@ function groupOptions({ gid, groups }: Credentials): readonly string[] {
 }
 
 /**
- * Parses the identity of the task's process from the `process` file. Returns undefined if the file
- * is incomplete.
+ * Parses the pid, start time and boot id of a task's process from its pid file. Returns undefined
+ * if the file is incomplete.
  */
 export function parseProcessFile(text: string): ProcessIdentity | undefined {
   const [pid, startTicks, bootId = ''] = text.trim().split(' ');
@@ -281,9 +291,10 @@ export function parseProcessFile(text: string): ProcessIdentity | undefined {
 }
 
 /**
- * Parses the identity of the supervisor from the `process` file.
+ * Parses the pid, start time and boot id of a task's supervising shell from the task's pid file.
  *
- * @returns undefined for an older supervisor, whose task writes directly to the output files
+ * @returns undefined if an older weft started the task, which then writes directly to its output
+ *   files
  */
 export function parseSupervisor(text: string): ProcessIdentity | undefined {
   const [, , bootId = '', pid, startTicks] = text.trim().split(' ');
@@ -291,7 +302,7 @@ export function parseSupervisor(text: string): ProcessIdentity | undefined {
   return identity.pid > 0 && Number.isInteger(identity.startTicks) ? identity : undefined;
 }
 
-/** Parses the exit code from the `exit` file. Returns undefined if the file is incomplete. */
+/** Parses a task's exit code from its `exit` file. Returns undefined if the file is incomplete. */
 export function parseExitFile(text: string): number | undefined {
   return /^\d+\n$/.test(text) ? Number(text) : undefined;
 }

@@ -29,8 +29,8 @@ const HOST_RESOLVERS = ['/run/systemd/resolve', '/run/nscd'];
 const RESOLVER_FILE = 'resolv.conf';
 
 /**
- * Maximum number of rounds of SIGKILL. A killed process exits within a scheduler tick, but a
- * process in uninterruptible sleep may never exit.
+ * Maximum number of times that SIGKILL is sent to a task's remaining processes. A killed process
+ * exits within a scheduler tick, but a process in uninterruptible sleep may never exit.
  */
 const KILL_ROUNDS_MAX = 50;
 const KILL_ROUND_MS = 20;
@@ -109,8 +109,8 @@ export class Confiner {
   }
 
   /**
-   * Validates a task's ulimits by applying each to a test process. The kernel's decision depends on
-   * more than the values.
+   * Validates a task's ulimits by applying each to a test process. Only the kernel can tell whether
+   * this host allows a limit.
    */
   async #tryUlimits(task: TaskAssignment): Promise<void> {
     for (const ulimit of task.ulimits ?? []) {
@@ -146,7 +146,7 @@ export class Confiner {
     return files.length > 0 || existsSync(join(directory, RESOLVER_FILE));
   }
 
-  /** Returns the {@link Confinement.groupFiles} of a task that is already confined. */
+  /** Returns the files through which a process joins the existing cgroups of a task. */
   async groupFiles(task: TaskAssignment, group: string): Promise<readonly string[]> {
     if (task.limits === undefined) return [];
     return (await this.groups).files(group, task.limits);
@@ -162,8 +162,8 @@ export class Confiner {
     const groups = await this.groups;
     for (const group of await groups.list()) {
       const taskId = group.slice(prefix.length);
-      // Another agent's prefix may extend this prefix. Task ids contain no hyphen, so the pattern
-      // excludes that agent's cgroups.
+      // Skip the cgroups of another agent whose name prefix is longer, such as `weft-b-`. Task ids
+      // never contain a hyphen.
       const isOwn = group.startsWith(prefix) && /^[A-Za-z0-9]+$/.test(taskId);
       if (!isOwn || taskIds.includes(taskId)) continue;
       await killTask({ netns: group, group }, groups);
@@ -171,7 +171,10 @@ export class Confiner {
     }
   }
 
-  /** Stops the helper that creates mount namespaces. Existing cgroups and namespaces remain. */
+  /**
+   * Stops the helper that creates the tasks' mount namespaces. Existing cgroups and namespaces
+   * remain.
+   */
   async close(): Promise<void> {
     await this.#opener.close();
   }
@@ -195,8 +198,8 @@ export class Confiner {
   }
 
   /**
-   * Builds the task's resolv.conf. Saves a copy in the state directory, from which
-   * {@link Confiner.hasMounts} detects the mount namespace.
+   * Builds the task's resolv.conf. Also saves a copy in the task's state directory, as evidence
+   * that the task has its own mount namespace.
    *
    * @returns undefined if the task uses the host's file, or if a secret or config provides
    *   /etc/resolv.conf

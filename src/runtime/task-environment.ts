@@ -89,8 +89,8 @@ async function requireExecutable(command: string, path: string, directory: strin
 export function taskVariables(task: TaskAssignment, home: string): Record<string, string> {
   const given = task.env.map((line): [string, string] => {
     const at = line.indexOf('=');
-    // In Docker, a bare NAME inherits the caller's value. Here the value is empty, so that the
-    // agent's variables never leak.
+    // In Docker, an environment entry without `=` inherits the caller's value. Here its value is
+    // empty, so that the agent's variables never leak.
     return at < 0 ? [line, ''] : [line.slice(0, at), line.slice(at + 1)];
   });
   return {
@@ -155,7 +155,8 @@ async function getent(
 }
 
 /**
- * Finds the POSIX, util-linux and coreutils programs that a supervisor needs.
+ * Finds the paths of the POSIX, util-linux and coreutils programs needed to start and supervise a
+ * task.
  *
  * @throws {RuntimeError} if a program is missing
  */

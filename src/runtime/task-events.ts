@@ -1,6 +1,6 @@
 import type { TaskExit, TaskHealth, TaskRuntime, UnhealthyTask } from './task-runtime.ts';
 
-/** An event in the life of a started task. */
+/** Event of a started task: its exit, a change of health, or the loss of a network interface. */
 export type TaskEvent =
   | { readonly kind: 'ended'; readonly exit: TaskExit }
   | { readonly kind: 'healthy' }
@@ -17,14 +17,17 @@ export class TaskEvents {
   readonly #health: TaskHealth | undefined;
   readonly #cutOff = Promise.withResolvers<TaskEvent>();
 
-  /** @param health - Health watch of the task. {@link TaskEvents.close} closes the watch. */
+  /**
+   * @param health - Monitor of the task's health checks. {@link TaskEvents.close} stops the
+   *   monitor.
+   */
   constructor(runtime: TaskRuntime, taskId: string, health: TaskHealth | undefined) {
     this.#ended = runtime.wait(taskId).then((exit) => ({ kind: 'ended', exit }));
     this.#health = health;
   }
 
   /**
-   * Waits for the task's next event.
+   * Waits until the task exits, changes its health status or loses a network interface.
    *
    * @param isHealthy - True if the task is already known to be healthy, which suppresses the
    *   `healthy` event.

@@ -11,7 +11,10 @@ import { assignedStatus, type TaskRecord } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
 import { TaskWorker } from './task-worker.ts';
 
-/** Runtimes of this node, keyed by the `runtime` field of a task assignment. */
+/**
+ * Task runtimes of this node (host process or Docker container), keyed by the `runtime` field of a
+ * task assignment.
+ */
 export type TaskRuntimes = Readonly<Partial<Record<TaskAssignment['runtime'], TaskRuntime>>>;
 
 export interface TaskExecutorDeps {
@@ -34,9 +37,12 @@ export interface TaskExecutorDeps {
  */
 export class TaskExecutor {
   readonly #deps: TaskExecutorDeps;
-  /** Task workers by task id. BOUNDED by the tasks that the leader assigns to this node. */
+  /**
+   * State machines of the tasks, by task id. BOUNDED by the tasks that the leader assigns to this
+   * node.
+   */
   readonly #workers = new Map<string, TaskWorker>();
-  /** Ids of the tasks in the latest assignments. */
+  /** Ids of the tasks that the leader currently assigns to this node. */
   #assignedIds: ReadonlySet<string> = new Set();
   #isClosed = false;
 
@@ -45,9 +51,9 @@ export class TaskExecutor {
   }
 
   /**
-   * Adopts the tasks of a previous agent, and kills and removes tasks that have no saved record.
-   * Resolves when every running task is reattached to its networks. Needs no manager. Call this
-   * method once, before any other.
+   * Adopts the saved tasks after an agent restart, and kills and removes any task that was not
+   * saved. Resolves when every running task is reattached to its networks. Needs no manager. Call
+   * this method once, before any other.
    */
   async restore(): Promise<void> {
     const records = await this.#deps.store.list();
@@ -68,7 +74,7 @@ export class TaskExecutor {
   }
 
   /**
-   * Sets the tasks of this node. Idempotent.
+   * Sets the tasks that the leader assigns to this node. Idempotent.
    *
    * @param tasks - Complete list of tasks. A known task that is not in the list is stopped and
    *   removed.
@@ -87,7 +93,9 @@ export class TaskExecutor {
     }
   }
 
-  /** Returns the latest status of every task, for the first report of a session. */
+  /**
+   * Returns the latest status of every task, for the first report after connecting to the leader.
+   */
   statuses(): readonly TaskStatusReport[] {
     return [...this.#workers.values()].map((worker) => worker.status);
   }
@@ -99,7 +107,7 @@ export class TaskExecutor {
     await Promise.all(removed);
   }
 
-  /** Yields the log records of a task. Yields nothing for an unknown task. */
+  /** Yields the log lines of a task. Yields nothing for an unknown task. */
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const runtime = this.#workers.get(taskId)?.runtime;
     if (runtime !== undefined) yield* runtime.logs(taskId, options);
@@ -123,7 +131,10 @@ export class TaskExecutor {
     this.#workers.get(taskId)?.cutOff();
   }
 
-  /** Stops managing all tasks and leaves them running. The caller must close the runtimes. */
+  /**
+   * Stops managing all tasks and leaves them running. The caller must close the process and Docker
+   * runtimes.
+   */
   close(): void {
     this.#isClosed = true;
     for (const worker of this.#workers.values()) worker.close();
@@ -140,8 +151,8 @@ export class TaskExecutor {
     const worker = new TaskWorker({ ...this.#deps, runtime }, record, adopted);
     const { id } = record.assignment;
     this.#workers.set(id, worker);
-    // The worker stays in the map until the task is removed, so that a task never has two workers.
-    // The worker also stays while the task is assigned, to preserve the final status.
+    // Keep a task's state machine until the task is removed, so that a task never has two. Also
+    // keep it while the leader still assigns the task, to preserve the final status.
     void worker.removed.then(() => {
       if (!this.#assignedIds.has(id)) this.#workers.delete(id);
     });

@@ -29,7 +29,10 @@ import {
   type TaskEnvironment,
 } from './task-environment.ts';
 
-/** Working directory of the launch programs that run as root. No task controls this directory. */
+/**
+ * Working directory of the helper programs that run as root while a task starts. No task controls
+ * this directory.
+ */
 const ROOT_DIRECTORY = '/';
 
 // Permission bits of one user class: owner, group or others (chmod(2)).
@@ -58,7 +61,7 @@ export class TaskLauncher {
   }
 
   /**
-   * Starts the task's supervisor, which outlives the agent.
+   * Starts a task under a supervising shell, which keeps running when the agent stops.
    *
    * @throws {RuntimeError} if this node lacks something that the task requires
    * @throws {Error} the operating system's error if the process cannot be spawned
@@ -89,7 +92,7 @@ export class TaskLauncher {
     try {
       const stdout = openPipe();
       const stderr = openPipe();
-      // The task's user must own the pipes to be able to reopen /dev/stdout and /dev/stderr.
+      // The task's user must own the output pipes to be able to reopen /dev/stdout and /dev/stderr.
       const { uid, gid } = common.credentials ?? { uid: 0, gid: 0 };
       for (const fd of [stdout.inlet, stderr.inlet]) fchownSync(fd, uid, gid);
       const namespace = hasMounts ? [mountNamespace] : [];
@@ -136,11 +139,11 @@ export class TaskLauncher {
       argv,
       groupFiles,
       mountNamespace,
-      // Use the main process's current directory, because the task may have created its own mount
-      // namespace.
+      // Enter the working directory through the task's `/proc/PID/cwd`, because the task may have
+      // created its own mount namespace.
       ...((await entersAsRoot(common)) ? { directoryOption: `--wd=/proc/${pid}/cwd` } : {}),
     });
-    // timeout(1) kills the command even if the agent dies first.
+    // timeout(1) kills the health check command even if the agent dies first.
     const limit = [tools.timeout, '--signal=KILL', String(Math.ceil(timeoutMs / 1_000) + 1)];
     return await runBounded([...limit, ...launch.argv], {
       directory: ROOT_DIRECTORY,

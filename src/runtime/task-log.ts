@@ -10,15 +10,16 @@ import type { LogOptions, LogRecord } from './task-runtime.ts';
 export const DEFAULT_LOG_LIMITS: LogLimits = { segmentBytesMax: 10_000_000, segmentsMax: 2 };
 
 /**
- * Delay that batches output before it is read. A busy task thus causes at most 50 reads per second.
+ * Delay before reading a task's new output, so that one read covers many writes. A busy task thus
+ * causes at most 50 reads per second.
  */
 const PUMP_DELAY_MS = 20;
 
-/** Interval between attempts to save output while the disk is full or read-only. */
+/** Interval between attempts to save a task's output while the disk is full or read-only. */
 const RETRY_INTERVAL_MS = 2_000;
 
 /**
- * Maximum size of a stored record: 16 KiB of text, at up to six bytes per character after JSON
+ * Maximum size of one stored log line: 16 KiB of text, at up to six bytes per character after JSON
  * escaping.
  */
 const LAST_RECORD_BYTES_MAX = 128 * 1024;
@@ -27,35 +28,41 @@ const STREAMS = ['stdout', 'stderr'] as const;
 
 const READ_CHUNK_BYTES = 256 * 1024;
 
-/** Disk limits of a task's log: the size of a segment file and the number of segments. */
+/**
+ * Rotation limits of a task's log: the maximum size of one log file, and the maximum number of
+ * files.
+ */
 export interface LogLimits {
   readonly segmentBytesMax: number;
   readonly segmentsMax: number;
 }
 
 /**
- * A log record as stored on disk. `read` holds the offsets in both output files at which reading
- * resumes.
+ * Line of a task's log as stored on disk. `read` holds the offsets in the task's stdout and stderr
+ * files at which reading resumes.
  */
 interface StoredRecord extends LogRecord {
   readonly read: readonly [stdoutBytes: number, stderrBytes: number];
 }
 
-/** A position between two log records. Segment numbers start at 1 and are never reused. */
+/**
+ * Position in a task's log: the number of a rotated log file and a byte offset. File numbers start
+ * at 1 and are never reused.
+ */
 interface Position {
   segment: number;
   offset: number;
 }
 
 /**
- * Stores and serves the log of a process task.
+ * Stores and serves the log of a task that runs as a host process.
  *
- * The supervisor writes the task's output to two plain files, so a stopped agent neither loses
- * output nor blocks the task. The agent moves the output into numbered segment files of JSON lines,
- * with a time and stream per record. The agent then deallocates the moved output, and deletes the
- * oldest segment when there are too many.
+ * The task's supervising shell writes stdout and stderr to two plain files. A stopped agent
+ * therefore neither loses output nor blocks the task. The agent moves the output into numbered log
+ * files (segments) of JSON lines, each line with its time and stream. The agent then frees the disk
+ * space of the moved output, and deletes the oldest segment when there are too many.
  *
- * Each record stores the read offsets of both output files. After a crash, the next agent therefore
+ * Each JSON line stores the read offsets of both output files. After a crash, the agent therefore
  * neither loses nor repeats a line.
  */
 export class TaskLog {
@@ -68,20 +75,25 @@ export class TaskLog {
   #segmentBytes = 0;
   #file: FileHandle | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /** Tail of the promise chain that serializes `pump`, `finish` and `close`. */
+  /**
+   * Promise of the last queued write or close of the task's log. Chaining onto this promise runs
+   * those operations one at a time.
+   */
   #tail: Promise<void> = Promise.resolve();
-  /** True if followers should expect no more records, because the log is finished or closed. */
+  /** True if the task's log gets no more lines, so that `logs --follow` can end. */
   #isOver = false;
   #isClosed = false;
-  /** True once the task has exited. An unfinished last line then counts as complete. */
+  /**
+   * True once the task has exited. A last output line without a newline then counts as complete.
+   */
   #isFinal = false;
-  /** True while saving records fails and is being retried. */
+  /** True while writes to the task's log file fail and are being retried. */
   #isRefused = false;
-  /** True while the supervisor drops output because the disk is full or read-only. */
+  /** True while the task's output is being dropped because the disk is full or read-only. */
   #isDropped = false;
   /**
-   * Callbacks that wake the log's followers. BOUNDED by the open log requests; emptied at every
-   * wake.
+   * Callbacks that wake the readers of the task's log when new lines arrive. BOUNDED by the open
+   * log requests; emptied at every wake.
    */
   #followers: (() => void)[] = [];
 
@@ -101,8 +113,8 @@ export class TaskLog {
   }
 
   /**
-   * Restores the segment number and read offsets that a previous agent reached. Call this method
-   * before any other.
+   * Restores the write position in the task's log, and the read offsets in its output files, after
+   * an agent restart. Call this method before any other.
    */
   async recover(): Promise<void> {
     this.#segment = (await this.#segments()).at(-1) ?? 1;
@@ -114,7 +126,7 @@ export class TaskLog {
       const start = Math.max(0, size - LAST_RECORD_BYTES_MAX);
       const bytes = Buffer.alloc(size - start);
       await file.read(bytes, 0, bytes.length, start);
-      const end = bytes.lastIndexOf(10) + 1; // Bytes after the last newline are a record that a crash cut short.
+      const end = bytes.lastIndexOf(10) + 1; // Bytes after the last newline are a log line that a crash cut short.
       this.#segmentBytes = start + end;
       const { read } = parseRecords(bytes.subarray(0, end)).at(-1) ?? { read: [0, 0] };
       this.#outputs.stdout.resumeAt(read[0]);
@@ -135,7 +147,10 @@ export class TaskLog {
     }, delayMs);
   }
 
-  /** Records that the supervisor is dropping output because the disk is full or read-only. */
+  /**
+   * Logs an error once when a task's output starts being dropped because the disk is full or
+   * read-only.
+   */
   noteDropped(): void {
     if (this.#isDropped) return;
     this.#isDropped = true;
@@ -145,8 +160,8 @@ export class TaskLog {
   }
 
   /**
-   * Records that the supervisor is saving output again. The supervisor may have dropped output
-   * while no agent was running.
+   * Logs a warning that some of a task's output was dropped and that output is saved again. The
+   * drop may have happened while no agent was running.
    */
   #onOutputResumed(): void {
     this.#isDropped = false;
@@ -157,16 +172,16 @@ export class TaskLog {
   }
 
   /**
-   * Moves all complete lines from the output files into the log. Schedules a retry if the disk
-   * write fails.
+   * Moves all complete lines from the task's stdout and stderr files into its log. Schedules a
+   * retry if the disk write fails.
    */
   pump(): Promise<void> {
     return this.#serially(() => this.#pumpOrRetry());
   }
 
   /**
-   * Moves the remaining output of an exited task into the log, deletes the output files and ends
-   * all followers.
+   * Moves the remaining output of an exited task into its log, deletes the output files and ends
+   * all `logs --follow` streams.
    */
   finish(): Promise<void> {
     return this.#serially(async () => {
@@ -178,8 +193,8 @@ export class TaskLog {
   }
 
   /**
-   * Stops moving output and ends all followers. Unread output stays in the output files for the
-   * next agent.
+   * Stops collecting the task's output and ends all `logs --follow` streams. Unread output stays on
+   * disk until the agent restarts.
    */
   close(): Promise<void> {
     clearTimeout(this.#timer);
@@ -193,7 +208,7 @@ export class TaskLog {
     });
   }
 
-  /** Yields the log records that `options` selects, oldest first. */
+  /** Yields the task's log lines, oldest first, according to the `follow` and `tail` options. */
   async *read(options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     await this.pump();
     const at =
@@ -204,8 +219,8 @@ export class TaskLog {
     options.signal?.addEventListener('abort', wake);
     try {
       while (options.signal?.aborted !== true) {
-        // Subscribe to changes and check for the log's end before reading. A record that arrives
-        // during the read is then not missed.
+        // Subscribe to new log lines and check for the end of the log before reading. A line that
+        // arrives during the read is then not missed.
         const change = new Promise<void>((resolve) => this.#followers.push(resolve));
         const wasOver = this.#isOver;
         yield* this.#readFrom(at, options.signal);
@@ -219,7 +234,7 @@ export class TaskLog {
 
   #serially(step: () => Promise<void>): Promise<void> {
     const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // A failed step must not block later steps.
+    this.#tail = done.catch(() => {}); // A failed operation on the task's log must not block the operations queued after it.
     return done;
   }
 
@@ -238,7 +253,10 @@ export class TaskLog {
     }
   }
 
-  /** Deallocates all consumed output, which may free enough space on a full disk. */
+  /**
+   * Frees the disk space of all task output that was already read, which may make room on a full
+   * disk.
+   */
   async #freeDiskSpace(): Promise<void> {
     for (const stream of STREAMS) await this.#outputs[stream].discardRead(1);
     this.poke();
@@ -287,10 +305,10 @@ export class TaskLog {
     this.#wakeFollowers();
   }
 
-  /** Truncates the current segment after its last complete record. */
+  /** Truncates the current log file after its last complete line. */
   async #cutSegment(): Promise<void> {
-    // On a read-only disk the partial record remains. Readers then skip both that record and the
-    // next.
+    // On a read-only disk the truncation fails and the partial log line remains. Readers then skip
+    // both that line and the next.
     await truncate(this.#path(this.#segment), this.#segmentBytes).catch(() => {});
   }
 
@@ -306,7 +324,7 @@ export class TaskLog {
   }
 
   async #segments(): Promise<readonly number[]> {
-    const names = await readdir(this.#directory).catch(() => []); // The directory may have been removed with its task.
+    const names = await readdir(this.#directory).catch(() => []); // The log directory may have been removed with its task.
     return names
       .flatMap((name) => /^log\.(\d+)\.jsonl$/.exec(name)?.[1] ?? [])
       .map(Number)
@@ -331,11 +349,14 @@ export class TaskLog {
     return { segment: segments[0] ?? 1, offset: 0 };
   }
 
-  /** Yields the records from `at` to the end of the log, and advances `at`. */
+  /**
+   * Yields a task's log lines from the given position to the end of the log, and advances that
+   * position.
+   */
   async *#readFrom(at: Position, signal: AbortSignal | undefined): AsyncGenerator<LogRecord> {
     for (;;) {
       const isLast = at.segment >= this.#segment;
-      // Log rotation may have deleted the segment. A missing segment is skipped.
+      // Skip a missing log file, because log rotation may have deleted it.
       const file = await open(this.#path(at.segment), 'r').catch(() => undefined);
       try {
         let records = await readRecords(file, at);
@@ -365,7 +386,10 @@ function ifMissing(error: NodeJS.ErrnoException): undefined {
   if (error.code !== 'ENOENT') throw error;
 }
 
-/** Reads the complete records in the next chunk of a segment, and advances `at` past them. */
+/**
+ * Reads the complete lines in the next chunk of a log file, and advances the read position past
+ * them.
+ */
 async function readRecords(
   file: FileHandle | undefined,
   at: Position,
@@ -384,8 +408,8 @@ async function readRecords(
 }
 
 /**
- * Parses complete JSON lines into records. Skips malformed lines, such as a record that a full disk
- * cut short.
+ * Parses the JSON lines of a task's log file. Skips malformed lines, such as a line that a full
+ * disk cut short.
  */
 function parseRecords(bytes: Buffer): readonly StoredRecord[] {
   const lines = bytes.toString().split('\n').slice(0, -1);

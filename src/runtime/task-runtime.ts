@@ -4,7 +4,7 @@ import type { PortAssignment, TaskAssignment } from '../manager/protocol/session
 export interface TaskExit {
   /**
    * Exit code, or 128 plus the signal number if a signal killed the process, as in a shell.
-   * Undefined if the exit was not recorded, for example after a host crash or a killed supervisor.
+   * Undefined if the task's exit was not recorded, for example after a host crash.
    */
   readonly exitCode: number | undefined;
   readonly endedAtMs: number;
@@ -25,33 +25,36 @@ export interface UnhealthyTask {
   readonly results: readonly { readonly exitCode: number | undefined; readonly output: string }[];
 }
 
-/** Health watch of a task. Neither promise rejects, and neither resolves after `close`. */
+/**
+ * Monitor of a task's health checks, with one promise for healthy and one for unhealthy. Neither
+ * promise rejects, and neither resolves after `close`.
+ */
 export interface TaskHealth {
   /**
-   * Promise that resolves at the first successful check, or at once if the task was already
+   * Promise that resolves at the first successful health check, or at once if the task was already
    * healthy.
    */
   readonly healthy: Promise<void>;
-  /** Promise that resolves when the task has failed too many consecutive checks. */
+  /** Promise that resolves when the task has failed too many consecutive health checks. */
   readonly unhealthy: Promise<UnhealthyTask>;
   close(): void;
 }
 
-/** A task as a previous agent saved it. */
+/** Task that the agent saved to disk before it restarted. */
 export interface RememberedTask {
   readonly task: TaskAssignment;
   /** Pid of the task's main process. Undefined if the task had not started. */
   readonly pid: number | undefined;
 }
 
-/** State in which a runtime found a task's process at agent startup. */
+/** State of a task's process as found at agent startup: never started, running or ended. */
 export type FoundProcess =
   /** A task that never started. */
   | { readonly state: 'prepared' }
   | { readonly state: 'running'; readonly pid: number }
   | { readonly state: 'ended'; readonly exit: TaskExit };
 
-/** A task whose resources a previous agent created. */
+/** Task that was created before the agent restarted, with the state in which it was found. */
 export type AdoptedTask = FoundProcess & {
   readonly taskId: string;
   /** Network namespace path that {@link TaskRuntime.prepare} returned. */
@@ -60,22 +63,26 @@ export type AdoptedTask = FoundProcess & {
 
 /** One line of a task's output. */
 export interface LogRecord {
-  /** Time at which the agent or the engine read the line, in milliseconds since the Unix epoch. */
+  /**
+   * Time at which the agent or the Docker Engine read the log line, in milliseconds since the Unix
+   * epoch.
+   */
   readonly timestampMs: number;
   readonly stream: 'stdout' | 'stderr';
-  /** Text of the line, without its newline. Invalid UTF-8 bytes become U+FFFD. */
+  /** Text of the log line, without its newline. Invalid UTF-8 bytes become U+FFFD. */
   readonly line: string;
   /**
-   * True for a piece of an overlong line. The next record of the same stream continues the line.
+   * True for a piece of an overlong log line. The next entry of the same stream (stdout or stderr)
+   * continues the line.
    */
   readonly partial: boolean;
 }
 
-/** Selection of the log records to read. */
+/** Options for reading a task's log, like `--follow` and `--tail` of `docker logs`. */
 export interface LogOptions {
-  /** True to stream new records until the task ends or `signal` aborts. */
+  /** True to stream new log lines until the task ends or `signal` aborts. */
   readonly follow: boolean;
-  /** Number of most recent records to start with. Undefined selects all records. */
+  /** Number of most recent log lines to start with. Undefined selects all lines. */
   readonly tail?: number;
   readonly signal?: AbortSignal;
 }
@@ -88,18 +95,20 @@ export type RuntimeErrorDetail =
   | { readonly code: 'USER_NOT_FOUND'; readonly user: string }
   | { readonly code: 'BAD_SIGNAL'; readonly signal: string }
   | { readonly code: 'BAD_ULIMIT'; readonly name: string; readonly reason: string }
-  /** A resource limit that cannot be applied. `reason` is the complete message. */
+  /** Failure to apply a task's resource limit. `reason` is the complete error message. */
   | { readonly code: 'LIMIT_REFUSED'; readonly reason: string }
   | { readonly code: 'CONTENT_NOT_FOUND'; readonly kind: string; readonly name: string }
   | {
       readonly code: 'FILE_REFUSED';
-      /** Description of the file, such as `secret password`. */
+      /**
+       * Description of the file that could not be mounted into the task, such as `secret password`.
+       */
       readonly what: string;
       readonly path: string;
       readonly reason: string;
     }
   | { readonly code: 'START_FAILED'; readonly reason: string }
-  /** A request that the engine refused. `reason` is the complete message. */
+  /** Refusal of a request by the Docker Engine. `reason` is the complete error message. */
   | { readonly code: 'ENGINE_REFUSED'; readonly reason: string }
   | { readonly code: 'LOG_UNREADABLE'; readonly reason: string };
 
@@ -133,7 +142,7 @@ function runtimeErrorMessage(detail: RuntimeErrorDetail): string {
       return `Cannot set the limit ${JSON.stringify(detail.name)}: ${detail.reason}`;
     case 'LIMIT_REFUSED':
       return detail.reason;
-    case 'CONTENT_NOT_FOUND': // The wording follows moby `daemon/container_operations_unix.go` and swarmkit `agent/secrets`.
+    case 'CONTENT_NOT_FOUND': // This error message follows moby `daemon/container_operations_unix.go` and swarmkit `agent/secrets`.
       return `unable to get ${detail.kind} from ${detail.kind} store: ${detail.kind} ${detail.name} not found`;
     case 'FILE_REFUSED':
       return `Cannot put ${detail.what} at ${JSON.stringify(detail.path)}: ${detail.reason}`;
@@ -152,8 +161,8 @@ function runtimeErrorMessage(detail: RuntimeErrorDetail): string {
  */
 export interface TaskRuntime {
   /**
-   * Finds the tasks that a previous agent prepared or started. Leaves the processes of remembered
-   * tasks untouched. Call this method once, before any other.
+   * Finds the tasks that were prepared or started before the agent restarted. Leaves the processes
+   * of saved tasks untouched. Call this method once, before any other.
    *
    * @param remembered - Saved tasks of this runtime. The runtime either returns or removes any
    *   other task that it finds.
@@ -181,16 +190,14 @@ export interface TaskRuntime {
   start(task: TaskAssignment): Promise<number>;
 
   /**
-   * Starts watching the health of a started or adopted task.
+   * Starts monitoring the health checks of a running task.
    *
-   * @param isHealthy - True if the task was already healthy under a previous agent.
+   * @param isHealthy - True if the task was already healthy before the agent restarted.
    * @returns undefined if the task has no health check
    */
   watchHealth(task: TaskAssignment, isHealthy: boolean): TaskHealth | undefined;
 
-  /**
-   * Waits for a started or adopted task to exit. Resolves at once if the task has already exited.
-   */
+  /** Waits for a started task to exit. Resolves at once if the task has already exited. */
   wait(taskId: string): Promise<TaskExit>;
 
   /**
@@ -204,10 +211,10 @@ export interface TaskRuntime {
    */
   release(taskId: string): Promise<void>;
 
-  /** Releases a task and deletes all its remaining state, including the log. */
+  /** Frees a task's resources and deletes all its remaining state, including its log. */
   remove(taskId: string): Promise<void>;
 
-  /** Yields a task's log records, oldest first. Yields nothing for an unknown task. */
+  /** Yields a task's log lines, oldest first. Yields nothing for an unknown task. */
   logs(taskId: string, options: LogOptions): AsyncIterable<LogRecord>;
 
   /**
@@ -227,16 +234,20 @@ export interface TaskRuntime {
   close(): Promise<void>;
 }
 
-/** Network operations on tasks, implemented by the owner of the data plane. */
+/**
+ * Interface through which tasks are attached to, drained from and detached from the overlay
+ * networks.
+ */
 export interface TaskNetwork {
   /**
    * Creates a task's network interfaces. Idempotent: a restarted agent calls this method again for
    * each running task.
    *
-   * @param netnsPath - Path that {@link TaskRuntime.prepare} returned. If undefined, the engine
-   *   requests the interfaces at container start, using the addresses of the task's attachments.
-   * @param kept - Ports that an earlier call returned, possibly under a previous agent.
-   * @returns the task's `hostPorts`, each with the port number that this node publishes
+   * @param netnsPath - Path of the task's network namespace. If undefined, the Docker Engine
+   *   requests
+   *   the interfaces at container start, using the addresses of the task's attachments.
+   * @param kept - Published ports that an earlier call returned, possibly before an agent restart.
+   * @returns the task's host-mode ports, each with the port number that this node publishes
    */
   attach(
     task: TaskAssignment,

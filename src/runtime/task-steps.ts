@@ -71,8 +71,8 @@ const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
 };
 
 /**
- * Maximum length of the health check output in a task status. Every reader of the cluster state
- * receives that status.
+ * Maximum length of the health check output in a task status. The limit is small, because the
+ * status is stored in the cluster state.
  */
 const CHECK_LINE_CHARACTERS_MAX = 256;
 /**
@@ -81,8 +81,8 @@ const CHECK_LINE_CHARACTERS_MAX = 256;
  */
 const ERROR_CHARACTERS_MAX = 1_024;
 /**
- * Number of trailing characters that a shortened error retains. The end of an error usually states
- * the cause.
+ * Number of trailing characters kept when a task's error message is shortened. The end of an error
+ * usually states the cause.
  */
 const ERROR_END_CHARACTERS = 200;
 
@@ -97,8 +97,9 @@ export interface StatusChange {
 }
 
 /**
- * Applies a change to a task status. As in swarmkit, a failure retains the message of the state in
- * which it occurred. The pid persists once known. The ports persist until the task ends.
+ * Returns a task's status after a state change. As in swarmkit, a failed task keeps the status
+ * message of its previous state. The pid persists once known. The published ports persist until the
+ * task ends.
  */
 export function advanceStatus(
   before: TaskStatusReport,

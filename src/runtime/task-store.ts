@@ -17,9 +17,9 @@ export class TaskStore {
   }
 
   /**
-   * Loads all task records. Logs and skips a corrupt record.
+   * Loads all saved tasks from disk. Logs and skips a corrupt task file.
    *
-   * @throws {FileError} FILE_NEWER if a newer release wrote a record; skipping that record would
+   * @throws {FileError} FILE_NEWER if a newer release wrote a task file; skipping that file would
    *   kill its task as unknown
    */
   async list(): Promise<readonly TaskRecord[]> {
@@ -45,13 +45,14 @@ export class TaskStore {
   }
 
   /**
-   * Writes a task record atomically and durably. Calls for one task must not overlap.
+   * Saves a task's assignment and status to disk, atomically and durably. Calls for one task must
+   * not overlap.
    *
    * @throws {Error} the operating system's error, such as ENOSPC
    */
   async save(record: TaskRecord): Promise<void> {
     const path = this.#path(record.assignment.id);
-    const file = await open(`${path}.new`, 'w', 0o600); // The task's variables may hold secrets.
+    const file = await open(`${path}.new`, 'w', 0o600); // The file has mode 0600, because the task's environment variables may hold secrets.
     try {
       await file.writeFile(JSON.stringify(withVersion(record)));
       await file.datasync();
@@ -62,7 +63,7 @@ export class TaskStore {
     await syncDirectory(this.#directory);
   }
 
-  /** Deletes a task's record, if there is one. */
+  /** Deletes the file that holds a task's assignment and status, if there is one. */
   async remove(taskId: string): Promise<void> {
     await rm(this.#path(taskId), { force: true });
   }

@@ -40,7 +40,10 @@ export interface TaskWorkerDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: TaskStore;
-  /** Runtime of the task. Undefined if this node lacks the runtime that the task requires. */
+  /**
+   * Runtime that runs the task as a host process or a container. Undefined if this node lacks the
+   * required runtime.
+   */
   readonly runtime: TaskRuntime | undefined;
   readonly network: TaskNetwork;
   /** Callback that receives every new task status after the attempt to save it. */
@@ -53,13 +56,13 @@ export interface TaskWorkerDeps {
  */
 export class TaskWorker {
   /**
-   * Promise that resolves when the task is completely removed. Stays pending if the worker closes
-   * first.
+   * Promise that resolves when the task is completely removed. Stays pending if the agent stops
+   * managing the task first.
    */
   readonly removed: Promise<void>;
   /**
-   * Promise that resolves when the worker has adopted or cleaned up the task's resources from a
-   * previous agent.
+   * Promise that resolves when the task's resources from before an agent restart have been adopted
+   * or cleaned up.
    */
   readonly resumed: Promise<void>;
   readonly #deps: TaskWorkerDeps;
@@ -69,14 +72,17 @@ export class TaskWorker {
   #isRemoved = false;
   #wake: () => void = () => {};
   #saved: Promise<void> = Promise.resolve();
-  /** Event source of the task. Undefined until the task has started. */
+  /**
+   * Source of the task's exit, health and interface-loss events. Undefined until the task has
+   * started.
+   */
   #events: TaskEvents | undefined;
   /** Controller that aborts when the task's desired state is no longer `running`. */
   readonly #cancellation = new AbortController();
 
   /**
-   * @param adopted - State in which the runtime found the task, if a previous agent prepared or
-   *   started the task.
+   * @param adopted - State in which the task was found, if it was prepared or started before the
+   *   agent restarted.
    */
   constructor(deps: TaskWorkerDeps, record: TaskRecord, adopted?: AdoptedTask) {
     this.#deps = deps;
@@ -96,7 +102,7 @@ export class TaskWorker {
     return this.#record.status;
   }
 
-  /** True once {@link TaskWorker.removed} has resolved. */
+  /** True once the task is completely removed from this node. */
   get isRemoved(): boolean {
     return this.#isRemoved;
   }
@@ -128,7 +134,7 @@ export class TaskWorker {
     setTimeout(() => events?.cutOff(), CUT_OFF_MS).unref();
   }
 
-  /** Stops driving the task and leaves the task in its current state. */
+  /** Stops managing the task and leaves the task in its current state. */
   close(): void {
     this.#isClosed = true;
     this.#events?.close();
@@ -136,8 +142,8 @@ export class TaskWorker {
   }
 
   async #begin(adopted: AdoptedTask | undefined): Promise<void> {
-    // A task beyond the state `assigned` was loaded from disk. Resume such a task without saving it
-    // first, because the task may be waiting for its network.
+    // Save only a newly assigned task. A task loaded from disk resumes without a save, because it
+    // may be waiting for its network interfaces.
     if (adopted === undefined && this.status.state === 'assigned') await this.#save();
     else await this.#resume(adopted);
   }
@@ -161,11 +167,11 @@ export class TaskWorker {
     return false;
   }
 
-  /** Resumes the task from the state that a previous agent saved. */
+  /** Resumes the task from the state that was saved before the agent restarted. */
   async #resume(adopted: AdoptedTask | undefined): Promise<void> {
     const { state } = this.status;
     if (hasEnded(state)) {
-      await this.#release(); // The previous agent may have died while releasing the task.
+      await this.#release(); // The agent may have crashed earlier while releasing this task's resources.
     } else if (state === 'running' || state === 'starting') {
       await this.#resumeStarted(adopted);
     } else if (state === 'ready') {
@@ -185,7 +191,8 @@ export class TaskWorker {
     } else if (adopted?.state === 'ended') {
       await this.#finish(adopted.exit);
     } else {
-      // The process may already have run. Fail the task rather than risk running it twice.
+      // The task's process may have run before the agent restarted. Fail the task rather than risk
+      // running it twice.
       await this.#finish({ exitCode: undefined, endedAtMs: this.#deps.clock.epochMs() });
     }
   }
@@ -197,7 +204,7 @@ export class TaskWorker {
   }
 
   /**
-   * Prepares the task in its runtime and attaches its networks.
+   * Creates the task's container or namespace, and attaches the task to its networks.
    *
    * @returns undefined if the task was rejected or should no longer run
    */
@@ -213,7 +220,8 @@ export class TaskWorker {
       const ports = await this.#attach(netnsPath);
       return { ...ports, ...(containerId === undefined ? {} : { containerId }) };
     } catch (error) {
-      // The next step stops the task and releases its partly created resources.
+      // The task was canceled during preparation. The stop step that follows releases its partly
+      // created resources.
       if (this.#cancellation.signal.aborted) return undefined;
       await this.#fail('rejected', error);
       return undefined;
@@ -227,8 +235,8 @@ export class TaskWorker {
   }
 
   /**
-   * Starts the task. If the task has already started and is not healthy yet, waits for its next
-   * event instead.
+   * Starts the task. If the task has already started and is not healthy yet, waits for its health
+   * status or exit instead.
    */
   async #start(changed: Promise<void>): Promise<void> {
     if (this.#isStarted) return await this.#watch(changed);
@@ -268,8 +276,8 @@ export class TaskWorker {
   }
 
   /**
-   * Waits for the next event of a started task and handles the event. Returns early if the desired
-   * state changes.
+   * Waits until a started task exits, changes health or loses an interface, and handles that event.
+   * Returns early if the desired state changes.
    */
   async #watch(changed: Promise<void>): Promise<void> {
     const event = await this.#events?.next(this.status.state === 'running', changed);
@@ -302,9 +310,9 @@ export class TaskWorker {
   }
 
   /**
-   * Drains and stops a started task.
+   * Drains the connections of a started task, then stops the task.
    *
-   * @returns the exit status; undefined if the worker closes first
+   * @returns the exit status; undefined if the agent stops managing the task first
    */
   async #end(): Promise<TaskExit | undefined> {
     const { runtime, network } = this.#deps;
@@ -340,9 +348,9 @@ export class TaskWorker {
   }
 
   /**
-   * Removes the task and its record, retrying on failure.
+   * Removes the task and its saved state from this node, retrying on failure.
    *
-   * @returns false if the worker closes before the removal succeeds
+   * @returns false if the agent stops managing the task before the removal succeeds
    */
   async #remove(): Promise<boolean> {
     const { id } = this.#record.assignment;
@@ -366,9 +374,9 @@ export class TaskWorker {
   }
 
   /**
-   * Runs a step whose failure must not block later steps, and logs any error.
+   * Runs an operation on the task, such as drain or stop, and logs any error instead of throwing.
    *
-   * @returns true if the step succeeded
+   * @returns true if the operation succeeded
    */
   async #attempt(step: string, action: () => Promise<unknown>): Promise<boolean> {
     try {
@@ -381,7 +389,7 @@ export class TaskWorker {
   }
 
   async #become(change: StatusChange): Promise<void> {
-    if (this.#isClosed) return; // After close(), another agent may manage the task.
+    if (this.#isClosed) return; // Do not change the task's status after close(), because another agent process may manage the task by then.
     const status = advanceStatus(this.status, change, this.#deps.clock.epochMs());
     this.#record = { ...this.#record, status };
     await this.#save();
@@ -389,8 +397,8 @@ export class TaskWorker {
   }
 
   /**
-   * Queues a save of the task's latest record. A failure is only logged, because a full disk must
-   * not stop tasks.
+   * Queues a write of the task's assignment and status to disk. A failure is only logged, because a
+   * full disk must not stop tasks.
    */
   #save(): Promise<void> {
     const save = () => this.#deps.store.save(this.#record);

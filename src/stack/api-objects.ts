@@ -51,7 +51,7 @@ export interface TaskSpec extends WithRequired<Omit<Spec.TaskSpec, 'ContainerSpe
   readonly ContainerSpec: ContainerSpec;
 }
 
-/** Service of a stack. */
+/** Spec of a service in a stack, which refers to networks, secrets and configs by name. */
 export interface ServiceSpec
   extends WithRequired<
     Omit<Spec.ServiceSpec, 'TaskTemplate' | 'EndpointSpec'>,
@@ -69,8 +69,8 @@ export interface ReferenceIds {
 }
 
 /**
- * Returns a copy of `spec` that refers to networks, secrets and configs by ID. A name without a
- * known ID stays in place.
+ * Returns a copy of a service spec that refers to networks, secrets and configs by ID. A name
+ * without a known ID is left unchanged.
  */
 export function bindReferences(spec: ServiceSpec, ids: ReferenceIds): ServiceSpec {
   const { TaskTemplate: template } = spec;

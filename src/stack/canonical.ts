@@ -16,10 +16,10 @@ import {
 } from './tree.ts';
 
 /**
- * Expands every short syntax to its long syntax (compose-go `transform`). Merging and conversion
- * then handle only the long syntax.
+ * Expands every short syntax in a Compose file to its long syntax (compose-go `transform`). Later
+ * steps then handle only the long syntax.
  *
- * @param root - Tree that passed schema validation.
+ * @param root - Parsed Compose file that passed schema validation.
  * @throws {StackError} listing every invalid short syntax
  */
 export function canonical(root: MapNode): MapNode {
@@ -62,7 +62,7 @@ const healthTest: Form = (node) => {
   return list([scalar('CMD-SHELL', node.place), scalar(text, node.place)], node.place);
 };
 
-/** Converts the list `[a, b]` to the mapping `{a: null, b: null}`. */
+/** Converts a Compose list of names, `[a, b]`, to the mapping `{a: null, b: null}`. */
 const names: Form = (node) =>
   node.kind === 'list'
     ? map(
@@ -97,7 +97,8 @@ const dependencies: Form = (node) => {
 };
 
 /**
- * Returns a function that expands each list item `a` to `{key: a}` and adds the defaults in `rest`.
+ * Returns a function that expands each short item of a Compose list to a mapping, as in `a` to
+ * `{source: a}`. The function also adds default fields.
  */
 function itemsAs(key: string, rest: readonly (readonly [string, boolean])[] = []): Form {
   return (node) => {

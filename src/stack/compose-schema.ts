@@ -3,32 +3,39 @@ import composeSpec from './compose-spec.json' with { type: 'json' };
 import type { Problem } from './stack-error.ts';
 import { formatPath, type MapNode, nearestTo, type TreePath, toPlain } from './tree.ts';
 
-/** Validation mode. A `part` may omit required keys, because another file may supply them. */
+/**
+ * Schema validation mode: one Compose file (`part`) or all files merged (`whole`). One file may
+ * omit required keys, because another file may supply them.
+ */
 export type Completeness = 'part' | 'whole';
 
 let compiled: ValidateFunction | undefined;
 
-/** Returns the schema validator. Compiles it on first use, which takes about 100 ms. */
+/**
+ * Returns the validator for the Compose JSON schema. Compiles the validator on first use, which
+ * takes about 100 ms.
+ */
 function validator(): ValidateFunction {
   compiled ??= new Ajv2020({ allErrors: true, strict: false, verbose: true }).compile(composeSpec);
   return compiled;
 }
 
 /**
- * Validates a tree against the JSON schema of the Compose specification.
+ * Validates a parsed Compose file against the JSON schema of the Compose specification.
  *
  * @returns the violations, at most one per value
  */
 export function schemaProblems(root: MapNode, completeness: Completeness): Problem[] {
   const validate = validator();
   if (validate(toPlain(root))) return [];
-  const failures = new Map<string, Failure>(); // The map is BOUNDED by the Compose file's size.
+  const failures = new Map<string, Failure>(); // The map of schema violations is BOUNDED by the Compose file's size.
   const waived = new Set<string>();
   for (const error of validate.errors ?? []) {
     if (IGNORED.has(error.keyword)) continue;
     const path = pathOf(root, error);
     const key = JSON.stringify(path);
-    // Another file may supply the missing key, so ignore all errors of this value.
+    // Another Compose file may supply the missing required key, so ignore all schema errors of this
+    // value.
     if (completeness === 'part' && error.keyword === 'required') waived.add(key);
     const failure = failures.get(key);
     if (failure === undefined) failures.set(key, { path, errors: [error] });
@@ -47,12 +54,14 @@ interface Failure {
   readonly errors: ErrorObject[];
 }
 
-/** Schema keywords whose errors only summarize the more specific errors of their subschemas. */
+/**
+ * JSON Schema keywords whose errors only summarize the more specific errors of their subschemas.
+ */
 const IGNORED: ReadonlySet<string> = new Set(['oneOf', 'anyOf', 'allOf', 'if']);
 
 /**
- * Keeps only the most deeply nested failures. A value with several allowed forms fails every form,
- * and the deepest failure is the relevant one.
+ * Keeps only the most deeply nested schema violations. An invalid Compose value violates each of
+ * its allowed syntaxes, and the deepest violation is the relevant one.
  */
 function deepest(failures: readonly Failure[]): Failure[] {
   const above = new Set<string>();
@@ -107,7 +116,10 @@ function reason(error: ErrorObject): string {
   return `${error.message ?? 'is not valid'}, not ${given(data)}`;
 }
 
-/** Describes an unknown key and suggests a similar key from the schema. */
+/**
+ * Builds the error message for an unknown key in a Compose file, and suggests a similarly spelled
+ * valid key.
+ */
 function unknownKey(path: TreePath, error: ErrorObject): string {
   const key = String(path.at(-1));
   const parent = path.length === 1 ? 'the top level' : formatPath(path.slice(0, -1));

@@ -7,8 +7,8 @@ import { textOf } from './tree.ts';
 type Environment = Pick<ContainerSpec, 'Env' | 'Labels'>;
 
 /**
- * Converts the service keys that define a task's process: image, command, user, health check and
- * environment.
+ * Converts the fields of a Compose service that define its process: image, command, user, health
+ * check and environment.
  */
 export function convertProcess(service: Section): Partial<ContainerSpec> {
   return present({
@@ -30,8 +30,8 @@ export function convertProcess(service: Section): Partial<ContainerSpec> {
 }
 
 /**
- * Converts `environment` and `labels`. Sorts the variables, so their order in the file does not
- * change the spec.
+ * Converts a Compose service's `environment` and `labels` to container spec fields. Sorts the
+ * variables, so their order in the file does not change the spec.
  */
 function convertEnvironment(service: Section): Environment {
   const variables = Object.entries(service.pairs('environment'));
@@ -41,7 +41,10 @@ function convertEnvironment(service: Section): Environment {
   };
 }
 
-/** Converts the service keys that define a task's capabilities, limits and name resolution. */
+/**
+ * Converts the fields of a Compose service that define its Linux capabilities, ulimits, sysctls and
+ * DNS settings.
+ */
 export function convertSandbox(service: Section): Partial<ContainerSpec> {
   return present({
     ReadOnly: service.flag('read_only'),
@@ -94,7 +97,10 @@ function convertHealthCheck(check: Section | undefined): HealthConfig | undefine
   });
 }
 
-/** Converts `ulimits`, sorted by name. A single number sets both the soft and the hard limit. */
+/**
+ * Converts a Compose service's `ulimits` to a list sorted by name. A single number sets both the
+ * soft and the hard limit.
+ */
 function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
   const value = service.node.entries.get('ulimits');
   if (value?.kind !== 'map') return [];

@@ -17,16 +17,19 @@ const BYTES_LIMIT: Readonly<Record<ContentKind, number>> = {
 };
 const FILE_MODE_DEFAULT = 0o444;
 
-/** Network, secret or config with `external: true`, and the location of its declaration. */
+/**
+ * Network, secret or config with `external: true`, and the location of its declaration in the
+ * Compose file.
+ */
 export interface External {
   readonly name: string;
   readonly place: Place;
   readonly path: TreePath;
 }
 
-/** Top-level secrets or configs of a stack. */
+/** Secrets or configs that a Compose file declares at its top level. */
 export interface Definitions {
-  /** Map from each key in the Compose file to the object's name in the cluster. */
+  /** Map from the name of each secret or config in the Compose file to its name in the cluster. */
   readonly names: ReadonlyMap<string, string>;
   readonly created: readonly DataSpec[];
   readonly external: readonly External[];
@@ -40,7 +43,7 @@ export interface DataSources {
 }
 
 /**
- * Reads the top-level `secrets` or `configs` and loads their data.
+ * Reads the top-level `secrets` or `configs` of a Compose file and loads their data.
  *
  * @throws {StackError} if a file cannot be read
  */
@@ -126,8 +129,8 @@ async function readContent(
 }
 
 /**
- * Converts a service's `secrets`. Sorts them by name, so their order in the file does not change
- * the spec.
+ * Converts a Compose service's `secrets` to secret references. Sorts them by name, so their order
+ * in the file does not change the service spec.
  */
 export function convertSecrets(service: Section, definitions: Definitions): SecretReference[] {
   return references('secrets', service, definitions).map(({ name, file }) => ({
@@ -136,7 +139,7 @@ export function convertSecrets(service: Section, definitions: Definitions): Secr
   }));
 }
 
-/** Converts a service's `configs`, sorted by name. */
+/** Converts a Compose service's `configs` to config references, sorted by name. */
 export function convertConfigs(service: Section, definitions: Definitions): ConfigReference[] {
   return references('configs', service, definitions).map(({ name, file }) => ({
     ConfigName: name,

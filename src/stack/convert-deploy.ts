@@ -39,7 +39,10 @@ export function convertMode(service: Section, deploy: Section | undefined): Serv
 const ACTIONS = ['pause', 'continue', 'rollback'] as const;
 const ORDERS = ['stop-first', 'start-first'] as const;
 
-/** Converts `deploy.update_config` or `deploy.rollback_config`. */
+/**
+ * Converts a Compose service's `deploy.update_config` or `deploy.rollback_config` to Docker's
+ * `UpdateConfig`.
+ */
 export function convertUpdate(section: Section | undefined): UpdateConfig | undefined {
   if (section === undefined) return undefined;
   const isRollback = section.path.at(-1) === 'rollback_config';
@@ -58,8 +61,9 @@ export function convertUpdate(section: Section | undefined): UpdateConfig | unde
 const CONDITIONS = ['none', 'on-failure', 'any'] as const;
 
 /**
- * Converts `deploy.restart_policy` or, if that is absent, `restart`. `restart: no` disables
- * restarts, whereas `docker stack deploy` ignores that setting.
+ * Converts a Compose service's `deploy.restart_policy` or, if that is absent, `restart` to a
+ * restart policy. `restart: no` disables restarts, whereas `docker stack deploy` ignores that
+ * setting.
  */
 export function convertRestart(
   service: Section,
@@ -113,8 +117,8 @@ export function convertPlacement(deploy: Section | undefined): Placement | undef
 }
 
 /**
- * Converts `deploy.resources`. The service keys `cpus`, `mem_limit`, `mem_reservation` and
- * `pids_limit` fill in missing values.
+ * Converts a Compose service's `deploy.resources` to limits and reservations. The service's `cpus`,
+ * `mem_limit`, `mem_reservation` and `pids_limit` fill in missing values.
  */
 export function convertResources(
   service: Section,
@@ -149,8 +153,8 @@ export function convertResources(
 }
 
 /**
- * Returns a resource value from `deploy.resources` or from the service key. Reports an error if the
- * two values differ.
+ * Returns a resource setting given in `deploy.resources` or in a service field such as `mem_limit`.
+ * Reports an error if the two values differ.
  */
 function same(
   service: Section,
@@ -165,8 +169,8 @@ function same(
 }
 
 /**
- * Converts `generic_resources` and `devices`. A device becomes a discrete resource named after its
- * capability.
+ * Converts a Compose service's `generic_resources` and `devices` reservations to generic resources.
+ * A device becomes a discrete resource named after its capability, such as `gpu`.
  */
 function convertGeneric(reservations: Section): GenericResourceSpec[] {
   const discrete = reservations.sections('generic_resources').flatMap((item) => {
@@ -183,8 +187,8 @@ function convertGeneric(reservations: Section): GenericResourceSpec[] {
 }
 
 /**
- * Converts one device reservation. A reservation with `count: all` or several capabilities is
- * unsupported, so its keys stay unread and cause warnings.
+ * Converts a Compose device reservation to a generic resource. A reservation with `count: all` or
+ * several capabilities is unsupported and is ignored with warnings.
  */
 function convertDevices(device: Section): GenericResourceSpec[] {
   const [kind, ...more] = texts(device, 'capabilities');
@@ -196,7 +200,10 @@ function convertDevices(device: Section): GenericResourceSpec[] {
   return [{ DiscreteResourceSpec: { Kind: kind, Value: Number(count) } }];
 }
 
-/** Returns the strings of the list at `key` without marking the key as read. */
+/**
+ * Returns a list of strings from a Compose section without marking the field as handled. An
+ * unhandled field later causes a warning.
+ */
 function texts(section: Section, key: string): string[] {
   const value = section.node.entries.get(key);
   return value?.kind === 'list' ? value.items.flatMap((item) => textOf(item) ?? []) : [];

@@ -5,7 +5,7 @@ import { scopedName, stackLabels } from './namespace.ts';
 import { present, presentOrNone } from './present.ts';
 import type { Section } from './section.ts';
 
-/** Entry of the top-level `volumes` section. */
+/** Volume declared in the top-level `volumes` section of a Compose file. */
 export interface VolumeDefinition {
   readonly isExternal: boolean;
   readonly name: string | undefined;
@@ -14,7 +14,7 @@ export interface VolumeDefinition {
   readonly labels: Readonly<Record<string, string>>;
 }
 
-/** Reads one entry of the top-level `volumes` section. */
+/** Reads one volume from the top-level `volumes` section of a Compose file. */
 export function readVolume(volume: Section): VolumeDefinition {
   return {
     isExternal: volume.flag('external') === true,
@@ -30,7 +30,7 @@ export function readVolume(volume: Section): VolumeDefinition {
  * are unsupported.
  */
 const TYPES = ['volume', 'bind', 'tmpfs', 'image'] as const;
-/** Option keys that are valid only for the mount type of the same name. */
+/** Option sections of a Compose mount. Each is valid only for the mount type of the same name. */
 const OPTIONS_OF = ['bind', 'volume', 'tmpfs', 'image'] as const;
 
 /** Mount with a target path, which every mount in a Compose file must have. */
@@ -46,7 +46,7 @@ export function convertMounts(
     ...service.sections('volumes').flatMap((volume) => convertMount(volume, volumes, stack)),
     ...service.texts('tmpfs').map((text) => convertTmpfs(service, text)),
   ];
-  const seen = new Set<string>(); // The set is BOUNDED by the number of mounts.
+  const seen = new Set<string>(); // The set of mount targets is BOUNDED by the number of mounts.
   for (const { Target: target } of mounts) {
     if (seen.has(target)) service.fail('volumes', `two mounts have the target ${target}`);
     seen.add(target);
@@ -145,7 +145,7 @@ function tmpfsOptions(tmpfs: Section | undefined): Mount['TmpfsOptions'] {
 }
 
 /**
- * Reads the file mode at `key`, given as a number or an octal string.
+ * Reads a file mode from a Compose field, given as a number or an octal string.
  *
  * @returns undefined if the mode is absent or invalid
  */

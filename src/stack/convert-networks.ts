@@ -14,18 +14,21 @@ import { type Report, Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
 import { map, type Place, textOf } from './tree.ts';
 
-/** Network for services without a `networks` key (Compose specification, 06-networks). */
+/**
+ * Name of the network for Compose services that list no networks (Compose specification,
+ * 06-networks).
+ */
 export const DEFAULT_NETWORK = 'default';
 
-/** Allowed values of each driver option that takes a fixed set of values. */
+/** Allowed values of each network driver option that takes a fixed set of values. */
 const OPTION_VALUES = new Map<string, readonly string[]>([
   [ENCRYPTED_OPTION, ENCRYPTED_VALUES],
   [HOST_REACH_OPTION, HOST_REACH_VALUES],
 ]);
 
-/** Top-level networks of a stack. */
+/** Networks that a Compose file declares at its top level. */
 export interface Networks {
-  /** Map from each key in the Compose file to the network's name in the cluster. */
+  /** Map from each network's name in the Compose file to its name in the cluster. */
   readonly names: ReadonlyMap<string, string>;
   readonly created: readonly NetworkRequest[];
   readonly external: readonly External[];
@@ -34,10 +37,10 @@ export interface Networks {
 }
 
 /**
- * Reads the top-level `networks`. Networks that no service uses are not created.
+ * Reads the top-level `networks` of a Compose file. Networks that no service uses are not created.
  *
- * @param used - Keys of the networks that services use.
- * @param options - `place` is the location to report for the implicit default network.
+ * @param used - Compose names of the networks that services use.
+ * @param options - `place` is the source location to report for the implicit default network.
  */
 export function readNetworks(
   sections: readonly (readonly [string, Section])[],
@@ -76,7 +79,8 @@ export function readNetworks(
 }
 
 function convertNetwork(section: Section, name: string, stack: string): NetworkRequest {
-  // Stack networks are always IPv4 overlays. Any other value stays unread and causes a warning.
+  // Stack networks always use the overlay driver and IPv4. Any other `driver` or `enable_ipv4`
+  // value is ignored with a warning.
   skipIf(section, 'driver', 'overlay');
   skipIf(section, 'enable_ipv4', 'true');
   const ipam = section.section('ipam');
@@ -105,8 +109,8 @@ function convertNetwork(section: Section, name: string, stack: string): NetworkR
 }
 
 /**
- * Reports invalid driver options. The check is needed here because no manager validates the options
- * if the network already exists.
+ * Reports invalid `driver_opts` of a Compose network. The check is needed here because no manager
+ * validates the options if the network already exists.
  */
 function checkDriverOptions(network: Section, options: NetworkRequest['Options']): void {
   for (const [given, value] of Object.entries(options)) {
@@ -128,7 +132,10 @@ function skipIf(section: Section, key: string, text: string): void {
   if (textOf(section.node.entries.get(key)) === text) section.skip(key);
 }
 
-/** Returns the keys of a service's networks, or `default` if the service lists none. */
+/**
+ * Returns the names under which a Compose service lists its networks, or `default` if it lists
+ * none.
+ */
 export function networksOf(service: Section): string[] {
   const value = service.node.entries.get('networks');
   const names = value?.kind === 'map' ? [...value.entries.keys()] : [];
@@ -136,8 +143,8 @@ export function networksOf(service: Section): string[] {
 }
 
 /**
- * Converts a service's `networks`, sorted by name. Adds the service's key in the Compose file as an
- * alias on each network.
+ * Converts a Compose service's `networks` to network attachments, sorted by name. Adds the
+ * service's name in the Compose file as an alias on each network.
  */
 export function convertAttachments(
   service: Section,

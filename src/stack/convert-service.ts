@@ -24,31 +24,37 @@ import type { Section } from './section.ts';
 import { textOf } from './tree.ts';
 import { forProcess } from './unsupported-fields.ts';
 
-/** Extension key that selects the runtime of one service or of the whole file. */
+/**
+ * Compose extension field that selects whether services run as host processes or as containers.
+ * Applies to one service or to the whole file.
+ */
 export const RUNTIME_KEY = 'x-weft-runtime';
 const RUNTIMES = ['process', 'docker'] as const;
 export type Runtime = (typeof RUNTIMES)[number];
 
-/** Top-level objects of a stack that a service may refer to. */
+/** Networks, secrets, configs and volumes of a stack that its services may refer to. */
 export interface StackObjects {
   readonly stack: string;
   readonly networks: Networks;
   readonly secrets: Definitions;
   readonly configs: Definitions;
   readonly volumes: ReadonlyMap<string, VolumeDefinition>;
-  /** Default runtime for services that do not select a runtime. */
+  /** Runtime (host process or Docker container) for Compose services that select none. */
   readonly runtime: Runtime | undefined;
 }
 
-/** Converted service of a stack. Its spec still refers to networks, secrets and configs by name. */
+/**
+ * Compose service converted to a service spec. The spec still refers to networks, secrets and
+ * configs by name.
+ */
 export interface ServicePlan {
-  /** Key of the service in the Compose file. */
+  /** Name of the service in the Compose file, without the stack prefix. */
   readonly key: string;
   readonly runtime: Runtime;
   readonly spec: ServiceSpec;
 }
 
-/** Reads the `x-weft-runtime` key of a service or of the top level. */
+/** Reads the `x-weft-runtime` field of a Compose service or of the whole Compose file. */
 export function readRuntime(section: Section): Runtime | undefined {
   return section.choice(RUNTIME_KEY, RUNTIMES);
 }
@@ -112,8 +118,8 @@ function convertContainer(service: Section, objects: StackObjects): ContainerSpe
 }
 
 /**
- * Selects a service's runtime. The `weft.runtime` label overrides the service's extension key,
- * which overrides the file's.
+ * Selects whether a Compose service runs as a host process or a container. The `weft.runtime` label
+ * overrides the service's `x-weft-runtime`, which overrides the file's top-level setting.
  */
 function runtimeOf(
   service: Section,
@@ -146,7 +152,10 @@ function checkCommand(service: Section, runtime: Runtime, container: ContainerSp
 /** Values of `host_ip` that mean all addresses of a host. */
 const ALL_ADDRESSES: ReadonlySet<string> = new Set(['0.0.0.0', '::', '']);
 
-/** Converts a service's `ports`, sorted by port number. Expands a range into single ports. */
+/**
+ * Converts a Compose service's `ports` to published ports, sorted by port number. Expands a range
+ * into single ports.
+ */
 export function convertPorts(service: Section): Port[] {
   return service
     .sections('ports')

@@ -3,7 +3,7 @@ import { InterpolationError, interpolate, type Lookup } from './interpolation.ts
 /** Syntax or interpolation error in an env file. */
 export class DotenvError extends Error {
   override readonly name = 'DotenvError';
-  /** Line number, starting at 1. */
+  /** Line number of the error in the env file, starting at 1. */
   readonly line: number;
 
   constructor(line: number, message: string, options?: ErrorOptions) {
@@ -27,7 +27,7 @@ const ESCAPED: Readonly<Record<string, string>> = {
   v: '\v',
   '"': '"',
   '\\': '\\',
-  // The later interpolation step turns `$$` into a literal `$`.
+  // Map `\$` to `$$`, which variable interpolation later turns into a literal `$`.
   $: '$$',
 };
 
@@ -48,7 +48,7 @@ export function readDotenv(text: string, lookup: Lookup): Map<string, string> {
 class DotenvReader {
   readonly #text: string;
   readonly #lookup: Lookup;
-  readonly #values = new Map<string, string>(); // The map is BOUNDED by the env file's size.
+  readonly #values = new Map<string, string>(); // The map of variables is BOUNDED by the env file's size.
   #position = 0;
 
   constructor(text: string, lookup: Lookup) {
@@ -69,7 +69,7 @@ class DotenvReader {
     return this.#values;
   }
 
-  /** Skips whitespace and comments. Returns false at the end of the text. */
+  /** Skips whitespace and comments in the env file. Returns false at the end of the file. */
   #skipToStatement(): boolean {
     for (;;) {
       while (/\s/.test(this.#text[this.#position] ?? '')) this.#position += 1;
@@ -128,8 +128,8 @@ class DotenvReader {
         return expanded;
       }
       if (character === '\\' && next !== undefined) {
-        // Unescape only the quote here. Other escapes are resolved later, and only in double
-        // quotes.
+        // Unescape only the enclosing quote character here. Other backslash escapes are resolved
+        // later, and only in double-quoted values.
         value += next === quote ? next : character + next;
         position += 1;
       } else {

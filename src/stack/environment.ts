@@ -13,11 +13,12 @@ import {
 } from './tree.ts';
 
 /**
- * Merges `env_file` into `environment` and `label_file` into `labels` (compose-go
- * `WithServicesEnvironmentResolved`). A service's own entries take precedence. A variable without a
- * value takes its value from `lookup`, or is dropped with a warning.
+ * Merges each Compose service's `env_file` into `environment`, and `label_file` into `labels`
+ * (compose-go `WithServicesEnvironmentResolved`). A service's own entries take precedence. A
+ * variable without a value takes its value from the project's environment, or is dropped with a
+ * warning.
  *
- * @param model - Canonical tree with absolute paths.
+ * @param model - Parsed Compose file in the long syntax, with absolute paths.
  * @throws {StackError} if a required file is missing or a file cannot be read
  */
 export async function resolveEnvironment(
@@ -78,9 +79,12 @@ class ServiceEnvironment {
     });
   }
 
-  /** Reads the variables of all files listed under `key`. Later files override earlier files. */
+  /**
+   * Reads the variables of all files in a Compose service's `env_file` or `label_file` list. Later
+   * files override earlier files.
+   */
   async #read(service: MapNode, key: string): Promise<Map<string, TreeNode>> {
-    const variables = new Map<string, TreeNode>(); // The map is BOUNDED by the files' total size.
+    const variables = new Map<string, TreeNode>(); // The map of variables is BOUNDED by the total size of the env files.
     const named = service.entries.get(key);
     if (named?.kind !== 'list') return variables;
     for (const [index, item] of named.items.entries()) {

@@ -12,12 +12,12 @@ import {
   withEntry,
 } from './tree.ts';
 
-/** Maximum length of an `extends` chain. */
+/** Maximum length of a chain of Compose services that use `extends`. */
 const CHAIN_MAX = 100;
 
 /** Compose file in which `extends` looks up services. */
 interface Origin {
-  /** Absolute path of the file. */
+  /** Absolute path of the Compose file. */
   readonly path: string;
   readonly model: MapNode;
 }
@@ -48,7 +48,10 @@ export async function applyExtends(
 class ExtendsResolver {
   readonly #scope: LoadScope;
   readonly #loadBase: Load<string>;
-  /** Cache of loaded files, by path. The cache is BOUNDED by the files that `extends` refers to. */
+  /**
+   * Cache of loaded Compose files, by path. The cache is BOUNDED by the files that `extends` refers
+   * to.
+   */
   readonly #files = new Map<string, MapNode>();
 
   constructor(scope: LoadScope, loadBase: Load<string>) {
@@ -57,7 +60,7 @@ class ExtendsResolver {
   }
 
   /**
-   * Returns a service merged with its base services.
+   * Returns a Compose service merged with the services that it `extends`.
    *
    * @param chain - Services that extend this service, outermost first.
    */
@@ -93,7 +96,8 @@ class ExtendsResolver {
     const file = request.entries.get('file');
     const name = textOf(file);
     if (file === undefined || name === undefined) return origin;
-    // Paths in a base file are already absolute. Other paths are relative to the project directory.
+    // An `extends.file` path inside an extended Compose file is already absolute. Other paths are
+    // relative to the project directory.
     const absolute = resolvePath(this.#scope.projectDirectory, name);
     const known = this.#files.get(absolute);
     const referrer = { place: file.place, path: [...path, 'file'] };

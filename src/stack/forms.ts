@@ -2,18 +2,21 @@ import type { Problem } from './stack-error.ts';
 import { list, map, scalar, type TreeNode, type TreePath, textOf, withEntry } from './tree.ts';
 
 /**
- * Function that expands one value to its long syntax. It leaves other shapes unchanged, because the
- * schema validates them.
+ * Function that expands one Compose value from short to long syntax. The function leaves other
+ * values unchanged, because the schema validates them.
  */
 export type Form = (node: TreeNode, path: TreePath, report: (problem: Problem) => void) => TreeNode;
 
 /**
- * Table of key paths (`key` or `outer.key`), each with the function that expands its value to the
- * long syntax.
+ * List of Compose fields, such as `build.args`, each with the function that expands its value to
+ * the long syntax.
  */
 export type Forms = readonly (readonly [path: string, form: Form])[];
 
-/** Expands the entries of a mapping that `forms` lists. Skips entries tagged `!reset`. */
+/**
+ * Expands the listed fields of a Compose mapping from short to long syntax. Skips fields tagged
+ * `!reset`.
+ */
 export function applyForms(
   node: TreeNode,
   forms: Forms,
@@ -41,8 +44,8 @@ function tagOf(node: TreeNode) {
 }
 
 /**
- * Converts `[A=1, B]` to `{A: "1", B: null}`. Converts the numbers and booleans of a mapping to
- * strings.
+ * Converts a Compose list such as `[A=1, B]` to the mapping `{A: "1", B: null}`. In a mapping,
+ * converts numbers and booleans to strings.
  */
 export const pairs: Form = (node) => {
   if (node.kind === 'map') {
@@ -72,7 +75,7 @@ export const labels: Form = (node, path, report) => {
   return map(texts, named.place);
 };
 
-/** Converts a number or boolean node to a string node. */
+/** Converts a YAML number or boolean to a YAML string. */
 export function asText(node: TreeNode): TreeNode {
   return node.kind === 'scalar' && node.value !== null && typeof node.value !== 'string'
     ? { ...node, value: String(node.value) }

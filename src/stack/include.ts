@@ -6,14 +6,14 @@ import type { Referrer } from './source-files.ts';
 import { stackError } from './stack-error.ts';
 import { entryOf, type MapNode, mapOf, type TreeNode, textOf, withEntry } from './tree.ts';
 
-/** Maximum nesting depth of `include`. */
+/** Maximum nesting depth of `include` in Compose files. */
 const INCLUDES_MAX = 20;
-/** Top-level sections that are imported from an included file. */
+/** Top-level sections that are imported from an included Compose file. */
 const KINDS = ['services', 'networks', 'volumes', 'secrets', 'configs', 'models'];
 
 /**
- * Imports the files listed under `include` (compose-go `include.go`). The including file overrides
- * the included files.
+ * Imports the files that a Compose file lists under `include` (compose-go `include.go`). The
+ * including file overrides the included files.
  *
  * @param path - Absolute path of the including file.
  * @param loadModel - Loads and merges the files of one `include` entry.
@@ -36,7 +36,8 @@ export async function applyIncludes(
       const theirs = mapOf(included, kind);
       if (theirs === undefined) continue;
       const ours = mapOf(result, kind) ?? { ...theirs, entries: new Map() };
-      // Keep this file's `!reset` and `!override` tags for the later merge with earlier files.
+      // Keep this Compose file's `!reset` and `!override` tags, because they also apply to the
+      // Compose files listed before it.
       result = withEntry(result, kind, mergeKeepingTags(theirs, ours, [kind]));
     }
   }
@@ -68,8 +69,8 @@ async function loadIncluded(
 }
 
 /**
- * Reads the variables of an `include` entry from its `env_file`, or from `.env` in its project
- * directory. Outer variables take precedence.
+ * Reads the variables for an included Compose file from its `env_file`, or from `.env` in its
+ * project directory. The including project's variables take precedence.
  */
 async function variablesOf(
   include: TreeNode,
@@ -84,7 +85,7 @@ async function variablesOf(
     const bytes = await files.optionalBytes(path, referrer);
     return bytes === undefined ? new Map() : files.parseVariables(bytes, path, scope.lookup);
   }
-  const variables = new Map<string, string>(); // The map is BOUNDED by the env files' size.
+  const variables = new Map<string, string>(); // The map of variables is BOUNDED by the env files' size.
   for (const text of texts(named)) {
     if (text === '/dev/null') continue;
     const path = resolvePath(scope.projectDirectory, text);

@@ -20,8 +20,9 @@ const FLAGS: ReadonlyMap<string, boolean> = new Map([
 ]);
 
 /**
- * Paths whose strings are cast to numbers or booleans, because interpolation yields only strings
- * (compose-go `loader/interpolate.go`). A string that cannot be cast is left to schema validation.
+ * Compose fields that are converted to numbers or booleans after variable interpolation, which
+ * yields only strings (compose-go `loader/interpolate.go`). Schema validation reports a string that
+ * cannot be converted.
  */
 const CASTS = new PathTable<Cast>([
   ...[
@@ -52,8 +53,8 @@ const CASTS = new PathTable<Cast>([
 ]);
 
 /**
- * Interpolates all string values of a tree, but not its keys. Casts the results where the schema
- * expects numbers or booleans.
+ * Substitutes variables in all string values of a Compose file, but not in mapping keys. Converts
+ * the results where the schema expects numbers or booleans.
  *
  * @param warn - Receives a warning for each unset variable.
  * @throws {StackError} listing every string that cannot be interpolated

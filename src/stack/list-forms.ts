@@ -3,7 +3,7 @@ import { applyForms, asText, type Form, labels, listOfOne } from './forms.ts';
 import { parseShortPort } from './port-form.ts';
 import { list, map, scalar, type TreeNode, textOf, withEntry } from './tree.ts';
 
-/** Expands `ports` to the long syntax, with one entry per target port. */
+/** Expands a Compose service's `ports` to the long syntax, with one entry per target port. */
 export const ports: Form = (node, path, report) => {
   if (node.kind !== 'list') return node;
   const items = node.items.flatMap((item, index) => {
@@ -31,8 +31,8 @@ export const ports: Form = (node, path, report) => {
 };
 
 /**
- * Adds the default mode and protocol to a long-syntax port. Converts `published` to a string,
- * because it may be a range.
+ * Adds the default mode and protocol to a Compose port in the long syntax. Converts `published` to
+ * a string, because it may be a range.
  */
 function longPort(item: TreeNode): TreeNode {
   if (item.kind !== 'map') return item;
@@ -49,7 +49,7 @@ function optional(key: string, value: string | undefined, place: TreeNode['place
   return value === undefined ? [] : [[key, scalar(value, place)] as const];
 }
 
-/** Expands a service's `volumes` to the long syntax. */
+/** Expands a Compose service's `volumes` to the long syntax. */
 export const volumes: Form = (node, path, report) => {
   if (node.kind !== 'list') return node;
   const items = node.items.map((item, index) => {
@@ -84,8 +84,8 @@ export const volumes: Form = (node, path, report) => {
 };
 
 /**
- * Converts `[host=1.2.3.4]` or `{host: 1.2.3.4}` to `{host: [1.2.3.4]}` (compose-go
- * `types.HostsList`).
+ * Converts `extra_hosts` from `[host=1.2.3.4]` or `{host: 1.2.3.4}` to `{host: [1.2.3.4]}`
+ * (compose-go `types.HostsList`).
  */
 export const extraHosts: Form = (node, path, report) => {
   if (node.kind === 'map') {
@@ -95,7 +95,7 @@ export const extraHosts: Form = (node, path, report) => {
     return map(entries, node.place);
   }
   if (node.kind !== 'list') return node;
-  const hosts = new Map<string, TreeNode[]>(); // The map is BOUNDED by the number of host entries.
+  const hosts = new Map<string, TreeNode[]>(); // The map of host names is BOUNDED by the number of `extra_hosts` entries.
   for (const [index, item] of node.items.entries()) {
     const [, host, addresses] = /^([^=:\s]+)[=:](.+)$/.exec(textOf(item) ?? '') ?? [];
     if (host === undefined || addresses === undefined) {
@@ -114,7 +114,7 @@ export const extraHosts: Form = (node, path, report) => {
   );
 };
 
-/** Fields of a mount, parsed from the short syntax. */
+/** Fields of a mount, parsed from Compose's short syntax `source:target:mode`. */
 export interface LongVolume {
   readonly type: 'bind' | 'volume';
   readonly source?: string;

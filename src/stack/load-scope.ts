@@ -5,19 +5,19 @@ import type { MapNode } from './tree.ts';
 /** Context for loading Compose files: file access, base directories and variables. */
 export interface LoadScope {
   readonly files: SourceFiles;
-  /** Absolute base directory for relative paths. */
+  /** Absolute base directory for relative paths in Compose files. */
   readonly projectDirectory: string;
   readonly home: string | undefined;
   readonly lookup: Lookup;
   /**
-   * Absolute paths of the files that include the current file, outermost first. BOUNDED by
+   * Absolute paths of the Compose files that include the current file, outermost first. BOUNDED by
    * INCLUDES_MAX.
    */
   readonly including: readonly string[];
 }
 
 /**
- * Function that loads one or more files into a tree. Errors about a missing file point at
- * `referrer`.
+ * Function that loads and merges one or more Compose files. An error about a missing file cites the
+ * line that named the file.
  */
 export type Load<Paths> = (paths: Paths, referrer: Referrer, scope: LoadScope) => Promise<MapNode>;

@@ -12,8 +12,8 @@ import { StackError } from './stack-error.ts';
 import type { MapNode } from './tree.ts';
 
 /**
- * Loads Compose files into one canonical tree with absolute paths. Interpolates and validates each
- * file, resolves its `include` and `extends`, and merges it over the earlier files.
+ * Loads Compose files into one YAML tree in the long syntax, with absolute paths. Interpolates and
+ * validates each file, resolves its `include` and `extends`, and merges it over the earlier files.
  *
  * @param paths - Absolute paths, at least one.
  * @throws {StackError} listing the problems of the first invalid file
@@ -40,8 +40,8 @@ export async function loadModel(
 }
 
 /**
- * Loads a file that `extends` refers to, as a canonical tree with absolute paths. Leaves the file's
- * own `extends` unresolved.
+ * Loads a Compose file that `extends` refers to, in the long syntax and with absolute paths. Leaves
+ * the file's own `extends` unresolved.
  *
  * @param path - Absolute path of the file.
  */
@@ -55,7 +55,10 @@ async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Pro
   return model ?? { kind: 'map', entries: new Map(), place: referrer.place };
 }
 
-/** Interpolates and validates one YAML document, then expands it to the long syntax. */
+/**
+ * Interpolates and validates one YAML document of a Compose file, then expands it to the long
+ * syntax.
+ */
 function prepare(document: MapNode, scope: LoadScope): MapNode {
   const own = interpolateTree(document, scope.lookup, (problem) => scope.files.warn(problem));
   const problems = schemaProblems(own, 'part');

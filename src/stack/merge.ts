@@ -12,7 +12,10 @@ import {
 
 type Rule = 'replace' | 'replace-null' | 'logging' | 'ulimit' | 'subnets';
 
-/** Paths with special merge rules (compose-go `override/merge.go`). */
+/**
+ * Compose fields that have special rules when several files are merged (compose-go
+ * `override/merge.go`).
+ */
 const RULES = new PathTable<Rule>([
   ['services.*.command', 'replace'],
   ['services.*.entrypoint', 'replace'],
@@ -25,8 +28,8 @@ const RULES = new PathTable<Rule>([
 ]);
 
 /**
- * Function that returns the identity of a list item. Among items with equal identity, the last wins
- * (compose-go `uncity.go`).
+ * Function that returns the string by which duplicates in a merged Compose list are detected. The
+ * last duplicate wins (compose-go `uncity.go`).
  */
 type ItemKey = (item: TreeNode) => string;
 
@@ -59,11 +62,10 @@ const ITEM_KEYS = new PathTable<ItemKey>([
 ]);
 
 /**
- * Merges the canonical tree `over` into `base`, as Compose merges files. Mappings are merged, lists
- * are appended, and other values are replaced. Applies and removes the `!reset` and `!override`
- * tags.
+ * Merges one parsed Compose file over another. Mappings are merged, lists are appended, and other
+ * values are replaced. Applies and removes the `!reset` and `!override` tags.
  *
- * @param path - Path of both trees within the Compose file.
+ * @param path - Position of both YAML trees within the Compose file.
  * @throws {StackError} if the trees have different kinds of value at a path, such as list and
  *   mapping
  */
@@ -72,14 +74,18 @@ export function mergeTrees(base: MapNode, over: MapNode, path: TreePath = []): M
 }
 
 /**
- * Merges like {@link mergeTrees}, but keeps the tags of `over` for a later merge. For example, a
- * service is merged with its base service first and with earlier files afterwards.
+ * Merges two Compose mappings, but keeps the overriding mapping's `!reset` and `!override` tags for
+ * a later merge. For example, a service is merged with the service that it extends, and afterward
+ * with earlier files.
  */
 export function mergeKeepingTags(base: MapNode, over: MapNode, path: TreePath): MapNode {
   return mergeMaps(withoutTags(base), over, path, (node) => node);
 }
 
-/** Removes all merge tags from a tree and drops the entries tagged `!reset`. */
+/**
+ * Removes the `!reset` and `!override` tags from a parsed Compose file, and drops the entries
+ * tagged `!reset`.
+ */
 export function withoutTags<T extends TreeNode>(node: T): T;
 export function withoutTags(node: TreeNode): TreeNode {
   const { tag: _, ...untagged } = node;
@@ -109,7 +115,10 @@ function mergeMaps(base: MapNode, over: MapNode, path: TreePath, finish: Finish)
   return { ...over, entries };
 }
 
-/** Returns a `!reset` node if tags are kept for a later merge, otherwise undefined. */
+/**
+ * Returns a Compose value tagged `!reset` if a later merge still needs the tag, otherwise
+ * undefined.
+ */
 function keptReset(value: TreeNode, finish: Finish): TreeNode | undefined {
   return finish(value).tag === 'reset' ? value : undefined;
 }
@@ -170,7 +179,7 @@ function mergeSubnets(base: ListNode, over: ListNode, path: TreePath, finish: Fi
 function uniqueItems(node: ListNode, path: TreePath): ListNode {
   const key = ITEM_KEYS.find(path);
   if (key === undefined) return node;
-  const items = new Map<string, TreeNode>(); // A duplicate replaces the earlier item but keeps its position.
+  const items = new Map<string, TreeNode>(); // A duplicate item in a Compose list replaces the earlier item but keeps its position.
   for (const item of node.items) items.set(key(item), item);
   return { ...node, items: [...items.values()] };
 }

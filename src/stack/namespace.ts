@@ -7,7 +7,7 @@ export const NAMESPACE_LABEL = 'com.docker.stack.namespace';
  * instead.
  */
 export const IMAGE_LABEL = 'com.docker.stack.image';
-/** Label that selects the runtime of a service. */
+/** Label that selects whether a service runs as host processes or as containers. */
 export const RUNTIME_LABEL = 'weft.runtime';
 
 /**

@@ -1,14 +1,17 @@
 import type { TreePath } from './tree.ts';
 
-/** Parsed pattern of tree paths. `*` matches any key, and `[]` matches any list index. */
+/**
+ * Parsed pattern for field paths in a Compose file. `*` matches any mapping key, and `[]` matches
+ * any list index.
+ */
 export type PathPattern = readonly string[];
 
-/** Parses a pattern such as `services.*.ports.[].target`. */
+/** Parses a pattern for Compose field paths, such as `services.*.ports.[].target`. */
 export function pathPattern(text: string): PathPattern {
   return text.split('.');
 }
 
-/** Checks whether `path` matches `pattern`. */
+/** Checks whether the path of a Compose field matches a pattern such as `services.*.ports.[]`. */
 export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
   return (
     pattern.length === path.length &&
@@ -20,11 +23,14 @@ export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
   );
 }
 
-/** Lookup table from path patterns to values. The first matching pattern wins. */
+/**
+ * Lookup table keyed by patterns for Compose field paths, such as `services.*.build`. The first
+ * matching pattern wins.
+ */
 export class PathTable<T> {
   /**
-   * Rows grouped by pattern length, so a lookup tests few patterns. The map is BOUNDED by the rows
-   * given to the constructor.
+   * Path patterns and their values, grouped by pattern length so that a lookup tests few patterns.
+   * The map is BOUNDED by the rows given to the constructor.
    */
   readonly #byLength = new Map<number, (readonly [PathPattern, T])[]>();
 

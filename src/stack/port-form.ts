@@ -3,7 +3,7 @@ const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp'];
 const SHORT_FORM = /^(?:(?:\[([^\]]+)\]|([^:]*)):)?(?:([\d-]*):)?(\d+(?:-\d+)?)(?:\/([a-z]+))?$/i;
 const EXPECTED = 'expected [[address:]published:]target[/protocol], such as 8080:80';
 
-/** Published port in the long syntax. */
+/** Published port in Compose's long syntax. */
 export interface LongPort {
   readonly hostIp?: string;
   /** Published port or port range. Absent if the manager chooses the port. */
@@ -69,7 +69,8 @@ export function parseShortPort(text: string): LongPort[] | string {
 function splitShortPort(text: string) {
   const [, bracketed, first, second, target, protocol = 'tcp'] = SHORT_FORM.exec(text) ?? [];
   if (target === undefined) return undefined;
-  // The first field is the published port if there is one colon, and the address if there are two.
+  // In `8080:80` the first field is the published port. In `127.0.0.1:8080:80` it is the host
+  // address.
   const hasAddress = bracketed !== undefined || second !== undefined;
   const hostIp = hasAddress ? (bracketed ?? first ?? '') : '';
   const published = (hasAddress ? second : first) ?? '';

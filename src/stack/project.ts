@@ -11,22 +11,27 @@ import { type MapNode, mapOf, NOWHERE, type TreeNode, textOf, withEntry } from '
 export interface ProjectOptions {
   /** Absolute paths of the Compose files, at least one. Later files override earlier files. */
   readonly paths: readonly string[];
-  /** Absolute directory. Messages show file names relative to this directory. */
+  /**
+   * Absolute working directory. Error messages show Compose file names relative to this directory.
+   */
   readonly workingDirectory: string;
-  /** Absolute base directory for relative paths. Defaults to the directory of the first file. */
+  /**
+   * Absolute base directory for relative paths. Defaults to the directory of the first Compose
+   * file.
+   */
   readonly projectDirectory?: string | undefined;
   /** Absolute paths of env files. If any are given, the project's `.env` is not read. */
   readonly envFiles: readonly string[];
-  /** Active profiles. If any are given, COMPOSE_PROFILES is ignored. */
+  /** Active Compose profiles. If any are given, COMPOSE_PROFILES is ignored. */
   readonly profiles: readonly string[];
   /** Environment variables. They take precedence over the variables of env files. */
   readonly environment: Readonly<Record<string, string | undefined>>;
-  /** Value of COMPOSE_PROJECT_NAME. Defaults to the top-level `name` in the files. */
+  /** Value of COMPOSE_PROJECT_NAME. Defaults to the top-level `name` in the Compose files. */
   readonly name?: string | undefined;
   readonly readFile: ReadFile;
 }
 
-/** Loaded Compose project. Its model is one merged tree in the long syntax. */
+/** Loaded Compose project, with all its files merged into one YAML tree in the long syntax. */
 export interface Project {
   readonly model: MapNode;
   readonly files: SourceFiles;
@@ -71,7 +76,7 @@ async function readVariables(
   projectDirectory: string,
   { envFiles, environment }: ProjectOptions,
 ): Promise<Map<string, string>> {
-  const variables = new Map<string, string>(); // The map is BOUNDED by the env files' size.
+  const variables = new Map<string, string>(); // The map of variables is BOUNDED by the env files' size.
   const lookup: Lookup = (name) => environment[name] ?? variables.get(name);
   const paths = envFiles.length > 0 ? envFiles : [resolvePath(projectDirectory, '.env')];
   for (const path of paths) {
@@ -88,8 +93,8 @@ async function readVariables(
 }
 
 /**
- * Returns the last top-level `name` in the files, interpolated. The name is read early because it
- * becomes the variable COMPOSE_PROJECT_NAME.
+ * Returns the last top-level `name` in the Compose files, with variables substituted. The name is
+ * read early because it becomes the variable COMPOSE_PROJECT_NAME.
  */
 async function readName(
   paths: readonly string[],
@@ -105,7 +110,7 @@ async function readName(
   try {
     return found === undefined ? undefined : interpolate(found, lookup, () => {});
   } catch {
-    return undefined; // Loading the file reports the same error later, with its location.
+    return undefined; // Ignore the interpolation error here. Loading the Compose file reports it later, with its line number.
   }
 }
 

@@ -1,7 +1,7 @@
 import { expandHome, resolvePath } from './file-path.ts';
 import { type MapNode, mapEntries, mapOf, type TreeNode, textOf, withEntry } from './tree.ts';
 
-/** Base directories for resolving relative paths. */
+/** Base directories for resolving relative paths in a Compose file. */
 export interface PathBase {
   /** Absolute directory that relative paths start from. */
   readonly directory: string;
@@ -10,7 +10,8 @@ export interface PathBase {
 }
 
 /**
- * Converts the file paths in a canonical tree to absolute paths (compose-go `paths/resolve.go`).
+ * Converts the relative file paths in a parsed Compose file to absolute paths (compose-go
+ * `paths/resolve.go`).
  */
 export function resolvePaths(root: MapNode, base: PathBase): MapNode {
   let result = mapEntries(root, 'services', (service) =>

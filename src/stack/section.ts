@@ -6,16 +6,16 @@ import { type MapNode, map, type TreeNode, type TreePath, textOf } from './tree.
 export type Report = (problem: Problem) => void;
 
 /**
- * Typed reader for one mapping of a Compose file. The reader tracks which keys were read, so
- * {@link Section.unread} can list the unsupported keys. An invalid value is reported and treated as
- * absent.
+ * Typed reader for one mapping of a Compose file. The reader tracks which fields were read, so
+ * {@link Section.unread} can list the unsupported fields. An invalid value is reported and treated
+ * as absent.
  */
 export class Section {
   readonly path: TreePath;
   readonly node: MapNode;
   readonly #report: Report;
-  readonly #read = new Set<string>(); // The set is BOUNDED by the supported Compose keys.
-  readonly #inner: Section[] = []; // The list is BOUNDED by the Compose file's size.
+  readonly #read = new Set<string>(); // The set of read field names is BOUNDED by the supported Compose fields.
+  readonly #inner: Section[] = []; // The list of nested sections is BOUNDED by the Compose file's size.
 
   constructor(node: MapNode, path: TreePath, report: Report) {
     this.node = node;
@@ -28,13 +28,16 @@ export class Section {
     return value !== undefined && !(value.kind === 'scalar' && value.value === null);
   }
 
-  /** Reports an error at the value of `key`, or at the section if the key is absent. */
+  /**
+   * Reports an error at the line of a Compose field, or at the enclosing section if the field is
+   * absent.
+   */
   fail(key: string, message: string): void {
     const place = this.node.entries.get(key)?.place ?? this.node.place;
     this.#report({ place, path: [...this.path, key], message });
   }
 
-  /** Reports an error about the section as a whole. */
+  /** Reports an error about a whole section of the Compose file, such as a service. */
   failWhole(message: string): void {
     this.#report({ place: this.node.place, path: this.path, message });
   }
@@ -62,7 +65,7 @@ export class Section {
     );
   }
 
-  /** Reads a number from 0 to 1. */
+  /** Reads a Compose field that holds a ratio from 0 to 1. */
   ratio(key: string): number | undefined {
     return this.#number(key, (value) => value >= 0 && value <= 1, {
       expected: 'a number from 0 to 1',
@@ -84,7 +87,7 @@ export class Section {
     return this.#parsed(key, parseNanoCpus, 'a number of processors such as 0.5');
   }
 
-  /** Reads a string that must be one of `choices`. */
+  /** Reads a Compose field that must be one of the given strings. */
   choice<T extends string>(key: string, choices: readonly T[]): T | undefined {
     const text = this.text(key);
     const found = choices.find((choice) => choice === text);
@@ -94,7 +97,10 @@ export class Section {
     return found;
   }
 
-  /** Reads a list of strings. Returns an empty list if the key is absent. */
+  /**
+   * Reads a Compose field that holds a list of strings. Returns an empty list if the field is
+   * absent.
+   */
   texts(key: string): string[] {
     return this.items(key).flatMap((item) => textOf(item) ?? []);
   }
@@ -104,20 +110,25 @@ export class Section {
     return value?.kind === 'list' ? value.items : [];
   }
 
-  /** Reads a mapping of strings. A null value becomes the empty string. */
+  /**
+   * Reads a Compose field that holds a mapping of strings. A null value becomes the empty string.
+   */
   pairs(key: string): Record<string, string> {
     const value = this.#take(key);
     if (value?.kind !== 'map') return {};
     return Object.fromEntries([...value.entries].map(([name, node]) => [name, textOf(node) ?? '']));
   }
 
-  /** Returns a reader for the mapping at `key`, or undefined if there is no mapping. */
+  /**
+   * Returns a reader for a nested Compose section, such as `deploy`, or undefined if the field
+   * holds no mapping.
+   */
   section(key: string): Section | undefined {
     const value = this.#take(key);
     return value?.kind === 'map' ? this.#enter(value, [key]) : undefined;
   }
 
-  /** Returns a reader for each mapping in the list at `key`. */
+  /** Returns a reader for each mapping in a Compose list, such as `ports`. */
   sections(key: string): Section[] {
     return this.items(key).flatMap((item, index) =>
       item.kind === 'map' ? this.#enter(item, [key, index]) : [],
@@ -125,8 +136,8 @@ export class Section {
   }
 
   /**
-   * Returns the name and a reader for each entry of the mapping at `key`. A null entry reads as an
-   * empty mapping.
+   * Returns the name and a reader for each entry of a Compose mapping, such as `services`. A null
+   * entry reads as an empty mapping.
    */
   named(key: string): [name: string, section: Section][] {
     const value = this.#take(key);
@@ -137,12 +148,15 @@ export class Section {
     });
   }
 
-  /** Marks a key as read, because other code handles the key or it needs no handling. */
+  /** Marks a Compose field as handled, so that it causes no warning about an unsupported field. */
   skip(key: string): void {
     this.#read.add(key);
   }
 
-  /** Lists the unread keys that match `pattern`, in this section and its nested sections. */
+  /**
+   * Lists the Compose fields that were never read and whose names match `pattern`, including those
+   * in nested sections.
+   */
   unread(pattern: RegExp): Problem[] {
     const own = [...this.node.entries]
       .filter(([key]) => !this.#read.has(key) && pattern.test(key))

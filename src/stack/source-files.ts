@@ -14,21 +14,31 @@ import { readYaml } from './yaml-reader.ts';
  */
 export type ReadFile = (path: string) => Promise<Uint8Array | undefined>;
 
-/** Location that refers to a file. Errors about reading the file point at this location. */
+/**
+ * Location in a Compose file that names another file. Errors about reading the other file cite this
+ * location.
+ */
 export interface Referrer {
   readonly place: Place;
   readonly path: TreePath;
 }
 
-/** Reader for the input files of a stack. It also collects the warnings about these files. */
+/**
+ * Reader for the Compose, env and secret files of a stack. Also collects the warnings about these
+ * files.
+ */
 export class SourceFiles {
   readonly #readFile: ReadFile;
   readonly #workingDirectory: string;
-  /** Warnings in order of discovery. The list is BOUNDED by one warning per value in the files. */
+  /**
+   * Warnings about the Compose files, in order of discovery. The list is BOUNDED by one warning per
+   * value in the files.
+   */
   readonly warnings: Problem[] = [];
 
   /**
-   * @param workingDirectory - Absolute directory. Messages show files below it with relative paths.
+   * @param workingDirectory - Absolute directory. Error messages show files below it with relative
+   *   paths.
    */
   constructor(readFile: ReadFile, workingDirectory: string) {
     this.#readFile = readFile;
@@ -39,7 +49,10 @@ export class SourceFiles {
     this.warnings.push(problem);
   }
 
-  /** Formats `path` for messages. */
+  /**
+   * Formats a file path for error messages, relative to the working directory if the file is below
+   * it.
+   */
   shown(path: string): string {
     return shownPath(this.#workingDirectory, path);
   }

@@ -3,13 +3,18 @@ import { formatPath, NOWHERE, type Place, type TreePath } from './tree.ts';
 /** Error or warning about a Compose file. */
 export interface Problem {
   readonly place: Place;
-  /** Path of the offending value. Empty if the problem concerns the whole file. */
+  /**
+   * Path of the offending field in the Compose file, such as `services.web.image`. Empty if the
+   * problem concerns the whole file.
+   */
   readonly path: TreePath;
-  /** Description of the actual value and the expected value. */
+  /**
+   * Text of the Compose error or warning, which usually states the actual and the expected value.
+   */
   readonly message: string;
 }
 
-/** Maximum number of problems listed in an error message. */
+/** Maximum number of Compose file errors listed in one error message. */
 const PROBLEMS_MAX = 20;
 
 /** Error for invalid Compose files. It is thrown before any change to the cluster. */
@@ -37,8 +42,8 @@ export function stackError(
 }
 
 /**
- * Formats a problem as `stack.yml:14: services.web.ports[0]: expected …` or `stack.yml:14:
- * services.web.build is …`.
+ * Formats a Compose error or warning as `stack.yml:14: services.web.ports[0]: expected …` or
+ * `stack.yml:14: services.web.build is …`.
  */
 export function formatProblem({ place, path, message }: Problem): string {
   const joint = /^(is|has) /.test(message) ? ' ' : ': ';
@@ -47,7 +52,7 @@ export function formatProblem({ place, path, message }: Problem): string {
   return `${line}${where}${message}`;
 }
 
-/** Sorts problems by file and line, and removes duplicates. */
+/** Sorts Compose errors and warnings by file and line, and removes duplicates. */
 export function sortProblems(problems: readonly Problem[]): Problem[] {
   const byText = new Map(problems.map((problem) => [formatProblem(problem), problem]));
   return [...byText.values()].sort(

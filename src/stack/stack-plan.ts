@@ -10,27 +10,30 @@ import { textOf } from './tree.ts';
 import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
 /**
- * Objects to deploy for a stack. The plan is validated against the files, but not against the
- * cluster.
+ * Networks, secrets, configs and services to deploy for a stack. They are validated against the
+ * Compose files, but not against the cluster.
  */
 export interface StackPlan {
   readonly name: string;
   readonly networks: readonly NetworkRequest[];
   readonly secrets: readonly DataSpec[];
   readonly configs: readonly DataSpec[];
-  /** External objects, which must exist before the deployment creates anything. */
+  /**
+   * Networks, secrets and configs with `external: true`, which must exist before the deployment
+   * creates anything.
+   */
   readonly external: {
     readonly networks: readonly External[];
     readonly secrets: readonly External[];
     readonly configs: readonly External[];
   };
   readonly services: readonly ServicePlan[];
-  /** Warnings about ignored keys, unset variables and unused networks. */
+  /** Warnings about ignored Compose fields, unset variables and unused networks. */
   readonly warnings: readonly Problem[];
 }
 
 /**
- * Converts a Compose project to the objects of a stack.
+ * Converts a Compose project to the networks, secrets, configs and services of a stack.
  *
  * @param stack - Name of the stack. It must pass {@link isStackName}.
  * @throws {StackError} listing all errors in the files
@@ -89,18 +92,18 @@ export async function planStack(stack: string, project: Project): Promise<StackP
   };
 }
 
-/** Finds the `x-weft-*` keys that are mistyped or misplaced. */
+/** Finds the `x-weft-*` extension fields of a Compose file that are mistyped or misplaced. */
 function unknownExtensions(root: Section): Problem[] {
   const message = `is not an extension of weft here: expected ${RUNTIME_KEY}, at the top level or in a service`;
   return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({ place, path, message }));
 }
 
-/** Reports each ingress port that is published more than once. */
+/** Reports an error for each ingress port that the stack publishes more than once. */
 function checkPublished(
   sections: readonly (readonly [string, Section])[],
   services: readonly ServicePlan[],
 ): void {
-  const holders = new Map<string, string>(); // The map is BOUNDED by the stack's published ports.
+  const holders = new Map<string, string>(); // The map from port to service is BOUNDED by the stack's published ports.
   for (const [index, { key, spec }] of services.entries()) {
     for (const port of spec.EndpointSpec.Ports) {
       if (port.PublishedPort === undefined || port.PublishMode !== 'ingress') continue;

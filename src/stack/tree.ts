@@ -4,17 +4,17 @@ export interface Place {
   readonly line: number;
 }
 
-/** Placeholder location for values that come from no file. */
+/** Placeholder source location for values that do not come from a Compose file. */
 export const NOWHERE: Place = { file: '', line: 0 };
 
 /**
- * YAML tag that controls merging. `!reset` removes the earlier value, and `!override` replaces it
- * without merging.
+ * YAML tag that controls how Compose files are merged. `!reset` removes the earlier value, and
+ * `!override` replaces it without merging.
  */
 export type MergeTag = 'reset' | 'override';
 
 interface Tagged {
-  /** Location of the node. For a mapping entry, this is the location of the key. */
+  /** File and line of the YAML value. For a mapping entry, this is the line of its key. */
   readonly place: Place;
   readonly tag?: MergeTag;
 }
@@ -39,7 +39,7 @@ export interface MapNode extends Tagged {
 /** Immutable value of a Compose file, with its source location. */
 export type TreeNode = ScalarNode | ListNode | MapNode;
 
-/** Path from the root to a node, made of mapping keys and list indexes. */
+/** Path from the root of a Compose file to a value, made of mapping keys and list indexes. */
 export type TreePath = readonly (string | number)[];
 
 export function scalar(value: ScalarValue, place: Place): ScalarNode {
@@ -54,7 +54,9 @@ export function map(entries: Iterable<readonly [string, TreeNode]>, place: Place
   return { kind: 'map', entries: new Map(entries), place };
 }
 
-/** Returns a copy of a mapping with `key` set to `value`, or removed if `value` is undefined. */
+/**
+ * Returns a copy of a YAML mapping with `key` set to `value`, or removed if `value` is undefined.
+ */
 export function withEntry(node: MapNode, key: string, value: TreeNode | undefined): MapNode {
   const entries = new Map(node.entries);
   if (value === undefined) entries.delete(key);
@@ -62,23 +64,29 @@ export function withEntry(node: MapNode, key: string, value: TreeNode | undefine
   return { ...node, entries };
 }
 
-/** Returns the value at `key`, or undefined if `node` is not a mapping or lacks the key. */
+/**
+ * Returns the value of `key` in a YAML mapping. Returns undefined if the key is absent or the
+ * argument is not a mapping.
+ */
 export function entryOf(node: TreeNode | undefined, key: string): TreeNode | undefined {
   return node?.kind === 'map' ? node.entries.get(key) : undefined;
 }
 
-/** Returns the value at `key` if that value is a mapping, otherwise undefined. */
+/**
+ * Returns the nested YAML mapping under `key`, or undefined if that value is absent or not a
+ * mapping.
+ */
 export function mapOf(node: TreeNode | undefined, key: string): MapNode | undefined {
   const entry = entryOf(node, key);
   return entry?.kind === 'map' ? entry : undefined;
 }
 
-/** Returns a scalar as a string. Returns undefined for null, lists and mappings. */
+/** Returns a YAML scalar as a string. Returns undefined for null, lists and mappings. */
 export function textOf(node: TreeNode | undefined): string | undefined {
   return node?.kind === 'scalar' && node.value !== null ? String(node.value) : undefined;
 }
 
-/** Returns the node at `path`, or its nearest existing ancestor. */
+/** Returns the YAML value at a field path, or its nearest existing ancestor. */
 export function nearestTo(root: TreeNode, path: TreePath): TreeNode {
   let node = root;
   for (const step of path) {
@@ -95,8 +103,8 @@ export function nearestTo(root: TreeNode, path: TreePath): TreeNode {
 }
 
 /**
- * Applies `change` to every value of the mapping at `key`. Returns `node` unchanged if there is no
- * such mapping.
+ * Transforms every entry of a nested YAML mapping, such as `services`. Returns the input unchanged
+ * if there is no such mapping.
  */
 export function mapEntries(
   node: MapNode,
@@ -109,7 +117,7 @@ export function mapEntries(
   return withEntry(node, key, { ...inner, entries: new Map(entries) });
 }
 
-/** Converts a tree to plain JavaScript values. Omits entries tagged `!reset`. */
+/** Converts a parsed Compose file to plain JavaScript values. Omits entries tagged `!reset`. */
 export function toPlain(node: TreeNode): unknown {
   if (node.kind === 'scalar') return node.value;
   if (node.kind === 'list') return node.items.map(toPlain);
@@ -117,7 +125,7 @@ export function toPlain(node: TreeNode): unknown {
   return Object.fromEntries(kept.map(([key, value]) => [key, toPlain(value)]));
 }
 
-/** Formats a path, as in `services.web.ports[0]`. */
+/** Formats the path of a Compose field, as in `services.web.ports[0]`. */
 export function formatPath(path: TreePath): string {
   return path
     .map((step, index) =>

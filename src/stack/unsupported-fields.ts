@@ -16,7 +16,10 @@ const CONTENT = 'the data is used unchanged, from a file or a variable';
 const WINDOWS = 'it is for Windows containers';
 const DRIVER = 'stack networks always use the overlay driver';
 
-/** Explanations for ignored keys. Keys that are not listed get {@link REASON_DEFAULT}. */
+/**
+ * Warning texts that explain why weft ignores certain Compose fields. Unlisted fields get
+ * {@link REASON_DEFAULT}.
+ */
 const REASONS = new PathTable<string>([
   ['version', 'it is obsolete: the current Compose specification is read'],
   ['name', 'the name of the stack is an argument'],
@@ -67,14 +70,14 @@ const REASONS = new PathTable<string>([
   ['configs.*.template_driver', CONTENT],
 ]);
 
-/** Pattern of all keys except `x-` extensions. */
+/** Pattern that matches every Compose field name except `x-` extensions. */
 const NO_EXTENSION = /^(?!x-)/;
 
 const REASON_DEFAULT = 'cluster services do not support this key';
 
 /**
- * Service keys that the process runtime ignores, with the reason and the matching container spec
- * fields.
+ * Compose service fields that are ignored for services that run as host processes. Each row gives
+ * the reason and the matching container spec fields.
  */
 const PROCESS_REASONS: readonly {
   readonly reason: string;
@@ -110,9 +113,9 @@ const PROCESS_REASONS: readonly {
 ];
 
 /**
- * Returns a warning for each key that the conversion ignored.
+ * Returns a warning for each Compose field that weft ignored.
  *
- * @param root - Top-level section, after the conversion has read all supported keys.
+ * @param root - Top level of the Compose file, after all supported fields have been read.
  */
 export function ignoredKeyWarnings(root: Section): Problem[] {
   return root.unread(NO_EXTENSION).map(({ place, path }) => ({
@@ -122,7 +125,10 @@ export function ignoredKeyWarnings(root: Section): Problem[] {
   }));
 }
 
-/** Returns a warning for each service key that the process runtime ignores. */
+/**
+ * Returns a warning for each Compose field that is ignored because the service runs as a host
+ * process.
+ */
 export function processRuntimeWarnings(service: Section): Problem[] {
   return PROCESS_REASONS.flatMap(({ reason, keys }) =>
     keys.flatMap((key) => {
@@ -135,8 +141,8 @@ export function processRuntimeWarnings(service: Section): Problem[] {
 }
 
 /**
- * Removes the task spec fields that the process runtime does not support. A manager would reject
- * these fields.
+ * Removes the container-only fields from the task spec of a service that runs as a host process. A
+ * manager would reject these fields.
  */
 export function forProcess({
   ContainerSpec: container,

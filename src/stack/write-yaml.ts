@@ -7,7 +7,7 @@ import { type MapNode, toPlain, withEntry } from './tree.ts';
  * deterministic. Dollar signs are doubled, so the output can be loaded again.
  */
 export function writeYaml(model: MapNode): string {
-  // Omit `version`, which is obsolete, and `include`, which is already resolved.
+  // Omit the Compose fields `version`, which is obsolete, and `include`, which is already resolved.
   const whole = withEntry(withEntry(model, 'version', undefined), 'include', undefined);
   return stringify(escaped(toPlain(whole)), {
     sortMapEntries: true,
@@ -24,8 +24,8 @@ function escaped(value: unknown): unknown {
 }
 
 /**
- * Double-quotes a string with control characters. Terminal output escapes these characters, and
- * YAML reads escapes only in double quotes.
+ * Double-quotes a YAML string that contains control characters. The CLI prints these characters as
+ * escapes, and YAML reads escapes only in double quotes.
  */
 function toScalar(text: string): string | Scalar {
   if (escapeControlsInLines(text) === text) return text;

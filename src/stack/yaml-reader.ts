@@ -25,8 +25,8 @@ import {
 } from './tree.ts';
 
 /**
- * Maximum number of nodes in a document after alias expansion. A small file can expand to a huge
- * tree (compose-go `reset.go`).
+ * Maximum number of values in a YAML document after alias expansion. A small file can expand to a
+ * huge tree (compose-go `reset.go`).
  */
 const NODES_MAX = 100_000;
 const DEPTH_MAX = 100;
@@ -57,7 +57,8 @@ export function readYaml(text: string, file: string): MapNode[] {
       (error): Problem => ({
         place: { file, line: error.linePos?.[0].line ?? 1 },
         path: [],
-        // Keep the first line of the message. The other lines quote the source.
+        // Keep only the first line of the YAML parser's error message. The other lines quote the
+        // source.
         message: (error.message.split('\n')[0] ?? '').replace(/ at line \d+, column \d+:?$/, ''),
       }),
     );
@@ -74,7 +75,7 @@ class DocumentReader {
   readonly #document: Document.Parsed;
   readonly #file: string;
   readonly #lines: LineCounter;
-  /** Anchors that are being expanded, for cycle detection. BOUNDED by DEPTH_MAX. */
+  /** YAML anchors that are being expanded, for cycle detection. BOUNDED by DEPTH_MAX. */
   readonly #open = new Set<string>();
   readonly #targets: ReadonlyMap<Alias, unknown>;
   #nodes = 0;
@@ -188,11 +189,11 @@ class DocumentReader {
 }
 
 /**
- * Maps each alias to the last preceding node with its anchor. This takes one pass, whereas the YAML
- * library searches the document for every alias.
+ * Maps each YAML alias to the last preceding value with its anchor. Traverses the document once,
+ * whereas the YAML library searches it again for every alias.
  */
 function targetsOf(document: Document.Parsed): Map<Alias, unknown> {
-  const anchors = new Map<string, unknown>(); // The map is BOUNDED by the YAML document's size.
+  const anchors = new Map<string, unknown>(); // The map of anchors is BOUNDED by the YAML document's size.
   const targets = new Map<Alias, unknown>();
   visit(document, {
     Node: (_, node) => {
@@ -205,7 +206,8 @@ function targetsOf(document: Document.Parsed): Map<Alias, unknown> {
 
 function scalarValue(node: Scalar): ScalarValue {
   const { value, source } = node;
-  // The library reads a scalar with a custom tag as a string. Parse it again to get its real type.
+  // The YAML library reads a scalar tagged `!reset` or `!override` as a string. Parse the scalar
+  // again to get its real type.
   if (node.tag !== undefined && node.tag in TAGS && node.type === 'PLAIN') {
     const plain = parseDocument(source ?? '', { version: '1.2' }).contents;
     return isScalar(plain) && plain.tag === undefined ? scalarValue(plain) : String(value);

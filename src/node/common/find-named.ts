@@ -25,10 +25,10 @@ export function namedTask({ id, name }: Named): Named {
 const NAMES_MAX = 10;
 
 /**
- * Finds the candidate that `reference` identifies by name, alias, ID or unique ID prefix.
+ * Finds the object that `reference` identifies by name, alias, ID or unique ID prefix.
  *
- * @param these - Plural noun for the candidates, which completes "among the …" in errors.
- * @throws {LocalApiError} if no candidate or several candidates match; the message lists them
+ * @param these - Plural noun for the searched objects, used in error messages.
+ * @throws {LocalApiError} if no object or several objects match; the message lists them
  */
 export function findNamed<Item extends Named>(
   these: string,
@@ -61,7 +61,7 @@ function list(names: readonly string[]): string {
   return [shown.slice(0, -1).join(', '), shown.at(-1)].filter(Boolean).join(' or ');
 }
 
-/** Switch port, identified by the ID and short name (`web.1`) of its task. */
+/** Port of a task on the virtual switch, identified by the task's ID and short name (`web.1`). */
 export interface NamedPort extends Named {
   readonly portId: number;
   readonly networkId: string;

@@ -1,14 +1,14 @@
 /**
- * Queue that keeps only the newest value, for values that each supersede all earlier ones. A value
- * that is replaced while it waits is skipped. BOUNDED: at most one value waits.
+ * Queue of length one, in which a new value replaces the value that is still waiting. BOUNDED: at
+ * most one value waits.
  */
 export class NewestOnly<Value> {
   readonly #plan: (newest: () => Value) => void;
   #waiting: { value: Value } | undefined;
 
   /**
-   * @param plan - Schedules a step, which must call `newest` exactly once when it runs. A value
-   *   offered after that call schedules another step.
+   * @param plan - Schedules the consumer, which must call `newest` exactly once to take the queued
+   *   value. The next queued value schedules the consumer again.
    */
   constructor(plan: (newest: () => Value) => void) {
     this.#plan = plan;

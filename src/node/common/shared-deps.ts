@@ -7,5 +7,8 @@ export interface HostEngine {
   readonly watcher: EngineWatcher;
 }
 
-/** Callback that logs the failure of a non-critical step. Does nothing once the node is closed. */
+/**
+ * Callback that logs a non-fatal failure of one of the node's operations. Does nothing once the
+ * node is closed.
+ */
 export type StepFailed = (error: unknown, what: string) => void;

@@ -11,20 +11,23 @@ import type { InitRequest } from './swarm-requests.ts';
  */
 type RequestedAddresses = Pick<InitRequest, 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'>;
 
-/** Default addresses from the agent's flags. */
+/** Default listen and advertise addresses, from the agent's command-line flags. */
 export interface AddressDefaults {
   /** Address or interface to advertise. */
   readonly advertiseAddress?: string;
   readonly listenAddress: { readonly host: string; readonly port: number };
 }
 
-/** Addresses with which a host takes part in a cluster. */
+/** Listen address and advertised address of a host in a cluster. */
 export interface ChosenAddresses {
-  /** Address (`ADDRESS:PORT`) on which the host accepts sessions while it is a manager. */
+  /**
+   * Address (`ADDRESS:PORT`) on which the host accepts connections from nodes while it is a
+   * manager.
+   */
   readonly listenAddress: string;
   /** Interface and address at which other nodes reach the host. */
   readonly underlay: Underlay;
-  /** Address or interface that the request or the agent's flag named for `underlay`. */
+  /** Address or interface that the operator chose with `--advertise-addr`, if any. */
   readonly wanted?: string;
 }
 

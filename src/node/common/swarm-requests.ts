@@ -22,7 +22,10 @@ export interface InitRequest {
   readonly AutoLockManagers?: boolean | undefined;
   readonly Availability?: Availability | undefined;
   readonly Spec?: ClusterSpecRequest | undefined;
-  /** Gossip settings. This field, `State` and `Restore` are weft extensions. */
+  /**
+   * Gossip settings of the new cluster. `Gossip`, `State` and `Restore` are weft's extensions to
+   * the Docker API.
+   */
   readonly Gossip?: InitGossip | undefined;
   readonly State?: InitState | undefined;
   /** Backup file on this host from which to restore the cluster. */
@@ -38,7 +41,7 @@ export interface InitState {
     | {
         /** Client URLs, each `https://HOST:PORT` or `http://HOST:PORT`. */
         readonly Endpoints: readonly string[];
-        /** Prefix of the cluster's keys. */
+        /** Prefix of the cluster's keys in etcd. */
         readonly Prefix?: string | undefined;
         /** CA certificate in PEM format. `Certificate` and `Key` are PEM too. */
         readonly Ca?: string | undefined;
@@ -55,11 +58,14 @@ export interface InitGossip {
   readonly Encryption?: boolean | undefined;
   readonly Profile?: GossipProfile | undefined;
   readonly Compression?: boolean | undefined;
-  /** Label of the gossip packets: 1 to 255 bytes of UTF-8. */
+  /** Label that memberlist puts on each gossip packet: 1 to 255 bytes of UTF-8. */
   readonly Label?: string | undefined;
-  /** Initial gossip key: 16, 24 or 32 bytes in base64. */
+  /** Initial gossip encryption key: 16, 24 or 32 bytes in base64. */
   readonly Key?: string | undefined;
-  /** Interval between key rotations in nanoseconds. Zero disables rotation. */
+  /**
+   * Interval between rotations of the gossip encryption key, in nanoseconds. Zero disables
+   * rotation.
+   */
   readonly KeyRotation?: number | undefined;
 }
 

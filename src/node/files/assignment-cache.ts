@@ -9,8 +9,8 @@ import type {
 } from '../../manager/protocol/session-protocol.ts';
 
 /**
- * Schema of saved assignments. Checks only the main lists, because the leader may add fields that
- * this agent does not know.
+ * Schema of the saved task and network assignments. Checks only the top-level lists, because a
+ * newer leader may add unknown fields.
  */
 const assignmentsSchema = z.custom<AssignmentSet>(
   (value) =>
@@ -22,7 +22,10 @@ const assignmentsSchema = z.custom<AssignmentSet>(
   { error: 'expected networks, services, tasks and nodes' },
 );
 
-/** File in the state directory that holds the latest assignments, without their secrets. */
+/**
+ * File that caches the tasks, networks and services that the leader last assigned to this node.
+ * Holds no secrets.
+ */
 export class AssignmentFile extends VersionedFile<AssignmentSet> {
   constructor(path: string, pending?: PendingWrites) {
     const advice = `remove it (rm ${path}) and start the agent: a manager sends the assignments again`;
@@ -31,13 +34,13 @@ export class AssignmentFile extends VersionedFile<AssignmentSet> {
 }
 
 /**
- * Latest assignments from the leader, in memory and on disk. The file lets an agent restart while
- * no manager is reachable.
+ * Tasks, networks and services that the leader last assigned to this node, in memory and on disk.
+ * The disk copy lets an agent restart while no manager is reachable.
  */
 export class AssignmentCache {
   /**
-   * Latest assignments. Undefined until they arrive from the leader or the file. BOUNDED by the
-   * leader's assignments.
+   * Tasks, networks and services assigned to this node. Undefined until received from the leader or
+   * read from disk. BOUNDED by the leader's assignments.
    */
   current: AssignmentSet | undefined;
   readonly #file: AssignmentFile;
@@ -67,7 +70,8 @@ export class AssignmentCache {
   }
 
   /**
-   * Reads the saved assignments. Returns undefined if the file does not exist.
+   * Reads this node's cached task and network assignments from disk. Returns undefined if the file
+   * does not exist.
    *
    * @throws {FileError} if the file is damaged or a newer weft wrote it
    */
@@ -75,7 +79,10 @@ export class AssignmentCache {
     return await this.#file.read();
   }
 
-  /** Saves the assignments. Retries in the background if the disk refuses the write. */
+  /**
+   * Saves this node's task and network assignments to disk. Retries in the background if the disk
+   * refuses the write.
+   */
   async write(assignments: AssignmentSet): Promise<void> {
     await this.#file.keep(assignments);
   }

@@ -8,14 +8,14 @@ const MIB = 1024 * 1024;
 /** Unit of `blocks` in stat(2). */
 const BLOCK_BYTES = 512;
 
-/** Returns the path of the file that backs a node's flow table. */
+/** Returns the path of the memory-mapped file that holds a node's connection tracking table. */
 export function flowFileIn(runDirectory: string): string {
   return `${runDirectory}/flows`;
 }
 
 /**
- * Checks that the flow table can grow to its full size. The kernel kills the agent (SIGBUS) when
- * the file system has no room for a flow.
+ * Checks that the file system has room for the memory-mapped flow table at its full size. Otherwise
+ * a new flow can crash the agent with SIGBUS.
  *
  * @returns a message with the problem and its remedy; undefined if there is room
  */
@@ -32,9 +32,10 @@ export function flowFileProblem(runDirectory: string): string | undefined {
 }
 
 /**
- * Chooses a gossip generation above all earlier ones, so that peers do not discard the new agent's
- * messages as stale. The clock alone is not enough, because it can be set back. The run directory
- * also stores the generation, because the state directory may be read-only or full.
+ * Returns a gossip generation (restart counter) above all earlier ones, so that peers do not
+ * discard this agent's messages as stale. The clock alone is not enough, because it can be set
+ * back. Also saves the generation in the run directory, because the state directory may be
+ * read-only or full.
  *
  * @param last - Generation in the node's identity file.
  */
@@ -47,6 +48,6 @@ export async function nextGeneration(
   const text = await readFile(path, 'utf8').catch(() => '');
   const ofBoot = /^\d{1,15}\n$/.test(text) ? Number(text) : 0;
   const generation = Math.max(nowMs, last + 1, ofBoot + 1);
-  await replaceFile(path, `${generation}\n`).catch(() => {}); // The identity file also stores the generation.
+  await replaceFile(path, `${generation}\n`).catch(() => {}); // Ignore a failed write, because the node's identity file also stores the gossip generation.
   return generation;
 }

@@ -4,17 +4,24 @@ import { VersionedFile } from '../../io/versioned-file.ts';
 import { GOSSIP_PROFILES, type GossipSettings } from '../../manager/protocol/gossip-protocol.ts';
 import { type RecoveredSide, recoveredSideSchema } from '../../manager/protocol/recovery.ts';
 
-/** Origin of a node's advertised address, and the interface that has the address. */
+/**
+ * Record of how a node's advertised IP address was chosen, and of the interface that has the
+ * address.
+ */
 export interface AddressChoice {
-  /** Address or interface that a request or flag named. Absent if the agent chose the address. */
+  /**
+   * Address or interface that the operator chose to advertise. Absent if the agent chose the
+   * address.
+   */
   readonly wanted?: string;
-  /** Value of the agent's `--advertise-addr` when the address was chosen. */
+  /** Value of the agent's `--advertise-addr` flag when the advertised address was chosen. */
   readonly flag?: string;
-  /** Interface that last had the address. */
+  /** Name of the network interface that last had the advertised address. */
   readonly device: string;
   readonly mtuBytes: number;
   /**
-   * Time at which this address replaced an earlier address, in milliseconds since the Unix epoch.
+   * Time at which the node last changed its advertised address, in milliseconds since the Unix
+   * epoch.
    */
   readonly movedAtMs?: number;
 }
@@ -29,34 +36,48 @@ export interface Identity {
   readonly role: 'worker' | 'manager';
   /** IP address, without a port, at which other nodes reach this node. */
   readonly advertiseAddress: string;
-  /** Origin of the advertised address. Absent in files that older agents wrote. */
+  /**
+   * Record of how the advertised address was chosen. Absent in identity files that older agents
+   * wrote.
+   */
   readonly addressChoice?: AddressChoice;
   /** UDP port of VXLAN, the same on every node of the cluster. */
   readonly dataPathPort: number;
   readonly gossipPort: number;
-  /** Address (`host:port`) on which this node accepts sessions while it is a manager. */
+  /**
+   * Address (`host:port`) on which this node accepts connections from other nodes while it is a
+   * manager.
+   */
   readonly listenAddress: string;
   /** Addresses (`host:port`) of the managers that were known when the node joined. */
   readonly managers: readonly string[];
-  /** Highest gossip generation used so far. The next start must use a higher generation. */
+  /**
+   * Highest gossip generation (restart counter) that this node has used. The next agent start must
+   * use a higher number.
+   */
   readonly generation: number;
   /**
    * Gossip settings from the join response. Absent if the node joined under a weft version without
    * such settings.
    */
   readonly gossip?: GossipSettings | undefined;
-  /** Recovered cluster that this node follows; absent if the node knows of no recovery. */
+  /**
+   * Last cluster recovery that this node accepted, with the recovered cluster's managers. Absent if
+   * the node knows of none.
+   */
   readonly recovered?: RecoveredSide;
   readonly losses?: RecoveryLosses;
 }
 
-/** Tasks and changes that a host lost when it switched to a recovered cluster. */
+/**
+ * Tasks and cluster state changes that a host lost when it rejoined its cluster after a recovery.
+ */
 export interface RecoveryLosses {
-  /** Names of the tasks that were stopped. */
+  /** Names of the tasks that this host stopped when it rejoined the recovered cluster. */
   readonly tasks?: readonly string[];
   /** Changes in this host's former cluster state that the recovered cluster lacks. */
   readonly changes?: readonly string[];
-  /** Path of the backup that contains the lost changes. */
+  /** Path of the backup of this host's cluster state from before the recovery. */
   readonly backup?: string;
 }
 

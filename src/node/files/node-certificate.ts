@@ -22,7 +22,7 @@ export interface NodeCertificateDeps {
   readonly renew: (request: CertificateRequest) => Promise<CertificateResponse>;
   /** Called when the certificate or the trusted root CAs change. */
   readonly changed: () => void;
-  /** Timer for renewals. Defaults to the system timer. */
+  /** Timer for certificate renewals. Defaults to the system timer. */
   readonly schedule?: Schedule;
 }
 
@@ -33,18 +33,21 @@ export interface NodeCertificateDeps {
 export class NodeCertificate {
   readonly #deps: NodeCertificateDeps;
   #identity: TlsIdentity;
-  /** Role, issuer and trusted CAs that the leader assigned last. */
+  /** Role, issuer and trusted CAs that the leader last required for this node's certificate. */
   #assignment: CertificateAssignment | undefined;
   /**
-   * Certificate that last matched the leader's assignment. Cached because parsing a certificate
-   * takes milliseconds.
+   * Last certificate found to have the role and issuer that the leader requires. Cached because
+   * parsing a certificate takes milliseconds.
    */
   #matching: TlsIdentity | undefined;
   #cancel = (): void => {};
   #requestedAtMs = -Infinity;
   #failures = 0;
   #isClosed = false;
-  /** Tail of the queue that serializes changes to the certificate. */
+  /**
+   * Promise of the last queued certificate change. Chaining onto this promise runs the changes one
+   * at a time.
+   */
   #work: Promise<void> = Promise.resolve();
 
   constructor(deps: NodeCertificateDeps, identity: TlsIdentity) {
@@ -66,7 +69,10 @@ export class NodeCertificate {
     throw new Error('Cannot use the certificate of this node: it names no node');
   }
 
-  /** Issuer and trusted CAs, as the node reports them to the managers. */
+  /**
+   * Issuer of the node's certificate and the trusted root CAs, in the form reported to the
+   * managers.
+   */
   get description(): NodeTls {
     const { subject, publicKey } = issuerOf(this.#identity);
     return { trustRoot: this.#identity.trust, issuerSubject: subject, issuerPublicKey: publicKey };
@@ -82,9 +88,9 @@ export class NodeCertificate {
   }
 
   /**
-   * Renews the certificate in the background if its role or issuer differs from the leader's
-   * assignment. Every assignment update repeats these values, so unchanged values do not shorten
-   * the backoff after a failed renewal.
+   * Renews the certificate in the background if the leader requires another role or issuer. The
+   * leader repeats its requirement in every update. An unchanged requirement therefore does not
+   * shorten the backoff after a failed renewal.
    */
   expect(assignment: CertificateAssignment): void {
     this.#enqueue(async () => {
@@ -112,7 +118,7 @@ export class NodeCertificate {
     await done;
   }
 
-  /** Cancels the scheduled renewal and waits for running steps. */
+  /** Cancels the scheduled certificate renewal and waits for any certificate change in progress. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancel();

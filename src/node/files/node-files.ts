@@ -33,7 +33,10 @@ const keysSchema: z.ZodType<GossipKeysAssignment> = z.object({
   keys: z.array(z.object({ id: z.string().min(1), key: keySchema })),
 });
 
-/** Files of a node in the state directory: identity, certificate, keys and cached assignments. */
+/**
+ * Files of a node in the state directory: identity, certificate, private keys and cached task
+ * assignments.
+ */
 export class NodeFiles {
   readonly #pending: PendingWrites;
   readonly identity: IdentityFile;
@@ -41,7 +44,9 @@ export class NodeFiles {
   /** File of the private key for encrypted sessions with peers. */
   readonly encryptionKey: EncryptionKeyFile;
   readonly gossipKeys: GossipKeyFile;
-  /** File of the latest assignments from the leader. */
+  /**
+   * File that caches the tasks, networks and services that the leader last assigned to this node.
+   */
   readonly assignments: AssignmentFile;
 
   constructor(stateDirectory: string, log: Log) {
@@ -54,12 +59,15 @@ export class NodeFiles {
     this.assignments = new AssignmentFile(`${stateDirectory}/assignments.json`, pending);
   }
 
-  /** Reason why file writes are pending. Undefined if all files are written. */
+  /**
+   * Reason why some of the node's files could not be written to disk yet. Undefined if all files
+   * are written.
+   */
   get problem(): string | undefined {
     return this.#pending.problem;
   }
 
-  /** Stops retrying pending writes. */
+  /** Stops retrying the file writes that the disk refused. */
   close(): void {
     this.#pending.close();
   }
@@ -99,7 +107,8 @@ export class EncryptionKeyFile {
   }
 
   /**
-   * Reads the key, or generates and saves a key if the file does not exist.
+   * Reads the node's private encryption key, or generates and saves a key if the file does not
+   * exist.
    *
    * @returns the 32-byte key
    * @throws {FileError} FILE_DAMAGED or FILE_NEWER if this weft cannot read the key; DISK_REFUSES
@@ -128,7 +137,9 @@ export class EncryptionKeyFile {
     await removeFile(this.#path);
   }
 
-  /** Restricts the key file to its owner. Leaves the mode unchanged on a read-only disk. */
+  /**
+   * Sets the mode of the private key file to 0600. Leaves the mode unchanged on a read-only disk.
+   */
   async #makePrivate(): Promise<void> {
     const { mode } = await stat(this.#path);
     if ((mode & 0o777) === PRIVATE_MODE) return;

@@ -30,7 +30,10 @@ import {
   stateSettingsSchema,
 } from './manager-files.ts';
 
-/** Schema of the invitation that the leader sends to a new manager. An invitation holds secrets. */
+/**
+ * Schema of an invitation: the store settings and encryption key that the leader sends to a new
+ * manager. An invitation must stay secret.
+ */
 const invitationSchema = z.object({
   settings: stateSettingsSchema,
   /** Key that encrypts the cluster state, in base64. */
@@ -49,7 +52,7 @@ const BACKUPS_KEPT = 24;
 const BACKUP_INTERVAL_MS = 3_600_000;
 const FIRST_BACKUP_INTERVAL_MS = 10_000;
 
-/** Cluster ID of a backup, and the secret that encrypts the backup's state key. */
+/** Cluster ID of a backup, and the secret that protects the backup's encryption key. */
 export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
 
 export interface ClusterStoreOptions {
@@ -63,35 +66,40 @@ export interface ClusterStoreOptions {
    * reopened.
    */
   readonly onLost: (error: unknown) => void;
-  /** Asks the leader for a new invitation, so that this host can rejoin as a manager. */
+  /**
+   * Asks the leader for the store settings and encryption key again, so that this host can rejoin
+   * as a manager.
+   */
   readonly invitation: () => Promise<unknown>;
 }
 
 /**
- * Candidacy of a manager for the {@link Leadership}. A manager with a SQLite store always leads.
+ * Handle on one manager's participation in the leader election. A manager with a SQLite store is
+ * always the leader.
  */
 export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
 
 /** Open connection of one manager to the cluster store. */
 export interface ManagerState {
-  /** True if managers on other hosts can use the store. */
+  /** True if managers on other hosts can use the cluster store, which is the case with etcd. */
   readonly isShared: boolean;
   /** Advice for the operator after a loss of quorum. Absent unless the store is managed etcd. */
   readonly quorumAdvice?: string | undefined;
-  /** View of the store that reads and writes plaintext values. */
+  /** Cluster store with transparent encryption: callers read and write plaintext values. */
   readonly store: Store;
-  /** Underlying store, which holds the encrypted values. */
+  /** Raw cluster store, whose values are encrypted. */
   readonly sealed: Store;
   /**
-   * Returns a revision that includes every write committed so far.
+   * Returns a revision of the cluster store that includes every write committed so far.
    *
    * @throws {StoreError} STORE_NO_QUORUM
    */
   head(): Promise<number>;
   /**
-   * Enters the leader election. `store` accepts writes only while this manager leads.
+   * Enters the leader election. The cluster store accepts this manager's writes only while this
+   * manager is the leader.
    *
-   * @param value - ID and address that other managers read while this manager leads.
+   * @param value - Node ID and address to publish to the other managers after winning.
    */
   stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
   close(): Promise<void>;
@@ -100,7 +108,7 @@ export interface ManagerState {
 /** Node ID and address of the leader. */
 export interface Leader {
   readonly nodeId: string;
-  /** Address as `host:port`. */
+  /** Address of the leader's manager port, as `host:port`. */
   readonly address: string;
 }
 
@@ -117,8 +125,8 @@ export class ClusterStore {
   #stateKey: Uint8Array | undefined;
   #members: ManagedEtcd | undefined;
   /**
-   * Pending open of managed etcd. Concurrent callers share the promise, because two instances would
-   * use the same file and sockets.
+   * Promise of the managed etcd instance while it opens. Concurrent callers share the promise,
+   * because two instances would use the same file and sockets.
    */
   #opening: Promise<ManagedEtcd> | undefined;
   #isLost = false;
@@ -135,7 +143,7 @@ export class ClusterStore {
   }
 
   /**
-   * Creates an empty cluster store and a new state key.
+   * Creates an empty cluster store and a new key to encrypt the cluster state.
    *
    * @param baseRevision - Revision from which the new store continues counting.
    * @throws {StoreError} if the store cannot be created or is not empty
@@ -213,7 +221,8 @@ export class ClusterStore {
   }
 
   /**
-   * Writes a backup of a superseded cluster state. Backup rotation never deletes this file.
+   * Backs up a cluster state that a recovery on another host has made obsolete. Backup rotation
+   * never deletes this file.
    *
    * @returns the path of the backup
    */
@@ -224,7 +233,7 @@ export class ClusterStore {
     return path;
   }
 
-  /** Closes the store and stops this host's etcd member. */
+  /** Closes the cluster store and stops this host's etcd member. */
   async stop(): Promise<void> {
     const { kind } = await this.#files.settings();
     await this.close();
@@ -268,8 +277,8 @@ export class ClusterStore {
   }
 
   /**
-   * Opens the tunnels to the other managers, so that etcd members can connect before the store is
-   * open. Does nothing without managed etcd.
+   * Opens the tunnels that carry etcd peer traffic to the other managers, before the cluster store
+   * is opened. Does nothing unless weft runs etcd.
    */
   async prepare(): Promise<void> {
     const { kind } = await this.#files.settings();
@@ -277,7 +286,7 @@ export class ClusterStore {
   }
 
   /**
-   * Decrypts the state key of a locked manager.
+   * Unlocks an autolocked manager by decrypting the key that encrypts the cluster state.
    *
    * @throws {StoreError} if `unlockKey` is wrong
    */
@@ -285,7 +294,10 @@ export class ClusterStore {
     this.#stateKey = await this.#files.stateKey.unlock(unlockKey);
   }
 
-  /** Admits a node as a manager and returns the invitation for that node. */
+  /**
+   * Admits a node as a manager. Returns the store settings, encryption key and etcd members that
+   * the new manager needs.
+   */
   async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Json> {
     const settings = await this.#files.settings();
     const members = await this.#members?.invite(nodeId, managers);
@@ -298,8 +310,8 @@ export class ClusterStore {
   }
 
   /**
-   * Replaces this host's cluster state with the store that an invitation names. Another manager
-   * creates the invitation with {@link ClusterStore.invite}.
+   * Erases this host's cluster state and joins the cluster store of the existing managers. Uses the
+   * settings and key from {@link ClusterStore.invite}.
    */
   async accept(invitation: unknown): Promise<void> {
     const { settings, stateKey, members, managers } = invitationSchema.parse(invitation);
@@ -396,8 +408,8 @@ export class ClusterStore {
     if (this.#stateKey === undefined) {
       const known = await this.#files.stateKey.read();
       if (known?.kind === 'locked') throw new StoreError({ code: 'STORE_LOCKED' });
-      // A missing state key is an error, because a new key could not decrypt the existing cluster
-      // state.
+      // A missing encryption key is an error, because a new key could not decrypt the existing
+      // cluster state.
       if (known === undefined) throw this.#files.stateKey.missing();
       this.#stateKey = known.key;
     }
@@ -441,7 +453,10 @@ export class ClusterStore {
   }
 }
 
-/** Returns the message that no manager leads, with advice for the operator if there is any. */
+/**
+ * Returns the error text for a cluster without a leader, with advice for the operator if there is
+ * any.
+ */
 export function noLeader({ quorumAdvice }: ManagerState): string {
   return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
 }
@@ -462,7 +477,7 @@ export function fileState(
     isShared: false,
     store,
     sealed,
-    head: async () => 0, // This process is the only SQLite writer, so it never lags.
+    head: async () => 0, // This process is the only SQLite writer, so it has always seen the latest revision.
     stand: (_, onChange) => {
       const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
       queueMicrotask(() => onChange(state));

@@ -36,13 +36,13 @@ const RECONNECT_TIMEOUT_MS = 1_000;
 const RETRY_MS = 500;
 
 /**
- * Interval between the first two announcements of a cluster recovery to former managers. Each later
+ * Initial interval at which the leader notifies former managers of a cluster recovery. Each later
  * interval doubles.
  */
 const ANNOUNCE_MS_MIN = 1_000;
-/** Maximum interval between two announcements of a recovery. */
+/** Maximum interval at which the leader notifies former managers of a cluster recovery. */
 const ANNOUNCE_MS_MAX = 15_000;
-/** Maximum number of concurrent announcements of a recovery. */
+/** Maximum number of hosts that the leader notifies of a cluster recovery at the same time. */
 const ANNOUNCEMENTS_MAX = 16;
 
 export interface LeaderElectionDeps {
@@ -60,8 +60,8 @@ interface LeaderWatchDeps {
   /** Called on the first heartbeat of each connection to the leader. */
   readonly onPulse: () => void;
   /**
-   * Called when the leader does not respond. `wasReachable` is true if the leader responded until
-   * now. Must not reject. The watch continues afterward.
+   * Called when the leader sends no heartbeats. `wasReachable` is true if heartbeats arrived until
+   * now. Must not reject. Heartbeat monitoring continues afterward.
    */
   readonly onSilent: (wasReachable: boolean) => Promise<void>;
 }
@@ -77,8 +77,8 @@ export class LeaderElection {
   readonly #candidacy: Candidacy;
   #state: LeadershipState = { kind: 'none' };
   /**
-   * True if the store names a leader that is unreachable. Without a quorum, etcd cannot expire that
-   * leader's lease.
+   * True if etcd still lists a leading manager that is unreachable. Without a quorum, etcd cannot
+   * expire that manager's lease.
    */
   #isLeaderLost = false;
   /** Promise that resolves at the next change of leader. */
@@ -87,9 +87,9 @@ export class LeaderElection {
   #term = new AbortController();
 
   /**
-   * Enters the election.
+   * Enters this manager into the leader election.
    *
-   * @param own - ID and address that other managers read while this manager leads.
+   * @param own - Node ID and address to publish to the other managers after winning.
    */
   constructor(deps: LeaderElectionDeps, own: Leader) {
     const { trust, log, state } = deps;
@@ -135,8 +135,8 @@ export class LeaderElection {
   }
 
   /**
-   * Returns a promise that rejects with a {@link StoreError} if the store is unavailable. The
-   * promise never resolves.
+   * Returns a promise that rejects with a {@link StoreError} if the cluster store is unavailable.
+   * The promise never resolves.
    */
   outage(): Promise<never> {
     const { promise, reject } = Promise.withResolvers<never>();
@@ -204,8 +204,8 @@ export class LeaderElection {
   }
 
   /**
-   * Deposes a leader that has stopped responding. A leader that was never reachable stays valid
-   * while the store has a quorum.
+   * Deposes the leader after its heartbeats stop. Never deposes a leader that this manager has
+   * never reached. Such a leader counts as alive while etcd has a quorum.
    */
   async #leaderSilent(wasReachable: boolean): Promise<void> {
     const state = this.#state;
@@ -301,7 +301,8 @@ class LeaderWatch {
         timer = setTimeout(() => silence.abort(), SILENCE_MS);
       }
     } catch {
-      // The error does not matter. The caller only needs to know whether a heartbeat arrived.
+      // The kind of connection error does not matter. The caller only needs to know whether a
+      // leader heartbeat arrived.
     } finally {
       clearTimeout(timer);
     }
@@ -332,9 +333,9 @@ export function pulses(signal: AbortSignal): ReadableStream<Uint8Array> {
 }
 
 /**
- * Announces a recovery to the hosts that may still manage the cluster from before the recovery.
- * Gossip is not enough: after a key rotation, the two clusters share no gossip key. Stops when all
- * nodes have returned, or after one certificate lifetime.
+ * Notifies hosts that may still act as managers of the old cluster that the cluster was recovered.
+ * Gossip is not enough: after a key rotation, the old and the recovered cluster share no gossip
+ * key. Stops when all nodes have rejoined, or after one certificate lifetime.
  *
  * @param term - Signal that aborts when this manager stops leading.
  */
@@ -360,7 +361,7 @@ async function announceRecovery(
         .map((rival) =>
           new ManagerClient(rival, trust).announceRecovery(side, AbortSignal.any([term])),
         );
-      await Promise.allSettled(sent); // Ignore failures: most recipients are lost or are not managers.
+      await Promise.allSettled(sent); // Ignore failed recovery notices: most recipients are down or are not managers.
     }
     await pause(waitMs, term);
   }

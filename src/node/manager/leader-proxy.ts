@@ -17,29 +17,30 @@ import type { ManagerState } from './cluster-store.ts';
 import type { LeaderElection } from './leader-election.ts';
 
 /**
- * Timeout for a request to find a leader. Exceeds the time needed to detect and replace a dead
- * leader.
+ * Maximum time that an API request waits for an elected leader. Exceeds the time needed to detect
+ * and replace a dead leader.
  */
 const LEADER_TIMEOUT_MS = 15_000;
 const CONNECT_TIMEOUT_MS = 2_000;
 /** Delay before retrying a leader that did not respond. A change of leader ends the delay early. */
 const RETRY_MS = 200;
 /**
- * Timeout for reading the store's latest revision. After the timeout, as without a quorum, this
- * manager serves reads from its local state.
+ * Timeout for reading the cluster store's latest revision. After the timeout, this manager treats
+ * its cached cluster state as possibly stale.
  */
 const HEAD_TIMEOUT_MS = 2_000;
-/** Timeout for this manager to catch up with the store's latest revision. */
+/** Timeout for this manager's cached cluster state to catch up with the latest revision in etcd. */
 const NEWEST_TIMEOUT_MS = 2_000;
 /** Response header by which a manager rejects a forwarded request because it is not the leader. */
 const NOT_LEADING_HEADER = 'weft-not-leading';
 /**
- * Paths of log reads. Only the leader can serve logs, because it holds the sessions of the nodes.
+ * API paths for service and task logs. Only the leader can serve logs, because all nodes are
+ * connected to the leader.
  */
 const FOR_LEADER = /^\/(services|tasks)\/[^/]+\/logs$/;
 /** Path on which a node uploads a task's log. The body has no size limit. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
-/** Path of status reports, which are frequent and idempotent. */
+/** API path on which nodes report task status. These requests are frequent and idempotent. */
 const STATUS_PATH = '/weft/v1/status';
 const BODY_BYTES_MAX = 8 * 1024 * 1024;
 
@@ -104,14 +105,14 @@ export class LeaderProxy {
   };
 
   /**
-   * Serves a node's request as the leader. A node that receives 401 stops its tasks, so a 401
-   * requires an up-to-date cluster state. A partitioned manager may have missed the node's join.
+   * Serves a node's request as the leader. A 401 (unknown node) makes the node stop its tasks, so
+   * it requires an up-to-date cluster state. A partitioned manager may have missed the node's join.
    */
   async #answer(request: Request, bindings: SessionBindings): Promise<Response> {
     const { manager, state } = this.#deps;
     const knownAt = manager.state.changedAt('nodes');
     const answer = await manager.sessionApi.fetch(request, bindings);
-    const mayBeNode = bindings.peer.kind !== 'none'; // Clients without a certificate must not cause a store read.
+    const mayBeNode = bindings.peer.kind !== 'none'; // Clients without a certificate must not trigger a read from etcd.
     if (answer.status !== UNAUTHORIZED || !mayBeNode || !state.isShared) return answer;
     const isConfirmed = (await this.isCurrent()) && manager.state.changedAt('nodes') === knownAt;
     return isConfirmed
@@ -120,7 +121,7 @@ export class LeaderProxy {
   }
 
   /**
-   * Forwards a request to the leader, and retries while no leader has received the request.
+   * Forwards a request to the leader. Retries only if the request certainly did not reach a leader.
    *
    * @returns the leader's response, or the request with its body if this manager has become the
    *   leader
@@ -134,8 +135,8 @@ export class LeaderProxy {
     const deadlineMs = performance.now() + LEADER_TIMEOUT_MS;
     const body = LOG.test(path) ? request.body : await readBody(request);
     if (body === 'too large') return refusal('the request body is too large', 413);
-    // The known leader may have failed together with the quorum. Retries therefore also watch for a
-    // store outage.
+    // The leader's failure may also have cost etcd its quorum. Retries therefore stop early if the
+    // cluster store is unavailable.
     for (let outage: Promise<never> | undefined; ; outage ??= election.outage()) {
       try {
         if (outage !== undefined) await Promise.race([election.nextChange(RETRY_MS), outage]);
@@ -156,8 +157,8 @@ export class LeaderProxy {
         if (!answer.headers.has(NOT_LEADING_HEADER)) return answer;
       } catch (error) {
         if (error instanceof StoreError) return refusal(error.message);
-        // The leader may have processed the request. A demoted leader that is about to resign also
-        // closes connections without a response.
+        // Do not retry a request that was sent, because the leader may have processed it. A leader
+        // that is being demoted also closes connections without a response.
         if (!(error instanceof NotSentError)) {
           const { code = String(error) } = error as NodeJS.ErrnoException;
           return refusal(
@@ -171,7 +172,7 @@ export class LeaderProxy {
   }
 
   /**
-   * Waits until this manager has seen the latest write to the store.
+   * Waits until this manager's cached cluster state includes the latest write to the cluster store.
    *
    * @returns false if the store is unavailable or catching up times out
    */
@@ -187,9 +188,9 @@ export class LeaderProxy {
   }
 
   /**
-   * Forwards a read to the leader.
+   * Forwards a read-only API request to the leader.
    *
-   * @returns undefined if no other manager leads, or the leader cannot serve the read
+   * @returns undefined if no other manager leads, or the leader cannot serve the request
    */
   async #queryLeader(request: Request, path: string): Promise<Response | undefined> {
     const { manager, election, trust } = this.#deps;
@@ -207,7 +208,7 @@ export class LeaderProxy {
   }
 }
 
-/** Waits for `result`. Returns undefined after `timeoutMs`. */
+/** Waits for a promise and returns its value, or returns undefined after `timeoutMs`. */
 async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | undefined> {
   const { promise, resolve } = Promise.withResolvers<undefined>();
   const timer = setTimeout(() => resolve(undefined), timeoutMs);
@@ -218,7 +219,9 @@ async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | und
   }
 }
 
-/** Rebuilds a request whose body was already consumed. */
+/**
+ * Rebuilds an HTTP request whose body stream was already read, using the given copy of the body.
+ */
 function withBody(
   { url, method, headers, signal }: Request,
   body: Uint8Array | ReadableStream | null,
@@ -246,7 +249,7 @@ function refusal(message: string, status = 503): Response {
  */
 export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
   if (body === null) return null;
-  const chunks: Uint8Array[] = []; // The buffer is BOUNDED by BODY_BYTES_MAX.
+  const chunks: Uint8Array[] = []; // The buffered request body is BOUNDED by BODY_BYTES_MAX.
   let bytes = 0;
   for await (const chunk of body) {
     bytes += chunk.length;

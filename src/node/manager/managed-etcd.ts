@@ -19,8 +19,8 @@ import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-fil
 const PROTOCOL = 'weft-etcd';
 const PATH = '/weft/v1/etcd';
 /**
- * Timeout for adding an etcd member while another manager may be joining. The invited node retries
- * after a timeout.
+ * Timeout for adding a new manager's etcd member while another manager may be joining. The new
+ * manager retries after a timeout.
  */
 const INVITATION_TIMEOUT_MS = 5_000;
 const INVITATION_RETRY_MS = 500;
@@ -46,8 +46,8 @@ export interface ManagedEtcdOptions {
 }
 
 /**
- * Managed etcd on this host: the local member, and its tunnels to the manager ports of the other
- * members.
+ * Local part of the etcd cluster that weft runs: this host's member, and the tunnels that carry its
+ * peer traffic.
  */
 export class ManagedEtcd {
   readonly #files: ManagerFiles;
@@ -83,9 +83,10 @@ export class ManagedEtcd {
   }
 
   /**
-   * Loads the saved list of managers and opens the tunnels to them. Does not start the member.
+   * Loads the saved list of managers and opens the etcd peer tunnels to them. Does not start the
+   * local etcd member.
    *
-   * @param name - ID of this host's node, which is also the member's name.
+   * @param name - ID of this host's node, which is also the etcd member's name.
    */
   static async open(
     files: ManagerFiles,
@@ -125,7 +126,7 @@ export class ManagedEtcd {
   }
 
   /**
-   * Updates the tunnels to match the list of managers, then saves the list.
+   * Updates the etcd peer tunnels to match the list of managers, then saves the list.
    *
    * @throws {FileError} DISK_REFUSES; {@link ManagedEtcd.savePeers} retries the write
    */
@@ -176,8 +177,8 @@ export class ManagedEtcd {
   }
 
   /**
-   * Builds the error for a failed invitation. Names the locked or unreachable manager that blocks
-   * the new member, if any.
+   * Builds the error for a node that cannot be added as an etcd member. Names the locked or
+   * unreachable manager that is the cause, if any.
    */
   #refusal(reason: string, others: readonly NodeRecord[]): Error {
     const live = others.filter(({ state }) => state !== 'down');
@@ -197,8 +198,8 @@ export class ManagedEtcd {
   }
 
   /**
-   * Promotes learners that have caught up, and removes the members of nodes that are no longer
-   * managers.
+   * Promotes etcd learners that have caught up, and removes the etcd members of nodes that are no
+   * longer managers.
    */
   async maintain(): Promise<void> {
     const memberList = await this.#memberList();
@@ -238,13 +239,13 @@ export class ManagedEtcd {
   }
 
   /**
-   * Detaches from the local etcd member and closes the tunnels. The member keeps running. This
-   * instance cannot start a member again.
+   * Stops supervising the local etcd member and closes the peer tunnels. The etcd process keeps
+   * running. This instance cannot start a member again.
    */
   async release(): Promise<void> {
     this.#release.abort();
     this.#client?.close();
-    const member = await this.#member?.catch(() => undefined); // `start` reports a failed startup.
+    const member = await this.#member?.catch(() => undefined); // Ignore a failed etcd startup here, because `start` reports it.
     await member?.release();
     await this.#tunnels.close();
   }

@@ -16,8 +16,8 @@ const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'e
  */
 const SETTINGS_FILES = ['managers.json', 'state.json', 'superseded.json', 'forcing'] as const;
 /**
- * Name of the marker file for a cluster state that is being created or deleted. A marked state is
- * safe to delete.
+ * Name of the marker file that exists while the cluster state is being created or deleted. While
+ * this file exists, the state is safe to delete.
  */
 const INCOMPLETE = 'incomplete';
 
@@ -57,7 +57,7 @@ export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnio
 /** Endpoints and credentials of an external etcd. */
 export interface EtcdSettings {
   readonly endpoints: readonly string[];
-  /** Prefix of the cluster's keys. */
+  /** Prefix of the cluster's keys in etcd. */
   readonly prefix: string;
   readonly tls?: EtcdTls | undefined;
   readonly credentials?: { readonly user: string; readonly password: string } | undefined;
@@ -65,29 +65,32 @@ export interface EtcdSettings {
 
 /** Type and location of the cluster store. May hold credentials, so keep the value secret. */
 export type StateSettings =
-  /** SQLite file of the only manager. */
+  /** Cluster store in a SQLite file, for a cluster with one manager. */
   | { readonly kind: 'file' }
-  /** Managed etcd, with one member on each manager. */
+  /** Cluster store in an etcd that weft runs, with one member on each manager. */
   | { readonly kind: 'members' }
-  /** External etcd. */
+  /** Cluster store in an external etcd that the operator runs. */
   | ({ readonly kind: 'etcd' } & EtcdSettings);
 
 /** Node ID and address of a manager. */
 export interface ManagerPeer {
   readonly nodeId: string;
-  /** Address as `host:port`. */
+  /** Address of the manager port, as `host:port`. */
   readonly address: string;
 }
 
 /**
- * Files of a manager in the state directory: store settings, state key, backups and any local copy
- * of the cluster state.
+ * Files of a manager in the state directory: store settings, encryption key, backups and any local
+ * copy of the cluster state.
  */
 export class ManagerFiles {
   readonly directory: string;
   /** File of the key that encrypts the cluster state. */
   readonly stateKey: StateKeyFile;
-  /** File that names the recovered cluster that superseded this manager's state. */
+  /**
+   * File that records a cluster recovery on another host, which made this manager's cluster state
+   * obsolete.
+   */
   readonly superseded: VersionedFile<RecoveredSide>;
   /** Marker file of a `--force-new-cluster` that has started but not finished. */
   readonly forcing: VersionedFile<object>;
@@ -152,7 +155,8 @@ export class ManagerFiles {
   }
 
   /**
-   * Removes the incomplete marker. Call this once the cluster has a node that depends on the state.
+   * Deletes the file that marks the cluster state as incomplete. Call this once a node has joined
+   * the new cluster.
    */
   async setComplete(): Promise<void> {
     await this.#incomplete.remove();
@@ -184,7 +188,7 @@ export class ManagerFiles {
     return aside;
   }
 
-  /** Undoes {@link setAside}. */
+  /** Moves the cluster state files back from the subdirectory that {@link setAside} created. */
   async putBack(aside: string): Promise<void> {
     await this.#move(aside, this.directory);
     await rm(aside, { recursive: true });
@@ -196,8 +200,8 @@ export class ManagerFiles {
    */
   async erase(): Promise<void> {
     if (await this.hasState()) {
-      // Ignore a failed write of the marker file, because a full disk must not prevent the
-      // deletion.
+      // Ignore a failure to mark the cluster state as incomplete, because a full disk must not
+      // prevent the deletion.
       await this.setIncomplete().catch(() => {});
     }
     await this.stateKey.remove();
@@ -235,7 +239,7 @@ export class ManagerFiles {
 export class ManagerPeers {
   readonly #file: SavedValue<readonly ManagerPeer[]>;
   #peers: readonly ManagerPeer[] = [];
-  /** True if the file differs from {@link ManagerPeers.all}. */
+  /** True if the list of managers in memory has changed since it was last saved. */
   #isUnsaved = false;
 
   private constructor(path: string) {

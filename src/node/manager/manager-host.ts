@@ -42,28 +42,31 @@ import {
   storeReport,
 } from './store-maintenance.ts';
 
-/** Timeout for a promoted host to open the cluster store and enter the election. */
+/** Timeout for a newly promoted manager to open the cluster store and enter the leader election. */
 const ENTRY_TIMEOUT_MS = 60_000;
 /** Timeout for a manager of a new or recovered cluster to become the leader. */
 const LEAD_TIMEOUT_MS = 30_000;
 const RECOVERY_PATH = '/weft/v1/recovery';
 
-/** Location and initial content of a new cluster's store. */
+/** Type, location and optional source backup of the store for a new cluster's state. */
 export interface StoreChoice {
   readonly settings: StateSettings;
-  /** Backup to restore into the new store. */
+  /** Backup file from which to restore the cluster state, and the secret that decrypts it. */
   readonly restored?: { readonly path: string; readonly secret?: string | undefined } | undefined;
 }
 
-/** Options of a new cluster, without the dependencies that the host supplies. */
+/**
+ * Options for creating a cluster, without the clock, random source and crypto functions that the
+ * host supplies.
+ */
 export type ClusterInitOptions = Omit<
   InitClusterOptions,
   'clock' | 'random' | 'sha256' | 'certificates'
 >;
 
 /**
- * Manager of this host. Serves the manager port for nodes and the Docker Engine API for the local
- * socket.
+ * Manager role of this host. Serves the manager port for nodes, and the Docker Engine API on the
+ * agent's Unix socket.
  *
  * The instance exists before the cluster store is open, because opening may need other managers or
  * an unlock key.
@@ -80,7 +83,7 @@ export class ManagerHost {
   readonly #lifecycle: ManagerLifecycle;
   #server: TlsServer | undefined;
   #isLocked = false;
-  /** True from a promotion until this manager has opened the cluster store. */
+  /** True from this host's promotion to manager until it has opened the cluster store. */
   #isEntering = false;
   /** Addresses (`host:port`) of the managers that a restored backup lists. */
   #formerManagers: readonly string[] = [];
@@ -195,7 +198,8 @@ export class ManagerHost {
   }
 
   /**
-   * Makes this host an additional manager of its cluster, with an invitation from the leader.
+   * Joins this host to the existing managers of its cluster, using the store settings and key that
+   * the leader sends.
    *
    * @param ending - Signal that cancels the wait for the other managers.
    * @throws {Error} if the managers refuse this host, or `ending` aborts first
@@ -211,8 +215,8 @@ export class ManagerHost {
       await host.serve(options.trust());
       await host.#clusterStore.accept(await options.invitation(ending));
       await host.#open();
-      // Wait until the store is open. The new manager adds no fault tolerance before its etcd
-      // member can vote.
+      // Wait until the cluster store is open. The new manager adds no fault tolerance before its
+      // etcd member can vote.
       const late = delay(ENTRY_TIMEOUT_MS, undefined, { ref: false, signal: ending });
       await Promise.race([host.#ready.promise, late]);
       return host;
@@ -232,7 +236,8 @@ export class ManagerHost {
   }
 
   /**
-   * Checks that none of the managers in the restored backup still has a leader.
+   * Checks that the backed-up cluster is no longer running: none of its managers may still reach a
+   * leader.
    *
    * @throws {LocalApiError} if the former cluster is still managed
    */
@@ -248,7 +253,7 @@ export class ManagerHost {
   }
 
   /**
-   * Starts accepting sessions of nodes.
+   * Starts the TLS server on the manager port, to which nodes connect.
    *
    * @throws {Error} if the TCP address is in use
    */
@@ -328,9 +333,9 @@ export class ManagerHost {
   }
 
   /**
-   * Recovers the cluster with this host as its only manager. Lost managers become workers if they
-   * return. If a recovered cluster had superseded this manager, this recovery supersedes that
-   * cluster.
+   * Runs `--force-new-cluster`: recovers the cluster with this host as its only manager. Lost
+   * managers become workers if they return. This recovery overrides any earlier recovery by another
+   * host.
    */
   async forceNewCluster(): Promise<void> {
     this.#requireUnlocked();
@@ -373,7 +378,7 @@ export class ManagerHost {
     this.#lifecycle.running?.manager.nodeSuspected(nodeId);
   }
 
-  /** Current condition of this manager, such as leading, locked or waiting. */
+  /** Current status of this manager, such as leading, following or locked. */
   get condition(): ManagerCondition {
     if (this.#isLocked) return { state: 'locked' };
     if (this.#lifecycle.isStarting) return { state: 'starting' };
@@ -412,7 +417,10 @@ export class ManagerHost {
     return this.#lifecycle.running?.manager.snapshot();
   }
 
-  /** Histogram of the durations of reconciliation passes. Undefined unless this manager leads. */
+  /**
+   * Histogram of the durations of the orchestrator's reconcile passes. Undefined unless this
+   * manager is the leader.
+   */
   get reconcileSeconds(): HistogramCounts | undefined {
     return this.#lifecycle.running?.manager.reconcileSeconds;
   }
@@ -444,8 +452,8 @@ export class ManagerHost {
   }
 
   /**
-   * Deletes the files of a superseded cluster state after backing it up. Moves the files aside if
-   * the backup fails.
+   * Backs up and then deletes a cluster state that another host's recovery made obsolete. Moves the
+   * files aside if the backup fails.
    */
   async #leaveOutdated(side: RecoveredSide): Promise<void> {
     const isSaved = await this.recovery.supersede(side);
@@ -455,7 +463,7 @@ export class ManagerHost {
   }
 
   /**
-   * Ends all sessions and closes the cluster store. Another manager, if any, takes over
+   * Disconnects all nodes and closes the cluster store. Another manager, if any, takes over
    * immediately.
    */
   async close(): Promise<void> {
@@ -497,8 +505,8 @@ export class ManagerHost {
 
   async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     if (this.#lifecycle.retirement.aborted) return;
-    // Until the recovery is written, the cluster state still lists the managers that the recovery
-    // drops.
+    // Until `--force-new-cluster` finishes, the cluster state still lists the lost managers, so
+    // leave them out.
     const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
     await this.#clusterStore.setPeers(kept).catch((error: unknown) => {
       this.#options.log.error({ error: String(error) }, 'cannot save the list of managers');
@@ -538,7 +546,10 @@ export class ManagerHost {
     );
   }
 
-  /** Applies the cluster's autolock setting to this host's state key file. */
+  /**
+   * Locks or unlocks the file that holds the cluster state's encryption key, to match the autolock
+   * setting.
+   */
   async #lock(unlockKey: string | undefined): Promise<void> {
     const { stateKey } = this.#files;
     try {
@@ -561,16 +572,16 @@ export class ManagerHost {
         ? this.#pulse()
         : await this.#receiveRecovery(peer.identity.nodeId, request);
     }
-    // A locked or joining manager refuses immediately, so that the node tries another manager
-    // instead of waiting.
+    // A manager that is locked or still joining refuses requests immediately, so that nodes try
+    // another manager instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
     const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
     return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);
   }
 
   /**
-   * Handles another manager's announcement of a recovery. Works without the cluster store, because
-   * this manager may be locked or lack a quorum.
+   * Handles another manager's notice that the cluster was recovered. Works without the cluster
+   * store, because this manager may be locked or lack a quorum.
    */
   async #receiveRecovery(nodeId: string, request: Request): Promise<Response> {
     const body = await readBody(request);

@@ -42,20 +42,20 @@ export interface ManagerLifecycleOptions {
    */
   readonly start: (state: ManagerState) => Promise<RunningManager>;
   /**
-   * Called when a manager has started. Requests keep waiting until
+   * Called when the manager has started. API requests keep waiting until
    * {@link ManagerLifecycle.markReady} is called.
    */
   readonly onStarted: () => void;
   /**
-   * Returns advice for the operator if `error` means a damaged store, or undefined if the error may
-   * be temporary.
+   * Returns advice for the operator if `error` means that the cluster store is damaged. Returns
+   * undefined if the error may be temporary.
    */
   readonly adviceFor: (error: unknown) => Promise<string | undefined>;
 }
 
 /**
- * Interface through which a manager follows cluster recoveries and reports losses to its host's
- * node.
+ * Interface through which a manager learns of cluster recoveries, and records the changes that a
+ * recovery discarded.
  */
 export interface HostRecovery {
   readonly watch: RecoveryWatch;
@@ -73,7 +73,7 @@ export interface ManagerHostOptions {
   readonly stateDirectory: string;
   /** Directory for sockets and other files that last until the next reboot. */
   readonly runDirectory: string;
-  /** Address on which the manager accepts sessions of nodes. */
+  /** Address on which the manager listens for connections from nodes. */
   readonly listen: { readonly host: string; readonly port: number };
   /** Address at which nodes reach this manager. */
   readonly advertiseAddress: string;
@@ -89,18 +89,27 @@ export interface ManagerHostOptions {
    * expires.
    */
   readonly invitation: (signal: AbortSignal) => Promise<unknown>;
-  /** Returns this host's view of cluster recoveries, or undefined until the host has joined. */
+  /**
+   * Returns this host's tracker of cluster recoveries, or undefined until the host has joined a
+   * cluster.
+   */
   readonly recovery: () => HostRecovery | undefined;
-  /** Called when the manager's condition may have changed, for example after an election. */
+  /**
+   * Called when the manager's status (leading, following, …) may have changed, for example after an
+   * election.
+   */
   readonly onConditionChanged: () => void;
   readonly taskLogs: TaskLogs;
   /** Returns the names of the processes that listen on given ports of this host. */
   readonly portHolders: PortHolders;
 }
 
-/** Callbacks from a {@link RunningManager} to its host. */
+/**
+ * Callbacks through which a running manager reports changes of the manager list, the unlock key and
+ * the cluster store.
+ */
 export interface RunningManagerEvents {
-  /** Called with the cluster's managers at startup and after each change. */
+  /** Called with the IDs and addresses of all managers, at startup and after each change. */
   readonly managers: (peers: readonly ManagerPeer[]) => void;
   /** Called with the cluster's unlock key, or with undefined if autolock is off. */
   readonly unlockKey: (key: string | undefined) => void;
@@ -126,8 +135,8 @@ export class ManagerLifecycle {
   /** Message for the user that explains why the cluster store is not open. */
   #unavailableReason = STARTING;
   /**
-   * Failure reason that was logged last, so that retries do not repeat it. Cleared when the store
-   * opens.
+   * Last logged reason why the cluster store did not open, kept so that retries do not log it
+   * again. Cleared when the store opens.
    */
   #reported = '';
   #isDamaged = false;
@@ -135,13 +144,15 @@ export class ManagerLifecycle {
   readonly #retirement = new AbortController();
   #retry: NodeJS.Timeout | undefined;
   /**
-   * Number of the latest attempt to open the store. Attempts with an older number cancel
-   * themselves.
+   * Sequence number of the latest attempt to open the cluster store. Attempts with a lower number
+   * cancel themselves.
    */
   #turn = 0;
-  /** Promise that resolves when the current attempt to open the store ends. Never rejects. */
+  /**
+   * Promise that resolves when the current attempt to open the cluster store ends. Never rejects.
+   */
   #opening: Promise<void> = Promise.resolve();
-  /** Promise that releases waiting requests when the manager is ready or has failed to start. */
+  /** Promise on which API requests wait until the manager is ready or has failed to start. */
   #readiness = Promise.withResolvers<void>();
 
   constructor(options: ManagerLifecycleOptions) {
@@ -153,7 +164,7 @@ export class ManagerLifecycle {
     return this.#running;
   }
 
-  /** Message for the user that explains why no manager runs. */
+  /** Message for the user that explains why this host's manager is not running. */
   get unavailableReason(): string {
     return this.#unavailableReason;
   }
@@ -179,8 +190,8 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Waits until the manager serves requests. Returns undefined if the store is still closed after a
-   * timeout or failure.
+   * Waits until the manager can serve API requests. Returns undefined if the cluster store is still
+   * closed after a timeout or failure.
    */
   async waitUntilReady(): Promise<RunningManager | undefined> {
     if (this.#running?.proxy === undefined) {
@@ -192,7 +203,7 @@ export class ManagerLifecycle {
     return this.#running;
   }
 
-  /** Releases the requests that wait for the manager. */
+  /** Unblocks the API requests that wait for the manager to start. */
   markReady(): void {
     this.#readiness.resolve();
   }
@@ -218,7 +229,10 @@ export class ManagerLifecycle {
     if (isOwn) await trying;
   }
 
-  /** Stops the manager, runs `change`, and then reopens the cluster store. */
+  /**
+   * Stops the manager, runs an operation such as a store migration, and then reopens the cluster
+   * store.
+   */
   async pause(change: () => Promise<void>): Promise<void> {
     this.#isHalted = false;
     const turn = this.#nextTurn();
@@ -255,7 +269,10 @@ export class ManagerLifecycle {
     if (!this.#isOver(turn)) await this.#keepTrying(turn);
   }
 
-  /** Signal that aborts when the cluster store must never be opened again. */
+  /**
+   * Signal that aborts when this host's manager shuts down permanently. The cluster store is never
+   * reopened afterward.
+   */
   get retirement(): AbortSignal {
     return this.#retirement.signal;
   }
@@ -288,8 +305,8 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Starts a new attempt to open the store and invalidates earlier attempts. Otherwise two managers
-   * could run on this host.
+   * Cancels earlier attempts to open the cluster store, and returns the sequence number of a new
+   * attempt. Overlapping attempts could start two managers on this host.
    */
   #nextTurn(): number {
     clearTimeout(this.#retry);
@@ -435,11 +452,11 @@ export class RunningManager {
     this.manager.state.subscribe(() => this.#notify());
   }
 
-  /** Enters the leader election and starts serving requests. */
+  /** Enters this manager into the leader election and starts serving API requests. */
   stand(own: Leader): LeaderElection {
     const { trust, log, onConditionChanged: onChange } = this.#options;
     const { manager, state } = this;
-    manager.follow(); // A new cluster's manager led without an election until now.
+    manager.follow(); // Stop leading: the first manager of a new cluster has led without an election until now.
     const election = new LeaderElection({ manager, state, trust, log, onChange }, own);
     this.#election = election;
     this.#proxy = new LeaderProxy({ manager, state, election, trust, log });
@@ -447,7 +464,8 @@ export class RunningManager {
   }
 
   /**
-   * Warnings about live nodes that follow this recovered cluster but are missing from its state.
+   * Warnings about live nodes that belonged to the cluster before its recovery but are missing from
+   * the recovered cluster state.
    */
   get unknownNodeWarnings(): readonly string[] {
     const { recovery, addressOf } = this.#options;
@@ -465,7 +483,10 @@ export class RunningManager {
     return this.#election;
   }
 
-  /** Request handler. Undefined until this manager has entered the election. */
+  /**
+   * Handler that serves API requests or forwards them to the leader. Undefined until this manager
+   * has entered the leader election.
+   */
   get proxy(): LeaderProxy | undefined {
     return this.#proxy;
   }

@@ -22,10 +22,16 @@ import { backupFacts } from './store-maintenance.ts';
 const INTERRUPTED =
   'this manager has stopped: "weft init --force-new-cluster" did not finish on this host. Run the command again';
 
-/** Timeout for the former managers to respond. Lost managers never respond. */
+/**
+ * Timeout for the managers listed in a backup to respond before the backup is restored. Lost
+ * managers never respond.
+ */
 const ANSWER_TIMEOUT_MS = 3_000;
 
-/** HTTP status from a leader whose weft version lacks the recovery route. */
+/**
+ * HTTP status with which an older weft leader answers `/weft/v1/recovery`, a route that it does not
+ * know.
+ */
 const UNKNOWN_PATH = 404;
 
 export interface ManagerRecoveryDeps {
@@ -36,14 +42,17 @@ export interface ManagerRecoveryDeps {
 }
 
 /**
- * Manager's side of a recovery. Runs `--force-new-cluster`, and stops this host's manager when
- * another recovery supersedes its state.
+ * Disaster recovery logic of a manager. Runs `--force-new-cluster`, and stops this manager when
+ * another host has recovered the cluster.
  */
 export class ManagerRecovery {
   readonly #deps: ManagerRecoveryDeps;
   #isForcing = false;
   #isSuperseded = false;
-  /** Pending or finished backup of the superseded cluster state. Resolves to true on success. */
+  /**
+   * Promise of the backup that this manager writes after another host's recovery made its cluster
+   * state obsolete. Resolves to true on success.
+   */
   #saved: Promise<boolean> | undefined;
 
   constructor(deps: ManagerRecoveryDeps) {
@@ -58,13 +67,16 @@ export class ManagerRecovery {
     return this.#isForcing;
   }
 
-  /** True if this manager has stopped because a recovered cluster superseded its state. */
+  /**
+   * True if this manager has stopped because another host recovered the cluster, which made this
+   * manager's state obsolete.
+   */
   get isSuperseded(): boolean {
     return this.#isSuperseded;
   }
 
   /**
-   * Recovered cluster that this host follows, if that recovery is newer than this manager's cluster
+   * Last cluster recovery that this host knows of, if it is newer than this manager's own cluster
    * state.
    */
   get rival(): RecoveredSide | undefined {
@@ -75,7 +87,8 @@ export class ManagerRecovery {
   }
 
   /**
-   * Halts the manager if an earlier agent marked the cluster state as superseded or half recovered.
+   * Halts the manager at startup if marker files show an obsolete cluster state or an interrupted
+   * `--force-new-cluster`.
    *
    * @returns true if the manager was halted
    */
@@ -90,16 +103,16 @@ export class ManagerRecovery {
   }
 
   /**
-   * Makes this manager the only manager and records a new recovery, which supersedes all earlier
-   * ones.
+   * Runs `--force-new-cluster`: makes this host the only manager and records the recovery in the
+   * cluster state. This recovery overrides all earlier ones.
    *
    * @returns the recovery and the addresses of the managers
    */
   async force(nodeId: string): Promise<RecoveredSide> {
     const { options, files, clusterStore, lifecycle } = this.#deps;
     const hasMember = (await files.settings()).kind === 'members';
-    // After `--force-new-cluster`, this etcd member has a quorum by itself. The marker file stops
-    // the manager from leading if the recovery is never recorded.
+    // After `--force-new-cluster`, this etcd member has a quorum by itself. If the command is
+    // interrupted, a marker file keeps the manager from leading.
     if (hasMember) await files.forcing.write({});
     this.#isForcing = true;
     try {
@@ -127,13 +140,14 @@ export class ManagerRecovery {
   }
 
   /**
-   * Stops this manager if the host follows a cluster that was recovered from another state. Never
-   * rejects.
+   * Stops this manager if another host has recovered the cluster from a different copy of the
+   * cluster state. Never rejects.
    */
   async check(): Promise<void> {
     const { options, files, lifecycle } = this.#deps;
     if (this.rival === undefined || this.#isForcing) return;
-    // This host may be a manager of the recovered cluster that is still opening its store.
+    // This host may itself be a manager of the recovered cluster, so wait until it has opened the
+    // cluster store.
     const address = formatHostPort(options.advertiseAddress, options.listen.port);
     if (lifecycle.running === undefined && this.rival.managers.includes(address))
       await lifecycle.waitUntilReady();
@@ -149,7 +163,8 @@ export class ManagerRecovery {
   }
 
   /**
-   * Stops this manager and backs up its superseded cluster state. Repeated calls share one backup.
+   * Stops this manager and backs up its cluster state, which another host's recovery made obsolete.
+   * Repeated calls share one backup.
    *
    * @returns false if the backup failed, so that the state files are the only copy
    */
@@ -166,7 +181,7 @@ export class ManagerRecovery {
     return await this.#saved;
   }
 
-  /** Waits for a running backup of the superseded cluster state. */
+  /** Waits until any running backup of this manager's obsolete cluster state has finished. */
   async settled(): Promise<void> {
     await this.#saved;
   }
@@ -178,7 +193,7 @@ export class ManagerRecovery {
     await files.superseded.write(side);
     const inventory = this.#inventory(side);
     try {
-      await clusterStore.forceNew(); // Reading the old state needs a quorum, which may be lost.
+      await clusterStore.forceNew(); // Reading the obsolete cluster state needs an etcd quorum, which may be lost.
       await this.#save(await inventory);
     } finally {
       await clusterStore.stop();
@@ -205,8 +220,8 @@ export class ManagerRecovery {
   }
 
   /**
-   * Fetches the list of the recovered cluster's objects. If the request fails, the report of lost
-   * changes omits removals.
+   * Fetches the list of objects in the recovered cluster, to compare with this manager's obsolete
+   * state. If the request fails, the report of lost changes omits removals.
    */
   async #inventory({ recovery, managers }: RecoveredSide): Promise<Inventory> {
     const { trust, log } = this.#deps.options;
@@ -223,7 +238,10 @@ export class ManagerRecovery {
   }
 }
 
-/** Returns a message that explains why this manager stopped and how to promote the host again. */
+/**
+ * Returns a message that explains that a cluster recovery stopped this manager, and how to promote
+ * the host again.
+ */
 function supersededBy({ recovery, managers }: RecoveredSide): string {
   return (
     `this manager has stopped: the cluster was ${describeRecovery(recovery)}, ` +

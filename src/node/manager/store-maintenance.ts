@@ -13,19 +13,22 @@ import type { BackupFacts, ClusterStore } from './cluster-store.ts';
 import type { StateSettings } from './manager-files.ts';
 import type { RunningManager } from './manager-lifecycle.ts';
 
-/** Interval between maintenance runs of managed etcd. */
+/**
+ * Interval between maintenance runs on the etcd that weft manages, such as promoting learners and
+ * clearing space alarms.
+ */
 const MAINTENANCE_INTERVAL_MS = 2_000;
 /** Interval between checks whether an automatic backup is due. */
 const BACKUP_CHECK_INTERVAL_MS = 10_000;
 
-/** Condition of a host's manager, as `weft status` shows it. */
+/** Status of a host's manager, as `weft status` shows it. */
 export type ManagerCondition =
   | { readonly state: 'leading' | 'following' }
   /** The manager waits for its unlock key. */
   | { readonly state: 'locked' }
   /**
-   * The manager is opening the cluster store or waits for an invitation. `reason` is the last
-   * refusal.
+   * The manager is opening the cluster store, or waits for the leader to admit it. `reason` is the
+   * leader's last refusal.
    */
   | { readonly state: 'starting'; readonly reason?: string }
   /** The cluster store is unavailable, or the cluster has no leader. */
@@ -37,7 +40,7 @@ export interface StoreReport {
   /** Endpoints of an external etcd. */
   readonly endpoints?: readonly string[];
   readonly prefix?: string;
-  /** Condition of this host's manager. */
+  /** Status of this host's manager, such as leading, following or locked. */
   readonly manager: ManagerCondition;
   /** Managers of the cluster, as this host's manager knows them. */
   readonly managers: readonly ManagerReport[];
@@ -46,10 +49,10 @@ export interface StoreReport {
 export interface ManagerReport {
   readonly id: string;
   readonly hostname: string;
-  /** Address as `host:port`. */
+  /** Address of the manager port, as `host:port`. */
   readonly address: string;
   readonly isLeader: boolean;
-  /** Reachability from the leader. `unknown` while the cluster has no leader. */
+  /** Reachability of the manager from the leader. `unknown` while the cluster has no leader. */
   readonly reachability: 'reachable' | 'unreachable' | 'unknown';
   readonly state: ManagerStatus;
 }
@@ -74,7 +77,7 @@ export class StoreMaintenance {
     this.#log = log;
   }
 
-  /** Starts the timers, unless they already run. */
+  /** Starts the timers for etcd maintenance and automatic backups, unless they already run. */
   start(): void {
     if (this.#timers.length > 0) return;
     this.#timers = [

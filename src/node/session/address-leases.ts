@@ -14,17 +14,17 @@ export interface AddressLeasesDeps {
   readonly log: Log;
   readonly random: Random;
   /**
-   * Path of the file that saves the leases, so that containers keep their addresses across agent
-   * restarts.
+   * Path of the file that saves the IP address leases, so that containers keep their addresses
+   * across agent restarts.
    */
   readonly file: string;
   /**
-   * Sends a lease request to a manager.
+   * Sends a request to a manager to lease or release container IP addresses.
    *
    * @throws {HttpError} if no manager responds
    */
   readonly request: (request: AddressRequest) => Promise<AddressResponse>;
-  /** Returns the assigned network with this ID. */
+  /** Returns the overlay network with this ID, if the leader has assigned it to this node. */
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   /** Returns the ID of the cluster's last recovery, or undefined if there was none. */
   readonly recoveryId?: () => string | undefined;
@@ -35,24 +35,27 @@ interface Lease extends LeasedAddress {
   readonly networkId: string;
   /** Display name of the container that holds the address. Absent while the address is spare. */
   readonly holder?: string;
-  /** Marker of a lease for a discovered container. Absent if the engine requested the address. */
+  /**
+   * Set if the address is for a container that joins a service by `weft.*` labels. Absent if the
+   * Docker Engine requested the address.
+   */
   readonly purpose?: typeof LABELLED;
-  /** Service that the discovered container's labels name. */
+  /** Name of the service that the container joins through its `weft.*` labels. */
   readonly service?: string;
   /**
-   * True if the lease must be claimed again, because it was queued for release or the cluster was
-   * recovered.
+   * True if the address must be requested from a manager again. This happens after reusing a
+   * released address, and after a cluster recovery.
    */
   readonly isReused?: true;
 }
 
 /**
- * Value of `purpose` that marks the lease of a discovered container, whose interface the agent
- * creates without the engine.
+ * Marker for the address lease of a container that joins a service by `weft.*` labels. The agent
+ * creates such a container's interface without the Docker Engine.
  */
 export const LABELLED = 'labels';
 
-/** Purpose and service of a discovered container's lease. */
+/** Extra fields in the address lease of a container that joins a service by `weft.*` labels. */
 export interface LeaseUse {
   readonly purpose: typeof LABELLED;
   /** Name of the service that the container joins. */
@@ -60,22 +63,28 @@ export interface LeaseUse {
 }
 
 /**
- * Number of addresses leased in advance on each network in use, so that containers need not wait
+ * Number of spare IP addresses that a node leases per network. New containers then need not wait
  * for a manager.
  */
 export const SPARES = 2;
-/** Maximum number of leases that a manager grants to one node (manager/objects/leases.ts). */
+/**
+ * Maximum number of IP address leases that a manager grants to one node
+ * (manager/objects/leases.ts).
+ */
 const LEASES_MAX = 4_096;
-/** Maximum number of claims that a manager accepts in one request. */
+/** Maximum number of IP addresses that a node may ask a manager for in one request. */
 const CLAIMS_MAX = 256;
 /**
- * Maximum number of unanswered claims that are remembered for release, in case a manager granted
- * them. The leader reclaims any others when the next session reports this node's leases.
+ * Maximum number of unanswered address requests to remember and release later, in case a manager
+ * granted them. The leader frees any others when this node reconnects and reports its leases.
  */
 const UNANSWERED_MAX = 256;
-/** Number of random bytes in a lease ID. */
+/** Number of random bytes in the ID of an IP address lease. */
 const LEASE_ID_BYTES = 16;
-/** Placeholder name of a lease's holder until the engine reports the container's name. */
+/**
+ * Placeholder for the container name in an address lease, until the Docker Engine reports the real
+ * name.
+ */
 const UNNAMED = 'a container';
 
 const leaseSchema = z.object({
@@ -95,25 +104,36 @@ const savedSchema = z.object({
 });
 
 /**
- * Addresses that this node has leased for containers that weft did not start. Keeps a few spare
- * addresses for each network in use. While no manager responds, new containers get spare addresses
- * and recently released addresses.
+ * IP addresses that this node has leased from the managers for containers that weft did not start.
+ * Keeps a few spare addresses for each network in use. While no manager responds, new containers
+ * get spare addresses and recently released addresses.
  */
 export class AddressLeases implements Leases {
   readonly #deps: AddressLeasesDeps;
   readonly #saved: SavedValue<unknown>;
-  /** Leases by ID, with the oldest spare leases first. BOUNDED by LEASES_MAX. */
+  /**
+   * IP address leases by lease ID, with the oldest spare addresses first. BOUNDED by LEASES_MAX.
+   */
   readonly #leases = new Map<string, Lease>();
   /**
-   * Leases that wait to be released to a manager, by ID. An entry with an empty address is an
-   * unanswered claim. BOUNDED by LEASES_MAX and UNANSWERED_MAX.
+   * IP address leases whose release has not reached a manager yet, by lease ID. An empty address
+   * marks a lease request that got no response. BOUNDED by LEASES_MAX and UNANSWERED_MAX.
    */
   readonly #returned = new Map<string, Lease>();
-  /** IDs of the networks that need spare addresses. BOUNDED by the engine's networks. */
+  /**
+   * IDs of the networks for which this node keeps spare IP addresses. BOUNDED by the Docker
+   * Engine's networks.
+   */
   #used: ReadonlySet<string> = new Set();
-  /** Tail of the request queue. Requests run one at a time. */
+  /**
+   * Promise of the last queued lease request. Chaining onto this promise sends the requests one at
+   * a time.
+   */
   #tail: Promise<unknown> = Promise.resolve();
-  /** ID of the last recovery of the cluster that granted the leases. */
+  /**
+   * ID of the last cluster recovery that this node has handled. A newer recovery makes the node
+   * request its leased addresses again.
+   */
   #recoveryId: string | undefined;
   #mustTend = false;
   #isTending = false;
@@ -129,7 +149,7 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Loads the leases that the previous agent saved.
+   * Loads the IP address leases that were saved before the agent restarted.
    *
    * @throws {Error} if the file is damaged
    */
@@ -142,7 +162,10 @@ export class AddressLeases implements Leases {
     for (const lease of returned) this.#returned.set(lease.leaseId, lease);
   }
 
-  /** IDs of all leases of this node, for the first report of a session. */
+  /**
+   * IDs of all IP address leases of this node, which the node reports to the leader after each
+   * connect.
+   */
   get ids(): readonly string[] {
     return [...this.#leases.keys()];
   }
@@ -152,9 +175,10 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Takes a spare address for a container, or leases a new address.
+   * Gives a container a spare IP address, or leases a new address from a manager.
    *
-   * @param use - Purpose for a discovered container. Absent if the engine requests the address.
+   * @param use - Set for a container that joins a service by labels. Absent if the Docker Engine
+   *   requests the address.
    */
   async take(
     network: NetworkAssignment,
@@ -163,7 +187,7 @@ export class AddressLeases implements Leases {
   ): Promise<LeasedAddress> {
     const spare = this.#spares(network.id).find((lease) => fits(lease, certain));
     const lease = spare ?? (await this.#claimOrReuse(network, certain, use));
-    const { purpose: _, service: __, ...bare } = lease; // Drop the last holder's purpose and service.
+    const { purpose: _, service: __, ...bare } = lease; // A reused address lease must not keep the previous container's purpose and service.
     this.#put({ ...bare, holder: UNNAMED, ...use });
     await this.#saved.save();
     this.#tendSoon();
@@ -176,7 +200,7 @@ export class AddressLeases implements Leases {
     if (lease === undefined || lease.holder === holder) return;
     const named = { ...lease, holder };
     this.#put(named);
-    this.#request([named]).catch(() => undefined); // Ignore failures: the name is only for display.
+    this.#request([named]).catch(() => undefined); // Ignore a failure to send the container's name to a manager, because the name is only for display.
   }
 
   async giveBack(networkId: string, address: string): Promise<void> {
@@ -188,9 +212,9 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Releases the addresses that no container uses any longer.
+   * Releases the leased IP addresses that no container uses any longer.
    *
-   * @param purpose - Purpose of the leases to check. Absent selects the leases that the engine
+   * @param purpose - Kind of leases to check. Absent selects the leases that the Docker Engine
    *   requested.
    */
   async keepOnly(
@@ -210,8 +234,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Refills the spare addresses and sends pending releases, if a manager responds. Call this when a
-   * manager becomes reachable or the networks change.
+   * Leases missing spare IP addresses and releases unused addresses, if a manager responds. Call
+   * this when a manager becomes reachable or the networks change.
    */
   async tend(): Promise<void> {
     this.#mustTend = true;
@@ -235,13 +259,13 @@ export class AddressLeases implements Leases {
     }
   }
 
-  /** Stops sending requests and waits for the last request to finish. */
+  /** Stops sending lease requests to the managers, and waits for the last request to finish. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#tail;
   }
 
-  /** Deletes the saved leases, because this node has left the cluster. */
+  /** Deletes the file of IP address leases, because this node has left the cluster. */
   async remove(): Promise<void> {
     await this.close();
     await this.#saved.remove();
@@ -275,8 +299,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Claims the containers' addresses again after a recovery, because the recovered cluster may
-   * consider them free.
+   * Requests the containers' IP addresses again after a cluster recovery, because the recovered
+   * cluster may consider them free.
    */
   #followRecovery(): void {
     const recoveryId = this.#deps.recoveryId?.();
@@ -299,7 +323,7 @@ export class AddressLeases implements Leases {
     return this.#used.has(networkId) && this.#deps.network(networkId)?.removed !== true;
   }
 
-  /** Checks whether releases or repeated claims wait to be sent to a manager. */
+  /** Checks whether any IP address still has to be released to a manager or requested again. */
   #hasPendingRequests(): boolean {
     return this.#returned.size > 0 || this.#reused().length > 0;
   }
@@ -308,7 +332,7 @@ export class AddressLeases implements Leases {
     return [...this.#leases.values()].filter(({ isReused }) => isReused);
   }
 
-  /** Returns a claim for each missing spare address. */
+  /** Returns a lease request for each spare IP address that this node is missing. */
   #missingSpares(): readonly LeaseClaim[] {
     return [...this.#used].flatMap((networkId) => {
       const network = this.#deps.network(networkId);
@@ -352,9 +376,10 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Sends claims together with all pending releases, and records the granted leases.
+   * Sends address lease requests and all pending releases to a manager, and records the granted
+   * leases.
    *
-   * @returns the reasons for refused claims, by lease ID
+   * @returns the reason for each refused request, by lease ID
    */
   #request(
     claims: readonly (LeaseClaim & { readonly holder?: string })[],
@@ -368,8 +393,8 @@ export class AddressLeases implements Leases {
     newClaims: readonly (LeaseClaim & { readonly holder?: string })[],
   ): Promise<ReadonlyMap<string, string>> {
     const ids = new Set(newClaims.map(({ leaseId }) => leaseId));
-    // Send the claims for already held addresses first. Otherwise the manager could grant those
-    // addresses to the new claims.
+    // First request the addresses that containers already use. Otherwise the manager could grant
+    // those addresses to the new requests.
     const repeated = this.#reused().filter(({ leaseId }) => !ids.has(leaseId));
     const claims = [...repeated.slice(0, CLAIMS_MAX / 2), ...newClaims];
     // An address must not be reused while its release is in flight.
@@ -390,8 +415,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Queues unanswered claims for release, because the manager may have granted them before the
-   * response was lost.
+   * Queues the release of address leases whose request got no response. The manager may have
+   * granted them before the response was lost.
    */
   #queueUnanswered(claims: readonly LeaseClaim[]): void {
     const noted = [...this.#returned.values()].filter(({ address }) => address === '');
@@ -418,8 +443,8 @@ export class AddressLeases implements Leases {
       }
       const { leaseId, networkId, holder } = claim;
       const known = this.#leases.get(leaseId);
-      // Skip a lease that was released while the request to record its container's name was in
-      // flight.
+      // Skip an address lease that was released while this request, which only reported the
+      // container's name, was in flight.
       if (known === undefined && claim.address !== undefined && this.#returned.has(leaseId))
         continue;
       const { address, address6 } = outcome;
@@ -438,8 +463,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Handles the manager's refusal to grant an already held address again. The address may now have
-   * another holder, but the container keeps it until the container exits.
+   * Handles a manager's refusal to lease an IP address that a container already uses. The address
+   * may now be allocated elsewhere, but the container keeps it until it exits.
    */
   #lost(leaseId: string, refusal: string): void {
     const lease = this.#leases.get(leaseId);
@@ -458,7 +483,7 @@ export class AddressLeases implements Leases {
   }
 }
 
-/** Converts a new claim or an existing lease to the claim format that managers accept. */
+/** Converts a new or existing IP address lease to the request format that managers accept. */
 function claimOf(claim: LeaseClaim & { readonly holder?: string }): LeaseClaim {
   const { leaseId, networkId, address, address6, holder, service } = claim;
   return {

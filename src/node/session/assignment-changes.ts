@@ -5,7 +5,8 @@ import type {
 } from '../../manager/protocol/session-protocol.ts';
 
 /**
- * Applies an incremental change to a set of assignments.
+ * Applies an incremental update from the leader to this node's assigned tasks, networks and
+ * services.
  *
  * @returns a new set. `known` is not modified, and unchanged lists keep their object identity.
  */

@@ -11,11 +11,11 @@ const TOLERANCE_MS = 5_000;
  * Clock readings from one response of the leader. Times are in milliseconds since the Unix epoch.
  */
 export interface ClockSample {
-  /** Leader's time in the response. */
+  /** Time on the leader's clock, as sent in its heartbeat response. */
   readonly leaderMs: number;
-  /** This host's time when the response arrived. */
+  /** Time on this host's clock when the leader's heartbeat response arrived. */
   readonly ownMs: number;
-  /** Time from request to response, measured with the monotonic clock. */
+  /** Round-trip time of the heartbeat to the leader, measured with the monotonic clock. */
   readonly roundTripMs: number;
 }
 
@@ -31,20 +31,26 @@ export class ClockOffset {
     this.#log = log;
   }
 
-  /** Offset in milliseconds, rounded to whole seconds. Zero while the clocks agree. */
+  /**
+   * Offset of this host's clock from the leader's in milliseconds, rounded to whole seconds. Zero
+   * while the clocks agree.
+   */
   get ms(): number {
     return this.#offsetMs;
   }
 
-  /** Warning for `weft status`. Undefined while the clocks agree. */
+  /**
+   * Warning for `weft status` that this host's clock differs from the leader's. Undefined while the
+   * clocks agree.
+   */
   get warning(): string | undefined {
     if (this.#offsetMs === 0) return undefined;
     return `The clock of this host is ${describeOffset(this.#offsetMs)} the leading manager's: synchronise the clocks, for example by NTP`;
   }
 
   /**
-   * Updates the offset from a sample. Ignores jitter, because each change causes a write to the
-   * cluster store.
+   * Updates the clock offset from one heartbeat. Ignores jitter, because each new offset causes a
+   * write to the cluster store.
    *
    * @returns true if the offset changed
    */

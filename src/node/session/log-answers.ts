@@ -9,8 +9,8 @@ import { logUnavailable } from '../../manager/spec/manager-error.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 
 /**
- * Maximum number of concurrent log uploads. The leader never requests more than this from all nodes
- * together.
+ * Maximum number of task logs that a node uploads to the leader at once. The leader never requests
+ * more than this from all nodes together.
  */
 const ANSWERS_MAX = 500;
 
@@ -27,25 +27,28 @@ export interface LogAnswersDeps {
 }
 
 /**
- * Handler of the leader's log requests in one session. Uploads each log in its own POST request,
- * with backpressure.
+ * Handler of the leader's requests for task logs. Uploads each log in its own POST request, with
+ * backpressure.
  */
 export class LogAnswers {
   readonly #deps: LogAnswersDeps;
-  /** Running uploads by request ID. BOUNDED by {@link ANSWERS_MAX}. */
+  /** Task log uploads in progress, by request ID. BOUNDED by {@link ANSWERS_MAX}. */
   readonly #open = new Map<string, AbortController>();
 
   constructor(deps: LogAnswersDeps) {
     this.#deps = deps;
   }
 
-  /** Starts or cancels the upload that a session message names. Returns immediately. */
+  /**
+   * Starts or cancels the upload of a task's log, as the leader's message requests. Returns
+   * immediately.
+   */
   receive(message: LogSessionMessage): void {
     if (message.kind === 'endLogs') this.#open.get(message.requestId)?.abort();
     else void this.#answer(message);
   }
 
-  /** Cancels all uploads, because the session that requested them has ended. */
+  /** Cancels all task log uploads, because the connection to the leader has ended. */
   close(): void {
     for (const answer of this.#open.values()) answer.abort();
   }
@@ -67,11 +70,12 @@ export class LogAnswers {
         await client.sendLog(requestId, lines, answer.signal);
       }
     } catch (error) {
-      // An upload usually fails because the client that was reading the log has disconnected.
+      // A task log upload usually fails because the client that was reading the log has
+      // disconnected.
       log.debug({ ...fields, error: String(error) }, 'log upload ended early');
     } finally {
       this.#open.delete(requestId);
-      answer.abort(); // A log read with `follow` stays open until it is aborted.
+      answer.abort(); // With `--follow`, the task's log stays open until the read is aborted.
     }
   }
 
@@ -86,7 +90,7 @@ export class LogAnswers {
   }
 }
 
-/** Yields `records`, followed by a refusal with the reason if reading fails. */
+/** Yields a task's log lines. If reading fails, yields a final message with the reason. */
 async function* linesOf(
   records: AsyncIterable<LogRecord>,
   onFailure: (error: unknown) => void,
@@ -100,7 +104,7 @@ async function* linesOf(
 }
 
 /**
- * Yields the log records of a task on the manager's own host.
+ * Yields the log lines of a task that runs on the manager's own host.
  *
  * @throws {ManagerError} LOG_UNAVAILABLE if reading fails, with the same message as for a remote
  *   node

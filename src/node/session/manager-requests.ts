@@ -24,9 +24,9 @@ export interface ManagerRequestsDeps {
 }
 
 /**
- * Client for a node's requests to managers outside the session. Tries the managers in order. A 4xx
- * response is final. A 5xx response or no response moves on to the next manager. All methods throw
- * {@link HttpError}.
+ * Client for a node's single HTTP requests to the managers. Tries the managers in order. A 4xx
+ * response is final. After a 5xx response or no response, the client tries the next manager. All
+ * methods throw {@link HttpError}.
  */
 export class ManagerRequests {
   readonly #deps: ManagerRequestsDeps;
@@ -43,12 +43,12 @@ export class ManagerRequests {
     return await this.#ask((client) => client.renewCertificate(request));
   }
 
-  /** Requests the invitation that this node needs to become a manager. */
+  /** Requests the store settings and encryption key that this node needs to become a manager. */
   async invitation(): Promise<unknown> {
     return await this.#ask((client) => client.invitation());
   }
 
-  /** Reads the recovery history and the object list of a recovered cluster. */
+  /** Requests the history of cluster recoveries and the list of cluster objects from a manager. */
   async inventory(): Promise<unknown> {
     return await this.#ask((client) => client.inventory());
   }
@@ -79,24 +79,27 @@ export class ManagerRequests {
 }
 
 /**
- * Checks whether an error is a refusal that every manager would repeat. A 5xx status concerns only
- * one manager, which may lack a leader or be leaving.
+ * Checks whether an HTTP error has a 4xx status, which every manager would return too. A 5xx status
+ * concerns only one manager, which may lack a leader or be leaving.
  */
 export function isRefusal({ detail }: HttpError): boolean {
   return detail.code === 'STATUS' && detail.status < 500;
 }
 
-/** Information from which {@link locateManagers} finds managers that have moved. */
+/**
+ * Sources of node addresses from which {@link locateManagers} finds managers whose IP address has
+ * changed.
+ */
 export interface ManagerLocation {
-  /** Nodes as the latest assignments list them. */
+  /** IDs and addresses of the nodes, as the leader last sent them. */
   readonly nodes: readonly Pick<NodeAssignment, 'id' | 'address'>[];
   /** Returns the address that gossip reports for a live node. */
   readonly addressOf: (nodeId: string) => string | undefined;
 }
 
 /**
- * Adds the current addresses of managers that have moved. Gossip reports a new address even while
- * no manager is reachable.
+ * Extends a list of manager addresses with the new addresses of managers whose IP address has
+ * changed. Gossip reports a new address even while no manager is reachable.
  *
  * @param managers - Known addresses (`host:port`), with the most likely to respond first.
  */

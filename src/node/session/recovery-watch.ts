@@ -10,13 +10,20 @@ import {
 } from '../../manager/protocol/recovery.ts';
 import { pause } from '../common/pause.ts';
 
-/** Key of the gossip entry in which a node announces the recovered cluster that it follows. */
+/**
+ * Name of the gossiped entry in which a node announces the last cluster recovery that it has
+ * accepted.
+ */
 export const SIDE_KEY = 'cluster';
-/** Interval between attempts to reach the managers of an announced cluster. */
+/**
+ * Interval between attempts to have a manager confirm a cluster recovery that a peer announced by
+ * gossip.
+ */
 const RETRY_MS = 2_000;
 
 /**
- * Requests the latest recovery and the list of managers from a manager.
+ * Asks a manager for the cluster's last recovery (`--force-new-cluster` or `--restore`) and its
+ * current managers.
  *
  * @throws {HttpError} if the request fails
  * @throws {ZodError} if the response is malformed
@@ -27,52 +34,62 @@ export async function readSide(manager: string, trust: () => ManagerTrust): Prom
 
 export interface RecoveryWatchDeps {
   readonly log: Log;
-  /** Requests the latest recovery and the list of managers from a manager. See {@link readSide}. */
+  /**
+   * Asks a manager for the cluster's last recovery and its current managers. See {@link readSide}.
+   */
   readonly ask: (manager: string) => Promise<ClusterSide>;
-  /** Called when this host switches to a recovered cluster. */
+  /**
+   * Called when this host accepts a cluster recovery and switches to the recovered cluster's
+   * managers.
+   */
   readonly onFollow: (side: RecoveredSide) => Promise<void>;
-  /** Interval between attempts to reach managers. Defaults to {@link RETRY_MS}. */
+  /**
+   * Interval between attempts to have a manager confirm a cluster recovery. Defaults to
+   * {@link RETRY_MS}.
+   */
   readonly retryMs?: number;
 }
 
 /**
- * Tracker of the most recently recovered cluster. Nodes announce by gossip which recovered cluster
- * they follow. Any host with the gossip keys could forge an announcement. A recovery therefore
- * counts only after a manager with a cluster certificate confirms it.
+ * Tracker of the cluster's latest recovery (`--force-new-cluster` or `--restore`). Nodes announce a
+ * recovery by gossip, but any host with the gossip keys could forge an announcement. A recovery
+ * therefore counts only after a manager with a cluster certificate confirms it.
  */
 export class RecoveryWatch {
   readonly #deps: RecoveryWatchDeps;
   #followed: RecoveredSide | undefined;
   /**
-   * Recovered cluster that each node announces, by node ID. The map is BOUNDED by the gossip
-   * members and the managers.
+   * Cluster recovery that each node has announced by gossip, by node ID. The map is BOUNDED by the
+   * gossip members and the managers.
    */
   readonly #announced = new Map<string, RecoveredSide>();
   readonly #stop = new AbortController();
   #isAsking = false;
 
   /**
-   * @param followed - Recovered cluster that this host followed last; undefined if there was no
-   *   recovery.
+   * @param followed - Last cluster recovery that this host accepted; undefined if there was none.
    */
   constructor(deps: RecoveryWatchDeps, followed: RecoveredSide | undefined) {
     this.#deps = deps;
     this.#followed = followed;
   }
 
-  /** Recovered cluster that this host follows. Undefined if this host knows of no recovery. */
+  /**
+   * Last cluster recovery that this host accepted, with the recovered cluster's managers. Undefined
+   * if there was none.
+   */
   get followed(): RecoveredSide | undefined {
     return this.#followed;
   }
 
-  /** IDs of the nodes that announce a recovered cluster. */
+  /** IDs of the nodes that have announced a cluster recovery by gossip. */
   get announcers(): readonly string[] {
     return [...this.#announced.keys()];
   }
 
   /**
-   * Switches to a recovered cluster if its recovery is newer than that of this host's current
-   * cluster. Never rejects.
+   * Switches this host to a recovered cluster, if that recovery is newer than the last one
+   * accepted. Never rejects.
    */
   async follow(side: RecoveredSide): Promise<void> {
     if (!isBefore(this.#followed?.recovery, side.recovery)) return;
@@ -83,8 +100,8 @@ export class RecoveryWatch {
   }
 
   /**
-   * Records a node's announcement and starts verifying it. Undefined means that the node is gone or
-   * withdrew its announcement.
+   * Records a node's gossip announcement of a cluster recovery, and starts verifying it with the
+   * managers. Undefined means that the node is gone or withdrew its announcement.
    */
   receiveAnnouncement(nodeId: string, announced: Json | undefined): void {
     const side = recoveredSideSchema.safeParse(announced).data;
@@ -98,8 +115,8 @@ export class RecoveryWatch {
   }
 
   /**
-   * Most recently recovered cluster that any node announces. Undefined unless that cluster is newer
-   * than this host's current cluster.
+   * Newest cluster recovery that any node has announced by gossip. Undefined unless it is newer
+   * than the last recovery that this host accepted.
    */
   get #unconfirmed(): RecoveredSide | undefined {
     let found: RecoveredSide | undefined;
@@ -110,7 +127,7 @@ export class RecoveryWatch {
   }
 
   /**
-   * Queries the managers of the announced cluster until a manager confirms the recovery. Never
+   * Retries until a manager confirms the cluster recovery that a peer announced by gossip. Never
    * rejects.
    */
   async #confirm(): Promise<void> {
@@ -151,7 +168,8 @@ export class RecoveryWatch {
 }
 
 /**
- * Returns the command that replaces the recovered cluster with the backup of a superseded state.
+ * Returns the command that undoes a cluster recovery by restoring a backup of the earlier cluster
+ * state.
  */
 export function undoAdvice(backup: string): string {
   return `on a host outside the cluster, with a copy of the backup: weft init --force-new-cluster --restore ${backup}`;

@@ -31,27 +31,39 @@ import { readSide } from './recovery-watch.ts';
 /** Minimum and maximum reconnection backoff, as in Swarm's agent (swarmkit `agent/agent.go`). */
 const BACKOFF_MS_MIN = 100;
 const BACKOFF_MS_MAX = 8_000;
-/** Delay before reporting a status change, so that a burst of changes becomes one report. */
+/**
+ * Delay before a node reports a status change to the leader, so that a burst of changes becomes one
+ * report.
+ */
 const REPORT_DELAY_MS = 20;
-/** Interval between heartbeats until the leader sets another interval. */
+/** Default interval between a node's heartbeats, used until the leader sets another interval. */
 const HEARTBEAT_MS_DEFAULT = 5_000;
 /**
- * Maximum number of heartbeat intervals without a message before a session counts as dead. The
- * leader pings once per interval.
+ * Maximum number of heartbeat intervals without a message from the leader before the node
+ * reconnects. The leader pings once per interval.
  */
 const SILENT_HEARTBEATS_MAX = 3;
 
-/** Callbacks from a session to its node. */
+/** Callbacks through which a node learns of events on its connection to the leader. */
 export interface SessionEvents {
-  /** Called with the complete set of assignments after every change. */
+  /**
+   * Called with all of the node's assigned tasks, networks and services after every update from the
+   * leader.
+   */
   readonly assigned: (assignments: AssignmentSet) => void;
-  /** Called with the manager's address when a session opens, and with undefined when it closes. */
+  /**
+   * Called with the manager's address when the node connects, and with undefined when it
+   * disconnects.
+   */
   readonly connected: (manager: string | undefined) => void;
   /** Called when the cluster has removed this node. */
   readonly removed: () => void;
   /** Called when a manager reports that its cluster has been recovered. */
   readonly recovered?: (side: RecoveredSide) => void;
-  /** Called with the leader's reasons for rejecting discovered containers of this node. */
+  /**
+   * Called with the leader's reasons for rejecting containers that tried to join a service by
+   * `weft.*` labels.
+   */
   readonly labelsRefused?: (refusals: readonly LabelRefusal[]) => void;
 }
 
@@ -62,56 +74,72 @@ export interface SessionClientDeps {
   readonly description: () => NodeDescription;
   readonly log: Log;
   readonly events: SessionEvents;
-  /** Returns the node's advertised address. If absent, the leader keeps the recorded address. */
+  /**
+   * Returns the IP address that the node advertises. Without this callback, the leader keeps the
+   * address that it has recorded.
+   */
   readonly advertised?: () => AdvertisedAddress;
-  /** Extends a list of manager addresses with the addresses to which those managers have moved. */
+  /**
+   * Extends a list of manager addresses with the new addresses of managers whose IP address has
+   * changed.
+   */
   readonly locate?: (managers: readonly string[]) => readonly string[];
-  /** Returns the statuses of all tasks of this node, for the first report of a session. */
+  /**
+   * Returns the statuses of all tasks of this node, for the first report after connecting to the
+   * leader.
+   */
   readonly allStatuses: () => readonly TaskStatusReport[];
   readonly portConflicts: () => StatusReport['portConflicts'];
   readonly gossipKeys: () => GossipKeysReport;
   /**
-   * Returns the IDs of the address leases for the first report of a session. Returns undefined if
-   * this node uses no leases.
+   * Returns the IDs of this node's IP address leases, for the first report after connecting.
+   * Returns undefined if this node uses no leases.
    */
   readonly leases?: () => readonly string[] | undefined;
   /**
-   * Returns this node's discovered containers, or undefined if they are unknown or the node has no
-   * engine.
+   * Returns this node's containers that join a service by `weft.*` labels. Returns undefined if
+   * they are unknown or the node has no Docker Engine.
    */
   readonly labelled?: () => readonly DiscoveredContainer[] | undefined;
   readonly taskLog: ReadTaskLog;
-  /** Returns the state of this host's manager. */
+  /**
+   * Returns the status of this host's manager, such as reachable or locked, for reports to the
+   * leader.
+   */
   readonly managerState?: () => ReportedManagerState;
   /**
-   * Returns the recovered cluster that this node follows. The session rejects managers from before
-   * that recovery.
+   * Returns the last cluster recovery that this node accepted. The node rejects managers whose
+   * state predates that recovery.
    */
   readonly followed?: () => RecoveredSide | undefined;
-  /** Returns the cluster recovery that is recorded in the node's current assignments. */
+  /**
+   * Returns the cluster recovery that the leader named in the assignments that this node last
+   * applied.
+   */
   readonly assignedRecovery?: () => Recovery | undefined;
 }
 
 /**
- * Session of a node with the leader, through any reachable manager. Receives assignments and
- * reports statuses. Reconnects until a manager responds, while the node keeps its last assignments.
+ * Control connection of a node to the leader, through any reachable manager. Receives task
+ * assignments and reports task statuses. Reconnects until a manager responds, while the node keeps
+ * its last assignments.
  */
 export class SessionClient {
   readonly clock: ClockOffset;
   readonly #deps: SessionClientDeps;
   readonly #stop = new AbortController();
-  /** Controller that ends the backoff between two connection attempts. */
+  /** Controller that cuts short the backoff between two attempts to connect to a manager. */
   #wake = new AbortController();
   #managers: readonly string[];
   /**
-   * Addresses (`host:port`) through which the node joined. Host names among them still work after
-   * all IP addresses change.
+   * Manager addresses (`host:port`) through which the node joined. Host names among them still work
+   * after all IP addresses change.
    */
   #joinedBy: readonly string[];
   #connected: ManagerClient | undefined;
   #reportedTo: ManagerClient | undefined;
   /**
-   * Manager of the current connection attempt or session, and the controller that ends the
+   * Manager to which the node is connected or connecting, and the controller that ends that
    * connection.
    */
   #attempt: { readonly manager: string; readonly end: AbortController } | undefined;
@@ -121,25 +149,26 @@ export class SessionClient {
   /** Latest status of each task that changed since the last report. BOUNDED by the node's tasks. */
   readonly #changed = new Map<string, TaskStatusReport>();
   #full = true;
-  /** True if a change other than a task status must be reported soon. */
+  /** True if a change other than a task status must be reported to the leader soon. */
   #hasPendingChanges = false;
-  /** True if the node's description has changed since the last report. */
+  /** True if the node's description has changed since the last report to the leader. */
   #hasNewDescription = false;
   #hasOtherLabels = false;
-  /** Reason why the last connection attempt failed. */
+  /** Reason why the last attempt to connect to a manager failed. */
   #failure: string | undefined;
   /**
-   * Error message from a recovered cluster that does not know this node. Cleared by the next
-   * session.
+   * Error message for a node that is missing from the cluster state after a recovery. Cleared by
+   * the next successful connection.
    */
   #refusal: string | undefined;
-  /** Managers from {@link SessionClient.seek} that have not been tried yet. */
+  /** Manager addresses that {@link SessionClient.seek} added and the node has not tried yet. */
   #sought: string[] = [];
   #loop: Promise<void> = Promise.resolve();
 
   /**
-   * @param managers - Addresses (`host:port`) through which the node joined. A session provides the
-   *   current list.
+   * @param managers - Manager addresses (`host:port`) through which the node joined. The leader
+   *   sends
+   *   the current list after each connect.
    */
   constructor(deps: SessionClientDeps, managers: readonly string[]) {
     this.#deps = deps;
@@ -148,33 +177,42 @@ export class SessionClient {
     this.#joinedBy = [...(deps.followed?.()?.managers ?? []), ...managers];
   }
 
-  /** Latest assignments from the leader. The node may not have applied them yet. */
+  /**
+   * Tasks, networks and services that the leader last assigned. The node may not have applied them
+   * yet.
+   */
   get assignments(): AssignmentSet | undefined {
     return this.#current;
   }
 
-  /** True once the leader has accepted a report in the current session. */
+  /** True once the leader has accepted a status report on the current connection. */
   get hasReported(): boolean {
     return this.#connected !== undefined && this.#reportedTo === this.#connected;
   }
 
-  /** True until the recovered cluster that this node follows has sent assignments. */
+  /**
+   * True if this node knows of a cluster recovery but has received no assignments from the
+   * recovered cluster yet.
+   */
   get isOutdated(): boolean {
     return isBefore(this.#current?.recovery, this.#deps.followed?.()?.recovery);
   }
 
-  /** True if a recovered cluster has refused this node because its state lacks the node. */
+  /**
+   * True if the managers refuse this node because it is missing from the cluster state after a
+   * recovery.
+   */
   get isUnknown(): boolean {
     return this.#refusal !== undefined;
   }
 
-  /** Reason why this node has no session. Undefined while a session is open. */
+  /** Reason why this node is not connected to the leader. Undefined while it is connected. */
   get failure(): string | undefined {
     return this.#connected === undefined ? (this.#refusal ?? this.#failure) : undefined;
   }
 
   /**
-   * Starts connecting in the background.
+   * Starts connecting to the leader in the background.
    *
    * @param managers - Addresses of the currently known managers.
    */
@@ -183,14 +221,14 @@ export class SessionClient {
     this.#loop = this.#run();
   }
 
-  /** Ends the session. Statuses that were not reported yet are lost. */
+  /** Disconnects from the leader. Task statuses that were not reported yet are lost. */
   async close(): Promise<void> {
     this.#stop.abort();
     clearTimeout(this.#timer);
     await this.#loop;
   }
 
-  /** Queues a task's new status for the next report. */
+  /** Queues a task's new status for the next report to the leader. */
   taskChanged(status: TaskStatusReport): void {
     this.#changed.set(status.taskId, status);
     this.#reportIn(REPORT_DELAY_MS);
@@ -208,7 +246,7 @@ export class SessionClient {
   }
 
   /**
-   * Ends the session if its manager has moved to another address, because the old connection would
+   * Disconnects if the connected manager's IP address has changed, because the old connection would
    * only time out.
    */
   managersMoved(): void {
@@ -218,26 +256,26 @@ export class SessionClient {
     if (located[0] !== manager) end.abort();
   }
 
-  /** Schedules a report of the gossip keys in use. */
+  /** Schedules a report to the leader of the gossip encryption keys that this node uses. */
   gossipKeysChanged(): void {
     this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Schedules a report of the state of this host's manager. */
+  /** Schedules a report to the leader of the status of this host's manager. */
   managerChanged(): void {
     this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Schedules a report of the node's description. */
+  /** Schedules a report to the leader of the node's changed description. */
   descriptionChanged(): void {
     this.#hasNewDescription = true;
     this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
 
-  /** Schedules a report of the discovered containers. */
+  /** Schedules a report to the leader of the containers that join a service by `weft.*` labels. */
   labelsChanged(): void {
     this.#hasOtherLabels = true;
     this.#hasPendingChanges = true;
@@ -261,7 +299,7 @@ export class SessionClient {
         failures = this.#connected === undefined ? failures + 1 : 0;
         this.#disconnected();
       }
-      // A long-lived session resets the backoff.
+      // A long-lived connection to a manager resets the reconnection backoff.
       if (performance.now() - startedAt > BACKOFF_MS_MAX) backoffMs = BACKOFF_MS_MIN;
       await this.#backOff(backoffMs);
       backoffMs =
@@ -284,8 +322,8 @@ export class SessionClient {
   }
 
   /**
-   * Returns the managers to try. Includes the join addresses, which may be obsolete, only after all
-   * other managers have failed.
+   * Returns the manager addresses to try. Adds the addresses used for joining, which may be
+   * obsolete, only after all others have failed.
    */
   #candidates(failures: number): readonly string[] {
     const managers = this.#deps.locate?.(this.#managers) ?? this.#managers;
@@ -358,7 +396,8 @@ export class SessionClient {
   }
 
   /**
-   * Rejects a manager whose cluster state predates the recovery that this node follows.
+   * Rejects a manager whose cluster state predates the last cluster recovery that this node
+   * accepted.
    *
    * @throws {Error} if the manager is outdated
    */
@@ -386,8 +425,8 @@ export class SessionClient {
   }
 
   /**
-   * Asks a manager that does not know this node for the cause. Returns true for a removal, and
-   * false for a recovery or an unknown cause.
+   * Asks a manager why it does not know this node. Returns true if the node was removed, and false
+   * after a cluster recovery or for an unknown cause.
    */
   async #confirmsRemoval(manager: string): Promise<boolean> {
     const { trust, followed, assignedRecovery, events, log } = this.#deps;
@@ -395,7 +434,8 @@ export class SessionClient {
     try {
       side = await readSide(manager, trust);
     } catch (error) {
-      // Older managers lack this route, so their refusal counts as a cluster without a recovery.
+      // Older managers lack the `/weft/v1/recovery` route, so treat their 4xx response as "never
+      // recovered".
       if (!(error instanceof HttpError && isRefusal(error))) return false;
       side = { managers: [] };
     }
@@ -492,7 +532,7 @@ export class SessionClient {
       this.#deps.events.labelsRefused?.(response.labelRefusals ?? []);
     } catch (error) {
       if (await this.#isRemoved(error, client.manager)) return;
-      this.#full = true; // The next report is a full one, so that no change is lost.
+      this.#full = true; // After a failed status report, the next report includes every task, so that no change is lost.
       this.#deps.log.warn({ error: String(error) }, 'status report failed');
     }
     if (this.#changed.size > 0 || this.#hasPendingChanges) this.#reportIn(REPORT_DELAY_MS);
