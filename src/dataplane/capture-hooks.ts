@@ -4,23 +4,26 @@ import { CaptureRingWriter } from './capture-ring.ts';
 
 // A crossing identifies where a frame enters or leaves the switch. The low two bits are pcapng's
 // direction, seen from the switch: 1 is inbound, 2 is outbound.
-/** Crossing of a frame that a task or the host sent to the switch. */
+/** Capture point of a frame that a task or the host sent to the virtual switch. */
 export const CROSSING_PORT_IN = 1;
-/** Crossing of a frame that the switch delivers to a task or the host. */
+/** Capture point of a frame that the virtual switch delivers to a task or the host. */
 export const CROSSING_PORT_OUT = 2;
-/** Crossing of a frame received from a peer. */
+/** Capture point of a frame received from a peer node. */
 export const CROSSING_PEER_IN = 5;
-/** Crossing of a frame sent to a peer. */
+/** Capture point of a frame sent to a peer node. */
 export const CROSSING_PEER_OUT = 6;
 const PEER_BIT = 4;
 const DIRECTION_BITS = 3;
 
-/** Checks whether a frame crossed to or from a peer, as opposed to a switch port. */
+/**
+ * Checks whether a frame was captured going to or from a peer node, rather than a local switch
+ * port.
+ */
 export function isPeerCrossing(crossing: number): boolean {
   return (crossing & PEER_BIT) !== 0;
 }
 
-/** Returns the pcapng direction of `crossing`: 1 for inbound, 2 for outbound. */
+/** Returns the pcapng direction of a captured frame: 1 for inbound, 2 for outbound. */
 export function directionOf(crossing: number): number {
   return crossing & DIRECTION_BITS;
 }
@@ -34,7 +37,7 @@ export interface CaptureFilter {
   readonly scopes: readonly number[];
   /** ID of the only switch port to capture. */
   readonly port?: number;
-  /** Index in `PeerCounters` of the only peer to capture. */
+  /** Index in `PeerCounters` of the only peer node whose traffic is captured. */
   readonly peer?: number;
   /** Maximum number of bytes to keep of each frame. */
   readonly snaplen: number;
@@ -50,7 +53,10 @@ interface Tap {
   readonly point: number;
   readonly snaplen: number;
   readonly ring: CaptureRingWriter;
-  /** Wall clock minus monotonic clock. It is read once, so clock steps do not affect timestamps. */
+  /**
+   * Wall clock minus monotonic clock, read once per capture so that clock steps do not affect frame
+   * timestamps.
+   */
   readonly clockOffsetMs: number;
 }
 
@@ -62,7 +68,10 @@ const ANY = -1;
  * frame costs one copy and one clock read. No method blocks.
  */
 export class CaptureHooks {
-  /** True if any capture is running. The packet loop checks this flag before it calls a hook. */
+  /**
+   * True if any packet capture is running. The packet loop checks this flag before it passes a
+   * frame to the captures.
+   */
   active = false;
   readonly #arena: Arena;
   readonly #clock: Clock;
@@ -163,7 +172,7 @@ export class CaptureHooks {
     captured: number,
   ): void {
     const { view } = this.#arena;
-    const base = this.#arena.base | 0; // The arena is under 4 GiB, so 32 address bits suffice.
+    const base = this.#arena.base | 0; // Packet memory is under 4 GiB: 32 address bits suffice.
     let skip = -bytes;
     for (let index = 0; index < count; index++) {
       skip += view.getInt32(iovecs + index * IOVEC_BYTES + 8, true);

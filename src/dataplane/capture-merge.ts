@@ -2,16 +2,20 @@ import { invariant } from '../core/invariant.ts';
 import type { CaptureRecords, CaptureRingReader } from './capture-ring.ts';
 
 /**
- * Reader that merges the capture rings of several packet threads, oldest available record first.
- * A record written later can be older than records already returned, by at most the reader's lag.
+ * Reader that merges the capture ring buffers of several packet threads, oldest available frame
+ * first. A frame written later can be older than frames already returned, by at most the reader's
+ * lag.
  */
 export class MergedCapture implements CaptureRecords {
   readonly #rings: readonly CaptureRingReader[];
-  /** Rings whose current record has not been returned yet. */
+  /** Ring buffers whose current captured frame has been read but not yet returned to the caller. */
   readonly #waiting = new Set<CaptureRingReader>();
   #current: CaptureRingReader;
 
-  /** @param rings - At least one ring. This object must be their only reader. */
+  /**
+   * @param rings - Capture ring buffers to merge, at least one. This object must be their only
+   *   reader.
+   */
   constructor(rings: readonly CaptureRingReader[]) {
     const [first] = rings;
     invariant(first !== undefined, 'a capture has a ring per packet thread');

@@ -17,7 +17,7 @@ const LOST = 1;
 const READ = 16;
 const HEADER_BYTES = 128;
 
-// Byte offsets of the fields of a record.
+// Byte offsets of the fields in the header of a captured frame's record.
 const RECORD_BYTES = 0;
 const POINT = 4;
 const CROSSING = 8;
@@ -26,11 +26,14 @@ const ORIGINAL = 16;
 const LOST_BEFORE = 20;
 const TIME = 24;
 const RECORD_HEADER_BYTES = 32;
-/** Marker in a record's length field: the next record starts at offset 0 of the ring. */
+/** Marker in a record's length field: the next record starts at offset 0 of the ring buffer. */
 const SKIP = -1;
 const ALIGNMENT = 8;
 
-/** Default ring capacity: about 250 superframes or 160,000 small frames. Must be a power of two. */
+/**
+ * Default size of a capture ring buffer: about 250 GSO superframes or 160,000 small frames. Must be
+ * a power of two.
+ */
 const CAPACITY_BYTES = 16 * 1024 * 1024;
 
 /**
@@ -43,17 +46,17 @@ export function makeCaptureRing(capacityBytes: number = CAPACITY_BYTES): SharedA
 }
 
 /**
- * Writer of a capture ring. For each record, call {@link begin}, then {@link append} until all
- * captured bytes are written, then {@link commit}.
+ * Writer of a packet capture's ring buffer. For each frame, call {@link begin}, then {@link append}
+ * until all captured bytes are written, then {@link commit}.
  */
 export class CaptureRingWriter {
   readonly #header: Int32Array;
   readonly #view: DataView;
   readonly #capacity: number;
   #write: number;
-  /** Offset of the next byte of the record being written. */
+  /** Ring buffer offset for the next byte of the frame being captured. */
   #next = 0;
-  /** Number of records dropped since the last record that fit. */
+  /** Number of captured frames dropped since the last frame that fit in the ring buffer. */
   #lost = 0;
 
   constructor(memory: SharedArrayBuffer) {
@@ -64,7 +67,8 @@ export class CaptureRingWriter {
   }
 
   /**
-   * Starts a record. Returns false and counts the record as lost if the ring is full.
+   * Starts the record of a captured frame. Returns false and counts the frame as lost if the ring
+   * buffer is full.
    *
    * @param captured - Number of bytes that will be appended.
    * @param original - Length of the whole frame, in bytes.
@@ -104,8 +108,8 @@ export class CaptureRingWriter {
   }
 
   /**
-   * Appends `bytes` bytes from `source` to the record. Copies by words, because `set()` would
-   * allocate a view.
+   * Appends bytes from `source` to the frame being captured. Copies by words, because `set()` would
+   * allocate a typed array view.
    */
   append(source: DataView, start: number, bytes: number): void {
     const view = this.#view;
@@ -120,7 +124,7 @@ export class CaptureRingWriter {
     this.#next = target + bytes;
   }
 
-  /** Makes the record visible to the reader. */
+  /** Makes the captured frame visible to the ring buffer's reader. */
   commit(): void {
     Atomics.store(this.#header, WRITE, this.#write);
   }
@@ -128,28 +132,32 @@ export class CaptureRingWriter {
 
 /** Cursor over captured frames. */
 export interface CaptureRecords {
-  /** ID of the switch port, or counter slot of the peer, where the frame was captured. */
+  /**
+   * ID of the switch port, or `PeerCounters` index of the peer node, where the frame was captured.
+   */
   readonly point: number;
   readonly crossing: number;
   /** Length of the frame before truncation, in bytes. */
   readonly originalBytes: number;
-  /** Number of frames lost between the previous record and this record. */
+  /** Number of frames that the capture lost between the previous frame and this frame. */
   readonly lostBefore: number;
   /** Capture time in microseconds since the Unix epoch. */
   readonly timeUs: number;
   /** Captured bytes of the frame. Valid until {@link release}. */
   readonly frame: Uint8Array;
-  /** Total number of frames dropped because a ring was full, modulo 2^32. */
+  /** Total number of frames that the capture lost because a ring buffer was full, modulo 2^32. */
   readonly lost: number;
-  /** Advances to the next record. Returns false if no record is available. */
+  /** Advances to the next captured frame. Returns false if no frame is available. */
   next(): boolean;
-  /** Frees the ring space of all records read so far, including the current record. */
+  /**
+   * Frees the ring buffer space of all captured frames read so far, including the current frame.
+   */
   release(): void;
 }
 
 /**
- * Reader of a capture ring. {@link next} advances to a record, which stays valid until
- * {@link release}.
+ * Reader of a packet capture's ring buffer. {@link next} advances to a frame, which stays valid
+ * until {@link release}.
  */
 export class CaptureRingReader implements CaptureRecords {
   point = 0;
@@ -161,7 +169,7 @@ export class CaptureRingReader implements CaptureRecords {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #capacity: number;
-  /** Ring positions of the next record and of the current record. */
+  /** Ring buffer positions of the next and the current captured frame. */
   #read: number;
   #current: number;
   #data = 0;
@@ -210,8 +218,8 @@ export class CaptureRingReader implements CaptureRecords {
   }
 
   /**
-   * Frees the ring space of all records before the current record, which must exist and stays
-   * valid.
+   * Frees the ring buffer space of all captured frames before the current frame, which must exist
+   * and stays valid.
    */
   releasePast(): void {
     Atomics.store(this.#header, READ, this.#current);

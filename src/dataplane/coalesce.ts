@@ -37,14 +37,17 @@ const VALID_SUM = 0xffff;
  * Checksums are verified before coalescing, because the superframe gets new checksums.
  */
 export class Coalescer {
-  /** Number of datagrams that the last {@link Coalescer.join} coalesced; 1 if none matched. */
+  /**
+   * Number of datagrams that the last {@link Coalescer.join} merged into one frame; 1 if it merged
+   * nothing.
+   */
   segments = 1;
   /** Header length and payload length of the coalesced frame. */
   headerBytes = 0;
   payloadBytes = 0;
   /** Payload length of every segment except the last. */
   gsoBytes = 0;
-  /** Distance in bytes between the payloads of consecutive segments in the arena. */
+  /** Distance in bytes between the payloads of consecutive segments in the receive buffer. */
   stride = 0;
   /** GSO type of the superframe, as in the virtio-net header. */
   gsoType = 0;
@@ -60,7 +63,10 @@ export class Coalescer {
   readonly #checksum: ChecksumKernel;
   #isIpv4 = false;
   #isTcp = false;
-  /** Sum of the pseudo-header without its length field. All segments share this sum. */
+  /**
+   * Sum of the TCP or UDP pseudo-header without its length field. All coalesced segments share this
+   * sum.
+   */
   #pseudo = 0;
 
   constructor(arena: Arena, checksum: ChecksumKernel) {
@@ -87,7 +93,8 @@ export class Coalescer {
     if (datagram + stride >= end || !this.#canStartSuperframe(datagram, length)) return;
     const { view } = this.#arena;
     const l4 = VXLAN_HEADER_BYTES + this.checksumStart;
-    // The sequence number is signed, because V8 stores signed 32-bit values without allocating.
+    // The TCP sequence number is kept signed, because V8 stores signed 32-bit values without
+    // allocating.
     let sequence = (view.getInt32(datagram + l4 + 4) + this.gsoBytes) | 0;
     let flags = this.#isTcp ? view.getUint8(datagram + l4 + 13) : 0;
     let next = datagram + stride;
@@ -107,7 +114,10 @@ export class Coalescer {
     if (this.segments > 1) this.#finish(datagram + VXLAN_HEADER_BYTES, flags);
   }
 
-  /** Checks whether a datagram can start a superframe, and records its header layout. */
+  /**
+   * Checks whether a datagram can be the first segment of a GRO superframe, and records its header
+   * layout.
+   */
   #canStartSuperframe(datagram: number, length: number): boolean {
     const { view } = this.#arena;
     const frame = datagram + VXLAN_HEADER_BYTES;
@@ -184,9 +194,9 @@ export class Coalescer {
     const frame = first + VXLAN_HEADER_BYTES;
     const nextFrame = next + VXLAN_HEADER_BYTES;
     const same =
-      view.getInt32(first) === view.getInt32(next) && // VXLAN flags
-      view.getInt32(first + 4) === view.getInt32(next + 4) && // VNI
-      view.getInt32(frame) === view.getInt32(nextFrame) && // MAC addresses and EtherType
+      view.getInt32(first) === view.getInt32(next) && // Compare the VXLAN flags.
+      view.getInt32(first + 4) === view.getInt32(next + 4) && // Compare the VNIs.
+      view.getInt32(frame) === view.getInt32(nextFrame) && // Compare MACs and EtherType.
       view.getInt32(frame + 4) === view.getInt32(nextFrame + 4) &&
       view.getInt32(frame + 8) === view.getInt32(nextFrame + 8) &&
       view.getUint16(frame + 12) === view.getUint16(nextFrame + 12);
@@ -196,7 +206,7 @@ export class Coalescer {
     if (!(this.#isIpv4 ? this.#sameIpv4(ip, nextIp) : this.#sameIpv6(ip, nextIp))) return 0;
     const l4 = frame + this.checksumStart;
     const nextL4 = nextFrame + this.checksumStart;
-    if (view.getInt32(l4) !== view.getInt32(nextL4)) return 0; // TCP or UDP ports
+    if (view.getInt32(l4) !== view.getInt32(nextL4)) return 0; // TCP or UDP ports must match.
     if (this.#isTcp) {
       if (view.getInt32(nextL4 + 4) !== sequence || !this.#sameTcp(l4, nextL4)) return 0;
     } else if (view.getUint16(nextL4 + UDP_CHECKSUM_OFFSET) === 0) return 0;
@@ -207,7 +217,7 @@ export class Coalescer {
   #sameIpv4(ip: number, nextIp: number): boolean {
     const { view } = this.#arena;
     return (
-      view.getUint16(ip) === view.getUint16(nextIp) && // IPv4 version, IHL and TOS
+      view.getUint16(ip) === view.getUint16(nextIp) && // Compare IPv4 version, IHL, TOS.
       view.getInt32(ip + 6) === view.getInt32(nextIp + 6) && // IPv4 fragment fields, TTL, protocol
       view.getInt32(ip + 12) === view.getInt32(nextIp + 12) &&
       view.getInt32(ip + 16) === view.getInt32(nextIp + 16)
@@ -229,10 +239,10 @@ export class Coalescer {
   #sameTcp(tcp: number, nextTcp: number): boolean {
     const { view } = this.#arena;
     const same =
-      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // TCP acknowledgment number
-      view.getUint8(tcp + 12) === view.getUint8(nextTcp + 12) && // TCP header length
+      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // Compare TCP ACK numbers.
+      view.getUint8(tcp + 12) === view.getUint8(nextTcp + 12) && // Compare TCP header lengths.
       (view.getUint8(nextTcp + 13) & ~TCP_PSH) === TCP_ACK &&
-      view.getUint16(tcp + 14) === view.getUint16(nextTcp + 14); // TCP window size
+      view.getUint16(tcp + 14) === view.getUint16(nextTcp + 14); // Compare TCP window sizes.
     if (!same) return false;
     const end = this.headerBytes - this.checksumStart;
     for (let at = TCP_HEADER_BYTES_MIN; at < end; at += 4) {

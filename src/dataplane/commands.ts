@@ -12,7 +12,7 @@ import type { OffloadFacts, OffloadReport } from './offload-report.ts';
  * are sent by structured clone.
  */
 export type DataPlaneCommand =
-  /** Creates or updates a network, keeping its endpoints. */
+  /** Creates or updates an overlay network in the forwarding tables, keeping its endpoints. */
   | {
       readonly kind: 'setNetwork';
       readonly vni: number;
@@ -36,7 +36,7 @@ export type DataPlaneCommand =
       readonly id: number;
       /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
       readonly fds: readonly number[];
-      /** Superframe types that the TAP accepts. Default: all. */
+      /** Types of GSO superframes that the TAP accepts. Default: all. */
       readonly offloads?: TapOffloads;
       readonly vni: number;
       readonly address: Ipv4;
@@ -81,7 +81,8 @@ export type DataPlaneCommand =
       readonly address: Ip;
       readonly port: number;
       /**
-       * Slot of the peer in `PeerCounters`. Default: the slot shared by peers without their own.
+       * Index of the peer's traffic counters in `PeerCounters`. Default: the counters shared by all
+       * peers without an index.
        */
       readonly slot?: number;
     }
@@ -94,12 +95,14 @@ export type DataPlaneCommand =
       readonly to: Ip;
       readonly sequence: number;
       readonly nonce: bigint;
-      /** UDP payload length, in bytes. */
+      /** UDP payload length of the PMTU probe, in bytes. */
       readonly sizeBytes: number;
     }
   | { readonly kind: 'setService'; readonly service: MeshService }
   | { readonly kind: 'removeService'; readonly scope: number; readonly vip: Ip }
-  /** Starts a capture. Each packet thread copies matching frames into its own ring. */
+  /**
+   * Starts a packet capture. Each packet thread copies matching frames into its own ring buffer.
+   */
   | {
       readonly kind: 'setCapture';
       readonly id: number;
@@ -109,7 +112,10 @@ export type DataPlaneCommand =
   | { readonly kind: 'clearCapture'; readonly id: number }
   | SecureCommand;
 
-/** Command that applies an effect of the handshake protocol (src/noise) to the data plane. */
+/**
+ * Command from the Noise handshake protocol (src/noise) to the data plane, such as installing
+ * session keys.
+ */
 export type SecureCommand =
   /**
    * Installs the keys of an encryption session. A confirmed session is used for sending at once. An
@@ -118,22 +124,28 @@ export type SecureCommand =
   | {
       readonly kind: 'installSession';
       readonly vtep: Ip;
-      /** Destination address for the session's messages. */
+      /** Underlay address to which the session's encrypted messages are sent. */
       readonly address: Ip;
       readonly port: number;
       readonly keypair: Keypair;
-      /** Zeroed shared memory for SESSION_LANES_MAX replay windows. */
+      /**
+       * Zeroed shared memory for the encryption session's anti-replay windows, SESSION_LANES_MAX in
+       * number.
+       */
       readonly replayWords: Int32Array;
       readonly isConfirmed: boolean;
     }
   /**
-   * Starts sending with a session, after another packet thread authenticated a message of that
-   * session.
+   * Starts sending with an encryption session, after another packet thread authenticated a message
+   * of that session.
    */
   | { readonly kind: 'confirmSession'; readonly localIndex: number }
   /** Removes an encryption session. */
   | { readonly kind: 'removeSession'; readonly localIndex: number }
-  /** Sends an empty data message to a VTEP. Ignored if the VTEP has no session. */
+  /**
+   * Sends an empty encrypted message to a VTEP as a keepalive. Ignored if the VTEP has no
+   * encryption session.
+   */
   | { readonly kind: 'sendKeepalive'; readonly vtep: Ip }
   /** Changes the destination address of a VTEP's encrypted messages. */
   | {
@@ -160,7 +172,10 @@ export type DataPlaneRequest =
       readonly commands: readonly DataPlaneCommand[];
     }
   | { readonly sequence: number; readonly kind: 'status' }
-  /** Starts reading the underlay socket and the switch ports, if the thread started with `held`. */
+  /**
+   * Starts reading the underlay socket and the switch ports, if the packet thread was started
+   * paused (`held`).
+   */
   | { readonly sequence: number; readonly kind: 'serve' }
   | { readonly sequence: number; readonly kind: 'stop' };
 
@@ -173,7 +188,7 @@ export interface DataPlaneNotice {
   readonly commands: readonly DataPlaneCommand[];
 }
 
-/** Gauges of the data plane. */
+/** Current table sizes and offload status of the data plane. */
 export interface DataPlaneStatus {
   readonly ports: number;
   readonly networks: number;
@@ -186,7 +201,7 @@ export interface DataPlaneStatus {
   readonly offloads: readonly OffloadReport[];
 }
 
-/** Gauges of one packet thread. */
+/** Current table sizes and offload status of one packet thread. */
 export interface ThreadStatus extends Omit<DataPlaneStatus, 'offloads'> {
   readonly offloads: OffloadFacts;
 }
@@ -195,7 +210,10 @@ export interface ThreadStatus extends Omit<DataPlaneStatus, 'offloads'> {
 export type DataPlaneEvent =
   | { readonly kind: 'done'; readonly sequence: number; readonly status?: ThreadStatus }
   | { readonly kind: 'refused'; readonly sequence: number; readonly message: string }
-  /** The packet thread rejected a command of a {@link DataPlaneNotice}. */
+  /**
+   * Event: the packet thread rejected a command that was sent without awaiting a response
+   * ({@link DataPlaneNotice}).
+   */
   | { readonly kind: 'noticeRefused'; readonly message: string }
   /** The TAP of a switch port is gone, for example because its network namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
@@ -209,7 +227,7 @@ export type PathEvent =
       readonly kind: 'probeReply';
       readonly from: Ip;
       readonly nonce: bigint;
-      /** UDP payload length that the peer received, in bytes. */
+      /** UDP payload length of the PMTU probe that the peer received, in bytes. */
       readonly sizeBytes: number;
       /** Round-trip time of the probe, in microseconds. */
       readonly rttUs: number;
@@ -224,7 +242,7 @@ export type PathEvent =
 
 /** Event from a packet thread about encryption sessions. */
 export type SecureEvent =
-  /** A handshake message arrived at the VXLAN UDP port. */
+  /** Event: a Noise handshake message arrived at the VXLAN UDP port. */
   | {
       readonly kind: 'handshake';
       readonly address: Ip;
@@ -233,11 +251,14 @@ export type SecureEvent =
     }
   /** A frame for a VTEP, or a message from it, needs an encryption session that does not exist. */
   | { readonly kind: 'needSession'; readonly vtep: Ip }
-  /** An unconfirmed session received its first authenticated message. */
+  /**
+   * Event: an encryption session received its first authenticated message, which confirms the
+   * session.
+   */
   | { readonly kind: 'sessionConfirmed'; readonly localIndex: number }
-  /** Authenticated messages of a session arrive from a new address. */
+  /** Event: authenticated messages of an encryption session arrive from a new source address. */
   | { readonly kind: 'peerMoved'; readonly localIndex: number; readonly address: Ip }
-  /** Message counts of the last second, per session. Idle sessions are omitted. */
+  /** Message counts of the last second, per encryption session. Idle sessions are omitted. */
   | { readonly kind: 'sessionActivity'; readonly sessions: readonly SessionActivity[] };
 
 /** Index of a packet thread, and the total number of packet threads. */
@@ -253,7 +274,10 @@ export interface DataPlaneWorkerData {
   readonly vtepAddress: Ip;
   /** Bound UDP socket that receives this thread's share of the VXLAN traffic. */
   readonly socket: number;
-  /** True if the thread reads no packets before the `serve` request. */
+  /**
+   * True if the packet thread starts paused and reads no packets until it receives the `serve`
+   * request.
+   */
   readonly held: boolean;
   /** MTU of the route to the other nodes, in bytes. */
   readonly linkMtuBytes: number;

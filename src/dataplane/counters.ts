@@ -83,7 +83,10 @@ export function makeCounterMemory(threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(threads * STRIDE * 8);
 }
 
-/** Returns the index of a drop reason, so that the packet loop handles only small integers. */
+/**
+ * Returns the counter index of a packet drop reason, so that the packet loop handles only small
+ * integers.
+ */
 export function dropIndex(reason: DropReason): number {
   return DROP_REASONS.indexOf(reason);
 }
@@ -99,9 +102,9 @@ export function trafficIndex(counter: TrafficCounter): number {
  * counters, so no atomics are needed.
  */
 export class Counters {
-  /** Counters of this thread. */
+  /** Traffic and drop counters of this packet thread. */
   readonly #own: Float64Array;
-  /** Counters of all threads. */
+  /** Traffic and drop counters of all packet threads. */
   readonly #all: Float64Array;
 
   /**
@@ -123,12 +126,12 @@ export class Counters {
     this.#own[index] = value;
   }
 
-  /** Counts one drop. `index` comes from {@link dropIndex}. */
+  /** Counts one dropped packet. `index` identifies the reason and comes from {@link dropIndex}. */
   drop(index: number): void {
     this.add(TRAFFIC_COUNTERS.length + index, 1);
   }
 
-  /** Counts several drops with the same reason. */
+  /** Counts several packets that were dropped for the same reason. */
   dropMany(index: number, drops: number): void {
     this.add(TRAFFIC_COUNTERS.length + index, drops);
   }

@@ -55,7 +55,10 @@ export interface DataPlaneOptions {
   readonly onPath: (event: PathEvent) => void;
   /** Called with each event about encryption sessions. */
   readonly onSecureEvent: (event: SecureEvent) => void;
-  /** Called when a packet thread rejects a command sent with {@link DataPlane.notify}. */
+  /**
+   * Called when a packet thread rejects a forwarding table update sent with
+   * {@link DataPlane.notify}.
+   */
   readonly onNoticeRefused?: (message: string) => void;
   /**
    * Called when a packet thread has died. The cause is a bug, and the data plane is then unusable.
@@ -70,7 +73,7 @@ type SharedData = Omit<DataPlaneWorkerData, 'place' | 'socket' | 'wakeFd'>;
 export interface RunningCapture {
   /** Reader of the captured frames. */
   readonly ring: CaptureRecords;
-  /** Stops the capture. Frames already in the ring remain readable. */
+  /** Stops the packet capture. Frames already in its ring buffer remain readable. */
   readonly stop: () => Promise<void>;
 }
 
@@ -85,9 +88,15 @@ export class DataPlane {
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
-  /** Promise chain that serializes table updates, so all threads apply them in the same order. */
+  /**
+   * Promise chain that serializes forwarding table updates, so all packet threads apply them in the
+   * same order.
+   */
   #applied: Promise<void> = Promise.resolve();
-  /** True if {@link notify} has sent commands since the last {@link apply}. */
+  /**
+   * True if {@link notify} has sent unacknowledged commands to the packet threads since the last
+   * {@link apply}.
+   */
   #hasNotices = false;
   #started = false;
   #isServing: boolean;
@@ -148,11 +157,11 @@ export class DataPlane {
   }
 
   /**
-   * Updates the forwarding tables and resolves when all threads have applied the commands. Each
-   * thread applies the commands together.
+   * Updates the forwarding tables and resolves when all packet threads have applied the commands.
+   * Each thread applies the commands together, between packets.
    *
-   * The first thread applies them last. That thread sends the probes and handshakes, and a peer's
-   * reply may reach any thread.
+   * Thread 0 applies them last, because it sends the PMTU probes and handshakes. A peer's reply may
+   * reach any thread, so the other threads must be ready.
    *
    * @throws {Error} if a command refers to something that does not exist; earlier commands stay in
    *   effect
@@ -166,9 +175,9 @@ export class DataPlane {
   }
 
   /**
-   * Updates the forwarding tables without waiting for responses, which saves the control thread a
-   * wake-up. The commands are in effect when a later {@link apply} resolves. That call may have an
-   * empty list of commands.
+   * Updates the forwarding tables without waiting for the packet threads to respond, which saves
+   * the control thread a wake-up. The commands are in effect when a later {@link apply} resolves.
+   * That call may have an empty list of commands.
    */
   notify(commands: readonly DataPlaneCommand[]): void {
     this.#hasNotices = true;
@@ -177,24 +186,28 @@ export class DataPlane {
     });
   }
 
-  /** True once the threads forward packets. Before then, slow table updates delay no traffic. */
+  /**
+   * True once the packet threads forward traffic. Until then, a slow forwarding table update delays
+   * no packets.
+   */
   get isServing(): boolean {
     return this.#isServing;
   }
 
-  /** Starts forwarding packets, if the data plane was started with `held`. */
+  /** Starts forwarding packets, if the data plane was started paused (`held`). */
   async serve(): Promise<void> {
     this.#isServing = true;
     await Promise.all(this.#threads.map((thread) => thread.request({ kind: 'serve' })));
   }
 
-  /** Reads the gauges from the packet threads. */
+  /** Reads the table sizes and the offload status from the packet threads. */
   async status(): Promise<DataPlaneStatus> {
     const answers = await Promise.all(
       this.#threads.map((thread) => thread.request({ kind: 'status' })),
     );
     const threads = answers.filter((status) => status !== undefined);
-    // Any thread's gauges will do: all threads have identical tables and share the flow table.
+    // One packet thread's table sizes suffice: all threads have identical forwarding tables and
+    // share the flow table.
     const [first] = threads;
     if (first === undefined) throw new Error('The packet threads returned no status');
     const facts = threads.map(({ offloads }) => offloads);

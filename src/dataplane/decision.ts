@@ -27,9 +27,15 @@ export class Decision {
   peer: Peer | undefined = undefined;
   /** Drop reason, as an index for {@link Counters.drop}. */
   drop = 0;
-  /** Kind of reply. Valid only if the action is `back`. */
+  /**
+   * Kind of reply that the data plane generated. Valid only if the action is `back` (reply to the
+   * sender).
+   */
   answer: Answer = 'arp';
-  /** Arena offset and length of the reply, which may be in a different buffer than the request. */
+  /**
+   * Memory offset and length of the generated reply frame, which may be in a different buffer than
+   * the received frame.
+   */
   answerStart = 0;
   answerBytes = 0;
 

@@ -39,11 +39,14 @@ import {
   SegmentHeaders,
 } from './segment-headers.ts';
 
-/** Maximum number of segment headers queued between flushes. */
+/**
+ * Maximum number of outgoing segments whose headers can be buffered before the send queue is
+ * flushed.
+ */
 const HEADER_SLOTS = 256;
 /**
- * Maximum bytes of encrypted messages queued between flushes. Holds more than one segmented
- * superframe.
+ * Maximum bytes of encrypted messages in the send queue. The limit exceeds the size of one
+ * segmented GSO superframe.
  */
 const ENCRYPTED_BYTES_MAX = 128 * 1024;
 /** Maximum plaintext that fits into one UDP datagram after encryption. */
@@ -107,7 +110,10 @@ export class Egress {
   /** Arena offset of the buffer for encrypted messages, and the number of bytes queued in it. */
   readonly #encrypted: number;
   #encryptedBytes = 0;
-  /** Parsed headers and arena buffer for resending a frame that waited for a session. */
+  /**
+   * Parsed headers and buffer for sending a frame that was queued until its peer had an encryption
+   * session.
+   */
   readonly #resumed = new Packet();
   readonly #resumedFrame: number;
   // Encryption session and MTU of the frame being sent. Keeping them in fields avoids per-packet
@@ -211,7 +217,10 @@ export class Egress {
     }
   }
 
-  /** Sends an empty data message to `peer`. Does nothing if the peer has no session. */
+  /**
+   * Sends an empty encrypted message to `peer` as a keepalive. Does nothing if the peer has no
+   * encryption session.
+   */
   sendKeepalive(peer: Peer): void {
     this.#session = peer.session;
     if (this.#session === undefined) return;
@@ -264,8 +273,8 @@ export class Egress {
   }
 
   /**
-   * Queues a datagram from two pieces: headers in a slot from {@link Egress.#takeSlot}, and a
-   * separate payload.
+   * Queues an outgoing datagram from two pieces: headers in a buffer from {@link Egress.#takeSlot},
+   * and a separate payload.
    */
   #addPieces(
     peer: Peer,
@@ -420,8 +429,8 @@ export class Egress {
   }
 
   /**
-   * Reserves space for an encrypted message directly after the previous one, so that a batch is
-   * contiguous.
+   * Reserves send buffer space for an encrypted message directly after the previous message, so
+   * that a batch is contiguous.
    */
   #takeMessage(plaintextBytes: number): number {
     const bytes = plaintextBytes + DATA_OVERHEAD_BYTES;

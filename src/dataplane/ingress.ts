@@ -71,7 +71,10 @@ export interface IngressDeps {
 export class Ingress {
   readonly #deps: IngressDeps;
   readonly #coalescer: Coalescer;
-  /** Number of forged or replayed messages that ended the last decrypted batch: 0 or 1. */
+  /**
+   * Number of messages (0 or 1) that the last batch decryption dropped as forged or replayed before
+   * it stopped.
+   */
   #refused = 0;
 
   constructor(deps: IngressDeps) {
@@ -102,7 +105,10 @@ export class Ingress {
     return true;
   }
 
-  /** Dispatches the datagram at `at` by message type. Returns the number of datagrams consumed. */
+  /**
+   * Dispatches a received datagram as plain VXLAN, encrypted data or handshake. Returns the number
+   * of datagrams consumed.
+   */
   #take(at: number, stride: number, end: number, nowMs: number): number {
     const { arena } = this.#deps;
     const length = Math.min(stride, end - at);
@@ -172,8 +178,8 @@ export class Ingress {
 
   /**
    * Decrypts consecutive data messages of `session` in place, stopping at the first forged or
-   * replayed message. That message is dropped and recorded in `#refused`, because decryption cannot
-   * be repeated.
+   * replayed message. That message is dropped and counted in `#refused`, because in-place
+   * decryption cannot be repeated.
    *
    * @returns the number of decrypted messages
    */
@@ -206,8 +212,8 @@ export class Ingress {
   }
 
   /**
-   * Confirms `session` after an authenticated message, and reports a changed source address of the
-   * peer.
+   * Marks an encryption session as confirmed after an authenticated message, and reports any new
+   * source address of the peer.
    */
   #authenticated(session: SecureSession): void {
     const { egress, receiver, secure } = this.#deps;
@@ -229,7 +235,7 @@ export class Ingress {
     while (at < end) at += stride * this.#handle(peer, at, stride, end, size, nowMs);
   }
 
-  /** Returns the peer that sent the last received batch. */
+  /** Returns the peer that sent the last received batch of datagrams. */
   #sender(): Peer | undefined {
     return this.#deps.peers.find(this.#deps.receiver.source);
   }
@@ -329,7 +335,7 @@ export class Ingress {
     packet.start = decision.answerStart;
     packet.length = decision.answerBytes;
     const mtuBytes = egress.send(packet, NOTHING_TO_OFFLOAD, vni, peer);
-    if (mtuBytes !== 0) counters.drop(TOO_BIG); // An oversized reply is dropped without ICMP.
+    if (mtuBytes !== 0) counters.drop(TOO_BIG); // Drop an oversized reply frame without ICMP.
     egress.flush();
   }
 }

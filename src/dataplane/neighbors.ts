@@ -63,7 +63,7 @@ export class Neighbors {
     if (!hasMacAt(view, arpSenderAt(start) - 6, port)) return decision.toNowhere(SPOOFED);
     const mayBe = port.scope === HOST_SCOPE || sender.w3 === 0 || port.has(sender);
     if (!mayBe) return decision.toNowhere(SPOOFED);
-    // A request for the sender's own address is a duplicate address probe (RFC 5227). No reply
+    // An ARP request for the sender's own address is a duplicate address probe (RFC 5227). No reply
     // means that the address is free.
     if (target.equals(sender) || port.has(target)) return decision.toNowhere(ARP_UNKNOWN);
     const owner = this.#ownerFor(port.scope, sender.w3 === 0);
@@ -118,10 +118,10 @@ export class Neighbors {
   }
 
   /**
-   * Returns the MAC that owns the target address in `scope`.
-   * On the ingress network, an unknown address may belong to a host that connects to a published
-   * port. Such addresses resolve to the gateway, and the flow table routes the packets. Duplicate
-   * address probes for them get no reply.
+   * Returns the MAC for the target address of an ARP request or Neighbor Solicitation. On the
+   * ingress network, an unknown address may belong to a host that connects to a published port.
+   * Such addresses resolve to the gateway, and the flow table routes the packets. Duplicate address
+   * probes for them get no reply.
    */
   #ownerFor(scope: number, isProbe: boolean): MacWords | undefined {
     const target = this.#target;

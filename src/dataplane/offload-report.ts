@@ -1,15 +1,15 @@
 import { EIO, errorName } from '../io/linux/ffi.ts';
 import { isOlder, parseVersion } from '../io/linux/versions.ts';
 
-/** Offload state observed by one packet thread. */
+/** Availability of the GSO and GRO offloads, as one packet thread observes it. */
 export interface OffloadFacts {
   /** False if the agent runs with `--udp-segmentation off`. */
   readonly segmentation: boolean;
   /** False if the kernel has no `UDP_GRO`. */
   readonly gro: boolean;
   /**
-   * Number of peers, number of peers for which the kernel refuses `UDP_SEGMENT`, and one refusal's
-   * errno.
+   * Total number of peers, number of peers to which the kernel refuses `UDP_SEGMENT` sends, and the
+   * errno of one such send.
    */
   readonly peers: number;
   readonly refusedPeers: number;
@@ -20,7 +20,7 @@ export interface OffloadFacts {
   readonly portsWithoutUdp: number;
 }
 
-/** State of one offload. */
+/** Status of one GSO or GRO offload: in use, or disabled with a reason. */
 export interface OffloadReport {
   readonly offload: 'udp-segment' | 'udp-gro' | 'tcp-superframes' | 'udp-superframes';
   readonly device: 'underlay' | 'interfaces';

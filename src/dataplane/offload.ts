@@ -3,7 +3,7 @@
 const NEEDS_CSUM = 1;
 const GSO_ECN = 0x80;
 
-/** `gso_type` values. */
+/** Values of the `gso_type` field in a virtio-net header. */
 export const GSO_NONE = 0;
 export const GSO_TCPV4 = 1;
 export const GSO_TCPV6 = 4;
@@ -17,7 +17,7 @@ export class Offload {
   /** True if the transport checksum is partial: its field holds only the pseudo-header sum. */
   needsChecksum = false;
   gsoType: number = GSO_NONE;
-  /** Payload bytes of each segment. */
+  /** Payload length of each GSO segment, in bytes. */
   gsoBytes = 0;
   /** Offset in the frame at which checksumming starts. */
   checksumStart = 0;

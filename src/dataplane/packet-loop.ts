@@ -37,15 +37,18 @@ import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { type PortListener, Tables } from './tables.ts';
 
-/** Size of a packet thread's arena. Holds all buffers with room to spare. */
+/**
+ * Size of the preallocated memory (arena) that holds all buffers of a packet thread, with room to
+ * spare.
+ */
 const ARENA_BYTES = 1792 * 1024;
 /**
  * Maximum size of a TAP read: virtio-net header, Ethernet header with a VLAN tag, and 64 KiB of IP.
  */
 const READ_BYTES = VNET_HEADER_BYTES + 18 + 65_535;
 /**
- * Maximum bytes of frames queued in {@link Egress} before a flush. A single superframe can reach
- * the limit.
+ * Maximum bytes of frames in the underlay send queue before it is flushed. A single GSO superframe
+ * can reach the limit.
  */
 const WAITING_BYTES = 32 * 1024;
 /**
@@ -124,7 +127,7 @@ export class PacketLoop {
   #nextSweepMs = 0;
   #nextSegmentRetryMs = 0;
   readonly #heap = new IdleGc(true);
-  /** Number of epoll events since the last sweep. */
+  /** Number of epoll events since the packet loop's last periodic cleanup. */
   #events = 0;
   #running = true;
   #isServing = false;
@@ -266,7 +269,7 @@ export class PacketLoop {
   }
 
   #serveUnderlay(nowMs: number): void {
-    // Always finish the datagrams already received into the arena, because epoll will not report
+    // Process all datagrams that were already read from the socket, because epoll will not report
     // them again.
     for (let turn = 0; turn < this.#underlayBurst || this.#receiver.hasMore; turn += 1) {
       if (this.#ingress.receive(nowMs)) continue;
@@ -300,7 +303,7 @@ export class PacketLoop {
     this.#frame = this.#frames;
   }
 
-  /** Reserves the buffer space of the frame just read until the next flush. */
+  /** Reserves the TAP read buffer space of the frame just read, until the send queue is flushed. */
   #keepFrame(length: number): void {
     const used = HEADROOM_BYTES + length + FRAME_ALIGNMENT - 1;
     this.#frame += used - (used % FRAME_ALIGNMENT);
@@ -346,7 +349,8 @@ export class PacketLoop {
   }
 
   /**
-   * Writes the generated reply to the sender's switch port, or counts a drop if there is no reply.
+   * Writes a generated reply (such as ARP or ICMP) to the sender's switch port. Counts a drop if
+   * the switch generated no reply.
    */
   #answer(port: Port, decision: Decision): void {
     if (decision.action !== 'back') {
@@ -431,7 +435,8 @@ export class PacketLoop {
       this.#nextSegmentRetryMs = nowMs + SEGMENT_RETRY_MS;
       this.#peers.retrySegmentation();
     }
-    // Collect garbage while idle. Forwarding allocates nothing, but commands do.
+    // Collect garbage while idle. Forwarding allocates nothing, but commands from the control
+    // thread do.
     if (this.#events <= IDLE_EVENTS_MAX) collectIfDue(this.#heap, 0);
     this.#events = 0;
   }

@@ -29,7 +29,9 @@ export interface PacketThreadEvents {
   readonly onPath: (event: PathEvent) => void;
   readonly onSecureEvent: (event: SecureEvent) => void;
   readonly onNoticeRefused: (message: string) => void;
-  /** Called when the thread has died because of a bug. The thread forwards nothing afterward. */
+  /**
+   * Called when the packet thread has died because of a bug. The thread forwards nothing afterward.
+   */
   readonly onFailure: (error: Error) => void;
 }
 
@@ -41,17 +43,20 @@ export class PacketThread {
   readonly #worker = new Worker(workerUrl(import.meta.url, './worker'));
   readonly #channel = new MessageChannel();
   readonly #wakeUp = new WakeUp();
-  /** Pending requests by sequence number. BOUNDED by the callers, which await each response. */
+  /**
+   * Requests that await the packet thread's response, by sequence number. BOUNDED by the callers,
+   * which await each response.
+   */
   readonly #waiting = new Map<number, Waiting>();
   #events: PacketThreadEvents | undefined;
   #nextSequence = 1;
   #hasEnded = false;
-  /** Error that killed the thread. Once set, all requests are rejected. */
+  /** Error that killed the packet thread. Once set, all requests to the thread are rejected. */
   #failure: Error | undefined;
 
   /**
-   * Sends the thread its startup parameters. The thread is ready when it responds to its first
-   * request. Call only once.
+   * Sends the packet thread its startup parameters. The thread is ready when it responds to its
+   * first request. Call only once.
    */
   start(events: PacketThreadEvents, data: Omit<DataPlaneWorkerData, 'wakeFd'>): void {
     this.#events = events;
@@ -81,26 +86,28 @@ export class PacketThread {
     });
   }
 
-  /** Sends commands to the started thread without waiting for a response. */
+  /** Sends commands to the started packet thread without waiting for a response. */
   notify(notice: DataPlaneNotice): void {
     if (this.#hasEnded || this.#failure !== undefined) return;
     this.#channel.port1.postMessage(notice);
     this.#wakeUp.signal();
   }
 
-  /** Stops the thread if it was never started. Does nothing to a started thread. */
+  /**
+   * Stops the packet thread if it was created but never started. Does nothing to a started thread.
+   */
   async close(): Promise<void> {
     if (this.#events === undefined) await this.stop();
   }
 
-  /** Stops the thread after it has processed all earlier requests. Idempotent. */
+  /** Stops the packet thread after it has processed all earlier requests. Idempotent. */
   async stop(): Promise<void> {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
     if (this.#failure === undefined) {
       const ended = new Promise((resolve) => this.#worker.once('exit', resolve));
-      // Ask the worker to exit after loading. Terminating a worker that is loading native code
-      // crashes the process.
+      // Ask the worker thread to exit once it has loaded. Terminating a thread that is loading
+      // native code crashes the process.
       if (this.#events === undefined) this.#worker.postMessage(null);
       else void this.request({ kind: 'stop' });
       await ended;

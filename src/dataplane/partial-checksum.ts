@@ -61,7 +61,8 @@ export function partialChecksumStart(
   const addressSum = checksum.sum16(addresses, addressBytes);
   const pseudo = fold16(addressSum + swap16(protocol) + swap16(l4Bytes));
   if (view.getUint16(l4Start + offset, true) !== pseudo) return 0;
-  // A complete checksum can equal the pseudo-header sum by chance.
+  // A fully computed checksum can equal the pseudo-header sum by chance, and would then look like a
+  // partial checksum.
   const isComplete = fold16(pseudo + checksum.sum16(l4Start, l4Bytes)) === VALID_SUM;
   return isComplete ? 0 : l4Start - frame;
 }

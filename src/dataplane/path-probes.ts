@@ -18,14 +18,14 @@ import type { DataPlaneCommand, PathEvent } from './commands.ts';
 import type { Peer, Peers } from './peers.ts';
 
 /**
- * Rate limit for probe replies. Allows for more than a thousand peers that search their PMTU at
- * once.
+ * Rate limit for replies to PMTU probes. Allows for more than a thousand peers that search their
+ * PMTU at once.
  */
 const ANSWERS_PER_SECOND = 4_000;
 const ANSWERS_BURST = 400;
 /** Minimum interval between "packet too big" reports to the control thread, per peer. */
 const REFUSAL_INTERVAL_MS = 100;
-/** Maximum plausible round-trip time. Slower replies are ignored. */
+/** Maximum plausible round-trip time of a PMTU probe. Slower replies are ignored. */
 const RTT_US_MAX = 60_000_000;
 
 type ProbeCommand = Extract<DataPlaneCommand, { readonly kind: 'probe' }>;
@@ -33,7 +33,10 @@ type ProbeCommand = Extract<DataPlaneCommand, { readonly kind: 'probe' }>;
 export interface PathProbesDeps {
   readonly arena: Arena;
   readonly peers: Peers;
-  /** VTEP address of this node. Peers reply only to probes from this address. */
+  /**
+   * VTEP address of this node and source of its PMTU probes. Peers ignore probes from other
+   * addresses.
+   */
   readonly address: Ip;
   /** Sends an event to the control thread. */
   readonly post: (event: PathEvent) => void;
@@ -52,7 +55,7 @@ export class PathProbes {
   constructor(deps: PathProbesDeps) {
     this.#deps = deps;
     const { arena, address } = deps;
-    // Send failures are ignored. A probe that the interface refuses counts as lost, which is a
+    // Send failures are ignored. A PMTU probe that the interface refuses counts as lost, which is a
     // valid result.
     const fd = openUdp(address, 0, { oversize: 'tried' });
     this.#queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });

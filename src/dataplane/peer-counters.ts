@@ -15,8 +15,8 @@ export const PEER_COUNTERS = [
 export type PeerCounter = (typeof PEER_COUNTERS)[number];
 
 /**
- * Number of per-peer counter slots. Peers without a slot of their own share {@link SLOT_OF_OTHERS}.
- * The packet loop therefore never checks whether a peer has a slot.
+ * Number of per-peer counter sets, called slots. Peers without their own slot share
+ * {@link SLOT_OF_OTHERS}, so the packet loop always has a slot to count in.
  */
 export const PEER_SLOTS = 4_096;
 export const SLOT_OF_OTHERS = 0;
@@ -35,13 +35,14 @@ export function peerCounterIndex(counter: PeerCounter): number {
 }
 
 /**
- * Per-peer counters in shared memory, written by packet threads and read by the control thread.
- * Values are doubles, as in {@link file://./counters.ts}. The control thread assigns the slots.
+ * Per-peer traffic counters in shared memory, written by packet threads and read by the control
+ * thread. Values are doubles, as in {@link file://./counters.ts}. The control thread assigns each
+ * peer its index (slot).
  */
 export class PeerCounters {
-  /** Counters of this thread. */
+  /** Per-peer traffic counters of this packet thread. */
   readonly #own: Float64Array;
-  /** Counters of all threads. */
+  /** Per-peer traffic counters of all packet threads. */
   readonly #all: Float64Array;
 
   /**
@@ -54,14 +55,15 @@ export class PeerCounters {
   }
 
   /**
-   * Adds `amount` to a counter of the peer in `slot`. `index` comes from {@link peerCounterIndex}.
+   * Adds `amount` to a traffic counter of the peer with the index `slot`. `index` comes from
+   * {@link peerCounterIndex}.
    */
   add(slot: number, index: number, amount: number): void {
     const at = slot * PEER_COUNTERS.length + index;
     this.#own[at] = (this.#own[at] ?? 0) + amount;
   }
 
-  /** Returns all counters of the peer in `slot` by name, summed over all threads. */
+  /** Returns all traffic counters of one peer by name, summed over all packet threads. */
   read(slot: number): Record<PeerCounter, number> {
     const sums = Object.fromEntries(PEER_COUNTERS.map((name) => [name, 0]));
     for (const at of this.#indexesOf(slot)) {
@@ -72,7 +74,7 @@ export class PeerCounters {
     return sums as Record<PeerCounter, number>;
   }
 
-  /** Returns one counter of the peer in `slot`, summed over all threads. */
+  /** Returns one traffic counter of one peer, summed over all packet threads. */
   total(slot: number, counter: PeerCounter): number {
     const first = slot * PEER_COUNTERS.length + peerCounterIndex(counter);
     let sum = 0;
@@ -81,14 +83,14 @@ export class PeerCounters {
   }
 
   /**
-   * Zeroes the counters of `slot`. Only the control thread may call this, and only for an
-   * unassigned slot.
+   * Zeroes the per-peer counters at index `slot`. Only the control thread may call this, and only
+   * while no peer has that index.
    */
   clear(slot: number): void {
     for (const at of this.#indexesOf(slot)) this.#all.fill(0, at, at + PEER_COUNTERS.length);
   }
 
-  /** Yields the array index of `slot` in each thread's counters. */
+  /** Yields the array index of one peer's first counter, for each packet thread. */
   *#indexesOf(slot: number): Generator<number> {
     const first = slot * PEER_COUNTERS.length;
     for (let at = first; at < this.#all.length; at += STRIDE) yield at;

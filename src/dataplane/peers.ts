@@ -36,9 +36,12 @@ export class Peer implements Destination {
   isKnown = false;
   /** Maximum size of an inner IP packet in one unencrypted datagram to the peer. */
   innerMtuBytes = 0;
-  /** Time of the last "packet too big" report to the control thread, in milliseconds. */
+  /**
+   * Time of the last "packet too big" report about this peer to the control thread, in
+   * milliseconds.
+   */
   refusedMs = 0;
-  /** Slot of the peer in {@link PeerCounters}. */
+  /** Index of the peer's traffic counters in {@link PeerCounters}. */
   slot: number = SLOT_OF_OTHERS;
   /** Number of endpoints behind this VTEP. */
   endpoints = 0;
@@ -53,8 +56,8 @@ export class Peer implements Destination {
   /** Frames queued until the peer has an encryption session. */
   waiting: WaitingFrames | undefined = undefined;
   /**
-   * Earliest times for the next session request and the next address change report to the control
-   * thread.
+   * Earliest times at which the packet thread may next request an encryption session, and next
+   * report the peer's new address.
    */
   nextSessionRequestMs = 0;
   nextMoveReportMs = 0;
@@ -178,8 +181,8 @@ export class Peers {
   }
 
   /**
-   * Marks the peer at `address` as a non-member. The object remains while endpoints or sessions
-   * refer to it.
+   * Marks the peer at `address` as no longer a cluster member. The peer object remains while
+   * endpoints or encryption sessions refer to it.
    */
   remove(address: Ip): void {
     const peer = this.#byAddress.get(address);
@@ -189,7 +192,10 @@ export class Peers {
     this.forgetUnused(peer);
   }
 
-  /** Deletes `peer` unless it is a cluster member, has endpoints or has a session. */
+  /**
+   * Deletes `peer` from the peer table unless it is a cluster member, has endpoints or has an
+   * encryption session.
+   */
   forgetUnused(peer: Peer): void {
     if (peer.isKnown || peer.endpoints > 0 || peer.sessions > 0) return;
     if (this.#byAddress.get(peer.address) === peer) this.#byAddress.delete(peer.address);

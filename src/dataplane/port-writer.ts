@@ -31,7 +31,7 @@ const ANSWERS: Readonly<Record<Answer, number>> = {
 export interface TapCalls {
   readonly write: (fd: number, address: number, length: number) => number;
   readonly writev: (fd: number, vectors: number, count: number) => number;
-  /** Returns the errno of the last failed call. */
+  /** Returns the errno of the last failed system call. */
   readonly errno: () => number;
 }
 
@@ -105,7 +105,7 @@ export class PortWriter {
   }
 
   /**
-   * Writes the superframe that the coalescer `joined` has built.
+   * Writes a GRO superframe, coalesced from a peer's datagrams, to a switch port.
    *
    * @param packet - Parsed headers of the superframe.
    */
@@ -129,7 +129,7 @@ export class PortWriter {
     this.#writeSegments(port, packet, gsoBytes, payloadBytes, joined.stride);
   }
 
-  /** Counts a reply that the data plane generated. */
+  /** Counts a reply that the data plane generated, such as an ARP reply or a TCP reset. */
   countAnswer(answer: Answer): void {
     this.#counters.add(ANSWERS[answer], 1);
   }

@@ -19,7 +19,9 @@ const NEIGHBOR_ANSWERS_PER_SECOND = 100;
 const NEIGHBOR_ANSWERS_BURST = 200;
 
 export interface PortFields {
-  /** Port ID, assigned by the control thread. IDs are never reused while the data plane runs. */
+  /**
+   * Switch port ID, assigned by the control thread. IDs are never reused while the data plane runs.
+   */
   readonly id: number;
   /** File descriptor of the TAP queue that this thread writes to. */
   readonly fd: number;
@@ -31,7 +33,7 @@ export interface PortFields {
   /** IPv6 address. Set only on a dual-stack network. */
   readonly address6?: Ipv6;
   readonly mac: Mac;
-  /** Superframe types that the TAP accepts. Default: all. */
+  /** Types of GSO superframes that the TAP accepts. Default: all. */
   readonly offloads?: TapOffloads;
 }
 
@@ -43,15 +45,18 @@ export class Port implements PortFields, MacWords {
   readonly scope: number;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
-  /** MAC as one number, for control code. The packet path uses `macHigh` and `macLow`. */
+  /**
+   * MAC address as one 48-bit number. Per-packet code uses the halves `macHigh` and `macLow`
+   * instead.
+   */
   readonly mac: Mac;
   readonly macHigh: number;
   readonly macLow: number;
-  /** Maximum number of frames to read from this port per turn. Adapts to the load. */
+  /** Maximum number of frames to read from this switch port per epoll event. Adapts to the load. */
   burst = 1;
-  /** Rate limiter for ICMP errors sent to this port. */
+  /** Rate limiter for ICMP errors sent to this switch port. */
   readonly errors: TokenBucket = new TokenBucket(ERRORS_PER_SECOND, ERRORS_BURST);
-  /** Rate limiter for ARP and ND replies sent to this port. */
+  /** Rate limiter for ARP and ND replies sent to this switch port. */
   readonly neighborAnswers: TokenBucket = new TokenBucket(
     NEIGHBOR_ANSWERS_PER_SECOND,
     NEIGHBOR_ANSWERS_BURST,
@@ -85,7 +90,7 @@ export class Port implements PortFields, MacWords {
     return protocol === PROTO_TCP ? this.#takesTcp : this.#takesUdp;
   }
 
-  /** Disables superframes of `protocol` on this port's TAP. */
+  /** Disables GSO superframes of `protocol` (TCP or UDP) on this switch port's TAP. */
   refuseSuperframes(protocol: number): void {
     if (protocol === PROTO_TCP) this.#takesTcp = false;
     else this.#takesUdp = false;

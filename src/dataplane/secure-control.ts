@@ -7,8 +7,8 @@ import type { Peers } from './peers.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 
 /**
- * Maximum size of a datagram that the control thread sends through a packet thread. Exceeds a
- * handshake initiation.
+ * Maximum size of a handshake datagram that the control thread sends through a packet thread. The
+ * largest handshake message fits.
  */
 const DATAGRAM_BYTES_MAX = 1_500;
 
@@ -18,7 +18,8 @@ export interface SecureControlDeps {
   readonly sessions: SecureSessions;
   readonly egress: Egress;
   /**
-   * Send queue on the VXLAN UDP port, because peers send handshake responses to the source port.
+   * Send queue for handshake messages. It uses the VXLAN UDP port as source port, because peers
+   * respond to the source port.
    */
   readonly queue: DatagramQueue;
   /** Index of this packet thread. Only the first thread sends keepalives and handshake messages. */
@@ -36,7 +37,7 @@ export class SecureControl {
   }
 
   /**
-   * Applies one command.
+   * Applies one command from the control thread about encryption sessions.
    *
    * @throws {RangeError} if the datagram of a `sendDatagram` command is too long
    */
@@ -85,7 +86,10 @@ export class SecureControl {
   }
 }
 
-/** Checks whether {@link SecureControl} handles `command`. */
+/**
+ * Checks whether a data plane command concerns encryption sessions, so that {@link SecureControl}
+ * handles it.
+ */
 export function isSecureCommand(command: { readonly kind: string }): command is SecureCommand {
   return SECURE_KINDS.has(command.kind);
 }

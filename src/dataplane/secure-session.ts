@@ -24,8 +24,8 @@ export interface SecureSessionDeps {
   readonly arena: Arena;
   readonly aead: AeadProvider;
   /**
-   * Index of the packet thread. Threads that share a session use separate nonce counter ranges,
-   * called lanes.
+   * Index of the packet thread. Threads that share an encryption session use separate nonce counter
+   * ranges, called lanes.
    */
   readonly lane: number;
 }
@@ -37,11 +37,15 @@ export interface SecureSessionDeps {
 export class SecureSession implements SendingSession {
   readonly peer: Peer;
   readonly localIndex: number;
-  /** True if the peer is known to have the keys. Only a confirmed session is used for sending. */
+  /**
+   * True if the peer is known to have the session keys. Only such a confirmed session is used for
+   * sending.
+   */
   isConfirmed: boolean;
-  /** Time at which this thread installed the session, on the monotonic clock. */
+  /** Time at which this packet thread installed the encryption session, on the monotonic clock. */
   readonly installedAtMs: number;
-  // Numbers of data messages and keepalives since the last activity report.
+  // Numbers of encrypted data messages and keepalives since the session's last report to the
+  // control thread.
   sent = 0;
   received = 0;
   keepalivesSent = 0;
@@ -85,13 +89,14 @@ export class SecureSession implements SendingSession {
     );
   }
 
-  /** Destination of the session's outgoing messages. */
+  /** Underlay address and port to which the session's encrypted messages are sent. */
   get destination(): Destination {
     return this.peer.encryptedDestination ?? this.peer;
   }
 
   /**
-   * Builds a data message in place: writes the header, encrypts the plaintext and appends the tag.
+   * Builds an encrypted data message in place: writes the header, encrypts the plaintext and
+   * appends the AEAD tag.
    *
    * @param message - Arena offset of the message. The plaintext starts {@link DATA_HEADER_BYTES}
    *   later.

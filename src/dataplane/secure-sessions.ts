@@ -10,8 +10,8 @@ import { SecureSession, type SecureSessionDeps } from './secure-session.ts';
 import { WaitingFrames } from './waiting-frames.ts';
 
 /**
- * Minimum interval between session requests, and between address change reports, per peer. The
- * control thread paces the handshakes.
+ * Minimum interval between a packet thread's requests for an encryption session, per peer. Also
+ * applies to reports of a peer's new address. The control thread paces the handshakes.
  */
 const EVENT_INTERVAL_MS = 500;
 /**
@@ -49,9 +49,12 @@ export class SecureSessions {
   /** VNIs whose underlay traffic must be encrypted. BOUNDED by the number of networks. */
   readonly encryptedVnis: Set<number> = new Set();
   readonly #deps: SecureSessionsDeps;
-  /** Sessions by local index. BOUNDED by the control thread to three per peer. */
+  /**
+   * Encryption sessions by the local index that peers put in their messages. BOUNDED by the control
+   * thread to three per peer.
+   */
   readonly #sessions = new Map<number, SecureSession>();
-  /** Peers with frames queued for a session. */
+  /** Peers whose frames are queued until an encryption session exists. */
   readonly #waitedFor = new Set<Peer>();
   #handshakesLeft = HANDSHAKES_PER_SECOND_MAX;
 
@@ -64,14 +67,14 @@ export class SecureSessions {
     return this.#deps.aead.name;
   }
 
-  /** Returns the session for the receiver index in a peer's message. */
+  /** Returns the encryption session for the receiver index in the header of a peer's message. */
   find(localIndex: number): SecureSession | undefined {
     return this.#sessions.get(localIndex);
   }
 
   /**
-   * Installs a session for receiving and, if it is confirmed, for sending. Returns the session's
-   * peer.
+   * Installs an encryption session for receiving, and for sending too if the peer is known to have
+   * the keys. Returns the session's peer.
    */
   install({ vtep, address, port, keypair, replayWords, isConfirmed }: Installation): Peer {
     const { peers, nowMs } = this.#deps;
@@ -85,7 +88,7 @@ export class SecureSessions {
     return peer;
   }
 
-  /** Removes a session and releases its keys. */
+  /** Removes an encryption session and releases its keys. */
   remove(localIndex: number): void {
     const session = this.#sessions.get(localIndex);
     if (session === undefined) return;
@@ -97,8 +100,8 @@ export class SecureSessions {
   }
 
   /**
-   * Confirms a session after this thread authenticated a message, and notifies the control thread.
-   * The session is then used for sending.
+   * Marks an encryption session as confirmed after this thread authenticated a message with it, and
+   * notifies the control thread. The session is then used for sending.
    */
   confirmAndReport(session: SecureSession): void {
     session.isConfirmed = true;
@@ -107,7 +110,8 @@ export class SecureSessions {
   }
 
   /**
-   * Confirms a session after another thread authenticated a message.
+   * Marks an encryption session as confirmed after another packet thread authenticated a message
+   * with it.
    *
    * @returns the session's peer, or undefined if the session is unknown or already confirmed
    */
@@ -138,8 +142,8 @@ export class SecureSessions {
   }
 
   /**
-   * Queues a frame until the peer has a session, and requests a session. Drops the frame if the
-   * queue is full.
+   * Queues a frame until the peer has an encryption session, and requests a session. Drops the
+   * frame if the queue is full.
    */
   hold(peer: Peer, start: number, length: number, offload: Offload, vni: number): void {
     const { arena, counters, nowMs } = this.#deps;
@@ -150,7 +154,10 @@ export class SecureSessions {
     this.requestSession(peer);
   }
 
-  /** Requests a session with `peer` from the control thread. Requests are rate-limited per peer. */
+  /**
+   * Asks the control thread to establish an encryption session with `peer`. Requests are
+   * rate-limited per peer.
+   */
   requestSession(peer: Peer): void {
     const nowMs = this.#deps.nowMs();
     if (peer.session !== undefined || nowMs < peer.nextSessionRequestMs) return;
@@ -171,7 +178,10 @@ export class SecureSessions {
     post({ kind: 'handshake', address: source.source.toIp(), port, bytes });
   }
 
-  /** Expires queued frames and old sessions, and reports session activity. Call once per second. */
+  /**
+   * Expires old encryption sessions and frames that waited too long for a session. Reports message
+   * counts to the control thread. Call once per second.
+   */
   sweep(): void {
     const { counters, nowMs, post } = this.#deps;
     const now = nowMs();
@@ -189,7 +199,7 @@ export class SecureSessions {
     if (sessions.length > 0) post({ kind: 'sessionActivity', sessions });
   }
 
-  /** Removes all sessions and releases their keys. */
+  /** Removes all encryption sessions and releases their keys. */
   close(): void {
     for (const localIndex of [...this.#sessions.keys()]) this.remove(localIndex);
   }

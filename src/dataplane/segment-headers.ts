@@ -32,14 +32,16 @@ const IPV6_HEADER_BYTES = 40;
  * the fields common to all segments only once.
  */
 export class SegmentHeaders {
-  /** Header length of each segment, including `leadBytes`. */
+  /**
+   * Header length of each GSO segment, including any VXLAN header before the frame (`leadBytes`).
+   */
   bytes = 0;
   readonly #view: DataView;
   readonly #checksum: ChecksumKernel;
   #leadBytes = 0;
   #ipBase = 0;
   #l4Base = 0;
-  /** True if segments get partial checksums. `#l4Base` then covers only the pseudo-header. */
+  /** True if GSO segments get partial checksums, which cover only the pseudo-header. */
   #isPartial = false;
 
   constructor(view: DataView, checksum: ChecksumKernel) {
@@ -73,7 +75,7 @@ export class SegmentHeaders {
     } else {
       view.setUint32(l4Start + 4, 0); // Zero the UDP length and checksum.
     }
-    const skipped = protocol === PROTO_TCP ? 8 : 4; // Size of the ports and TCP sequence number.
+    const skipped = protocol === PROTO_TCP ? 8 : 4; // Skip ports and TCP sequence number.
     const addresses = isIpv4
       ? this.#checksum.sum16(ipStart + IPV4_ADDRESSES_AT, IPV4_ADDRESSES_BYTES)
       : this.#checksum.sum16(ipStart + IPV6_ADDRESSES_AT, IPV6_ADDRESSES_BYTES);
@@ -85,7 +87,7 @@ export class SegmentHeaders {
   }
 
   /**
-   * Writes the headers of segment `index` to `slot`, a buffer of {@link HEADER_SLOT_BYTES}.
+   * Writes the headers of one GSO segment to `slot`, a buffer of {@link HEADER_SLOT_BYTES}.
    *
    * @param done - Offset of this segment's payload within the superframe's payload.
    * @param bytes - Payload length of this segment.
@@ -192,7 +194,8 @@ export function fitsHeaderSlot(packet: Packet): boolean {
 }
 
 /**
- * Copies `length` bytes, rounded up to whole 32-bit words. Header slots have room for the excess.
+ * Copies `length` bytes, rounded up to whole 32-bit words. The buffers for segment headers have
+ * room for the excess.
  */
 export function copyWords(view: DataView, from: number, to: number, length: number): void {
   for (let at = 0; at < length; at += 4) view.setInt32(to + at, view.getInt32(from + at));

@@ -95,8 +95,8 @@ export class Switch {
   readonly #address = new AddressWords();
   readonly #hostTarget = new HostTarget();
   /**
-   * Parsed ICMP error that the switch generated, and a synthetic origin for passing it through the
-   * mesh's NAT.
+   * Parsed headers of an ICMP error that the switch generated. The placeholder sender VTEP lets the
+   * error pass through NAT like a received packet.
    */
   readonly #answer = new Packet();
   readonly #answerOrigin = new VtepOrigin();
@@ -212,8 +212,8 @@ export class Switch {
   }
 
   /**
-   * Generates an ICMP "too big" error for {@link Switch.packet}, whose last decision was `vtep`. If
-   * the mesh applied NAT to the packet, the error is translated back.
+   * Generates an ICMP "too big" error for the current packet, which the switch has just directed to
+   * a peer. If the routing mesh applied NAT to the packet, the error is translated back.
    *
    * @param port - Switch port that sent the packet.
    * @param mtuBytes - MTU to report.
@@ -301,8 +301,8 @@ export class Switch {
   }
 
   /**
-   * Turns a mesh verdict other than `pass` and `viaVtep` into a decision. `scope` is the packet's
-   * source scope.
+   * Turns the load balancer's verdict (forward, echo reply, TCP reset or drop) into a forwarding
+   * decision. `scope` is the packet's source VNI, or HOST_SCOPE.
    */
   #balanced(scope: number): Decision {
     const { packet } = this;
@@ -322,8 +322,8 @@ export class Switch {
     this.#address.read(this.#deps.view, packet.destinationStart, packet.family);
     const endpoint = network?.find(this.#address);
     if (endpoint === undefined) return this.decision.toNowhere(NO_BACKEND);
-    // A packet from the host to an overlay network is routed and gets the gateway's source MAC.
-    // That MAC shows the receiving node that the client is external.
+    // A packet from the host to an overlay network is routed and gets the gateway's source MAC. The
+    // receiving node recognizes clients outside the overlay by that MAC.
     return this.#toEndpoint(verdict.outScope, endpoint, scope !== verdict.outScope);
   }
 
@@ -336,9 +336,9 @@ export class Switch {
   }
 
   /**
-   * Returns a SYN with a conflicting 4-tuple to the node that sent it. The task's node detects the
-   * conflict and returns the SYN first. The client's node then assigns another source port and
-   * returns the SYN again.
+   * Sends a SYN back to the node that sent it, to resolve a 4-tuple conflict. The backend's node
+   * detects the conflict and sends the SYN back to the client's node. That node assigns another
+   * source port and resends the SYN.
    */
   #sendBack(network: Network<Port, Peer>): Decision {
     const { packet, decision } = this;
@@ -350,8 +350,8 @@ export class Switch {
   }
 
   /**
-   * Drops a frame that would be forwarded from one peer to another. Only generated replies return
-   * to the underlay.
+   * Drops a frame that would be forwarded from one peer to another. A peer's frame may only be
+   * delivered locally or answered.
    */
   #localOnly(decision: Decision): Decision {
     return decision.action === 'vtep' ? decision.toNowhere(NOT_LOCAL) : decision;

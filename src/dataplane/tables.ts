@@ -24,7 +24,10 @@ export interface ProbeSender {
   readonly send: (command: Command<'probe'>) => void;
 }
 
-/** Commands that {@link Tables} handles: all except those about encryption sessions. */
+/**
+ * Commands that update the forwarding tables: all data plane commands except those about encryption
+ * sessions.
+ */
 export type TableCommand = Exclude<DataPlaneCommand, SecureCommand>;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<
@@ -83,7 +86,7 @@ export class Tables {
   }
 
   /**
-   * Applies one command.
+   * Applies one command from the control thread to the forwarding tables.
    *
    * @throws {Error} if the command refers to an unknown network, reuses a port ID or has an invalid
    *   port MAC
@@ -138,7 +141,10 @@ export class Tables {
     }
   }
 
-  /** Returns the gauges of this thread's tables. */
+  /**
+   * Returns the sizes of this packet thread's forwarding tables, the flow counts and the offload
+   * status.
+   */
   status(): ThreadStatus {
     const networks = [...this.#switch.networks.values()];
     return {
@@ -265,7 +271,10 @@ export class Tables {
     this.#hooks.set(id, filter, ring);
   }
 
-  /** Releases a removed endpoint's reference to its peer. */
+  /**
+   * Decrements the endpoint count of a removed endpoint's VTEP, and deletes that peer if nothing
+   * else uses it.
+   */
   #released({ peer }: Endpoint<Port, Peer>): void {
     if (peer === undefined) return;
     peer.endpoints -= 1;

@@ -6,7 +6,8 @@ import { PacketLoop } from './packet-loop.ts';
 
 type Start = DataPlaneWorkerData & { readonly channel: MessagePort };
 
-// The first message holds the startup parameters, or null to exit without starting.
+// The first message to a packet thread holds its startup parameters, or null to exit without
+// starting.
 parentPort?.once('message', (start: Start | null) => {
   parentPort?.close(); // The packet loop has its own channel and never yields to the event loop.
   if (start !== null) new PacketLoop(start, start.channel).run();

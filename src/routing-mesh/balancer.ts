@@ -15,7 +15,10 @@ import {
   opensConnection,
 } from './tcp-tracking.ts';
 
-/** Error results of {@link Balancer.open}. Valid slots are never negative. */
+/**
+ * Error codes that {@link Balancer.open} returns instead of a flow table index. Valid indexes are
+ * never negative.
+ */
 export const OPEN_NO_BACKEND = -1;
 export const OPEN_NO_PORT = -2;
 
@@ -126,8 +129,8 @@ export class Balancer {
   }
 
   /**
-   * Returns a free client port to replace the one in a reply key, or 0. Leaves the new reply key in
-   * `#key`.
+   * Returns an unused source port for a client's flow, or 0 if none is found. Leaves the new flow
+   * key of the reply direction in `#key`.
    */
   #freePort({ owner, source, destination, ports }: FlowKey): number {
     const key = this.#key;
@@ -141,8 +144,8 @@ export class Balancer {
   }
 
   /**
-   * Inserts the entries for both directions of a flow. `#key` must hold the reply key, and
-   * `#rewrite` the forward translation.
+   * Inserts the flow table entries for both directions of a flow. `#key` must hold the reply
+   * direction's flow key, and `#rewrite` the NAT toward the backend.
    */
   #insert(client: FlowKey, tcpFlags: number, scope: number): number {
     const { source, destination } = client;
@@ -163,8 +166,8 @@ export class Balancer {
   }
 
   /**
-   * Finds a source port whose reply key is unused. Leaves the port in `#rewrite` and the reply key
-   * in `#key`.
+   * Finds a source port for a new flow whose replies would match no other flow. Leaves the port in
+   * `#rewrite` and the reply direction's flow key in `#key`.
    */
   #claimSourcePort(client: FlowKey, tcpFlags: number, scope: number, hash: number): boolean {
     const protocol = protocolOf(client.owner);
@@ -190,11 +193,10 @@ export class Balancer {
   }
 
   /**
-   * Checks whether a new flow may replace the conflicting entry in `slot`.
-   * A flow that is closing or has lost its backend is replaceable. A return flow is replaceable if
-   * the client's connection has moved from another node to this node.
-   * A SYN never replaces a return flow, even a closed one, because the task's kernel keeps that
-   * connection in TIME-WAIT.
+   * Checks whether a new flow may replace the flow table entry that has the same 5-tuple. A flow
+   * that is closing or has lost its backend is replaceable. So is a return flow (replies sent via
+   * another node) if the client's connection has moved to this node. A SYN never replaces a return
+   * flow, even a closed one, because the task's kernel keeps that connection in TIME-WAIT.
    */
   #mayTakeOver(slot: number, tcpFlags: number): boolean {
     const { entries } = this.#flows;
@@ -206,8 +208,8 @@ export class Balancer {
 }
 
 /**
- * Returns the candidate source port for an attempt, counted from 1. `start` is any non-negative
- * number.
+ * Returns the source port to try in a NAT port search. `attempt` counts from 1, and `start` is any
+ * non-negative number.
  */
 function portAfter(start: number, attempt: number): number {
   return FIRST_PORT + ((start + attempt * PORT_STEP) % PORTS);

@@ -11,15 +11,19 @@ import { Rewrite } from './nat.ts';
  */
 export const FLOW_ENTRY_BYTES = 128;
 
-// Offsets of the key fields, which match the packets of one direction.
-/** Scope in the low 24 bits, IP protocol in the high 8. */
+// Offsets of a flow table entry's key fields, which match the packets of one direction.
+/**
+ * Offset of the word with the flow's VNI or HOST_SCOPE (low 24 bits) and IP protocol (high 8 bits).
+ */
 const OWNER = 0;
 const SOURCE = 4;
 const DESTINATION = 8;
 /** Source port in the high 16 bits, destination port in the low 16 bits. */
 const PORTS = 12;
-// Offsets of the value fields.
-/** Flow state in the low byte, `MARK_` bits in the high byte. */
+// Offsets of a flow table entry's value fields, such as its state and NAT addresses.
+/**
+ * Offset of the flow's status: connection state in the low byte, `MARK_` flags in the high byte.
+ */
 const STATUS = 16;
 const ACTION = 18;
 const ATTEMPT = 19;
@@ -29,78 +33,100 @@ const NEW_DESTINATION = 28;
 const NEW_PORTS = 32;
 const VTEP = 36;
 const VTEP_PORT = 40;
-/** IP version of the flow. This field is part of the key. */
+/** IP version of the flow. This field is part of the flow table's lookup key. */
 const FAMILY = 42;
-/** Slot of the opposite direction's entry, or {@link NO_SLOT}. */
+/** Flow table index of the entry for the flow's opposite direction, or {@link NO_SLOT}. */
 const PAIR = 44;
-/** Timestamps in wall-clock ticks, which stay valid across an agent restart. */
+/**
+ * Times of the flow's last packet and of its creation. They are wall-clock times, so they stay
+ * valid across an agent restart.
+ */
 const LAST_SEEN = 48;
 const MADE = 52;
 const FIRST_LINE_BYTES = 64;
-// Offsets of the upper three words of each address. Used by IPv6 flows, and by the VTEP of every
-// return flow.
+// Offsets of the upper 96 bits of each address in a flow table entry. Used by IPv6 flows, and for
+// the VTEP address of an `ACTION_RETURN` entry.
 const SOURCE_UPPER = 64;
 const DESTINATION_UPPER = 76;
 const NEW_SOURCE_UPPER = 88;
 const NEW_DESTINATION_UPPER = 100;
 const VTEP_UPPER = 112;
 
-/** Slot number for a failed lookup, and for the pair of an unpaired entry. */
+/**
+ * Flow table index that means "no entry": a lookup failed, or a flow has no entry for the opposite
+ * direction.
+ */
 export const NO_SLOT = -1;
 
-// Actions for a packet that matches an entry. The table stores these numbers: never renumber them.
+// Actions for a packet that matches a flow table entry. The table stores these numbers: never
+// renumber them.
 /** Action for packets from a client to a VIP: DNAT to the backend. */
 export const ACTION_FORWARD = 1;
-/** Action for replies from the backend: undo the DNAT. The entry is paired with a forward entry. */
+/**
+ * Action for replies from the backend: undo the DNAT. The flow table entry is paired with the
+ * client-to-VIP entry.
+ */
 export const ACTION_REVERSE = 2;
 /**
  * Action for replies to a client outside the overlay: send to the node where the client entered.
- * The entry is unpaired.
+ * Such a return flow has only one flow table entry.
  */
 export const ACTION_RETURN = 3;
 
-/** Names of the actions, by number. */
+/** Names of the actions of flow table entries, indexed by `ACTION_` constant. */
 export const FLOW_ACTION_NAMES = ['none', 'forward', 'reverse', 'return'] as const;
 export type FlowActionName = (typeof FLOW_ACTION_NAMES)[number];
 
 /** Snapshot of a flow table entry. The object is reused. */
 export class Flow {
-  /** Slot of the entry. If {@link NO_SLOT}, the other fields are invalid. */
+  /** Index of the entry in the flow table. If {@link NO_SLOT}, the other fields are invalid. */
   slot: number = NO_SLOT;
-  /** One of the `ACTION_` constants. */
+  /** Action for the flow's packets, as one of the `ACTION_` constants. */
   action = 0;
-  /** Flow state in the low byte, `MARK_` bits in the high byte. */
+  /**
+   * Status of the flow: connection state in the low byte, `MARK_` flags (FIN seen, backend removed)
+   * in the high byte.
+   */
   status = 0;
-  /** Number of backends tried before the current backend. */
+  /** Number of backends that the load balancer tried for this flow before the current backend. */
   attempt = 0;
-  /** Time at which the backend was picked, in ticks. */
+  /** Time at which the flow's backend was picked, in 10 ms ticks. */
   made = 0;
-  /** Scope in which packets are forwarded after NAT. */
+  /**
+   * VNI on which the flow's packets are forwarded after NAT, or HOST_SCOPE for the host interface.
+   */
   outScope = 0;
-  /** Addresses and ports after NAT. Unused for a return flow. */
+  /**
+   * Addresses and ports of the flow's packets after NAT. Unused for `ACTION_RETURN`, which does no
+   * NAT.
+   */
   readonly rewrite: Rewrite = new Rewrite();
-  /** VTEP to which a return flow's packets are sent. Unused for other flows. */
+  /**
+   * VTEP through which an external client entered, and to which replies are sent. Used only for
+   * `ACTION_RETURN`.
+   */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
 }
 
 /**
- * Accessors for the fields of flow table entries, by slot. All numbers are signed 32-bit integers,
- * because V8 boxes other numbers across calls. Allocates nothing. Slots are not validated and must
- * come from the owning table.
+ * Accessors for the fields of flow table entries, by index (slot). All numbers are signed 32-bit
+ * integers, because V8 boxes other numbers across calls. Allocates nothing. Indexes are not
+ * validated and must come from the same flow table.
  */
 export class FlowEntries {
   readonly #view: DataView;
   readonly #start: number;
 
-  /** @param start - Offset of slot 0 in `view`, in bytes. */
+  /** @param start - Byte offset of the first flow table entry in `view`. */
   constructor(view: DataView, start: number) {
     this.#view = view;
     this.#start = start;
   }
 
   /**
-   * Initializes an unpaired entry with a key, an action and timestamps. Zeroes the other fields.
+   * Initializes a flow table entry for one direction with its 5-tuple, action and timestamps.
+   * Clears the other fields.
    */
   write(slot: number, key: FlowKey, action: number, now: number): void {
     const view = this.#view;
@@ -147,7 +173,7 @@ export class FlowEntries {
     this.#readAddress(at, DESTINATION, DESTINATION_UPPER, key.destination);
   }
 
-  /** Copies the value fields of the entry in `slot` into `flow`. */
+  /** Copies the action, status and NAT fields of a flow table entry into `flow`. */
   read(slot: number, flow: Flow): void {
     const view = this.#view;
     const at = this.#at(slot);
@@ -176,7 +202,7 @@ export class FlowEntries {
     return this.#view.getUint8(this.#at(slot) + ACTION);
   }
 
-  /** Returns the flow state in the low byte and the `MARK_` bits in the high byte. */
+  /** Returns a flow's status: connection state in the low byte, `MARK_` flags in the high byte. */
   status(slot: number): number {
     return this.#view.getUint16(this.#at(slot) + STATUS, true);
   }
@@ -188,21 +214,27 @@ export class FlowEntries {
     if (pair !== NO_SLOT) this.#view.setUint16(this.#at(pair) + STATUS, status, true);
   }
 
-  /** Returns the slot of the opposite direction's entry, or {@link NO_SLOT}. */
+  /**
+   * Returns the flow table index of the entry for the flow's opposite direction, or
+   * {@link NO_SLOT}.
+   */
   pair(slot: number): number {
     return this.#view.getInt32(this.#at(slot) + PAIR, true);
   }
 
   /**
-   * Pairs two entries as the directions of one flow. Paired entries expire and are removed
-   * together.
+   * Pairs two flow table entries as the directions of one flow. Paired entries expire and are
+   * removed together.
    */
   link(slot: number, other: number): void {
     this.#view.setInt32(this.#at(slot) + PAIR, other, true);
     this.#view.setInt32(this.#at(other) + PAIR, slot, true);
   }
 
-  /** Unpairs two entries, so that each can be removed separately. */
+  /**
+   * Unlinks the flow table entries of a flow's two directions, so that each can be removed
+   * separately.
+   */
   unlink(slot: number): void {
     const pair = this.pair(slot);
     this.#view.setInt32(this.#at(slot) + PAIR, NO_SLOT, true);
@@ -213,7 +245,7 @@ export class FlowEntries {
     this.#view.setUint8(this.#at(slot) + ATTEMPT, attempt);
   }
 
-  /** Returns the time of the last packet in this entry's direction, in ticks. */
+  /** Returns the time of the last packet that matched this flow table entry, in 10 ms ticks. */
   lastSeen(slot: number): number {
     return this.#view.getInt32(this.#at(slot) + LAST_SEEN, true);
   }
@@ -222,7 +254,9 @@ export class FlowEntries {
     this.#view.setInt32(this.#at(slot) + LAST_SEEN, time, true);
   }
 
-  /** Sets the VTEP to which a return flow's packets are sent. */
+  /**
+   * Sets the VTEP to which a flow's replies are sent: the node where the external client entered.
+   */
   setVtep(slot: number, vtep: AddressWords, vtepPort: number): void {
     const at = this.#at(slot);
     this.#view.setInt32(at + VTEP, vtep.w3, true);
@@ -231,8 +265,8 @@ export class FlowEntries {
   }
 
   /**
-   * Sets the entry's addresses and ports after NAT, and the scope in which its packets are
-   * forwarded.
+   * Sets a flow table entry's addresses and ports after NAT, and the VNI (or HOST_SCOPE) to forward
+   * its packets on.
    */
   setRewrite(slot: number, rewrite: Rewrite, outScope: number): void {
     const at = this.#at(slot);

@@ -1,8 +1,9 @@
 import type { AddressWords } from '../core/address-words.ts';
 
 /**
- * Computes HalfSipHash-1-3 of four 32-bit words, to select a flow's set in the flow table. The key
- * is secret, because clients choose their ports and could otherwise flood a chosen set.
+ * Computes HalfSipHash-1-3 of four 32-bit words, to select a flow's hash bucket in the flow table.
+ * The hash key is secret, because clients choose their ports and could otherwise flood a chosen
+ * bucket.
  *
  * Matches the reference implementation (github.com/veorq/SipHash) for a 16-byte message of
  * little-endian words. The round is inlined in one loop, because closures cost four times as much.
@@ -21,7 +22,8 @@ export function keyedFlowHash(
   let v1 = high;
   let v2 = 0x6c796765 ^ low;
   let v3 = 0x74656462 ^ high;
-  // The eight rounds cover four message words, the length word and three finalization rounds.
+  // The eight HalfSipHash rounds cover four message words, the length word and three finalization
+  // rounds.
   for (let round = 0; round < 8; round++) {
     let message = 0;
     if (round === 0) message = word0;
@@ -46,7 +48,7 @@ export function keyedFlowHash(
   return v1 ^ v3;
 }
 
-/** The key of {@link keyedFlowHash}: two signed 32-bit integers. */
+/** Secret key of the flow table's hash function, as two signed 32-bit integers. */
 export interface FlowHashKey {
   readonly low: number;
   readonly high: number;

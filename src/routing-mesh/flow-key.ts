@@ -1,16 +1,20 @@
 import { AddressWords } from '../core/address-words.ts';
 
-/** Packs a scope and an IP protocol into the `owner` word of a flow key. */
+/**
+ * Packs a VNI (or HOST_SCOPE) and an IP protocol number into one 32-bit word of a flow table key.
+ */
 export function packOwner(scope: number, protocol: number): number {
   return scope | (protocol << 24);
 }
 
-/** Extracts the scope from the `owner` word of a flow key. */
+/**
+ * Extracts the VNI (or HOST_SCOPE) from the flow table key's word that packs VNI and IP protocol.
+ */
 export function scopeOf(owner: number): number {
   return owner & 0xff_ffff;
 }
 
-/** Extracts the IP protocol from the `owner` word of a flow key. */
+/** Extracts the IP protocol from the flow table key's word that packs VNI and IP protocol. */
 export function protocolOf(owner: number): number {
   return owner >>> 24;
 }
@@ -20,9 +24,12 @@ export function packPorts(source: number, destination: number): number {
   return (source << 16) | destination;
 }
 
-/** Key of one direction of a flow: scope and 5-tuple. The object is reused. */
+/**
+ * Flow table key for one direction of a flow: VNI (or HOST_SCOPE) and 5-tuple. The object is
+ * reused.
+ */
 export class FlowKey {
-  /** Scope in the low 24 bits, IP protocol in the high 8. */
+  /** VNI or HOST_SCOPE of the flow in the low 24 bits, IP protocol in the high 8 bits. */
   owner = 0;
   /** Source and destination address, both of the same family. */
   readonly source: AddressWords = new AddressWords();
@@ -33,7 +40,7 @@ export class FlowKey {
    */
   ports = 0;
 
-  /** Sets all fields of the key, copying both addresses. */
+  /** Sets all fields of the flow key, copying both IP addresses. */
   set(owner: number, source: AddressWords, destination: AddressWords, ports: number): void {
     this.owner = owner;
     this.source.copy(source);
@@ -41,7 +48,10 @@ export class FlowKey {
     this.ports = ports;
   }
 
-  /** Sets this key to the reply direction of the given key. */
+  /**
+   * Sets this flow key to the reply direction of the given flow key, by swapping addresses and
+   * ports.
+   */
   setReplyTo({ owner, source, destination, ports }: FlowKey): void {
     this.set(owner, destination, source, packPorts(ports & 0xffff, ports >>> 16));
   }

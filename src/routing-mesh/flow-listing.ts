@@ -14,33 +14,36 @@ export interface FlowRecord {
   readonly state: FlowStateName;
   /** True if the flow's backend has left the service. */
   readonly gone: boolean;
-  /** Scope and 5-tuple of the packets before NAT. */
+  /** VNI (or HOST_SCOPE) and 5-tuple of the flow's packets before NAT. */
   readonly scope: number;
   readonly protocol: number;
   readonly source: Ip;
   readonly destination: Ip;
   readonly sourcePort: number;
   readonly destinationPort: number;
-  /** Scope, addresses and ports after NAT. Unused for a `return` entry. */
+  /**
+   * VNI (or HOST_SCOPE), addresses and ports of the flow's packets after NAT. Unused for kind
+   * `return`, which does no NAT.
+   */
   readonly outScope: number;
   readonly newSource: Ip;
   readonly newDestination: Ip;
   readonly newSourcePort: number;
   readonly newDestinationPort: number;
-  /** VTEP to which a `return` entry's packets are sent; 0 for other entries. */
+  /** VTEP to which replies to an external client are sent; 0 unless the flow's kind is `return`. */
   readonly vtep: Ip;
   readonly vtepPort: number;
-  /** Number of backends tried before the current backend. */
+  /** Number of backends that the load balancer tried for this flow before the current backend. */
   readonly attempt: number;
-  /** Time since the entry was created and its backend picked, in milliseconds. */
+  /** Time since the flow was created and its backend picked, in milliseconds. */
   readonly ageMs: number;
-  /** Time since the last packet in either direction, in milliseconds. */
+  /** Time since the flow's last packet in either direction, in milliseconds. */
   readonly idleMs: number;
 }
 
 /**
- * Yields copies of all entries in slot order. Allocates. May miss entries that are added or removed
- * concurrently.
+ * Yields newly allocated copies of all flow table entries, in index order. May miss entries that
+ * are added or removed concurrently.
  */
 export function* listFlows(table: FlowTable): Generator<FlowRecord> {
   for (let slot = 0; slot < table.capacity; slot++) {
@@ -49,7 +52,7 @@ export function* listFlows(table: FlowTable): Generator<FlowRecord> {
   }
 }
 
-/** Returns a copy of the entry in `slot`, or undefined if the slot is free. */
+/** Returns a copy of the flow table entry in `slot`, or undefined if the slot is free. */
 export function readFlow(table: FlowTable, slot: number): FlowRecord | undefined {
   if (!table.isUsed(slot)) return undefined;
   const key = new FlowKey();

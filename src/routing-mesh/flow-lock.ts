@@ -1,26 +1,29 @@
 /**
- * Maximum number of sets changed under one lock hold. Covers a new flow and the flows that it
- * evicts or replaces.
+ * Maximum number of hash buckets (sets) that a writer changes while it holds the flow table's lock.
+ * Covers a new flow and the flows that it evicts or replaces.
  */
 const OPEN_SETS_MAX = 64;
 
 /** Location of a {@link FlowLock}'s state in shared memory, as indexes of 32-bit words. */
 export interface FlowLockLayout {
   readonly words: Int32Array;
-  /** Index of the spinlock word. */
+  /** Index of the flow table's spinlock among the 32-bit words of shared memory. */
   readonly lock: number;
-  /** Index of the first set's version word, and the distance between version words. */
+  /**
+   * Word index of the first hash bucket's seqlock version, and the distance between the versions of
+   * consecutive buckets.
+   */
   readonly versions: number;
   readonly stride: number;
-  /** True if other threads share the table. If false, locking is a no-op. */
+  /** True if other threads share the flow table. If false, locking is a no-op. */
   readonly isShared: boolean;
 }
 
 /**
- * Synchronization of a shared flow table: one spinlock for writers, and a seqlock version per set
- * for readers.
- * A set's version is odd during a change. Spinning is acceptable, because a change takes about a
- * microsecond and a packet thread has no other work. Allocates nothing.
+ * Synchronization of a shared flow table: one spinlock for writers, and a seqlock per hash bucket
+ * (set) for readers. A bucket's seqlock version is odd during a change. Spinning is acceptable,
+ * because a change takes about a microsecond and a packet thread has no other work. Allocates
+ * nothing.
  */
 export class FlowLock {
   readonly isShared: boolean;
@@ -28,7 +31,9 @@ export class FlowLock {
   readonly #lock: number;
   readonly #versions: number;
   readonly #stride: number;
-  /** Indexes of the version words that this thread has made odd. */
+  /**
+   * Word indexes of the seqlock versions that this thread has made odd to mark a write in progress.
+   */
   readonly #open = new Int32Array(OPEN_SETS_MAX);
   #openCount = 0;
 
@@ -40,7 +45,7 @@ export class FlowLock {
     this.isShared = isShared;
   }
 
-  /** Acquires the writer lock, spinning until it is free. */
+  /** Acquires the flow table's writer lock, spinning until it is free. */
   acquire(): void {
     if (!this.isShared) return;
     while (Atomics.compareExchange(this.#words, this.#lock, 0, 1) !== 0) {
@@ -48,7 +53,10 @@ export class FlowLock {
     }
   }
 
-  /** Marks `set` as being changed, so that readers retry. The caller must hold the lock. */
+  /**
+   * Marks a hash bucket as being changed, so that seqlock readers retry. The caller must hold the
+   * flow table's lock.
+   */
   open(set: number): void {
     if (!this.isShared) return;
     const word = this.#versions + set * this.#stride;
@@ -58,7 +66,9 @@ export class FlowLock {
     this.#openCount += 1;
   }
 
-  /** Publishes all changed sets and releases the writer lock. */
+  /**
+   * Ends the seqlock write of every changed hash bucket, and releases the flow table's writer lock.
+   */
   release(): void {
     if (!this.isShared) return;
     for (let index = 0; index < this.#openCount; index++) {
@@ -68,7 +78,10 @@ export class FlowLock {
     Atomics.store(this.#words, this.#lock, 0);
   }
 
-  /** Returns the version of `set`, spinning while a writer changes the set. */
+  /**
+   * Returns the seqlock version of a flow table hash bucket, spinning while a writer changes the
+   * bucket.
+   */
   version(set: number): number {
     if (!this.isShared) return 0;
     const word = this.#versions + set * this.#stride;
@@ -77,15 +90,18 @@ export class FlowLock {
     return version;
   }
 
-  /** Checks whether `set` is unchanged since {@link FlowLock.version} returned `version`. */
+  /**
+   * Checks whether a hash bucket is unchanged since {@link FlowLock.version} returned its seqlock
+   * version.
+   */
   isAt(set: number, version: number): boolean {
     if (!this.isShared) return true;
     return Atomics.load(this.#words, this.#versions + set * this.#stride) === version;
   }
 
   /**
-   * Resets the lock and all versions, regardless of their holder. Call only before other threads
-   * start.
+   * Resets the flow table's writer lock and all seqlock versions, even if the lock is held. Call
+   * only before other threads start.
    */
   reset(sets: number): void {
     this.#words[this.#lock] = 0;

@@ -2,12 +2,13 @@ import { type FlowRecord, readFlow } from './flow-listing.ts';
 import { FLOW_HASH_KEY_BYTES, FlowTable } from './flow-table.ts';
 import { toTicks } from './ticks.ts';
 
-/** Maximum number of attempts to read an entry that changes concurrently. */
+/** Maximum number of attempts to read a flow table entry that a packet thread is changing. */
 const TRIES = 3;
 
 /**
- * Read-only view of a flow table that packet threads are changing. A single packet thread takes no
- * locks, so the reader reads each entry twice. Two equal copies show that the read was not torn.
+ * Read-only view of a flow table that packet threads are changing. With only one packet thread the
+ * table has no locking, so the reader reads each entry twice. Two equal copies show that the read
+ * was not torn.
  */
 export class FlowTableReader {
   readonly capacity: number;
@@ -20,12 +21,13 @@ export class FlowTableReader {
    */
   constructor(memory: Uint8Array, capacity: number) {
     this.capacity = capacity;
-    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // Placeholder: the table has its own key.
+    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // The stored hash key is used instead.
     this.#table = new FlowTable({ memory, capacity, hashKey, sharing: 'further' });
   }
 
   /**
-   * Returns the entry in `slot`, or undefined if the slot is free or changes too fast to read.
+   * Returns the flow table entry in `slot`, or undefined if the slot is free or changes too fast to
+   * read.
    *
    * @param nowMs - Wall-clock milliseconds since the Unix epoch.
    */
@@ -41,7 +43,10 @@ export class FlowTableReader {
   }
 }
 
-/** Checks whether two reads show the same flow. Ignores the idle time, which any packet changes. */
+/**
+ * Checks whether two copies of a flow table entry are equal. Ignores the idle time, which any
+ * packet changes.
+ */
 function areAlike(first: FlowRecord, second: FlowRecord): boolean {
   const names = Object.keys(first) as (keyof FlowRecord)[];
   return names.every((name) => name === 'idleMs' || first[name] === second[name]);

@@ -17,14 +17,14 @@ import { ticksBetween } from './ticks.ts';
 
 // Memory layout of a flow table:
 // 1. The table header.
-// 2. 16 bytes per set: its version and one tag per slot. A tag is 8 bits of the key's hash, or 0 if
-//    free.
-// 3. The entries.
-// Tags are separate from entries, so a lookup miss costs one cache line instead of eight.
+// 2. 16 bytes per hash bucket (set): its seqlock version and one tag per slot. A tag is 8 bits of
+//    the flow's hash, or 0 if the slot is free.
+// 3. The entries. Tags are separate from entries, so a lookup miss costs one cache line instead of
+//    eight.
 const MAGIC = 0x77_65_66_74; // The magic number is "weft" in ASCII.
 /**
- * Version of the memory format. Increment it when the layout or the numbers stored in entries
- * change.
+ * Version of the flow table's memory format. Increment it when the layout or the numbers stored in
+ * entries change.
  */
 const FLOW_TABLE_VERSION = 2;
 const HEADER_BYTES = 2048;
@@ -32,19 +32,22 @@ const HEADER_MAGIC = 0;
 const HEADER_VERSION = 4;
 const HEADER_CAPACITY = 8;
 const HEADER_HASH_KEY = 12;
-/** Offset of the writer lock, which has a cache line of its own. */
+/** Offset of the flow table's writer lock, which has a cache line of its own. */
 const HEADER_LOCK = 64;
-/** Offset of 256 words that count the forward and return entries per IP protocol. */
+/** Offset of the 256 flow counters in the flow table header, one per IP protocol. */
 const HEADER_COUNTS = 128;
 const PROTOCOLS = 256;
 
-/** Number of slots per set. A flow can occupy any slot of the set that its hash selects. */
+/**
+ * Number of slots per hash bucket (set) of the flow table. A flow can occupy any slot of its
+ * bucket.
+ */
 export const FLOW_WAYS = 8;
 const SET_BYTES = 16;
 const SET_TAGS = 8;
-/** Maximum number of slots. A table of this size takes a gigabyte. */
+/** Maximum number of flow table slots. A table of this size takes a gigabyte. */
 const CAPACITY_MAX = 0x80_0000;
-/** Length of the hash key, in bytes. */
+/** Length of the secret key of the flow table's hash function, in bytes. */
 export const FLOW_HASH_KEY_BYTES = 8;
 
 /** Returns the memory size in bytes of a flow table with `capacity` slots. */
@@ -53,8 +56,8 @@ export function flowTableBytes(capacity: number): number {
 }
 
 /**
- * Returns the size of the table header plus the set headers. These bytes must be allocated up
- * front; entries take memory on demand.
+ * Returns the size of a flow table's header plus its hash bucket headers. These bytes must be
+ * allocated up front; entries take memory on demand.
  */
 export function flowHeaderBytes(capacity: number): number {
   return HEADER_BYTES + (capacity / FLOW_WAYS) * SET_BYTES;
@@ -71,18 +74,21 @@ export type FlowSharing = 'alone' | 'first' | 'further';
 
 export interface FlowTableOptions {
   /**
-   * Memory of at least {@link flowTableBytes} bytes, 4-byte aligned. An existing table in it is
-   * adopted.
+   * Memory of at least {@link flowTableBytes} bytes, 4-byte aligned. A flow table that is already
+   * in this memory is reused.
    */
   readonly memory: Uint8Array;
   /**
-   * Number of slots: a power of two in [8, 2^23]. A load-balanced flow takes two slots, a return
-   * flow one.
+   * Number of flow table slots: a power of two in [8, 2^23]. A load-balanced flow takes two slots.
+   * A flow that only routes replies back to another node takes one.
    */
   readonly capacity: number;
-  /** Hash key of 8 random bytes for a new table. An adopted table keeps its stored key. */
+  /**
+   * Hash key of 8 random bytes for a new flow table. A table from an earlier run keeps its stored
+   * key.
+   */
   readonly hashKey: Uint8Array;
-  /** Role of this thread. Default 'alone'. */
+  /** Role of this thread in sharing the flow table. Default 'alone': the only thread. */
   readonly sharing?: FlowSharing;
   /**
    * Callback that releases the empty pages that {@link FlowTable.sweep} finds. If absent, no memory
@@ -108,19 +114,28 @@ export interface FlowTableOptions {
  */
 export class FlowTable {
   readonly capacity: number;
-  /** Accessors for the entries, by slot. Writing any field except a timestamp requires the lock. */
+  /**
+   * Accessors for the flow table entries, by slot. Writing any field except a timestamp requires
+   * the table's lock.
+   */
   readonly entries: FlowEntries;
   /**
-   * True if the memory already held a table of the same version and capacity, whose flows were
+   * True if the memory already held a flow table of the same version and capacity, whose flows were
    * kept.
    */
   readonly attached: boolean;
-  /** Current wall-clock time in ticks. The table's owner sets it before calling methods. */
+  /** Current wall-clock time in 10 ms ticks. Callers set it before they use the flow table. */
   now = 0;
   #evictions = 0;
-  /** Byte view of the set headers, for accessing single tags. */
+  /**
+   * Byte view of the flow table's hash bucket headers, for accessing the 8-bit hash tag of one
+   * slot.
+   */
   readonly #tags: Uint8Array;
-  /** Word view of the set headers, for checking four tags at once. */
+  /**
+   * 32-bit view of the flow table's hash bucket headers, for checking the hash tags of four slots
+   * at once.
+   */
   readonly #tagWords: Int32Array;
   readonly #setMask: number;
   readonly #hashKey: FlowHashKey;
@@ -130,9 +145,9 @@ export class FlowTable {
   #sweepCursor = 0;
 
   /**
-   * @throws {RangeError} if the capacity, the memory's size or alignment, or the key length is
+   * @throws {RangeError} if the flow table's capacity, memory size, alignment or hash key length is
    *   invalid
-   * @throws {Error} if `sharing` is 'further' and the first thread has not initialized the table
+   * @throws {Error} if this thread joins a shared table that the first thread has not initialized
    */
   constructor(options: FlowTableOptions) {
     checkOptions(options);
@@ -170,7 +185,10 @@ export class FlowTable {
     this.#freePages = release && new FreePages(this, entriesAt, FLOW_ENTRY_BYTES, release);
   }
 
-  /** Number of unexpired flows that this thread has evicted from full sets. */
+  /**
+   * Number of unexpired flows that this thread has evicted from full hash buckets of the flow
+   * table.
+   */
   get evictions(): number {
     return this.#evictions;
   }
@@ -180,12 +198,15 @@ export class FlowTable {
     return this.#counts[protocol] ?? 0;
   }
 
-  /** True if the table holds no flows from any thread. */
+  /** True if the flow table holds no flows from any thread. */
   get isEmpty(): boolean {
     return this.#counts.every((count) => count === 0);
   }
 
-  /** Acquires the writer lock. All changes until {@link FlowTable.unlock} form one update. */
+  /**
+   * Acquires the flow table's writer lock. All changes until {@link FlowTable.unlock} form one
+   * update.
+   */
   lock(): void {
     this.#lock.acquire();
   }
@@ -219,7 +240,8 @@ export class FlowTable {
   }
 
   /**
-   * Copies a consistent snapshot of the entry in `slot`. The caller must not hold the lock.
+   * Copies a consistent snapshot of the flow table entry in `slot`. The caller must not hold the
+   * table's lock.
    *
    * @returns true if the slot is in use
    */
@@ -230,7 +252,7 @@ export class FlowTable {
     do {
       version = this.#lock.version(set);
       isUsed = this.isUsed(slot);
-      if (!isUsed) continue; // Reading a free slot would fault in its page.
+      if (!isUsed) continue; // Reading a free flow table slot would cause a page fault.
       this.entries.readKey(slot, key);
       this.entries.read(slot, flow);
     } while (!this.#lock.isAt(set, version));
@@ -238,10 +260,9 @@ export class FlowTable {
   }
 
   /**
-   * Returns the slot of the flow with `key`, or {@link NO_SLOT}. Removes the flow if it has
-   * expired.
-   * The caller must hold the lock. The slot is valid until the next `unlock`, `find`, `insert` or
-   * `remove`.
+   * Returns the flow table slot of the flow with `key`, or {@link NO_SLOT}. Removes the flow if it
+   * has expired. The caller must hold the table's lock. The slot is valid until the next `unlock`,
+   * `find`, `insert` or `remove`.
    */
   find(key: FlowKey): number {
     const slot = this.#search(key, this.#hash(key));
@@ -251,11 +272,11 @@ export class FlowTable {
   }
 
   /**
-   * Inserts an entry for a key that {@link find} did not find. The caller must hold the lock and
-   * set the entry's status immediately.
+   * Inserts a flow table entry for a flow key that is not in the table. The caller must hold the
+   * table's lock and set the entry's status immediately.
    *
-   * @param action - One of the `ACTION_` constants.
-   * @param keep - Slot that must not be evicted: the other entry of the pair being created.
+   * @param action - Action for the flow's packets, as one of the `ACTION_` constants.
+   * @param keep - Slot that must not be evicted: the entry for the new flow's other direction.
    * @returns the slot of the new entry
    */
   insert(key: FlowKey, action: number, keep: number): number {
@@ -264,12 +285,14 @@ export class FlowTable {
     const slot = this.#vacate(set * FLOW_WAYS, keep);
     this.#lock.open(set);
     this.entries.write(slot, key, action, this.now);
-    this.#tags[tagAt(slot)] = tagOf(hash); // Write the tag last: a crash leaves the slot free.
+    this.#tags[tagAt(slot)] = tagOf(hash); // Mark the flow's slot used last, in case of a crash.
     this.#count(slot, 1);
     return slot;
   }
 
-  /** Removes both directions of the flow in `slot`. The caller must hold the lock. */
+  /**
+   * Removes both directions of a flow from the flow table. The caller must hold the table's lock.
+   */
   remove(slot: number): void {
     const pair = this.entries.pair(slot);
     this.#free(slot);
@@ -277,16 +300,16 @@ export class FlowTable {
   }
 
   /**
-   * Marks `slot` as being changed, so that readers retry. Required before writing any field except
-   * timestamps and status. The caller must hold the lock.
+   * Marks a flow table entry as being changed, so that seqlock readers retry. Required before
+   * writing any field except timestamps and status. The caller must hold the table's lock.
    */
   change(slot: number): void {
     this.#lock.open((slot / FLOW_WAYS) | 0);
   }
 
   /**
-   * Refreshes the flow's timestamp, which keeps both directions alive. Without the lock, the slot
-   * may already hold another flow.
+   * Refreshes a flow's timestamp, which keeps both directions alive. Unless the caller holds the
+   * flow table's lock, `slot` may already hold another flow.
    */
   touch(slot: number): void {
     this.entries.setLastSeen(slot, this.now);
@@ -309,8 +332,8 @@ export class FlowTable {
   }
 
   /**
-   * Advances the state of the TCP flow with `key`, if `slot` still holds it. The caller must hold
-   * the lock.
+   * Advances the TCP state of the flow with `key`, if the flow is still in `slot`. The caller must
+   * hold the flow table's lock.
    */
   follow(key: FlowKey, slot: number, packet: Packet, fromClient: boolean): void {
     const { entries } = this;
@@ -319,8 +342,8 @@ export class FlowTable {
   }
 
   /**
-   * Sets or clears `marks` on the flow with `key`, if `slot` still holds it. Takes the lock, so the
-   * caller must not hold it.
+   * Sets or clears `MARK_` flags on the flow with `key`, if the flow is still in `slot`. Takes the
+   * flow table's lock, so the caller must not hold it.
    */
   mark(key: FlowKey, slot: number, marks: number, isSet: boolean): void {
     const { entries } = this;
@@ -333,25 +356,26 @@ export class FlowTable {
   }
 
   /**
-   * Returns the ticks since the last packet in either direction. Negative if the clock was set
-   * back.
+   * Returns the time since a flow's last packet in either direction, in 10 ms ticks. Negative if
+   * the clock was set back.
    */
   idleTicks(slot: number): number {
     const pair = this.entries.pair(slot);
     const own = ticksBetween(this.entries.lastSeen(slot), this.now);
-    // The paired slot is out of range if it is NO_SLOT, or after a torn read without the lock.
+    // The index of the flow's opposite direction is out of range if there is none, or after a torn
+    // lock-free read.
     if (pair < 0 || pair >= this.capacity) return own;
     return Math.min(own, ticksBetween(this.entries.lastSeen(pair), this.now));
   }
 
-  /** Checks whether `slot` holds an entry, expired or not. */
+  /** Checks whether a flow table slot holds an entry, expired or not. */
   isUsed(slot: number): boolean {
     return this.#tags[tagAt(slot)] !== 0;
   }
 
   /**
-   * Returns the first used slot at or after `slot`, or the capacity if there is none. Skips empty
-   * sets in one step.
+   * Returns the first used flow table slot at or after `slot`, or the table's capacity if there is
+   * none. Skips an empty hash bucket in one step.
    */
   nextUsed(slot: number): number {
     const words = this.#tagWords;
@@ -365,7 +389,7 @@ export class FlowTable {
     return this.capacity;
   }
 
-  /** Checks whether all `count` slots starting at `first` are free. */
+  /** Checks whether all `count` flow table slots starting at `first` are free. */
   areFree(first: number, count: number): boolean {
     for (let slot = first; slot < first + count; slot++) {
       if (this.isUsed(slot)) return false;
@@ -374,8 +398,9 @@ export class FlowTable {
   }
 
   /**
-   * Removes expired flows from the next `budget` slots and releases empty pages. Repeated calls
-   * cycle through the table. Only one thread needs to sweep. The caller must not hold the lock.
+   * Removes expired flows from the next `budget` flow table slots and releases empty memory pages.
+   * Repeated calls cycle through the table. Only one thread needs to call this. The caller must not
+   * hold the table's lock.
    *
    * @returns the number of entries removed
    */
@@ -419,8 +444,8 @@ export class FlowTable {
   }
 
   /**
-   * Returns the slot that holds `key`, expired or not, or {@link NO_SLOT}. `hash` is the key's
-   * hash.
+   * Returns the flow table slot of the flow with `key`, expired or not, or {@link NO_SLOT}. `hash`
+   * is the hash of `key`.
    */
   #search(key: FlowKey, hash: number): number {
     const tag = tagOf(hash);
@@ -436,14 +461,14 @@ export class FlowTable {
 
   #hasExpired(slot: number): boolean {
     const limit = flowIdleLimit(this.entries.status(slot) & 0xff);
-    // Check the opposite direction only if this direction has expired, because it costs another
-    // cache line.
+    // Read the timestamp of the flow's opposite direction only if this direction has expired,
+    // because it costs another cache line.
     if (ticksBetween(this.entries.lastSeen(slot), this.now) <= limit) return false;
     return this.idleTicks(slot) > limit;
   }
 
   /**
-   * Returns a free slot of the set that starts at slot `first`. Evicts a flow if the set is full.
+   * Returns a free slot in a hash bucket of the flow table. Evicts a flow if the bucket is full.
    */
   #vacate(first: number, keep: number): number {
     let victim = NO_SLOT;
@@ -474,8 +499,8 @@ export class FlowTable {
   }
 
   /**
-   * Recovers the table from a previous process: resets locks, frees incomplete or corrupt entries,
-   * and recounts the flows.
+   * Recovers the flow table from a previous process: resets locks, frees incomplete or corrupt
+   * entries, and recounts the flows.
    */
   #takeOver(): void {
     this.#lock.reset(this.#setMask + 1);
@@ -515,13 +540,16 @@ export class FlowTable {
   }
 }
 
-/** Returns the byte offset of a slot's tag within the set headers. */
+/** Returns the byte offset of a flow table slot's 8-bit hash tag within the hash bucket headers. */
 function tagAt(slot: number): number {
   const way = slot & (FLOW_WAYS - 1);
   return ((slot - way) / FLOW_WAYS) * SET_BYTES + SET_TAGS + way;
 }
 
-/** Returns the tag for a hash: eight bits that set selection does not use, and never 0. */
+/**
+ * Returns a flow's 8-bit lookup tag: hash bits that do not select the bucket. Never returns 0,
+ * which marks a free slot.
+ */
 function tagOf(hash: number): number {
   return hash >>> 24 || 1;
 }
@@ -563,6 +591,6 @@ function writeHeader(view: DataView, capacity: number, hashKey: Uint8Array): voi
   view.setUint32(HEADER_VERSION, FLOW_TABLE_VERSION, true);
   view.setUint32(HEADER_CAPACITY, capacity, true);
   for (const [index, byte] of hashKey.entries()) view.setUint8(HEADER_HASH_KEY + index, byte);
-  // Write the magic number last, because it marks the table header as valid.
+  // Write the magic number last, because it marks the flow table header as valid.
   view.setUint32(HEADER_MAGIC, MAGIC, true);
 }

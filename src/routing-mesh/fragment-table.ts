@@ -13,12 +13,13 @@ const DATAGRAMS_MAX = 1024;
 export const FRAGMENT_TABLE_BYTES: number = flowTableBytes(DATAGRAMS_MAX);
 
 /**
- * Cache of the verdict for each first fragment, applied to later fragments, which carry no ports.
- * It is a flow table keyed by IP identification instead of ports.
+ * Cache of the NAT and forwarding decision for each first IP fragment. Later fragments carry no
+ * ports and reuse that decision. The cache is a flow table keyed by IP identification instead of
+ * ports.
  *
- * BOUNDED by {@link DATAGRAMS_MAX}: a full set evicts the datagram that has been idle longest.
- * Threads that share the memory see each other's datagrams. The table does not survive an agent
- * restart. Only the constructor allocates.
+ * BOUNDED by {@link DATAGRAMS_MAX}: a full hash bucket evicts the datagram that has been idle
+ * longest. Threads that share the memory see each other's datagrams. The table does not survive an
+ * agent restart. Only the constructor allocates.
  */
 export class FragmentTable {
   readonly #table: FlowTable;
@@ -32,10 +33,10 @@ export class FragmentTable {
   }
 
   /**
-   * Looks up the datagram of a non-first fragment, and copies its forward or return entry into
+   * Looks up the decision that was saved for the first fragment of a datagram, and copies it into
    * `flow`.
    *
-   * @param key - Flow key of the packet.
+   * @param key - Flow key of the non-first fragment.
    * @param now - Current time in ticks.
    * @returns true if the datagram's first fragment was seen
    */
@@ -46,7 +47,7 @@ export class FragmentTable {
   }
 
   /**
-   * Records the verdict for a first fragment, if the verdict is `forward` or `viaVtep`.
+   * Saves the decision for a first IP fragment, if the fragment was translated or sent to a VTEP.
    *
    * @param packet - The fragment after NAT.
    * @param key - Flow key of the fragment before NAT.
@@ -70,8 +71,8 @@ export class FragmentTable {
   }
 
   /**
-   * Builds the key of a fragment's datagram. IPv6 identifies a datagram by addresses and
-   * identification only (RFC 8200 section 4.5).
+   * Builds the lookup key that all fragments of a datagram share. IPv6 identifies a datagram by
+   * addresses and identification only (RFC 8200 section 4.5).
    */
   #setKey(packet: Packet, key: FlowKey): void {
     const protocol = packet.family === 6 ? PROTO_IPV6_FRAGMENT : packet.protocol;

@@ -1,14 +1,16 @@
 /**
- * Page size in bytes. A kernel with larger pages refuses the release, so the memory stays
- * allocated.
+ * Size of a memory page in bytes. A kernel with larger pages refuses to free such a page, so the
+ * memory stays allocated.
  */
 const PAGE_BYTES = 4096;
 /**
- * Maximum number of pages released in one call. The call holds the table's lock for about 50 us.
+ * Maximum number of flow table pages released to the kernel in one call. The call holds the table's
+ * lock for about 50 us.
  */
 const RUN_PAGES_MAX = 256;
 
-// States of a page: holds a flow, empty at one scan, empty at two consecutive scans, or released.
+// States of a flow table memory page: in use, empty at one scan, empty at two consecutive scans, or
+// released.
 const IN_USE = 0;
 const FREE = 1;
 const FREE_AGAIN = 2;
@@ -21,10 +23,10 @@ const RELEASED = 3;
  */
 export type ReleaseMemory = (offset: number, bytes: number) => void;
 
-/** Table whose empty pages {@link FreePages} releases. */
+/** Flow table whose empty memory pages {@link FreePages} releases to the kernel. */
 export interface PagedSlots {
   readonly capacity: number;
-  /** Checks whether all `count` slots starting at `first` are free. */
+  /** Checks whether all `count` flow table slots starting at `first` are free. */
   areFree(first: number, count: number): boolean;
   lock(): void;
   unlock(): void;
@@ -39,7 +41,10 @@ export interface PagedSlots {
 export class FreePages {
   readonly #slots: PagedSlots;
   readonly #release: ReleaseMemory;
-  /** Byte offset and first slot of the first page that holds only entries. */
+  /**
+   * Byte offset and first slot of the first memory page that holds only flow table entries and no
+   * headers.
+   */
   readonly #firstByte: number;
   readonly #firstSlot: number;
   readonly #slotsPerPage: number;
@@ -61,8 +66,8 @@ export class FreePages {
   }
 
   /**
-   * Scans the pages that start within `count` slots from `first`, and releases those that stayed
-   * empty. The caller must not hold the lock.
+   * Scans the memory pages that start within a range of flow table slots, and releases the pages
+   * that stayed empty. The caller must not hold the table's lock.
    */
   scan(first: number, count: number): void {
     const start = this.#pageFrom(first);
@@ -83,7 +88,10 @@ export class FreePages {
     else if (state === FREE) this.#states[page] = FREE_AGAIN;
   }
 
-  /** Returns the end of the run of releasable pages that starts at `page`, at most `end`. */
+  /**
+   * Returns the index after the last of the consecutive releasable memory pages that start at
+   * `page`, at most `end`.
+   */
   #endOfRun(page: number, end: number): number {
     let next = page;
     while (next < end && this.#states[next] === FREE_AGAIN) next++;
@@ -92,7 +100,8 @@ export class FreePages {
 
   #releaseRun(page: number, end: number): void {
     this.#slots.lock();
-    // Check again under the lock, because another thread may have added a flow since the scan.
+    // Check under the lock that the pages are still empty, because another thread may have added a
+    // flow since the scan.
     if (this.#areFree(page, end - page)) {
       this.#release(this.#firstByte + page * PAGE_BYTES, (end - page) * PAGE_BYTES);
       this.#states.fill(RELEASED, page, end);
@@ -105,7 +114,7 @@ export class FreePages {
     return this.#slots.areFree(first, pages * this.#slotsPerPage);
   }
 
-  /** Returns the first page that starts at or after `slot`. */
+  /** Returns the index of the first memory page that starts at or after a flow table slot. */
   #pageFrom(slot: number): number {
     return Math.max(0, Math.ceil((slot - this.#firstSlot) / this.#slotsPerPage));
   }

@@ -142,7 +142,10 @@ export function rewriteIcmpError(
   view.setUint16(at, applyDelta(view.getUint16(at), delta));
 }
 
-/** Rewrites the quoted packet and returns the change in its one's complement sum. */
+/**
+ * Applies NAT to the packet quoted in an ICMP error, and returns the change in the quote's one's
+ * complement sum.
+ */
 function rewriteQuote(view: DataView, quoted: QuotedPacket, reply: Rewrite): number {
   const { family, ipStart, l4Start, protocol } = quoted;
   const from = ipStart + (family === 6 ? IPV6_SOURCE_OFFSET : 12);

@@ -2,7 +2,8 @@ import { sum16BigEndian } from '../core/checksum.ts';
 import { ETHERNET_HEADER_BYTES, IPV4_HEADER_BYTES_MIN, type Packet } from '../core/packet.ts';
 import { IPV4_CHECKSUM_OFFSET } from './nat.ts';
 
-// RFC 791 section 3.1: | 0 | DF | MF | fragment offset, in units of 8 bytes, 13 |
+// IPv4 flags and fragment offset (RFC 791 section 3.1): | 0 | DF | MF | offset in units of 8 bytes,
+// 13 bits |
 const DO_NOT_FRAGMENT = 0x4000;
 const MORE_FRAGMENTS = 0x2000;
 const OFFSET_BITS = 0x1fff;

@@ -8,14 +8,17 @@ import { hashString } from './flow-hash.ts';
  */
 export const MAGLEV_SLOTS = 16_381;
 
-/** Value of every slot when all backends have weight 0. */
+/** Value of every Maglev table slot when all backends have weight 0. */
 export const MAGLEV_NONE = 0xffff;
 
 /** Backend as input to {@link buildMaglevTable}. */
 export interface MaglevBackend {
-  /** Backend ID: unique within the table, and the same on every node. */
+  /** Backend ID: unique within the Maglev table, and the same on every node. */
   readonly id: string;
-  /** Relative share of the slots; 0 for none. Must be finite and non-negative. */
+  /**
+   * Weight of the backend: its relative share of the Maglev table. 0 means no new flows. Must be
+   * finite and non-negative.
+   */
   readonly weight: number;
 }
 
@@ -26,14 +29,22 @@ export interface MaglevBackend {
 const OFFSET_SEED = 0;
 const SKIP_SEED = 0x9e37_79b9;
 
-/** Position of one backend in its permutation of the slots, while the table is built. */
+/**
+ * Position of one backend in its permutation of the Maglev table's slots, while the table is built.
+ */
 interface Walk {
   readonly index: number;
   readonly skip: number;
-  /** Credit that the backend earns per round: its weight divided by the highest weight. */
+  /**
+   * Maglev table slots that the backend may claim per round of filling: its weight divided by the
+   * highest weight.
+   */
   readonly share: number;
   slot: number;
-  /** Accumulated credit. Claiming a slot costs 1. */
+  /**
+   * Credit that the backend has accumulated while the Maglev table is filled. Claiming a table slot
+   * costs 1.
+   */
   credit: number;
 }
 
@@ -50,7 +61,7 @@ export class MaglevTable {
     this.#backends = backends;
   }
 
-  /** Checks whether `backends` would produce this same table. */
+  /** Checks whether `backends` would produce this same Maglev table. */
   isFor(backends: readonly MaglevBackend[]): boolean {
     const own = this.#backends;
     return (
@@ -59,7 +70,10 @@ export class MaglevTable {
     );
   }
 
-  /** Returns the index of the backend for a 32-bit hash. Only the first call allocates. */
+  /**
+   * Looks up a flow's 32-bit hash in the Maglev table and returns the backend's index. Only the
+   * first call allocates.
+   */
   lookUp(hash: number): number {
     if (this.#slots === undefined) {
       this.#slots = new Uint16Array(MAGLEV_SLOTS);
@@ -99,7 +113,8 @@ export function buildMaglevTable(backends: readonly MaglevBackend[], table: Uint
       walk.credit += walk.share;
       if (walk.credit < 1) continue;
       walk.credit -= 1;
-      // This loop dominates the cost: a backend skips about ten occupied slots for each free slot.
+      // This loop dominates the cost of building a Maglev table: a backend skips about ten occupied
+      // slots per free slot.
       const { skip } = walk;
       let { slot } = walk;
       while (table[slot] !== MAGLEV_NONE) {

@@ -18,7 +18,7 @@ import { MARK_GONE } from './tcp-tracking.ts';
 import { toTicks } from './ticks.ts';
 import { HOST_SCOPE, type HostTarget, type Verdict, type VtepOrigin } from './verdict.ts';
 
-/** Backend addresses of a service, by scope. */
+/** Backend addresses of a service, by VNI. */
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
 
 export interface MeshOptions extends FlowTableOptions {
@@ -40,17 +40,18 @@ export class Mesh {
   readonly #flows: FlowTable;
   readonly #path: PacketPath;
   /**
-   * Changed VIPs whose flows still need checking, by scope. BOUNDED by the changes of one batch.
+   * Changed VIPs whose flows must still be checked for removed backends, by VNI or HOST_SCOPE.
+   * BOUNDED by one batch of service updates.
    */
   #unmarked = new Map<number, AddressMap<BackendAddresses>>();
   #isBatch = false;
 
   /**
    * @param options - Memory of the flow table. Flows from an earlier run are kept. Each thread that
-   *   shares the memory has its own mesh, services and counters.
-   * @throws {RangeError} if the capacity, the memory's size or alignment, or the key length is
+   *   shares the memory has its own routing mesh, services and counters.
+   * @throws {RangeError} if the flow table's capacity, memory size, alignment or hash key length is
    *   invalid
-   * @throws {Error} if `sharing` is 'further' and the first thread has not initialized the table
+   * @throws {Error} if this thread joins a shared table that the first thread has not initialized
    */
   constructor(options: MeshOptions) {
     this.#flows = new FlowTable(options);
@@ -97,7 +98,10 @@ export class Mesh {
     }
   }
 
-  /** Checks whether `address` is a VIP in `scope`. Allocates nothing. */
+  /**
+   * Checks whether `address` is a VIP on the network `scope` (a VNI or HOST_SCOPE). Allocates
+   * nothing.
+   */
   isVip(scope: number, address: AddressWords): boolean {
     return this.#services.find(scope, address) !== undefined;
   }
@@ -112,7 +116,7 @@ export class Mesh {
     return this.#services.get(scope, vip)?.status() ?? [];
   }
 
-  /** Number of services. */
+  /** Number of VIPs that the routing mesh load-balances. */
   get size(): number {
     return this.#services.size;
   }
@@ -124,12 +128,15 @@ export class Mesh {
     }
   }
 
-  /** True if the flow table was adopted from an earlier run. */
+  /** True if the flow table and its flows were kept from an earlier run of the agent. */
   get attached(): boolean {
     return this.#flows.attached;
   }
 
-  /** Number of unexpired flows that this mesh has evicted to make room for new flows. */
+  /**
+   * Number of unexpired flows that this packet thread has evicted from the flow table to make room
+   * for new flows.
+   */
   get evictions(): number {
     return this.#flows.evictions;
   }
@@ -181,11 +188,10 @@ export class Mesh {
   }
 
   /**
-   * Computes the verdict for a packet from the host to an overlay address, like
-   * {@link Mesh.fromLocal}.
-   * Creates a flow between the host's scope and the network, whether the destination is a VIP or an
-   * endpoint. Replies reach the host through that flow. Packets without such a flow cannot reach
-   * the host.
+   * Applies load balancing and NAT to a packet from the host to an overlay address, like
+   * {@link Mesh.fromLocal}. Creates a flow between the host interface and the network, whether the
+   * destination is a VIP or an endpoint. Replies reach the host through that flow. Packets without
+   * such a flow cannot reach the host.
    */
   fromHost(
     packet: Packet,
@@ -199,8 +205,9 @@ export class Mesh {
   }
 
   /**
-   * Computes the verdict for a packet from a peer, and applies NAT. A routed packet without a flow
-   * creates a return flow. Replies must leave through the node where the client entered.
+   * Decides how to handle a packet from a peer, and applies NAT. If the peer routed the packet and
+   * no flow matches, records the peer as the return path. Replies must leave through the node where
+   * the client entered.
    *
    * @param packet - Headers parsed from `view`. NAT updates both the bytes and this object.
    * @param partialChecksum - True if the transport checksum is partial, as after coalescing.
@@ -220,8 +227,9 @@ export class Mesh {
   }
 
   /**
-   * Assigns another source port to the packet of the last {@link Mesh.fromVtep} call, whose verdict
-   * was `port-taken`. The packet is a SYN that this node sent and that the task's node returned.
+   * Assigns another source port to a SYN that the backend's node sent back because of a 4-tuple
+   * conflict. The SYN is the packet of the last {@link Mesh.fromVtep} call, whose verdict was
+   * `port-taken`.
    *
    * @returns false if this node did not send the SYN recently, or finds no free port
    */
@@ -259,7 +267,10 @@ export class Mesh {
   }
 }
 
-/** Returns the backend addresses of a flow's VIP, or undefined if that VIP has not changed. */
+/**
+ * Returns the backend addresses of a flow's VIP, or undefined if the VIP is not among the `changed`
+ * VIPs.
+ */
 function backendsOf(
   changed: ReadonlyMap<number, AddressMap<BackendAddresses>>,
   { owner, destination }: FlowKey,
@@ -267,6 +278,7 @@ function backendsOf(
 ): BackendAddresses | undefined {
   const scope = scopeOf(owner);
   const listed = changed.get(scope)?.find(destination);
-  // A flow from the host can target a network's VIP, which is in the same scope as its backends.
+  // A flow from the host can target an overlay network's VIP, which is stored under the VNI of its
+  // backends.
   return listed ?? (scope === HOST_SCOPE ? changed.get(outScope)?.find(destination) : undefined);
 }

@@ -9,7 +9,7 @@ import {
 } from '../core/packet.ts';
 import { TCP_CHECKSUM_OFFSET } from './nat.ts';
 
-// RFC 9293 section 3.1: TCP options
+// TCP option kinds, and the length of the MSS option (RFC 9293 section 3.1).
 const OPTION_END = 0;
 const OPTION_NONE = 1;
 const OPTION_MSS = 2;

@@ -24,12 +24,12 @@ import { HOST_SCOPE, type HostTarget, type MeshDrop, Verdict, type VtepOrigin } 
  * 2).
  */
 const SYN_RETRY_TICKS: number = toTicks(500);
-/** Result of `#nextAttempt` for a flow that keeps its backend. */
+/** Value returned instead of a retry count when a flow keeps its current backend. */
 const KEEP_BACKEND = -1;
 
 /**
- * Per-packet logic of the routing mesh. Fields hold the current packet, so the steps need not pass
- * six arguments along. Only the tables carry state between packets.
+ * Per-packet logic of the routing mesh. Fields hold the current packet, so the methods need not
+ * pass six arguments along. Only the service, flow and fragment tables carry state between packets.
  */
 export class PacketPath {
   readonly #services: ServiceTable;
@@ -39,7 +39,7 @@ export class PacketPath {
   readonly #returns: ReturnFlows;
   /** Flow key of the current packet before NAT. */
   readonly #key = new FlowKey();
-  /** Snapshot of the table entry that matches the current packet. */
+  /** Snapshot of the flow table entry that matches the current packet. */
   readonly #flow = new Flow();
   readonly #quoted = new QuotedPacket();
   readonly #quotedKey = new FlowKey();
@@ -48,11 +48,11 @@ export class PacketPath {
   #view: DataView = new DataView(new ArrayBuffer(0));
   #scope = 0;
   /**
-   * Scope of the packet's destination. Differs from `#scope` only for packets from the host to an
-   * overlay network.
+   * VNI (or HOST_SCOPE) of the packet's destination. Differs from the source's `#scope` only for
+   * packets from the host to an overlay network.
    */
   #reachedScope = 0;
-  /** True if the host addressed the packet directly to an endpoint. */
+  /** True if the host addressed the packet directly to an endpoint rather than a VIP. */
   #isDirect = false;
   #partialChecksum = false;
   /** True if the packet may be sent to a peer. False if it came from a peer. */
@@ -67,7 +67,7 @@ export class PacketPath {
     this.#returns = new ReturnFlows(flows);
   }
 
-  /** Computes the verdict for a packet from a local switch port. See `Mesh.fromLocal`. */
+  /** Applies load balancing and NAT to a packet from a local switch port. See `Mesh.fromLocal`. */
   fromLocal(
     packet: Packet,
     view: DataView,
@@ -82,7 +82,10 @@ export class PacketPath {
     this.#decideLocal(scope);
   }
 
-  /** Computes the verdict for a packet from the host to an overlay address. See `Mesh.fromHost`. */
+  /**
+   * Applies load balancing and NAT to a packet from the host to an overlay address. See
+   * `Mesh.fromHost`.
+   */
   fromHost(
     packet: Packet,
     view: DataView,
@@ -112,7 +115,7 @@ export class PacketPath {
     if (packet.isFragment) this.#rememberFragment();
   }
 
-  /** Computes the verdict for a packet from a peer. See `Mesh.fromVtep`. */
+  /** Applies connection tracking and NAT to a packet from a peer. See `Mesh.fromVtep`. */
   fromVtep(
     packet: Packet,
     view: DataView,
@@ -135,7 +138,10 @@ export class PacketPath {
     if (packet.isFragment) this.#rememberFragment();
   }
 
-  /** Assigns another source port to a SYN that a peer returned. See `Mesh.changePort`. */
+  /**
+   * Assigns another source port to a SYN that a peer sent back because of a 4-tuple conflict. See
+   * `Mesh.changePort`.
+   */
   changePort(): boolean {
     this.#repliesKey.setReplyTo(this.#key);
     const flow = this.#flow;
@@ -143,8 +149,8 @@ export class PacketPath {
     const slot = this.#balancer.changePort(this.#repliesKey);
     if (slot >= 0) this.#flows.entries.read(slot, flow);
     this.#flows.unlock();
-    // Give up once the client is due to retransmit its SYN. The retransmission goes to another
-    // backend.
+    // Stop trying other source ports once the client is due to retransmit its SYN. The
+    // retransmission goes to another backend.
     if (slot < 0 || ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
@@ -182,7 +188,8 @@ export class PacketPath {
   }
 
   /**
-   * Applies the matching flow or fragment entry to the packet. Returns false if no entry matches.
+   * Handles the packet according to its entry in the flow table or fragment table. Returns false if
+   * no entry matches.
    */
   #follow(): boolean {
     if (this.#packet.isLaterFragment) return this.#followFragment();
@@ -222,8 +229,8 @@ export class PacketPath {
   }
 
   /**
-   * Returns the service whose VIP is the packet's destination. For the host, searches its own VIPs
-   * first, then those of the destination network.
+   * Returns the service whose VIP is the packet's destination. For a packet from the host, searches
+   * the host interface's VIPs first, then the destination network's VIPs.
    */
   #targetService(): Service | undefined {
     const { destination } = this.#key;
@@ -233,7 +240,8 @@ export class PacketPath {
   }
 
   /**
-   * Returns the attempt number for picking a new backend for this packet's flow, or KEEP_BACKEND.
+   * Decides whether the packet's flow needs a new backend. Returns the number of backends already
+   * tried, or KEEP_BACKEND.
    */
   #nextAttempt(): number {
     const { status, slot, made, attempt } = this.#flow;
@@ -248,7 +256,7 @@ export class PacketPath {
     return waited >= SYN_RETRY_TICKS ? (attempt + 1) & 0xff : KEEP_BACKEND;
   }
 
-  /** Handles a packet to a VIP that matches no flow. */
+  /** Handles a packet that is addressed to a VIP and matches no existing flow. */
   #handleVip(service: Service): void {
     const { protocol, isIcmp, isLaterFragment } = this.#packet;
     if (isIcmp) {
@@ -264,7 +272,10 @@ export class PacketPath {
     }
   }
 
-  /** Handles a packet from the host to an endpoint that matches no flow. */
+  /**
+   * Handles a packet that the host addressed directly to an endpoint and that matches no existing
+   * flow.
+   */
   #handleEndpoint(): void {
     const { protocol, isLaterFragment } = this.#packet;
     if (isLaterFragment) this.#drop('fragment-without-first');
@@ -302,8 +313,8 @@ export class PacketPath {
   }
 
   /**
-   * Releases the lock and applies the new flow to the packet. A negative `slot` is an error code
-   * and rejects the packet.
+   * Releases the flow table's lock and applies the new flow's NAT to the packet. A negative `slot`
+   * is an error code and rejects the packet.
    */
   #opened(slot: number): void {
     const flows = this.#flows;
@@ -321,8 +332,8 @@ export class PacketPath {
   }
 
   /**
-   * Applies a flow to an ICMP error. The error matches the reverse direction of the packet that it
-   * quotes.
+   * Translates or routes an ICMP error according to the flow of the packet that it quotes. The
+   * error matches that flow's opposite direction.
    */
   #followIcmpError(): boolean {
     const quoted = this.#quoted;
@@ -341,7 +352,10 @@ export class PacketPath {
     return true;
   }
 
-  /** Applies the matching flow: performs NAT, or directs the packet to a return flow's VTEP. */
+  /**
+   * Applies the matching flow to the packet: performs NAT, or directs a reply to the VTEP where the
+   * client entered.
+   */
   #applyFlow(): void {
     const flow = this.#flow;
     if (flow.action !== ACTION_RETURN) {
@@ -355,7 +369,7 @@ export class PacketPath {
     }
   }
 
-  /** Records the verdict of a first fragment for the datagram's later fragments. */
+  /** Saves the forwarding decision of a first IP fragment for the datagram's later fragments. */
   #rememberFragment(): void {
     if (this.#packet.isLaterFragment) return;
     const { rewrite } = this.#flow;

@@ -137,7 +137,8 @@ export function writeEchoReply(view: DataView, packet: Packet): void {
   const reply = packet.family === 6 ? ICMPV6_ECHO_REPLY : ICMP_ECHO_REPLY;
   const change = delta16(request << 8, reply << 8);
   view.setUint8(icmp, reply);
-  // An all-zero reply needs the checksum 0xffff. For any other reply, 0 and 0xffff are equivalent.
+  // An all-zero ICMP echo reply needs the checksum 0xffff. For any other reply, 0 and 0xffff are
+  // equivalent.
   view.setUint16(icmp + 2, applyDelta(view.getUint16(icmp + 2), change) || 0xffff);
 }
 

@@ -27,7 +27,7 @@ export class ReturnFlows {
   }
 
   /**
-   * Creates or refreshes the return flow of a routed packet.
+   * Records that replies to a packet must go back through the peer that routed it (a return flow).
    *
    * @param client - Flow key of the packet.
    * @returns false for a SYN whose 4-tuple matches a current or recent connection through another
@@ -48,7 +48,10 @@ export class ReturnFlows {
     return isRecorded;
   }
 
-  /** Checks whether the flow in `#flow` needs no update for this packet. */
+  /**
+   * Checks whether the stored return path (`#flow`) already has this packet's VTEP and TCP state,
+   * and needs no update.
+   */
   #isUpToDate(packet: Packet, origin: VtepOrigin): boolean {
     const { action, status, vtep, vtepPort } = this.#flow;
     if (action !== ACTION_RETURN || vtepPort !== origin.vtepPort || !vtep.equals(origin.vtep)) {
@@ -61,8 +64,8 @@ export class ReturnFlows {
   }
 
   /**
-   * Creates or updates the return flow. The caller must hold the lock. Returns false on a 4-tuple
-   * conflict.
+   * Creates or updates the flow table entry that sends replies back to the packet's VTEP. The
+   * caller must hold the table's lock. Returns false on a 4-tuple conflict.
    */
   #upsert(packet: Packet, origin: VtepOrigin): boolean {
     const flows = this.#flows;
@@ -74,7 +77,7 @@ export class ReturnFlows {
       flows.remove(slot);
       slot = NO_SLOT;
     }
-    // A TCP reset gets no reply, so it needs no return flow.
+    // A TCP reset gets no reply, so its return path need not be recorded.
     if (slot === NO_SLOT && (packet.tcpFlags & TCP_RST) !== 0) return true;
     if (slot === NO_SLOT) {
       slot = flows.insert(key, ACTION_RETURN, NO_SLOT);
@@ -114,8 +117,8 @@ export class ReturnFlows {
   }
 
   /**
-   * Checks whether a routed packet may replace a local NAT flow with the same 4-tuple. This happens
-   * when a client moves from this node to another node.
+   * Checks whether a packet that a peer routed here may replace a local NAT flow with the same
+   * 4-tuple. This happens when a client moves from this node to another node.
    */
   #mayReplace(slot: number, packet: Packet): boolean {
     const { entries } = this.#flows;

@@ -11,7 +11,7 @@ export interface MeshBackend {
   readonly address: Ip;
   /** VNI of the network that `address` is on. */
   readonly scope: number;
-  /** Relative share of new flows. Must be finite and non-negative. */
+  /** Weight of the backend: its relative share of new flows. Must be finite and non-negative. */
   readonly weight: number;
   /** State of the backend. A draining backend keeps its flows and gets no new flows. */
   readonly state: 'active' | 'draining';
@@ -23,11 +23,11 @@ export interface MeshBackend {
 }
 
 /**
- * VIP with its backends. All addresses are of one family, so a dual-stack service has two of these
- * objects.
+ * VIP with its backends. All addresses are of one IP family, so a dual-stack service has one such
+ * object per family.
  */
 export interface MeshService {
-  /** Scope of the VIP: the VNI of its network, or HOST_SCOPE for the ingress VIP. */
+  /** VNI of the VIP's network, or HOST_SCOPE for the ingress VIP of published ports. */
   readonly scope: number;
   readonly vip: Ip;
   /**
@@ -47,11 +47,17 @@ export interface BackendTarget {
 
 /** Backend with its flow counter, for status output and metrics. */
 export interface BackendStatus extends MeshBackend {
-  /** Number of flows assigned to the backend since it was added to this table's service. */
+  /**
+   * Number of flows that this packet thread has assigned to the backend since the backend joined
+   * the service.
+   */
   readonly newFlows: number;
 }
 
-/** Maximum number of backends per service. Indexes have 16 bits, and one value means "none". */
+/**
+ * Maximum number of backends per service. Maglev table entries have 16 bits, and one value means
+ * "no backend".
+ */
 const BACKENDS_MAX = MAGLEV_NONE;
 
 /** Service with its Maglev lookup table. */
@@ -66,18 +72,19 @@ export class Service {
   /** Indexes of the backends that are eligible for new flows. */
   readonly #eligible: Uint16Array;
   /**
-   * Maglev table of positions in `#eligible`. Adding or removing an ineligible backend leaves the
-   * table unchanged.
+   * Maglev table over only the backends that may get new flows (`#eligible`). Adding or removing
+   * another backend leaves the table unchanged.
    */
   readonly #table: MaglevTable;
   readonly #newFlows: Float64Array;
-  /** Closed ports of each backend; empty if no backend has any. */
+  /** TCP ports on which each backend does not listen; empty if no backend has such ports. */
   readonly #closedPorts: readonly (readonly PortRange[])[];
-  /** Scope and address of each backend, in the order of `backends`. */
+  /** VNI and address of each backend, in the order of `backends`. */
   readonly #targets: readonly BackendTarget[];
 
   /**
-   * @param previous - Service that this object replaces. Its counters carry over.
+   * @param previous - Earlier version of this service. The flow counters of its backends carry
+   *   over.
    * @param sibling - Another service, whose Maglev table is reused if the eligible backends are the
    *   same.
    * @throws {RangeError} naming the invalid backend or gateway
@@ -128,8 +135,8 @@ export class Service {
   }
 
   /**
-   * Returns the backend index for an attempt. With N eligible backends, N consecutive attempts
-   * visit each backend once.
+   * Returns the index of the backend to try in a flow's given connection attempt. With N eligible
+   * backends, N consecutive attempts visit each backend once.
    */
   #candidate(hash: number, attempt: number): number {
     const count = this.#eligible.length;
@@ -142,8 +149,8 @@ export class Service {
   }
 
   /**
-   * Returns the backend index for an attempt among the backends that listen on `tcpPort`. Uses all
-   * eligible backends if none listens.
+   * Returns the index of the backend for a connection attempt, among the backends that listen on
+   * `tcpPort`. Uses all eligible backends if none listens.
    */
   #listening(hash: number, attempt: number, tcpPort: number): number {
     let count = 0;
@@ -168,7 +175,7 @@ export class Service {
     });
   }
 
-  /** Returns the addresses of all backends by scope, including draining backends. */
+  /** Returns the addresses of all backends by VNI, including draining backends. */
   addresses(): ReadonlyMap<number, AddressMap<true>> {
     const byScope = new Map<number, AddressMap<true>>();
     for (const { scope, address } of this.backends) {
@@ -189,19 +196,19 @@ export class Service {
 }
 
 /**
- * Services by scope and VIP. BOUNDED by the managers' assignments: one service per VIP, each with a
- * Maglev table of at most 32 KiB.
+ * Load-balanced services by VNI (or HOST_SCOPE) and VIP. BOUNDED by the managers' assignments: one
+ * service per VIP, each with a Maglev table of at most 32 KiB.
  */
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
   #size = 0;
   /**
-   * Most recently set service. The VIPs of one service are updated together and can usually share a
-   * Maglev table.
+   * Service that was added or replaced last. The VIPs of one service are updated together and can
+   * usually share a Maglev table.
    */
   #latest: Service | undefined;
 
-  /** Number of services. */
+  /** Number of load-balanced services, counting each VIP separately. */
   get size(): number {
     return this.#size;
   }
@@ -211,15 +218,18 @@ export class ServiceTable {
     return this.#byScope.get(scope)?.find(address);
   }
 
-  /** Returns the service with `vip`. For control code; the packet path uses `find`. */
+  /**
+   * Returns the service whose VIP is `vip`. Per-packet code uses `find` instead, which allocates
+   * nothing.
+   */
   get(scope: number, vip: Ip): Service | undefined {
     return this.#byScope.get(scope)?.get(vip);
   }
 
   /**
-   * Adds a service, replacing any service with the same scope and VIP.
+   * Adds a load-balanced service, replacing any service with the same VIP on the same network.
    *
-   * @throws {RangeError} if a backend or the gateway is invalid; the table stays unchanged
+   * @throws {RangeError} if a backend or the gateway is invalid; the service table stays unchanged
    */
   set(spec: MeshService): Service {
     const previous = this.get(spec.scope, spec.vip);

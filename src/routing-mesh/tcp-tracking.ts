@@ -8,10 +8,13 @@ export const FLOW_CLOSING = 3;
 /** State of a flow of UDP, or of any other protocol except TCP and ICMP. */
 export const FLOW_DATAGRAM = 4;
 export const FLOW_ICMP = 5;
-/** State of a fragmented datagram. Used only in the fragment table. */
+/**
+ * Connection tracking state of a fragmented IP datagram. Used only in the table that tracks
+ * fragments.
+ */
 export const FLOW_FRAGMENTS = 6;
 
-/** Names of the states, by number. */
+/** Names of the connection tracking states, indexed by `FLOW_` constant. */
 export const FLOW_STATE_NAMES = [
   'free',
   'syn-sent',
@@ -42,7 +45,7 @@ const ICMP_IDLE_TICKS: number = toTicks(30_000);
 /** Timeout of a fragmented datagram, equal to Linux's reassembly timeout `ipfrag_time`. */
 const FRAGMENTS_IDLE_TICKS: number = toTicks(30_000);
 
-/** Returns the idle timeout of a flow in `state`, in ticks. */
+/** Returns the idle timeout of a flow in a connection tracking state, in 10 ms ticks. */
 export function flowIdleLimit(state: number): number {
   switch (state) {
     case FLOW_ESTABLISHED:
@@ -67,10 +70,10 @@ export function flowIdleLimit(state: number): number {
  */
 export const FLOW_STALE_TICKS: number = toTicks(120_000);
 
-/** Mark bits of a TCP flow, set when the client or the server has sent a FIN. */
+/** Flag bits of a TCP flow, set when the client or the server has sent a FIN. */
 export const MARK_CLIENT_FIN = 1;
 export const MARK_SERVER_FIN = 2;
-/** Mark bit of a flow whose backend has left the service. */
+/** Flag bit of a flow whose backend has left the service. */
 export const MARK_GONE = 4;
 const BOTH_FINS: number = MARK_CLIENT_FIN | MARK_SERVER_FIN;
 const EVENTFUL: number = TCP_SYN | TCP_FIN | TCP_RST;

@@ -1,15 +1,15 @@
 /**
- * Resolution of the mesh's clock. Times are tick counts modulo 2^32, stored as signed integers
- * because V8 boxes doubles across calls. Differences are correct up to 248 days.
+ * Length of one tick of the flow table's clock. Times are tick counts modulo 2^32, stored as signed
+ * integers because V8 boxes doubles across calls. Differences are correct up to 248 days.
  */
 export const TICK_MS = 10;
 
-/** Converts a time or duration from milliseconds to ticks. */
+/** Converts a time or duration from milliseconds to the flow table's 10 ms ticks. */
 export function toTicks(ms: number): number {
   return (ms / TICK_MS) | 0;
 }
 
-/** Returns the ticks from `start` to `end`; negative if `end` is earlier. */
+/** Returns the time from `start` to `end` in 10 ms ticks; negative if `end` is earlier. */
 export function ticksBetween(start: number, end: number): number {
   return (end - start) | 0;
 }

@@ -1,8 +1,8 @@
 import { AddressWords } from '../core/address-words.ts';
 
 /**
- * Scope of the host interface, used for published ports and the host's own traffic. Every other
- * scope is a VNI.
+ * Pseudo-VNI of the host interface, used for published ports and the host's own traffic. Every
+ * other `scope` value is a real VNI.
  */
 export const HOST_SCOPE = 0;
 
@@ -43,15 +43,17 @@ export type MeshDrop =
 export class Verdict {
   kind: VerdictKind = 'pass';
   dropReason: MeshDrop = 'none';
-  /** Destination scope of a `forward` verdict: a VNI or {@link HOST_SCOPE}. */
+  /**
+   * VNI on which the packet is forwarded after NAT, or {@link HOST_SCOPE} for the host interface.
+   */
   outScope = 0;
   /**
-   * Address and UDP port of the VTEP for a `viaVtep` verdict. Its address family may differ from
-   * the packet's.
+   * Address and UDP port of the VTEP to send a reply through (verdict `viaVtep`). Its address
+   * family may differ from the packet's.
    */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
-  /** True if the frame's bytes and the parsed packet were rewritten. */
+  /** True if NAT rewrote the frame's bytes and its parsed headers. */
   changed = false;
 }
 

@@ -1,7 +1,8 @@
 import type { MacWords } from '../core/address.ts';
 import { copyMac, ETHERNET_HEADER_BYTES, writeMacWords } from '../core/packet.ts';
 
-// RFC 826 for Ethernet and IPv4: | htype | ptype | hlen plen | oper | sha spa tha tpa |
+// ARP packet for Ethernet and IPv4 (RFC 826): | htype | ptype | hlen plen | oper | sha spa tha tpa
+// |
 const ARP_BYTES = 28;
 const HARDWARE_ETHERNET_PROTOCOL_IPV4 = 0x0001_0800;
 const LENGTHS = 0x0604;
@@ -31,15 +32,16 @@ export function arpTargetAt(start: number): number {
 }
 
 /**
- * Returns the offset of the sender IP address, which follows the sender MAC. The address is 0 in a
- * probe (RFC 5227).
+ * Returns the offset of the sender IP address in an ARP frame. The address is 0 in an ARP probe
+ * (RFC 5227).
  */
 export function arpSenderAt(start: number): number {
   return start + ETHERNET_HEADER_BYTES + 14;
 }
 
 /**
- * Turns the ARP request at `start` into a reply in place, resolving the target address to `owner`.
+ * Turns the ARP request at `start` into a reply in place, resolving the target address to the MAC
+ * `owner`.
  */
 export function answerArp(view: DataView, start: number, owner: MacWords): void {
   const arp = start + ETHERNET_HEADER_BYTES;

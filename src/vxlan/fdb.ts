@@ -42,14 +42,16 @@ export class Endpoint<Port, Peer> implements EndpointNames, MacWords {
   }
 
   /**
-   * MAC as one number, for control code. It is computed on demand, because storing 48 bits costs a
-   * heap object per endpoint.
+   * MAC address as one number, not for per-packet code. It is computed on demand, because storing
+   * 48 bits costs a heap object per endpoint.
    */
   get mac(): Mac {
     return this.macHigh * 0x1_0000_0000 + (this.macLow >>> 0);
   }
 
-  /** IPv6 link-local address derived from the MAC. For control code only. */
+  /**
+   * IPv6 link-local address derived from the MAC. Allocates, so per-packet code must not use it.
+   */
   get linkLocal(): AddressWords {
     return linkLocalOf(this.mac);
   }
@@ -63,8 +65,8 @@ export interface NetworkAddresses {
   readonly subnet6?: Ipv6Cidr;
   readonly gateway6?: Ipv6;
   /**
-   * True for the ingress network. Hosts have unannounced addresses on it, which are reached through
-   * the gateway.
+   * True for the ingress network. Hosts have addresses on it that are not in the FDB and are
+   * reached through the gateway.
    */
   readonly ingress?: boolean;
   /** True if hosts can reach the network's endpoints and VIPs by address. */
@@ -93,7 +95,8 @@ export class Network<Port, Peer> {
    */
   readonly #byMac = new Map<number, Endpoint<Port, Peer>>();
   /**
-   * Endpoints whose low 32 MAC bits collide with an entry of `#byMac`. Random MACs rarely collide.
+   * Endpoints whose MAC has the same low 32 bits as an endpoint in `#byMac`. Random MACs rarely
+   * collide.
    */
   #sameLow: readonly Endpoint<Port, Peer>[] = [];
 
@@ -109,7 +112,7 @@ export class Network<Port, Peer> {
     this.gateways = gateways.map((address) => AddressWords.of(address));
   }
 
-  /** Number of endpoints. */
+  /** Number of endpoints in the network's FDB. */
   get size(): number {
     return this.#byMac.size + this.#sameLow.length;
   }
@@ -128,7 +131,7 @@ export class Network<Port, Peer> {
     return this.gatewayOf(address.isIpv4 ? 4 : 6)?.equals(address) === true;
   }
 
-  /** Returns the endpoint with an IPv4 address. For control code only. */
+  /** Returns the endpoint that has the given IPv4 address. Per-packet code uses `find` instead. */
   byAddress(address: Ipv4): Endpoint<Port, Peer> | undefined {
     return this.#byAddress.get(address);
   }
@@ -181,7 +184,9 @@ export class Network<Port, Peer> {
     else this.#byMac.set(endpoint.macLow, endpoint);
   }
 
-  /** Removes the endpoint with an IPv4 address from all indexes. */
+  /**
+   * Removes the endpoint that has the given IPv4 address from the FDB's address and MAC indexes.
+   */
   delete(address: Ipv4): void {
     const known = this.#byAddress.get(address);
     if (known === undefined) return;

@@ -1,10 +1,10 @@
-// RFC 7348 section 5: | flags 8 | reserved 24 | VNI 24 | reserved 8 |, big-endian
+// VXLAN header (RFC 7348 section 5), big-endian: | flags 8 | reserved 24 | VNI 24 | reserved 8 |
 
 /** Size of the VXLAN header. */
 export const VXLAN_HEADER_BYTES = 8;
-/** UDP port assigned by IANA. */
+/** UDP port that IANA assigned to VXLAN. */
 export const VXLAN_PORT = 4789;
-/** The I flag: the VNI field is valid. */
+/** I flag of the VXLAN header, which marks the VNI field as valid. */
 const FLAGS_VNI_VALID = 0x0800_0000;
 
 /** Result of {@link readVxlanVni} for a datagram that is not VXLAN. */

@@ -16,7 +16,8 @@ import {
   writeMacWords,
 } from '../core/packet.ts';
 
-// RFC 4861 section 4: | type code checksum | reserved or flags 32 | target 128 | options |
+// Neighbor Solicitation or Advertisement (RFC 4861 section 4):
+// | type code checksum | reserved or flags 32 | target 128 | options |
 const ROUTER_ADVERTISEMENT = 134;
 const NEIGHBOR_SOLICITATION = 135;
 const NEIGHBOR_ADVERTISEMENT = 136;

@@ -10,7 +10,7 @@ const OUTER_IPV6_HEADER_BYTES = 40;
  */
 const ENCRYPTION_OVERHEAD_BYTES = 32;
 
-/** Encapsulation of a frame between two nodes. */
+/** Properties of a VXLAN tunnel that determine its overhead: outer IP version and encryption. */
 export interface TunnelKind {
   /** True if the outer packet is IPv6. */
   readonly ipv6: boolean;

@@ -7,23 +7,26 @@ import { PathQuality } from './path-quality.ts';
 // in bytes.
 
 /**
- * Fallback size after a black hole (BASE_PLPMTU). Every IPv6 path and nearly every IPv4 path
- * carries it.
+ * Base PMTU, used after a black hole is detected (BASE_PLPMTU of RFC 8899). Every IPv6 path and
+ * nearly every IPv4 path carries this size.
  */
 const BASE_MTU_BYTES = 1280;
 /**
- * Minimum PMTU over IPv4, used when the base size fails (RFC 1122). IPv6 never goes below the base
- * size.
+ * Minimum PMTU over IPv4 (RFC 1122), used when even 1280-byte probes are lost. The IPv6 PMTU never
+ * goes below 1280.
  */
 const FLOOR_MTU_IPV4_BYTES = 576;
-/** Maximum size of a probe's IP packet. */
+/** Maximum size of a PMTU probe's IP packet. */
 const IP_PACKET_BYTES_MAX = 65_535;
-/** Maximum consecutive failures before a size counts as too large, or a peer as unresponsive. */
+/**
+ * Maximum consecutive lost PMTU probes before a packet size counts as too large, or a peer as
+ * unresponsive.
+ */
 const MAX_PROBES = 3;
-/** Delay before larger sizes are probed again (PMTU_RAISE_TIMER). */
+/** Delay before sizes above the current PMTU are probed again (PMTU_RAISE_TIMER of RFC 8899). */
 const RAISE_MS = 600_000;
 /**
- * Interval between attempts during a search, and between the first attempts to an unresponsive
+ * Interval between probes during a PMTU search, and between the first probes to an unresponsive
  * peer.
  */
 const SEARCH_INTERVAL_MS = 1_000;
@@ -32,16 +35,19 @@ const SEARCH_INTERVAL_MS = 1_000;
  */
 const CONFIRM_INTERVAL_MS = 7_500;
 const SILENT_INTERVAL_MS = 10_000;
-/** Relative jitter of all intervals, so that a thousand peers are not probed simultaneously. */
+/**
+ * Relative jitter of all PMTU probe intervals, so that a thousand peers are not probed
+ * simultaneously.
+ */
 const JITTER = 1 / 3;
 /**
- * Maximum number of pulses (minimum-size probes) kept to match late replies. Covers a minute
+ * Maximum number of minimum-size PMTU probes remembered for matching late replies. Covers a minute
  * without replies.
  */
 const PULSES_KEPT = 12;
 /**
- * Maximum number of initial pulses (minimum-size probes) that a new peer may ignore without
- * counting as loss. Covers about 20 s.
+ * Maximum number of minimum-size probes that a new peer may leave unanswered before they count as
+ * packet loss. Covers about 20 s.
  */
 const GRACE_PULSES = 4;
 
@@ -60,7 +66,7 @@ export type PathState = 'unanswered' | 'confirming' | 'searching' | 'complete' |
 export interface ProbeOrder {
   readonly sequence: number;
   readonly nonce: bigint;
-  /** UDP payload length of the probe, in bytes. */
+  /** UDP payload length of the PMTU probe, in bytes. */
   readonly sizeBytes: number;
 }
 
@@ -71,21 +77,22 @@ export interface PathMtuOptions {
   readonly ipv6: boolean;
 }
 
-/** Record of a sent probe. */
+/** PMTU probe that was sent, kept for matching its reply. */
 interface Sent {
   readonly nonce: bigint;
   readonly sizeBytes: number;
   isAnswered: boolean;
   /**
-   * Serial number under which {@link PathQuality} recorded this probe as lost or answered. Set only
-   * for minimum-size probes.
+   * Serial number of this probe's entry in the loss history of {@link PathQuality}. Set only for
+   * minimum-size probes.
    */
   outcome?: number;
 }
 
 /**
- * One probing attempt: a target probe of the size under test, directly followed by a pulse. A pulse
- * is a minimum-size probe. If the pulse is lost too, the attempt proves nothing about the size.
+ * One PMTU probing attempt: a probe of the size under test (`target`), directly followed by a
+ * minimum-size probe (`pulse`). If the small probe is lost too, the attempt proves nothing about
+ * the size.
  */
 interface Attempt {
   readonly startedMs: number;
@@ -111,11 +118,11 @@ export class PathMtu {
   #mtuBytes: number;
   /** Smallest size known to exceed the PMTU. */
   #failsBytes: number;
-  /** Size that the search is currently probing. */
+  /** Packet size that the PMTU search is currently probing. */
   #candidateBytes = 0;
   /**
-   * Number of failed attempts at the current size, and number of consecutive attempts without any
-   * reply.
+   * Number of failed PMTU probes at the current size, and number of consecutive probing attempts
+   * without any reply.
    */
   #failures = 0;
   #silences = 0;
@@ -123,12 +130,12 @@ export class PathMtu {
   #nextMs: number;
   #raiseMs = Number.POSITIVE_INFINITY;
   #sequence = 0;
-  /** Recent minimum-size probes, newest first. BOUNDED by {@link PULSES_KEPT}. */
+  /** Recent minimum-size PMTU probes, newest first. BOUNDED by {@link PULSES_KEPT}. */
   #pulses: readonly Sent[] = [];
 
   /**
-   * @param nowMs - Current time, on the clock that all other calls use. The first probe is due
-   *   immediately.
+   * @param nowMs - Current time, on the same clock as the `nowMs` of all methods. The first PMTU
+   *   probe is due immediately.
    */
   constructor(random: Random, options: PathMtuOptions, nowMs: number) {
     this.#random = random;
@@ -157,13 +164,13 @@ export class PathMtu {
     return this.#attempt?.deadlineMs ?? this.#nextMs;
   }
 
-  /** True if the search is complete and the next attempt is only a routine confirmation. */
+  /** True if the PMTU search is complete and the next probe only reconfirms the current PMTU. */
   get isSettled(): boolean {
     return this.#state === 'complete' && this.#attempt === undefined && this.#silences === 0;
   }
 
   /**
-   * Evaluates a timed-out attempt and starts the next attempt when due. Returns the probes to send.
+   * Evaluates PMTU probes that have timed out, and returns the next probes to send if they are due.
    */
   tick(nowMs: number): ProbeOrder[] {
     if (this.#attempt !== undefined && nowMs >= this.#attempt.deadlineMs) this.#evaluate(nowMs);
@@ -231,15 +238,19 @@ export class PathMtu {
     if (pulse.outcome !== undefined) this.quality.arrivedLate(pulse.outcome);
     const attempt = this.#attempt;
     if (attempt?.pulse === pulse) {
-      // The large probe was sent before this minimum-size probe, so its reply is due soon.
+      // The large PMTU probe was sent before this minimum-size probe, so the large probe's reply is
+      // due soon.
       const soon = attempt.startedMs + this.quality.timeoutMs;
       attempt.deadlineMs = Math.max(nowMs, Math.min(attempt.deadlineMs, soon));
     } else if (this.#state === 'unanswered') {
-      this.#confirm(nowMs); // A late reply still shows that the peer responds.
+      this.#confirm(nowMs); // Even a late probe reply shows that the peer responds.
     }
   }
 
-  /** Evaluates the current attempt after all replies have arrived or its deadline has passed. */
+  /**
+   * Evaluates the current PMTU probing attempt after all replies have arrived or its deadline has
+   * passed.
+   */
   #evaluate(nowMs: number): void {
     const attempt = this.#attempt;
     if (attempt === undefined) return;
@@ -261,7 +272,7 @@ export class PathMtu {
     else this.#search(nowMs, startedMs);
   }
 
-  /** Schedules the next size to probe, or completes the search. */
+  /** Schedules the next packet size to probe, or completes the PMTU search. */
   #search(nowMs: number, startedMs: number): void {
     const bracket = { passes: this.#mtuBytes, fails: this.#failsBytes };
     const next = nextProbeBytes(bracket, this.#maxBytes);
@@ -277,7 +288,10 @@ export class PathMtu {
     this.#nextMs = startedMs + this.#jittered(CONFIRM_INTERVAL_MS);
   }
 
-  /** Handles an attempt in which the peer answered the small probe but not the probe under test. */
+  /**
+   * Handles a PMTU probing attempt in which the peer answered the minimum-size probe but not the
+   * large probe.
+   */
   #failed(nowMs: number, startedMs: number): void {
     this.#silences = 0;
     this.#failures += 1;
@@ -312,7 +326,10 @@ export class PathMtu {
     this.#state = 'error';
   }
 
-  /** Handles an attempt without any reply, which proves nothing about the PMTU. */
+  /**
+   * Handles a probing attempt in which even the minimum-size probe got no reply, which proves
+   * nothing about the PMTU.
+   */
   #noReply(nowMs: number, startedMs: number): void {
     this.#silences += 1;
     const isSilent = this.#silences >= MAX_PROBES;
@@ -333,7 +350,7 @@ export class PathMtu {
     this.#nextMs = nowMs;
   }
 
-  /** Allows larger sizes to be probed again, because routes change. */
+  /** Allows sizes above the current PMTU to be probed again, because routes change. */
   #raise(nowMs: number): void {
     this.#raiseMs = Number.POSITIVE_INFINITY;
     this.#failsBytes = this.#maxBytes + 1;
@@ -356,8 +373,8 @@ const COMMON_MTUS: readonly number[] = [
   2002, 4352, 8166, 8500, 8896, 8950, 9000, 9216, 16_384, 32_000, 65_535,
 ];
 /**
- * Search resolution. The search ends when the passing and failing sizes differ by at most this many
- * bytes.
+ * Resolution of the PMTU search. It ends when the passing and failing sizes differ by at most this
+ * many bytes.
  */
 const GAP_BYTES = 8;
 
@@ -371,8 +388,8 @@ export interface MtuBracket {
 }
 
 /**
- * Returns the next size to probe; RFC 8899 section 5.3.1 leaves the algorithm open. Tries the link
- * MTU first, then bisects the common MTUs, then bisects the remaining range.
+ * Returns the next packet size for the PMTU search; RFC 8899 section 5.3.1 leaves the algorithm
+ * open. Tries the link MTU first, then bisects the common MTUs, then bisects the remaining range.
  *
  * @param bracket - Known bounds, as outer IP packet sizes in bytes.
  * @param maxBytes - Link MTU.

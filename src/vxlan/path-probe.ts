@@ -5,25 +5,25 @@
 //
 // A probe is padded with zeros up to `size`. A reply has no padding.
 
-/** First byte of a path probe and of its reply. */
+/** Values of the first byte that identify a PMTU probe and a probe reply. */
 export const PROBE_KIND = 5;
 export const PROBE_REPLY_KIND = 6;
-/** Version of the probe format. Messages with another version are ignored. */
+/** Version of the PMTU probe format. Messages with another version are ignored. */
 const PROBE_VERSION = 1;
-/** Size of a reply and of the smallest probe. A reply is never larger than its probe. */
+/** Size of a PMTU probe reply and of the smallest probe. A reply is never larger than its probe. */
 export const PROBE_HEADER_BYTES = 24;
-/** Maximum probe size: the largest UDP payload over IPv4. */
+/** Maximum size of a PMTU probe: the largest UDP payload over IPv4. */
 export const PROBE_BYTES_MAX = 65_507;
 
 /** Fields of a PMTU probe or its reply. */
 export interface PathProbe {
   /** UDP payload length of the probe. A reply echoes the length that the peer received. */
   readonly sizeBytes: number;
-  /** 32-bit sequence number, counted per peer. */
+  /** 32-bit sequence number of the PMTU probe, counted per peer. */
   readonly sequence: number;
-  /** Random 64-bit nonce, which prevents off-path attackers from forging the reply. */
+  /** Random 64-bit nonce, which prevents off-path attackers from forging the probe's reply. */
   readonly nonce: bigint;
-  /** Send time on the sender's clock, in microseconds. The reply echoes it. */
+  /** Send time of the probe on the sender's clock, in microseconds. The reply echoes it. */
   readonly sentUs: bigint;
 }
 

@@ -32,7 +32,7 @@ export class PathQuality {
   /** Bitmap of recent probe outcomes. Bit 0 is the newest probe, and a set bit means lost. */
   #outcomes = 0;
   #decided = 0;
-  /** Serial number of the newest probe outcome. */
+  /** Serial number of the newest probe in the loss history. */
   #serial = 0;
 
   /** Round-trip statistics. Undefined until the first probe reply. */
@@ -42,8 +42,8 @@ export class PathQuality {
   }
 
   /**
-   * Fraction of the last {@link LOSS_WINDOW_PROBES} probes that were lost. Undefined until an
-   * outcome is recorded.
+   * Fraction of the last {@link LOSS_WINDOW_PROBES} probes that were lost. Undefined until a probe
+   * is recorded as answered or lost.
    */
   get lossRatio(): number | undefined {
     if (this.#decided === 0) return undefined;
@@ -60,7 +60,7 @@ export class PathQuality {
   }
 
   /**
-   * Records the round-trip time of a reply, even a late one. The first reply resets the loss
+   * Records the round-trip time of a probe reply, even a late one. The first reply resets the loss
    * history, because a peer ignores probes until it knows this node.
    */
   measured(rttUs: number): void {
