@@ -72,7 +72,7 @@ test('AddressWords reads back the address that it wrote into a packet', (t) => {
   t.end();
 });
 
-test('AddressWords distinguishes addresses that differ in one word', (t) => {
+test('AddressWords distinguishes IP addresses that differ in only one 32-bit word', (t) => {
   for (const at of [0, 1, 2, 3]) {
     const words = new AddressWords();
     words.set(1, 2, 3, 4);

@@ -29,7 +29,7 @@ const memory = new WebAssembly.Memory({ initial: 2, maximum: 2 });
 const arena = new Uint8Array(memory.buffer);
 const kernel = loadChecksumKernel(memory);
 
-test('both checksum routines match the example of RFC 1071 section 3', (t) => {
+test('both Internet checksum implementations match the example of RFC 1071 section 3', (t) => {
   const bytes = Uint8Array.of(0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7);
   arena.set(bytes, 64);
   t.equal(swap16(kernel.sum16(64, bytes.length)), 0xddf2);
@@ -37,7 +37,7 @@ test('both checksum routines match the example of RFC 1071 section 3', (t) => {
   t.end();
 });
 
-test('the SIMD routine matches the reference sum at every alignment and length', (t) => {
+test('the SIMD Internet checksum matches a reference implementation at every alignment and length', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 3_000 }), fc.nat({ max: 67 }), (bytes, start) => {
       arena.fill(0xff);
@@ -54,7 +54,7 @@ test('the SIMD routine matches the reference sum at every alignment and length',
   t.end();
 });
 
-test('sum16BigEndian() matches the reference sum', (t) => {
+test('sum16BigEndian() matches a reference implementation of the Internet checksum', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) =>
       sameSum(sum16BigEndian(new DataView(bytes.buffer), 0, bytes.length), slowSum(bytes)),

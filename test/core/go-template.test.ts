@@ -27,7 +27,7 @@ test('templates produce the same output as in Go', (t) => {
   t.end();
 });
 
-test('errors name the fault and the action', (t) => {
+test('a Go template error names the problem and the {{action}} that caused it', (t) => {
   for (const [text, message] of [
     ['a {{.Gone}}', 'there is no field Gone in {{.Gone}}'],
     ['{{range .Ports}}{{.Name}}{{end}}', 'cannot read field Name of 80 in {{.Name}}'],
@@ -41,7 +41,7 @@ test('errors name the fault and the action', (t) => {
   t.end();
 });
 
-test('optional fields have the zero value, and functions in the data act as methods', (t) => {
+test('a Go template can treat missing fields as empty, and calls functions in its data as methods', (t) => {
   const template = new GoTemplate(
     '{{.A}}|{{.B.C}}|{{len .A}}|{{if .A}}x{{end}}{{eq .A ""}}{{range .A}}x{{end}}|{{.Label "x"}}|{{.Now}}',
     { missingField: () => undefined },
@@ -56,7 +56,7 @@ test('optional fields have the zero value, and functions in the data act as meth
   t.end();
 });
 
-test('no template runs forever or exhausts memory', (t) => {
+test('no Go template runs forever or exhausts memory', (t) => {
   for (const text of [
     '{{define "x"}}{{template "x"}}{{end}}{{template "x"}}',
     '{{range 1000000000}}{{end}}',
@@ -71,7 +71,7 @@ test('no template runs forever or exhausts memory', (t) => {
   t.end();
 });
 
-test('random text either renders or throws a TemplateError', (t) => {
+test('random text used as a Go template either renders or throws a TemplateError', (t) => {
   const word = fc.constantFrom(
     ...['{{', '}}', '{{-', ' -}}', 'if', 'range', 'else', 'end', 'with', 'define', 'template'],
     ...[

@@ -48,13 +48,13 @@ test('parses and formats IPv4 and IPv6 addresses', async (t) => {
   t.ok(isIpv6(parseIp('::1')));
 });
 
-test('an IPv4 address has the same words as its IPv4-mapped form', async (t) => {
+test('an IPv4 address converts to the same 32-bit words as its IPv4-mapped IPv6 form', async (t) => {
   t.same(ipWords(parseIpv4('10.1.2.3')), [0, 0, 0xffff, 0x0a010203]);
   t.same(ipWords(parseIpv6('::ffff:10.1.2.3')), [0, 0, 0xffff, 0x0a010203]);
   t.equal(ipFromWords(0, 0, 0xffff, 0xc0a80001 | 0), parseIpv4('192.168.0.1'));
 });
 
-test('an address survives conversion to words, bytes and text', async (t) => {
+test('an IP address survives conversion to 32-bit words, bytes and text', async (t) => {
   const word = fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 });
   fc.assert(
     fc.property(word, word, word, word, (...words) => {

@@ -210,7 +210,7 @@ for (const [name, bytes, expected] of [
   });
 }
 
-test('parseFrame() resets the fields of a previous IPv6 packet', (t) => {
+test('parseFrame() leaves no field values from the previously parsed IPv6 packet', (t) => {
   const packet = new Packet();
   const bytes = frame([fragment(8, true)], 6, TCP);
   parseFrame(new DataView(bytes.buffer), 0, bytes.length, packet);

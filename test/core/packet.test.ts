@@ -91,7 +91,7 @@ test('parseFrame() distinguishes first fragments, later fragments and whole pack
   t.end();
 });
 
-test('parseFrame() resets the fields of the previous packet', (t) => {
+test('parseFrame() leaves no field values from the previously parsed packet', (t) => {
   const bytes = bytesOf(`${MACS} 0800 ${IP_SYN} ${TCP_HEADER}`);
   const packet = new Packet();
   parseFrame(new DataView(bytes.buffer), 0, bytes.length, packet);

@@ -3,7 +3,7 @@ import { TokenBucket } from '../../src/core/token-bucket.ts';
 
 //  ms    0    0    0    0   100  100  150  200  5000 5000 5000 5000
 //  take  yes  yes  yes  no  yes  no   no   yes  yes  yes  yes  no
-test('TokenBucket lets a burst of 3 pass, then 10 a second', (t) => {
+test('TokenBucket allows a burst of 3 tokens, then 10 tokens per second', (t) => {
   const bucket = new TokenBucket(10, 3);
   for (const [nowMs, passes] of [
     [0, true],

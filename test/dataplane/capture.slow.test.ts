@@ -62,7 +62,7 @@ function ringAt(position: number): SharedArrayBuffer {
   return memory;
 }
 
-test('a capture ring returns records in order and counts those that do not fit', (t) => {
+test('a capture ring buffer returns frames in order and counts those that do not fit', (t) => {
   const record = fc.record({
     point: fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 }),
     crossing: fc.constantFrom(1, 2, 5, 6),
@@ -121,7 +121,7 @@ test('a capture ring returns records in order and counts those that do not fit',
   t.end();
 });
 
-test('a record larger than the ring is lost, and the next record reports the loss', (t) => {
+test('a frame larger than the capture ring buffer is lost, and the next frame reports the loss', (t) => {
   const memory = makeCaptureRing(64);
   const writer = new CaptureRingWriter(memory);
   const reader = new CaptureRingReader(memory);
@@ -134,7 +134,7 @@ test('a record larger than the ring is lost, and the next record reports the los
   t.end();
 });
 
-test('merges the capture rings of several threads, oldest frame first', (t) => {
+test('a packet capture merges the ring buffers of several threads, oldest frame first', (t) => {
   const rings = [0, 1, 2].map(() => makeCaptureRing(1024));
   const writers = rings.map((ring) => new CaptureRingWriter(ring));
   const merged = new MergedCapture(rings.map((ring) => new CaptureRingReader(ring)));
@@ -179,7 +179,7 @@ test('merges the capture rings of several threads, oldest frame first', (t) => {
   t.end();
 });
 
-test('a reader sees or counts every frame that another thread writes to a capture ring', async (t) => {
+test('every frame that a thread writes to a capture ring buffer is read or counted as lost', async (t) => {
   const ring = makeCaptureRing(64 * 1024);
   const frames = 100_000;
   const bytesMax = 300;
@@ -344,7 +344,7 @@ test('captures a frame from iovecs without the header that precedes it', (t) => 
   t.end();
 });
 
-test('captures run concurrently up to a limit and stop independently', (t) => {
+test('packet captures run concurrently up to a limit and stop independently', (t) => {
   const thread = new FakeThread();
   const { hooks } = thread;
   t.equal(hooks.active, false);

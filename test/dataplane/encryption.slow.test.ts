@@ -254,7 +254,7 @@ for (const [name, spec, offload] of [
   });
 }
 
-test('an encrypted superframe is sent in one call as equal-sized datagrams', (t) => {
+test('an encrypted GSO superframe is sent in one system call as equal-sized datagrams', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.send(
@@ -288,7 +288,7 @@ test('encryption lowers the inner MTU by 32 bytes', (t) => {
   t.end();
 });
 
-test('queues frames and requests a session if the peer has none', (t) => {
+test('the data plane queues frames and requests an encryption session if the peer has none', (t) => {
   const pair = makePair(t);
   for (let frame = 0; frame < 3; frame += 1) {
     pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 9 + frame) }));
@@ -305,7 +305,7 @@ test('queues frames and requests a session if the peer has none', (t) => {
   t.end();
 });
 
-test('frames wait for a session in a bounded queue for one second', (t) => {
+test('frames wait up to one second for an encryption session, in a bounded queue', (t) => {
   const pair = makePair(t);
   const small = ethernetFrame({ ...SPEC, payload: randomBytes(10, 3) });
   for (let frame = 0; frame < WAITING_FRAMES_MAX + 5; frame += 1) pair.send(small);
@@ -328,7 +328,7 @@ test('frames wait for a session in a bounded queue for one second', (t) => {
   t.end();
 });
 
-test('does not send with a removed or expired session', (t) => {
+test('the data plane does not send with a removed or expired encryption session', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.control.apply({ kind: 'removeSession', localIndex: 1 });
@@ -359,7 +359,7 @@ function encryptedBatch(pair: ReturnType<typeof makePair>): Uint8Array[] {
   return pair.wire();
 }
 
-test('drops forged, replayed and unknown-session messages but delivers the rest of their batch', (t) => {
+test('forged, replayed and unknown-session messages are dropped, but the rest of their GRO batch is delivered', (t) => {
   for (const [name, change, drops, lost] of [
     ['nothing', () => {}, {}, 0],
     ['a bit of the text', (run) => flip(run, 3, 40), { 'bad-auth': 1 }, 1],
@@ -401,7 +401,7 @@ function flip(run: readonly Uint8Array[], index: number, place: number): void {
   message[at]! ^= 0x20;
 }
 
-test('drops a truncated data message', (t) => {
+test('the data plane drops a truncated encrypted message', (t) => {
   const pair = makePair(t);
   pair.connect();
   const [message] = encryptedBatch(pair);
@@ -411,7 +411,7 @@ test('drops a truncated data message', (t) => {
   t.end();
 });
 
-test('a message with an unknown session triggers a session request', (t) => {
+test('a message for an unknown encryption session makes the receiver request a new session', (t) => {
   const pair = makePair(t);
   pair.install(pair.sending, 1, true);
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
@@ -421,7 +421,7 @@ test('a message with an unknown session triggers a session request', (t) => {
   t.end();
 });
 
-test('the responder sends its queued frames after the initiator’s first authenticated message', (t) => {
+test('the handshake responder sends its queued frames after the initiator’s first authenticated message', (t) => {
   const pair = makePair(t);
   pair.install(pair.receiving, 1, false);
   const packet = new Packet();
@@ -446,7 +446,7 @@ test('the responder sends its queued frames after the initiator’s first authen
   t.end();
 });
 
-test('sends queued frames once another packet thread has confirmed the session', (t) => {
+test('a packet thread sends its queued frames once another thread has confirmed the encryption session', (t) => {
   const pair = makePair(t, { index: 1, count: 2 });
   pair.install(pair.sending, 1, false);
   pair.send(ethernetFrame({ ...SPEC, payload: randomBytes(100, 3) }));
@@ -496,7 +496,7 @@ test('handshake messages go to the control thread, up to a limit per second', (t
   t.end();
 });
 
-test('reports a peer’s new source address, and sends there only after a movePeer command', (t) => {
+test('a packet thread reports a peer’s new source address, and sends there only after a movePeer command', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.receiving.move(LOOPBACK, ELSEWHERE, 4_789);
@@ -514,7 +514,7 @@ test('reports a peer’s new source address, and sends there only after a movePe
   t.end();
 });
 
-test('each sweep reports the message counts of active sessions', (t) => {
+test('a packet thread periodically reports the message counts of its active encryption sessions', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.inject(...encryptedBatch(pair));
@@ -532,7 +532,7 @@ test('each sweep reports the message counts of active sessions', (t) => {
   t.end();
 });
 
-test('a second thread’s use of a session causes no replay drops', (t) => {
+test('two packet threads can send on one encryption session without causing replay drops', (t) => {
   const pair = makePair(t);
   pair.connect();
   const { arena, counters, peers } = pair;
@@ -557,7 +557,7 @@ test('a second thread’s use of a session causes no replay drops', (t) => {
   t.end();
 });
 
-test('a datagram of the control thread leaves from the VXLAN port', (t) => {
+test('a datagram that the control thread sends has the VXLAN UDP port as its source port', (t) => {
   const pair = makePair(t);
   const bytes = randomBytes(148, 3);
   pair.control.apply({ kind: 'sendDatagram', to: LOOPBACK, port: pair.underlay.port, bytes });
@@ -576,7 +576,7 @@ test('a datagram of the control thread leaves from the VXLAN port', (t) => {
   t.end();
 });
 
-test('none of 100,000 corrupted messages is delivered or breaks the session', (t) => {
+test('none of 100,000 corrupted encrypted messages is delivered or breaks the session', (t) => {
   const pair = makePair(t);
   pair.connect();
   const inputs = [

@@ -102,7 +102,7 @@ const NAME_ROWS = [...NAMES, ...ANSWERS];
 decides('the host serves DNS on the gateway address', NAME_ROWS, () => new World());
 decides('the host serves DNS on the gateway of a host-reachable network', NAME_ROWS, reachingWorld);
 
-test('drops a DNS query if there is no host interface', (t) => {
+test('the switch drops a task’s DNS query if there is no host interface', (t) => {
   const world = new World();
   world.decide.hostInterface = undefined;
   t.equal(world.send('alice', query), 'drop no-route');

@@ -172,7 +172,7 @@ function decideOnce(world: World, from: Case['from'], length: number, nowMs: num
   return decide.fromVtep(network, start, length, false, nowMs);
 }
 
-test('forwarding decisions allocate nothing', (t) => {
+test('the switch allocates no memory for forwarding decisions', (t) => {
   // All cases share one world, so V8's call sites see every kind of frame, as in production.
   const world = new World();
   world.makeBlue({ hostReach: true });
@@ -193,7 +193,7 @@ test('forwarding decisions allocate nothing', (t) => {
   t.end();
 });
 
-test('coalescing segments allocates nothing', (t) => {
+test('coalescing segments (software GRO) allocates no memory', (t) => {
   const { arena, checksum } = makePacketMemory();
   const coalescer = new Coalescer(arena, checksum);
   const superframe = ethernetFrame({
@@ -257,7 +257,7 @@ function makeHost(t: Test) {
   return { arena, counters, underlay, egress, ingress, peer, farPeer, port };
 }
 
-test('sending and receiving allocate nothing', (t) => {
+test('sending and receiving VXLAN datagrams allocates no memory', (t) => {
   const { arena, counters, underlay, egress, ingress, peer, farPeer, port } = makeHost(t);
   const packet = new Packet();
   const at = arena.allocate(20_000) + 34;
@@ -309,7 +309,7 @@ test('sending and receiving allocate nothing', (t) => {
   t.end();
 });
 
-test('encrypting and decrypting allocate nothing', (t) => {
+test('encrypting and decrypting datagrams allocates no memory', (t) => {
   const { arena, counters } = makePacketMemory();
   const peers = new Peers();
   const sessions = secureSessions(arena, counters, peers);
@@ -344,7 +344,7 @@ test('encrypting and decrypting allocate nothing', (t) => {
   t.end();
 });
 
-test('reading offloads, detecting partial checksums and counting allocate nothing', (t) => {
+test('parsing virtio-net headers, detecting partial checksums and updating counters allocate no memory', (t) => {
   const { arena, checksum, counters } = makePacketMemory();
   const bytes = ethernetFrame({
     from: CLIENT,
@@ -416,7 +416,7 @@ test('the switch stays within its buffers for 100,000 mutated frames', (t) => {
   t.end();
 });
 
-test('the coalescer stays within its buffers for 100,000 mutated batches', (t) => {
+test('software GRO stays within its buffers for 100,000 mutated batches of datagrams', (t) => {
   const random = makeRandom(0xc0a1);
   const { arena, checksum } = makePacketMemory();
   const coalescer = new Coalescer(arena, checksum);
@@ -463,7 +463,7 @@ test('the coalescer stays within its buffers for 100,000 mutated batches', (t) =
   t.end();
 });
 
-test('the sender stays within its buffers for 20,000 mutated superframes', (t) => {
+test('the VXLAN send path stays within its buffers for 20,000 mutated GSO superframes', (t) => {
   const random = makeRandom(0xe6e5);
   const { arena, counters, underlay, egress, peer } = makeHost(t);
   const inputs = [

@@ -180,7 +180,7 @@ test('a frame from the underlay reaches its switch port unchanged', (t) => {
   t.end();
 });
 
-test('a superframe crosses the underlay in segments and reaches its port whole', (t) => {
+test('a GSO superframe crosses the underlay in segments and reaches its switch port whole', (t) => {
   const host = makeHost(t);
   const tcpOptions = Uint8Array.of(1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8);
   const payload = randomBytes(40_000, 4);
@@ -264,7 +264,7 @@ for (const [name, bytes, reason] of [
     'no-flow',
   ],
 ] as const) {
-  test(`${name} is dropped as ${reason}`, (t) => {
+  test(`the VXLAN receive path drops ${name} with the reason ${reason}`, (t) => {
     const host = makeHost(t);
     host.sendBytes(bytes);
     t.equal(host.receive(), '');
@@ -420,7 +420,7 @@ test('counts datagrams, bytes and drops per peer', (t) => {
   t.end();
 });
 
-test('a capture records a whole superframe at each crossing without changing it', (t) => {
+test('a packet capture records a GSO superframe whole at each capture point without changing it', (t) => {
   const host = makeHost(t);
   const ring = makeCaptureRing();
   const reader = new CaptureRingReader(ring);

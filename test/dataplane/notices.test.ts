@@ -22,7 +22,7 @@ function endpoint(vni: number, text: string): DataPlaneCommand {
 }
 
 for (const threads of [1, 2]) {
-  test(`${threads} packet threads apply notices in order, and report refusals`, async (t) => {
+  test(`${threads} packet threads apply unacknowledged commands in order, and report rejected commands`, async (t) => {
     const refusals: string[] = [];
     const dataPlane = await DataPlane.start(SYSTEM_RANDOM, {
       vtepAddress: LOOPBACK,

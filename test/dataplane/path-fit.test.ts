@@ -215,7 +215,7 @@ for (const [name, spec] of [
   });
 }
 
-test('fragments an oversized fragment again', (t) => {
+test('an IPv4 fragment that exceeds the PMTU is fragmented again', (t) => {
   const { carry } = makeWire(t);
   const bytes = ethernetFrame({
     ...FLOW,
@@ -351,7 +351,7 @@ test('clamps the MSS of an outgoing SYN to the PMTU', (t) => {
   t.end();
 });
 
-test('reports a datagram that the kernel refuses as too large', (t) => {
+test('the send path reports a datagram that the kernel refuses as too large', (t) => {
   const { egress, arena, at, peer, counters, refused } = makeWire(t);
   peer.setPathMtu(70_000); // Exceeds every real PMTU.
   const bytes = ethernetFrame({ ...FLOW, protocol: PROTO_UDP, payload: new Uint8Array(65_470) });
@@ -495,7 +495,7 @@ test('rate-limits ICMP errors per switch port', (t) => {
   t.end();
 });
 
-test('drops an oversized ICMP error without a reply', (t) => {
+test('an ICMP error that exceeds the PMTU is dropped without another ICMP error', (t) => {
   const world = bigWorld();
   const spec = { from: '240.0.1.11', to: '240.0.1.13', protocol: PROTO_ICMP, icmpType: 3 };
   t.equal(tooBig(world, 'alice', spec).decision.action, 'drop');

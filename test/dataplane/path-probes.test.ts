@@ -42,7 +42,7 @@ function makeNode(t: Test) {
   return { arena, underlay, peers, peer, probes, probe, receive, events };
 }
 
-test('replies to a probe with its header and measures the round-trip time', (t) => {
+test('a PMTU probe is answered with its own header, and the sender measures the round-trip time', (t) => {
   const { probe, receive, events } = makeNode(t);
   for (const sizeBytes of [PROBE_HEADER_BYTES, 1472, 60_000]) {
     probe(sizeBytes);
@@ -56,7 +56,7 @@ test('replies to a probe with its header and measures the round-trip time', (t) 
   t.end();
 });
 
-test('does not probe VTEPs that are not cluster members', (t) => {
+test('no PMTU probes are sent to VTEPs that are not cluster members', (t) => {
   const { probes, peers, receive, probe } = makeNode(t);
   const stranger = parseIpv4('127.0.0.2');
   peers.at(stranger);
@@ -68,7 +68,7 @@ test('does not probe VTEPs that are not cluster members', (t) => {
   t.end();
 });
 
-test('ignores datagrams that are not valid probes or replies', (t) => {
+test('PMTU discovery ignores datagrams that are not valid probes or replies', (t) => {
   const { arena, probes, peer, events } = makeNode(t);
   const at = arena.allocate(64);
   for (const [first, length] of [
@@ -86,7 +86,7 @@ test('ignores datagrams that are not valid probes or replies', (t) => {
   t.end();
 });
 
-test('ignores a probe reply with a future or very old timestamp', (t) => {
+test('a PMTU probe reply with a future or very old timestamp is ignored', (t) => {
   const { arena, probes, peer, events } = makeNode(t);
   const at = arena.allocate(64);
   const nowUs = process.hrtime.bigint() / 1000n;
@@ -106,7 +106,7 @@ test('ignores a probe reply with a future or very old timestamp', (t) => {
   t.end();
 });
 
-test('rate-limits probe replies', (t) => {
+test('replies to PMTU probes are rate-limited', (t) => {
   const { arena, probes, peer, underlay } = makeNode(t);
   const at = arena.allocate(64);
   for (let count = 0; count < 1_000; count += 1) {

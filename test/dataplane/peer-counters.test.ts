@@ -8,7 +8,7 @@ import {
   SLOT_OF_OTHERS,
 } from '../../src/dataplane/peer-counters.ts';
 
-test('each peer has its own counters, which another thread reads', (t) => {
+test('each peer has its own traffic counters, which another thread can read', (t) => {
   const memory = makePeerCounterMemory(1);
   const written = new PeerCounters(memory);
   const read = new PeerCounters(memory);
@@ -30,7 +30,7 @@ test('each peer has its own counters, which another thread reads', (t) => {
   t.end();
 });
 
-test('sums the counters of a peer over all threads', (t) => {
+test('the traffic counters of a peer are summed over all packet threads', (t) => {
   const memory = makePeerCounterMemory(3);
   const bytesIn = peerCounterIndex('bytes-in');
   const threads = [0, 1, 2].map((thread) => new PeerCounters(memory, thread));

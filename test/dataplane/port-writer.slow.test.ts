@@ -152,7 +152,7 @@ function superframeOf(
 }
 
 for (const kind of SUPERFRAMES) {
-  test(`a TAP that refuses superframes gets each segment once: ${kind.name}`, (t) => {
+  test(`a TAP that refuses GSO superframes gets each segment once: ${kind.name}`, (t) => {
     const { tap, port, join, forward, counters } = makeHost();
     const superframe = superframeOf(kind, 2_500);
     const segments = slowSegments(superframe, 1_000);
@@ -174,7 +174,7 @@ for (const kind of SUPERFRAMES) {
   });
 }
 
-test('a TAP without UDP GSO gets only TCP superframes', (t) => {
+test('a TAP without UDP GSO gets TCP superframes but no UDP superframes', (t) => {
   const { tap, join } = makeHost({ tcp: true, udp: false });
   const [udp, , tcp] = SUPERFRAMES;
   const datagrams = slowSegments(superframeOf(udp, 300), 100);
@@ -186,7 +186,7 @@ test('a TAP without UDP GSO gets only TCP superframes', (t) => {
   t.end();
 });
 
-test('a capture records a superframe once and whole, even if it is written in segments', (t) => {
+test('a packet capture records a GSO superframe once and whole, even if the TAP gets it in segments', (t) => {
   const { tap, join, forward, hooks } = makeHost();
   const [kind] = SUPERFRAMES;
   const superframe = superframeOf(kind, 2_500);
@@ -203,7 +203,7 @@ test('a capture records a superframe once and whole, even if it is written in se
   t.end();
 });
 
-test('superframes stay enabled on a port that is down or refuses every write', (t) => {
+test('GSO superframes stay enabled on a TAP that is down or refuses every write', (t) => {
   const { tap, port, join, counters } = makeHost();
   const segments = slowSegments(superframeOf(SUPERFRAMES[0], 300), 100);
   tap.refusal = () => EIO;
@@ -219,7 +219,7 @@ test('superframes stay enabled on a port that is down or refuses every write', (
   t.end();
 });
 
-test('every datagram arrives once and in order, whichever superframes are refused', (t) => {
+test('a TAP gets every datagram once and in order, whichever GSO superframes it refuses', (t) => {
   const run = fc.record({
     kind: fc.constantFrom(...SUPERFRAMES),
     payloadBytes: fc.integer({ min: 101, max: 12_000 }),

@@ -88,7 +88,7 @@ for (const [name, header, expected] of [
   ['a UDP superframe', '0105 2a00 7805 2200 0600', { gsoType: GSO_UDP_L4, gsoBytes: 1400 }],
   ['other flags', '0600 0000 0000 0000 0000', { needsChecksum: false }],
 ] as const) {
-  test(`readOffload() parses a header with ${name}`, (t) => {
+  test(`readOffload() parses a virtio-net header with ${name}`, (t) => {
     const bytes = Uint8Array.from(Buffer.from(`ee${header.replaceAll(' ', '')}`, 'hex'));
     const offload = new Offload();
     readOffload(new DataView(bytes.buffer), 1, offload);
@@ -279,7 +279,7 @@ const RULES: readonly (readonly [string, number, number, number, number])[] = [
 ];
 
 for (const [name, index, at, bits, segments] of RULES) {
-  test(`join() coalesces ${segments} of 3 TCP segments after changing: ${name}`, (t) => {
+  test(`software GRO coalesces ${segments} of 3 TCP segments after changing: ${name}`, (t) => {
     const frames = threeSegments();
     // Changing the EtherType or IP header length hides the transport header, so skip recomputing
     // checksums.
@@ -322,7 +322,7 @@ for (const [family, rules, spec] of [
   ['IPv6', IPV6_RULES, { from: CLIENT6, to: SERVER6 }],
 ] as const) {
   for (const [name, index, at, bits, segments] of rules) {
-    test(`join() coalesces ${segments} of 3 ${family} segments after changing: ${name}`, (t) => {
+    test(`software GRO coalesces ${segments} of 3 ${family} segments after changing: ${name}`, (t) => {
       const frames = threeSegments(spec as Partial<FrameSpec>);
       edit(frames, index, at, bits);
       t.equal(joinAll(frames).coalescer.segments, segments);
@@ -331,7 +331,7 @@ for (const [family, rules, spec] of [
   }
 }
 
-test('join() does not coalesce UDP datagrams without a checksum', (t) => {
+test('software GRO does not coalesce UDP datagrams without a checksum', (t) => {
   const spec = { from: CLIENT, to: SERVER, protocol: PROTO_UDP, dontFragment: true } as const;
   const bare = ethernetFrame({ ...spec, noChecksum: true, payload: randomBytes(50, 2) });
   new DataView(bare.buffer).setUint16(40, 0);
@@ -339,7 +339,7 @@ test('join() does not coalesce UDP datagrams without a checksum', (t) => {
   t.end();
 });
 
-test('join() verifies checksums and lengths of every segment', (t) => {
+test('software GRO verifies the checksums and lengths of every segment', (t) => {
   for (const [name, index, at, segments] of [
     ['a payload byte of the first', 0, 80, 1],
     ['a payload byte of the second', 1, 80, 1],
@@ -359,13 +359,13 @@ test('join() verifies checksums and lengths of every segment', (t) => {
   t.end();
 });
 
-test('join() does not coalesce across VNIs', (t) => {
+test('software GRO does not coalesce across VNIs', (t) => {
   t.equal(joinAll(threeSegments(), [VNI, VNI + 1, VNI]).coalescer.segments, 1);
   t.equal(joinAll(threeSegments(), [VNI, VNI, VNI + 1]).coalescer.segments, 2);
   t.end();
 });
 
-test('join() accepts a mix of partial and complete checksums', (t) => {
+test('software GRO coalesces segments even if only some have partial (offloaded) checksums', (t) => {
   const frames = threeSegments();
   seal(frames[1] ?? new Uint8Array(), true);
   const { arena, coalescer, at } = joinAll(frames);
@@ -381,7 +381,7 @@ test('join() accepts a mix of partial and complete checksums', (t) => {
   t.end();
 });
 
-test('join() does not coalesce a single datagram, pure ACKs or a truncated segment', (t) => {
+test('software GRO does not coalesce a single datagram, pure ACKs or a truncated segment', (t) => {
   t.equal(joinAll(threeSegments().slice(0, 1)).coalescer.segments, 1);
   const [first, second] = threeSegments();
   const ack = ethernetFrame({
@@ -397,7 +397,7 @@ test('join() does not coalesce a single datagram, pure ACKs or a truncated segme
   t.end();
 });
 
-test('join() stops at the maximum IP packet size and at 128 segments', (t) => {
+test('software GRO stops coalescing at the maximum IP packet size and at 128 segments', (t) => {
   const many = (gsoBytes: number, count: number): Uint8Array[] => {
     let sequence = 0xffff_ff00; // The sequence number wraps within the batch.
     return Array.from({ length: count }, (_, index) => {
@@ -581,7 +581,7 @@ test('a superframe that exceeds one UDP GSO batch is sent in several batches', (
   t.end();
 });
 
-test('sends a single frame unchanged, except for completing a partial checksum', (t) => {
+test('the VXLAN send path leaves a single frame unchanged, except for completing a partial checksum', (t) => {
   const { carry } = makeWire(t);
   const whole = new Offload();
   const tcp = offloadOf(GSO_NONE, 0);

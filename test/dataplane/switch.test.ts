@@ -278,7 +278,7 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
 ];
 
 for (const [name, from, spec, expected] of DECISIONS) {
-  test(`switch: decides correctly for ${name}`, (t) => {
+  test(`switch: makes the right forwarding decision for ${name}`, (t) => {
     for (const family of FAMILIES) {
       const foreign = new World(undefined, undefined, undefined, FOREIGN_MACS);
       t.equal(foreign.send(from, spec, family), expected, `IPv${family}, MACs of an engine`);
@@ -355,7 +355,7 @@ for (const [name, from, spec, expected] of [
     'port bob: carol>bob 240.0.2.11:80>240.0.1.12:80',
   ],
 ] as const satisfies readonly (readonly [string, From, FrameSpec, string])[]) {
-  test(`switch: checks a frame whose source is ${name}`, (t) => {
+  test(`switch: applies the anti-spoofing check to a frame whose source is ${name}`, (t) => {
     for (const family of FAMILIES) {
       t.equal(new World().send(from, spec, family), expected, `IPv${family}`);
     }
@@ -647,7 +647,7 @@ function v6(text: string): string {
   return toIpv6(endpoint(text).address);
 }
 
-test('switch: drops advertisements, redirects and multicast control messages from a task', (t) => {
+test('switch: drops IPv6 ND advertisements, redirects and multicast control messages from a task', (t) => {
   const ends = { from: v6(ALICE), target: v6(BOB) };
   for (const type of [134, 136, 137]) {
     for (const to of [v6(BOB), 'ff02::1']) {
@@ -851,7 +851,7 @@ eachFamily('switch: fragments follow the first one to a backend', (t, family) =>
   t.end();
 });
 
-test('switch: the decision holds the offset and length of the generated reply', (t) => {
+test('switch: a decision to reply to the sender holds the offset and length of the reply frame', (t) => {
   const world = new World();
   world.send('alice', { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: TCP_SYN });
   t.match(world.decide.decision, { action: 'back', answerStart: world.scratch, answerBytes: 54 });

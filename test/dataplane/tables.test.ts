@@ -141,7 +141,7 @@ for (const [name, commands, expected] of [
     'vtep 2',
   ],
 ] as const satisfies readonly (readonly [string, readonly TableCommand[], string])[]) {
-  test(`tables: looks up the IPv6 address of ${name}`, (t) => {
+  test(`forwarding tables: looks up the IPv6 address of ${name}`, (t) => {
     const { apply, place } = makeTables();
     apply(NETWORK, ...commands);
     t.equal(place(SIX), expected);
@@ -223,7 +223,7 @@ for (const [name, commands, expected] of [
     'nowhere',
   ],
 ] as const satisfies readonly (readonly [string, readonly TableCommand[], string])[]) {
-  test(`tables: looks up the IPv4 address of ${name}`, (t) => {
+  test(`forwarding tables: looks up the IPv4 address of ${name}`, (t) => {
     const { apply, where } = makeTables();
     apply(NETWORK, ...commands);
     t.equal(where('10.0.1.5'), expected);
@@ -231,7 +231,7 @@ for (const [name, commands, expected] of [
   });
 }
 
-test('tables: an updated network answers pings only at its new gateway', (t) => {
+test('forwarding tables: an updated network answers pings only at its new gateway address', (t) => {
   const { apply, decide, tables, view } = makeTables();
   apply(NETWORK, addPort(1, '10.0.1.5'), { ...NETWORK, gateway: parseIpv4('10.0.1.254') });
   const ping = { protocol: 1, from: '10.0.1.5', toMac: GATEWAY_MAC };
@@ -249,7 +249,7 @@ test('tables: an updated network answers pings only at its new gateway', (t) => 
   t.end();
 });
 
-test('tables: adding and removing a port notifies the listener once each', (t) => {
+test('forwarding tables: adding and removing a switch port notifies the listener once each', (t) => {
   const { apply, tables, decide, served } = makeTables();
   const hostMac = parseMac('02:42:0a:ff:00:02');
   apply(NETWORK, addPort(1, '10.0.1.5'));
@@ -266,7 +266,7 @@ test('tables: adding and removing a port notifies the listener once each', (t) =
   t.end();
 });
 
-test('tables: rejects unknown networks, duplicate port IDs and invalid MACs', (t) => {
+test('forwarding tables: commands with unknown networks, duplicate port IDs or invalid MACs are rejected', (t) => {
   const { apply, served } = makeTables();
   t.throws(() => apply(addPort(1, '10.0.1.5')), /VNI 4096 has a network/);
   t.throws(() => apply(setEndpoint('10.0.1.5', VTEP_B)), /VNI 4096 has a network/);
@@ -280,7 +280,7 @@ test('tables: rejects unknown networks, duplicate port IDs and invalid MACs', (t
   t.end();
 });
 
-test('tables: stores the PMTU of a known VTEP and sends its probes', (t) => {
+test('forwarding tables: a known VTEP gets its PMTU stored and its PMTU probes sent', (t) => {
   const { apply, peers, probed } = makeTables();
   const find = (): number | undefined => peers.find(AddressWords.of(VTEP_B))?.innerMtuBytes;
   apply({ kind: 'setPathMtu', address: VTEP_B, mtuBytes: 1400 });
@@ -294,7 +294,7 @@ test('tables: stores the PMTU of a known VTEP and sends its probes', (t) => {
   t.end();
 });
 
-test('tables: the gauges follow added and removed VTEPs, services and networks', (t) => {
+test('forwarding tables: the reported sizes follow added and removed VTEPs, services and networks', (t) => {
   const { apply, tables, mesh, peers, decide, view } = makeTables();
   const vip = parseIpv4('10.0.1.100');
   const gateway = parseIpv4('10.0.1.1');
@@ -360,7 +360,7 @@ test('tables: the gauges follow added and removed VTEPs, services and networks',
   t.end();
 });
 
-test('tables: counts refused offloads and retries only UDP_SEGMENT', (t) => {
+test('forwarding tables: the status counts offloads that the kernel refused, and only UDP_SEGMENT is retried', (t) => {
   const { tables, apply, peers } = makeTables();
   const offloads = { tcp: true, udp: false };
   const address = parseIpv4('240.255.0.2');
@@ -379,14 +379,14 @@ test('tables: counts refused offloads and retries only UDP_SEGMENT', (t) => {
   t.end();
 });
 
-test('tables: disabling segmentation disables UDP superframes on all ports', (t) => {
+test('forwarding tables: disabling UDP segmentation offload disables UDP superframes on all switch ports', (t) => {
   const { tables, apply } = makeTables(undefined, false);
   apply(NETWORK, addPort(1, '10.0.1.5'));
   t.match(tables.status().offloads, { portsWithoutTcp: 0, portsWithoutUdp: 1 });
   t.end();
 });
 
-test('tables: a peer exists only while it is a member or has endpoints', (t) => {
+test('forwarding tables: a peer is kept only while it is a cluster member or has endpoints', (t) => {
   const vteps = [VTEP_B, VTEP_C];
   const vni = fc.constantFrom(BLUE, 4097);
   const vtep = fc.constantFrom(...vteps);
@@ -432,7 +432,7 @@ test('tables: a peer exists only while it is a member or has endpoints', (t) => 
   t.end();
 });
 
-test('tables: a TAP has one queue per packet thread, or one queue with a single reader', (t) => {
+test('a TAP has one queue per packet thread, or one queue with a single reader', (t) => {
   const places = [0, 1, 2].map((index) => ({ index, count: 3 }));
   const share = (id: number, fds: readonly number[]) =>
     places.map((place) => shareOfPort(id, fds, place));
@@ -456,7 +456,7 @@ test('tables: a TAP has one queue per packet thread, or one queue with a single 
   t.end();
 });
 
-test('tables: only the first packet thread sends probes', (t) => {
+test('only the first packet thread sends PMTU probes', (t) => {
   const probe: TableCommand = {
     kind: 'probe',
     to: VTEP_B,
@@ -473,7 +473,7 @@ test('tables: only the first packet thread sends probes', (t) => {
   t.end();
 });
 
-test('counters: are readable per thread and summed over all threads', (t) => {
+test('data plane counters are readable per thread and summed over all threads', (t) => {
   const memory = makeCounterMemory(3);
   const threads = [0, 1, 2].map((thread) => new Counters(memory, thread));
   for (const [thread, counters] of threads.entries()) {
@@ -487,7 +487,7 @@ test('counters: are readable per thread and summed over all threads', (t) => {
   t.end();
 });
 
-test('counters: each has its own storage, visible to a reader of the shared memory', (t) => {
+test('each data plane counter has its own storage, visible to a reader of the shared memory', (t) => {
   const memory = makeCounterMemory(1);
   const writer = new Counters(memory);
   const reader = new Counters(memory);
@@ -506,7 +506,7 @@ test('counters: each has its own storage, visible to a reader of the shared memo
   t.end();
 });
 
-test('commands start and stop a capture', (t) => {
+test('data plane commands start and stop a packet capture', (t) => {
   const { apply, hooks } = makeTables();
   const filter = { scopes: [BLUE], snaplen: 100 };
   apply({ kind: 'setCapture', id: 1, filter, rings: [makeCaptureRing(64)] });

@@ -147,7 +147,7 @@ test("resolves services, aliases, tasks and containers on the client's network",
   t.end();
 });
 
-test("resolves qualified names only on the client's networks", (t) => {
+test('DNS resolves network-qualified names only for networks that the client is attached to', (t) => {
   const cases: readonly [string, Scope, unknown, QueryShape?][] = [
     ['web.backend', BACKEND, '10.0.1.2'],
     ['web.backend.weft', BACKEND, '10.0.1.2'],
@@ -187,7 +187,7 @@ test("resolves qualified names only on the client's networks", (t) => {
   t.end();
 });
 
-test("resolves names on all of a client's networks and prefers the query's network", (t) => {
+test("DNS resolves names on all of a client's networks and prefers the network that the query came from", (t) => {
   t.equal(ask('web', FRONT, {}, BOTH), '10.0.2.2');
   t.equal(ask('web', BACKEND, {}, BOTH), '10.0.1.2');
   t.equal(ask('store', FRONT, {}, BOTH), '10.0.1.21, 10.0.1.22');
@@ -198,7 +198,7 @@ test("resolves names on all of a client's networks and prefers the query's netwo
   t.end();
 });
 
-test('resolves all services for the host, but only unambiguous endpoint names', (t) => {
+test('DNS queries from the host resolve all services, but only unambiguous endpoint names', (t) => {
   t.equal(ask('web', HOST), '10.0.1.2, 10.0.2.2');
   t.equal(ask('tasks.web', HOST), '10.0.1.11, 10.0.1.12, 10.0.2.11');
   t.equal(ask('lonely', HOST), '10.0.2.42');
@@ -273,7 +273,7 @@ test('answers SRV queries by port name or port number', (t) => {
   t.end();
 });
 
-test('preserves the letter case of the question and shuffles the records', (t) => {
+test('a DNS response preserves the letter case of the question and shuffles the records', (t) => {
   const responder = new Responder(zonesOf(NETWORKS), seeded(3));
   const from: Sender = { scope: BACKEND, address: '10.0.1.9', port: 9_999, transport: 'udp' };
   const first = new Set<string>();
@@ -290,7 +290,7 @@ test('preserves the letter case of the question and shuffles the records', (t) =
   return t.end();
 });
 
-test('limits a response to a random sample of the addresses', (t) => {
+test('a DNS response for a name with many addresses holds a random sample of them', (t) => {
   const count = 3_000;
   const endpoints = Array.from({ length: count }, (_, index) =>
     endpoint(`many.${index}.x`, `10.1.${index >> 8}.${index & 255}`),

@@ -163,7 +163,7 @@ test('omits the OPT record for a client without EDNS', (t) => {
   t.end();
 });
 
-test('accepts only the response that matches the upstream query', (t) => {
+test('the DNS forwarder accepts only the response that matches its upstream query', (t) => {
   const harness = new Harness(UPSTREAMS.slice(0, 1));
   harness.ask('example.com');
   const [send] = harness.sent();
@@ -206,7 +206,7 @@ test('sends one upstream query for clients with the same question', (t) => {
   t.end();
 });
 
-test('caches a response until it expires and decrements its TTL', (t) => {
+test('the DNS forwarder caches a response until it expires and decrements its TTL', (t) => {
   const harness = new Harness(UPSTREAMS.slice(0, 1));
   harness.ask('example.com');
   const [send] = harness.sent();
@@ -247,7 +247,7 @@ test('derives the cache time from the TTL or the SOA record, up to a maximum', (
   t.end();
 });
 
-test('tries the next resolver after a timeout and still accepts a late response', (t) => {
+test('the DNS forwarder tries the next resolver after a timeout and still accepts a late response', (t) => {
   const harness = new Harness();
   harness.ask('first.example'); // This query also probes the second resolver.
   t.same(
@@ -364,7 +364,7 @@ test('serves a stale response while no resolver responds (RFC 8767)', (t) => {
   t.end();
 });
 
-test('tries the next resolver after an error and relays the last error code', (t) => {
+test('the DNS forwarder tries the next resolver after an error and relays the last RCODE', (t) => {
   const harness = new Harness(UPSTREAMS.slice(0, 2));
   harness.ask('example.com');
   for (const send of harness.sent())
@@ -430,7 +430,7 @@ test('retries a truncated response over TCP and truncates it for UDP clients', (
   t.end();
 });
 
-test('limits pending questions in total and per client', (t) => {
+test('the DNS forwarder limits pending queries in total and per client', (t) => {
   const harness = new Harness();
   for (let index = 0; index < QUESTIONS_PER_CLIENT_MAX + 1; index += 1) {
     harness.ask(`${index}.a.example`, 'a', { client: '10.0.1.1' });
@@ -450,7 +450,7 @@ test('limits pending questions in total and per client', (t) => {
   t.end();
 });
 
-test('limits the number of entries and bytes in the cache', (t) => {
+test('the DNS forwarder limits the number of entries and bytes in its cache', (t) => {
   const harness = new Harness(UPSTREAMS.slice(0, 1));
   for (let index = 0; index < 6_000; index += 1) {
     harness.ask(`${index}.example`);
@@ -469,7 +469,7 @@ test('limits the number of entries and bytes in the cache', (t) => {
   t.end();
 });
 
-test('suspends a resolver that forwards queries back to weft', (t) => {
+test('the DNS forwarder suspends an upstream resolver that loops queries back to it', (t) => {
   const harness = new Harness(UPSTREAMS.slice(0, 1));
   for (const name of ['a.example', 'b.example', 'c.example']) {
     harness.ask(name);
@@ -487,7 +487,7 @@ test('suspends a resolver that forwards queries back to weft', (t) => {
   t.end();
 });
 
-test('never throws or relays a malformed message for corrupted upstream responses', (t) => {
+test('the DNS forwarder never throws or relays a malformed message for corrupted upstream responses', (t) => {
   const random = seeded(5);
   const below = (limit: number): number => Math.floor(random.next() * limit);
   for (let turn = 0; turn < 5_000; turn += 1) {

@@ -14,7 +14,7 @@ function withHeader(...bytes: readonly (number | string)[]): Uint8Array {
   return Uint8Array.from([...new Array(HEADER).fill(0), ...rest]);
 }
 
-test('reads valid names and rejects malformed names (RFC 1035)', (t) => {
+test('the DNS parser reads valid names and rejects malformed names (RFC 1035)', (t) => {
   const cases: readonly [string, Uint8Array, number, string | undefined][] = [
     ['the root', withHeader(0), 12, ''],
     ['labels in their case', withHeader(3, 'wEb', 4, 'weft', 0), 12, 'wEb.weft'],
@@ -42,7 +42,7 @@ test('reads valid names and rejects malformed names (RFC 1035)', (t) => {
   t.end();
 });
 
-test('rejects names over 255 bytes and long pointer chains', (t) => {
+test('the DNS parser rejects names over 255 bytes and long chains of compression pointers', (t) => {
   const label = [63, 'a'.repeat(63)];
   const longest = withHeader(...label, ...label, ...label, 61, 'b'.repeat(61), 0);
   t.equal(readName(longest, 12)?.name.length, 253);
@@ -110,7 +110,7 @@ const record: fc.Arbitrary<NewRecord> = fc
   )
   .map(([owner, ttl, rest]) => ({ name: owner, ttl, ...rest }));
 
-test('round-trips questions and records through the writer and the reader', (t) => {
+test('DNS questions and records survive encoding and decoding', (t) => {
   const writer = new MessageWriter();
   const property = fc.property(
     name,
@@ -149,7 +149,7 @@ function sorted(value: unknown): unknown {
   return Object.fromEntries(entries.map(([key, one]) => [key, sorted(one)]));
 }
 
-test('round-trips arbitrary label bytes through the text form', (t) => {
+test('arbitrary bytes in a DNS label survive conversion to text and back', (t) => {
   const property = fc.property(fc.uint8Array({ minLength: 1, maxLength: 63 }), (bytes) => {
     const text = textOf(bytes);
     t.same(splitName(text), [text]);
@@ -160,7 +160,7 @@ test('round-trips arbitrary label bytes through the text form', (t) => {
   t.end();
 });
 
-test('compresses names except the SRV target', (t) => {
+test('the DNS encoder compresses all names except the SRV target', (t) => {
   const writer = new MessageWriter();
   writer.begin(1, 0, MESSAGE_BYTES_MAX);
   writer.question('tasks.web.backend.weft', TYPE.a);
@@ -177,7 +177,7 @@ test('compresses names except the SRV target', (t) => {
   t.end();
 });
 
-test('omits a record entirely if it exceeds the size limit', (t) => {
+test('the DNS encoder omits a record entirely if it would exceed the message size limit', (t) => {
   const writer = new MessageWriter();
   writer.begin(1, 0, 60);
   writer.question('web', TYPE.a);
@@ -199,7 +199,7 @@ test('omits a record entirely if it exceeds the size limit', (t) => {
   t.end();
 });
 
-test('rejects a message that is cut short or has trailing bytes', (t) => {
+test('the DNS parser rejects a message that is cut short or has trailing bytes', (t) => {
   const whole = query('web.backend', { edns: 1232 });
   t.ok(readMessage(whole));
   for (let length = 0; length < whole.length; length += 1) {

@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { hasOnlyStubs, parseResolvConf } from '../../src/dns/resolv-conf.ts';
 import { StreamFrames, streamFrame } from '../../src/dns/stream-frames.ts';
 
-test('reassembles TCP messages from chunks of any size', (t) => {
+test('DNS messages over TCP are reassembled from chunks of any size', (t) => {
   const message = fc.uint8Array({ maxLength: 2_000 });
   const property = fc.property(
     fc.array(message, { maxLength: 6 }),
@@ -25,7 +25,7 @@ test('reassembles TCP messages from chunks of any size', (t) => {
   t.end();
 });
 
-test('reassembles a maximum-size message whose body arrives after its length prefix', (t) => {
+test('a maximum-size DNS message over TCP is reassembled if its body arrives after its length prefix', (t) => {
   const frames = new StreamFrames();
   frames.push(Uint8Array.of(0xff, 0xff, 1));
   t.equal(frames.next(), undefined);

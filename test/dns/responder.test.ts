@@ -41,7 +41,7 @@ function patched(bytes: Uint8Array, patches: Readonly<Record<number, number>>): 
   return copy;
 }
 
-test('drops short messages, responses and UDP queries from reflecting ports', (t) => {
+test('the DNS server drops short messages, responses, and UDP queries from ports used in reflection attacks', (t) => {
   const cases: readonly [string, Uint8Array, Partial<Sender>, string][] = [
     ['too short for a header', query('web').subarray(0, 11), {}, 'short'],
     ['an answer', query('web', { flags: FLAG.response }), {}, 'response'],
@@ -121,7 +121,7 @@ test('includes an OPT record only if the query has EDNS', (t) => {
   t.end();
 });
 
-test("truncates a response to the client's size limit", (t) => {
+test("the DNS server truncates a response to the client's size limit", (t) => {
   const cases: readonly [string, Uint8Array, Sender, number, boolean][] = [
     ['512 without EDNS', query('web'), UDP, 512, true],
     ['512 at least', query('web', { edns: 100 }), UDP, 512, true],
@@ -167,7 +167,7 @@ test('drops additional records that do not fit without setting the TC bit', (t) 
   return t.end();
 });
 
-test('forwards single-label names unless forwardsSingleLabels is off', (t) => {
+test('the DNS server forwards single-label names upstream unless forwardsSingleLabels is off', (t) => {
   t.equal(responder.react(query('printer'), UDP).kind, 'foreign');
   const strict = new Responder(zones, seeded(1));
   strict.forwardsSingleLabels = false;

@@ -67,12 +67,12 @@ const CLIENT = '10.0.1.250';
 
 const responders = new WeakMap<Zones, Responder>();
 
-test('gives the same responses after incremental changes as after a full load', (t) => {
+test('DNS zones give the same responses after incremental changes as after a full load', (t) => {
   fc.assert(fc.property(fc.array(step, { maxLength: 8 }), compare), { numRuns: 60 });
   t.end();
 });
 
-test('resolves networks with equal names regardless of which had the name first', (t) => {
+test('DNS responses for two networks with the same name do not depend on which had the name first', (t) => {
   const subnets = '10.0.1.0/24 fd00::/64';
   const web = service('web', { vips: '10.0.1.2' });
   compare([
@@ -84,7 +84,7 @@ test('resolves networks with equal names regardless of which had the name first'
   t.end();
 });
 
-test("resolves equally named networks to all for the host and to the query's network otherwise", (t) => {
+test("if two networks share a name, DNS returns both networks' VIPs to the host and only the querying network's VIP to a task", (t) => {
   const [one, two] = ['1', '2'].map((digit) => {
     const web = service('web', { vips: `10.0.${digit}.2` });
     return { ...network('blue', `10.0.${digit}.0/24`, [web]), id: `id-${digit}` };
@@ -195,7 +195,7 @@ function slowAddresses(zone: ZoneNetwork | undefined, name: string): readonly st
     .sort();
 }
 
-test('returns NXDOMAIN for PTR queries of addresses that lost their owner', (t) => {
+test('a PTR query returns NXDOMAIN once the address is no longer assigned', (t) => {
   const property = fc.property(fc.array(zone, { minLength: 1, maxLength: 6 }), (list) => {
     const differ = new ZoneDiffer();
     const zones = new Zones();

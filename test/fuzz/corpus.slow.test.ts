@@ -16,7 +16,7 @@ const CORPUS_BYTES_MAX = 1_000_000;
 let corpusBytes = 0;
 
 for (const target of TARGETS) {
-  test(`${target.name} handles its corpus and ${RUNS} mutations with seed ${SEED}`, (t) => {
+  test(`fuzz target ${target.name} handles its corpus and ${RUNS} mutations with seed ${SEED}`, (t) => {
     const corpus = new Corpus(target.name).load();
     t.ok(corpus.size > 0, `the corpus has ${corpus.size} inputs`);
     for (const [name, input] of corpus) {
@@ -29,7 +29,7 @@ for (const target of TARGETS) {
   });
 }
 
-test('the corpus stays below its size limit, and target names are unique', (t) => {
+test('the fuzzing corpus stays below its size limit, and fuzz target names are unique', (t) => {
   t.ok(corpusBytes < CORPUS_BYTES_MAX, `${corpusBytes} bytes`);
   t.equal(new Set(TARGETS.map(({ name }) => name)).size, TARGETS.length, 'names are unique');
   t.end();

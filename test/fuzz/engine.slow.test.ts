@@ -40,7 +40,7 @@ function failureOf(run: () => unknown): FuzzFailure | undefined {
   }
 }
 
-test('coverage guidance finds a bug that blind mutation misses', (t) => {
+test('coverage-guided fuzzing finds a bug that blind mutation misses', (t) => {
   const isOver = (runs: number): boolean => runs >= RUNS;
   const seeds = [bytesOf('seed')];
   const coverage = new Coverage(/engine\.slow\.test\.ts$/);
@@ -82,7 +82,7 @@ test('the fuzzer detects reads and writes outside the input', (t) => {
   t.end();
 });
 
-test('shrinking minimizes a failing input, and distilling drops redundant inputs', (t) => {
+test('the fuzzer minimizes a failing input, and drops redundant inputs from a corpus', (t) => {
   const planted = target((input) => {
     if (textOf(input).includes('bad')) throw new Error('bad');
     return { kind: String(input.length > 4), detail: '' };

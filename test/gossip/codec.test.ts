@@ -116,7 +116,7 @@ test('crc32() has the check value of CRC-32/ISO-HDLC', (t) => {
   t.end();
 });
 
-test('addresses encode to 4 or 16 bytes, and IPv4-mapped addresses decode as IPv4', (t) => {
+test('gossip encodes IP addresses as 4 or 16 bytes, and decodes IPv4-mapped addresses as IPv4', (t) => {
   for (const [text, bytes] of [
     ['127.0.0.1', '7f000001'],
     ['255.255.255.255', 'ffffffff'],
@@ -176,7 +176,7 @@ test('decodePacket() decodes packets captured from serf, and encodePacket() repr
   t.end();
 });
 
-test('decodePacket() returns a reason for each part that it drops', (t) => {
+test('decodePacket() returns a reason for each part of a gossip packet that it drops', (t) => {
   const ack = encodeMessage({ kind: 'ack', sequence: 7 });
   const good: Message = { kind: 'ack', sequence: 7 };
   const nested = (depth: number): Uint8Array => (depth === 0 ? ack : encodePart(nested(depth - 1)));
@@ -308,7 +308,7 @@ test('StreamReader reads a push/pull in chunks of any size', (t) => {
   t.end();
 });
 
-test('StreamReader drops an invalid stream as early as possible', (t) => {
+test('StreamReader rejects an invalid gossip TCP stream as early as possible', (t) => {
   const endless = new Uint8Array(8_000).fill(0x61);
   endless.set(hex('06 83 a54e6f646573 db 00ffffff'));
   for (const [bytes, reason] of [

@@ -50,7 +50,7 @@ function change(sim: GossipSim, value: number): void {
   sim.announce('n0');
 }
 
-test('join() contacts only new seeds that are not members, and seek() also contacts known seeds', async (t) => {
+test('gossip join() contacts only new seed nodes that are not members, and seek() also retries earlier seeds', async (t) => {
   const sim = idleCluster(3);
   const ask = (way: 'join' | 'seek', ...names: string[]): readonly string[] =>
     exchanges(
@@ -69,7 +69,7 @@ test('join() contacts only new seeds that are not members, and seek() also conta
   t.same(ask('seek', 'n9'), ['10.0.0.9'], 'old seeds are evicted');
 });
 
-test('a node that stays alone retries its seeds one full interval after the join', async (t) => {
+test('a node that finds no members retries its seed nodes one full interval after the join attempt', async (t) => {
   const sim = new GossipSim({ seed: 1 });
   const node = sim.add('n0', []);
   sim.run(1_900);
@@ -80,7 +80,7 @@ test('a node that stays alone retries its seeds one full interval after the join
   t.equal(node.packets, 1);
 });
 
-test('few members of a large cluster contact a new seed', async (t) => {
+test('only a few members of a large cluster contact a newly listed seed node', async (t) => {
   const sim = idleCluster(60);
   const joinAll = (...names: string[]): number => {
     const seeds = names.map((name) => sim.peer(name));
@@ -91,7 +91,7 @@ test('few members of a large cluster contact a new seed', async (t) => {
   t.ok(count >= 1 && count <= 8, `${count} exchanges`);
 });
 
-test('an idle node sends a ping, an ack and a summary each second, and sleeps between', async (t) => {
+test('an idle node sends one ping, one ack and one anti-entropy summary per second, and sleeps in between', async (t) => {
   const sim = idleCluster(20);
   const before = sim.packets;
   sim.run(10_000);
@@ -100,14 +100,14 @@ test('an idle node sends a ping, an ack and a summary each second, and sleeps be
   t.ok(Math.max(...sleepsMs) > 800);
 });
 
-test('nonces that are generated in one batch are each used once', async (t) => {
+test('gossip encryption uses each nonce once, although nonces are generated in batches', async (t) => {
   const wire = new Wire({ random: seededRandom(1), cipher: new NodeGossipCipher() });
   wire.setKeys([new Uint8Array(32)], { seal: true, strict: true });
   const packets = Array.from({ length: 200 }, () => wire.sealPacket([Uint8Array.of(8, 1)], false));
   t.equal(new Set(packets.map(String)).size, 200);
 });
 
-test('MachineTime counts a planned idle period in full, but caps a stall', async (t) => {
+test('the gossip clock (MachineTime) counts a planned sleep in full, but only part of an unplanned stall', async (t) => {
   const time = new MachineTime(0, 250);
   t.equal(time.advance(1_000, 1_000), 1_000);
   t.equal(time.advance(60_000, 2_000), 2_250);
@@ -115,14 +115,14 @@ test('MachineTime counts a planned idle period in full, but caps a stall', async
 });
 
 for (const count of [20, 60]) {
-  test(`a change costs each of ${count} members one packet`, async (t) => {
+  test(`an endpoint change costs each of ${count} members one gossip packet`, async (t) => {
     const sim = idleCluster(count);
     t.equal(packetsOfChange(sim, 1), 1);
     t.ok(sim.converged());
   });
 }
 
-test('an owner sends its changes twice for five minutes after a lost ping', async (t) => {
+test('a node sends each change of its endpoints twice for five minutes after a lost ping', async (t) => {
   const sim = lossyCluster(20);
   t.equal(packetsOfChange(sim, 1), 2);
   sim.run(260_000);
@@ -132,7 +132,7 @@ test('an owner sends its changes twice for five minutes after a lost ping', asyn
   t.ok(sim.converged());
 });
 
-test('a member that misses a change receives it after its next summary', async (t) => {
+test('a member that misses an endpoint change receives it in the next anti-entropy round', async (t) => {
   const sim = idleCluster(20);
   changeMissedBy(sim, 'n5');
   t.not(sim.visible('n5'), sim.visible('n0'));
@@ -140,7 +140,7 @@ test('a member that misses a change receives it after its next summary', async (
   t.equal(sim.visible('n5'), sim.visible('n0'));
 });
 
-test('a single summary mismatch causes no extra summaries', async (t) => {
+test('a single mismatch of anti-entropy summaries triggers no extra anti-entropy rounds', async (t) => {
   const sim = idleCluster(20);
   changeMissedBy(sim, 'n5');
   sim.run(2_000);
@@ -150,7 +150,7 @@ test('a single summary mismatch causes no extra summaries', async (t) => {
   t.equal(sim.packets - before, 20 * 3 * 2);
 });
 
-test('a change reaches a member that its owner cannot reach', async (t) => {
+test('an endpoint change reaches a member that the originating node cannot reach directly', async (t) => {
   const sim = idleCluster(20);
   sim.partition((from, to) => from === 'n0' && to === 'n5');
   change(sim, 1);
@@ -158,7 +158,7 @@ test('a change reaches a member that its owner cannot reach', async (t) => {
   t.equal(sim.visible('n5'), sim.visible('n0'));
 });
 
-test('both the retransmission and the next change repair a lost direct broadcast', async (t) => {
+test('a member recovers a lost endpoint change through its retransmission or through the next change', async (t) => {
   const sim = lossyCluster(20);
   for (const [index, makeUp] of [() => sim.run(200), () => change(sim, 9)].entries()) {
     sim.loss = 1;
@@ -170,7 +170,7 @@ test('both the retransmission and the next change repair a lost direct broadcast
   }
 });
 
-test('a change that all members have confirmed is not repeated', async (t) => {
+test('an endpoint change that all members have confirmed is not retransmitted', async (t) => {
   const sim = lossyCluster(20);
   const before = sim.packets;
   change(sim, 1);
@@ -181,7 +181,7 @@ test('a change that all members have confirmed is not repeated', async (t) => {
   t.equal(Math.round((sim.packets - before) / 20), 3 + 3, 'change, request and response');
 });
 
-test('confirming an earlier change does not cancel the retransmission of a later change', async (t) => {
+test('confirming an earlier endpoint change does not cancel the retransmission of a later change', async (t) => {
   const sim = lossyCluster(20);
   change(sim, 1);
   sim.requestConfirmation('n0');

@@ -18,7 +18,7 @@ function versionsOf(nodes: readonly string[]) {
   return versions.map((version) => ({ ...version, isLive: true }));
 }
 
-test('windows cover their range without gaps, and each digest fits one packet', (t) => {
+test('anti-entropy digests cover their range of hash tree leaves without gaps, and each fits one packet', (t) => {
   const nodes = Array.from({ length: 400 }, (_, index) => `node-${index}`);
   const versions = versionsOf(nodes);
   const range = { first: 0, last: TREE_LEAVES };
@@ -52,7 +52,7 @@ test('windows cover their range without gaps, and each digest fits one packet', 
   t.end();
 });
 
-test('packWindows() returns a leaf that does not fit one packet as the rest', (t) => {
+test('packWindows() stops at a hash tree leaf that does not fit one packet, and returns the remaining range', (t) => {
   const [some] = versionsOf(['a']);
   const crowd = Array.from({ length: 40 }, (_, index) => ({
     ...some!,
@@ -81,7 +81,7 @@ const DELTA = {
 const VERSION = { node: 'a', generation: 1, version: 2, isLive: true };
 const WINDOW = { first: 0, last: TREE_LEAVES, versions: [VERSION] };
 
-test('every endpoint message survives an encode and decode round trip', (t) => {
+test('every gossip message about endpoints survives an encode and decode round trip', (t) => {
   const messages: readonly EndpointMessage[] = [
     { kind: 'delta', delta: DELTA },
     { kind: 'repair', delta: { ...DELTA, full: true } },
@@ -114,7 +114,7 @@ test('every endpoint message survives an encode and decode round trip', (t) => {
   t.end();
 });
 
-test('the endpoint decoder distinguishes foreign messages from malformed messages', (t) => {
+test('decodeEndpointMessage() distinguishes gossip messages of other types from malformed messages', (t) => {
   t.equal(decodeEndpointMessage(Uint8Array.of(2, 0x80)), 'foreign');
   t.equal(decodeEndpointMessage(Uint8Array.of(0)), 'foreign');
   t.equal(decodeEndpointMessage(new Uint8Array()), 'foreign');

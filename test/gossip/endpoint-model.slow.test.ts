@@ -264,7 +264,7 @@ const steps = fc.array(fc.tuple(fc.nat(39), fc.nat(3), fc.nat(19), fc.nat(9_999)
   size: 'max',
 });
 
-test('tables match their reported changes and converge despite any message faults', (t) => {
+test('endpoint tables converge despite any gossip message faults, and match the changes that they report', (t) => {
   let checked = 0;
   fc.assert(
     fc.property(steps, (all) => {

@@ -17,7 +17,7 @@ const writes = fc.array(
   { minLength: 1, maxLength: 40 },
 );
 
-test('a copy equals the record after receiving all deltas, in any order and with duplicates', (t) => {
+test('a replica of a node’s endpoint record equals the original after all updates, in any order and with duplicates', (t) => {
   fc.assert(
     fc.property(
       writes,
@@ -53,7 +53,7 @@ test('a copy equals the record after receiving all deltas, in any order and with
   t.end();
 });
 
-test('a full delta, even in parts, updates a copy that predates expired tombstones', (t) => {
+test('a full transfer of an endpoint record, even in parts, updates a replica that missed expired tombstones', (t) => {
   fc.assert(
     fc.property(writes, writes, fc.integer({ min: 150, max: 400 }), (before, after, bytesMax) => {
       const record = new EndpointRecord('n', 1);
@@ -85,7 +85,7 @@ test('a full delta, even in parts, updates a copy that predates expired tombston
   t.end();
 });
 
-test('deltaSince() returns the latest state of each entry changed since any version', (t) => {
+test('deltaSince() returns the latest value of each endpoint entry that changed after a given version', (t) => {
   const keys = fc.integer({ min: 0, max: 40 });
   const changes = fc.array(fc.tuple(keys, fc.option(fc.nat(9))), { minLength: 1, maxLength: 60 });
   fc.assert(
@@ -110,7 +110,7 @@ test('deltaSince() returns the latest state of each entry changed since any vers
   t.end();
 });
 
-test('a record with the maximum number of entries can be updated and fully replaced', (t) => {
+test('an endpoint record with the maximum number of entries can be updated and fully replaced', (t) => {
   const record = new EndpointRecord('n', 1);
   const count = RECORD_ENTRIES_MAX;
   for (let index = 0; index < count; index++) record.write(`old${index}`, content(index), 0);
@@ -131,7 +131,7 @@ test('a record with the maximum number of entries can be updated and fully repla
   t.end();
 });
 
-test('apply() reports whether a delta was applied, stale or beyond a gap', (t) => {
+test('an endpoint record reports whether an update was applied, is stale, or follows a missing update', (t) => {
   const record = new EndpointRecord('n', 1);
   for (let index = 1; index <= 6; index++) record.write(`k${index}`, content(index), 0);
   const part = (since: number, version: number): Delta => {

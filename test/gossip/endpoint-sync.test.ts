@@ -94,7 +94,7 @@ function pull(a: ReturnType<typeof newSync>, b: ReturnType<typeof newSync>): num
   return sizes;
 }
 
-test('a new delta is rebroadcast once, and a known delta is never rebroadcast', (t) => {
+test('a new endpoint update is rebroadcast once, and a known update is never rebroadcast', (t) => {
   const { table, queue, sync, receive } = newSync('o');
   table.setOwner('a', 'live', 0);
   const owner = newTable('a');
@@ -126,7 +126,7 @@ test('a new delta is rebroadcast once, and a known delta is never rebroadcast', 
   t.end();
 });
 
-test('differing summaries lead to digests and repairs until the tables are equal', (t) => {
+test('anti-entropy exchanges digests and repairs until two differing endpoint tables are equal', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   a.table.setOwner('b', 'live', 0);
   b.table.setOwner('a', 'live', 0);
@@ -142,7 +142,7 @@ test('differing summaries lead to digests and repairs until the tables are equal
   t.end();
 });
 
-test('anti-entropy sends a member state when nodes with equal records disagree on that member', (t) => {
+test('anti-entropy sends a member’s state if two nodes have equal endpoints but disagree on whether that member is alive', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) for (const node of ['a', 'b']) table.setOwner(node, 'live', 0);
   compare(a, b);
@@ -158,7 +158,7 @@ test('anti-entropy sends a member state when nodes with equal records disagree o
   t.end();
 });
 
-test('in a large cluster, the hash tree locates a difference in a few packets', (t) => {
+test('in a large cluster, the hash tree locates a difference between endpoint tables in a few packets', (t) => {
   for (const [count, kinds] of [
     [300, ['summary', 'branches', 'digest', 'repair']],
     [8_000, ['summary', 'branches', 'leaves', 'digest', 'digest', 'repair']],
@@ -187,7 +187,7 @@ test('in a large cluster, the hash tree locates a difference in a few packets', 
   t.end();
 });
 
-test('tables with maximum-length node names converge, and every message fits one packet', (t) => {
+test('endpoint tables with maximum-length node names converge, and every message fits one packet', (t) => {
   for (const [count, lacking] of [
     [4_000, 1],
     [4_000, 300],
@@ -218,7 +218,7 @@ test('tables with maximum-length node names converge, and every message fits one
   t.end();
 });
 
-test('a new node pulls the whole table, including a large record, in bounded responses', (t) => {
+test('a new node pulls the whole endpoint table in size-limited responses, even if one node has many endpoints', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) for (const node of ['a', 'b']) table.setOwner(node, 'live', 0);
   const large = new EndpointRecord('large', 1);
@@ -238,7 +238,7 @@ test('a new node pulls the whole table, including a large record, in bounded res
   t.end();
 });
 
-test('a large copy that predates expired tombstones is updated in several pull responses', (t) => {
+test('a large replica of an endpoint record that missed expired tombstones is updated over several pull responses', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) {
     for (const node of ['a', 'b', 'large']) table.setOwner(node, 'live', 0);
@@ -258,7 +258,7 @@ test('a large copy that predates expired tombstones is updated in several pull r
   t.end();
 });
 
-test('a pull ends when it gets no response or makes no progress', (t) => {
+test('a node stops pulling the endpoint table if it gets no response or makes no progress', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   b.sync.pullFrom(PEER, 0);
   b.sync.pullFrom(PEER, 1);
@@ -274,7 +274,7 @@ test('a pull ends when it gets no response or makes no progress', (t) => {
   t.end();
 });
 
-test('two pulls split the range without overlap, and a third peer replaces a silent peer', (t) => {
+test('a node pulls disjoint parts of the endpoint table from two peers, and replaces a silent peer with a third', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   const records = Array.from({ length: 900 }, (_, index) => new EndpointRecord(`n${index}`, 1));
   for (const record of records) {

@@ -13,7 +13,7 @@ import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-re
 import { differingSums, HashTree, leafOf, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
 import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
 
-test('a record is visible while its owner is live', (t) => {
+test('the endpoint table shows a node’s endpoints while that node is a live member', (t) => {
   const a = newTable('a');
   const b = newTable('b');
   a.setLocal('x', 1);
@@ -47,7 +47,7 @@ test('a record is visible while its owner is live', (t) => {
   t.end();
 });
 
-test('a higher generation replaces the record, and a lower generation is stale', (t) => {
+test('a node’s endpoint record is replaced by one with a higher generation number, but not by one with a lower number', (t) => {
   const observer = newTable('o');
   observer.setOwner('a', 'live', 0);
   const first = newTable('a', 1);
@@ -77,7 +77,7 @@ test('a higher generation replaces the record, and a lower generation is stale',
   t.end();
 });
 
-test('a node raises its generation above a newer copy of its own record', (t) => {
+test('a node raises its generation number if it receives a newer copy of its own endpoint record', (t) => {
   const now = newTable('a', 5);
   now.setLocal('x', 1);
   const version = now.ownVersion;
@@ -90,7 +90,7 @@ test('a node raises its generation above a newer copy of its own record', (t) =>
   t.end();
 });
 
-test('collect() discards the records of absent nodes after their retention time', (t) => {
+test('the endpoint table discards the records of absent nodes after their retention time', (t) => {
   const table = newTable('o');
   for (const [node, state] of [
     ['l', 'left'],
@@ -115,7 +115,7 @@ test('collect() discards the records of absent nodes after their retention time'
   t.end();
 });
 
-test('setLocal() refuses an oversized key or value with an error code', (t) => {
+test('the endpoint table refuses an oversized local key or value with an error code', (t) => {
   const table = newTable('a');
   let deep: unknown[] = [];
   for (let index = 0; index < 40; index++) deep = [deep];
@@ -144,7 +144,7 @@ test('setLocal() refuses an oversized key or value with an error code', (t) => {
   t.end();
 });
 
-test('a node limits the size of its own record, so that peers can store it', (t) => {
+test('a node limits the size of its own endpoint record, so that peers can store it', (t) => {
   const table = newTable('a');
   const most = 'x'.repeat(ENDPOINT_VALUE_BYTES_MAX - 2);
   const detail = { code: 'RECORD_TOO_LARGE', bytesMax: RECORD_BYTES_MAX };
@@ -162,7 +162,7 @@ test('a node limits the size of its own record, so that peers can store it', (t)
   t.end();
 });
 
-test('the hash tree finds the leaves in which two tables differ, in any order of changes', (t) => {
+test('the hash tree finds the leaves in which two endpoint tables differ, in any order of changes', (t) => {
   const nodes = fc.uniqueArray(fc.integer({ min: 0, max: 400 }), { maxLength: 60 });
   fc.assert(
     fc.property(nodes, nodes, (mine, theirs) => {

@@ -48,7 +48,7 @@ function validPackets(): Uint8Array[] {
   return [...messages, encodePacket(messages, true), encodePacket(messages, false), ...sent];
 }
 
-test(`${PACKETS} mutated packets cause no exception and keep all tables within bounds`, (t) => {
+test(`${PACKETS} mutated gossip packets cause no exception and keep all tables within their size limits`, (t) => {
   const random = seededRandom(SEED);
   const below = (limit: number): number => Math.floor(random.next() * limit);
   const tuning = { membersMax: MEMBERS_MAX, queueMax: 128 };
@@ -83,7 +83,7 @@ test(`${PACKETS} mutated packets cause no exception and keep all tables within b
   t.end();
 });
 
-test('random bytes are dropped without a response', (t) => {
+test('gossip drops random bytes without a response', (t) => {
   const random = seededRandom(SEED);
   const config = { name: 'self', address: '10.0.0.1', port: 7946, generation: 1 };
   const gossip = new Gossip({ random }, config, 0);

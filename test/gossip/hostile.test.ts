@@ -52,7 +52,7 @@ function newSync(name: string, known: readonly PeerAddress[] = [PEER]) {
   return { table, queue, outbox, sync, sent, requests };
 }
 
-test('a packet from port 0 gets no response, because sending there would throw', (t) => {
+test('a gossip packet from UDP port 0 gets no response, because sending there would throw', (t) => {
   const config = { name: 'self', address: '10.0.0.1', port: 7946, generation: 1 };
   const gossip = new Gossip({ random: seededRandom(1) }, config, 0);
   const ping = encodeMessage({ kind: 'ping', sequence: 1, node: 'self' });
@@ -62,7 +62,7 @@ test('a packet from port 0 gets no response, because sending there would throw',
   t.end();
 });
 
-test('a full record can be updated and fully replaced, but cannot grow', (t) => {
+test('an endpoint record at its size limit can be updated and fully replaced, but cannot grow', (t) => {
   const [owner, copy] = [new EndpointRecord('n', 1), new EndpointRecord('n', 1)];
   for (let key = 0; key < RECORD_ENTRIES_MAX; key++) owner.write(`k${key}`, '1', 0);
   t.equal(copy.apply(owner.deltaSince(0), 0, new Map()), 'applied');
@@ -82,7 +82,7 @@ test('a full record can be updated and fully replaced, but cannot grow', (t) => 
   t.end();
 });
 
-test('a delta with a duplicate key reports the change once', (t) => {
+test('an endpoint update that lists a key twice is reported as one change', (t) => {
   const table = newTable('self');
   table.setOwner('n', 'live', 0);
   const delta: Delta = {
@@ -101,7 +101,7 @@ test('a delta with a duplicate key reports the change once', (t) => {
   t.end();
 });
 
-test('a delta that fits no packet is applied but not queued for rebroadcast', (t) => {
+test('an endpoint update too large for a gossip packet is applied but not rebroadcast', (t) => {
   const { sync, queue, table } = newSync('self');
   table.setOwner('n', 'live', 0);
   const delta: Delta = {
@@ -151,7 +151,7 @@ function floodedBy(payload: Uint8Array, times: number, from = PEER) {
 
 const NOTHING = { first: 0, last: TREE_LEAVES, versions: [] };
 
-test('an empty digest does not make a node build deltas for its whole table', (t) => {
+test('an empty anti-entropy digest does not make a node build updates for its whole endpoint table', (t) => {
   const payload = encodeEndpointPayload({ kind: 'digest', windows: [NOTHING], answer: true });
   const { looked, sent } = floodedBy(payload, 1);
   t.ok(looked < 50, `${looked} records looked at`);
@@ -165,7 +165,7 @@ test('an empty digest does not make a node build deltas for its whole table', (t
   t.end();
 });
 
-test('multi-packet repairs go only to members, and are limited per summary interval', (t) => {
+test('anti-entropy repairs of several packets go only to members, and are rate-limited', (t) => {
   const small = { first: 0, last: 32, versions: [] }; // about 2 records
   const payload = encodeEndpointPayload({ kind: 'digest', windows: [small], answer: true });
   const stranger = { address: '192.0.2.1', port: 53 };
@@ -183,7 +183,7 @@ test('multi-packet repairs go only to members, and are limited per summary inter
   t.end();
 });
 
-test('a node pulls only from members', (t) => {
+test('a node pulls the endpoint table only from cluster members', (t) => {
   const behind = encodeEndpointPayload({ kind: 'behind', first: 0, last: TREE_LEAVES });
   const { sync, requests } = newSync('self');
   for (let host = 0; host < 10; host++) {
@@ -195,7 +195,7 @@ test('a node pulls only from members', (t) => {
   t.end();
 });
 
-test('a pull ends when its responses keep resuming without new data', (t) => {
+test('a node stops pulling the endpoint table from a peer that keeps sending empty pages', (t) => {
   const { sync, requests } = newSync('self');
   sync.pullFrom(PEER, 0);
   let rounds = 0;
@@ -207,7 +207,7 @@ test('a pull ends when its responses keep resuming without new data', (t) => {
   t.end();
 });
 
-test('records of unknown nodes leave room for the records of members', (t) => {
+test('endpoint records of unknown nodes cannot crowd out the records of cluster members', (t) => {
   const tuning = { ...LAN_TUNING, membersMax: 100 };
   const table = new EndpointTable('self', 1, { tuning }, 0);
   const apply = (node: string) => {
@@ -225,7 +225,7 @@ test('records of unknown nodes leave room for the records of members', (t) => {
   t.end();
 });
 
-test('a failed pull frees its slot immediately', (t) => {
+test('after a failed pull of the endpoint table, a pull from another peer can start immediately', (t) => {
   const { sync, requests } = newSync('self');
   for (let host = 1; host <= 3; host++) sync.pullFrom({ ...PEER, address: `10.0.0.${host}` }, 0);
   t.equal(requests.length, 2);
@@ -235,7 +235,7 @@ test('a failed pull frees its slot immediately', (t) => {
   t.end();
 });
 
-test('names of departed nodes are not kept', (t) => {
+test('the endpoint table does not keep the names of nodes that have failed or left', (t) => {
   const table = newTable('self');
   for (let node = 0; node < 10_000; node++) {
     table.setOwner(`n${node}`, 'live', 0);

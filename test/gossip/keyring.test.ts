@@ -90,7 +90,7 @@ test('a keyring refuses invalid key sizes and too many keys', (t) => {
   t.end();
 });
 
-test('every installed key decrypts, and a removed key does not', (t) => {
+test('every key in the gossip keyring decrypts messages, and a removed key does not', (t) => {
   const ring = new Keyring([KEY_1, KEY_2, KEY_3]);
   for (const version of [0, 1] as const) {
     for (const key of [KEY_1, KEY_3]) {
@@ -117,7 +117,7 @@ test('every installed key decrypts, and a removed key does not', (t) => {
   t.end();
 });
 
-test('encryption version 0 pads to whole blocks, and invalid padding is dropped', (t) => {
+test('memberlist encryption version 0 pads to whole blocks, and a message with invalid padding is dropped', (t) => {
   for (let length = 0; length <= 255; length++) {
     const sealed = seal(filled(length, length), EXTRA, {
       cipher,

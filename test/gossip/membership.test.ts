@@ -103,7 +103,7 @@ for (const [known, received, state, event] of [
   });
 }
 
-test('only a valid alive message adds an unknown member', (t) => {
+test('only a valid alive message adds an unknown node to the member list', (t) => {
   const { membership, table, queue } = setUp();
   for (const text of ['suspect 3', 'dead 3', 'left 3', 'alive 0']) {
     membership.apply(updateFrom(text, 'm'), 0);
@@ -117,7 +117,7 @@ test('only a valid alive message adds an unknown member', (t) => {
   t.end();
 });
 
-test('a node refutes a message about itself with a higher incarnation', (t) => {
+test('a node refutes a membership message about itself by raising its incarnation', (t) => {
   for (const [received, incarnation] of [
     ['suspect 1', 2],
     ['suspect 7', 8],
@@ -156,7 +156,7 @@ test('a leaving node is marked as left and refutes nothing', (t) => {
   t.end();
 });
 
-test('another address for a known name is a conflict, unless the member has left', (t) => {
+test('another address for a known member name is a conflict, unless the member has left', (t) => {
   const { membership, table, outbox } = setUp();
   membership.apply(alive('m', 1), 0);
   outbox.drain();
@@ -216,7 +216,7 @@ test('a node that has moved refutes alive messages with its old address', (t) =>
   t.end();
 });
 
-test('a dead member may get another address after deadNodeReclaimMs', (t) => {
+test('a dead member’s name may be reused at another address after deadNodeReclaimMs', (t) => {
   const { membership, outbox } = setUp({ ...LAN_TUNING, deadNodeReclaimMs: 1_000 });
   membership.apply(alive('m', 1), 0);
   membership.apply(updateFrom('dead 1', 'm'), 100);
@@ -228,7 +228,7 @@ test('a dead member may get another address after deadNodeReclaimMs', (t) => {
   t.end();
 });
 
-test('changes are reported, and a silent suspect is declared dead at its deadline and later reaped', (t) => {
+test('membership changes are reported, and a silent suspect is declared dead at its deadline and later removed', (t) => {
   const { membership, outbox, table } = setUp();
   membership.apply(alive('m', 1), 0);
   membership.apply(alive('m', 2, { meta: Uint8Array.of(1) }), 0);
@@ -256,7 +256,7 @@ test('changes are reported, and a silent suspect is declared dead at its deadlin
   t.end();
 });
 
-test('each new confirmation shortens a suspicion and is rebroadcast', (t) => {
+test('each new confirmation of a suspicion shortens its timeout and is rebroadcast', (t) => {
   const { membership, queue, table } = setUp();
   for (const node of 'abcdef') membership.apply(alive(node, 1), 0);
   const suspect = (from: string): void =>
@@ -278,7 +278,7 @@ test('each new confirmation shortens a suspicion and is rebroadcast', (t) => {
   t.end();
 });
 
-test('a suspect is notified every two seconds, and only once if the suspicion is confirmed', (t) => {
+test('a suspected member is sent the suspect message every two seconds, but only once if others confirm the suspicion', (t) => {
   const { membership, sentDirect } = setUp();
   for (const node of 'abcdef') membership.apply(alive(node, 1), 0);
   const suspect = (from: string): void =>
@@ -297,7 +297,7 @@ test('a suspect is notified every two seconds, and only once if the suspicion is
   t.end();
 });
 
-test('a node resends its refutation to an outdated accuser, at most once a second', (t) => {
+test('a node resends its refutation to a member that sends an outdated suspicion, at most once a second', (t) => {
   const { membership, sentDirect, queue } = setUp();
   membership.apply(updateFrom('suspect 1', 'self'), 0); // refuted by incarnation 2
   queue.take(2_000, 2, 99, 255);
@@ -319,7 +319,7 @@ test('a node resends its refutation to an outdated accuser, at most once a secon
   t.end();
 });
 
-test('a push/pull turns dead members into suspects and accepts left members', (t) => {
+test('a push/pull merges members that the peer lists as dead as suspects, and members that left as left', (t) => {
   const { membership, table } = setUp();
   for (const node of 'abc') membership.apply(alive(node, 1), 0);
   const node = (name: string, state: Member['state']) => ({ ...alive(name, 1), state });
@@ -332,7 +332,7 @@ test('a push/pull turns dead members into suspects and accepts left members', (t
   t.end();
 });
 
-test('a dead member that a peer reports as alive is notified so that it can refute', (t) => {
+test('if a peer reports a dead member as alive, that member is sent a suspect message so that it can refute', (t) => {
   const { membership, sentDirect } = setUp();
   membership.apply(alive('m', 3), 0);
   membership.apply(updateFrom('dead 3', 'm'), 0);
@@ -479,7 +479,7 @@ function setUpProber(names: string) {
   };
 }
 
-test('a probe pings directly, then indirectly and over TCP, and then suspects the target', (t) => {
+test('a SWIM probe pings directly, then indirectly and over TCP, and then suspects the target', (t) => {
   const { prober, awareness } = setUpProber('abcde');
   const [ping] = prober.begin(1_000);
   if (ping?.kind !== 'send') throw new Error('No ping');
@@ -505,7 +505,7 @@ test('a probe pings directly, then indirectly and over TCP, and then suspects th
   t.end();
 });
 
-test('a probe notifies a suspect, and skips dead and left members', (t) => {
+test('SWIM probing notifies a suspected member of the suspicion, and skips dead and left members', (t) => {
   const { prober, table } = setUpProber('ab');
   table.put({ ...table.get('a')!, state: 'suspect' });
   table.put({ ...table.get('b')!, state: 'dead' });
@@ -516,7 +516,7 @@ test('a probe notifies a suspect, and skips dead and left members', (t) => {
   t.end();
 });
 
-test('an indirect ping gets an ack, or a nack after the timeout, with its own sequence number', (t) => {
+test('an indirect ping request gets an ack, or a nack after the timeout, with the request’s sequence number', (t) => {
   const { prober } = setUpProber('a');
   const from = { address: '10.0.0.9', port: 9 };
   const target = { address: '10.0.0.97', port: 7946 };
@@ -562,7 +562,7 @@ test('MemberTable probes each member once per round', (t) => {
   t.end();
 });
 
-test('MachineTime never moves backward and caps forward jumps', (t) => {
+test('the gossip clock (MachineTime) never moves backward and caps forward jumps', (t) => {
   const time = new MachineTime(1_000, 250);
   t.equal(time.advance(1_100), 1_100);
   t.equal(time.advance(500), 1_100, 'the clock was set back');

@@ -5,7 +5,7 @@ import { NameIndex } from '../../src/gossip/name-index.ts';
 const names = fc.integer({ min: 0, max: 60 }).map((number) => `node-${number}`);
 const steps = fc.array(fc.record({ add: fc.boolean(), name: names }), { maxLength: 400 });
 
-test('NameIndex gives each name one slot and reuses the slots of removed names', (t) => {
+test('NameIndex gives each name one number and reuses the numbers of removed names', (t) => {
   fc.assert(
     fc.property(steps, (all) => {
       const index = new NameIndex();
@@ -36,7 +36,7 @@ test('NameIndex gives each name one slot and reuses the slots of removed names',
   t.end();
 });
 
-test('a NameIndex clone has the same slots and changes independently', (t) => {
+test('a NameIndex clone maps names to the same numbers and changes independently', (t) => {
   const index = new NameIndex();
   for (const name of ['a', 'b', 'c']) index.add(name);
   const copy = index.clone();

@@ -32,7 +32,7 @@ function seen(sim: GossipSim, owner: string): unknown[] {
   });
 }
 
-test('every node has the change once all have confirmed, even with packet loss', (t) => {
+test('an endpoint change counts as confirmed only when every node has it, even with packet loss', (t) => {
   const run = fc.record({
     seed: fc.integer({ min: 1, max: 10_000 }),
     count: fc.integer({ min: 1, max: 12 }),
@@ -59,7 +59,7 @@ test('every node has the change once all have confirmed, even with packet loss',
   t.end();
 });
 
-test('a hundred nodes confirm a change within 300 ms', (t) => {
+test('a hundred nodes confirm receipt of an endpoint change within 300 ms', (t) => {
   const sim = new GossipSim({ compression: false, seed: 7 });
   sim.addKnown(100, 0);
   sim.get('n3').gossip.table.setLocal('task', 'draining');
@@ -71,7 +71,7 @@ test('a hundred nodes confirm a change within 300 ms', (t) => {
   t.end();
 });
 
-test('a confirmation request can cover the records of other nodes', (t) => {
+test('a node can ask all members to confirm receipt of other nodes’ endpoint changes', (t) => {
   const sim = cluster(30, { seed: 3 });
   // The change of n1 reaches n0 but not yet every node.
   sim.get('n1').gossip.table.setLocal('task', 'active');
@@ -89,7 +89,7 @@ test('a confirmation request can cover the records of other nodes', (t) => {
   t.end();
 });
 
-test('a request waits for a silent member until it is declared dead or the request times out', (t) => {
+test('confirmation of an endpoint change waits for a silent member until it is declared dead or a timeout expires', (t) => {
   const sim = cluster(10, { seed: 5 });
   sim.kill('n4');
   const id = sim.requestConfirmation('n0');
@@ -105,7 +105,7 @@ test('a request waits for a silent member until it is declared dead or the reque
   t.end();
 });
 
-test('a lost confirmation request is resent', (t) => {
+test('a lost request to confirm an endpoint change is resent', (t) => {
   const sim = cluster(3, { seed: 9 });
   sim.block('n1', 2_000);
   const id = sim.requestConfirmation('n0');

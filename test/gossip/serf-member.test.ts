@@ -92,7 +92,7 @@ function eventsOf(effects: readonly Effect[]): GossipEvent[] {
   return effects.flatMap((effect) => (effect.kind === 'event' ? [effect.event] : []));
 }
 
-test('endpoint messages go only to weft nodes, and serf intents go to all members', (t) => {
+test('endpoint messages go only to weft nodes, and serf join and leave intents go to all members', (t) => {
   const { gossip } = startNode({ weft: true, serf: true });
   const effects: Effect[] = [];
   for (let second = 0; second < 30; second++) {
@@ -145,7 +145,7 @@ test('a node with only weft peers leaves immediately', (t) => {
   t.end();
 });
 
-test('a node announces its join once, when the first seed responds', (t) => {
+test('a node announces its join once, when the first seed node responds', (t) => {
   const { gossip } = startNode({});
   const isJoin = (effect: Effect): effect is PushPullEffect => effect.kind === 'pushPull';
   const [first, second] = gossip.join([WEFT, SERF], 0).filter(isJoin);
@@ -167,7 +167,7 @@ test('a node announces its join once, when the first seed responds', (t) => {
   t.end();
 });
 
-test('a state that lists this node as left is refuted', (t) => {
+test('a node refutes a serf push/pull state that lists the node as left', (t) => {
   const { gossip, merge } = startNode({ serf: true });
   const effects = merge({ time: 50, left: ['self'], statusTimes: new Map([['self', 20]]) }, 100);
   effects.push(...run(gossip, 100, 3_000));
@@ -205,7 +205,7 @@ test('a claim to the name of a member is reported as a conflict, and the member 
   t.end();
 });
 
-test('a malformed or foreign user state is counted, and the members are still merged', (t) => {
+test('a push/pull with malformed or non-serf user state is counted, and its members are still merged', (t) => {
   const { gossip } = startNode({});
   const nodes = [pushed('serf', SERF, SERF_META)];
   for (const userState of [Uint8Array.of(2, 0xc1), Uint8Array.of(0x57, 5), new Uint8Array()]) {
@@ -216,7 +216,7 @@ test('a malformed or foreign user state is counted, and the members are still me
   t.end();
 });
 
-test('an intent about a non-member is rebroadcast again after five minutes', (t) => {
+test('a repeated serf intent about a non-member is rebroadcast again after five minutes', (t) => {
   const { gossip } = startNode({ serf: true });
   const intent = Uint8Array.of(8, ...encodeIntent({ kind: 'join', node: 'stranger', time: 7 }));
   const rebroadcastsAt = (nowMs: number): boolean => {

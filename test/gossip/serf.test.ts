@@ -203,7 +203,7 @@ const nodeName = fc
   .filter((name) => name !== '__proto__');
 const time = fc.oneof(fc.nat({ max: 3 }), fc.maxSafeNat(), fc.constant(LAMPORT_TIME_MAX));
 
-test('any user state survives a round trip, and @msgpack/msgpack can decode it', (t) => {
+test('any serf push/pull user state survives a round trip, and @msgpack/msgpack can decode it', (t) => {
   const states: fc.Arbitrary<UserState> = fc.record({
     serf: fc.record({
       time,
@@ -250,7 +250,7 @@ test('a Lamport clock stays ahead of all witnessed times and saturates at its ma
   t.end();
 });
 
-test('RecentMessages admits each message as new at most once', (t) => {
+test('RecentMessages reports each serf message as new at most once', (t) => {
   const nearby = fc.nat({ max: 700 });
   const inputs = fc.array(fc.tuple(nearby, fc.nat({ max: 3 })), { maxLength: 200 });
   fc.assert(
@@ -329,7 +329,7 @@ function setUp(states: Record<string, MemberState>, membersMax = 8) {
   return { delegate, members, counts, left, receiveIntent, change, queued, broadcasts, state };
 }
 
-test('an intent about a member is rebroadcast only if it is newer than the known intent', (t) => {
+test('a serf intent about a member is rebroadcast only if it is newer than the known intent', (t) => {
   const { receiveIntent, broadcasts, state } = setUp({ a: 'alive' });
   receiveIntent('join', 'a', 3);
   t.same(broadcasts(), [{ kind: 'join', node: 'a', time: 3 }]);
@@ -349,7 +349,7 @@ test('an intent about a member is rebroadcast only if it is newer than the known
   t.end();
 });
 
-test('a leave intent about this node is refuted unless the node is leaving', (t) => {
+test('a node refutes a serf leave intent about itself unless it is leaving', (t) => {
   const { delegate, receiveIntent, broadcasts, state } = setUp({ a: 'alive' });
   receiveIntent('leave', 'self', 40);
   const [refutation] = broadcasts();
@@ -391,7 +391,7 @@ for (const { before, change, after } of [
   { before: 'leave', change: 'left', after: [] },
 ] as const) {
   const outcome = after.length > 0 ? 'is marked as left' : 'keeps its state';
-  test(`a member that has ${change} after a ${before} intent ${outcome}`, (t) => {
+  test(`a member that has ${change} after a serf ${before} intent ${outcome}`, (t) => {
     const { receiveIntent, left, change: happen } = setUp({ a: 'alive' });
     receiveIntent('leave', 'a', 5);
     if (before === 'join') receiveIntent('join', 'a', 6);
@@ -418,7 +418,7 @@ test('a force-leave marks a failed member as left, and no longer applies after i
   t.end();
 });
 
-test('merging a state advances each Lamport clock to the next time of the peer', (t) => {
+test('merging a serf push/pull state advances each Lamport clock to the peer’s value', (t) => {
   const { delegate, state } = setUp({});
   const remote = { time: 30, eventTime: 40, queryTime: 50, left: [], statusTimes: new Map() };
   delegate.merge(remote, 0);
@@ -429,7 +429,7 @@ test('merging a state advances each Lamport clock to the next time of the peer',
   t.end();
 });
 
-test('intents about non-members are kept until they join, are bounded, and expire', (t) => {
+test('serf intents about non-members are kept until those nodes join, are limited in number, and expire', (t) => {
   const { delegate, members, receiveIntent, left, change, broadcasts, counts, state } = setUp(
     {},
     2,
@@ -459,7 +459,7 @@ test('intents about non-members are kept until they join, are bounded, and expir
   t.end();
 });
 
-test('events and queries are rebroadcast once, unchanged, and get no response', (t) => {
+test('serf events and queries are rebroadcast once, unchanged, and get no response', (t) => {
   const { delegate, broadcasts, counts, state } = setUp({ a: 'alive' });
   const event = hex(vectors.messages.event);
   const query = hex(vectors.messages.query);

@@ -84,7 +84,7 @@ test('all nodes declare a killed node dead within seconds and hide its endpoints
   t.end();
 });
 
-test('a node that restarts with a higher generation has only its new endpoints', (t) => {
+test('after a node restarts with a higher generation number, peers see only its new endpoints', (t) => {
   for (const [offset, downMs] of [
     [20, 500], // before the failure is detected
     [21, 12_000],
@@ -105,7 +105,7 @@ test('a node that restarts with a higher generation has only its new endpoints',
   t.end();
 });
 
-test('peers reconnect to a restarted node that has no seeds', (t) => {
+test('peers reconnect to a restarted node that knows no seed nodes', (t) => {
   const seed = SEED + 25;
   const sim = cluster(5, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
@@ -117,7 +117,7 @@ test('peers reconnect to a restarted node that has no seeds', (t) => {
   t.end();
 });
 
-test('a suspect that refutes is never declared dead', (t) => {
+test('a suspected member that refutes the suspicion is never declared dead', (t) => {
   const seed = SEED + 30;
   const sim = cluster(10, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);
@@ -139,7 +139,7 @@ test('a suspect that refutes is never declared dead', (t) => {
   t.end();
 });
 
-test('after a partition heals, all members return and the tables converge', (t) => {
+test('after a network partition heals, all members return and their endpoint tables converge', (t) => {
   const half = (name: string): number => Number(name.slice(1)) % 2;
   for (const [offset, cutMs, loss] of [
     [40, 20_000, 0],
@@ -196,7 +196,7 @@ test('a node that leaves is reported as left, not failed, and gets a leaveFinish
   t.end();
 });
 
-test('a node joins as soon as its only seed starts', (t) => {
+test('a node joins as soon as its only seed node starts', (t) => {
   const seed = SEED + 60;
   const sim = new GossipSim({ seed });
   sim.add('n1', ['n0']);
@@ -207,7 +207,7 @@ test('a node joins as soon as its only seed starts', (t) => {
   t.end();
 });
 
-test('total UDP loss does not fail a member that responds over TCP', (t) => {
+test('a member that loses all UDP packets is not declared dead while it responds over TCP', (t) => {
   const seed = SEED + 70;
   const sim = cluster(3, { seed });
   sim.runUntil(() => sim.converged(), LIMIT_MS);

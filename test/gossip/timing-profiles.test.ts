@@ -65,7 +65,7 @@ for (const [name, tuning, expected] of [
   ['wan', WAN_TUNING, WAN],
   ['local', LOCAL_TUNING, LOCAL],
 ] as const) {
-  test(`the ${name} profile matches the values of memberlist`, (t) => {
+  test(`the ${name} gossip timing profile matches the values of memberlist`, (t) => {
     t.same(memberlist(tuning), expected);
     t.equal(PROFILE_TUNINGS[name], tuning);
     t.doesNotThrow(() => checkTuning(tuning));

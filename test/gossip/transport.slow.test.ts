@@ -113,7 +113,7 @@ test('three nodes on real sockets join, share endpoints, and detect a failure an
   t.notOk(Object.keys(a.transport.counters()).some((name) => name.includes('malformed')));
 });
 
-test('garbage over UDP and TCP is counted, and the node keeps working', async (t) => {
+test('garbage sent to the gossip port over UDP and TCP is counted, and the node keeps working', async (t) => {
   const node = await startNode(t, 'a', { tuning: { ...FAST, streamTimeoutMs: 200 } });
   const udp = createSocket('udp4');
   t.teardown(() => udp.close());
@@ -171,7 +171,7 @@ test('garbage over UDP and TCP is counted, and the node keeps working', async (t
   });
 });
 
-test('a TCP ping gets an ack, and a port in use causes a descriptive error', async (t) => {
+test('a gossip ping over TCP gets an ack, and binding a port in use causes a descriptive error', async (t) => {
   const node = await startNode(t, 'a', { compression: false });
   const socket = connect({ host: HOST, port: node.port });
   socket.write(
@@ -201,7 +201,7 @@ test('a TCP ping gets an ack, and a port in use causes a descriptive error', asy
   });
 });
 
-test('Gossip refuses an invalid node configuration or seed', (t) => {
+test('Gossip refuses an invalid node configuration or seed address', (t) => {
   const config = { name: 'a', address: HOST, port: 1, generation: 1 };
   for (const change of [
     { name: '' },
@@ -227,7 +227,7 @@ const KEY_B = new Uint8Array(24).fill(2);
 const KEY_C = new Uint8Array(32).fill(3);
 const STRICT = { seal: true, strict: true };
 
-test('encryption, compression and labels work on real sockets, and wrong keys or labels are refused', async (t) => {
+test('gossip encryption, compression and memberlist labels work on real sockets, and wrong keys or labels are refused', async (t) => {
   const label = 'blue';
   const started: Awaited<ReturnType<typeof startNode>>[] = [];
   for (const [name, change, keys] of [
@@ -270,7 +270,7 @@ test('encryption, compression and labels work on real sockets, and wrong keys or
   );
 });
 
-test('a running cluster enables encryption and rotates keys without losing messages', async (t) => {
+test('a running cluster enables gossip encryption and rotates keys without losing messages', async (t) => {
   const [a, b, c] = [await startNode(t, 'a'), await startNode(t, 'b'), await startNode(t, 'c')];
   const all = [a, b, c];
   const [old, fresh] = [KEY_B, KEY_C];
@@ -316,7 +316,7 @@ test('a running cluster enables encryption and rotates keys without losing messa
   }
 });
 
-test('a user message over TCP is handled like a user message over UDP', async (t) => {
+test('a memberlist user message over TCP is handled like one over UDP', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')];
   a.transport.join([b.peer]);
   await a.waitFor(isChange('joined', 'b'));

@@ -147,7 +147,7 @@ test('captured serf and memberlist push/pulls are decoded and re-encoded byte fo
   t.end();
 });
 
-test('a label precedes packets and stream requests, as in memberlist', (t) => {
+test('the cluster label is prepended to gossip packets and TCP requests, as in memberlist', (t) => {
   // These cases come from memberlist's label_test.go.
   t.same(labelHeader(''), hex(''));
   t.same(labelHeader('foo'), Uint8Array.of(244, 3, ...ascii('foo')));
@@ -214,7 +214,7 @@ const forms = fc.record({
   checksum: fc.boolean(),
 });
 
-test('only a Wire with the same label and keys decodes packets and streams', (t) => {
+test('gossip packets and streams can be decoded only with the sender’s memberlist label and encryption keys', (t) => {
   fc.assert(
     fc.property(
       forms,
@@ -262,7 +262,7 @@ test('only a Wire with the same label and keys decodes packets and streams', (t)
   t.end();
 });
 
-test('Wire decodes every packet format that memberlist accepts', (t) => {
+test('the gossip decoder (Wire) reads every packet format that memberlist accepts', (t) => {
   const ack: Message = { kind: 'ack', sequence: 1 };
   const user: Message = { kind: 'user', payload: new Uint8Array(300) };
   const [a, u] = [encodeMessage(ack), encodeMessage(user)];
@@ -307,7 +307,7 @@ test('Wire decodes every packet format that memberlist accepts', (t) => {
   t.end();
 });
 
-test('the decompressed size of packets and streams is bounded', (t) => {
+test('the decompressed size of gossip packets and streams is limited', (t) => {
   const zeros = (length: number): Uint8Array =>
     encodeMessage({ kind: 'user', payload: new Uint8Array(length - 1) });
   const limit = PACKET_DECOMPRESSED_BYTES_MAX;
@@ -334,7 +334,7 @@ test('the decompressed size of packets and streams is bounded', (t) => {
   t.end();
 });
 
-test('an invalid stream is dropped early, with an error response where memberlist sends one', (t) => {
+test('an invalid gossip TCP stream is dropped early, with an error response where memberlist sends one', (t) => {
   const plain = makeWire({ compression: false });
   const keyed = makeWire({ compression: false }, [KEYS[0]]);
   const lenient = makeWire({ compression: false }, [KEYS[0]], { seal: true, strict: false });
@@ -421,7 +421,7 @@ test('an invalid stream is dropped early, with an error response where memberlis
   t.end();
 });
 
-test('a member listed without a port (protocol 1) gets the port of this node', (t) => {
+test('a member listed without a port (memberlist protocol 1) is assumed to use this node’s gossip port', (t) => {
   const wire = makeWire({ defaultPort: 7_946, compression: false });
   const fields = { Addr: hex('0a000001'), Incarnation: 1, Meta: null, Vsn: null };
   const struct = (type: number, value: MsgpackInput): Uint8Array => {
@@ -455,7 +455,7 @@ test('a member listed without a port (protocol 1) gets the port of this node', (
   t.end();
 });
 
-test('versionConflict() gives the same results as memberlist', (t) => {
+test('versionConflict() judges protocol version compatibility as memberlist does', (t) => {
   type Range = readonly [min: number, max: number, current: number];
   const node = (
     versions: readonly number[],
@@ -520,7 +520,7 @@ test('versionConflict() gives the same results as memberlist', (t) => {
   t.end();
 });
 
-test('packets stay within their size with the longest label and encryption, and broadcasts still fit', (t) => {
+test('gossip packets stay within the size limit with the longest label and encryption, and broadcasts still fit', (t) => {
   const tuning = { packetBytesMax: 1_400 };
   // Use a separate generator, because the property tests above consume a varying amount of the
   // shared generator. About one seed in ten, including 1, makes `a` declare a member dead before

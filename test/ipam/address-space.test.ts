@@ -127,7 +127,7 @@ for (const [name, networks, options, expected] of [
   });
 }
 
-test('allocateSubnet() refuses an overlapping subnet and names the holder', async (t) => {
+test('allocateSubnet() refuses an overlapping subnet and names the user of the existing subnet', async (t) => {
   const { space } = subnetsOf(['net1']);
   const hostRoutes = [route('192.168.0.0/16'), route('fd00:1::/56')];
   for (const [subnet, expected] of [
@@ -238,7 +238,7 @@ const operations = fc.array(
   { maxLength: 60 },
 );
 
-test('any sequence of operations keeps subnets and VNIs unique, and finds a free subnet if one exists', async (t) => {
+test('any sequence of allocations and releases keeps subnets and VNIs unique, and finds a free subnet if one exists', async (t) => {
   const pools = [
     { base: '10.9.0.0/24', subnetPrefix: 27 },
     { base: '10.8.0.0/26', subnetPrefix: 28 },
@@ -284,7 +284,7 @@ test('any sequence of operations keeps subnets and VNIs unique, and finds a free
   t.pass('the allocator matches the brute-force search');
 });
 
-test('any sequence of IPv6 allocations matches a brute-force search', async (t) => {
+test('any sequence of IPv6 subnet allocations matches a brute-force search', async (t) => {
   const pools = [{ base: 'fd12::/61', subnetPrefix: 64 }];
   const hostRoutes = [route('fd12:0:0:2::5/128')];
   const blocks = [0, 1, 2, 3, 4, 5, 6, 7].map((index) =>

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { lowerBound, nextFree } from '../../src/ipam/next-fit.ts';
 
-test('nextFree() matches a linear search', async (t) => {
+test('nextFree() finds the same free number as a linear search', async (t) => {
   const numbers = fc.uniqueArray(fc.nat(12), { maxLength: 13 });
   fc.assert(
     fc.property(numbers, numbers, fc.nat(12), fc.nat(12), fc.nat(14), (taken, not, a, b, from) => {

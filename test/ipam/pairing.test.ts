@@ -39,7 +39,7 @@ function pairsOf(pool: PoolState, count: number): { address: string; address6?: 
   return pairs;
 }
 
-test('an endpoint of a dual-stack network has one host number in both families', async (t) => {
+test('an endpoint of a dual-stack network has the same host number in its IPv4 and IPv6 address', async (t) => {
   const pool = createPool({ subnet: '10.1.2.0/24', ipv6: { subnet: 'FD00:1:0::/64' } });
   t.same(pool.ipv6, { subnet: 'fd00:1::/64', gateway: 'fd00:1::1', ipRange: 'fd00:1::/64' });
   t.same(pairsOf(pool, 2), [
@@ -57,7 +57,7 @@ test('an endpoint of a dual-stack network has one host number in both families',
   );
 });
 
-test('a reserved IPv6 address also reserves its paired IPv4 address', async (t) => {
+test('reserving an IPv6 address also reserves the IPv4 address with the same host number', async (t) => {
   const pool = createPool({
     subnet: '10.1.2.0/28',
     gateway: '10.1.2.14',
@@ -76,7 +76,7 @@ test('a reserved IPv6 address also reserves its paired IPv4 address', async (t) 
   t.equal(given[0]?.address6, 'fd00:1::1', 'the first address is free if it is not the gateway');
 });
 
-test('an IPv6 range moves the endpoint addresses but not the gateway', async (t) => {
+test('an IPv6 allocation range applies to endpoint addresses but not to the gateway', async (t) => {
   const pool = createPool({
     subnet: '10.1.2.0/24',
     ipv6: { subnet: 'fd00:1::/64', ipRange: 'fd00:1::ab:0/112' },
@@ -115,7 +115,7 @@ for (const [name, config, expected] of [
     { name: 'b', reason: 'auxiliary address "a" has it' },
   ],
 ] as const satisfies readonly (readonly [string, Partial<Ipv6Config>, object])[]) {
-  test(`createPool() refuses an IPv6 configuration: ${name}`, async (t) => {
+  test(`createPool() refuses an invalid IPv6 configuration: ${name}`, async (t) => {
     const ipv6 = { subnet: 'fd00:1::/64', ...config };
     t.match(
       refusal(() => createPool({ subnet: '10.1.2.0/24', ipv6 })),
@@ -149,7 +149,7 @@ const configs: fc.Arbitrary<PoolConfig> = fc
     };
   });
 
-test('no sequence of operations allocates a duplicate or reserved IPv6 address', async (t) => {
+test('no sequence of address pool operations allocates a duplicate or reserved IPv6 address', async (t) => {
   const steps = fc.array(fc.record({ release: fc.boolean(), holder: fc.nat(5) }), {
     maxLength: 60,
   });
@@ -190,7 +190,7 @@ test('no sequence of operations allocates a duplicate or reserved IPv6 address',
   t.pass('each address has one holder');
 });
 
-test('pairedIpv4() reverses the pairing, and returns undefined for unpaired addresses', async (t) => {
+test('pairedIpv4() returns the IPv4 address that is allocated with an IPv6 address, or undefined if there is none', async (t) => {
   const subnet = parseCidr('10.1.0.0/16');
   const { pairing } = createPairing({ subnet: 'fd00:1::/64' }, subnet);
   fc.assert(

@@ -113,7 +113,7 @@ for (const [name, config, expected] of [
   ['aux: broadcast', { auxAddresses: { a: '10.0.1.255' } }, { code: 'AUX_ADDRESS_INVALID' }],
   ['aux: text', { auxAddresses: { a: '10.0.1.09' } }, { code: 'AUX_ADDRESS_INVALID' }],
 ] as const satisfies readonly (readonly [string, Partial<PoolConfig>, object])[]) {
-  test(`createPool() refuses a configuration: ${name}`, async (t) => {
+  test(`createPool() refuses an invalid configuration: ${name}`, async (t) => {
     t.match(
       refusal(() => createPool({ subnet: '10.0.1.0/24', ...config })),
       expected,
@@ -159,7 +159,7 @@ test('releaseAddress() refuses a free or reserved address', async (t) => {
   t.throws(() => releaseAddress(pool, 'web'), RangeError);
 });
 
-test('releaseHolder() releases all addresses of a holder, but no reserved address', async (t) => {
+test('releaseHolder() releases all addresses allocated to one owner, but no reserved address', async (t) => {
   let pool = createPool({ subnet: '10.0.1.0/24', auxAddresses: { web: '10.0.1.7' } });
   for (const holder of ['web', 'db', 'web']) {
     pool = allocateAddress(pool, { holder, kind: 'task' }).pool;
@@ -195,7 +195,7 @@ test('released addresses are reused last, oldest release first', async (t) => {
   t.same(asked.pool.recentlyReleased, [], 'a requested address is reused immediately');
 });
 
-test('a released address stays unused for RECENTLY_RELEASED_MAX releases', async (t) => {
+test('a pool remembers only the last RECENTLY_RELEASED_MAX released addresses to delay their reuse', async (t) => {
   let { pool } = take(createPool({ subnet: '10.0.0.0/16' }), 1_000, 'task');
   pool = releaseAddress(pool, '10.0.0.5');
   for (let i = 0; i < RECENTLY_RELEASED_MAX - 1; i += 1)
@@ -318,7 +318,7 @@ function applyStep(pool: PoolState, oracle: Oracle, step: Step): PoolState {
   return given.pool;
 }
 
-test('any sequence of operations allocates every free address once, and no reserved address', async (t) => {
+test('after any sequence of operations, a pool allocates every free address once, and no reserved address', async (t) => {
   fc.assert(
     fc.property(configs, steps, (config, sequence) => {
       let pool = createPool(config);
@@ -340,7 +340,7 @@ test('any sequence of operations allocates every free address once, and no reser
   t.pass('the pool and the oracle agree');
 });
 
-test('a pool behaves the same after a JSON round trip', async (t) => {
+test('an address pool behaves the same after a JSON round trip', async (t) => {
   fc.assert(
     fc.property(configs, steps, steps, (config, before, after) => {
       const oracle = new Oracle(config, createPool(config).gateway);
@@ -358,7 +358,7 @@ test('a pool behaves the same after a JSON round trip', async (t) => {
   t.pass('no state lives outside of the document');
 });
 
-test('a /16 pool handles ten thousand holders with turnover', async (t) => {
+test('a /16 pool holds addresses for 10,000 tasks and stays consistent while 1,000 tasks are replaced', async (t) => {
   const { pool, addresses } = take(createPool({ subnet: '10.20.0.0/16' }), 10_000, 'task');
   t.equal(new Set(addresses).size, 10_000);
   t.equal(pool.allocations.length, 10_001);
@@ -379,7 +379,7 @@ test('a /16 pool handles ten thousand holders with turnover', async (t) => {
   );
 });
 
-test('an address pair can be requested by its IPv4 address, its IPv6 address, or both', async (t) => {
+test('a dual-stack allocation can be requested by its IPv4 address, its IPv6 address, or both', async (t) => {
   const pool = createPool({
     subnet: '10.7.0.0/24',
     ipv6: { subnet: 'fd00:7::/64', ipRange: 'fd00:7:0:0:1::/80' },

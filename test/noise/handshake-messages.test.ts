@@ -14,7 +14,7 @@ import {
   tai64n,
 } from '../../src/noise/handshake-messages.ts';
 
-test('messages have the same sizes as in WireGuard', (t) => {
+test('Noise protocol messages have the same sizes as in WireGuard', (t) => {
   t.same([INITIATION_BYTES, RESPONSE_BYTES, COOKIE_REPLY_BYTES], [148, 92, 64]);
   t.equal(DATA_OVERHEAD_BYTES, 32);
   t.end();
@@ -39,7 +39,7 @@ test('handshake messages survive an encode and decode round trip', (t) => {
   t.end();
 });
 
-test('decodeHandshake() requires a known type and its exact size', (t) => {
+test('decodeHandshake() requires a known message type and the exact size of that type', (t) => {
   for (const [type, size] of [
     [1, INITIATION_BYTES],
     [2, RESPONSE_BYTES],

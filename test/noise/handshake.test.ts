@@ -72,7 +72,7 @@ for (const vector of vectors) {
   });
 }
 
-test('the Noise vectors come from two independent implementations', (t) => {
+test('the Noise test vectors come from two independent implementations', (t) => {
   t.equal(new Set(vectors.map(({ source }) => source.split('/')[3])).size, 2);
   t.end();
 });
@@ -112,13 +112,13 @@ test('a corrupted handshake message 2 is refused, and the real message is still 
   t.end();
 });
 
-test('a handshake fails if the prologues differ', (t) => {
+test('a Noise handshake fails if the peers use different prologues', (t) => {
   const { bob, initiator } = exchange(['01', '02']);
   t.equal(ResponderHandshake.read(bob, initiator.message), undefined);
   t.end();
 });
 
-test('low-order public keys are refused', (t) => {
+test('a Noise handshake refuses low-order X25519 public keys', (t) => {
   const { alice, bob, initiator } = exchange();
   const payload = new Uint8Array();
   for (const low of [new Uint8Array(32), Uint8Array.of(1, ...new Uint8Array(31))]) {

@@ -37,7 +37,7 @@ test('the replay window covers at least 2048 messages', (t) => {
   t.end();
 });
 
-test('a fixed sequence of counters is accepted or refused as in RFC 6479', (t) => {
+test('the replay window accepts or refuses a fixed sequence of message counters as in RFC 6479', (t) => {
   const accept = makeWindow();
   const steps: readonly (readonly [bigint, boolean])[] = [
     [0n, true],

@@ -35,7 +35,7 @@ const sentTo = (node: SimNode, type: number): Uint8Array[] =>
   );
 const kinds = (node: SimNode): string => node.log.map((effect) => effect.kind).join(' ');
 
-test('one round trip establishes a session that both peers use', (t) => {
+test('one handshake round trip establishes an encryption session that both peers use', (t) => {
   const [sim, a, b] = pair();
   t.notOk(sim.send(a, b), 'nothing is sent without a session');
   sim.deliver();
@@ -54,7 +54,7 @@ test('one round trip establishes a session that both peers use', (t) => {
   t.end();
 });
 
-test('a responder sends no data until the initiator has confirmed the session', (t) => {
+test('a handshake responder sends no data until the initiator has confirmed the session', (t) => {
   const [sim, a, b] = pair();
   sim.loses = (_, __, bytes) => bytes[0] === 4;
   sim.send(a, b);
@@ -103,7 +103,7 @@ test('a handshake times out after 90 s, and new data starts another handshake', 
   t.end();
 });
 
-test('at most one initiation is sent in five seconds, however much data waits', (t) => {
+test('at most one handshake initiation is sent in five seconds, however much data waits', (t) => {
   const [sim, a, b] = pair();
   sim.loses = () => true;
   for (let step = 0; step < 400; step += 1) {
@@ -114,7 +114,7 @@ test('at most one initiation is sent in five seconds, however much data waits', 
   t.end();
 });
 
-test('simultaneous initiations produce one session without delay', (t) => {
+test('simultaneous handshake initiations by both peers produce one session without delay', (t) => {
   for (const seed of [1, 2, 3, 4]) {
     const [sim, a, b] = pair(seed);
     sim.send(a, b);
@@ -128,7 +128,7 @@ test('simultaneous initiations produce one session without delay', (t) => {
   t.end();
 });
 
-test('the initiator rekeys after 120 s without losing messages', (t) => {
+test('the handshake initiator rekeys after 120 s without losing messages', (t) => {
   const [sim, a, b] = connected();
   const first = [...a.sessions.keys()];
   let lost = 0;
@@ -147,7 +147,7 @@ test('the initiator rekeys after 120 s without losing messages', (t) => {
   t.end();
 });
 
-test('the initiator also rekeys when only the responder sends', (t) => {
+test('the handshake initiator rekeys even if only the responder sends data', (t) => {
   const [sim, a, b] = connected();
   let lost = 0;
   sim.run(400, () => {
@@ -171,7 +171,7 @@ test('either peer rekeys after sending 2^60 messages', (t) => {
   t.end();
 });
 
-test('a session stops sending and receiving after 180 s', (t) => {
+test('an encryption session stops sending and receiving after 180 s', (t) => {
   const [sim, a, b] = connected();
   sim.loses = (_, __, bytes) => bytes[0] !== 4; // data passes, handshakes do not
   sim.run(178, () => sim.send(a, b));
@@ -208,7 +208,7 @@ test('a node starts a new handshake after 15 s of sending without a response', (
   t.end();
 });
 
-test('a replayed initiation is refused, even from another address', (t) => {
+test('a replayed handshake initiation is refused, even from another address', (t) => {
   const [sim, a, b] = connected();
   const [initiation] = sentTo(a, MESSAGE_INITIATION);
   const before = b.sessions.size;
@@ -220,7 +220,7 @@ test('a replayed initiation is refused, even from another address', (t) => {
   t.end();
 });
 
-test('initiations stay valid when the clock of the sender stops or is set back', (t) => {
+test('handshake initiations stay valid when the clock of the sender stops or is set back', (t) => {
   const sim = new NoiseSim(2);
   const [, b] = sim.nodes as [SimNode, SimNode];
   let nowMs = 0;
@@ -253,7 +253,7 @@ test('initiations stay valid when the clock of the sender stops or is set back',
   t.end();
 });
 
-test('a removed peer is refused and loses its sessions immediately', (t) => {
+test('a removed peer is refused and loses its encryption sessions immediately', (t) => {
   const [sim, a, b] = connected();
   sim.introduce(b, []);
   t.same([b.sessions.size, b.sending.size], [0, 0]);
@@ -293,7 +293,7 @@ test('authenticated messages update the address of a roaming peer, and forged me
   t.end();
 });
 
-test('an initiation updates the address of the peer only after the session is confirmed', (t) => {
+test('a handshake initiation updates the address of the peer only after the session is confirmed', (t) => {
   const [sim, a, b] = connected();
   sim.advance(6_000);
   const before = b.channels.status()[0]?.endpoint;
@@ -312,7 +312,7 @@ test('an initiation updates the address of the peer only after the session is co
   t.end();
 });
 
-test('a new peer address from the manager ends the session, and the next handshake uses that address', (t) => {
+test('a new peer address from the manager ends the encryption session, and the next handshake uses that address', (t) => {
   const [sim, a, b] = connected();
   a.endpoint = { address: 0x0a00_0063, port: 4789 };
   const before = b.log.length;
@@ -326,7 +326,7 @@ test('a new peer address from the manager ends the session, and the next handsha
   t.end();
 });
 
-test('a key of the wrong size is refused', (t) => {
+test('a peer’s public key of the wrong size is refused', (t) => {
   const [, a, b] = pair();
   t.throws(
     () => a.channels.setPeers([{ ...b.spec, publicKey: new Uint8Array(31) }]),
@@ -347,7 +347,7 @@ function overload(sim: NoiseSim, b: SimNode): void {
   sim.deliver();
 }
 
-test('under load, a sender gets a session only after proving its address with a cookie', (t) => {
+test('under load, a handshake completes only after the initiator proves its address with a cookie', (t) => {
   const sim = new NoiseSim(3);
   const [a, b, stranger] = sim.nodes as [SimNode, SimNode, SimNode];
   overload(sim, b);
@@ -391,7 +391,7 @@ test('under load, handshakes are rate-limited per source address', (t) => {
   t.end();
 });
 
-test('a message from a sender that does not know the public key fails the mac1 check', (t) => {
+test('a handshake message fails the WireGuard mac1 check if its sender lacks the receiver’s public key', (t) => {
   const [sim, , b] = pair();
   sim.perform(b, b.channels.receive({ address: 1, port: 2 }, new Uint8Array(INITIATION_BYTES)));
   const zeros = encodeInitiation(1, new Uint8Array(108));
@@ -400,7 +400,7 @@ test('a message from a sender that does not know the public key fails the mac1 c
   t.end();
 });
 
-test('a hundred thousand corrupted messages neither throw nor change a session', (t) => {
+test('100,000 corrupted messages cause no exception and do not change an encryption session', (t) => {
   const [sim, a, b] = connected();
   sim.run(121, () => sim.send(a, b));
   const originals = [a, b].flatMap((node) =>

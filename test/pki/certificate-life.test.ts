@@ -61,7 +61,7 @@ test('a certificate is renewed after 50 to 80 % of its lifetime, counted from is
   t.end();
 });
 
-test('a host with a fast clock renews at most every 5 minutes', (t) => {
+test('a host whose clock runs ahead renews its certificate at most every 5 minutes', (t) => {
   const requestedAtMs = NOW_MS + 55 * MINUTE_MS; // Only this host's clock is fast.
   const validity = validityFrom(NOW_MS, HOUR_MS);
   t.ok(renewalAtMs(validity, MOST) < requestedAtMs);
@@ -69,7 +69,7 @@ test('a host with a fast clock renews at most every 5 minutes', (t) => {
   t.end();
 });
 
-test('renewal retries back off exponentially, with a cap based on the lifetime', (t) => {
+test('certificate renewal retries back off exponentially, with a cap based on the certificate’s lifetime', (t) => {
   const waits = (lifeMs: number, random: Random) =>
     [1, 2, 3, 4, 8, 12, 5_000].map(
       (failures) => renewalRetryMs(failures, validityFrom(NOW_MS, lifeMs), random) / 1_000,

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { dnsNamesOf, identityOf } from '../../src/pki/node-identity.ts';
 
-test('identityOf() requires exactly one valid O, OU and CN', (t) => {
+test('identityOf() requires exactly one valid O, OU and CN in a certificate’s subject', (t) => {
   const sound = { O: 'cluster1', OU: 'swarm-worker', CN: 'node1' };
   const identity = { clusterId: 'cluster1', role: 'worker', nodeId: 'node1' };
   t.same(identityOf(sound), identity);

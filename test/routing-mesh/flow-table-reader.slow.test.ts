@@ -102,8 +102,8 @@ async function readWhileChanged(
   t.ok(seen.size >= 2_000, 'the reader saw many different flows');
 }
 
-test('a reader sees only complete entries from a writer that takes locks', (t) =>
+test('a flow table reader sees only complete entries from a writer thread that takes locks', (t) =>
   readWhileChanged(t, 'first', isWholeFlow));
 
-test('a reader never sees a torn key from a writer that takes no locks', (t) =>
+test('a flow table reader never sees a half-written flow key from a writer thread that takes no locks', (t) =>
   readWhileChanged(t, 'alone', isOneFlow));

@@ -267,7 +267,7 @@ function makeReleasingTable(capacity: number): FlowTable {
 
 // A single set lets the model predict every eviction. Many sets exercise hashing and page release.
 for (const capacity of [FLOW_WAYS, 512]) {
-  test(`a flow table of ${capacity} slots behaves like the Map model`, (t) => {
+  test(`a flow table of ${capacity} slots behaves like a reference model built on Map`, (t) => {
     fc.assert(
       fc.property(commands, (list) => {
         const table = makeReleasingTable(capacity);
@@ -296,7 +296,7 @@ for (const [name, quietS, isThere] of [
   ['fragments', 30, true],
   ['fragments', 31, false],
 ] as const) {
-  test(`a flow in ${name} ${isThere ? 'survives' : 'does not survive'} ${quietS} idle seconds`, (t) => {
+  test(`a flow in state ${name} ${isThere ? 'survives' : 'does not survive'} ${quietS} idle seconds`, (t) => {
     for (const how of ['find', 'sweep']) {
       const table = makeTable(64);
       const slot = table.insert(keyOf(1), ACTION_RETURN, NO_SLOT);
@@ -310,7 +310,7 @@ for (const [name, quietS, isThere] of [
   });
 }
 
-test('nextUsed() finds every used slot, and no other', (t) => {
+test('nextUsed() finds every used flow table slot, and no free slot', (t) => {
   const table = makeTable(64);
   fc.assert(
     fc.property(fc.uniqueArray(fc.nat(40)), (numbers) => {
@@ -419,7 +419,7 @@ function leftBehind(): { memory: Uint8Array; slots: number[] } {
   return { memory, slots: [forward, reverse, back] };
 }
 
-test('adopts an existing flow table with its flows and its original hash key', (t) => {
+test('a flow table opened on existing memory keeps the flows and the original hash key', (t) => {
   const { memory, slots } = leftBehind();
   const table = new FlowTable({ memory, capacity: 64, hashKey: new Uint8Array(8) });
   table.now = toTicks(START_MS + 1000);
@@ -436,7 +436,7 @@ test('adopts an existing flow table with its flows and its original hash key', (
   t.end();
 });
 
-test('reinitializes memory with another magic, version or capacity', (t) => {
+test('a flow table reinitializes memory that has another magic number, version or capacity', (t) => {
   for (const damage of [0, 4, 8]) {
     const { memory } = leftBehind();
     memory[damage]! ^= 0xff;
@@ -448,7 +448,7 @@ test('reinitializes memory with another magic, version or capacity', (t) => {
   t.end();
 });
 
-test('a flow table adopted from corrupted memory remains usable', (t) => {
+test('a flow table opened on corrupted memory remains usable', (t) => {
   const { memory } = leftBehind();
   const damage = fc.array(
     fc.tuple(fc.integer({ min: 64, max: memory.length - 1 }), fc.nat({ max: 255 })),
@@ -481,7 +481,7 @@ test('a flow table adopted from corrupted memory remains usable', (t) => {
   t.end();
 });
 
-test('adopting a table drops both entries of a pair if one is corrupt', (t) => {
+test('reopening a flow table drops both directions of a flow if one entry is corrupt', (t) => {
   for (const which of [0, 1]) {
     for (const damage of ['no tag', 'no pair', 'a return flow']) {
       const { memory, slots } = leftBehind();
@@ -502,7 +502,7 @@ test('adopting a table drops both entries of a pair if one is corrupt', (t) => {
   t.end();
 });
 
-test('traffic in one direction keeps both entries of a flow alive', (t) => {
+test('traffic in one direction keeps both directions of a flow from expiring', (t) => {
   const table = makeTable(64);
   const reverse = table.insert(keyOf(1), ACTION_REVERSE, NO_SLOT);
   const forward = table.insert(keyOf(3), ACTION_FORWARD, reverse);

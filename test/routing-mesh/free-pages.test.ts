@@ -47,7 +47,7 @@ class World {
   }
 }
 
-test('releases a page once after two consecutive scans find it empty', (t) => {
+test('a flow table memory page is released once, after two consecutive scans find it empty', (t) => {
   const world = new World(4 * SLOTS_PER_PAGE, PAGE);
   const slot = 2 * SLOTS_PER_PAGE + 5; // This slot is on page 3; page 0 holds no entries.
   world.used.add(slot);
@@ -77,7 +77,7 @@ for (const [entriesAt, capacity, expected] of [
   [2048, SLOTS_PER_PAGE, []],
   [2048, 8, []],
 ] as const) {
-  test(`releases pages [${expected}] for ${capacity} entries starting at byte ${entriesAt}`, (t) => {
+  test(`an empty flow table releases memory pages [${expected}] for ${capacity} entries starting at byte ${entriesAt}`, (t) => {
     const world = new World(capacity, entriesAt);
     world.scan();
     t.same(world.scan(), expected);
@@ -85,7 +85,7 @@ for (const [entriesAt, capacity, expected] of [
   });
 }
 
-test('successive partial scans release every empty page', (t) => {
+test('successive partial scans of the flow table release every empty memory page', (t) => {
   const world = new World(40 * SLOTS_PER_PAGE, 2048);
   for (let round = 0; round < 2; round++) {
     for (let first = 0; first < world.capacity; first += 80) world.pages.scan(first, 80);
@@ -95,7 +95,7 @@ test('successive partial scans release every empty page', (t) => {
   t.end();
 });
 
-test('releases a long run of pages in several lock holds', (t) => {
+test('a long range of empty flow table pages is released in several steps, unlocking in between', (t) => {
   const world = new World(600 * SLOTS_PER_PAGE, 0);
   let locks = 0;
   world.beforeLock = () => {
@@ -107,7 +107,7 @@ test('releases a long run of pages in several lock holds', (t) => {
   t.end();
 });
 
-test('keeps a page if another thread adds a flow just before the release', (t) => {
+test('a flow table memory page is kept if another thread adds a flow just before its release', (t) => {
   const world = new World(SLOTS_PER_PAGE, 0);
   world.scan();
   world.beforeLock = () => world.used.add(7);

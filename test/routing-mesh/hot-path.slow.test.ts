@@ -179,7 +179,7 @@ const KINDS = {
 const CALLS = 10_000;
 
 for (const sharing of ['alone', 'first'] as const) {
-  test(`the mesh allocates nothing per packet with sharing mode ${sharing}`, (t) => {
+  test(`the routing mesh allocates no memory per packet with flow table sharing mode ${sharing}`, (t) => {
     const mesh = makeMesh(4096, sharing);
     for (const [name, spec] of Object.entries(CASES)) {
       const { round, verdict } = looper(mesh, spec);
@@ -202,7 +202,7 @@ function makeRandom(seed: number): (below: number) => number {
   };
 }
 
-test('the mesh stays within its buffers for 100,000 mutated packets', (t) => {
+test('the routing mesh stays within its buffers for 100,000 mutated packets', (t) => {
   const random = makeRandom(0x5eed);
   const mesh = makeMesh(256);
   const seeds = Object.values(CASES).map((spec) => ({

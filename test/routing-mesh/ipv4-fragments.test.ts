@@ -83,7 +83,7 @@ test('fragments of any datagram fit the MTU, have valid checksums and reassemble
   t.end();
 });
 
-test('a fragment can be fragmented again', (t) => {
+test('an IPv4 fragment can be fragmented again', (t) => {
   const view = datagram(4000);
   const coarse = cut(view, 1500);
   t.equal(coarse.length, 3);
@@ -97,7 +97,7 @@ test('a fragment can be fragmented again', (t) => {
   t.end();
 });
 
-test('only options with the copied flag appear in every fragment', (t) => {
+test('only IPv4 options with the copied flag appear in every fragment', (t) => {
   const timestamp = [0x44, 4, 5, 0]; // RFC 781: not copied
   const looseRoute = [0x83, 7, 4, 10, 0, 0, 9]; // copied
   const list = [...timestamp, ...looseRoute, 0];
@@ -118,7 +118,7 @@ for (const [name, list] of [
   ['a length beyond the header', [0x44, 9, 1, 1]],
   ['no room for a length', [1, 1, 1, 0x44]],
 ] as const) {
-  test(`an option with ${name} stops option processing`, (t) => {
+  test(`fragmentation stops processing IPv4 options at an option with ${name}`, (t) => {
     const view = datagram(100, { ipOptions: 1 });
     new Uint8Array(view.buffer).set(list, 34);
     for (const bytes of cut(view, 96)) t.same([...bytes.slice(34, 38)], list);
@@ -134,7 +134,7 @@ for (const [ipOptions, mtu, expected] of [
   [10, 60, 0],
   [10, 68, 8],
 ] as const) {
-  test(`a header of ${20 + 4 * ipOptions} bytes leaves ${expected} payload bytes at MTU ${mtu}`, (t) => {
+  test(`an IPv4 header of ${20 + 4 * ipOptions} bytes leaves ${expected} payload bytes per fragment at MTU ${mtu}`, (t) => {
     t.equal(fragmentPayloadBytes(parsed(datagram(10, { ipOptions })), mtu), expected);
     t.end();
   });

@@ -127,7 +127,7 @@ test('the flow table’s size stays constant under a steady rate of short flows'
   t.end();
 });
 
-test('connections that are never closed eventually expire', (t) => {
+test('connections that are never closed eventually expire from the flow table', (t) => {
   const clients = new Clients();
   for (let flow = 0; flow < 1_000; flow += 1) {
     const client = clients.client();
@@ -144,7 +144,7 @@ test('connections that are never closed eventually expire', (t) => {
   t.end();
 });
 
-test('tracks a fragmented datagram until its timeout', (t) => {
+test('the routing mesh tracks a fragmented datagram until its timeout', (t) => {
   const clients = new Clients();
   const datagram = (identification: number, rest: Partial<PacketSpec>): PacketSpec => ({
     from: '10.1.1.1:5000',

@@ -68,7 +68,7 @@ function murmur3(bytes: Uint8Array): number {
   return (hash ^ (hash >>> 16)) >>> 0;
 }
 
-test('pickHash() is MurmurHash3 of three little-endian words for IPv4 and nine for IPv6', (t) => {
+test('pickHash() is MurmurHash3 of three little-endian 32-bit words for IPv4 flows and nine for IPv6 flows', (t) => {
   // Verify the oracle itself against the reference hash of "test" with seed 0.
   t.equal(murmur3(new TextEncoder().encode('test')), 0xba6bd213);
   const word = fc.integer({ min: 0, max: 0xffff_ffff });
@@ -92,7 +92,7 @@ test('hashString() gives distinct hashes for different seeds and strings', (t) =
   t.end();
 });
 
-test('a hundred equal backends differ by one slot at most', (t) => {
+test('the Maglev table shares of 100 equally weighted backends differ by one slot at most', (t) => {
   const slots = slotsPerBackend(build(equals(100)), 100);
   t.ok(Math.max(...slots) - Math.min(...slots) <= 1);
   t.equal(
@@ -102,7 +102,7 @@ test('a hundred equal backends differ by one slot at most', (t) => {
   t.end();
 });
 
-test('removing one of ten backends moves few slots of the remaining backends', (t) => {
+test('removing one of ten backends moves few Maglev table slots of the remaining backends', (t) => {
   const before = equals(10);
   const full = build(before);
   for (const [gone, { id }] of before.entries()) {
@@ -118,7 +118,7 @@ test('removing one of ten backends moves few slots of the remaining backends', (
   t.end();
 });
 
-test('slots are in proportion to weights, and every slot has an owner', (t) => {
+test('backends get Maglev table slots in proportion to their weights, and no slot is empty', (t) => {
   const weights = fc.array(fc.integer({ min: 0, max: 20 }), { minLength: 1, maxLength: 12 });
   fc.assert(
     fc.property(weights, (list) => {
@@ -166,7 +166,7 @@ test('the Maglev table is independent of the order of the backends', (t) => {
   t.end();
 });
 
-test('flows to a TCP port go to backends that listen there, if one does', (t) => {
+test('flows to a TCP port go to backends that listen on that port, if any backend does', (t) => {
   const backends = equals(5).map(({ id, weight }, index) => ({
     id,
     weight,
@@ -200,7 +200,7 @@ test('flows to a TCP port go to backends that listen there, if one does', (t) =>
   t.end();
 });
 
-test('successive attempts visit every eligible backend once', (t) => {
+test('successive connection attempts of a flow try every eligible backend once', (t) => {
   const backends = equals(7).map(({ id, weight }, index) => ({
     id,
     weight,
@@ -229,7 +229,7 @@ for (const [what, change, message] of [
   ],
   ['an infinite weight', { weight: Number.POSITIVE_INFINITY }, /the weight Infinity/],
 ] as const) {
-  test(`a service refuses ${what}`, (t) => {
+  test(`a load-balanced service refuses ${what}`, (t) => {
     const good = { id: 'a', address: 1, scope: 1, weight: 1, state: 'active' as const };
     const backends = [
       { ...good, ...change },
@@ -241,7 +241,7 @@ for (const [what, change, message] of [
   });
 }
 
-test('a service refuses a gateway of another family', (t) => {
+test('a load-balanced service refuses a gateway whose IP family differs from the VIP’s', (t) => {
   const spec = { scope: 1, vip: parseIp('fd00::fe'), gateway: parseIp('10.0.0.1'), backends: [] };
   const message =
     /the gateway of service fd00::fe .* address 10\.0\.0\.1: expected an IPv6 address/;
@@ -249,7 +249,7 @@ test('a service refuses a gateway of another family', (t) => {
   t.end();
 });
 
-test('a reused table picks the backends that a new table picks', (t) => {
+test('a Maglev table reused after a service update picks the same backends as a new table', (t) => {
   const backend = fc.record({
     id: fc.constantFrom('a', 'b', 'c'),
     weight: fc.constantFrom(0, 1, 1, 1, 2),

@@ -109,7 +109,7 @@ type Parts = ReturnType<typeof partsOf>;
 
 function eachFamily(name: string, body: (t: Test, parts: Parts) => void): void {
   for (const family of [4, 6] as const) {
-    test(`${name}, over IPv${family}`, (t) => body(t, partsOf(family)));
+    test(`routing mesh: ${name}, over IPv${family}`, (t) => body(t, partsOf(family)));
   }
 }
 
@@ -985,7 +985,7 @@ eachFamily('frames that are not IP pass', (t, { make, service }) => {
   t.end();
 });
 
-test('IPv4 and IPv6 flows coexist, and a return flow’s VTEP may be of the other family', (t) => {
+test('IPv4 and IPv6 flows coexist, and replies may return through a VTEP of the other IP family', (t) => {
   const [ipv4, ipv6] = [partsOf(4), partsOf(6)];
   const node = ipv4.make([ipv4.service(), ipv6.service()]);
   const origin = new VtepOrigin();

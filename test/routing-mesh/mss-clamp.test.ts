@@ -49,7 +49,7 @@ for (const [name, before, after] of [
     t.end();
   });
 
-  test(`clampMss() keeps a partial checksum with the MSS option placed ${name}`, (t) => {
+  test(`clampMss() leaves a partial checksum unchanged with the MSS option placed ${name}`, (t) => {
     const view = syn(before, { partial: true });
     t.equal(clampMss(view, parsed(view), 1230, true), true);
     t.same(options(view), after);

@@ -133,7 +133,7 @@ test('rewritePacket() keeps a UDP checksum of 0, which means "no checksum"', (t)
   t.end();
 });
 
-test('rewritePacket() sends a UDP sum of zero as all ones', (t) => {
+test('rewritePacket() writes a computed UDP checksum of zero as 0xffff', (t) => {
   for (const ends of [
     { from: '10.0.0.1:1', to: '10.0.0.2:2' },
     { from: '[fd00::1]:1', to: '[fd00::2]:2' },
@@ -150,7 +150,7 @@ test('rewritePacket() sends a UDP sum of zero as all ones', (t) => {
   t.end();
 });
 
-test('rewritePacket() changes ports and transport checksum of a first fragment only', (t) => {
+test('rewritePacket() changes the ports and transport checksum only in a datagram’s first fragment', (t) => {
   const bytes = fc.uint8Array({ minLength: 24, maxLength: 64 });
   fc.assert(
     fc.property(change, bytes, ({ before, to }, data) => {
@@ -243,7 +243,7 @@ for (const [what, change, quotedBytes] of [
   ['of a protocol without flows', { at: 6, value: 47 }, 48],
   ['of ICMPv4', { at: 6, value: PROTO_ICMP }, 48],
 ] as const) {
-  test(`readQuotedPacket() refuses an IPv6 quote ${what}`, (t) => {
+  test(`readQuotedPacket() refuses an ICMPv6 error with a quote ${what}`, (t) => {
     const original = frame({ from: '[fd00::1]:1', to: '[fd00::2]:2' });
     const payload = new Uint8Array(original.buffer.slice(14, 14 + quotedBytes));
     if (change !== undefined) payload[change.at] = change.value;
@@ -259,7 +259,7 @@ for (const [what, change, quotedBytes] of [
   });
 }
 
-test('readQuotedPacket() refuses an IPv6 quote of a later fragment', (t) => {
+test('readQuotedPacket() refuses an ICMPv6 error that quotes a non-first fragment', (t) => {
   const ends = { from: '[fd00::1]:1', to: '[fd00::2]:2', payload: new Uint8Array(16) };
   for (const [fragmentOffset, expected] of [
     [0, true],
@@ -283,7 +283,7 @@ for (const [what, change, quotedBytes] of [
   ['of a later fragment', { at: 7, value: 1 }, 28],
   ['of a protocol without flows', { at: 9, value: 47 }, 28],
 ] as const) {
-  test(`readQuotedPacket() refuses a quote ${what}`, (t) => {
+  test(`readQuotedPacket() refuses an ICMP error with a quote ${what}`, (t) => {
     const payload = new Uint8Array(
       frame({ from: '10.0.0.1:1', to: '10.0.0.2:2' }).buffer.slice(14, 14 + quotedBytes),
     );

@@ -43,7 +43,7 @@ async function fight(
   return results;
 }
 
-test('threads that share a small flow table see no torn flows and count each flow once', async (t) => {
+test('threads that share a small flow table see no half-written flows and count each flow once', async (t) => {
   const how = { capacity: 64, rounds: 30_000, flows: 400, ownFlows: 0 };
   for (const ticksPerRound of [0, 100]) {
     for (const { found, made, removed, torn } of await fight(t, { ...how, ticksPerRound })) {
@@ -61,7 +61,7 @@ test('each thread finds its own flows while other threads add and remove flows',
   }
 });
 
-test('a further thread cannot join a flow table before the first has initialized it', (t) => {
+test('a second thread cannot use a shared flow table before the first thread has initialized it', (t) => {
   const options = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
   t.throws(() => new FlowTable({ ...options, sharing: 'further' }), /Cannot join a flow table/);
   new FlowTable({ ...options, sharing: 'first' });
@@ -69,7 +69,7 @@ test('a further thread cannot join a flow table before the first has initialized
   t.end();
 });
 
-test('adopting a flow table resets the locks of a killed process', (t) => {
+test('reopening a flow table resets the locks that a killed process left', (t) => {
   const options = { memory: new Uint8Array(flowTableBytes(64)), capacity: 64, hashKey: HASH_KEY };
   const killed = new FlowTable({ ...options, sharing: 'first' });
   killed.lock();
@@ -81,7 +81,7 @@ test('adopting a flow table resets the locks of a killed process', (t) => {
   t.end();
 });
 
-test('FlowLock: a write changes only the version of the opened set', (t) => {
+test('a flow table write changes only the seqlock version of the hash bucket being written', (t) => {
   const words = new Int32Array(16);
   const place = { words, lock: 0, versions: 4, stride: 2 };
   const writer = new FlowLock({ ...place, isShared: true });

@@ -63,7 +63,7 @@ test('writeTooBig() quotes the addresses and ports of the original packet', (t) 
   t.end();
 });
 
-test('writeTooBig() quotes a short packet whole', (t) => {
+test('writeTooBig() quotes a short packet in full in the ICMP error', (t) => {
   for (const length of [0, 1, 100, 519, 520, 521]) {
     const view = frame({
       from: '10.0.0.5:1',
@@ -86,13 +86,13 @@ for (const [name, spec] of [
   ['an ICMP error', { protocol: PROTO_ICMP, icmpType: 3 }],
   ['an ICMP redirect', { protocol: PROTO_ICMP, icmpType: 5 }],
 ] as const) {
-  test(`writeTooBig() does not answer ${name}`, (t) => {
+  test(`writeTooBig() writes no ICMP error for ${name}`, (t) => {
     t.equal(answer4({ ...spec, payload: new Uint8Array(1400) }, 1230).byteLength, 0);
     t.end();
   });
 }
 
-test('writeTooBig() answers a ping and a first fragment', (t) => {
+test('writeTooBig() writes an ICMP error for a ping and for a first fragment', (t) => {
   for (const spec of [{ protocol: PROTO_ICMP, icmpType: 8 }, { moreFragments: true }]) {
     const reply = answer4({ ...spec, payload: new Uint8Array(1400) }, 1230);
     t.same(wrongChecksums(reply), []);
@@ -101,7 +101,7 @@ test('writeTooBig() answers a ping and a first fragment', (t) => {
   t.end();
 });
 
-test('writeTooBig() does not answer a non-IP frame', (t) => {
+test('writeTooBig() writes no ICMP error for a non-IP frame', (t) => {
   const view = new DataView(new ArrayBuffer(60));
   view.setUint16(12, 0x0806);
   t.equal(answer(view, parsed(view), GATEWAY, 1230).byteLength, 0);
@@ -122,7 +122,7 @@ for (const [payloadBytes, mtu, reportedMtu, quoted] of [
   [1191, 1280, 1280, 1231],
   [30, 1280, 1280, 70],
 ] as const) {
-  test(`writeTooBig() answers ${payloadBytes} bytes over IPv6 that must fit ${mtu}`, (t) => {
+  test(`writeTooBig() writes an ICMPv6 error for ${payloadBytes} payload bytes at MTU ${mtu}`, (t) => {
     const [view, packet] = packet6(PROTO_UDP, payloadBytes);
     const reply = answer(view, packet, GATEWAY6, mtu);
     const bytes = new Uint8Array(reply.buffer);
@@ -143,7 +143,7 @@ for (const [payloadBytes, mtu, reportedMtu, quoted] of [
   });
 }
 
-test('writeTooBig() never answers an ICMPv6 error', (t) => {
+test('writeTooBig() never writes an ICMPv6 error in response to another ICMPv6 error', (t) => {
   for (const [type, isAnswered] of [
     [1, false],
     [2, false],

@@ -58,7 +58,7 @@ for (const [name, at, hex] of [
   });
 }
 
-test('isArpRequest() refuses every truncation', (t) => {
+test('isArpRequest() refuses an ARP request truncated at any length', (t) => {
   const { view } = placed(REQUEST);
   for (let length = 0; length < ARP_FRAME_BYTES; length++) {
     if (isArpRequest(view, START, length)) t.fail(`${length} bytes are no request`);
@@ -66,7 +66,7 @@ test('isArpRequest() refuses every truncation', (t) => {
   t.end();
 });
 
-test('answerArp() writes the reply and changes no other bytes', (t) => {
+test('answerArp() turns an ARP request into its reply and changes no other bytes', (t) => {
   const { bytes, view } = placed(REQUEST);
   answerArp(view, START, macWords(parseMac('02:42:0a:00:00:03')));
   const expected = placed(REPLY).bytes;

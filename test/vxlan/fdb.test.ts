@@ -29,7 +29,7 @@ function byMac(
   return network.byMacAt(view, 1);
 }
 
-test('an endpoint has either a local switch port or a peer', (t) => {
+test('an FDB entry points to either a local switch port or a peer’s VTEP', (t) => {
   const address = parseIpv4('240.0.0.2');
   const mac = macOfIpv4(address);
   const here = new Endpoint({ address, mac }, { port: 'tap' });
@@ -38,7 +38,7 @@ test('an endpoint has either a local switch port or a peer', (t) => {
   t.end();
 });
 
-test('a MAC that shares only its low 32 bits with a known one is unknown', (t) => {
+test('an FDB lookup misses for a MAC that shares only its low 32 bits with a known MAC', (t) => {
   const network = makeNetwork();
   const address = parseIpv4('240.0.0.2');
   network.set(new Endpoint({ address, mac: parseMac('02:42:f0:00:00:02') }, { port: 'a' }));
@@ -121,7 +121,7 @@ test('the FDB behaves like a linearly searched list', (t) => {
   t.end();
 });
 
-test('a network knows its gateway in either family', (t) => {
+test('a network recognizes both its IPv4 and its IPv6 gateway address', (t) => {
   const network = makeNetwork();
   const onlyIpv4 = new Network<string, string>(4096, { subnet: SUBNET, gateway: GATEWAY });
   for (const [ip, expected, withoutIpv6] of [
@@ -136,7 +136,7 @@ test('a network knows its gateway in either family', (t) => {
   t.end();
 });
 
-test('finds an endpoint only by the link-local address derived from its MAC', (t) => {
+test('the FDB matches a link-local address only if it is derived from the endpoint’s MAC', (t) => {
   const mac = parseMac('02:42:f0:a1:b2:c3');
   t.equal(formatIp(linkLocalOf(mac).toIp()), 'fe80::42:f0ff:fea1:b2c3', 'RFC 4291 appendix A');
   t.equal(formatIp(linkLocalOf(parseMac('34:56:78:9a:bc:de')).toIp()), 'fe80::3656:78ff:fe9a:bcde');

@@ -7,7 +7,7 @@ for (const [name, ipv6, encrypted, overhead] of [
   ['IPv6', true, false, 70],
   ['IPv6, encrypted', true, true, 102],
 ] as const) {
-  test(`encapsulation over ${name} adds ${overhead} bytes`, (t) => {
+  test(`VXLAN encapsulation over ${name} adds ${overhead} bytes`, (t) => {
     t.equal(tunnelOverheadBytes({ ipv6, encrypted }), overhead);
     t.equal(innerMtuBytes(1500, { ipv6, encrypted }), 1500 - overhead);
     t.end();

@@ -141,7 +141,7 @@ for (const [carries, ipv6] of [
   });
 }
 
-test('a PMTU search makes about one attempt per second at most', (t) => {
+test('a PMTU search makes at most about one probing attempt per second', (t) => {
   const simulation = new Simulation({ carriesBytes: 1300 });
   simulation.until(() => simulation.state === 'searching');
   const before = simulation.sent.length;
@@ -168,7 +168,7 @@ test('confirms the PMTU every 5 to 10 seconds after the search completes', (t) =
   t.end();
 });
 
-test('detects a black hole that appears later, and recovers after it disappears', (t) => {
+test('PMTU discovery detects a black hole that appears later, and recovers after it disappears', (t) => {
   const simulation = new Simulation();
   simulation.run(30_000);
   t.equal(simulation.mtu, 1500);
@@ -186,7 +186,7 @@ test('detects a black hole that appears later, and recovers after it disappears'
   t.end();
 });
 
-test('an unresponsive peer keeps the link MTU and gets only small probes', (t) => {
+test('the PMTU to an unresponsive peer stays at the link MTU, and the peer gets only small probes', (t) => {
   const simulation = new Simulation({ answers: false }, { link: 9000 });
   simulation.run(1_000_000);
   t.equal(simulation.mtu, 9000);
@@ -214,7 +214,7 @@ test('keeps the PMTU while a peer is unresponsive, and probes it again when the 
   t.end();
 });
 
-test('an IPv4 PMTU below the base size falls back to 576 and is then searched upward', (t) => {
+test('an IPv4 PMTU below 1280 falls back to 576 and is then searched upward', (t) => {
   const simulation = new Simulation({ carriesBytes: 1006 });
   simulation.until(() => simulation.mtu === 576);
   simulation.until(() => simulation.state === 'complete');
@@ -222,7 +222,7 @@ test('an IPv4 PMTU below the base size falls back to 576 and is then searched up
   t.end();
 });
 
-test('an IPv4 path that carries only minimum-size probes stays at 576 until it recovers', (t) => {
+test('the PMTU of an IPv4 path that carries only minimum-size probes stays at 576 until the path recovers', (t) => {
   const simulation = new Simulation({ carriesBytes: 100 });
   simulation.run(60_000);
   t.equal(simulation.state, 'error');
@@ -239,21 +239,21 @@ test('an IPv6 PMTU never falls below 1280', (t) => {
   t.end();
 });
 
-test('uses the full MTU of a jumbo link and path', (t) => {
+test('PMTU discovery uses the full MTU if both link and path carry jumbo frames', (t) => {
   const simulation = new Simulation({ carriesBytes: 9000 }, { link: 9000 }).run(10);
   t.equal(simulation.mtu, 9000);
   t.equal(simulation.state, 'complete');
   t.end();
 });
 
-test('probes never exceed 65,535 bytes, even on a larger link', (t) => {
+test('PMTU probes never exceed 65,535 bytes, even if the link MTU is larger', (t) => {
   const simulation = new Simulation({ carriesBytes: 70_000 }, { link: 65_536 }).run(1000);
   t.equal(Math.max(...simulation.sent.map(({ bytes }) => bytes)), 65_535);
   t.equal(simulation.mtu, 65_535);
   t.end();
 });
 
-test('tooBig() lowers the PMTU at once, and larger sizes are probed after 10 minutes', (t) => {
+test('a "packet too big" report lowers the PMTU at once, and larger sizes are probed after 10 minutes', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.path.carriesBytes = 1420;
@@ -269,7 +269,7 @@ test('tooBig() lowers the PMTU at once, and larger sizes are probed after 10 min
   t.end();
 });
 
-test('tooBig() without a size probes the current PMTU at once', (t) => {
+test('a "packet too big" report without an MTU triggers an immediate probe of the current PMTU', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.path.carriesBytes = 1300;
@@ -280,7 +280,7 @@ test('tooBig() without a size probes the current PMTU at once', (t) => {
   t.end();
 });
 
-test('repeated tooBig() calls do not stall black hole detection', (t) => {
+test('repeated "packet too big" reports do not stall PMTU black hole detection', (t) => {
   const simulation = new Simulation({ carriesBytes: 1300 });
   simulation.run(5);
   for (let round = 0; round < 100 && simulation.mtu > 1280; round += 1) {
@@ -291,7 +291,7 @@ test('repeated tooBig() calls do not stall black hole detection', (t) => {
   t.end();
 });
 
-test('tooBig() for an unresponsive peer lowers the PMTU for 10 minutes', (t) => {
+test('a "packet too big" report for an unresponsive peer lowers the PMTU for 10 minutes', (t) => {
   const simulation = new Simulation({ answers: false });
   simulation.run(20_000);
   simulation.prober.tooBig(1400, simulation.nowMs);
@@ -302,7 +302,7 @@ test('tooBig() for an unresponsive peer lowers the PMTU for 10 minutes', (t) => 
   t.end();
 });
 
-test('tooBig() clamps or ignores implausible sizes', (t) => {
+test('implausible MTUs in "packet too big" reports are clamped or ignored', (t) => {
   const simulation = new Simulation();
   simulation.run(1000);
   simulation.prober.tooBig(0, simulation.nowMs);
@@ -315,7 +315,7 @@ test('tooBig() clamps or ignores implausible sizes', (t) => {
   t.end();
 });
 
-test('ignores probe replies with a wrong nonce or size', (t) => {
+test('PMTU discovery ignores probe replies with a wrong nonce or size', (t) => {
   const simulation = new Simulation({ answers: false });
   const [pulse] = simulation.prober.tick(simulation.nowMs);
   simulation.prober.answered((pulse?.nonce ?? 0n) ^ 1n, 24, 5, simulation.nowMs);
@@ -361,7 +361,7 @@ test('never overestimates the PMTU on lossy paths', (t) => {
   t.end();
 });
 
-test('probes that a new peer ignores do not count as loss', (t) => {
+test('PMTU probes that a new peer ignores do not count as packet loss', (t) => {
   for (const ignoredMs of [500, 5_000, 120_000]) {
     const simulation = new Simulation({ answers: false }).run(ignoredMs);
     const { quality } = simulation.prober;
@@ -377,7 +377,7 @@ test('probes that a new peer ignores do not count as loss', (t) => {
   t.end();
 });
 
-test('missing probe replies count as loss, but late replies do not', (t) => {
+test('missing replies to PMTU probes count as packet loss, but late replies do not', (t) => {
   for (const rttMs of [400, 5_000, 30_000]) {
     const simulation = new Simulation().run(20_000);
     const { path, prober } = simulation;

@@ -16,7 +16,7 @@ const PROBE = {
   sentUs: 0x0005_0006_0007_0008n,
 };
 
-test('writeProbe() writes the documented header followed by zero padding', (t) => {
+test('writeProbe() writes the documented PMTU probe header followed by zero padding', (t) => {
   const bytes = new Uint8Array(40).fill(0xee);
   writeProbe(new DataView(bytes.buffer), 4, PROBE);
   t.equal(
@@ -31,7 +31,7 @@ test('writeProbe() writes the documented header followed by zero padding', (t) =
   t.end();
 });
 
-test('writeProbe() rejects an invalid size', (t) => {
+test('writeProbe() rejects an invalid PMTU probe size', (t) => {
   const view = new DataView(new ArrayBuffer(64));
   for (const sizeBytes of [0, PROBE_HEADER_BYTES - 1, PROBE_BYTES_MAX + 1, Number.NaN]) {
     t.throws(
@@ -42,7 +42,7 @@ test('writeProbe() rejects an invalid size', (t) => {
   t.end();
 });
 
-test('a probe reply echoes all fields of the probe', (t) => {
+test('a PMTU probe reply echoes all fields of the probe', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: PROBE_HEADER_BYTES, max: 2000 }),
@@ -82,7 +82,7 @@ for (const [name, edit, length] of [
   });
 }
 
-test('readProbeReply() accepts only valid replies', (t) => {
+test('readProbeReply() accepts only valid PMTU probe replies', (t) => {
   const view = new DataView(new ArrayBuffer(40));
   writeProbe(view, 0, PROBE);
   t.equal(readProbeReply(view, 0, PROBE_HEADER_BYTES), undefined, 'a probe');
@@ -93,7 +93,7 @@ test('readProbeReply() accepts only valid replies', (t) => {
   t.end();
 });
 
-test('parsing arbitrary datagrams never throws or reads past their end', (t) => {
+test('the PMTU probe parser never throws or reads past the end of an arbitrary datagram', (t) => {
   const kinds = fc.constantFrom(0, 1, 4, 5, 6, 8, 255);
   fc.assert(
     fc.property(kinds, fc.uint8Array({ maxLength: 64 }), (kind, bytes) => {

@@ -26,7 +26,7 @@ test('PathQuality smooths round trips as RFC 6298 does', (t) => {
   t.end();
 });
 
-test('PathQuality clamps the timeout between 200 ms and 3 s', (t) => {
+test('PathQuality clamps the probe timeout between 200 ms and 3 s', (t) => {
   const near = new PathQuality();
   near.measured(50);
   t.equal(near.timeoutMs, 200);
@@ -51,7 +51,7 @@ test('PathQuality computes the loss ratio from the last 32 probes', (t) => {
   t.end();
 });
 
-test('a late reply clears only the loss of its own probe', (t) => {
+test('a late probe reply removes only its own probe from the loss ratio', (t) => {
   const quality = new PathQuality();
   const outcomes = Array.from({ length: LOSS_WINDOW_PROBES + 1 }, () => quality.decided(true));
   const ratios = outcomes.slice(0, 3).map((outcome) => {

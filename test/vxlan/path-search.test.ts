@@ -31,7 +31,7 @@ for (const [pathBytes, maxBytes, found, tries] of [
   });
 }
 
-test('the search always ends at most 8 bytes below the real PMTU', (t) => {
+test('the PMTU search always ends at most 8 bytes below the real PMTU', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1280, max: 65_535 }),

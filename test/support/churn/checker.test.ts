@@ -118,7 +118,7 @@ function found(change: (host: HostFact) => Partial<HostFact>, more: Partial<Clus
   );
 }
 
-test('reports no differences for a consistent cluster', async (t) => {
+test('the churn test’s checker reports no differences for a consistent cluster', async (t) => {
   t.same(differences(consistent(), baseline), []);
   t.same(
     found(() => ({ endpoints: [...consistent().hosts[0].endpoints].reverse() })),
@@ -126,7 +126,7 @@ test('reports no differences for a consistent cluster', async (t) => {
   );
 });
 
-test('reports missing and leftover endpoints, switch ports, TAPs and rules', async (t) => {
+test('the churn test’s checker reports missing and leftover endpoints, switch ports, TAPs and rules', async (t) => {
   const stopped = { ...web, status: 'exited' };
   t.match(
     found(() => ({ containers: [stopped] })),
@@ -152,7 +152,7 @@ test('reports missing and leftover endpoints, switch ports, TAPs and rules', asy
   );
 });
 
-test('reports an endpoint whose fields differ from its container', async (t) => {
+test('the churn test’s checker reports an endpoint whose fields differ from its container', async (t) => {
   const change = (more: object) =>
     found(({ endpoints: [first, second] }) => ({
       endpoints: [{ ...first, ...more } as EndpointReport, second as EndpointReport],
@@ -164,7 +164,7 @@ test('reports an endpoint whose fields differ from its container', async (t) => 
   t.same(change({ node: 'beta' }), [`${of} its node is beta, expected alpha`]);
 });
 
-test('expects that paused, unhealthy and starting containers are not eligible backends', async (t) => {
+test('the churn test’s checker expects paused, unhealthy and starting containers to get no new flows', async (t) => {
   for (const one of [{ status: 'paused' }, { health: 'unhealthy' }, { health: 'starting' }]) {
     const texts = found(() => ({ containers: [{ ...web, ...one }] }));
     t.match(texts.join('\n'), /its state is active, expected warm or draining/);
@@ -172,7 +172,7 @@ test('expects that paused, unhealthy and starting containers are not eligible ba
   }
 });
 
-test("reports wrong TAPs and routing rules in a container's namespace", async (t) => {
+test("the churn test’s checker reports wrong TAPs and routing rules in a container's namespace", async (t) => {
   const change = (more: Partial<NamespaceFact>) =>
     found(() => ({ namespaces: new Map([['w1', { ...inside('10.0.0.5', 'fd00::5'), ...more }]]) }));
   t.same(change({ taps: [] }), ['alpha: Front has no TAP with 10.0.0.5']);
@@ -189,7 +189,7 @@ test("reports wrong TAPs and routing rules in a container's namespace", async (t
   );
 });
 
-test('reports wrong DNS answers and answers for removed names', async (t) => {
+test('the churn test’s checker reports wrong DNS answers and answers for removed names', async (t) => {
   const change = (name: string, answer: readonly string[]) =>
     found(({ names }) => {
       const answers = new Map(names.get(NET)).set(name, answer);
@@ -203,7 +203,7 @@ test('reports wrong DNS answers and answers for removed names', async (t) => {
   t.same(change('gone', ['ETIMEOUT']).length, 1);
 });
 
-test('reports missing, unused, misplaced and excess spare leases', async (t) => {
+test('the churn test’s checker reports address leases that are missing, unused or misplaced, and excess spare leases', async (t) => {
   const { leases } = consistent();
   const change = (list: typeof leases) => found(() => ({}), { leases: list });
   t.same(change(leases.slice(1)), ['10.0.0.5 of shop is used without a lease']);

@@ -18,7 +18,7 @@ function watchOf(answers: Map<string, readonly string[]>, staleMs: number): Name
   );
 }
 
-test('does not report a removed name that stops resolving in time', async (t) => {
+test('the stale DNS name check accepts a removed name that stops resolving in time', async (t) => {
   const answers = new Map([['alpha c1', ['10.0.0.1']]]);
   const watch = watchOf(answers, 60_000);
   watch.start();
@@ -30,7 +30,7 @@ test('does not report a removed name that stops resolving in time', async (t) =>
   t.equal(watch.count, 2);
 });
 
-test('reports a stale name once, for the host that still resolves it', async (t) => {
+test('the stale DNS name check reports a removed name once, for the host that still resolves it', async (t) => {
   const watch = watchOf(new Map([['beta c1', ['10.0.0.1']]]), 0);
   watch.start();
   watch.gone('shop', 'c1');
@@ -38,7 +38,7 @@ test('reports a stale name once, for the host that still resolves it', async (t)
   t.match(watch.stale, [/^beta: c1 on shop is 10\.0\.0\.1 \d+ ms after its removal$/]);
 });
 
-test('does not report a removed name that a container uses again', async (t) => {
+test('the stale DNS name check accepts a removed name that a container uses again', async (t) => {
   const watch = watchOf(new Map([['beta c1', ['10.0.0.1']]]), 60_000);
   watch.start();
   watch.gone('shop', 'c1');

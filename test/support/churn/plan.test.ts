@@ -5,7 +5,7 @@ import { applyVerb, chooseVerb, KINDS, makeSlots, namesOf, verbsFor } from './pl
 
 const NETWORKS = { first: 'shop', second: 'more' };
 
-test('spreads containers evenly over the hosts and gives each host every kind', async (t) => {
+test('the churn test’s plan spreads containers evenly and gives each host every kind of container', async (t) => {
   const slots = makeSlots(30, 3);
   for (const host of [0, 1, 2]) {
     const own = slots.filter((slot) => slot.host === host);
@@ -14,7 +14,7 @@ test('spreads containers evenly over the hosts and gives each host every kind', 
   }
 });
 
-test('chooses only valid container actions and never renames to a used name', async (t) => {
+test('the churn test’s plan chooses only valid container actions and never renames to a used name', async (t) => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 1, max: 60 }), (seed, actions) => {
       const random = seededRandom(seed);
