@@ -41,12 +41,12 @@ import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 /** Timeout for waiting until a starting agent serves its API. */
 const START_TIMEOUT_MS = 60_000;
 /**
- * Timeout of `init` and `join`. The agent's own timeouts are shorter, so the user sees the agent's
- * error.
+ * Timeout of the API requests of `weft init` and `weft join`. The agent's own timeouts are shorter,
+ * so the user sees the agent's error.
  */
 const INIT_JOIN_TIMEOUT_MS = 240_000;
 
-/** Secret that a cluster update can rotate, by its name in the API. */
+/** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
 
 /** Parameters of a request for the logs of a service or task. */
@@ -69,17 +69,17 @@ export interface CaptureQuery {
   readonly durationMs: number | undefined;
 }
 
-/** Filters and paging parameters of a request for flows. */
+/** Filters and paging parameters of an API request that lists the flow table. */
 export interface FlowsQuery {
   readonly network: string | undefined;
   readonly task: string | undefined;
   readonly service: string | undefined;
   readonly limit: number;
-  /** Value of `next` in the previous response, or 0 for the first page. */
+  /** Paging cursor: the `next` field of the previous page of flows, or 0 for the first page. */
   readonly cursor: number;
 }
 
-/** Filters of a request for endpoints. */
+/** Filters of an API request that lists network endpoints. */
 export interface EndpointsQuery {
   readonly network: string | undefined;
   readonly service: string | undefined;
@@ -110,7 +110,8 @@ export class AgentClient {
   }
 
   /**
-   * Streams the frames of a network as pcapng until the capture ends.
+   * Captures the Ethernet frames of an overlay network and streams them as pcapng until the capture
+   * ends.
    *
    * @param id - ID that identifies the capture in {@link endCapture}.
    */
@@ -118,7 +119,9 @@ export class AgentClient {
     return this.#http.stream('GET', '/weft/capture', { query: { id, ...query } });
   }
 
-  /** Ends a capture gracefully. The agent still sends the frames that it has captured so far. */
+  /**
+   * Ends a packet capture gracefully. The agent still sends the frames that it has captured so far.
+   */
   async endCapture(id: string): Promise<void> {
     await this.#http.json('POST', `/weft/capture/${id}/end`);
   }
@@ -127,7 +130,7 @@ export class AgentClient {
     return this.#object('/weft/flows', { ...query });
   }
 
-  /** Lists the endpoints that the agent knows. The filters accept names or IDs. */
+  /** Lists the network endpoints that the agent knows. The filters accept names or IDs. */
   endpoints(query: EndpointsQuery): Promise<{ readonly endpoints?: readonly Endpoint[] }> {
     return this.#object('/weft/endpoints', { ...query });
   }
@@ -398,7 +401,8 @@ export class AgentClient {
   /**
    * Sends an update of the API object at `url`.
    *
-   * @throws {CliError} CONFLICT if another writer changed the spec after the caller read `seen`
+   * @param seen - Object as the caller last read it.
+   * @throws {CliError} CONFLICT if another client has changed the object's spec since then
    */
   #update(
     subject: string,
@@ -513,8 +517,8 @@ function authHeader(registryAuth: string | undefined) {
 }
 
 /**
- * Casts a response to `T`. Non-object values become `{}`, which is valid because all fields
- * of `T` are optional.
+ * Casts the JSON body of an API response to `T`. Non-object values become `{}`, which is valid
+ * because all fields of `T` are optional.
  */
 function asObject<T extends object>(answer: unknown): T {
   return (typeof answer === 'object' && answer !== null ? answer : {}) as T;

@@ -7,10 +7,10 @@ import { pair } from './values.ts';
 export type RunAgent = (options: AgentOptions) => Promise<void>;
 
 /**
- * Returns the function that defines `weft agent`. Flag validation loads only when the command runs,
- * which keeps `--help` fast.
+ * Returns the function that defines the `weft agent` command. The flag validation module loads only
+ * when the command runs, which keeps `--help` fast.
  *
- * @param runAgent - Function that receives the validated options.
+ * @param runAgent - Function that runs the agent with the validated options.
  */
 export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cli) => void {
   return (command, cli) => fillAgent(command, cli, runAgent);
@@ -107,8 +107,8 @@ function addNetworkFlags(command: WeftCommand): void {
 }
 
 /**
- * Rethrows a plain `Error` that starts with "Cannot " as a {@link CliError}. Only that prefix
- * distinguishes expected failures from bugs.
+ * Rethrows an agent failure, as a {@link CliError} if it is a plain `Error` whose message starts
+ * with "Cannot ". Only that prefix distinguishes expected failures from bugs.
  */
 function rethrow(error: unknown): never {
   const isRefusal =

@@ -27,15 +27,16 @@ const IP_OR_INTERFACE = /^([0-9a-fA-F:.]{2,39}|[^\s/:]{1,15})$/;
  */
 const PACKET_THREADS_MAX = 8;
 /**
- * Pattern of `--netns-prefix`. weft manages only namespaces with this prefix. The length limit
- * keeps namespace names readable.
+ * Pattern of valid `--netns-prefix` values. weft manages only network namespaces whose names have
+ * this prefix. The length limit keeps the names readable.
  */
 const NETNS_PREFIX = /^weft-[a-z0-9-]{0,20}$/;
 
 /** Pattern of the kind or name of a generic resource, such as NVIDIA-GPU or GPU-4be8. */
 const RESOURCE_WORD = /^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$/;
 /**
- * Maximum number of labels, and of generic resources. Every node description carries all of them.
+ * Maximum number of `--label` flags, and of `--generic-resource` flags. The node includes all of
+ * them in each description that it sends to the manager.
  */
 const LABELS_MAX = 256;
 

@@ -11,7 +11,10 @@ export interface StateRequest {
   readonly Etcd?: {
     readonly Endpoints: readonly string[];
     readonly Prefix?: string;
-    /** CA certificate in PEM format. `Certificate` and `Key` are PEM too. */
+    /**
+     * CA certificate that verifies the external etcd, in PEM format. The client's `Certificate` and
+     * `Key` are PEM too.
+     */
     readonly Ca?: string;
     readonly Certificate?: string;
     readonly Key?: string;
@@ -23,29 +26,37 @@ export interface StateRequest {
 /** Body of `POST /swarm/init`, with the fields that weft adds. */
 export interface InitRequest extends SwarmInitRequest {
   readonly State?: StateRequest;
-  /** Backup to restore, and the secret that decrypts it. */
+  /**
+   * Backup file of the cluster state to restore, and the passphrase or unlock key that decrypts it.
+   */
   readonly Restore?: { readonly Path: string; readonly Secret?: string };
   readonly Gossip?: {
     readonly Encryption?: boolean;
     readonly Profile?: string;
     readonly Compression?: boolean;
     readonly Label?: string;
-    /** First gossip key, in base64. */
+    /** Initial gossip encryption key, in base64. */
     readonly Key?: string;
-    /** Interval of key rotation in nanoseconds. 0 disables rotation. */
+    /** Interval between rotations of the gossip key, in nanoseconds. 0 disables rotation. */
     readonly KeyRotation?: number;
   };
 }
 
-/** Response of `GET /weft/status`: the agent's own state, inside or outside a cluster. */
+/**
+ * Response of `GET /weft/status`: the status of the agent, which is available even outside a
+ * cluster.
+ */
 export interface AgentStatus {
   readonly version?: string;
   /**
-   * Problems with the state directory. Each text names the command or event that resolves the
-   * problem.
+   * Messages about problems with the agent's state directory. Each message names the command or
+   * event that resolves the problem.
    */
   readonly problems?: readonly string[];
-  /** Last recovery of the cluster, with the tasks and changes that this host lost in it. */
+  /**
+   * Last recovery of the cluster (`--force-new-cluster` or `--restore`), with the tasks and changes
+   * that this host lost.
+   */
   readonly recovery?: {
     readonly description?: string;
     readonly tasks?: readonly string[];
@@ -64,23 +75,23 @@ export interface AgentStatus {
   /** TLS certificate of the node. */
   readonly certificate?: {
     readonly role?: string;
-    /** Expiry time in RFC 3339 format. */
+    /** Expiry time of the node certificate, in RFC 3339 format. */
     readonly notAfter?: string;
-    /** SHA-256 hash of the issuer's public key. */
+    /** SHA-256 hash of the public key of the CA that issued the node certificate. */
     readonly issuer?: string;
   };
-  /** State of this node's manager. Absent on workers. */
+  /** Status of the manager that runs on this node. Absent on workers. */
   readonly manager?: ManagerCondition;
   /** Cluster membership. Absent while the node is in no cluster. */
   readonly cluster?: {
     readonly id?: string;
     readonly managers?: readonly string[];
     readonly connected?: boolean;
-    /** Reason why the node has no session. */
+    /** Reason why the node is not connected to the leader. */
     readonly reason?: string;
   } | null;
   readonly dataPlane?: {
-    /** Number of packet threads. */
+    /** Number of data plane threads that forward packets. */
     readonly threads?: number;
     readonly ports?: number;
     readonly vteps?: number;
@@ -105,27 +116,28 @@ export interface AgentStatus {
     /** Number of dropped packets by reason. */
     readonly drops?: Readonly<Record<string, number>>;
   };
-  /** Paths to the other nodes' VTEPs. */
+  /** Status of the underlay path to each other node's VTEP. */
   readonly paths?: readonly {
     readonly node?: string;
     readonly address?: string;
     readonly state?: string;
-    /** Size of the largest outer packet that this node sends on the path. */
+    /** Size of the largest outer (encapsulated) packet that this node sends to the peer's VTEP. */
     readonly mtuBytes?: number;
     /**
-     * Smoothed round-trip time; `rttMinMs` is the lowest. Both are absent until a probe succeeds.
+     * Smoothed round-trip time to the peer's VTEP; `rttMinMs` is the lowest measured time. Both are
+     * absent until a path probe succeeds.
      */
     readonly rttMs?: number;
     readonly rttMinMs?: number;
-    /** Fraction of the recent probes that were lost. */
+    /** Fraction of the recent probes to the peer's VTEP that were lost. */
     readonly lossRatio?: number;
   }[];
-  /** Encrypted channels to the other nodes. */
+  /** Status of the Noise channel that encrypts overlay traffic to each other node. */
   readonly sessions?: readonly {
     readonly node?: string;
     readonly address?: string;
     readonly state?: string;
-    /** Age of the channel's session that encrypts outgoing data. */
+    /** Age of the Noise session whose key encrypts the data sent to the peer. */
     readonly ageSeconds?: number;
   }[];
   readonly gossip?: {
@@ -181,11 +193,11 @@ export interface AgentStatus {
   readonly names?: readonly NamesAddress[];
 }
 
-/** State of a host's manager. */
+/** Status of the manager that runs on a host. */
 export interface ManagerCondition {
-  /** One of `leading`, `following`, `starting`, `waiting` and `locked`. */
+  /** State of the manager: `leading`, `following`, `starting`, `waiting` or `locked`. */
   readonly state?: string;
-  /** Reason why the manager is waiting. */
+  /** Reason why the manager is in the `waiting` state. */
   readonly reason?: string;
 }
 
@@ -202,7 +214,7 @@ export interface StoreStatus {
     readonly hostname?: string;
     readonly address?: string;
     readonly isLeader?: boolean;
-    /** One of `reachable`, `unreachable` and `unknown`. */
+    /** Reachability of the manager: `reachable`, `unreachable` or `unknown`. */
     readonly reachability?: string;
     readonly state?: string;
   }[];
@@ -215,7 +227,10 @@ export interface NamesAddress {
   readonly failure?: string;
 }
 
-/** Response of `GET /weft/names`. */
+/**
+ * Response of `GET /weft/names`: the listen addresses of the agent's DNS server, and the host's DNS
+ * setup.
+ */
 export interface NamesReport {
   readonly addresses?: readonly NamesAddress[];
   readonly host?: {
@@ -252,7 +267,7 @@ export interface Directions {
   readonly out?: number;
 }
 
-/** Flow in the response of `GET /weft/flows`. */
+/** Load-balanced connection in the response of `GET /weft/flows`. */
 export interface Flow {
   readonly way?: string;
   readonly protocol?: string;
@@ -270,13 +285,16 @@ export interface Flow {
   readonly idleMs?: number;
 }
 
-/** One page of flows. `next` is the cursor of the next page, if more flows may follow. */
+/**
+ * One page of the flow table listing. `next` is the cursor of the next page, if more flows may
+ * follow.
+ */
 export interface FlowPage {
   readonly flows?: readonly Flow[];
   readonly next?: number;
 }
 
-/** Endpoint in the response of `GET /weft/endpoints`. */
+/** Network attachment of a task or container, in the response of `GET /weft/endpoints`. */
 export interface Endpoint {
   readonly network?: string;
   readonly address?: string;
@@ -286,13 +304,16 @@ export interface Endpoint {
   readonly task?: string;
   readonly taskId?: string;
   readonly state?: string;
-  /** Published TCP ports without a listener: numbers, and ranges such as `21100-21110`. */
+  /**
+   * Published TCP ports on which the task does not listen, as numbers or as ranges such as
+   * `21100-21110`.
+   */
   readonly closedPorts?: readonly string[];
 }
 
 /**
- * Digest of one network's endpoints (`GET /weft/endpoints/digest`). The last entry has no network
- * and covers all networks.
+ * Hash of one network's endpoints (`GET /weft/endpoints/digest`). The last hash in the response
+ * names no network and covers all networks.
  */
 export interface EndpointDigest {
   readonly network?: string;
@@ -300,7 +321,7 @@ export interface EndpointDigest {
   readonly digest?: string;
 }
 
-/** Member in the response of `GET /weft/gossip/members`. */
+/** Gossip member in the response of `GET /weft/gossip/members`. */
 export interface GossipMember {
   readonly name?: string;
   readonly id?: string;
@@ -319,18 +340,24 @@ export interface KeyNode {
 
 /** Response of `GET /weft/gossip/keys`. */
 export interface GossipKeys {
-  /** Encryption mode of gossip: `off`, `accept`, `seal` or `strict`. */
+  /**
+   * Gossip encryption mode. The modes `off` and `accept` send plaintext; the modes `seal` and
+   * `strict` encrypt.
+   */
   readonly mode?: string;
   readonly changing?: boolean;
-  /** Number of nodes that are not down. */
+  /**
+   * Number of cluster nodes that are not down and are therefore expected to confirm the gossip
+   * keys.
+   */
   readonly nodes?: number;
-  /** Nodes that are not down and have not confirmed the current keys. */
+  /** Nodes that are not down and have not confirmed the current gossip keys. */
   readonly waiting?: readonly KeyNode[];
   readonly down?: readonly KeyNode[];
   readonly keys?: readonly {
     readonly id?: string;
     readonly state?: string;
-    /** Creation time in RFC 3339 format. */
+    /** Creation time of the gossip key, in RFC 3339 format. */
     readonly createdAt?: string;
     readonly nodes?: number;
     readonly confirmed?: number;

@@ -13,7 +13,7 @@ interface CaptureOptions {
   readonly task?: string;
   readonly snaplen?: number;
   readonly count?: number;
-  /** Duration of the capture in nanoseconds. */
+  /** Duration of the packet capture in nanoseconds. */
   readonly duration?: number;
 }
 
@@ -51,7 +51,7 @@ async function capture(cli: Cli, network: string, options: CaptureOptions): Prom
   const chunks = await client.capture(id, toQuery(network, options));
   const restore = terminal.onInterrupt(() => {
     restore(); // A second Ctrl-C exits without waiting for the agent.
-    client.endCapture(id).catch(() => {}); // Ignore errors: the capture may be over.
+    client.endCapture(id).catch(() => {}); // Ignore errors: the capture may have ended.
   });
   try {
     for await (const chunk of chunks) {
@@ -79,10 +79,11 @@ function toQuery(network: string, options: CaptureOptions): CaptureQuery {
 const ENHANCED_PACKET = 6;
 const INTERFACE_STATISTICS = 5;
 const ISB_IFDROP = 5;
-/** Size of a block's type and length fields. */
+/** Size of the type and length fields that begin a pcapng block. */
 const BLOCK_HEADER_BYTES = 8;
 /**
- * Offset of the options in a statistics block, after the block header, interface ID and timestamp.
+ * Offset of the options in a pcapng statistics block, after the block header, interface ID and
+ * timestamp.
  */
 const STATISTICS_OPTIONS = 20;
 const OPTION_HEADER_BYTES = 4;
@@ -92,11 +93,11 @@ const OPTION_HEADER_BYTES = 4;
  * capture therefore still yields a readable file.
  */
 export class CaptureBlocks {
-  /** Number of frames in the blocks so far. */
+  /** Number of captured Ethernet frames in the pcapng blocks received so far. */
   frames = 0;
   /**
-   * Number of frames that the agent dropped for lack of buffer space. The agent reports it when the
-   * capture ends.
+   * Number of frames missing from the capture because the agent's buffer was full. The agent
+   * reports the number when the capture ends.
    */
   dropped = 0;
   /**
@@ -104,7 +105,7 @@ export class CaptureBlocks {
    */
   #rest = new Uint8Array(0);
 
-  /** Appends a chunk of the stream and returns the blocks that are now complete. */
+  /** Appends a chunk of the pcapng stream and returns the pcapng blocks that are now complete. */
   push(chunk: Uint8Array): Uint8Array {
     const bytes = this.#rest.length === 0 ? chunk : concatenate(this.#rest, chunk);
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);

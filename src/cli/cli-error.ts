@@ -1,12 +1,18 @@
-/** Reason why a command failed. */
+/** Reason why a CLI command failed. */
 export type CliErrorDetail =
   /** The command line is invalid. The user should read the help of `command`. */
   | { readonly code: 'USAGE'; readonly command?: string }
-  /** The object does not exist, or its state does not allow the operation. */
+  /**
+   * The command's target, such as a service or node, does not exist, or its state forbids the
+   * operation.
+   */
   | { readonly code: 'REFUSED' }
-  /** Another writer changed the object after the command read it. */
+  /** Another client changed an API object between the CLI's read and the CLI's update. */
   | { readonly code: 'CONFLICT' }
-  /** The command failed for several of its targets. The message has one line per failure. */
+  /**
+   * The CLI command failed for several of the objects that it names. The error message has one line
+   * per failure.
+   */
   | { readonly code: 'TARGETS' };
 
 /** Failure that the user can act on. The CLI prints the message without a stack trace. */
@@ -29,15 +35,18 @@ export function usageError(message: string): CliError {
   return new CliError({ code: 'USAGE' }, message);
 }
 
-/** Creates the error for a valid command that cannot be carried out. */
+/** Creates the error for a CLI command that is valid but cannot be carried out. */
 export function refused(message: string, options?: ErrorOptions): CliError {
   return new CliError({ code: 'REFUSED' }, message, options);
 }
 
-/** Prefix that the Docker Engine API adds to some error messages. */
+/** Pattern of the gRPC prefix that the Docker Engine API adds to some error messages. */
 const GRPC_PREFIX = /rpc error: code = \w+ desc = /g;
 
-/** Pattern of the `docker swarm` commands in API messages that have a `weft` equivalent. */
+/**
+ * Pattern that finds `docker swarm` commands in API error messages, so that the CLI can substitute
+ * the `weft` equivalent.
+ */
 const DOCKER_COMMAND = /\bdocker swarm(?= (?:init|join|leave|unlock)\b)/g;
 
 /**

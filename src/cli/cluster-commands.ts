@@ -140,7 +140,7 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
     ...(options.availability === undefined ? {} : { Availability: options.availability }),
   };
   await client.joinSwarm(request);
-  // Read the role from the agent's status, because a worker does not serve Docker's /info.
+  // Read this node's role from the agent's status, because a worker does not serve Docker's /info.
   const { node } = await client.status();
   cli.terminal.write(`This node joined a cluster as a ${node?.role ?? 'worker'}.\n`);
 }

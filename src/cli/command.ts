@@ -4,7 +4,7 @@ import { CliError, isExpected } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 import { collect, type Parse } from './values.ts';
 
-/** Context that every command receives. */
+/** Context that every CLI command receives: the terminal and access to the agent's API. */
 export interface Cli {
   readonly terminal: Terminal;
   /**
@@ -44,7 +44,8 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Commander command that throws a {@link CliError} for an invalid command line instead of exiting.
+ * CLI command (commander library) that throws a {@link CliError} for an invalid command line
+ * instead of exiting.
  */
 export class WeftCommand extends Command {
   override createCommand(name?: string): WeftCommand {
@@ -56,7 +57,8 @@ export class WeftCommand extends Command {
   }
 
   /**
-   * Rewrites commander's error message in weft's style and adds suggestions.
+   * Throws a command-line parsing error, reworded in weft's style and with a suggested flag or
+   * command.
    *
    * @throws {CliError} always
    */
@@ -98,7 +100,8 @@ class WeftHelp extends Help {
     const { defaultValue } = option;
     const isEmptyList = Array.isArray(defaultValue) && defaultValue.length === 0;
     const text = isEmptyList ? option.description : super.optionDescription(option);
-    // Merge adjacent notes into one pair of parentheses: (default: vip; choices: …).
+    // Merge adjacent notes in a flag's help into one pair of parentheses: (default: vip; choices:
+    // …).
     return text.replaceAll(/\) \((?=choices|repeatable)/g, '; ');
   }
 }
@@ -134,7 +137,7 @@ export interface WaitFlags {
   readonly quiet?: boolean;
 }
 
-/** Flags of commands that send an image name. */
+/** Flags of the CLI commands that set a service's image. */
 export interface ImageFlags {
   readonly withRegistryAuth?: boolean;
 }
@@ -162,9 +165,9 @@ export function addWaitFlags(command: Command): void {
 }
 
 /**
- * Calls `act` for each target in order, and continues after a target fails.
+ * Calls `act` for each object named on the command line, in order, and continues after a failure.
  *
- * @throws {CliError} after the last target, with the messages of all failures
+ * @throws {CliError} after the last object, with the messages of all failures
  */
 export async function forEachTarget(
   targets: readonly string[],
@@ -177,7 +180,7 @@ export async function forEachTarget(
     } catch (error) {
       if (!isExpected(error)) throw error;
       failures.push(error);
-      if (error.detail.code === 'UNREACHABLE') break; // No target can succeed without the agent.
+      if (error.detail.code === 'UNREACHABLE') break; // Later calls need the agent too.
     }
   }
   const [first, ...more] = failures;

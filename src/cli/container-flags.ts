@@ -28,8 +28,8 @@ export interface ContainerFlags {
 /**
  * Adds the container flags that `service create` and `service update` share.
  *
- * @param text - Parser for string values. `service update` accepts an empty string, which restores
- *   the default.
+ * @param text - Parser for string flags. In `service update`, an empty string restores the
+ *   setting's default.
  */
 export function addContainerFlags(command: Command, text: Parse<string>): void {
   command
@@ -79,7 +79,10 @@ function windowsOnly(flags: string): Option {
   });
 }
 
-/** Returns a container spec with the flags applied. The caller applies `--entrypoint`. */
+/**
+ * Returns a container spec with flags such as `--user` and `--cap-add` applied. The caller applies
+ * `--entrypoint`.
+ */
 export function withContainerFlags(container: ContainerSpec, flags: ContainerFlags): ContainerSpec {
   const { capAdd = [], capDrop = [] } = flags;
   return {
@@ -116,7 +119,8 @@ export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSp
 
 const ALL = 'ALL';
 /**
- * Special value of `--cap-add` or `--cap-drop` that first clears the service's corresponding list.
+ * Special value of `--cap-add` or `--cap-drop` that clears the service's list of added or dropped
+ * capabilities, respectively.
  */
 const RESET = 'RESET';
 

@@ -7,7 +7,10 @@ import type { ContainerSpec } from './docker-types.ts';
 import { mountFlag } from './mount-flag.ts';
 import { ipAddress, label, nonEmpty, type Pair, type Parse, pair } from './values.ts';
 
-/** Item type of each list in a container spec, keyed by the flag's camel-case name. */
+/**
+ * Item type of each list in a container spec (mounts, hosts, ulimits, …), keyed by the flag's
+ * camel-case name.
+ */
 interface Lists {
   readonly containerLabel: Pair;
   readonly mount: Mount;
@@ -22,8 +25,8 @@ interface Lists {
 type ListName = keyof Lists;
 
 /**
- * Parsed list flags, such as `mount` of `service create`, and `mountAdd` and `mountRm` of `service
- * update`.
+ * Parsed flags that edit a container spec's lists, such as `--mount`, `--mount-add` and
+ * `--mount-rm`.
  */
 export type ContainerListFlags = {
   readonly [Name in ListName as Name | `${Name}Add`]?: readonly Lists[Name][];
@@ -31,13 +34,13 @@ export type ContainerListFlags = {
 
 interface ListFlag<T> {
   readonly flag: string;
-  /** Placeholder for the flag's value in the help. */
+  /** Placeholder for the flag's value in the help text, such as `name=value`. */
   readonly value: string;
-  /** Name of one list item in the help. */
+  /** Noun that the help text uses for one value of the flag, such as "filesystem mount". */
   readonly noun: string;
   readonly example?: string;
   readonly parse: Parse<T>;
-  /** Placeholder for the value of the `-rm` flag in the help. */
+  /** Placeholder in the help text for the value of the removal flag, such as `--mount-rm`. */
   readonly key: string;
 }
 
@@ -110,7 +113,7 @@ const LIST_FLAGS: { readonly [Name in ListName]: ListFlag<Lists[Name]> } = {
   },
 };
 
-/** Adds the list flags, such as `--mount`, to `service create`. */
+/** Adds the repeatable container flags, such as `--mount`, to `service create`. */
 export function addListFlags(create: Command): void {
   for (const list of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
     const { flag, value, parse } = list;
@@ -118,7 +121,10 @@ export function addListFlags(create: Command): void {
   }
 }
 
-/** Adds the list flags, such as `--mount-add` and `--mount-rm`, to `service update`. */
+/**
+ * Adds the flags that edit a container spec's lists, such as `--mount-add` and `--mount-rm`, to
+ * `service update`.
+ */
 export function addListChangeFlags(update: Command): void {
   for (const list of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
     const { flag, value, noun, parse, key } = list;
@@ -166,8 +172,8 @@ function ulimit(text: string): Ulimit {
 }
 
 /**
- * Returns a container spec with the list flags applied. An item that is both removed and added is
- * replaced.
+ * Returns a container spec with repeatable flags such as `--mount-add` and `--mount-rm` applied. An
+ * item that is both removed and added is replaced.
  *
  * @param directory - Absolute base directory for relative bind mount sources.
  */
@@ -206,12 +212,16 @@ function additions<Name extends ListName>(
   flags: ContainerListFlags,
   name: Name,
 ): readonly Lists[Name][] {
-  // The cast is needed because TypeScript cannot infer the flags' keys for a generic `Name`.
+  // The cast is needed because TypeScript cannot infer property names that depend on the type
+  // parameter `Name`.
   const lists = flags as Readonly<Record<string, readonly Lists[Name][] | undefined>>;
   return [...(lists[name] ?? []), ...(lists[`${name}Add`] ?? [])];
 }
 
-/** Applies the add and remove flags to one list. Returns undefined if no flag changes the list. */
+/**
+ * Applies the `-add` and `-rm` flags to one list of a container spec. Returns undefined if no flag
+ * changes the list.
+ */
 function changed<Name extends ListName>(
   current: readonly Lists[Name][] | undefined,
   flags: ContainerListFlags,
@@ -221,7 +231,7 @@ function changed<Name extends ListName>(
   const added = additions(flags, name);
   const removed = flags[`${name}Rm`] ?? [];
   if (added.length + removed.length === 0) return undefined;
-  // The map is BOUNDED by the current and added items.
+  // The map is BOUNDED by the container spec's current list plus the items that flags add.
   const items = new Map((current ?? []).map((item) => [keyOf(item), item]));
   for (const key of removed) items.delete(key);
   for (const item of added) items.set(keyOf(item), item);
@@ -238,8 +248,8 @@ function changedRecord(
 }
 
 /**
- * Applies the host flags to the /etc/hosts lines. A line may have several names. `--host-rm
- * name:address` removes the name only from lines with that address.
+ * Applies `--host`, `--host-add` and `--host-rm` to a container's /etc/hosts lines. A line may have
+ * several names. `--host-rm name:address` removes the name only from lines with that address.
  */
 function changedHosts(
   current: readonly string[] | undefined,

@@ -3,20 +3,26 @@ import type { Service, Task } from './docker-types.ts';
 import { compareNames } from './output.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 
-/** Progress of one slot of a replicated service, or of one node of a global service. */
+/** Convergence progress of one slot of a replicated service, or of one node of a global service. */
 export interface SlotProgress {
-  /** Slot number, or node ID for a global service. */
+  /** Task slot number, or node ID for a global service. */
   readonly name: string;
   readonly state: string;
-  /** Error of the slot's latest failed or blocked task. Empty if there is none. */
+  /**
+   * Error message of the latest failed or blocked task in this service slot. Empty if there is
+   * none.
+   */
   readonly error: string;
   readonly isDone: boolean;
   /**
-   * True if the slot's task failed and has no replacement. This is briefly true after every
-   * failure.
+   * True if the task in this service slot failed and has no replacement. This is briefly true after
+   * every task failure.
    */
   readonly isLost: boolean;
-  /** IDs of the slot's tasks with the current spec that failed, were rejected or completed. */
+  /**
+   * IDs of this slot's failed, rejected or completed tasks. Tasks with an older service spec are
+   * excluded.
+   */
   readonly ended: readonly string[];
 }
 
@@ -28,7 +34,7 @@ export interface Convergence {
   readonly slots: readonly SlotProgress[];
 }
 
-/** Desired states of tasks that run or are about to run. */
+/** Values of a task's `DesiredState` that mean the task should run now or soon. */
 const ACTIVE_STATES: ReadonlySet<string> = new Set(['ready', 'running']);
 const FAILED_STATES: ReadonlySet<string> = new Set(['failed', 'rejected']);
 const ENDED_STATES: ReadonlySet<string> = new Set([...FAILED_STATES, 'complete']);
@@ -48,7 +54,7 @@ export function assessConvergence(service: Service, tasks: readonly Task[]): Con
     progress: slotProgress(service, name, history),
   }));
   const active = groups.filter((group) => group.isActive);
-  // A slot whose task failed permanently has no active task, but must still be reported.
+  // Include slots whose task failed permanently, so that the progress output shows the failure.
   const chosen =
     isGlobalMode && !isJob(service.Spec)
       ? active

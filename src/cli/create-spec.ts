@@ -8,7 +8,7 @@ import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from '
 import { type ModeFlags, toMode } from './service-mode.ts';
 import type { Pair } from './values.ts';
 
-/** Service label that selects a runtime other than `docker`. */
+/** Service label that selects how tasks run, such as `process` instead of the default `docker`. */
 export const RUNTIME_LABEL = 'weft.runtime';
 
 /** Parsed flags of `service create`. Durations are in nanoseconds. */
@@ -21,20 +21,28 @@ export interface CreateFlags
     RestartFlags,
     RolloutFlags {
   readonly name?: string;
-  /** Published ports, with one inner list per flag. A port range yields several ports. */
+  /**
+   * Published ports, with one inner list per `--publish` flag. A port range yields several ports.
+   */
   readonly publish: readonly (readonly PortConfig[])[];
   readonly env: readonly string[];
   readonly label: readonly Pair[];
   readonly constraint: readonly string[];
-  /** Labels over whose values the scheduler spreads the tasks. */
+  /**
+   * Node or engine labels from `--placement-pref`. The scheduler spreads the tasks over the values
+   * of these labels.
+   */
   readonly placementPref: readonly string[];
   readonly runtime?: 'process' | 'docker';
   readonly endpointMode?: 'vip' | 'dnsrr';
 }
 
-/** Inputs of a service spec other than the flags. */
+/** Inputs other than flags that the CLI needs to build a service spec. */
 export interface SpecContext {
-  /** Positional arguments: `IMAGE [COMMAND] [ARG...]`, or the command line of a process task. */
+  /**
+   * Positional arguments: `IMAGE [COMMAND] [ARG...]`, or only the command line with `--runtime
+   * process`.
+   */
   readonly argv: readonly string[];
   /** Environment that supplies the value for `--env NAME` without a value. */
   readonly environment: Readonly<Record<string, string | undefined>>;
@@ -43,8 +51,8 @@ export interface SpecContext {
 }
 
 /**
- * Checks whether the tasks are plain processes. Such tasks have no image, and the positional
- * arguments are the command.
+ * Checks whether a new service runs plain processes instead of containers. Such a service has no
+ * image, and the positional arguments are its command.
  */
 export function isProcessRuntime(flags: Pick<CreateFlags, 'runtime' | 'label'>): boolean {
   if (flags.runtime !== undefined) return flags.runtime === 'process';

@@ -135,9 +135,10 @@ Tasks and containers on weft's networks need no setup.
 }
 
 /**
- * Returns instructions for systemd-resolved (see resolvectl(1)). They set the DNS server on weft0,
- * because a global server would receive all queries. A unit repeats the commands whenever the agent
- * creates the interface. The `~` prefix makes `weft` a routing domain instead of a search domain.
+ * Returns instructions that make systemd-resolved forward `.weft` queries to the agent (see
+ * resolvectl(1)). The instructions set the DNS server on weft0, because a global server would
+ * receive all queries. A systemd unit repeats the setup whenever the agent creates weft0. The `~`
+ * prefix makes `weft` a routing domain instead of a search domain.
  */
 function resolved(stub: Stub): string {
   const commands = [
@@ -175,8 +176,9 @@ function networkManager(stub: Stub): string {
 }
 
 /**
- * Returns instructions for dnsmasq(8). `bind-dynamic` stops dnsmasq from binding the wildcard
- * address, which would conflict with the agent's DNS server.
+ * Returns instructions that make dnsmasq(8) forward `.weft` queries to the agent. `bind-dynamic`
+ * stops dnsmasq from binding the wildcard address, which would conflict with the agent's DNS
+ * server.
  */
 function dnsmasq(stub: Stub): string {
   return `To make dnsmasq forward .weft queries and leave weft's address free, run:

@@ -13,7 +13,7 @@ interface EndpointsOptions {
   readonly format?: string;
 }
 
-/** Text in the NETWORK column for the digest that covers all networks. */
+/** Text in the NETWORK column of `weft endpoints --digest` for the row that covers all networks. */
 const ALL = '(all)';
 
 /** Defines `weft endpoints`. */

@@ -8,8 +8,8 @@ import { shortId } from './output.ts';
 import { nonEmpty } from './values.ts';
 
 /**
- * Parsed `--secret` or `--config`: the object's name, and the path, owner and mode of its file in
- * the task.
+ * Parsed `--secret` or `--config`: the name of the secret or config, and its file's path, owner and
+ * mode.
  */
 export interface FileFlag {
   readonly name: string;
@@ -33,7 +33,7 @@ const EXPECTED =
 /** Parses one `--secret` or `--config` in Docker's short or long syntax. */
 export function fileFlag(text: string): FileFlag {
   if (!text.includes('=')) return toFlag(new Map([['source', nonEmpty(text)]]));
-  const fields = new Map<string, string>(); // The map is BOUNDED by the length of the flag.
+  const fields = new Map<string, string>(); // The map is BOUNDED by the flag's text.
   for (const field of text.split(',')) {
     const [, key, value] = /^(source|src|target|uid|gid|mode)=(.+)$/.exec(field) ?? [];
     const name = key === 'src' ? 'source' : key;

@@ -2,7 +2,8 @@ import { InvalidArgumentError } from 'commander';
 import { type Pair, type Parse, pair } from './values.ts';
 
 /**
- * Filters of a list request. An object must match every key, and at least one value of each key.
+ * Filters of a Docker API list request. For every filter key, a listed object must match at least
+ * one value.
  */
 export type Filters = Readonly<Record<string, readonly string[]>>;
 
@@ -21,7 +22,7 @@ export function filter(keys: readonly string[]): Parse<Pair> {
   };
 }
 
-/** Groups the values of each key, in the shape of the API's `filters` parameter. */
+/** Groups `--filter` values by key, in the shape of the Docker API's `filters` parameter. */
 export function toFilters(pairs: readonly Pair[]): Filters {
   const filters: Record<string, string[]> = {};
   for (const [key, value] of pairs) {

@@ -5,7 +5,7 @@ import { listFormat, printRecords, shortId } from './output.ts';
 import { formatTable } from './table.ts';
 import { integer, nonEmpty } from './values.ts';
 
-/** Default value of `--limit`. */
+/** Default number of flows that `weft flows` shows (`--limit`). */
 const LIMIT_DEFAULT = 1_000;
 /** Maximum number of flows in one response of the agent. */
 const PAGE_MAX = 1_000;
@@ -44,7 +44,7 @@ async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
 }
 
 /**
- * Reads the agent's flow table page by page. Reads one flow beyond the limit, so the caller can
+ * Reads the agent's flow table page by page. Reads one flow more than `--limit`, so the caller can
  * detect truncation.
  */
 async function readFlows(cli: Cli, options: FlowsOptions): Promise<Flow[]> {

@@ -38,7 +38,7 @@ export function formatOption(
   });
 }
 
-/** Returns the syntax error in a template, or undefined if the template is valid. */
+/** Returns the syntax error in a Go template, or undefined if the template is valid. */
 function faultOf(text: string): string | undefined {
   try {
     new GoTemplate(text, { functions: DOCKER_FUNCTIONS });
@@ -50,7 +50,7 @@ function faultOf(text: string): string | undefined {
 }
 
 /**
- * Extracts the template from a `--format` value. Expands `\t` and `\n`, which shells pass on
+ * Extracts the Go template from a `--format` value. Expands `\t` and `\n`, which shells pass on
  * literally.
  */
 function templateOf(format: string): string {
@@ -58,7 +58,7 @@ function templateOf(format: string): string {
 }
 
 /**
- * Prints the rows of a list with a template, as one line per row or as a table.
+ * Prints the rows of a listing with the Go template from `--format`, as plain lines or as a table.
  *
  * @param headings - Column headings by field name. Other headings are derived from the field names.
  * @throws {CliError} if the template uses a field that the rows lack
@@ -83,7 +83,10 @@ export function writeRows(
   });
 }
 
-/** Returns the template method `.Label "name"` for a row with labels, as in Docker. */
+/**
+ * Returns the `.Label "name"` method, with which a `--format` template reads one label of a row, as
+ * in Docker.
+ */
 function methodsOf({ Labels: labels }: Readonly<Record<string, string | boolean>>): object {
   if (typeof labels !== 'string') return {};
   const pairs = new Map(
@@ -93,7 +96,8 @@ function methodsOf({ Labels: labels }: Readonly<Record<string, string | boolean>
 }
 
 /**
- * Prints API objects with a template. A field that an object omits prints as empty.
+ * Prints API objects with the Go template from `--format`. A field that an object omits prints as
+ * empty.
  *
  * @throws {CliError} if the template uses a field that no type in the API has
  */
@@ -136,7 +140,7 @@ function makeTemplate(format: string, options: TemplateOptions): GoTemplate {
 }
 
 /**
- * Executes a template.
+ * Executes the Go template from `--format` on one row or API object.
  *
  * @throws {CliError} if the data does not fit the template
  */
@@ -162,12 +166,16 @@ function write(terminal: Terminal, { format, lines, headings }: Written): void {
     return;
   }
   const text = lines.map((line) => `${line}\n`).join('');
-  // Programs get the raw values, as from Docker. A terminal gets control characters escaped.
+  // Escape control characters only if the output is a terminal. Pipes and files get raw values, as
+  // from Docker.
   if (terminal.isInteractive) terminal.write(text);
   else terminal.writeRaw(text);
 }
 
-/** Builds a table's heading line by executing the template with column headings as field values. */
+/**
+ * Builds the heading line for `--format table`. Executes the row template with each field set to
+ * its column heading.
+ */
 function headingOf(format: string, headings: ReadonlyMap<string, string>): string {
   const template = new GoTemplate(templateOf(format), {
     functions: HEADING_FUNCTIONS,
@@ -177,7 +185,10 @@ function headingOf(format: string, headings: ReadonlyMap<string, string>): strin
   return execute(template, { Label: (name: unknown) => String(name) });
 }
 
-/** Template functions for the heading line. Each function returns its first argument unchanged. */
+/**
+ * Go template functions for the heading line of `--format table`. Each function returns its first
+ * argument unchanged.
+ */
 const HEADING_FUNCTIONS: TemplateFunctions = {
   ...Object.fromEntries(Object.keys(DOCKER_FUNCTIONS).map((name) => [name, (value) => value])),
 };

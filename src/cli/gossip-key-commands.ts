@@ -7,7 +7,7 @@ import { addListOptions, type Column, type ListOptions, printList, type Row } fr
 import type { Terminal } from './terminal.ts';
 import { gossipKey, nonEmpty } from './values.ts';
 
-/** Interval between polls of the key status during a key change. */
+/** Interval between polls of the agent while the CLI waits for a gossip key change. */
 const POLL_MS = 250;
 
 const KEY_COLUMNS: readonly Column[] = [
@@ -84,7 +84,10 @@ async function listKeys(cli: Cli, options: KeyListOptions): Promise<void> {
   if (keys.changing === true) terminal.writeError(`Key change in progress: ${missing(keys)}\n`);
 }
 
-/** Requests a key change and, unless `--detach` is set, waits until all nodes have applied it. */
+/**
+ * Requests a change of the gossip keys and, unless `--detach` is set, waits until all nodes have
+ * applied it.
+ */
 async function change(
   cli: Cli,
   options: ChangeOptions,
@@ -98,7 +101,7 @@ async function change(
 }
 
 /**
- * Waits until a key change has finished. Ctrl-C stops waiting; the change continues.
+ * Waits until a change of the gossip keys has finished. Ctrl-C stops waiting; the change continues.
  *
  * @throws {CliError} with the names of the nodes that did not confirm the change
  */

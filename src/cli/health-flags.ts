@@ -13,7 +13,10 @@ export interface HealthFlags {
   readonly healthRetries?: number;
   readonly healthStartPeriod?: number;
   readonly healthStartInterval?: number;
-  /** False if `--no-healthcheck` is set. Commander drops the `no-` prefix from the name. */
+  /**
+   * False if `--no-healthcheck` is set. The flag parser (commander) drops the `no-` prefix from the
+   * field name.
+   */
   readonly healthcheck?: boolean;
 }
 

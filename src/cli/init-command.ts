@@ -10,8 +10,8 @@ import { unlockAdvice } from './unlock-commands.ts';
 import { gossipKey, gossipLabel, integer, keyRotation, nonEmpty, port, subnet } from './values.ts';
 
 /**
- * Maximum prefix length, as in the Engine API. A smaller subnet cannot hold a gateway, a VIP and a
- * task.
+ * Maximum prefix length of an overlay subnet, as in the Engine API. A smaller subnet cannot hold a
+ * gateway, a VIP and a task.
  */
 const SUBNET_PREFIX_MAX = 29;
 
@@ -116,8 +116,8 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
 }
 
 /**
- * Rejects flags that a recovery would ignore, because the recovered cluster keeps its settings.
- * Also rejects `--unlock-key` without `--restore`.
+ * Rejects flags that `--force-new-cluster` or `--restore` would ignore, because the recovered
+ * cluster keeps its settings. Also rejects `--unlock-key` without `--restore`.
  */
 function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: InitOptions): void {
   const given = command.options
@@ -168,7 +168,10 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Ini
   };
 }
 
-/** Builds the `Gossip` field of the init request. Omits the field if no gossip flag is set. */
+/**
+ * Builds the `Gossip` field of the `POST /swarm/init` request. Omits the field if no gossip flag is
+ * set.
+ */
 function gossipRequest(options: InitOptions): Pick<InitRequest, 'Gossip'> {
   const { gossipEncryption, gossipProfile, gossipCompression, gossipLabel: label } = options;
   const { gossipKeyRotation: rotation } = options;

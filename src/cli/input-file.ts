@@ -1,7 +1,10 @@
 import { refused } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Resolves `file` against the command's working directory, so that other processes can find it. */
+/**
+ * Resolves a path against the CLI's working directory, so that another process, such as the agent,
+ * finds the file.
+ */
 export function absolutePath({ directory }: Pick<Terminal, 'directory'>, file: string): string {
   return file.startsWith('/') ? file : `${directory}/${file}`;
 }
@@ -53,8 +56,8 @@ export async function askFor(terminal: Terminal, what: string): Promise<string> 
 }
 
 /**
- * Returns a flag's secret value, or prompts for the secret if the value is `-`. A prompt keeps the
- * secret out of the host's process list.
+ * Returns the value of a flag such as `--passphrase`, or prompts for it if the value is `-`. A
+ * prompt keeps the secret out of the host's process list.
  */
 export async function secretOf(terminal: Terminal, given: string, what: string): Promise<string> {
   return given === '-' ? await askFor(terminal, what) : given;

@@ -11,10 +11,13 @@ import {
   type Terminal,
 } from './terminal.ts';
 
-/** Function that defines a command's flags, subcommands and action. */
+/** Function that defines a CLI command's flags, subcommands and action. */
 type Fill = (command: WeftCommand, cli: Cli) => void;
 
-/** Top-level command. Its definition is loaded only when the user runs the command. */
+/**
+ * Top-level CLI command, such as `weft service`. Its module is loaded only when the user runs the
+ * command.
+ */
 interface Family {
   readonly name: string;
   readonly description: string;
@@ -59,7 +62,7 @@ export async function main(
     await program.parseAsync(first === 'help' ? [...rest, '--help'] : [...argv], { from: 'user' });
     return 0;
   } catch (error) {
-    // Commander also throws after it has printed the help or the version.
+    // The flag parser (commander) also throws after it has printed the help or the version.
     if (error instanceof CommanderError) return error.exitCode;
     if (!isExpected(error)) throw error;
     terminal.writeError(describeFailure(error, running));
@@ -94,7 +97,7 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
       writeOut: (text) => terminal.write(text),
       writeErr: (text) => terminal.writeError(text),
     });
-  const families = new Map<unknown, Family>(); // The map is BOUNDED by the top-level commands.
+  const families = new Map<unknown, Family>(); // The map is BOUNDED by the CLI's commands.
   for (const family of listFamilies(runAgent)) {
     families.set(program.command(family.name).description(family.description), family);
   }
@@ -126,7 +129,7 @@ const cluster = () => import('./cluster-commands.ts');
 const unlock = () => import('./unlock-commands.ts');
 const status = () => import('./status-commands.ts');
 
-/** Commands that create, join and configure a cluster. */
+/** CLI commands that create, join and configure a cluster. */
 const CLUSTER_FAMILIES: readonly Family[] = [
   {
     name: 'init',
@@ -175,7 +178,7 @@ const CLUSTER_FAMILIES: readonly Family[] = [
   },
 ];
 
-/** Commands that inspect or set up one host. */
+/** CLI commands that inspect or set up one host. */
 const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'status',
@@ -219,7 +222,7 @@ const HOST_FAMILIES: readonly Family[] = [
   },
 ];
 
-/** Commands that manage the cluster's objects. */
+/** CLI commands that manage nodes, networks, services, stacks, secrets and configs. */
 const OBJECT_FAMILIES: readonly Family[] = [
   {
     name: 'node',

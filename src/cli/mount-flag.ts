@@ -8,7 +8,7 @@ const EXPECTED =
 
 type Options = 'BindOptions' | 'VolumeOptions' | 'TmpfsOptions' | 'ImageOptions';
 
-/** Mount type that each group of options requires. */
+/** Mount type that each group of mount options requires, such as `bind` for `BindOptions`. */
 const TYPE_OF: Readonly<Record<Options, string>> = {
   BindOptions: 'bind',
   VolumeOptions: 'volume',
@@ -16,7 +16,7 @@ const TYPE_OF: Readonly<Record<Options, string>> = {
   ImageOptions: 'image',
 };
 
-/** Function that applies one `key=value` field to a mount. */
+/** Function that applies one `key=value` field of a `--mount` flag to the mount's spec. */
 type Apply = (mount: Mount, value: string) => Mount;
 
 const BIND_RECURSION: Readonly<Record<string, NonNullable<Mount['BindOptions']>>> = {
@@ -63,7 +63,7 @@ const ALIASES: Readonly<Record<string, string>> = {
   destination: 'target',
   ro: 'readonly',
 };
-/** Boolean fields, which mean `true` when given without a value. */
+/** Boolean fields of `--mount`, which mean `true` when given without a value. */
 const SWITCHES: readonly string[] = [
   'readonly',
   'volume-nocopy',

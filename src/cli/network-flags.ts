@@ -49,7 +49,7 @@ export async function withNetworks(
   remove: readonly string[] = [],
 ): Promise<TaskSpec> {
   if (add.length + remove.length === 0) return template;
-  // The map is BOUNDED by the current and added networks.
+  // The map is BOUNDED by the service's current networks plus the networks that flags add.
   const networks = new Map((template.Networks ?? []).map((each) => [each.Target, each]));
   for (const name of remove) networks.delete((await client.network(name)).Id);
   for (const { target, aliases, driverOptions } of add) {

@@ -22,7 +22,7 @@ import { label, nonEmpty, type Pair } from './values.ts';
 import { changeSpec } from './version-conflicts.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
-  // An asterisk marks this node's ID. The other IDs get two spaces, so the widths match.
+  // In `node ls`, an asterisk follows this node's ID. The other IDs are padded to the same width.
   ['ID', (row) => `${row.ID}${row.Self === true ? ' *' : '  '}`],
   ['HOSTNAME', 'Hostname'],
   ['STATUS', 'Status'],
@@ -273,7 +273,8 @@ export async function findNodeForRole(
     if (!hasWords(error, ' is ambiguous (')) throw error;
     const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
     const changeable = named.filter((node) => node.Spec?.Role !== role);
-    // If all matching nodes already have the role, return any of them: the command changes nothing.
+    // If all nodes with this hostname already have the requested role, return the first. The
+    // promotion or demotion then changes nothing.
     if (changeable.length === 0 && named[0] !== undefined) return named[0];
     const state = role === 'manager' ? 'ready' : 'down';
     const [only, other] = changeable.filter((node) => node.Status?.State === state);

@@ -12,15 +12,15 @@ export interface ListOptions {
 }
 
 /**
- * One row of a list, as Docker's `{{json .}}` prints it: the table's texts under Docker's field
- * names.
+ * One row of a listing such as `service ls`. Maps Docker's field names to cell texts, as `--format
+ * json` prints them.
  */
 export type Row = Readonly<Record<string, string | boolean>> & { readonly ID?: string };
 
 /** Table column: a heading, and either a field name or a function that computes the cell. */
 export type Column = readonly [heading: string, cell: string | ((row: Row) => string)];
 
-/** Prints a list as a table, as one JSON object per line, with a template, or as IDs only. */
+/** Prints a listing as a table, as one JSON object per line, with a Go template, or as IDs only. */
 export function printList(
   terminal: Terminal,
   columns: readonly Column[],
@@ -50,7 +50,7 @@ export function printList(
 }
 
 /**
- * Prints whole objects as an indented array (like Docker), as one JSON object per line, or with a
+ * Prints API objects as an indented JSON array (like `docker inspect`), as JSON lines, or with a Go
  * template.
  */
 export async function printObjects(
@@ -68,7 +68,7 @@ export async function printObjects(
 }
 
 /**
- * Reads and prints the objects that `references` name.
+ * Reads and prints the API objects whose names or IDs the user gave to an `inspect` command.
  *
  * @throws {CliError} after printing, if some objects do not exist
  */
@@ -89,8 +89,8 @@ export async function inspectEach(
 }
 
 /**
- * Prints the agent's records as one JSON object per line, with a template, or as the table from
- * `toTable`.
+ * Prints flows, endpoints or similar items from the agent as JSON lines, with a Go template, or as
+ * a table.
  *
  * @param format - Output format: `table`, `json` or a Go template.
  */
@@ -114,7 +114,7 @@ export function listFormat(): Option {
   return formatOption(['table', 'json'], 'table, json (one object per line)');
 }
 
-/** Adds `--format` to a command that prints whole objects. */
+/** Adds `--format` to an `inspect` command. */
 export function addInspectOptions(command: Command): Command {
   return command.addOption(formatOption(['json'], 'json (one object per line)', SHORT_FORMAT));
 }

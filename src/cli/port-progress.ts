@@ -3,11 +3,20 @@ import type { Endpoint } from './api-types.ts';
 import type { Service } from './docker-types.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 
-/** Interval between polls of a service's endpoints. */
+/**
+ * Interval between polls while the CLI waits for a service's tasks to listen on the published
+ * ports.
+ */
 const POLL_MS = 250;
-/** Maximum number of polls while no task accepts connections (15 s). */
+/**
+ * Maximum number of polls (15 s in total) to wait for a service's tasks to listen on the published
+ * ports.
+ */
 const FIRST_POLLS = 60;
-/** Maximum number of polls for the remaining ports after the first port has a listener (3 s). */
+/**
+ * Maximum number of polls (3 s in total) to wait for a service's other published ports once one
+ * accepts connections.
+ */
 const REST_POLLS = 12;
 
 /**
@@ -20,8 +29,8 @@ export function closedPortsText(ports: readonly string[] = []): string {
 }
 
 /**
- * Returns the published ports without a listener for each task of the given services, keyed by task
- * ID.
+ * Returns, by task ID, the published ports on which each task of the given services does not
+ * listen.
  */
 export async function readClosedPorts(
   client: AgentClient,
@@ -57,7 +66,7 @@ export async function waitForPorts(
   let closed: readonly number[] = targets;
   for (let polls = 0, restPolls = 0; ; polls += 1) {
     const endpoints = await readEndpoints(client, id);
-    if (endpoints === undefined) return []; // The agent does not report endpoints.
+    if (endpoints === undefined) return []; // This agent cannot list endpoints, so skip the wait.
     const active = endpoints.filter(({ state }) => state === 'active');
     closed = targets.filter((port) => active.every((endpoint) => isClosed(endpoint, port)));
     if (active.length > 0 && closed.length === 0) break;
@@ -77,7 +86,10 @@ function isClosed({ closedPorts = [] }: Endpoint, port: number): boolean {
   });
 }
 
-/** Reads the endpoints of a service. Returns undefined if the agent cannot report them. */
+/**
+ * Reads the network endpoints of a service's tasks. Returns undefined if the agent cannot report
+ * them.
+ */
 async function readEndpoints(
   client: AgentClient,
   service: string,
@@ -88,8 +100,8 @@ async function readEndpoints(
 }
 
 /**
- * Ignores status 404 and 503, and rethrows other errors. An older agent may lack the route, and an
- * agent may not know the service.
+ * Ignores HTTP status 404 and 503 from the agent, and rethrows other errors. An older agent may
+ * lack the endpoints API, and any agent may not know the service yet.
  */
 function ignoreAbsence(error: unknown): undefined {
   if (isNotFound(error) || isUnavailable(error)) return undefined;

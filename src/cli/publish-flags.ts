@@ -48,7 +48,7 @@ function shortForm(text: string): PortConfig[] {
 }
 
 function longForm(text: string): PortConfig {
-  const fields = new Map<string, string>(); // The map is BOUNDED by the length of the flag.
+  const fields = new Map<string, string>(); // The map is BOUNDED by the flag's text.
   for (const field of text.split(',')) {
     const [, key, value] = /^(target|published|protocol|mode)=(.*)$/.exec(field) ?? [];
     if (key === undefined || value === undefined || fields.has(key)) {
@@ -102,12 +102,15 @@ function toProtocol(text: string): 'tcp' | 'udp' {
 }
 
 /**
- * Parsed `--publish-rm`. A bare port number selects the TCP ingress ports with that target. If none
- * exists, the number selects any port with that target.
+ * Parsed `--publish-rm`. A bare port number selects the TCP ingress mappings with that target port.
+ * If none exists, the number selects every mapping with that target port.
  */
 export interface PortRemoval {
   readonly ports: readonly PortConfig[];
-  /** True if the flag is more than a bare port number, so protocol and mode must match. */
+  /**
+   * True if the `--publish-rm` value is more than a bare port number. Protocol and publish mode
+   * must then match too.
+   */
   readonly isExact: boolean;
 }
 
@@ -119,8 +122,8 @@ export function removedPorts(text: string): PortRemoval {
 }
 
 /**
- * Adds and removes published ports. An added port replaces only the entry with the same published
- * port and protocol.
+ * Adds and removes a service's published ports. An added port replaces only the mapping with the
+ * same published port and protocol.
  */
 export function changePorts(
   current: readonly PortConfig[],
@@ -132,7 +135,8 @@ export function changePorts(
       (other) =>
         (other.Protocol ?? 'tcp') === (port.Protocol ?? 'tcp') &&
         (other.PublishedPort ?? 0) === (port.PublishedPort ?? 0) &&
-        // Ports that the cluster assigns (0) are distinct unless their targets match.
+        // Published port 0 means auto-assigned, so two such mappings match only if their target
+        // ports match too.
         (other.PublishedPort !== 0 || isSameTarget(other, port)),
     );
   const gone = new Set(removed.flatMap((removal) => findRemoved(current, removal)));
@@ -161,7 +165,10 @@ interface PortRange {
   readonly published: number;
   readonly target: number;
   readonly length: number;
-  /** Difference between successive target ports: 0 or 1. Undefined for a single port. */
+  /**
+   * Increment of the target port across a range of published ports: 0 or 1. Undefined for a range
+   * of one port.
+   */
   readonly step: number | undefined;
 }
 

@@ -16,7 +16,7 @@ interface DockerConfig {
 }
 
 interface Login {
-  /** Credentials as `user:password` in base64. */
+  /** Registry credentials as `user:password` in base64. */
   readonly auth?: string;
   readonly identitytoken?: string;
 }
@@ -62,7 +62,8 @@ function parseConfig(file: string, data: Uint8Array | undefined): DockerConfig {
     const config: unknown = JSON.parse(new TextDecoder().decode(data));
     if (typeof config === 'object' && config !== null) return config;
   } catch {
-    // Discard the parser's error, because it quotes the file and could reveal a password.
+    // Discard the JSON parser's error, because it quotes Docker's config.json and could reveal a
+    // password.
   }
   throw refused(`Cannot read ${file}: expected a JSON object`);
 }
@@ -78,8 +79,8 @@ function registryOf(image: string): string {
 }
 
 /**
- * Extracts the host from a registry key: `https://registry.example.com/v1/` yields
- * `registry.example.com`.
+ * Extracts the host from a registry URL in Docker's `config.json`:
+ * `https://registry.example.com/v1/` yields `registry.example.com`.
  */
 function hostOf(key: string): string {
   return key.replace(/^https?:\/\//, '').replace(/\/.*$/, '');

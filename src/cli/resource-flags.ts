@@ -120,8 +120,8 @@ export function withResources(template: TaskSpec, flags: ResourceFlags): TaskSpe
 }
 
 /**
- * Applies the generic resource flags to the current reservations. Returns undefined if no such flag
- * is set.
+ * Applies the `--generic-resource` flags to a service's resource reservations. Returns undefined if
+ * no such flag is set.
  */
 function changedKinds(
   current: readonly GenericResourceSpec[] | undefined,
@@ -130,7 +130,8 @@ function changedKinds(
   const { genericResourceRm: removed = [] } = flags;
   const added = [...(flags.genericResource ?? []), ...(flags.genericResourceAdd ?? [])];
   if (added.length + removed.length === 0) return undefined;
-  // The map is BOUNDED by the current and added resources.
+  // The map is BOUNDED by the service's current generic resources plus the resources that flags
+  // add.
   const kinds = new Map((current ?? []).map((resource) => [kindOf(resource), resource]));
   for (const kind of removed) {
     if (!kinds.delete(kind)) {

@@ -4,7 +4,10 @@ import { definedFields, type Undefinable } from './defined-fields.ts';
 import type { ServiceSpec, TaskSpec } from './docker-types.ts';
 import { duration, integer, ratio } from './values.ts';
 
-/** Kind of rollout, which is also the prefix of its flags. */
+/**
+ * Name of a service's update or rollback policy. The name is also the prefix of flags such as
+ * `--update-delay`.
+ */
 type RolloutKind = 'update' | 'rollback';
 
 /** Parsed update and rollback flags, such as `updateParallelism`. Durations are in nanoseconds. */

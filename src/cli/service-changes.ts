@@ -30,7 +30,7 @@ import { withReplicas } from './service-mode.ts';
 import { constraint, integer, label, nonEmpty, type Pair, spread } from './values.ts';
 import { splitWords } from './words.ts';
 
-/** Parsed flags of `service update` that need no lookup of other objects. */
+/** Parsed flags of `service update`, except the flags that name networks, secrets or configs. */
 export interface ChangeFlags
   extends ContainerFlags,
     ContainerListFlags,
@@ -57,7 +57,7 @@ export interface ChangeFlags
   readonly force?: boolean;
 }
 
-/** Adds the flags of `service update` that need no lookup of other objects. */
+/** Adds the flags of `service update`, except the flags that name networks, secrets or configs. */
 export function addChangeFlags(update: Command): void {
   update
     .option('--replicas <n>', 'Number of tasks', integer(0))
@@ -115,7 +115,8 @@ export function addChangeFlags(update: Command): void {
 }
 
 /**
- * Returns a service spec with the flags applied. Fields without a flag keep their value.
+ * Returns a service spec with the flags of `service update` applied. Fields that no flag sets keep
+ * their value.
  *
  * @throws {CliError} if a flag does not apply to this service
  */
@@ -178,8 +179,8 @@ function withLabels(labels: Readonly<Record<string, string>>, flags: ChangeFlags
 }
 
 /**
- * Applies `--entrypoint` and `--args`. A process task stores its program and all arguments in
- * `Command`.
+ * Applies `--entrypoint` and `--args` to a container spec. With `--runtime process`, the spec
+ * stores the program and all arguments in `Command`.
  */
 function withCommand(
   container: ContainerSpec,

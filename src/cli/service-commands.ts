@@ -110,7 +110,8 @@ export async function showServices(
   options: ListOptions & { readonly trunc: boolean },
 ): Promise<void> {
   const client = cli.client();
-  // Before Engine API 1.41, managers report no task counts, so the client must count.
+  // Before Engine API 1.41, managers report no task counts, so the CLI counts each service's tasks
+  // itself.
   const isCounted = services.every((service) => service.ServiceStatus !== undefined);
   const tasks = isCounted ? [] : await client.tasks({ 'desired-state': ['running'] });
   const rows = services
@@ -155,7 +156,10 @@ function formatReplicas(service: Service, status: ServiceStatus): string {
   return max > 0 ? `${count} (max ${max} per node)` : count;
 }
 
-/** Prints the tasks of the given services. Reports unknown services after the table. */
+/**
+ * Prints a table of the given services' tasks. Reports unknown service names as errors after the
+ * table.
+ */
 async function listTasks(
   cli: Cli,
   references: readonly string[],

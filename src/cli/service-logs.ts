@@ -111,7 +111,8 @@ class LinePrefixes {
   readonly #names: Names;
   readonly #options: LogsOptions;
   /**
-   * Cache of line prefixes by task ID. The cache is BOUNDED by the tasks that appear in the log.
+   * Cache of log line prefixes by task ID. The cache is BOUNDED by the tasks that appear in the
+   * log.
    */
   readonly #prefixes = new Map<string, string>();
 
@@ -121,7 +122,7 @@ class LinePrefixes {
     this.#options = options;
   }
 
-  /** Formats the line in `frame` for output, including the newline. */
+  /** Formats one line of a task's log for output, including the prefix and the newline. */
   async format(frame: LogFrame): Promise<string> {
     const text = frame.text.endsWith('\n') ? frame.text : `${frame.text}\n`;
     const line = parseLogLine(text, this.#options.timestamps === true);
@@ -149,7 +150,8 @@ class LinePrefixes {
   }
 
   /**
-   * Reads a task. Returns undefined if the task has been reaped, so that its lines are still shown.
+   * Reads a task from the API. Returns undefined if the task no longer exists, so that its log
+   * lines are still shown.
    */
   async #task(taskId: string): Promise<Task | undefined> {
     try {
@@ -162,13 +164,13 @@ class LinePrefixes {
 }
 
 /**
- * Size of a frame header: stream type, three zero bytes, and big-endian payload length (Engine API,
- * "attach").
+ * Size of a frame header in Docker's multiplexed log stream (Engine API, "attach"). The header
+ * holds the stream type, three zero bytes, and the big-endian payload length.
  */
 const FRAME_HEADER_BYTES = 8;
 /**
- * Maximum payload of a frame. Docker's frames hold at most 16 KiB, so a far larger length indicates
- * another format.
+ * Maximum payload of a frame in Docker's multiplexed log stream. Docker sends at most 16 KiB per
+ * frame, so a far larger length indicates another format.
  */
 const FRAME_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024;
 const STREAMS: ReadonlyMap<number, LogStream> = new Map([
@@ -179,13 +181,15 @@ const STREAMS: ReadonlyMap<number, LogStream> = new Map([
 
 export type LogStream = 'stdout' | 'stderr';
 
-/** One frame of a log stream, which holds one write of a task. */
+/**
+ * One frame of Docker's multiplexed log stream, with text that a task wrote to stdout or stderr.
+ */
 export interface LogFrame {
   readonly stream: LogStream;
   readonly text: string;
 }
 
-/** Error for a byte stream that is not in Docker's multiplexed format. */
+/** Error for a log stream that is not in Docker's multiplexed format. */
 export class LogFrameError extends Error {
   override readonly name = 'LogFrameError';
   readonly detail: { readonly code: 'BAD_LOG_FRAME' } = { code: 'BAD_LOG_FRAME' };
@@ -202,9 +206,9 @@ export class LogDemultiplexer {
   readonly #decoder = new TextDecoder();
 
   /**
-   * Appends the next chunk of the stream.
+   * Appends the next chunk of Docker's multiplexed log stream.
    *
-   * @returns the frames that the chunk completes, in order
+   * @returns the log frames that the chunk completes, in order
    * @throws {LogFrameError} if a frame header is invalid
    */
   push(chunk: Uint8Array): LogFrame[] {
@@ -232,7 +236,7 @@ export class LogDemultiplexer {
   }
 
   /**
-   * Marks the end of the stream.
+   * Checks that the log stream ended on a frame boundary.
    *
    * @throws {LogFrameError} if the stream ended in the middle of a frame
    */
@@ -253,7 +257,7 @@ function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
 
 /** Parsed line of a service's log. */
 export interface LogLine {
-  /** Time in RFC 3339 format. Empty unless the request asked for timestamps. */
+  /** Timestamp of the log line in RFC 3339 format. Empty without `--timestamps`. */
   readonly timestamp: string;
   readonly taskId: string;
   readonly nodeId: string;
@@ -261,7 +265,8 @@ export interface LogLine {
 }
 
 /**
- * Parses a log line that was requested with `details`: `[timestamp ]key=value,key=value message`.
+ * Parses a log line in the format of Docker's `details` option: `[timestamp ]key=value,key=value
+ * message`.
  *
  * @returns undefined if the line has no task ID
  */
@@ -283,7 +288,10 @@ export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | und
   return { timestamp, taskId, nodeId, message: rest.slice(split + 1) };
 }
 
-/** Decodes a query-escaped key or value, as Docker's client does (`ParseLogDetails`). */
+/**
+ * Decodes a URL-escaped key or value from a log line's details, as Docker's client does
+ * (`ParseLogDetails`).
+ */
 function decode(text: string): string {
   try {
     return decodeURIComponent(text.replaceAll('+', ' '));

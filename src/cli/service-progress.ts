@@ -9,7 +9,8 @@ import type { Terminal } from './terminal.ts';
 /** Interval between polls of a service's tasks. */
 const POLL_MS = 250;
 /**
- * Minimum number of consecutive converged polls (about a second) before a service counts as stable.
+ * Minimum number of consecutive polls (about a second) that must find a service converged before
+ * the CLI reports success.
  */
 const STABLE_POLLS = 4;
 /** Maximum number of polls (2 s) to wait for the replacement of a failed task. */
@@ -91,7 +92,8 @@ function notConverged({ ID, Spec }: Service, slot: SlotProgress, what: string): 
 }
 
 /**
- * Ends the wait if the service's update or rollback is paused (docker/cli `progress.go`).
+ * Stops the CLI's wait for convergence if the service's update or rollback is paused (docker/cli
+ * `progress.go`).
  *
  * @throws {CliError} if the update or rollback is paused
  */
@@ -101,7 +103,10 @@ function refuseIfStopped(service: Service): void {
   if (state === 'rollback_paused') throw refused(`Service rollback paused: ${message}`);
 }
 
-/** Progress output. A terminal is redrawn in place; other outputs get one line per change. */
+/**
+ * Display of a service's convergence progress. Redraws in place on a terminal, and otherwise prints
+ * one line per change.
+ */
 class ProgressDisplay {
   readonly #terminal: Terminal;
   readonly #isQuiet: boolean;
@@ -178,39 +183,41 @@ function taskLines(progress: Convergence): string[] {
 }
 
 /**
- * Minimum number of polls before a restart loop is reported. Five minutes leave time for slow
- * databases.
+ * Minimum number of task polls (five minutes in total) before the CLI reports a restart loop. Tasks
+ * that depend on a slow database need this time.
  */
 const POLLS_MIN = 1_200;
 /**
- * Minimum number of tasks that must exit in one slot during the wait to count as a restart loop.
+ * Minimum number of task exits in one service slot that the waiting CLI reports as a restart loop.
  */
 const ENDED_MIN = 3;
 /**
- * Minimum number of exited tasks per five minutes for a job's restart loop. A job may need several
- * long attempts.
+ * Minimum number of task exits per five minutes that counts as a restart loop for a job. A job may
+ * need several long attempts.
  */
 const ENDED_MIN_OF_JOB = 15;
 
 /**
- * Detector of slots whose tasks exit after every start. The restart policy may replace such tasks
- * forever.
+ * Detector of service slots whose tasks exit after every start. The restart policy may replace such
+ * tasks forever.
  */
 export class RestartLoops {
   #polls = 0;
-  /** IDs of the tasks that had exited before the wait began. */
+  /** IDs of the tasks that had exited before the CLI began to wait for convergence. */
   #earlier: ReadonlySet<string> | undefined;
   /**
-   * IDs of the tasks that exited during the wait, by slot. The manager's task history is too short
-   * to count restarts. The map is BOUNDED by the tasks of one service during one wait.
+   * IDs of the tasks that exited while the CLI waited for convergence, by slot. The manager's task
+   * history is too short to count restarts. The map is BOUNDED by the tasks of one service during
+   * one wait.
    */
   readonly #ended = new Map<string, Set<string>>();
 
   /**
-   * Records the result of one poll.
+   * Counts the task exits that one poll of a service's tasks found.
    *
    * @param isJob - True for a job, where only failures in quick succession count.
-   * @returns a slot in a restart loop, after five minutes at the earliest
+   * @returns a service slot that is in a restart loop, after five minutes of polling at the
+   *   earliest
    */
   record(slots: readonly SlotProgress[], isJob: boolean): SlotProgress | undefined {
     this.#polls += 1;

@@ -106,8 +106,8 @@ interface Scale {
 }
 
 /**
- * Parses one `service=replicas` argument and appends it to the list. Commander passes undefined as
- * the initial list.
+ * Parses one `service=replicas` argument of `service scale` and appends it to the earlier
+ * arguments. `previous` is undefined for the first argument.
  */
 function collectScales(text: string, previous: readonly Scale[] | undefined): Scale[] {
   const split = text.lastIndexOf('=');

@@ -33,7 +33,7 @@ export async function findObjects(client: AgentClient): Promise<Found> {
   };
 }
 
-/** Checks whether any object of a stack exists. */
+/** Checks whether the cluster has any service, network, secret or config of a stack. */
 export function hasStack(stack: string, found: Found): boolean {
   const { networks, services, secrets, configs } = found;
   const labels = [
@@ -54,10 +54,10 @@ export function outdatedServices(plan: StackPlan, found: Found): Service[] {
 }
 
 /**
- * Checks that a stack fits into the cluster, before any of its objects is created.
+ * Checks a stack for conflicts and missing dependencies before any of its objects is created.
  *
  * @param pruned - Services that the deployment will remove.
- * @throws {StackError} if an external object does not exist
+ * @throws {StackError} if a network, secret or config that is declared `external` does not exist
  * @throws {CliError} if an object outside the stack has one of the stack's names or published ports
  */
 export function checkStack(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
@@ -90,7 +90,7 @@ function missing(
 }
 
 /**
- * Rejects the stack if a service or network outside the stack has one of its names. A deployment
+ * Rejects a stack that would reuse the name of a service or network outside the stack. A deployment
  * must not change such objects.
  */
 function checkOwners({ name: stack, services, networks }: StackPlan, found: Found): void {
@@ -112,8 +112,8 @@ function checkOwners({ name: stack, services, networks }: StackPlan, found: Foun
 }
 
 /**
- * Rejects the stack if another service has one of its published ports. Otherwise the deployment
- * would fail halfway.
+ * Rejects a stack that publishes a port that a service outside the stack already publishes.
+ * Otherwise the deployment would fail halfway.
  */
 function checkPorts(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
   const own = new Set(plan.services.map(({ spec }) => spec.Name));
@@ -138,8 +138,8 @@ function checkPorts(plan: StackPlan, found: Found, pruned: readonly Service[]): 
 }
 
 /**
- * Lists the settings in which an existing network differs from the request. Compares subnets only
- * if the request has any.
+ * Lists the settings in which an existing network differs from its definition in the stack.
+ * Compares subnets only if the definition has any.
  */
 export function networkDifferences(
   existing: Network,
@@ -167,7 +167,8 @@ function ownerOf(labels: Readonly<Record<string, string>> | null | undefined): s
 }
 
 /**
- * Fields in which 0 differs from an omitted value, because Docker's Go types use pointers for them.
+ * Service spec fields in which 0 differs from an omitted value, because Docker's Go types use
+ * pointers for them.
  */
 const MEANINGFUL_ZEROS: ReadonlySet<string> = new Set([
   'Replicas',
@@ -176,7 +177,10 @@ const MEANINGFUL_ZEROS: ReadonlySet<string> = new Set([
   'Parallelism',
 ]);
 
-/** Fields that are string maps. An entry with an empty value is significant in these maps. */
+/**
+ * Spec fields that are string maps, such as labels. Spec comparison keeps the entries of these maps
+ * even if their value is empty.
+ */
 const MAPS: ReadonlySet<string> = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls']);
 
 /**

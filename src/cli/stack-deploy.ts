@@ -18,20 +18,20 @@ import {
 import { removeStack } from './stack-remove.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Result of deploying one service. */
+/** Result of creating or updating one service of a stack. */
 export interface Deployed {
   readonly id: string;
   readonly name: string;
   /**
-   * False if the manager returned a warning. Such a service may never converge, so the command does
-   * not wait for it.
+   * False if the manager returned a warning for the service. Such a service may never converge, so
+   * `stack deploy` does not wait for it.
    */
   readonly isExpectedToRun: boolean;
 }
 
 /**
- * One deployment of a stack plan to the cluster. Objects that already match the plan stay
- * unchanged, so deploying twice changes nothing.
+ * One run of `stack deploy`. Objects that already match the Compose files stay unchanged, so a
+ * second run changes nothing.
  */
 export class StackDeployment {
   readonly #client: AgentClient;
@@ -45,10 +45,10 @@ export class StackDeployment {
   }
 
   /**
-   * Creates or updates the stack's objects.
+   * Creates or updates the stack's networks, secrets, configs and services.
    *
-   * @param prune - True to remove the stack's services that the plan does not contain.
-   * @throws {StackError} before any change, if an external object does not exist
+   * @param prune - True to remove the stack's services that the Compose files no longer define.
+   * @throws {StackError} before any change, if an object that is declared `external` does not exist
    * @throws {CliError} if an object outside the stack has one of the stack's names
    */
   async run(prune: boolean): Promise<Deployed[]> {
@@ -58,7 +58,8 @@ export class StackDeployment {
     try {
       return await this.#apply(found, pruned);
     } catch (error) {
-      // A name conflict indicates a concurrent deployment, whose stack must not be removed.
+      // A name conflict means that another client is deploying the same stack, so do not remove the
+      // stack.
       if (isNameTaken(error) && error instanceof Error) {
         throw refused(
           `Cannot deploy stack ${this.#plan.name}: it was changed meanwhile (${error.message}), check it and run the command again`,
@@ -71,7 +72,8 @@ export class StackDeployment {
   }
 
   async #apply(found: Found, pruned: readonly Service[]): Promise<Deployed[]> {
-    // Update secrets and configs first, so that changed data fails before anything is created.
+    // Update existing secrets and configs first. Their data is immutable, so changed data fails the
+    // deployment before anything is created.
     await this.#updateContents('config', this.#plan.configs, found.configs);
     await this.#updateContents('secret', this.#plan.secrets, found.secrets);
     for (const service of pruned) {
@@ -90,8 +92,8 @@ export class StackDeployment {
   }
 
   /**
-   * Removes a new stack after the manager refused one of its objects. A retry with the same files
-   * would fail again.
+   * Removes a partly created stack after the manager refused one of its objects. A retry with the
+   * same Compose files would fail again.
    */
   async #removeAfter(error: unknown): Promise<void> {
     if (!isExpected(error) || error.detail.code === 'UNREACHABLE') return;
@@ -157,7 +159,8 @@ export class StackDeployment {
   }
 
   /**
-   * Creates the missing secrets or configs. Returns the IDs of all existing and new ones by name.
+   * Creates a stack's missing secrets or configs. Returns the IDs of all secrets or configs in the
+   * cluster, by name.
    */
   async #createContents(
     kind: ContentKind,

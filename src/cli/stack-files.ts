@@ -4,7 +4,7 @@ import { formatProblem, type Problem } from '../stack/stack-error.ts';
 import { refused, usageError } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
-/** Parsed flags that select a stack's Compose files, variable files and profiles. */
+/** Parsed flags that select a stack's Compose files, env files and Compose profiles. */
 export interface FileFlags {
   readonly composeFile: readonly string[];
   readonly envFile: readonly string[];
@@ -42,7 +42,10 @@ class StackFiles {
    * between reads. The cache is BOUNDED by the stack's input files.
    */
   readonly #contents = new Map<string, Promise<Uint8Array | undefined>>();
-  /** Path that stands for standard input: `-` resolved against the working directory. */
+  /**
+   * Pseudo-path that `--compose-file -` resolves to: the working directory plus `/-`. Reading this
+   * path reads standard input.
+   */
   readonly #inputPath: string;
 
   constructor(terminal: Terminal) {
@@ -83,7 +86,7 @@ class StackFiles {
   async #firstOf(names: readonly string[]): Promise<string | undefined> {
     for (const name of names) {
       const path = resolvePath(this.#terminal.directory, name);
-      // An unreadable file counts as present. The later read reports the error.
+      // An unreadable Compose file counts as present, so that loading it later reports the error.
       const isThere = await this.#readFile(path).then(
         (content) => content !== undefined,
         () => true,

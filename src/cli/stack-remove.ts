@@ -69,7 +69,10 @@ async function removeEach(terminal: Terminal, steps: readonly Step[]): Promise<v
   });
 }
 
-/** Sorts services first, because they use the secrets and configs. */
+/**
+ * Orders a stack's objects for removal. Services come first, because they use the secrets and
+ * configs.
+ */
 function compareKinds(a: string, b: string): number {
   const rank = (label: string) => (label.startsWith('service ') ? 0 : 1);
   return rank(a) - rank(b) || compareNames(a, b);

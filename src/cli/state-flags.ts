@@ -6,7 +6,7 @@ import { askFor, readPem } from './input-file.ts';
 import type { Terminal } from './terminal.ts';
 import { nonEmpty } from './values.ts';
 
-/** Parsed flags that select the cluster store. */
+/** Parsed `--ha` and `--etcd` flags, which select where the cluster state is stored. */
 export interface StateOptions {
   readonly ha?: boolean;
   readonly etcd: readonly string[];
@@ -60,8 +60,8 @@ function endpoint(text: string): string {
 }
 
 /**
- * Builds the request that selects the cluster store. Reads the certificate files here, because the
- * agent may run on another host.
+ * Builds the API request that selects the cluster store. The CLI reads the etcd certificate files
+ * itself, because the agent may run on another host.
  *
  * @returns undefined if no flag is set, which selects a local file on a single manager
  * @throws {CliError} if the flags contradict each other, or a file cannot be read
@@ -121,8 +121,8 @@ function checkState(options: StateOptions): void {
 }
 
 /**
- * Parses `name[:password]`, where the password may contain colons. Prompts for a missing password,
- * as etcdctl does.
+ * Parses `--etcd-user name[:password]`, where the password may contain colons. Prompts for a
+ * missing password, as etcdctl does.
  */
 async function credentials(
   terminal: Terminal,

@@ -136,7 +136,10 @@ function dataPlaneSection({ dataPlane }: AgentStatus): string {
   ]);
 }
 
-/** Lists the enabled offloads, followed by one row with the reason for each disabled offload. */
+/**
+ * Returns the `weft status` rows for kernel offloads: one for all enabled offloads, and one per
+ * disabled offload.
+ */
 function offloadRows(
   offloads: NonNullable<AgentStatus['dataPlane']>['offloads'] = [],
 ): [label: string, value: string | undefined][] {
@@ -168,8 +171,8 @@ function pathsSection({ paths = [] }: AgentStatus): string {
 }
 
 /**
- * Formats the encrypted channels that are in use. Omits idle channels, because most peers need
- * none.
+ * Formats the `weft status` table of encrypted channels to other nodes. Omits idle channels,
+ * because most peers need none.
  */
 function sessionsSection({ sessions = [] }: AgentStatus): string {
   const rows = sessions
@@ -219,7 +222,8 @@ function tasksSection({ tasks = [] }: AgentStatus): string {
 }
 
 /**
- * Formats the discovered containers and the problems that keep them from joining their services.
+ * Formats the containers that have `weft.*` labels, with any problems that keep them from joining
+ * their services.
  */
 function discoveredSection({ labelled = [] }: AgentStatus): string {
   if (labelled.length === 0) return '';
@@ -289,7 +293,10 @@ function section(
   return known.length === 0 ? '' : `${heading}\n${formatPairs(known)}`;
 }
 
-/** Formats the nonzero counters. The data plane has too many counters to show them all. */
+/**
+ * Formats the data plane's nonzero counters for `weft status`. There are too many counters to show
+ * them all.
+ */
 function formatCounts(counts: Readonly<Record<string, number>> | undefined): string | undefined {
   if (counts === undefined) return undefined;
   const parts = Object.entries(counts)

@@ -19,10 +19,10 @@ export const TASK_COLUMNS: readonly Column[] = [
 
 export interface TaskRowOptions {
   readonly trunc: boolean;
-  /** True to show names, false to show IDs. */
+  /** True to show the names of nodes and services, false to show their IDs (`--no-resolve`). */
   readonly resolve: boolean;
   readonly nowMs: number;
-  /** Published ports without a listener, by task ID. */
+  /** Published ports on which a task does not listen, by task ID. */
   readonly closedPorts?: ReadonlyMap<string, readonly string[]>;
 }
 
@@ -35,7 +35,9 @@ export interface Names {
   service(id: string): string;
 }
 
-/** Reads the names that tasks refer to, with one request each for nodes and services. */
+/**
+ * Reads the names of all nodes and services for a task listing, with one API request for each kind.
+ */
 export async function readNames(client: AgentClient, resolve: boolean): Promise<Names> {
   if (!resolve) return { node: (id) => id, service: (id) => id };
   const [nodes, services] = await Promise.all([client.nodes(), client.services()]);
@@ -57,8 +59,8 @@ export function taskName(task: Task, names: Names): string {
 }
 
 /**
- * Builds the table rows for tasks in Docker's order: by name, then newest first. A task's
- * predecessors are indented below it.
+ * Builds the table rows for tasks in Docker's order: by name, then newest first. Older tasks of a
+ * slot are indented below the newest.
  */
 export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions): Row[] {
   const named = tasks
@@ -86,8 +88,8 @@ export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowO
 }
 
 /**
- * Returns the `ClosedPorts` field of a task's row. Omits the field if all published ports have a
- * listener.
+ * Returns the `ClosedPorts` field of a task's table row. Omits the field if the task listens on all
+ * its published ports.
  */
 function closedPortsOf(task: Task, { closedPorts }: TaskRowOptions): { ClosedPorts?: string } {
   const text = closedPortsText(closedPorts?.get(task.ID ?? ''));

@@ -4,8 +4,8 @@ import { readBounded, readBoundedFile } from '../io/bounded-file.ts';
 import { promptSecret } from '../io/secret-prompt.ts';
 
 /**
- * Input, output, environment and clock of the process. Commands receive this interface as an
- * argument, so tests can replace it.
+ * Input, output, environment and clock of the CLI process. CLI commands receive this interface as
+ * an argument, so tests can replace it.
  */
 export interface ProcessTerminal {
   /** Writes `text` to standard output unchanged. */
@@ -19,7 +19,7 @@ export interface ProcessTerminal {
   /** True if standard output is a terminal, where lines can be redrawn. */
   readonly isInteractive: boolean;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** Hostname of this host. */
+  /** Hostname of the host on which the CLI runs. */
   readonly hostname: string;
   /** Absolute path of the working directory. */
   readonly directory: string;
@@ -32,8 +32,8 @@ export interface ProcessTerminal {
    */
   readFile(path: string, bytesMax: number): Promise<Uint8Array | undefined>;
   /**
-   * Prompts for one line without echo. If standard input is not a terminal, reads its first line
-   * instead.
+   * Prompts for a secret without echoing it. If standard input is not a terminal, reads the first
+   * line of standard input instead.
    *
    * @returns an empty string if there is no input
    */
@@ -50,8 +50,8 @@ export interface ProcessTerminal {
 }
 
 /**
- * Terminal that escapes control characters by default, so text from other users cannot control the
- * screen.
+ * Terminal that escapes control characters by default, so that text from the cluster cannot inject
+ * escape sequences.
  */
 export interface Terminal extends ProcessTerminal {
   /** Writes `text` to standard output, with control characters escaped. */
@@ -79,7 +79,8 @@ export function escapingTerminal(terminal: ProcessTerminal): Terminal {
 const SECRET_BYTES_MAX = 64 * 1024;
 
 /**
- * Creates the terminal of this process.
+ * Creates the {@link ProcessTerminal} that uses the real standard streams, files and clock of this
+ * process.
  *
  * @param env - Environment variables of the process.
  * @param hostname - Hostname of this host.

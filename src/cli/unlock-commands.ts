@@ -7,7 +7,7 @@ export function fillUnlock(command: WeftCommand, cli: Cli): void {
   command.action(async () => {
     const client = cli.client();
     const { Swarm: swarm } = await client.info();
-    // Prompt for the key only if the node is locked.
+    // Prompt for the unlock key only if the node is locked.
     if (swarm?.LocalNodeState === 'inactive') {
       throw refused('Cannot unlock this node: it is in no cluster');
     }

@@ -16,14 +16,14 @@ export type Parse<T> = (text: string) => T;
 export const PORT_MAX = 65_535;
 
 /**
- * Returns a commander parser that appends each occurrence of a flag to a list. The flag's default
- * must be a list.
+ * Returns a flag parser that appends each occurrence of the flag to a list. The flag's default must
+ * be a list.
  */
 export function collect<T>(parse: Parse<T>): (text: string, previous: readonly T[]) => T[] {
   return (text, previous) => [...previous, parse(text)];
 }
 
-/** Accepts any string except the empty one. */
+/** Validates that a flag's value or an argument is not empty. */
 export function nonEmpty(text: string): string {
   if (text === '') throw new InvalidArgumentError('expected a value that is not empty');
   return text;
@@ -101,8 +101,8 @@ export function ipAddress(text: string): string {
 }
 
 /**
- * Calls `read` and converts a RangeError to commander's error. Drops the message's prefix, because
- * commander already quotes the value.
+ * Runs an address parser and converts its RangeError to an invalid-argument error. Drops the
+ * message's prefix, because the flag parser (commander) already quotes the invalid value.
  */
 function rangeChecked<T>(read: () => T): T {
   let reason: string;
@@ -176,8 +176,8 @@ const GOSSIP_KEY_BYTES: readonly number[] = [16, 24, 32];
 const GOSSIP_LABEL_BYTES_MAX = 255;
 
 /**
- * Validates a gossip key. Do not use this function as a flag parser: commander would print the key
- * in its error.
+ * Validates a gossip key. Do not use this function as a flag parser: the commander library would
+ * print the key in its error.
  *
  * @param what - Name of the flag or argument, for the error message.
  * @throws {CliError} if the key is invalid

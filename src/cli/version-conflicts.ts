@@ -3,7 +3,8 @@ import { HttpError } from '../io/http-client.ts';
 import { CliError } from './cli-error.ts';
 
 /**
- * Maximum number of attempts for one update. Each retry follows another writer's successful update.
+ * Maximum number of attempts to update an API object despite version conflicts. Each conflict means
+ * that another client's update succeeded.
  */
 const ATTEMPTS_MAX = 20;
 
@@ -14,21 +15,24 @@ export interface Updatable {
   readonly PreviousSpec?: unknown;
 }
 
-/** Operations that update one versioned object. */
+/** Callbacks that read and update one versioned API object. */
 export interface Update<T extends Updatable, Result> {
-  /** Name of the object in messages, such as `service web`. */
+  /** Name of the API object in error messages, such as `service web`. */
   readonly subject: string;
-  /** Reads the object again by ID, because its name may now belong to another object. */
+  /**
+   * Rereads the API object after a version conflict. Uses the ID, because the name may now belong
+   * to another object.
+   */
   readonly read: () => Promise<T>;
-  /** Sends the update with the version of `current`. */
+  /** Sends the update to the API, with the version index of `current` for optimistic locking. */
   readonly write: (current: T) => Promise<Result>;
 }
 
 /**
- * Sends an update, and retries after a version conflict if the object's specs are unchanged. A
- * status change alone also increments the version.
+ * Updates an API object, and retries after a version conflict if its current and previous specs are
+ * unchanged. A status change alone also increments the object's version.
  *
- * @throws {CliError} CONFLICT if a spec has changed
+ * @throws {CliError} CONFLICT if another client has changed a spec
  */
 export async function writeIfSameSpec<T extends Updatable, Result>(
   seen: T,
@@ -47,20 +51,21 @@ export async function writeIfSameSpec<T extends Updatable, Result>(
   }
 }
 
-/** Operations that change some fields of an object's spec. */
+/** Callbacks that read an API object, change some fields of its spec, and write the spec back. */
 export interface Change<T extends Updatable, Spec, Result> {
-  /** Reads the object again by ID. */
+  /** Rereads the API object by ID after a conflict with another client's update. */
   readonly read: () => Promise<T>;
-  /** Returns the spec of `current` with the change applied. */
+  /** Returns the spec of the API object `current` with the user's change applied. */
   readonly apply: (current: T) => Spec | Promise<Spec>;
-  /** Sends the spec through {@link writeIfSameSpec}. */
+  /** Sends the changed spec to the API through {@link writeIfSameSpec}. */
   readonly write: (current: T, spec: Spec) => Promise<Result>;
 }
 
 /**
- * Changes a spec, and reapplies the change if another writer updated the object first.
+ * Changes an API object's spec, and reapplies the change if another client updated the object
+ * first.
  *
- * @throws {CliError} CONFLICT if the change would overwrite a value that the other writer set
+ * @throws {CliError} CONFLICT if the change would overwrite a value that the other client set
  */
 export async function changeSpec<T extends Updatable, Spec, Result>(
   seen: T,
@@ -106,7 +111,10 @@ function overwrites(base: unknown, theirs: unknown, ours: unknown): boolean {
   return leavesOf(theirs, '').some((leaf) => !known.has(leaf));
 }
 
-/** Lists the values of a spec as `path=value`. List items have no index in their path. */
+/**
+ * Flattens a spec into `path=value` strings for comparison. Paths omit array indexes, so the order
+ * of array items is ignored.
+ */
 function leavesOf(value: unknown, path: string): string[] {
   if (typeof value !== 'object' || value === null) return [`${path}=${JSON.stringify(value)}`];
   if (Array.isArray(value)) return value.map((item) => JSON.stringify(leavesOf(item, path).sort()));

@@ -14,37 +14,55 @@ import type { EndpointTable } from './endpoint-table.ts';
 import { differingSums, leafOf, TREE_FANOUT } from './hash-tree.ts';
 import type { PeerAddress } from './peer-address.ts';
 
-/** Maximum number of repair packets in response to one digest. Larger repairs use TCP. */
+/**
+ * Maximum number of UDP packets of missing endpoint changes sent in response to one anti-entropy
+ * digest. Larger repairs use TCP.
+ */
 const REPAIR_PACKETS_MAX = 8;
-/** Maximum number of digests, and of 'leaves' messages, in response to one message. */
+/**
+ * Maximum number of 'digest' messages, and of 'leaves' messages, sent in response to one
+ * anti-entropy message.
+ */
 const DIGESTS_MAX = 4;
-/** Maximum number of records to list in a digest without comparing hash tree sums first. */
+/**
+ * Maximum number of endpoint records whose versions anti-entropy lists directly. With more records,
+ * the nodes first compare hash trees.
+ */
 const WHOLE_DIGEST_RECORDS_MAX = 64;
 /**
- * Maximum number of anti-entropy requests plus response packets per summary interval. Normal load
- * is about ten peers at about ten packets each. The limit covers all senders together, so forged
- * source addresses cannot bypass it.
+ * Maximum number of anti-entropy requests handled plus response packets sent per anti-entropy
+ * round. Normal load is about ten peers at about ten packets each. The limit covers all senders
+ * together, so forged source addresses cannot bypass it.
  */
 const RESPONSES_MAX = 512;
-/** Maximum number of member states that anti-entropy sends per summary interval. */
+/**
+ * Maximum number of SWIM member states that this node sends per anti-entropy round to settle
+ * disagreements about liveness.
+ */
 const MEMBER_STATES_MAX = 64;
 
-/** Minimum number of summary intervals without a difference after which tables count as equal. */
+/**
+ * Minimum number of anti-entropy rounds without a difference before the endpoint table counts as in
+ * sync with the peers.
+ */
 const EQUAL_ROUNDS_MIN = 5;
 
 export interface AntiEntropyParts {
   readonly random: Random;
   readonly table: EndpointTable;
   readonly outbox: Outbox;
-  /** Maximum size of a user message that fits in one packet. */
+  /** Maximum size of a memberlist user message that fits in one UDP packet. */
   readonly messageBytesMax: number;
-  /** Sends encoded user messages, one per packet. */
+  /** Sends encoded memberlist user messages to a peer, one per UDP packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-  /** Sends this node's view of the state of the member `node`. */
+  /** Sends this node's view of a member's SWIM state, such as alive or dead, to a peer. */
   readonly sendMemberState: (to: PeerAddress, node: string) => void;
-  /** Checks whether a live member has this address. Any other source address may be forged. */
+  /**
+   * Checks whether a packet's source address belongs to a live gossip member. Any other source
+   * address may be forged.
+   */
   readonly isPeer: (peer: PeerAddress) => boolean;
-  /** Fetches the records of `from` in `range` over TCP. */
+  /** Fetches a peer's endpoint records for a range of hash tree leaves over TCP. */
   readonly pull: (from: PeerAddress, range: LeafRange, nowMs: number) => void;
 }
 
@@ -55,29 +73,30 @@ export type AntiEntropyMessage = Extract<
 >;
 
 /**
- * Finds and repairs differences between the endpoint tables of two nodes.
+ * Finds and repairs differences between the endpoint tables of two nodes. A table holds one
+ * versioned record per node, which lists that node's endpoints.
  *
  * 1. Each node sends the root of its hash tree ('summary') to random members, about once a second.
- * 2. A member with a different root responds with its branch sums. Both nodes descend to the
+ * 2. A member with a different root responds with its branch hashes. Both nodes descend to the
  *    differing leaves ('branches', 'leaves'). Small tables skip this step.
  * 3. The nodes list their record versions in those leaves ('digest').
- * 4. Each node sends the missing changes as 'repair' deltas. For a large repair, the node sends
- *    'behind', and the peer pulls over TCP.
+ * 4. Each node sends the changes that the other lacks ('repair'). For a large repair, the node
+ *    sends 'behind', and the peer pulls over TCP.
  *
- * Equal records with different sums mean that the nodes disagree on which members are alive. The
+ * Equal records with different hashes mean that the nodes disagree on which members are alive. The
  * nodes then exchange the states of those members.
  */
 export class AntiEntropy {
   readonly #parts: AntiEntropyParts;
-  /** Number of member states sent since the last summary. */
+  /** Number of SWIM member states sent in the current anti-entropy round. */
   #memberStatesSent = 0;
   #responsesLeft = RESPONSES_MAX;
   #mismatches = 0;
-  /** Number of summary intervals since this node's endpoint table last differed from a peer's. */
+  /** Number of anti-entropy rounds since this node's endpoint table last differed from a peer's. */
   #equalRounds = 0;
   /**
-   * True if the last two table differences were less than {@link EQUAL_ROUNDS_MIN} summary
-   * intervals apart.
+   * True if the last two differences from a peer's endpoint table were under
+   * {@link EQUAL_ROUNDS_MIN} anti-entropy rounds apart.
    */
   #isRecurring = true;
 
@@ -85,7 +104,7 @@ export class AntiEntropy {
     this.#parts = parts;
   }
 
-  /** Number of received summaries that differed from this node's summary. */
+  /** Number of times that a peer's root hash of the endpoint table differed from this node's. */
   get mismatches(): number {
     return this.#mismatches;
   }
@@ -98,7 +117,10 @@ export class AntiEntropy {
     return !this.#isRecurring || this.#equalRounds >= EQUAL_ROUNDS_MIN;
   }
 
-  /** Sends the table's summary to `peers` and resets the limits of the summary interval. */
+  /**
+   * Starts an anti-entropy round: sends the endpoint table's root hash to `peers` and resets the
+   * rate limits.
+   */
   start(peers: readonly PeerAddress[]): void {
     this.#memberStatesSent = 0;
     this.#equalRounds++;
@@ -108,7 +130,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Handles an anti-entropy message from a peer. Ignores a summary that equals the local summary.
+   * Handles an anti-entropy message from a peer. Ignores a 'summary' message whose root hash equals
+   * the local root hash.
    */
   receive(message: AntiEntropyMessage, from: PeerAddress, nowMs: number): void {
     if (message.kind === 'summary' && message.summary === this.#parts.table.summary()) return;
@@ -131,8 +154,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Requests the missing changes in `leaves` by sending the local record versions to `from`. Pulls
-   * over TCP if the versions need too many packets.
+   * Requests missing endpoint changes by sending a peer the local record versions in the given hash
+   * tree leaves. Pulls the records over TCP if the versions need too many packets.
    */
   askFor(from: PeerAddress, leaves: readonly number[], nowMs: number): void {
     const wanted = new Set(leaves);
@@ -175,8 +198,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Sends digests of the differing branches. Sends leaf sums instead if the digests would be too
-   * large.
+   * Compares a peer's hash tree branches with the local branches, and sends the record versions in
+   * those that differ. Sends leaf hashes instead if the versions need too much space.
    */
   #compareBranches(sums: Uint8Array, from: PeerAddress): void {
     const { table } = this.#parts;
@@ -210,7 +233,8 @@ export class AntiEntropy {
       const packed = packWindows(range, inside, this.#parts.messageBytesMax, 1);
       windows.push(...packed.windows);
       if (packed.rest === undefined) continue;
-      // The leaf has more records than one packet can list, so both nodes pull over TCP.
+      // This hash tree leaf has more record versions than fit in one packet, so both nodes pull
+      // over TCP.
       this.#send(from, { kind: 'behind', ...range });
       this.#parts.pull(from, range, nowMs);
     }
@@ -237,7 +261,10 @@ export class AntiEntropy {
     if (!isAnswer && leaves.length > 0) this.askFor(from, leaves, nowMs);
   }
 
-  /** Yields a delta for each local record that is missing or outdated in the peer's `windows`. */
+  /**
+   * Yields the changes to each endpoint record that is missing or outdated in a peer's anti-entropy
+   * digest.
+   */
   *#lackedBy(windows: readonly DigestWindow[]): Generator<Delta, void, undefined> {
     const { table } = this.#parts;
     for (const window of windows) {
@@ -250,9 +277,10 @@ export class AntiEntropy {
   }
 
   /**
-   * Sends the deltas that the peer lacks, according to its digest `windows`.
+   * Sends the endpoint changes that a peer lacks, according to the record versions in its
+   * anti-entropy digest.
    *
-   * @returns false, without sending, if the deltas exceed {@link REPAIR_PACKETS_MAX} packets
+   * @returns false, without sending, if the changes exceed {@link REPAIR_PACKETS_MAX} packets
    */
   #sendRepairs(to: PeerAddress, windows: readonly DigestWindow[]): boolean {
     const messages: Uint8Array[] = [];
@@ -260,7 +288,7 @@ export class AntiEntropy {
       const room = REPAIR_PACKETS_MAX - messages.length;
       if (room <= 0) return false;
       const part = encodeDeltas(delta, 'repair', this.#parts.messageBytesMax, room);
-      if (!part.whole) return false; // The peer will pull all deltas over TCP instead.
+      if (!part.whole) return false; // The peer pulls the records over TCP instead.
       messages.push(...part.messages);
     }
     if (messages.length > 1 && !this.#parts.isPeer(to)) {
@@ -294,8 +322,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Rotates `indexes` to a random start, so that truncating the list does not always drop the same
-   * indexes.
+   * Rotates a list of hash tree indexes to a random start, so that truncation does not always drop
+   * the same indexes.
    */
   #rotated(indexes: readonly number[]): number[] {
     const start = Math.floor(this.#parts.random.next() * indexes.length);
@@ -303,9 +331,10 @@ export class AntiEntropy {
   }
 
   /**
-   * Sends `windows` in at most {@link DIGESTS_MAX} digest messages.
+   * Sends a peer the versions of endpoint records, in at most {@link DIGESTS_MAX} anti-entropy
+   * digest messages.
    *
-   * @returns false if some windows did not fit and were not sent
+   * @returns false if some versions did not fit and were not sent
    */
   #sendDigests(to: PeerAddress, windows: readonly DigestWindow[], answer: boolean): boolean {
     const digests = packDigests(windows, this.#parts.messageBytesMax);

@@ -6,7 +6,10 @@ export class Awareness {
   readonly #scoreMax: number;
   #score = 0;
 
-  /** @param multiplierMax - Maximum factor for timeouts. The score stays below this value. */
+  /**
+   * @param multiplierMax - Maximum factor by which poor local health lengthens probe timeouts. The
+   *   health score stays below this value.
+   */
   constructor(multiplierMax: number) {
     this.#scoreMax = multiplierMax - 1;
   }
@@ -16,13 +19,16 @@ export class Awareness {
   }
 
   /**
-   * Adds `delta` to the score and clamps the result. A successful probe passes a negative `delta`.
+   * Adds `delta` to the Lifeguard health score and clamps the score to its range. A successful
+   * probe passes a negative `delta`.
    */
   apply(delta: number): void {
     this.#score = Math.min(this.#scoreMax, Math.max(0, this.#score + delta));
   }
 
-  /** Scales `timeoutMs` by the health score, so that an unhealthy node waits longer. */
+  /**
+   * Scales a probe timeout by the Lifeguard health score, so that an unhealthy node waits longer.
+   */
   scale(timeoutMs: number): number {
     return timeoutMs * (this.#score + 1);
   }

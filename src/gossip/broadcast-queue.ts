@@ -7,16 +7,18 @@ interface Broadcast {
 }
 
 /**
- * Queue of broadcasts that piggyback on packets (memberlist queue.go `TransmitLimitedQueue`). Each
- * broadcast is sent a limited number of times, and the least sent goes first. BOUNDED by
- * `queueMax`: a full queue drops the most sent broadcast.
+ * Queue of gossip broadcasts that piggyback on packets (memberlist queue.go
+ * `TransmitLimitedQueue`). Each broadcast is sent a limited number of times, and the broadcast with
+ * the fewest transmissions goes first. BOUNDED by `queueMax`: a full queue drops the broadcast with
+ * the most transmissions.
  */
 export class BroadcastQueue {
   readonly #queueMax: number;
   readonly #byName = new Map<string, Broadcast>();
   /**
-   * Broadcasts, indexed by transmit count. Each tier is sorted largest first, so that small
-   * broadcasts fill the remaining space. Among equal sizes, the newest comes first.
+   * Queued gossip broadcasts, in one list (tier) per transmit count. Each list is sorted largest
+   * first, so that small broadcasts fill a packet's remaining space. Among equal sizes, the newest
+   * comes first.
    */
   readonly #tiers: Broadcast[][] = [[]];
   #nextId = 0;
@@ -35,7 +37,7 @@ export class BroadcastQueue {
   }
 
   /**
-   * Queues `bytes`, replacing any older broadcast of the same name.
+   * Queues an encoded gossip broadcast, replacing any older broadcast of the same name.
    *
    * @param name - Subject of the broadcast, such as a member name.
    */
@@ -106,7 +108,10 @@ export class BroadcastQueue {
   }
 }
 
-/** Returns the index of `broadcast` in its tier, or the index at which to insert it. */
+/**
+ * Returns the index at which `broadcast` is, or belongs, in the sorted list of broadcasts with its
+ * transmit count.
+ */
 function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
   return firstThat(
     tier,
@@ -116,15 +121,16 @@ function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
 }
 
 /**
- * Returns the index of the first broadcast of at most `bytes`, or the tier's length if none fits.
+ * Returns the index of the first broadcast that fits in `bytes`, in a list sorted largest first.
+ * Returns the list's length if none fits.
  */
 function firstOfAtMost(tier: readonly Broadcast[], bytes: number): number {
   return firstThat(tier, (other) => other.bytes.length <= bytes);
 }
 
 /**
- * Finds the first index at which `holds` is true, by binary search. `holds` must be false for a
- * prefix of `tier` and true for the rest.
+ * Finds the first broadcast in a sorted list that satisfies a predicate, by binary search, and
+ * returns its index. The predicate must be false for a prefix of the list and true for the rest.
  */
 function firstThat(tier: readonly Broadcast[], holds: (other: Broadcast) => boolean): number {
   let low = 0;

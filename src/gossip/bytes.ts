@@ -1,7 +1,10 @@
 const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** Maximum length at which a loop over ASCII is faster than `TextEncoder` or `TextDecoder`. */
+/**
+ * Maximum string length at which converting ASCII in a plain loop is faster than `TextEncoder` or
+ * `TextDecoder`.
+ */
 const SHORT_BYTES = 48;
 
 /** Encodes `text` as UTF-8. */
@@ -44,8 +47,8 @@ const RECENT_TEXTS = 16_384;
 const RECENT: (string | undefined)[] = new Array<string | undefined>(RECENT_TEXTS).fill(undefined);
 
 /**
- * Decodes UTF-8 without caching, for text that rarely recurs, such as table entries. Returns
- * undefined if `bytes` is not valid UTF-8.
+ * Decodes UTF-8 without caching, for text that rarely recurs, such as endpoint table entries.
+ * Returns undefined if `bytes` is not valid UTF-8.
  */
 export function newUtf8Text(bytes: Uint8Array): string | undefined {
   try {
@@ -128,8 +131,8 @@ export class ByteWriter {
   }
 
   /**
-   * Reserves `size` bytes and returns their offset. May replace the buffer, so call this method
-   * before reading `#bytes` or `#view`.
+   * Reserves `size` bytes at the end of the output buffer and returns their offset. May reallocate
+   * the buffer, so call this method before reading `#bytes` or `#view`.
    */
   #reserve(size: number): number {
     const offset = this.#length;

@@ -1,4 +1,4 @@
-/** The reflected polynomial of IEEE 802.3, as Go's `crc32.ChecksumIEEE` uses it. */
+/** Reflected CRC-32 polynomial of IEEE 802.3, as in Go's `crc32.ChecksumIEEE`. */
 const POLYNOMIAL = 0xedb8_8320;
 
 const TABLE: Uint32Array = Uint32Array.from({ length: 256 }, (_, index) => {

@@ -6,22 +6,30 @@ import { decodeMsgpack, writeMsgpack } from './msgpack.ts';
 /** ID of LZW, memberlist's only compression algorithm (net.go `lzwAlgo`). */
 const ALGORITHM_LZW = 0;
 /**
- * Minimum size of the envelope: type byte, map header, `Algo` and its value, `Buf` and its length.
+ * Minimum overhead of memberlist's `compress` message: type byte, map header, `Algo` field, and the
+ * name and length of `Buf`.
  */
 const ENVELOPE_BYTES_MIN = 13;
-/** Maximum number of fields in a `compress` struct. memberlist has two and may add more. */
+/**
+ * Maximum number of fields accepted in memberlist's `compress` struct. The struct has two fields
+ * today and may gain more.
+ */
 const FIELDS_MAX = 4;
-/** Maximum encoded size of any field other than `Buf`. */
+/**
+ * Maximum encoded size of a field in memberlist's `compress` struct, except for the compressed data
+ * (`Buf`).
+ */
 const FIELD_BYTES_MAX = 64;
 
 /** Reason for dropping a compressed message. */
 export type CompressionDrop = 'bad-compression' | 'unsupported-compression' | 'too-large';
 
 /**
- * Wraps a message, compound or stream message in a `compress` message (util.go `compressPayload`).
+ * Compresses a gossip message with LZW and wraps it in memberlist's `compress` message (util.go
+ * `compressPayload`).
  *
- * @param onlySmaller - True for packets, which are compressed only if they shrink. Streams are
- *   always compressed.
+ * @param onlySmaller - True for UDP packets, which are compressed only if they shrink. TCP streams
+ *   are always compressed.
  * @returns undefined if `onlySmaller` is set and the result is not smaller
  */
 export function compress(bytes: Uint8Array, onlySmaller: true): Uint8Array | undefined;
@@ -37,7 +45,8 @@ export function compress(bytes: Uint8Array, onlySmaller: boolean): Uint8Array | 
 }
 
 /**
- * Decompresses the `compress` message at the start of `bytes`, beginning with its type byte.
+ * Decompresses memberlist's `compress` message at the start of `bytes`, beginning with its type
+ * byte.
  *
  * @param limits - Maximum compressed (`inMax`) and decompressed (`outMax`) size in bytes. Both are
  *   checked before memory is allocated.
@@ -56,9 +65,9 @@ export function decompress(
 }
 
 /**
- * Parses memberlist's `compress` struct without the generic decoder. In a stream, the length of
- * `Buf` must be checked before its bytes arrive. Parsing restarts with each chunk, so its cost must
- * not grow with `Buf`.
+ * Parses memberlist's `compress` struct without the generic MessagePack decoder. On TCP, the length
+ * of the compressed data (`Buf`) must be checked before the data arrives. Parsing restarts with
+ * each received chunk, so its cost must not grow with the data.
  */
 function readFields(
   bytes: Uint8Array,
@@ -98,7 +107,8 @@ function readField(bytes: Uint8Array, offset: number) {
 }
 
 /**
- * Returns the bounds of the MessagePack raw value at `offset`, even if its bytes have not arrived.
+ * Returns the start and end offsets of a MessagePack byte string from its header, even if its
+ * contents have not arrived.
  */
 function rawAt(
   bytes: Uint8Array,

@@ -5,9 +5,15 @@ import { invariant } from '../core/invariant.ts';
  * (config.go) unless noted. All nodes of a cluster should use the same values.
  */
 export interface GossipTuning {
-  /** Interval between probes. A shorter interval detects failures sooner and costs more packets. */
+  /**
+   * Interval between SWIM probes. A shorter interval detects failures sooner and costs more
+   * packets.
+   */
   readonly probeIntervalMs: number;
-  /** Timeout for the ack to a direct ping. Indirect pings follow the timeout. */
+  /**
+   * Timeout for the ack to a direct SWIM ping. After the timeout, other members are asked to ping
+   * indirectly.
+   */
   readonly probeTimeoutMs: number;
   /** Number of members that are asked to send an indirect ping. */
   readonly indirectChecks: number;
@@ -30,7 +36,10 @@ export interface GossipTuning {
    * (Lifeguard's buddy system). Only weft has this option.
    */
   readonly buddySystem: boolean;
-  /** Exclusive upper bound of the local health score. Timeouts grow with the score (Lifeguard). */
+  /**
+   * Exclusive upper bound of Lifeguard's local health score. A higher score means worse health and
+   * longer probe timeouts.
+   */
   readonly awarenessMaxMultiplier: number;
   /** Interval between push/pulls with a random member. Grows with log2(members / 32). */
   readonly pushPullIntervalMs: number;
@@ -43,34 +52,51 @@ export interface GossipTuning {
   readonly gossipToTheDeadMs: number;
   /** Delay before another address may take over a dead member's name. 0 means never. */
   readonly deadNodeReclaimMs: number;
-  /** Maximum size of an outgoing UDP payload (`UDPBufferSize`). */
+  /** Maximum UDP payload size of an outgoing gossip packet (memberlist `UDPBufferSize`). */
   readonly packetBytesMax: number;
-  /** Timeout for a whole TCP exchange (`TCPTimeout`). */
+  /**
+   * Timeout for a whole gossip exchange over TCP, such as a push/pull (memberlist `TCPTimeout`).
+   */
   readonly streamTimeoutMs: number;
   /** True if a failed UDP ping falls back to TCP (the inverse of `DisableTcpPings`). */
   readonly streamPings: boolean;
   /** Interval between attempts to reach a failed member or a lost seed. serf uses 30 s. */
   readonly reconnectIntervalMs: number;
-  /** Retention time of a failed member (serf `ReconnectTimeout`). */
+  /**
+   * Period for which a failed member is remembered for reconnect attempts (serf
+   * `ReconnectTimeout`).
+   */
   readonly reconnectTimeoutMs: number;
   /**
    * Interval between join attempts to all seeds while no other member is known. Specific to weft.
    */
   readonly joinRetryMs: number;
-  /** Timeout for broadcasting a leave (serf `BroadcastTimeout`). */
+  /** Timeout for broadcasting that this node leaves the cluster (serf `BroadcastTimeout`). */
   readonly leaveTimeoutMs: number;
-  /** Interval between summaries of the endpoint table to random members. Specific to weft. */
+  /**
+   * Interval between anti-entropy rounds, which send the endpoint table's root hash to random
+   * members. Specific to weft.
+   */
   readonly summaryIntervalMs: number;
-  /** Retention time of a tombstone. A node that lags further behind receives the whole record. */
+  /**
+   * Retention time of a deleted endpoint's tombstone. A peer that lags further behind receives all
+   * endpoints of the affected node again.
+   */
   readonly tombstoneMs: number;
-  /** Retention time of a record whose owner has left or was never a member. Specific to weft. */
+  /**
+   * Retention time of the endpoints of a node that has left or was never a gossip member. Specific
+   * to weft.
+   */
   readonly departedRecordMs: number;
   /**
    * Maximum number of known members. Alive messages about further members are dropped. Specific to
    * weft.
    */
   readonly membersMax: number;
-  /** Maximum number of queued broadcasts (serf `MaxQueueDepth`). The most sent is dropped first. */
+  /**
+   * Maximum number of queued gossip broadcasts (serf `MaxQueueDepth`). A full queue drops the
+   * broadcast with the most transmissions.
+   */
   readonly queueMax: number;
 }
 
@@ -104,7 +130,8 @@ export const LAN_TUNING: GossipTuning = {
 };
 
 /**
- * Checks the constraints that the protocol places on the tuning values.
+ * Checks that the gossip intervals, timeouts and size limits are in range and consistent with each
+ * other.
  *
  * @throws {Error} naming the violated constraint
  */

@@ -19,13 +19,18 @@ export type MemberChange =
   | 'left'
   | 'returned';
 
-/** Entry of the endpoint table. The agent defines the meaning of the value. */
+/**
+ * Key and value of one entry in gossip's replicated endpoint table. Gossip treats the value as
+ * opaque JSON.
+ */
 export interface Endpoint {
   readonly key: string;
   readonly value: Json;
 }
 
-/** Change to the visible endpoints of one node. */
+/**
+ * Endpoints of one node that were added, changed or removed, as gossip reports them to the agent.
+ */
 export interface EndpointChange {
   readonly node: string;
   readonly added: readonly Endpoint[];
@@ -42,21 +47,28 @@ export type GossipEvent =
   | { readonly kind: 'conflict'; readonly member: MemberView; readonly claimed: PeerAddress }
   | ({ readonly kind: 'endpoints' } & EndpointChange)
   /**
-   * Request from the peer `to` for a confirmation once the agent has applied all earlier events.
+   * Confirmation request from the peer `to`. The agent confirms once it has applied all endpoint
+   * changes reported before this event.
    */
   | { readonly kind: 'confirm'; readonly to: PeerAddress; readonly id: number }
-  /** Result of a confirmation request. All members except `missing` have applied the records. */
+  /**
+   * Result of asking all members to confirm endpoint changes. All members except those in `missing`
+   * have applied the changes.
+   */
   | { readonly kind: 'settled'; readonly id: number; readonly missing: readonly string[] }
   | { readonly kind: 'leaveFinished' };
 
 /**
- * Instruction to start a push/pull: connect, write `bytes`, read the peer's state, and pass it to
- * `Gossip.pushPullReply`. `Wire` encodes and decodes the stream.
+ * Instruction to start a memberlist push/pull over TCP. The transport connects, writes `bytes`, and
+ * passes the peer's state to `Gossip.pushPullReply`. `Wire` encodes and decodes the stream.
  */
 export interface PushPullEffect {
   readonly kind: 'pushPull';
   readonly to: PeerAddress;
-  /** Complete stream message, to be passed to {@link Wire.sealStream}. */
+  /**
+   * Encoded push/pull request. {@link Wire.sealStream} must still add compression, encryption and
+   * the label.
+   */
   readonly bytes: Uint8Array;
   /** Reason for the push/pull: 'join' contacts a seed or a lost member, and 'sync' is periodic. */
   readonly purpose: 'join' | 'sync';
@@ -67,24 +79,30 @@ export interface StreamPingEffect {
   readonly kind: 'streamPing';
   readonly to: PeerAddress;
   readonly bytes: Uint8Array;
-  /** Sequence number that the ack must carry. */
+  /** Sequence number of the TCP ping, which the ack must echo. */
   readonly sequence: number;
   /** Timeout for the ack to the TCP ping. */
   readonly timeoutMs: number;
 }
 
 /**
- * Instruction to send a request over TCP: write `bytes`, read one user message, and pass its
- * payload back to `Gossip`.
+ * Instruction to request endpoint records from a peer over TCP. The transport writes `bytes`, reads
+ * one memberlist user message, and passes its payload back to `Gossip`.
  */
 export interface AskEffect {
   readonly kind: 'ask';
   readonly to: PeerAddress;
-  /** Complete stream message, to be passed to {@link Wire.sealStream}. */
+  /**
+   * Encoded request for endpoint records. {@link Wire.sealStream} must still add compression,
+   * encryption and the label.
+   */
   readonly bytes: Uint8Array;
 }
 
-/** Action that the caller must perform, in order. The gossip code performs no I/O itself. */
+/**
+ * I/O action or event that the gossip state machine returns instead of performing I/O itself. The
+ * caller must handle effects in order.
+ */
 export type Effect =
   | { readonly kind: 'send'; readonly to: PeerAddress; readonly bytes: Uint8Array }
   | PushPullEffect
@@ -92,11 +110,17 @@ export type Effect =
   | AskEffect
   | { readonly kind: 'event'; readonly event: GossipEvent };
 
-/** Collector for the effects and drop counters of all parts of one gossip state machine. */
+/**
+ * Collector for one gossip state machine's output: pending I/O actions and events (effects), and
+ * drop counters.
+ */
 export class Outbox {
   #effects: Effect[] = [];
   #settled = 0;
-  /** Counters by drop reason. BOUNDED: the source code has a fixed set of reasons. */
+  /**
+   * Counters of dropped gossip messages by reason. BOUNDED: the source code has a fixed set of
+   * reasons.
+   */
   readonly #counters = new Map<string, number>();
 
   push(effect: Effect): void {
@@ -111,14 +135,17 @@ export class Outbox {
     this.#counters.set(name, (this.#counters.get(name) ?? 0) + 1);
   }
 
-  /** Returns the effects added since the last call or {@link drain}, without removing them. */
+  /**
+   * Returns the I/O actions and events queued since the last call or {@link drain}, without
+   * removing them.
+   */
   unsettled(): Effect[] {
     const effects = this.#effects.slice(this.#settled);
     this.#settled = this.#effects.length;
     return effects;
   }
 
-  /** Removes and returns all effects. */
+  /** Removes and returns all queued I/O actions and events. */
   drain(): Effect[] {
     const effects = this.#effects;
     this.#effects = [];

@@ -22,12 +22,14 @@ import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from './hash-tree.ts';
 import { decodeMsgpack, type MsgpackValue } from './msgpack.ts';
 import { CONFIRM_RECORDS_MAX } from './record-confirmation.ts';
 
-/** Reason for dropping an endpoint message. Each reason has its own counter. */
+/**
+ * Reason for dropping a gossip message about the endpoint table. Each reason has its own counter.
+ */
 export type EndpointDrop = 'foreign' | 'malformed';
 
 const VERSION_MAX = Number.MAX_SAFE_INTEGER;
 
-/** Decodes the payload of a `user` message. */
+/** Decodes an endpoint table message from the payload of a memberlist `user` message. */
 export function decodeEndpointMessage(payload: Uint8Array): EndpointMessage | EndpointDrop {
   if (payload[0] !== ENDPOINT_MAGIC) return 'foreign';
   const result = decodeMsgpack(payload, 2);
@@ -91,7 +93,8 @@ function withDelta(kind: 'delta' | 'repair', fields: FieldReader): EndpointMessa
 function readDigest(fields: FieldReader): EndpointMessage | undefined {
   const list = fields.array('Windows');
   const windows = list.length <= TREE_LEAVES ? readAll(list, readWindow) : undefined;
-  // The receiver scans every listed leaf, so the windows must not cover more leaves than exist.
+  // Reject an anti-entropy digest that lists more hash tree leaves than exist, because this node
+  // scans every listed leaf.
   const leaves = windows?.reduce((sum, { first, last }) => sum + last - first, 0) ?? 0;
   if (leaves > TREE_LEAVES) return undefined;
   return windows && { kind: 'digest', windows, answer: fields.flag('Answer') };
@@ -186,7 +189,7 @@ function readEntry(value: MsgpackValue): DeltaEntry | undefined {
   return content && new ReadEntry(keyText, version, content);
 }
 
-/** Decoded entry of a delta. The entry privately caches the parsed JSON of its `content`. */
+/** Endpoint table entry decoded from a gossip message. Caches the parsed JSON of its `content`. */
 class ReadEntry implements DeltaEntry {
   readonly key: string;
   readonly version: number;
@@ -206,8 +209,8 @@ class ReadEntry implements DeltaEntry {
 }
 
 /**
- * Decodes and validates an entry's JSON, so that later code can parse the text without checks.
- * Returns the text and the parsed value.
+ * Decodes and validates the JSON value of a received endpoint, so that later code can parse it
+ * without checks. Returns the text and the parsed value.
  */
 function readContent(bytes: Uint8Array): { content: string; value: Json } | undefined {
   const content = newUtf8Text(bytes);
@@ -233,7 +236,9 @@ function readName(value: MsgpackValue): string | undefined {
   return utf8Text(value) || undefined;
 }
 
-/** Decodes every value with `read`. Returns undefined if any value is invalid. */
+/**
+ * Decodes every item of a MessagePack array with `read`. Returns undefined if any item is invalid.
+ */
 function readAll<T>(
   values: readonly MsgpackValue[],
   read: (value: MsgpackValue) => T | undefined,

@@ -1,21 +1,23 @@
 import type { Json } from '../core/store.ts';
 
-/** Content of an entry: JSON text, or undefined for a deleted entry (tombstone). */
+/** Value of an endpoint table entry: JSON text, or undefined for a deleted entry (tombstone). */
 export type EntryContent = string | undefined;
 
-/** Entry of a record, as sent in a delta. */
+/** One added, changed or deleted endpoint of a node, as gossip transmits it. */
 export interface DeltaEntry {
   readonly key: string;
-  /** The record's version when this entry last changed. */
+  /** Version that the node's endpoint record had when this endpoint last changed. */
   readonly version: number;
   readonly content: EntryContent;
-  /** Parsed form of `content`, if available. Records do not store the parsed form. */
+  /**
+   * Parsed JSON of the endpoint's `content`, if available. The endpoint table stores only the text.
+   */
   readonly value?: Json;
 }
 
 /**
- * Changes to one node's record in the version range (`since`, `version`]. A delta holds the latest
- * state of each entry whose version is in that range.
+ * Changes to one node's endpoint record in the version range (`since`, `version`]. A delta holds
+ * the latest state of each endpoint that last changed in that range.
  */
 export interface Delta {
   readonly node: string;
@@ -23,16 +25,20 @@ export interface Delta {
   readonly since: number;
   readonly version: number;
   /**
-   * Time at which the owner wrote `version`, in epoch milliseconds on its own clock. 0 if unknown.
+   * Time at which the originating node made the newest of these endpoint changes, in epoch
+   * milliseconds on its clock. 0 if unknown.
    */
   readonly atMs: number;
-  /** True if tombstones may be missing. The receiver then deletes unlisted entries in the range. */
+  /**
+   * True if tombstones of deleted endpoints may be missing. The receiver then deletes its endpoints
+   * in this version range that the message does not list.
+   */
   readonly full: boolean;
-  /** Entries, sorted by version. */
+  /** Changed and deleted endpoints, sorted by version. */
   readonly entries: readonly DeltaEntry[];
 }
 
-/** Estimates the memory that the delta's keys and contents use. */
+/** Estimates the memory that the keys and values in a batch of endpoint changes use. */
 export function deltaBytes(delta: Delta): number {
   return delta.entries.reduce(
     (sum, { key, content }) => sum + key.length + (content?.length ?? 0),
@@ -40,19 +46,25 @@ export function deltaBytes(delta: Delta): number {
   );
 }
 
-/** Version of one node's record. Versions are ordered by `generation`, then by `version`. */
+/**
+ * Version of one node's endpoint record. Versions are ordered by `generation`, which grows with
+ * each restart, then by `version`.
+ */
 export interface RecordVersion {
   readonly node: string;
   readonly generation: number;
   readonly version: number;
 }
 
-/** Checks whether `a` is newer than `b`. Both versions must belong to the same node. */
+/**
+ * Checks whether endpoint record version `a` is newer than `b`. Both versions must belong to the
+ * same node.
+ */
 export function isNewer(a: Omit<RecordVersion, 'node'>, b: Omit<RecordVersion, 'node'>): boolean {
   return a.generation > b.generation || (a.generation === b.generation && a.version > b.version);
 }
 
-/** Returns a snapshot of a record's current version. */
+/** Returns a copy of an endpoint record's node name, generation and version. */
 export function versionOf({ node, generation, version }: RecordVersion): RecordVersion {
   return { node, generation, version };
 }

@@ -11,13 +11,19 @@ import {
 import { MESSAGE_TYPE } from './messages.ts';
 import { type MsgpackInput, writeMsgpack } from './msgpack.ts';
 
-/** Encodes a message as memberlist's `user` message, type byte first. */
+/**
+ * Encodes an endpoint table message as a memberlist `user` message, including memberlist's type
+ * byte.
+ */
 export function encodeEndpointMessage(message: EndpointMessage): Uint8Array {
   const writer = new ByteWriter().uint8(MESSAGE_TYPE.user);
   return writeEndpointMessage(writer, message).finish();
 }
 
-/** Encodes a message without memberlist's type byte. Inverse of `decodeEndpointMessage`. */
+/**
+ * Encodes an endpoint table message without memberlist's type byte. Inverse of
+ * `decodeEndpointMessage`.
+ */
 export function encodeEndpointPayload(message: EndpointMessage): Uint8Array {
   return writeEndpointMessage(new ByteWriter(), message).finish();
 }
@@ -75,12 +81,12 @@ function deltaFields(delta: Delta): Readonly<Record<string, MsgpackInput>> {
   };
 }
 
-/** Returns the wire form of an entry. */
+/** Returns the wire form of an endpoint table entry: `[key, version, content]`. */
 export function entryFields({ key, version, content }: DeltaEntry): MsgpackInput {
   return [key, version, content ?? null];
 }
 
-/** Returns the wire form of a record version in a digest. */
+/** Returns the wire form of an endpoint record's version, as listed in an anti-entropy digest. */
 export function versionFields({ node, generation, version, isLive }: SeenVersion): MsgpackInput {
   return [node, generation, version, isLive];
 }

@@ -1,21 +1,27 @@
 import { utf8Bytes } from './bytes.ts';
 import { type EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint-record.ts';
 
-/** Maximum size of an endpoint key in UTF-8. Specific to weft. */
+/** Maximum size of a key in gossip's endpoint table, in UTF-8 bytes. Specific to weft. */
 export const ENDPOINT_KEY_BYTES_MAX = 255;
-/** Maximum size of an endpoint value as JSON in UTF-8. Specific to weft. */
+/** Maximum size of a JSON value in gossip's endpoint table, in UTF-8 bytes. Specific to weft. */
 export const ENDPOINT_VALUE_BYTES_MAX = 16_384;
 /**
- * Maximum total size of all records, as counted by {@link EndpointRecord.bytes}. Deltas beyond the
- * limit are dropped. The limit fits 600,000 task endpoints of 424 bytes each. Resident memory is
- * close to the counted size.
- * See "Endpoint table of 100,000 entries" in docs/performance.md.
+ * Maximum size of the endpoint table, as counted by {@link EndpointRecord.bytes}. Received changes
+ * beyond the limit are dropped. The limit fits 600,000 task endpoints of 424 bytes each. Resident
+ * memory is close to the counted size. See "Endpoint table of 100,000 entries" in
+ * docs/performance.md.
  */
 export const TABLE_BYTES_MAX: number = 256 * 1_024 * 1_024;
-/** Maximum size of this node's record: a quarter of a peer's table. Specific to weft. */
+/**
+ * Maximum total size of this node's own endpoints: a quarter of the endpoint table's size limit.
+ * Specific to weft.
+ */
 export const RECORD_BYTES_MAX: number = TABLE_BYTES_MAX / 4;
 
-/** Maximum nesting depth of an endpoint's JSON value. Consumers of the value may recurse. */
+/**
+ * Maximum nesting depth of an endpoint's JSON value. The limit protects recursive code that
+ * processes the value.
+ */
 export const JSON_DEPTH_MAX = 32;
 
 /** Character codes of JSON's structural characters. */
@@ -80,10 +86,11 @@ export function checkEndpoint(key: string, text: string): void {
 }
 
 /**
- * Checks that this node's record has room for a new or changed endpoint.
+ * Checks that a new or changed endpoint stays within this node's limits on endpoint count and total
+ * size.
  *
- * @param text - The value as JSON.
- * @throws {EndpointError} if the record has no room
+ * @param text - The endpoint's value as JSON.
+ * @throws {EndpointError} if a limit would be exceeded
  */
 export function checkRoom(own: EndpointRecord, key: string, text: string): void {
   const known = own.get(key);
@@ -93,7 +100,8 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
       { code: 'RECORD_FULL', entriesMax: RECORD_ENTRIES_MAX },
     );
   }
-  // A peer that cannot store the whole record would never converge with the other nodes.
+  // Limit the size of this node's endpoints. A peer that cannot store them all would never converge
+  // with the other nodes.
   const grownBytes = key.length + text.length - (known?.length ?? 0);
   if (grownBytes > 0 && own.bytes + grownBytes > RECORD_BYTES_MAX) {
     throw new EndpointError(
@@ -106,7 +114,8 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
 
 /** Checks whether `text` nests deeper than {@link JSON_DEPTH_MAX}. Assumes valid JSON. */
 export function isJsonTooDeep(text: string): boolean {
-  // Most values have one or two opening brackets, and counting them is faster than a full scan.
+  // Most JSON values have only one or two opening brackets, and counting brackets is faster than
+  // computing the depth.
   const few = JSON_DEPTH_MAX - countOf(text, '{', JSON_DEPTH_MAX);
   return countOf(text, '[', few) > few && jsonDepth(text) > JSON_DEPTH_MAX;
 }

@@ -1,9 +1,12 @@
 import type { Delta, RecordVersion } from './endpoint-delta.ts';
 import { TREE_LEAVES } from './hash-tree.ts';
 
-/** First byte of weft's user messages and user state. serf's messages begin with 0 to 9. */
+/**
+ * First byte of weft's payloads in memberlist user messages and push/pull state. serf's payloads
+ * begin with 0 to 9.
+ */
 export const ENDPOINT_MAGIC = 0x57;
-/** Message type codes. The code is the second byte of an endpoint message. */
+/** Type codes of the endpoint table messages. The code is the second byte of such a message. */
 export const ENDPOINT_KIND = {
   delta: 1,
   repair: 2,
@@ -27,42 +30,57 @@ export interface LeafRange {
 /** Range that covers the whole hash tree. */
 export const ALL_LEAVES: LeafRange = { first: 0, last: TREE_LEAVES };
 
-/** Version of a node's copy of a record, with that node's view of whether the owner is live. */
+/**
+ * Version of a node's endpoint record as the sender holds it, and whether the sender considers that
+ * node live.
+ */
 export interface SeenVersion extends RecordVersion {
   readonly isLive: boolean;
 }
 
 /**
- * Versions of all records that the sender has in a range of leaves. The sender lacks any unlisted
- * record.
+ * Part of an anti-entropy digest: the versions of the sender's endpoint records in a range of hash
+ * tree leaves. The sender lacks any unlisted record in that range.
  */
 export interface DigestWindow extends LeafRange {
   readonly versions: readonly SeenVersion[];
 }
 
-/** Position within a record that is too large for one pull response. See {@link PullRequest}. */
+/**
+ * Position from which to resume the TCP transfer of an endpoint record that exceeds one response.
+ * See {@link PullRequest}.
+ */
 export interface Resume {
   readonly node: string;
   readonly until: number;
 }
 
 /**
- * Request over TCP for the changes that the sender lacks in a range of leaves. The response is a
- * {@link PullResponse}.
+ * Request over TCP for the endpoint changes that the sender lacks in a range of hash tree leaves.
+ * The response is a {@link PullResponse}.
  */
 export interface PullRequest extends DigestWindow {
   readonly kind: 'pull';
-  /** Resume position, copied from the previous response. */
+  /**
+   * Position at which to resume a partly transferred endpoint record, copied from the previous pull
+   * response.
+   */
   readonly resume?: Resume;
 }
 
-/** Response to a pull request, with as many of the missing deltas as fit. */
+/** Response to a TCP request for endpoint changes, with as many of the missing changes as fit. */
 export interface PullResponse {
   readonly kind: 'pulled';
   readonly deltas: readonly Delta[];
-  /** First leaf of the next request. Equals the request's `last` when the pull is complete. */
+  /**
+   * Hash tree leaf at which the next TCP request for endpoint changes starts. Equals the request's
+   * `last` when the transfer is complete.
+   */
   readonly next: number;
-  /** Position within a partly sent full delta. The record's version does not show this progress. */
+  /**
+   * Position at which to resume an endpoint record that this response resends only in part. The
+   * client's record version does not show this progress.
+   */
   readonly resume?: Resume;
 }
 
@@ -72,17 +90,20 @@ export interface PullResponse {
  */
 export type EndpointMessage =
   /**
-   * Changes to a record. `isDirect` is set if the owner sends the delta to all members, so that no
-   * member forwards it.
+   * Changes to one node's endpoints. `isDirect` is set if that node sends the message to all
+   * members itself, so that no member forwards it.
    */
   | { readonly kind: 'delta' | 'repair'; readonly delta: Delta; readonly isDirect?: true }
   | { readonly kind: 'summary'; readonly summary: string }
   /**
-   * List of record versions. `answer` marks a response to a digest, which triggers no further
-   * digest.
+   * Anti-entropy digest, which lists the versions of the sender's endpoint records. `answer` marks
+   * a response to a digest, which triggers no further digest.
    */
   | { readonly kind: 'digest'; readonly windows: readonly DigestWindow[]; readonly answer: boolean }
-  /** Branch sums of the hash tree: `TREE_FANOUT` sums of `SUM_BYTES` each. */
+  /**
+   * Hashes of the branches of the endpoint table's hash tree: `TREE_FANOUT` hashes of `SUM_BYTES`
+   * each.
+   */
   | { readonly kind: 'branches'; readonly sums: Uint8Array }
   | { readonly kind: 'leaves'; readonly branch: number; readonly sums: Uint8Array }
   | ({ readonly kind: 'behind' } & LeafRange)
@@ -92,11 +113,15 @@ export type EndpointMessage =
   | { readonly kind: 'confirmed'; readonly id: number; readonly by: string };
 
 /**
- * Request that the receiver confirm once it has applied these record versions or newer versions.
+ * Request that the receiver confirm once it has applied the listed versions of endpoint records, or
+ * newer versions.
  */
 export interface ConfirmRequest {
-  /** Request ID, chosen by the sender and echoed in the response. */
+  /** ID of the confirmation request, chosen by the sender and echoed in the response. */
   readonly id: number;
-  /** Record versions to confirm, at most {@link CONFIRM_RECORDS_MAX}. */
+  /**
+   * Versions of the endpoint records that the receiver must apply before it confirms, at most
+   * {@link CONFIRM_RECORDS_MAX}.
+   */
   readonly versions: readonly RecordVersion[];
 }

@@ -3,20 +3,26 @@ import { encodeEndpointMessage, entryFields, versionFields } from './endpoint-en
 import type { DigestWindow, LeafRange, SeenVersion } from './endpoint-messages.ts';
 import { encodeMsgpack } from './msgpack.ts';
 
-/** Space reserved for the encoding of a delta, excluding its entries and the node name. */
+/**
+ * Bytes reserved for the fixed fields of a message with endpoint changes, excluding the endpoints
+ * and the node name.
+ */
 const DELTA_OVERHEAD_BYTES = 112;
-/** Space reserved for the encoding of a digest and of each window, excluding the versions. */
+/**
+ * Bytes reserved for the header of an anti-entropy digest, and for the header of each leaf range in
+ * it.
+ */
 const DIGEST_OVERHEAD_BYTES = 32;
 const WINDOW_OVERHEAD_BYTES = 12;
-/** Maximum encoded size of an entry, excluding its key and content. */
+/** Maximum encoded size of an endpoint table entry, excluding its key and value. */
 const ENTRY_OVERHEAD_BYTES = 16;
 
 /**
- * Encodes `delta` as `user` messages of at most `bytesMax` each. The messages may arrive in any
- * order.
+ * Splits a node's endpoint changes into memberlist `user` messages of at most `bytesMax` each. The
+ * messages may arrive in any order.
  *
  * @param countMax - Maximum number of messages.
- * @returns the messages; `whole` is false if the rest of the delta needs a TCP transfer
+ * @returns the messages; `whole` is false if the remaining changes need a TCP transfer
  */
 export function encodeDeltas(
   delta: Delta,
@@ -25,7 +31,7 @@ export function encodeDeltas(
   countMax: number,
 ): { readonly messages: Uint8Array[]; readonly whole: boolean } {
   const messages: Uint8Array[] = [];
-  // A name of n UTF-16 code units has at most 3n bytes in UTF-8.
+  // A node name of n UTF-16 code units has at most 3n bytes in UTF-8.
   const roomBytes = bytesMax - DELTA_OVERHEAD_BYTES - delta.node.length * 3;
   let since = delta.since;
   let part: DeltaEntry[] = [];
@@ -53,9 +59,9 @@ export function encodeDeltas(
 }
 
 /**
- * Truncates `delta` to about `bytesMax`, keeping at least one entry.
+ * Truncates a batch of endpoint changes to about `bytesMax`, keeping at least one change.
  *
- * @returns the truncated delta and its estimated size
+ * @returns the truncated batch and its estimated size
  */
 export function cutDelta(
   delta: Delta,
@@ -73,10 +79,11 @@ export function cutDelta(
 }
 
 /**
- * Splits the record versions in `range` into at most `countMax` windows that fit one packet each.
+ * Splits the endpoint record versions in a range of hash tree leaves into subranges (windows) that
+ * fit one packet each.
  *
  * @param versions - Versions of all records in `range`, sorted by leaf.
- * @returns the windows, and the range of leaves that did not fit
+ * @returns at most `countMax` windows, and the range of leaves that did not fit
  */
 export function packWindows(
   range: LeafRange,
@@ -98,7 +105,8 @@ export function packWindows(
       usedBytes += encodeMsgpack(versionFields(version)).length;
       if (usedBytes > roomBytes) break;
     }
-    // A leaf never spans two windows. A leaf that does not fit moves entirely to the next window.
+    // Keep the record versions of one hash tree leaf together. A leaf that does not fit moves
+    // entirely to the next packet.
     const cut = versions[end]?.leaf;
     while (cut !== undefined && end > start && versions[end - 1]?.leaf === cut) end--;
     const last = cut ?? range.last;
@@ -116,7 +124,10 @@ function seen({ node, generation, version, isLive }: SeenVersion): SeenVersion {
   return { node, generation, version, isLive };
 }
 
-/** Groups `windows` into digests of at most `bytesMax` each. */
+/**
+ * Groups lists of endpoint record versions into anti-entropy digest messages of at most `bytesMax`
+ * each.
+ */
 export function packDigests(windows: readonly DigestWindow[], bytesMax: number): DigestWindow[][] {
   const digests: DigestWindow[][] = [];
   let freeBytes = 0;

@@ -6,55 +6,73 @@ import { cutDelta } from './endpoint-packing.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 
-/** Maximum number of peers to pull from concurrently. */
+/**
+ * Maximum number of peers from which this node fetches endpoint records over TCP at the same time.
+ */
 const PULLS_MAX = 2;
-/** Maximum number of record versions in one pull request. */
+/**
+ * Maximum number of endpoint record versions that one TCP request for missing endpoint changes
+ * lists.
+ */
 const REQUEST_VERSIONS_MAX = 2_000;
 /**
- * Maximum size of the deltas in one pull response. A response may exceed the limit by one entry.
+ * Maximum size of the endpoint changes in one TCP response. A response may exceed the limit by one
+ * endpoint.
  */
 const RESPONSE_BYTES_MAX = 256 * 1_024;
 /**
- * Maximum number of consecutive responses without new data. Such responses occur when a large
- * record is resent.
+ * Maximum number of consecutive TCP responses without new endpoint changes before the transfer is
+ * abandoned. Such responses occur when a peer resends a large endpoint record.
  */
 const IDLE_MAX = 1_024;
 
 export interface EndpointPullParts {
   readonly table: EndpointTable;
-  /** Timeout for a pull response. After the timeout, another pull may start. */
+  /**
+   * Timeout for the response to a TCP request for endpoint changes. After the timeout, another
+   * transfer may start.
+   */
   readonly timeoutMs: number;
-  /** Sends a request over TCP. The response goes to {@link EndpointPull.answered}. */
+  /**
+   * Sends a request for endpoint changes to a peer over TCP. The response goes to
+   * {@link EndpointPull.answered}.
+   */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
-  /** Merges a received delta. Returns true if the delta contained new data. */
+  /**
+   * Merges received endpoint changes into the endpoint table. Returns true if any change was new.
+   */
   readonly apply: (delta: Delta, nowMs: number) => boolean;
 }
 
-/** State of one pull, which walks a range of leaves in a peer's table. */
+/**
+ * State of one TCP transfer (pull), which fetches a peer's endpoint records for a range of hash
+ * tree leaves.
+ */
 interface Walk {
-  /** First hash tree leaf of the latest pull request. */
+  /** First hash tree leaf that the latest TCP request for endpoint records covers. */
   first: number;
   /**
-   * End of the leaf range to pull (exclusive). Decreases when another pull takes over part of the
-   * range.
+   * Exclusive end of the range of hash tree leaves to fetch. Decreases when a transfer from another
+   * peer takes over part of the range.
    */
   last: number;
   untilMs: number;
-  /** Number of consecutive responses without new data. */
+  /** Number of consecutive TCP responses from the peer that brought no new endpoint changes. */
   idle: number;
 }
 
 /**
- * Fetches changes over TCP that do not fit in a few packets. Examples are the whole table after a
- * join, a large record, and the changes made during a partition.
+ * Fetches (pulls) endpoint changes over TCP when they do not fit in a few UDP packets. Examples are
+ * the whole endpoint table after a join, a node with many endpoints, and changes made during a
+ * partition.
  *
- * The client lists its record versions in a range of leaves. The server responds with a limited
- * amount of missing data and a position to resume from. Each side holds only one request and one
- * response, and an interrupted pull keeps its progress.
+ * The client lists its record versions in a range of hash tree leaves. The server responds with a
+ * limited amount of missing data and a position to resume from. Each side holds only one request
+ * and one response, and an interrupted pull keeps its progress.
  */
 export class EndpointPull {
   readonly #parts: EndpointPullParts;
-  /** Active pulls by peer. BOUNDED by {@link PULLS_MAX}. */
+  /** Active TCP transfers of endpoint records, by peer address. BOUNDED by {@link PULLS_MAX}. */
   readonly #walks = new Map<string, Walk>();
 
   constructor(parts: EndpointPullParts) {
@@ -62,8 +80,9 @@ export class EndpointPull {
   }
 
   /**
-   * Starts to pull the records in `range` from `to`, unless too many pulls are active. Splits or
-   * skips leaves that another pull covers, so that no leaf is fetched twice.
+   * Starts to fetch a peer's endpoint records over TCP, unless too many transfers are active.
+   * Splits or skips hash tree leaves that another transfer covers, so that no record is fetched
+   * twice.
    */
   start(to: PeerAddress, range: LeafRange, nowMs: number): void {
     for (const [peer, { untilMs }] of this.#walks) if (untilMs <= nowMs) this.#walks.delete(peer);
@@ -83,9 +102,10 @@ export class EndpointPull {
   }
 
   /**
-   * Applies the response to a pull request, and requests the next part if there is more.
+   * Applies the endpoint changes in a peer's TCP response, and requests the next part if there is
+   * more.
    *
-   * @returns false if `payload` is not a valid pull response
+   * @returns false if `payload` is not a valid {@link PullResponse}
    */
   answered(to: PeerAddress, payload: Uint8Array, nowMs: number): boolean {
     const key = formatPeer(to);
@@ -95,7 +115,8 @@ export class EndpointPull {
     if (typeof answer === 'string' || answer.kind !== 'pulled') return false;
     let news = false;
     for (const delta of answer.deltas) news = this.#parts.apply(delta, nowMs) || news;
-    // Stop when the range is complete, or when the peer responds without making progress.
+    // Stop the transfer when all requested endpoint records have arrived, or when the peer's
+    // response makes no progress.
     const hasProgress = news || answer.resume !== undefined || answer.next > (walk?.first ?? 0);
     if (walk === undefined || answer.next >= walk.last || !hasProgress) return true;
     walk.idle = news ? 0 : walk.idle + 1;
@@ -106,12 +127,18 @@ export class EndpointPull {
     return true;
   }
 
-  /** Abandons the pull from `to` after a failed request, so that another pull may start. */
+  /**
+   * Abandons the transfer of endpoint records from a peer after a failed TCP request, so that
+   * another transfer may start.
+   */
   unanswered(to: PeerAddress): void {
     this.#walks.delete(formatPeer(to));
   }
 
-  /** Returns the encoded response to a pull request, with the deltas that the client lacks. */
+  /**
+   * Returns the encoded response to a peer's TCP request, with the endpoint changes that the peer
+   * lacks.
+   */
   serve({ first, last, versions, resume }: PullRequest): Uint8Array {
     const { table } = this.#parts;
     const known = new Map(versions.map((version) => [version.node, version]));
@@ -128,8 +155,8 @@ export class EndpointPull {
       deltas.push(part);
       room -= bytes;
       if (part.version === delta.version) continue;
-      // A partly received full delta does not advance the client's record version. The response
-      // therefore carries a resume position.
+      // Include a resume position if a resent endpoint record is cut short. The client's record
+      // version does not advance until the whole record has arrived.
       return answer(leaf, part.full ? { node, until: part.version } : undefined);
     }
     return answer(last);

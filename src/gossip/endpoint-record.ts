@@ -2,29 +2,31 @@ import { fnv1a } from './checksums.ts';
 import type { Delta, DeltaEntry, EntryContent } from './endpoint-delta.ts';
 import { type Fingerprint, leafOf } from './hash-tree.ts';
 
-/** Maximum number of entries in one record, including tombstones. Specific to weft. */
+/** Maximum number of endpoint table entries per node, including tombstones. Specific to weft. */
 export const RECORD_ENTRIES_MAX = 16_384;
 /**
- * Maximum number of version ranges tracked after out-of-order deltas. Evicted ranges are fetched
- * again.
+ * Maximum number of version ranges that an endpoint record remembers for changes received out of
+ * order. Evicted ranges are fetched again.
  */
 const AHEAD_MAX = 16;
 /**
- * Number of recent local changes that are indexed, so that a delta needs no scan of all entries.
+ * Number of recent local endpoint changes that are indexed, so that broadcasting them needs no scan
+ * of all endpoints.
  */
 const RECENT_MAX = 256;
-/** Approximate memory use of an entry, excluding its key and content. */
+/** Approximate memory use of an endpoint table entry, excluding its key and value. */
 const ENTRY_OVERHEAD_BYTES = 160;
 
 interface Entry extends Omit<DeltaEntry, 'value'> {
   /**
-   * Time at which a tombstone was stored. Other entries use 0, which V8 stores without allocating.
+   * Time at which a deleted endpoint's tombstone was stored. Existing endpoints use 0, which V8
+   * stores without allocating.
    */
   readonly changedMs: number;
 }
 
 /**
- * Result of applying a delta:
+ * Result of applying received changes (a delta) to an endpoint record:
  * - 'applied': the record is now at `delta.version` or later
  * - 'stale': the delta had no new data
  * - 'gap': the delta's entries were stored, but earlier changes are missing
@@ -34,29 +36,35 @@ export type ApplyResult = 'applied' | 'stale' | 'gap' | 'full';
 
 /**
  * Versioned map of one node's endpoints. Every change increments `version`. A restarted node starts
- * a new record with a higher `generation`. Only the owner writes the record; other nodes hold
- * copies, which may lag. BOUNDED by {@link RECORD_ENTRIES_MAX}.
+ * a new record with a higher `generation`. Only that node (the owner) writes the record; other
+ * nodes hold copies, which may lag. BOUNDED by {@link RECORD_ENTRIES_MAX}.
  */
 export class EndpointRecord {
   readonly node: string;
-  /** True if several tables share this object, which must then stay unchanged. */
+  /**
+   * True if the endpoint tables of several simulated nodes share this record, which must then stay
+   * unchanged.
+   */
   isShared = false;
   #generation: number;
   #version = 0;
   #atMs = 0;
   #fingerprint: Fingerprint | undefined;
-  /** Highest version whose tombstones may have been discarded. */
+  /** Highest version of this endpoint record whose tombstones may have been discarded. */
   #floor = 0;
   /**
-   * Version ranges that arrived out of order, above `version`. The list is BOUNDED by
-   * {@link AHEAD_MAX}.
+   * Version ranges of endpoint changes that arrived while earlier changes were missing. The list is
+   * BOUNDED by {@link AHEAD_MAX}.
    */
   #ahead: { readonly since: number; readonly version: number }[] = [];
   readonly #entries = new Map<string, Entry>();
-  /** Keys of the latest local writes, one per version. BOUNDED by twice {@link RECENT_MAX}. */
+  /**
+   * Keys of the endpoints that this node changed most recently, one key per version. BOUNDED by
+   * twice {@link RECENT_MAX}.
+   */
   #recent: string[] = [];
   #bytes = 0;
-  /** Number of tombstones. */
+  /** Number of tombstones (deleted endpoints) in this endpoint record. */
   #deletions = 0;
 
   constructor(node: string, generation: number) {
@@ -73,7 +81,7 @@ export class EndpointRecord {
     this.#fingerprint = undefined;
   }
 
-  /** Highest version up to which this copy has every change. */
+  /** Highest version up to which this copy of a node's endpoint record has every change. */
   get version(): number {
     return this.#version;
   }
@@ -84,26 +92,29 @@ export class EndpointRecord {
     this.#recent = [];
   }
 
-  /** Time of the latest known change, on the owner's clock. See {@link Delta.atMs}. */
+  /**
+   * Time of the latest known endpoint change, on the clock of the node that made it. See
+   * {@link Delta.atMs}.
+   */
   get atMs(): number {
     return this.#atMs;
   }
 
-  /** True if this copy of the record holds no out-of-order changes above its version. */
+  /** True if this copy of an endpoint record has no gaps from changes that arrived out of order. */
   get isWhole(): boolean {
     return this.#ahead.length === 0;
   }
 
   /**
-   * Hash of the node name, generation and version. These values identify the content, because a
-   * record has a single writer.
+   * Hash of the endpoint record's node name, generation and version. These values identify the
+   * record's content, because only one node writes the record.
    */
   get fingerprint(): Fingerprint {
     this.#fingerprint ??= fingerprintOf(this);
     return this.#fingerprint;
   }
 
-  /** Returns a mutable copy of the record. */
+  /** Returns a mutable copy of the endpoint record. */
   clone(): EndpointRecord {
     const copy = new EndpointRecord(this.node, this.generation);
     copy.#version = this.#version;
@@ -117,7 +128,7 @@ export class EndpointRecord {
     return copy;
   }
 
-  /** Approximate memory use of the entries. */
+  /** Approximate memory use of one node's endpoints and tombstones, in bytes. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -126,12 +137,12 @@ export class EndpointRecord {
     return this.#entries.size;
   }
 
-  /** Returns the content of `key`, or undefined if the entry does not exist. */
+  /** Returns the JSON text of the endpoint `key`, or undefined if the endpoint does not exist. */
   get(key: string): EntryContent {
     return this.#entries.get(key)?.content;
   }
 
-  /** Yields all entries except tombstones. */
+  /** Yields the key and JSON text of each endpoint, skipping tombstones. */
   *live(): Iterable<{ readonly key: string; readonly content: string }> {
     for (const { key, content } of this.#entries.values()) {
       if (content !== undefined) yield { key, content };
@@ -139,7 +150,8 @@ export class EndpointRecord {
   }
 
   /**
-   * Sets or deletes an entry and increments the version. Only the record's owner calls this method.
+   * Sets or deletes an endpoint and increments the endpoint record's version. A node calls this
+   * method only on its own record.
    *
    * @param atMs - Time of the change, in milliseconds since the epoch.
    */
@@ -153,10 +165,10 @@ export class EndpointRecord {
   }
 
   /**
-   * Merges a delta of the same generation. Deltas may arrive in any order, because each entry
-   * carries its version.
+   * Merges received endpoint changes, which must have the same generation as this record. Changes
+   * may arrive in any order, because each endpoint carries its version.
    *
-   * @param touched - Output map that receives the previous content of each changed key.
+   * @param touched - Output map that receives the previous value of each changed endpoint.
    */
   apply(delta: Delta, nowMs: number, touched: Map<string, EntryContent>): ApplyResult {
     const known = this.version;
@@ -164,7 +176,8 @@ export class EndpointRecord {
     if (!this.#hasRoomFor(delta)) return 'full';
     for (const entry of delta.entries) {
       const held = this.#entries.get(entry.key);
-      // This copy is complete up to `known`. An older entry that is absent here has been deleted.
+      // Skip endpoint changes that this record already covers. If such an endpoint is absent here,
+      // a later change deleted it.
       if (entry.version <= Math.max(known, held?.version ?? 0)) continue;
       if (!touched.has(entry.key)) touched.set(entry.key, held?.content);
       this.#put(entry, nowMs);
@@ -181,10 +194,10 @@ export class EndpointRecord {
   }
 
   /**
-   * Returns the changes that a copy at version `copied` of this generation lacks. Returns a full
-   * delta if the copy may hold entries whose tombstones have expired.
+   * Returns the endpoint changes that a peer at version `copied` of this record lacks. If the peer
+   * missed deletions whose tombstones have expired, returns the whole record (a full delta).
    *
-   * @param fullUntil - Version up to which the copy has already received a partly sent full delta.
+   * @param fullUntil - Version up to which the peer has already received the whole record.
    */
   deltaSince(copied: number, fullUntil = 0): Delta {
     const full = copied < this.#floor;
@@ -195,8 +208,8 @@ export class EndpointRecord {
   }
 
   /**
-   * Returns the entries changed after `since`, using the index of recent writes. Returns undefined
-   * if the index does not reach back to `since`.
+   * Returns the endpoints changed after version `since`, using the index of recent writes. Returns
+   * undefined if the index does not reach back to `since`.
    */
   #recentSince(since: number): DeltaEntry[] | undefined {
     const first = this.#version - this.#recent.length;
@@ -227,7 +240,7 @@ export class EndpointRecord {
     return false;
   }
 
-  /** Discards tombstones from before `beforeMs`. */
+  /** Discards the tombstones of endpoints that were deleted before `beforeMs`. */
   forgetDeletions(beforeMs: number): void {
     for (const entry of this.#entries.values()) {
       if (!this.#isOld(entry, beforeMs)) continue;
@@ -237,7 +250,8 @@ export class EndpointRecord {
   }
 
   #isOld({ version, content, changedMs }: Entry, beforeMs: number): boolean {
-    // Keep tombstones above `version`: a delta that fills the gap could restore the deleted entry.
+    // Keep a tombstone while earlier changes are missing, because a late change could restore the
+    // deleted endpoint.
     return content === undefined && changedMs < beforeMs && version <= this.version;
   }
 
@@ -269,7 +283,8 @@ export class EndpointRecord {
   }
 
   /**
-   * Yields the stored entries that a full delta deletes: those in its range that it does not list.
+   * Yields the stored endpoints that a resend without tombstones implicitly deletes: the unlisted
+   * endpoints in the resend's version range.
    */
   *#unlisted({ since, version, entries }: Delta): Generator<Entry, void, undefined> {
     const listed = new Set(entries.map(({ key }) => key));

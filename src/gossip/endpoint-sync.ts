@@ -16,23 +16,34 @@ import { MESSAGE_TYPE } from './messages.ts';
 import type { PeerAddress } from './peer-address.ts';
 import { RecordConfirmation } from './record-confirmation.ts';
 
-/** Space reserved in a packet for the CRC and compound headers around a user message. */
+/**
+ * Bytes reserved in a gossip packet for memberlist's CRC and compound headers around a user
+ * message.
+ */
 const PACKET_OVERHEAD_BYTES = 16;
-/** Maximum number of packets for broadcasting a batch of local changes. Peers fetch the rest. */
+/**
+ * Maximum number of packets for broadcasting one batch of this node's endpoint changes. Peers fetch
+ * any further changes through anti-entropy.
+ */
 const BROADCAST_PACKETS_MAX = 8;
-/** Maximum number of records whose missing changes are requested per summary interval. */
+/**
+ * Maximum number of nodes whose missed endpoint changes this node requests per anti-entropy round.
+ */
 const GAP_REQUESTS_MAX = 256;
 
-/** Maximum number of members that get a change directly from its owner. */
+/**
+ * Maximum number of peers to which a node sends its endpoint changes directly. Larger clusters use
+ * epidemic gossip.
+ */
 const DIRECT_PEERS_MAX = 128;
 /**
- * Maximum number of direct broadcasts per summary interval. Further changes use epidemic gossip,
- * which batches them into fewer packets.
+ * Maximum number of endpoint updates that a node sends directly to all members per anti-entropy
+ * round. Further updates use epidemic gossip, which batches them into fewer packets.
  */
 const DIRECT_BROADCASTS_MAX = 5;
 /**
- * Interval after a lost ping in which changes are sent twice. A link with 1 % loss drops a ping
- * about every minute.
+ * Interval after a lost SWIM ping in which this node sends each direct endpoint update twice. A
+ * link with 1 % loss drops a ping about every minute.
  */
 const LOSSY_MS = 300_000;
 
@@ -45,31 +56,42 @@ export interface EndpointSyncParts {
   readonly epochMs: () => number;
   /** Queue of broadcasts that piggyback on the membership protocol's packets. */
   readonly queue: BroadcastQueue;
-  /** Triggers an early gossip round. Called when a broadcast enters an empty queue. */
+  /**
+   * Moves the next gossip transmission ahead of its regular interval. Called when a broadcast
+   * enters an empty queue.
+   */
   readonly hasten: (nowMs: number) => void;
-  /** Sends encoded user messages, one per packet. */
+  /** Sends encoded memberlist user messages to a peer, one per UDP packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-  /** Sends this node's view of the state of the member `node`. */
+  /** Sends this node's view of a member's SWIM state, such as alive or dead, to a peer. */
   readonly sendMemberState: (to: PeerAddress, node: string) => void;
-  /** Checks whether a live member has this address. Any other source address may be forged. */
+  /**
+   * Checks whether a packet's source address belongs to a live gossip member. Any other source
+   * address may be forged.
+   */
   readonly isPeer: (peer: PeerAddress) => boolean;
-  /** Lists the other live members that keep endpoint tables. */
+  /**
+   * Lists the other live gossip members that run weft, and therefore replicate the endpoint table.
+   */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
-  /** Returns the time at which a direct ping last went unanswered. */
+  /** Returns the time at which a direct SWIM ping last went unanswered. */
   readonly lossAtMs: () => number;
-  /** Sends a user message over TCP as a request that expects a response. */
+  /** Sends a memberlist user message to a peer over TCP, as a request that expects a response. */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
 }
 
 /** Statistics on the synchronization of the endpoint table with other nodes. */
 export interface SyncStats {
-  /** Number of received summaries that differed from this node's summary. */
+  /** Number of times that a peer's root hash of the endpoint table differed from this node's. */
   readonly mismatches: number;
-  /** Number of deltas that anti-entropy delivered after a missed broadcast. */
+  /**
+   * Number of endpoint updates that this node missed as broadcasts and received through
+   * anti-entropy.
+   */
   readonly repairs: number;
   /**
-   * Age of each node's latest change on arrival, in milliseconds. Includes the skew between both
-   * clocks.
+   * Propagation delay of each node's latest endpoint change to this node, in milliseconds. Includes
+   * the clock skew between the two nodes.
    */
   readonly lagMs: ReadonlyMap<string, number>;
 }
@@ -78,14 +100,19 @@ interface DirectBroadcastParts {
   readonly tuning: GossipTuning;
   readonly table: Pick<EndpointTable, 'deltaFor'>;
   readonly messageBytesMax: number;
-  /** Lists the other live members that keep endpoint tables. */
+  /**
+   * Lists the other live gossip members that run weft, and therefore replicate the endpoint table.
+   */
   readonly peers: () => Iterable<PeerAddress>;
-  /** Returns the time at which a direct ping last went unanswered. */
+  /** Returns the time at which a direct SWIM ping last went unanswered. */
   readonly lossAtMs: () => number;
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
 }
 
-/** Change that has been sent once and is scheduled for a second transmission. */
+/**
+ * Endpoint update that has been sent to all members once and will be sent again in case of packet
+ * loss.
+ */
 interface Repeat {
   readonly since: RecordVersion;
   readonly until: RecordVersion;
@@ -100,24 +127,29 @@ interface Repeat {
  * {@link EndpointPull}.
  */
 export class EndpointSync {
-  /** Tracker of which members have applied this node's announcements. */
+  /** Tracker of which members have confirmed that they applied this node's endpoint changes. */
   readonly confirmation: RecordConfirmation;
   readonly #parts: EndpointSyncParts;
   readonly #direct: DirectBroadcast;
   readonly #pull: EndpointPull;
   readonly #antiEntropy: AntiEntropy;
   readonly #messageBytesMax: number;
-  /** Latest version of this node's record that has been broadcast. */
+  /** Latest version of this node's endpoint record that has been broadcast. */
   #flushed: Omit<RecordVersion, 'node'>;
   /**
-   * Nodes whose missing changes were requested since the last summary. BOUNDED by
-   * {@link GAP_REQUESTS_MAX}.
+   * Nodes whose missed endpoint changes this node has requested in the current anti-entropy round.
+   * BOUNDED by {@link GAP_REQUESTS_MAX}.
    */
   readonly #requestedGaps = new Set<string>();
-  /** Payload of the last fully applied broadcast. Duplicates of this payload skip decoding. */
+  /**
+   * Payload of the last endpoint broadcast that was fully applied. Duplicates of this payload are
+   * dropped without decoding.
+   */
   #lastApplied: Uint8Array | undefined;
   #repairs = 0;
-  /** Propagation lag by node name. BOUNDED by `membersMax`. */
+  /**
+   * Propagation delay of the latest endpoint change, by originating node. BOUNDED by `membersMax`.
+   */
   readonly #lagMs = new Map<string, number>();
 
   constructor(parts: EndpointSyncParts) {
@@ -148,7 +180,10 @@ export class EndpointSync {
     return { mismatches, repairs: this.#repairs, lagMs: this.#lagMs };
   }
 
-  /** Time at which {@link tick} is due. */
+  /**
+   * Time at which the next endpoint update or confirmation request is due for retransmission by
+   * {@link tick}.
+   */
   get nextMs(): number {
     return Math.min(this.confirmation.nextMs, this.#direct.nextMs);
   }
@@ -158,13 +193,15 @@ export class EndpointSync {
     return this.#antiEntropy.isInSync;
   }
 
-  /** Resends the direct broadcasts and confirmation requests that are due. */
+  /**
+   * Retransmits this node's endpoint updates and confirmation requests whose timers have expired.
+   */
   tick(nowMs: number): void {
     this.#direct.tick(nowMs);
     this.confirmation.tick(nowMs);
   }
 
-  /** Broadcasts the changes to this node's record since the last call. */
+  /** Broadcasts the changes to this node's endpoints since the last call. */
   flush(nowMs: number): void {
     const { table } = this.#parts;
     const own = table.ownVersion;
@@ -182,22 +219,23 @@ export class EndpointSync {
   }
 
   /**
-   * Marks this node's record as already broadcast, after the table was restored from a snapshot.
+   * Marks this node's endpoints as already broadcast, after the endpoint table was restored from a
+   * snapshot.
    */
   restored(): void {
     this.#flushed = this.#parts.table.ownVersion;
     this.#parts.queue.clear();
   }
 
-  /** Sends the summary of all records to `peers`. */
+  /** Starts an anti-entropy round by sending the endpoint table's root hash to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#requestedGaps.clear();
-    this.#lastApplied = undefined; // A duplicate delta is needed if its record was dropped.
+    this.#lastApplied = undefined; // Accept duplicates again, as endpoints may have expired.
     this.#direct.renew();
     this.#antiEntropy.start(peers);
   }
 
-  /** Handles the payload of a user message. */
+  /** Handles an endpoint table message, given as the payload of a memberlist user message. */
   receive(payload: Uint8Array, from: PeerAddress, nowMs: number): void {
     if (this.#lastApplied !== undefined && bytesEqual(payload, this.#lastApplied)) return;
     const message = decodeEndpointMessage(payload);
@@ -206,9 +244,9 @@ export class EndpointSync {
   }
 
   /**
-   * Handles a pull request that arrived over TCP.
+   * Handles a peer's TCP request for the endpoint changes that the peer lacks.
    *
-   * @returns the response, or undefined if `payload` is not a pull request
+   * @returns the response, or undefined if `payload` is not a {@link PullRequest}
    */
   serve(payload: Uint8Array): Uint8Array | undefined {
     const message = decodeEndpointMessage(payload);
@@ -217,22 +255,28 @@ export class EndpointSync {
     return this.#pull.serve(message);
   }
 
-  /** Handles the response to a pull request that this node sent to `to`. */
+  /** Handles a peer's response to this node's TCP request for endpoint changes. */
   answered(to: PeerAddress, payload: Uint8Array, nowMs: number): void {
     if (!this.#pull.answered(to, payload, nowMs)) this.#parts.outbox.count('pull_malformed');
   }
 
-  /** Handles the failure of a pull request to `to`. */
+  /** Handles the failure of this node's TCP request for a peer's endpoint changes. */
   unanswered(to: PeerAddress): void {
     this.#pull.unanswered(to);
   }
 
-  /** Returns this node's user state for a push/pull: the summary of its endpoint table. */
+  /**
+   * Returns the endpoint table's root hash, encoded as application state for a memberlist
+   * push/pull.
+   */
   state(): Uint8Array {
     return encodeEndpointPayload({ kind: 'summary', summary: this.#parts.table.summary() });
   }
 
-  /** Checks whether the user state of a push/pull comes from a weft node with a different table. */
+  /**
+   * Checks whether the application state in a push/pull comes from a weft node whose endpoint table
+   * differs from this node's.
+   */
   differsFrom(userState: Uint8Array): boolean {
     if (userState.length === 0) return false;
     const state = decodeEndpointMessage(userState);
@@ -241,7 +285,7 @@ export class EndpointSync {
     return false;
   }
 
-  /** Pulls all changes that this node lacks from `to`. */
+  /** Fetches all endpoint changes that this node lacks from a peer, over TCP. */
   pullFrom(to: PeerAddress, nowMs: number): void {
     this.#pull.start(to, ALL_LEAVES, nowMs);
   }
@@ -276,7 +320,10 @@ export class EndpointSync {
     }
   }
 
-  /** Applies a broadcast. Forwards a new delta, unless its owner sent the delta to all members. */
+  /**
+   * Applies a broadcast change of a node's endpoints. Forwards a new change, unless the originating
+   * node sent it to all members itself.
+   */
   #receiveBroadcast(
     { delta, isDirect }: Extract<EndpointMessage, { delta: Delta }>,
     payload: Uint8Array,
@@ -290,8 +337,8 @@ export class EndpointSync {
   }
 
   /**
-   * Starts a pull if `from` is a live member. Other senders must not trigger connections or occupy
-   * the few pull slots.
+   * Starts to fetch endpoint records over TCP, but only from a live member. Unknown senders must
+   * not trigger connections or use up the limit on concurrent transfers.
    */
   #pullRange(from: PeerAddress, range: LeafRange, nowMs: number): void {
     if (this.#parts.isPeer(from)) this.#pull.start(from, range, nowMs);
@@ -317,36 +364,40 @@ export class EndpointSync {
 
   #noteLag({ node, atMs }: Delta): void {
     const { epochMs, tuning } = this.#parts;
-    this.#lagMs.delete(node); // Reinserting keeps the least recently updated node first.
+    this.#lagMs.delete(node); // Reinserting keeps the map in order of update.
     this.#lagMs.set(node, Math.max(0, epochMs() - atMs));
     const [oldest] = this.#lagMs.keys();
     if (this.#lagMs.size > tuning.membersMax && oldest !== undefined) this.#lagMs.delete(oldest);
   }
 
-  /** Rebroadcasts a delta unchanged. Call only for new deltas, or the broadcast would never end. */
+  /**
+   * Rebroadcasts a received endpoint update as is. Call only for updates that are new to this node,
+   * or the broadcast would never end.
+   */
   #rebroadcast(
     { node, generation, since, version }: Delta,
     payload: Uint8Array,
     nowMs: number,
   ): void {
-    // weft never creates a delta this large. It would fit no packet and stay queued forever.
+    // Do not forward an oversized endpoint update, which weft never creates. It would fit no packet
+    // and stay queued forever.
     if (payload.length >= this.#messageBytesMax) return;
     const message = new Uint8Array(payload.length + 1);
-    message[0] = MESSAGE_TYPE.user; // The decoder stripped the type byte.
+    message[0] = MESSAGE_TYPE.user; // The decoder stripped memberlist's type byte.
     message.set(payload, 1);
     this.#broadcast(`${node}/${generation}/${since}-${version}`, message, nowMs);
   }
 
   #broadcast(name: string, message: Uint8Array, nowMs: number): void {
     const { queue, hasten } = this.#parts;
-    // Only a broadcast that enters an empty queue triggers an early gossip round. Further
-    // broadcasts wait for the gossip interval.
+    // Gossip ahead of schedule only if the broadcast queue was empty. Further broadcasts wait for
+    // the gossip interval.
     if (queue.size === 0) hasten(nowMs);
     queue.push(name, message);
   }
 
   /**
-   * Requests the missing changes of `node`'s record from the peer `from`, which has a newer copy.
+   * Requests the missed changes of one node's endpoints from a peer that has a newer copy of them.
    */
   #requestGap(node: string, from: PeerAddress, nowMs: number): void {
     if (this.#requestedGaps.has(node) || this.#requestedGaps.size >= GAP_REQUESTS_MAX) return;
@@ -356,9 +407,9 @@ export class EndpointSync {
 }
 
 /**
- * Sends small changes directly from the owner to every member of a small cluster. Each member then
- * handles one packet instead of sixteen with epidemic gossip. An owner that has recently lost pings
- * sends each change twice. Anti-entropy repairs the remaining loss.
+ * Sends this node's small endpoint changes directly to every member of a small cluster. Each member
+ * then handles one packet instead of sixteen with epidemic gossip. A node that has recently lost
+ * SWIM pings sends each change twice. Anti-entropy repairs the remaining loss.
  */
 class DirectBroadcast {
   readonly #parts: DirectBroadcastParts;
@@ -369,23 +420,27 @@ class DirectBroadcast {
     this.#parts = parts;
   }
 
-  /** Time at which {@link tick} is due. */
+  /**
+   * Time at which {@link tick} must resend the last endpoint update, or Infinity if no
+   * retransmission is pending.
+   */
   get nextMs(): number {
     return this.#repeat?.atMs ?? Number.POSITIVE_INFINITY;
   }
 
   /**
-   * Sends the changes to this node's record after `since` directly to all members.
+   * Sends this node's endpoint changes after version `since` directly to all members.
    *
    * @returns false if the changes must use epidemic gossip instead
    */
   offer(since: RecordVersion, nowMs: number): boolean {
     const { table, tuning, messageBytesMax, peers, lossAtMs, send } = this.#parts;
     if (this.#left === 0) return false;
-    // Include the previous change in the delta if that change still awaits its second transmission.
+    // Include the previous endpoint change in this message if that change still awaits its second
+    // transmission.
     const delta = table.deltaFor(since.node, this.#repeat?.since ?? since);
-    // A record's first version uses epidemic gossip, because its owner does not know all members
-    // yet.
+    // A node's first endpoint announcement uses epidemic gossip, because the node does not know all
+    // members yet.
     if (delta === undefined || delta.since === 0) return false;
     const members = [...peers()];
     if (members.length === 0 || members.length > DIRECT_PEERS_MAX) return false;
@@ -398,7 +453,7 @@ class DirectBroadcast {
     return true;
   }
 
-  /** Resends the last change if its second transmission is due. */
+  /** Resends the last endpoint change to all members if its second transmission is due. */
   tick(nowMs: number): void {
     const repeat = this.#repeat;
     if (repeat === undefined || nowMs < repeat.atMs) return;
@@ -406,13 +461,18 @@ class DirectBroadcast {
     for (const member of this.#parts.peers()) this.#parts.send(member, [repeat.message]);
   }
 
-  /** Cancels the repeat of the changes up to `version`, which all members have confirmed. */
+  /**
+   * Cancels the second transmission of endpoint changes that all members have already confirmed.
+   */
   confirmed(version: RecordVersion): void {
     if (this.#repeat !== undefined && !isNewer(this.#repeat.until, version))
       this.#repeat = undefined;
   }
 
-  /** Resets the limit on direct broadcasts at the start of a summary interval. */
+  /**
+   * Resets the limit on endpoint updates sent directly to all members. Called once per anti-entropy
+   * round.
+   */
   renew(): void {
     this.#left = DIRECT_BROADCASTS_MAX;
   }

@@ -15,45 +15,62 @@ import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
 
 /**
- * Records whose owner is not yet a known member are limited to `membersMax` divided by this number.
+ * Divisor of `membersMax` that gives the maximum number of endpoint records from nodes that are not
+ * yet known members.
  */
 const UNKNOWN_SHARE = 4;
 
-/** Result of {@link EndpointTable.apply}. */
+/**
+ * Result of merging received endpoint changes into the endpoint table with
+ * {@link EndpointTable.apply}.
+ */
 export interface TableApplied {
   readonly result: ApplyResult;
-  /** True if the delta contained new data, which other nodes may also lack. */
+  /**
+   * True if the received endpoint changes were new to this node, so other nodes may also lack them.
+   */
   readonly news: boolean;
-  /** True if the delta advanced an existing record to a newer version. */
+  /** True if the received changes advanced an already stored endpoint record to a newer version. */
   readonly isUpdate: boolean;
-  /** Resulting change to the visible endpoints, if any. */
+  /**
+   * Endpoints that were added, changed or removed as a result. Absent if none changed or their node
+   * is not live.
+   */
   readonly change?: EndpointChange;
 }
 
 const NOTHING_NEW: TableApplied = { result: 'stale', news: false, isUpdate: false };
 const NO_ROOM: TableApplied = { ...NOTHING_NEW, result: 'full' };
 
-/** Retention times of tombstones and of departed nodes' records, and the table's size limit. */
+/**
+ * Size limit of the endpoint table, and retention times of tombstones and of departed nodes'
+ * endpoints.
+ */
 export interface TableTuning {
   readonly tombstoneMs: number;
   readonly departedRecordMs: number;
   readonly reconnectTimeoutMs: number;
-  /** Maximum number of records. */
+  /** Maximum number of nodes whose endpoints the endpoint table stores. */
   readonly membersMax: number;
 }
 
 export interface TableParts {
   readonly tuning: TableTuning;
-  /** Returns the time in milliseconds since the epoch, to timestamp local changes. */
+  /**
+   * Returns the time in milliseconds since the epoch, to timestamp this node's endpoint changes.
+   */
   readonly epochMs?: () => number;
-  /** Returns one shared object for all equal copies of a record. See {@link Sharing}. */
+  /**
+   * Returns one shared object for all equal copies of an endpoint record, to save memory in
+   * simulations. See {@link Sharing}.
+   */
   readonly share?: ((record: EndpointRecord) => EndpointRecord) | undefined;
 }
 
 /**
- * Replicated table of the endpoints of all nodes. Each node writes only its own record and holds
- * copies of the other records. A record is visible while its owner is a live member. BOUNDED by
- * `membersMax` records and {@link TABLE_BYTES_MAX}.
+ * Replicated table of the endpoints of all nodes, with one record per node. Each node writes only
+ * its own record and holds copies of the other records. A record is visible only while its node is
+ * a live gossip member. BOUNDED by `membersMax` records and {@link TABLE_BYTES_MAX}.
  */
 export class EndpointTable {
   readonly #parts: TableParts;
@@ -70,33 +87,37 @@ export class EndpointTable {
     this.#node = node;
     this.#nowMs = nowMs;
     const own = new EndpointRecord(node, generation);
-    // Version 1 is the empty record. It replaces the peers' copies from an earlier generation.
+    // Start this node's empty endpoint record at version 1, so that it replaces the peers' copies
+    // from before a restart.
     own.version = 1;
     this.#store.setOwner(node, 'live', nowMs);
     this.#store.put(own, nowMs);
   }
 
-  /** Current version of this node's record. */
+  /** Current version of this node's endpoint record. */
   get ownVersion(): RecordVersion {
     return versionOf(this.#own);
   }
 
-  /** Number of stored records, including this node's record. */
+  /** Number of nodes whose endpoint record is stored, including this node. */
   get recordCount(): number {
     return this.#store.recordCount;
   }
 
-  /** Number of tracked node names: live members plus the owners of stored records. */
+  /**
+   * Number of nodes that the endpoint table tracks: live members, plus other nodes whose endpoints
+   * are still stored.
+   */
   get ownerCount(): number {
     return this.#store.nameCount;
   }
 
-  /** Approximate memory use of all records. */
+  /** Approximate memory use of the endpoint table, in bytes. */
   get bytes(): number {
     return this.#store.bytes;
   }
 
-  /** Hash tree over all visible records, for anti-entropy. */
+  /** Hash tree over the endpoint records of all live members, for anti-entropy. */
   get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#store.tree;
   }
@@ -105,10 +126,11 @@ export class EndpointTable {
    * Sets an endpoint of this node. Other nodes receive the change within a few gossip intervals.
    *
    * @returns false if the endpoint already had that value
-   * @throws {EndpointError} if the key, the value or the record would be too large
+   * @throws {EndpointError} if the key, the value or this node's endpoint record would be too large
    */
   setLocal(key: string, value: Json): boolean {
-    // Serialize now, so that later changes to the caller's object do not reach other nodes.
+    // Serialize the endpoint's value now, so that later changes to the caller's object do not reach
+    // other nodes.
     const text = JSON.stringify(value);
     checkEndpoint(key, text);
     if (this.#own.get(key) === text) return false;
@@ -134,16 +156,17 @@ export class EndpointTable {
   }
 
   /**
-   * Sets the membership state of `node`, which shows or hides its record.
+   * Sets the membership state of `node`. The endpoint table shows a node's endpoints only while the
+   * node is live.
    *
-   * @returns the change to the visible endpoints, or undefined if there is none
+   * @returns the endpoints that appeared or disappeared, or undefined if there are none
    */
   setOwner(node: string, state: OwnerState, nowMs: number): EndpointChange | undefined {
     const record = this.#store.setOwner(node, state, nowMs);
     return record && visibilityChange(record, state === 'live');
   }
 
-  /** Merges a delta into the local copy of another node's record. */
+  /** Merges received changes into the local copy of another node's endpoint record. */
   apply(delta: Delta, nowMs: number): TableApplied {
     if (delta.node === this.#node) return NOTHING_NEW;
     const known = this.#store.get(delta.node);
@@ -152,8 +175,8 @@ export class EndpointTable {
     const touched = new Map<string, EntryContent>();
     let record = known;
     if (known === undefined || delta.generation > known.generation) {
-      // The first delta of a new record or generation must start at version 0. Otherwise earlier
-      // changes are missing.
+      // The first changes accepted from a new or restarted node must start at version 0. Otherwise
+      // earlier endpoint changes are missing.
       if (delta.since > 0) return { ...NOTHING_NEW, result: 'gap' };
       const full = known === undefined && !this.#hasRoomFor(delta.node);
       if (full || delta.entries.length > RECORD_ENTRIES_MAX) return NO_ROOM;
@@ -172,12 +195,15 @@ export class EndpointTable {
     return { result, news, isUpdate, ...(change && { change }) };
   }
 
-  /** Returns the visible records. Callers must not modify them. */
+  /** Returns the endpoint records of all live members. Callers must not modify the records. */
   records(): Iterable<EndpointRecord> {
     return this.#store.visible();
   }
 
-  /** Loads `records` from a snapshot and marks their owners as live. Keeps existing records. */
+  /**
+   * Loads endpoint records from a snapshot and marks their nodes as live. Keeps the records that
+   * are already stored.
+   */
   restore(records: Iterable<EndpointRecord>, nowMs: number): void {
     for (const record of records) {
       if (record.node === this.#node || this.#store.get(record.node) !== undefined) continue;
@@ -186,14 +212,18 @@ export class EndpointTable {
     }
   }
 
-  /** Replaces the table's contents with the contents of `other`, including this node's record. */
+  /**
+   * Replaces the contents of this endpoint table with a copy of another table, including this
+   * node's own endpoints.
+   */
   adopt(other: EndpointTable): void {
     this.#store.adopt(other.#store);
   }
 
   /**
-   * Raises this node's generation if a peer holds a newer version of this node's record. Such a
-   * version comes from an earlier run, for example before the clock was set back.
+   * Raises the generation of this node's endpoint record if a peer holds a seemingly newer version
+   * of it. Such a version comes from an earlier run of the agent, for example before the clock was
+   * set back.
    *
    * @returns true if the generation was raised
    */
@@ -208,10 +238,11 @@ export class EndpointTable {
   }
 
   /**
-   * Returns the changes to `node`'s record that a copy at version `theirs` lacks. Returns undefined
-   * if the copy is current or the record is hidden.
+   * Returns the changes to `node`'s endpoint record that a peer at version `theirs` lacks. Returns
+   * undefined if the peer is up to date or `node` is not live.
    *
-   * @param fullUntil - Version up to which the copy has already received a partly sent full delta.
+   * @param fullUntil - Version up to which the peer has already received a resend of the whole
+   *   record.
    */
   deltaFor(node: string, theirs: RecordVersion | undefined, fullUntil = 0): Delta | undefined {
     const record = this.#store.get(node);
@@ -222,15 +253,18 @@ export class EndpointTable {
     return delta.version > delta.since ? delta : undefined;
   }
 
-  /** Returns the versions of all records, including hidden records, sorted by node name. */
+  /**
+   * Returns the versions of all endpoint records, including those of non-live nodes, sorted by node
+   * name.
+   */
   digest(): RecordVersion[] {
     const versions = [...this.#store.all()].map(versionOf);
     return versions.sort((a, b) => (a.node < b.node ? -1 : 1));
   }
 
   /**
-   * Returns the versions of the records in leaves [`first`, `last`), including hidden records. The
-   * result is sorted by leaf, then by name.
+   * Returns the versions of the endpoint records in hash tree leaves [`first`, `last`), including
+   * those of non-live nodes. The result is sorted by leaf, then by node name.
    */
   versionsIn(first: number, last: number): (RecordVersion & { readonly leaf: number })[] {
     const records = this.#store.inLeaves(first, last);
@@ -246,20 +280,24 @@ export class EndpointTable {
     return record && versionOf(record);
   }
 
-  /** Checks whether `node` is a live member, which makes its record visible. */
+  /**
+   * Checks whether `node` is a live gossip member. Only the endpoints of live members are in use.
+   */
   isLive(node: string): boolean {
     return this.#store.isLive(node);
   }
 
   /**
-   * Returns the root of the hash tree. Nodes with the same live members and records have the same
-   * root.
+   * Returns the root hash of the endpoint table. Nodes with the same live members and endpoint
+   * records have the same hash.
    */
   summary(): string {
     return this.#store.tree.root;
   }
 
-  /** Discards expired tombstones and the expired records of absent nodes. */
+  /**
+   * Discards expired tombstones, and the expired endpoint records of failed, left or unknown nodes.
+   */
   collect(nowMs: number): void {
     const { tombstoneMs, departedRecordMs, reconnectTimeoutMs } = this.#parts.tuning;
     this.#nowMs = nowMs;
@@ -280,8 +318,8 @@ export class EndpointTable {
   }
 
   /**
-   * Checks whether the table has room for a new record of `node`. Unknown owners get only a share
-   * of the table, which leaves room for members.
+   * Checks whether the endpoint table has room for the record of one more node. Nodes that are not
+   * known members get only a share of the table, which leaves room for members.
    */
   #hasRoomFor(node: string): boolean {
     const { membersMax } = this.#parts.tuning;
@@ -309,7 +347,9 @@ export class EndpointTable {
     this.#keep(own, this.#nowMs);
   }
 
-  /** Stores a record, or its shared equivalent if sharing is enabled. */
+  /**
+   * Stores an endpoint record. Simulations store an equal shared object instead, to save memory.
+   */
   #keep(record: EndpointRecord, nowMs: number): void {
     const { share } = this.#parts;
     this.#store.put(share !== undefined && record.isWhole ? share(record) : record, nowMs);
@@ -317,9 +357,9 @@ export class EndpointTable {
 }
 
 /**
- * Computes the change that a delta made to the endpoints of a visible record.
+ * Computes which endpoints of a live node were added, changed or removed by a received update.
  *
- * @param touched - Previous content of each key that may have changed.
+ * @param touched - Previous value of each endpoint that may have changed.
  * @returns undefined if no endpoint changed
  */
 export function changeOf(
@@ -346,7 +386,10 @@ export function changeOf(
   return count === 0 ? undefined : { node: record.node, added, changed, removed };
 }
 
-/** Returns the change caused by showing or hiding `record`, or undefined if it has no endpoints. */
+/**
+ * Lists all endpoints of a node as added when it becomes live, or as removed when it departs.
+ * Returns undefined if the node has no endpoints.
+ */
 function visibilityChange(record: EndpointRecord, isVisible: boolean): EndpointChange | undefined {
   const { node } = record;
   const entries = [...record.live()];

@@ -6,8 +6,8 @@ import { addressText } from './peer-address.ts';
 export const NODE_NAME_BYTES_MAX = 255;
 
 /**
- * Reads the fields of a decoded struct. As in Go, a missing or nil field reads as its zero value. A
- * field of the wrong type, size or range sets `failed` and also reads as zero.
+ * Reads the fields of a decoded MessagePack struct. As in Go, a missing or nil field reads as its
+ * zero value. A field of the wrong type, size or range sets `failed` and also reads as zero.
  */
 export class FieldReader {
   failed = false;
@@ -17,18 +17,21 @@ export class FieldReader {
     this.#fields = fields;
   }
 
-  /** Creates a reader for `value`. Returns undefined if `value` is not a map. */
+  /**
+   * Creates a field reader for a decoded MessagePack value. Returns undefined if the value is not a
+   * map.
+   */
   static of(value: MsgpackValue | undefined): FieldReader | undefined {
     return value instanceof Map ? new FieldReader(value) : undefined;
   }
 
-  /** Checks whether the field exists and is not nil, 0 or empty (Go's `omitempty`). */
+  /** Checks whether a message field exists and is not nil, 0 or empty (Go's `omitempty`). */
   present(name: string): boolean {
     const value = this.#fields.get(name) ?? 0;
     return value !== 0 && !(value instanceof Uint8Array && value.length === 0);
   }
 
-  /** Reads an integer in [0, `max`]. */
+  /** Reads a message field as an integer in [0, `max`]. */
   integer(name: string, max: number): number {
     const value = this.#fields.get(name) ?? 0;
     if (typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= max) {
@@ -42,8 +45,8 @@ export class FieldReader {
   }
 
   /**
-   * Reads a nonzero port. A missing or zero port reads as `defaultPort`, and fails if that is also
-   * 0.
+   * Reads a message field as a port number. A missing or zero port reads as `defaultPort`. Without
+   * a default, such a port marks the message as malformed.
    */
   port(name: string, defaultPort = 0): number {
     const port = this.integer(name, 0xffff) || defaultPort;
@@ -61,12 +64,12 @@ export class FieldReader {
     return value.slice();
   }
 
-  /** Reads a UTF-8 string of at most `max` bytes. */
+  /** Reads a message field as a UTF-8 string of at most `max` bytes. */
   text(name: string, max: number): string {
     return utf8Text(this.#raw(name, max)) ?? this.#fail('');
   }
 
-  /** Reads a non-empty node name. */
+  /** Reads a message field as a non-empty node name. */
   nodeName(name: string): string {
     return this.text(name, NODE_NAME_BYTES_MAX) || this.#fail('');
   }
@@ -76,7 +79,7 @@ export class FieldReader {
     return addressText(this.#raw(name, 16)) ?? this.#fail('');
   }
 
-  /** Returns the field's value without a type check, or null if the field is missing. */
+  /** Returns a message field's value without a type check, or null if the field is missing. */
   value(name: string): MsgpackValue {
     return this.#fields.get(name) ?? null;
   }
@@ -86,7 +89,7 @@ export class FieldReader {
     return isArray(value) ? value : this.#fail([]);
   }
 
-  /** Reads a map and preserves the order of its entries. */
+  /** Reads a message field as a MessagePack map and preserves the order of its entries. */
   map(name: string): ReadonlyMap<string, MsgpackValue> {
     const value = this.#fields.get(name) ?? new Map();
     return value instanceof Map ? value : this.#fail(new Map());

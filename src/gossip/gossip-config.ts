@@ -8,8 +8,9 @@ import { addressBytes, type PeerAddress } from './peer-address.ts';
 import type { GossipCipher } from './sealing.ts';
 
 /**
- * Protocol versions that weft nodes advertise. The memberlist range is 1 to 5, currently 2, as in
- * memberlist itself. The delegate range is serf's 2 to 5, currently 5, which serf agents require.
+ * Gossip protocol versions that weft nodes advertise. For memberlist's protocol, weft supports 1 to
+ * 5 and speaks 2, like memberlist itself. For serf's (delegate) protocol, weft supports 2 to 5 and
+ * speaks 5, which serf agents require.
  */
 export const PROTOCOL_VERSIONS: Uint8Array = Uint8Array.of(1, 5, 2, 2, 5, 5);
 
@@ -22,30 +23,39 @@ export interface GossipConfig extends PeerAddress {
    */
   readonly generation: number;
   /**
-   * Tags that this node advertises to all members, in addition to its role. See {@link encodeTags}.
+   * Serf tags that this node advertises to all members, in addition to `role=weft`. See
+   * {@link encodeTags}.
    */
   readonly tags?: ReadonlyMap<string, string>;
   /**
    * Cluster label of at most 255 bytes, empty by default. Packets with another label are dropped.
    */
   readonly label?: string;
-  /** True if outgoing messages are compressed. Defaults to true, as in memberlist. */
+  /** True if outgoing gossip messages are compressed. Defaults to true, as in memberlist. */
   readonly compression?: boolean;
   readonly tuning?: Partial<GossipTuning>;
 }
 
 /**
- * Deduplicates equal members and records across the gossip instances of one process. Saves memory
- * in simulations, where thousands of nodes hold nearly the same state.
+ * Deduplicates equal member objects and endpoint records across the gossip instances of one
+ * process. Saves memory in simulations, where thousands of nodes hold nearly the same state.
  */
 export interface Sharing {
-  /** Returns `member` or an equal shared object. */
+  /**
+   * Returns the given gossip member, or an equal object that other simulated nodes already share.
+   */
   member(member: Member): Member;
-  /** Returns `record` or an equal shared object. The result must not be modified. */
+  /**
+   * Returns the given endpoint record, or an equal object that other simulated nodes already share.
+   * The result must not be modified.
+   */
   record(record: EndpointRecord): EndpointRecord;
 }
 
-/** Snapshot of one node's members and records, used to initialize other nodes. */
+/**
+ * Snapshot of the gossip members and endpoint records that one node knows, used to initialize other
+ * nodes.
+ */
 export interface GossipSnapshot {
   readonly members: readonly Member[];
   readonly records: readonly EndpointRecord[];
@@ -54,19 +64,19 @@ export interface GossipSnapshot {
 export interface GossipDeps {
   /** Source of randomness for peer selection, timing and nonces. */
   readonly random: Random;
-  /** Cipher for gossip encryption. Keys cannot be set without a cipher. */
+  /** Cipher for gossip encryption. Without a cipher, setting gossip keys fails. */
   readonly cipher?: GossipCipher;
   /**
-   * Returns the time in milliseconds since the epoch, to measure the age of changes. Defaults to a
-   * constant 0.
+   * Returns the time in milliseconds since the epoch, to measure the propagation delay of endpoint
+   * changes. Defaults to a constant 0.
    */
   readonly epochMs?: () => number;
   readonly sharing?: Sharing;
 }
 
 /**
- * Tuning for distant nodes: memberlist's `DefaultWANConfig` (config.go), which serf uses with
- * `-profile=wan`. Intervals that memberlist lacks are lengthened similarly.
+ * Gossip timing for distant nodes: memberlist's `DefaultWANConfig` (config.go), which serf uses
+ * with `-profile=wan`. Intervals that memberlist lacks are lengthened similarly.
  */
 export const WAN_TUNING: GossipTuning = {
   ...LAN_TUNING,
@@ -87,8 +97,8 @@ export const WAN_TUNING: GossipTuning = {
 };
 
 /**
- * Tuning for nodes on one host: memberlist's `DefaultLocalConfig` (config.go), which serf uses with
- * `-profile=local`.
+ * Gossip timing for nodes on one host: memberlist's `DefaultLocalConfig` (config.go), which serf
+ * uses with `-profile=local`.
  */
 export const LOCAL_TUNING: GossipTuning = {
   ...LAN_TUNING,
@@ -104,10 +114,10 @@ export const LOCAL_TUNING: GossipTuning = {
   joinRetryMs: 1_000,
 };
 
-/** Name of a tuning profile, as in serf's `-profile` option. */
+/** Name of a gossip timing profile, as in serf's `-profile` option. */
 export type ProfileName = 'lan' | 'wan' | 'local';
 
-/** The tuning of each profile. */
+/** Gossip parameters of the `lan`, `wan` and `local` profiles. */
 export const PROFILE_TUNINGS: Readonly<Record<ProfileName, GossipTuning>> = {
   lan: LAN_TUNING,
   wan: WAN_TUNING,
@@ -115,7 +125,7 @@ export const PROFILE_TUNINGS: Readonly<Record<ProfileName, GossipTuning>> = {
 };
 
 /**
- * Validates the node's identity.
+ * Validates the identity with which this node joins gossip.
  *
  * @throws {RangeError} if the name, the generation, the address or the port is invalid
  */

@@ -28,23 +28,27 @@ import { Swim } from './swim.ts';
 import { type KeyUse, Wire } from './wire.ts';
 
 /**
- * Minimum packet space after label and encryption overhead. Fits an alive message with 512 bytes of
- * metadata.
+ * Minimum payload space in a gossip packet after the label and encryption overhead. Fits an alive
+ * message with 512 bytes of metadata.
  */
 const ROOM_BYTES_MIN = 900;
 
 /**
  * Gossip state machine of one node: SWIM membership plus the endpoint table, without I/O. Each
- * input returns effects that the caller must perform in order. `nowMs` comes from
- * {@link Clock.nowMs}, and clock jumps are harmless.
+ * method returns effects, such as packets to send, that the caller must perform in order. `nowMs`
+ * comes from {@link Clock.nowMs}, and clock jumps are harmless.
  */
 export class Gossip {
-  /** Endpoints of all nodes. The next tick broadcasts local changes. */
+  /**
+   * Replicated table of the endpoints of all nodes. The next call of {@link tick} broadcasts this
+   * node's changes.
+   */
   readonly table: EndpointTable;
   readonly config: GossipConfig;
   readonly tuning: GossipTuning;
   /**
-   * Codec for label, compression and encryption. The transport also uses this codec for streams.
+   * Codec that adds and removes gossip's cluster label, compression and encryption. The transport
+   * also uses this codec for TCP streams.
    */
   readonly wire: Wire;
   readonly #outbox = new Outbox();
@@ -56,7 +60,8 @@ export class Gossip {
   /** True if this node must broadcast a serf join intent once the first seed responds. */
   #joining = false;
   /**
-   * Deadline for announcing the leave to serf members. Undefined when no announcement is pending.
+   * Deadline for broadcasting this node's serf leave intent. Undefined when no leave intent is
+   * pending.
    */
   #leaveDeadlineMs: number | undefined;
 
@@ -117,7 +122,7 @@ export class Gossip {
       lossAtMs: () => this.#swim.lossAtMs,
       ask: (to, payload) => outbox.push({ kind: 'ask', to, bytes: encodeUserStream(payload) }),
     });
-    // Send table summaries at the same time as probes, which saves a timer wake-up.
+    // Start anti-entropy rounds at the same time as SWIM probes, which saves a timer wake-up.
     this.#summaryTurn = new Periodic(this.#swim.nextProbeMs);
   }
 
@@ -136,7 +141,7 @@ export class Gossip {
     return this.#swim.memberCounts();
   }
 
-  /** Returns the drop counters by reason. */
+  /** Returns the numbers of dropped gossip messages by reason. */
   counters(): Record<string, number> {
     return this.#outbox.counters();
   }
@@ -146,13 +151,15 @@ export class Gossip {
     return this.#sync.stats;
   }
 
-  /** Returns the live members and the visible records. */
+  /** Returns a snapshot of the live gossip members and their endpoint records. */
   snapshot(): GossipSnapshot {
     const members = [...this.#swim.stateToPush()].filter(isLive);
     return { members, records: [...this.table.records()] };
   }
 
-  /** Loads live members and their records from a snapshot, without reporting events. */
+  /**
+   * Loads live gossip members and their endpoint records from a snapshot, without reporting events.
+   */
   restore({ members, records }: GossipSnapshot, nowMs: number): void {
     const now = this.#advance(nowMs);
     this.#swim.restore(members, now);
@@ -161,8 +168,8 @@ export class Gossip {
   }
 
   /**
-   * Copies all members and records from `other`, including this node's. Faster than {@link restore}
-   * for thousands of simulated nodes.
+   * Copies all members and endpoint records from another gossip instance, including this node's
+   * own. Faster than {@link restore} for thousands of simulated nodes.
    */
   restoreLike(other: Gossip, nowMs: number): void {
     this.#swim.adopt(other.#swim, this.#advance(nowMs));
@@ -170,7 +177,7 @@ export class Gossip {
     this.#sync.restored();
   }
 
-  /** Broadcasts changes to this node's record now instead of at the next tick. */
+  /** Broadcasts the changes to this node's endpoints now instead of at the next timer tick. */
   announce(nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.flush(now);
@@ -178,10 +185,10 @@ export class Gossip {
   }
 
   /**
-   * Asks all peers to confirm that they have applied the current records of this node and of
+   * Asks all peers to confirm that they have applied the current endpoints of this node and of
    * `nodes`. A 'settled' event reports the result within a few seconds.
    *
-   * @returns the effects, and the ID that the 'settled' event will carry
+   * @returns the I/O actions to perform, and the ID that the 'settled' event will carry
    */
   requestConfirmation(
     nodes: readonly string[],
@@ -193,7 +200,10 @@ export class Gossip {
     return { effects: this.#finish(now), id };
   }
 
-  /** Responds to a 'confirm' event. Call after the agent has applied all earlier events. */
+  /**
+   * Confirms to a requesting peer that this node has applied the peer's endpoint changes. Call
+   * after the agent has applied all gossip events that preceded the 'confirm' event.
+   */
   confirm(asked: { readonly to: PeerAddress; readonly id: number }): Effect[] {
     this.#sync.confirmation.answer(asked.to, asked.id, this.config.name);
     return this.#outbox.drain();
@@ -210,7 +220,7 @@ export class Gossip {
     this.wire.setKeys(keys, options);
   }
 
-  /** Handles one UDP payload. Malformed messages are counted and get no response. */
+  /** Handles one received gossip UDP packet. Malformed messages are counted and get no response. */
   packet(bytes: Uint8Array, from: PeerAddress, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     if (from.port === 0) {
@@ -228,7 +238,7 @@ export class Gossip {
   }
 
   /**
-   * Runs all timers that are due. Call at {@link nextDeadlineMs}; earlier or later calls are
+   * Runs all gossip timers that are due. Call at {@link nextDeadlineMs}; earlier or later calls are
    * harmless.
    */
   tick(nowMs: number): Effect[] {
@@ -245,7 +255,10 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /** Returns the time at which {@link tick} is due, on the caller's clock. */
+  /**
+   * Returns the time at which the next gossip timer expires and {@link tick} must run, on the
+   * caller's clock.
+   */
   nextDeadlineMs(): number {
     return this.#time.toClockMs(this.#dueMs());
   }
@@ -259,14 +272,17 @@ export class Gossip {
   }
 
   /**
-   * Joins the cluster through those `seeds` that are new. Retries all seeds while no other member
-   * is known.
+   * Joins the gossip cluster by contacting seed addresses that no earlier call listed. Retries all
+   * seeds while no other member is known.
    */
   join(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     return this.#contact('join', seeds, nowMs);
   }
 
-  /** Contacts all `seeds` immediately, including seeds that did not respond before. */
+  /**
+   * Starts a push/pull with each given seed that is not a live member, even if it did not respond
+   * before.
+   */
   seek(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     return this.#contact('seek', seeds, nowMs);
   }
@@ -296,14 +312,15 @@ export class Gossip {
   /**
    * Handles a push/pull that another node started.
    *
-   * @returns the effects, and the response to write to the stream
+   * @returns the I/O actions to perform, and the response to write to the TCP stream
    */
   pushPullRequest(
     request: PushPull,
     nowMs: number,
   ): { readonly effects: Effect[]; readonly reply: Uint8Array } {
     const now = this.#advance(nowMs);
-    // Unlike memberlist, merge before responding, so that the response includes any refutation.
+    // Unlike memberlist, merge the peer's push/pull state before responding. The response then
+    // includes any refutation.
     this.#merge(request, now);
     const effects = this.#finish(now);
     return { effects, reply: this.#encodePushPull(request.join) };
@@ -317,16 +334,16 @@ export class Gossip {
       this.#joining = false;
       this.#serf.announceJoin();
     }
-    // A joining or returning node lacks many records, so it pulls them over TCP. The peer gets this
-    // node's records later, through anti-entropy.
+    // A joining or returning node lacks many endpoints, so it fetches them over TCP. The peer gets
+    // this node's endpoints later, through anti-entropy.
     if (differs && started.purpose === 'join') this.#sync.pullFrom(started.to, now);
     return this.#finish(now);
   }
 
   /**
-   * Handles a user message that arrived over TCP.
+   * Handles a memberlist user message that arrived over TCP.
    *
-   * @returns the effects, and the response to write to the stream, if any
+   * @returns the I/O actions to perform, and the response to write to the stream, if any
    */
   streamUser(
     payload: Uint8Array,
@@ -340,14 +357,17 @@ export class Gossip {
     return answer === undefined ? { effects } : { effects, reply: encodeUserStream(answer) };
   }
 
-  /** Handles the response to the request of an 'ask' effect. */
+  /** Handles a peer's response to this node's TCP request for endpoint records. */
   answered(asked: AskEffect, payload: Uint8Array, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.answered(asked.to, payload, now);
     return this.#finish(now);
   }
 
-  /** Reports that the request of an 'ask' effect failed. Frees its pull slot before the timeout. */
+  /**
+   * Handles a failed TCP request for endpoint records, so that another transfer can start before
+   * the timeout.
+   */
   unanswered(asked: AskEffect): void {
     this.#sync.unanswered(asked.to);
   }
@@ -400,8 +420,8 @@ export class Gossip {
   }
 
   /**
-   * Picks random weft members to compare endpoint tables with: one while the tables are in sync,
-   * otherwise several.
+   * Picks random weft members for anti-entropy. Picks one member while the endpoint table is in
+   * sync, and several otherwise.
    */
   #peersToCompare(): PeerAddress[] {
     // Endpoint tables are expected to differ while membership changes are still spreading.
@@ -425,7 +445,10 @@ export class Gossip {
     return this.#outbox.drain();
   }
 
-  /** Shows or hides records according to the membership events in the outbox. */
+  /**
+   * Shows the endpoints of members that have become live, and hides those of members that have
+   * failed or left.
+   */
   #settleOwners(now: number): void {
     const effects = this.#outbox.unsettled();
     for (const effect of effects) {
@@ -435,7 +458,7 @@ export class Gossip {
       if (shown !== undefined) this.#outbox.event({ kind: 'endpoints', ...shown });
       this.#serf.memberChanged(change, member.name);
     }
-    if (effects.length > 0) this.#settleOwners(now); // The serf delegate may add 'left' events.
+    if (effects.length > 0) this.#settleOwners(now); // Repeat, because serf may add 'left' events.
   }
 }
 

@@ -6,15 +6,19 @@ import { MESSAGE_TYPE } from './messages.ts';
 //
 //   | type 244, 1 byte | length n, 1 byte | n bytes of UTF-8 |
 
-/** Maximum size of a label in UTF-8 (memberlist `LabelMaxSize`). */
+/**
+ * Maximum size of the cluster label that prefixes gossip packets, in UTF-8 bytes (memberlist
+ * `LabelMaxSize`).
+ */
 export const LABEL_BYTES_MAX = 255;
 const TYPE_AND_LENGTH_BYTES = 2;
 
-/** Reason for rejecting the label of a packet or a stream. */
+/** Reason for rejecting the cluster label of a gossip packet or stream. */
 export type LabelDrop = 'bad-label' | 'wrong-label';
 
 /**
- * Encodes the header for `label`. The empty label has an empty header.
+ * Encodes the header that carries the cluster label in gossip packets and streams. An empty label
+ * needs no header.
  *
  * @throws {RangeError} if the label is longer than {@link LABEL_BYTES_MAX}
  */
@@ -29,15 +33,19 @@ export function labelHeader(label: string): Uint8Array {
   return withFront(Uint8Array.of(MESSAGE_TYPE.hasLabel, bytes.length), bytes);
 }
 
-/** Returns the label bytes of a header. Encryption authenticates these bytes as associated data. */
+/**
+ * Extracts the cluster label from a gossip label header. Encryption authenticates the label as
+ * associated data.
+ */
 export function labelBytes(header: Uint8Array): Uint8Array {
   return header.subarray(Math.min(header.length, TYPE_AND_LENGTH_BYTES));
 }
 
 /**
- * Compares the start of `bytes` with this node's label header.
+ * Checks that a gossip packet or stream starts with this node's cluster label.
  *
- * @returns the header's length, 'truncated' if more input is needed, or the reason for rejection
+ * @returns the length of the label header, 'truncated' if more input is needed, or the reason for
+ *   rejection
  */
 export function checkLabel(
   bytes: Uint8Array,

@@ -1,26 +1,29 @@
 // LZW compatible with Go's compress/lzw, as memberlist uses it (util.go `compressPayload`). Bit
 // order is least significant first. Literals have 8 bits, and codes have 9 to 12 bits.
 
-/** Control codes: `CLEAR` resets the dictionary, and `END` ends the data. */
+/** LZW control codes: `CLEAR` resets the dictionary, and `END` ends the data. */
 const CLEAR = 256;
 const END = 257;
 const WIDTH_MIN = 9;
 const WIDTH_MAX = 12;
 const CODES = 1 << WIDTH_MAX;
-/** Maximum code. The encoder resets its dictionary on reaching this code (writer.go `maxCode`). */
+/**
+ * Maximum LZW code. The encoder resets its dictionary on reaching this code (Go's writer.go
+ * `maxCode`).
+ */
 const CODE_MAX = CODES - 1;
 const NONE = -1;
 
-/** Number of slots in the encoder's hash table: four per code. */
+/** Number of slots in the LZW encoder's hash table: four per code. */
 const SLOTS = CODES * 4;
-// Scratch tables shared by all calls, which never overlap. Separate tables per node would cost a
-// large simulation hundreds of megabytes.
+// Hash table of the LZW encoder, shared by all calls because they never overlap. A separate table
+// per node would cost a large simulation hundreds of megabytes.
 const SLOT_KEYS: Int32Array = new Int32Array(SLOTS);
 const SLOT_CODES: Uint16Array = new Uint16Array(SLOTS);
-/** Decoder dictionary. Each entry consists of a prefix code and one suffix byte. */
+/** Dictionary of the LZW decoder. Each entry consists of a prefix code and one suffix byte. */
 const PREFIXES: Uint16Array = new Uint16Array(CODES);
 const SUFFIXES: Uint8Array = new Uint8Array(CODES);
-/** Decoded length of each code, which is 1 for literals. */
+/** Decoded length of each LZW code in bytes, which is 1 for literals. */
 const LENGTHS: Uint16Array = new Uint16Array(CODES).fill(1);
 
 /**
@@ -28,7 +31,10 @@ const LENGTHS: Uint16Array = new Uint16Array(CODES).fill(1);
  */
 export type LzwFault = 'truncated' | 'invalid-code' | 'too-large';
 
-/** Packs codes into a byte buffer. Bytes beyond the buffer's end are counted but not stored. */
+/**
+ * Packs variable-width LZW codes into a byte buffer. Bytes beyond the buffer's end are counted but
+ * not stored.
+ */
 class CodeSink {
   readonly bytes: Uint8Array;
   length = 0;
@@ -55,7 +61,7 @@ class CodeSink {
 }
 
 /**
- * Compresses `bytes`. The output is identical to the output of Go's encoder.
+ * Compresses `bytes` with LZW. The output is identical to the output of Go's encoder.
  *
  * @param bytesMax - Maximum useful output size. Compression stops as soon as the output exceeds it.
  * @returns undefined if the output would be larger than `bytesMax`
@@ -64,7 +70,7 @@ export function lzwCompress(
   bytes: Uint8Array,
   bytesMax: number = Number.POSITIVE_INFINITY,
 ): Uint8Array | undefined {
-  // The worst case is one 12-bit code per byte, plus the first code, the last two codes and resets.
+  // LZW output needs at most one 12-bit code per input byte, plus the clear codes and the end code.
   const worst = Math.ceil(((bytes.length + 4 + (bytes.length >> 10)) * WIDTH_MAX) / 8);
   const sink = new CodeSink(new Uint8Array(Math.max(0, Math.min(worst, bytesMax))));
   SLOT_KEYS.fill(NONE);
@@ -73,7 +79,7 @@ export function lzwCompress(
   let last = END;
   let code = bytes[0] ?? NONE;
   for (let at = 1; at <= bytes.length; at++) {
-    const byte = bytes[at] ?? NONE; // NONE after the last byte flushes the pending code.
+    const byte = bytes[at] ?? NONE; // The end of input flushes the pending LZW code.
     const key = (code << 8) | byte;
     let slot = ((key >>> 12) ^ key) & (SLOTS - 1);
     if (byte !== NONE) {
@@ -114,7 +120,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
   let bits = 0;
   let bitCount = 0;
   let width = WIDTH_MIN;
-  /** Index of the dictionary entry that the next input code completes. */
+  /** Index of the LZW dictionary entry that the next input code completes. */
   let next = END;
   let last = NONE;
   for (;;) {
@@ -134,8 +140,8 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
       continue;
     }
     if (code > next) return 'invalid-code';
-    // A code may refer to the incomplete entry, which is the previous string plus its own first
-    // byte.
+    // An LZW code may refer to the dictionary entry still being built. That entry is the previous
+    // string plus its first byte.
     const own = code === next && last !== NONE;
     const base = own ? last : code;
     const end = length + (LENGTHS[base] ?? 0) + (own ? 1 : 0);
@@ -155,14 +161,16 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
     if (next < 1 << width) continue;
     if (width < WIDTH_MAX) width++;
     else {
-      // The dictionary is full. Decoding continues without new entries until a clear code.
+      // The LZW dictionary is full. Decoding continues without new entries until a clear code.
       last = NONE;
       next--;
     }
   }
 }
 
-/** Writes the decoded bytes of `code` to `output`, ending just before the offset `end`. */
+/**
+ * Writes the bytes that an LZW code stands for to `output`, ending just before the offset `end`.
+ */
 function expand(output: Uint8Array, end: number, code: number): void {
   let at = end - 1;
   let rest = code;

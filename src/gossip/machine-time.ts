@@ -14,17 +14,18 @@ export class MachineTime {
     this.#stepMsMax = stepMsMax;
   }
 
-  /** The time as of the last {@link advance}. */
+  /** Time on the gossip state machine's stall-tolerant clock, as of the last {@link advance}. */
   get nowMs(): number {
     return this.#innerMs;
   }
 
   /**
-   * Advances the state machine's time, given the real clock's `nowMs`.
+   * Advances the gossip state machine's clock by the elapsed real time, but limits the step after a
+   * process stall.
    *
-   * @param restUntilMs - End of a planned idle period, in state machine time. Idle time does not
-   *   count as a stall.
-   * @returns the state machine's time
+   * @param restUntilMs - End of a planned idle period, on the state machine's clock. Idle time does
+   *   not count as a stall.
+   * @returns the new time on the state machine's clock
    */
   advance(nowMs: number, restUntilMs = 0): number {
     const restMs = Math.max(0, restUntilMs - this.#innerMs);
@@ -34,7 +35,9 @@ export class MachineTime {
     return this.#innerMs;
   }
 
-  /** Converts the state machine time `innerMs` to a time on the real clock. */
+  /**
+   * Converts a time on the gossip state machine's stall-tolerant clock to a time on the real clock.
+   */
   toClockMs(innerMs: number): number {
     return this.#outerMs + Math.max(0, innerMs - this.#innerMs);
   }

@@ -4,14 +4,14 @@ import { isLive, type Member } from './member.ts';
 import { NameIndex } from './name-index.ts';
 
 /**
- * Maximum number of random draws per requested member before falling back to a full scan
+ * Maximum number of random draws per member to pick, before scanning the whole member list instead
  * (memberlist `kRandomNodes`).
  */
 const DRAWS_PER_PICK = 16;
 
 /**
- * Known members and their probe order. BOUNDED by the caller to `membersMax`. Lookups, updates and
- * random picks take constant time in large clusters.
+ * Table of the known gossip members and the order in which SWIM probes them. BOUNDED by the caller
+ * to `membersMax`. Lookups, updates and random picks take constant time in large clusters.
  */
 export class MemberTable {
   readonly #random: Random;
@@ -19,7 +19,10 @@ export class MemberTable {
   #bySlot: (Member | undefined)[] = [];
   /** Members that are suspect, dead or left. Timers need to scan only these few members. */
   readonly #troubled = new Map<string, Member>();
-  /** Slots of all members in probe order, reshuffled after each round. */
+  /**
+   * Array indexes of all members in SWIM probe order, reshuffled after every member has been
+   * probed.
+   */
   #ring = new Int32Array(16);
   #ringSize = 0;
   #ringNext = 0;
@@ -29,7 +32,7 @@ export class MemberTable {
     this.#random = random;
   }
 
-  /** Replaces the table's contents with a copy of `other`. */
+  /** Replaces the contents of this member table with a copy of another table. */
   adopt(other: MemberTable): void {
     this.#index = other.#index.clone();
     this.#bySlot = other.#bySlot.slice();
@@ -60,7 +63,8 @@ export class MemberTable {
   }
 
   /**
-   * Returns the members that are suspect, dead or left. The table may change during the iteration.
+   * Returns the members that are suspect, dead or left. The caller may change the member table
+   * while iterating.
    */
   troubled(): Iterable<Member> {
     return this.#troubled.values();
@@ -112,7 +116,8 @@ export class MemberTable {
   /** Picks up to `count` distinct random members that satisfy `accept`. */
   pick(count: number, accept: (member: Member) => boolean): Member[] {
     const picked: Member[] = [];
-    // In a large cluster, try random draws first. Scanning all members for each packet is too slow.
+    // In a large cluster, pick members by random draws first. Scanning all members for each packet
+    // is too slow.
     const isLarge = this.#ringSize > count * DRAWS_PER_PICK * 2;
     for (let draw = 0; isLarge && draw < count * DRAWS_PER_PICK; draw++) {
       if (picked.length === count) return picked;
@@ -171,8 +176,8 @@ export class MemberTable {
 }
 
 /**
- * Failed members that were reaped from the member table and are kept for reconnects, as in serf.
- * BOUNDED by `membersMax`: the oldest member is evicted.
+ * Failed members that were removed from the member table but are remembered for reconnect attempts,
+ * as in serf. BOUNDED by `membersMax`: the oldest member is evicted.
  */
 export class FailedMembers {
   readonly #tuning: Pick<GossipTuning, 'membersMax' | 'reconnectTimeoutMs'>;
@@ -198,7 +203,7 @@ export class FailedMembers {
     if (isFull && oldest !== undefined) this.#members.delete(oldest);
   }
 
-  /** Removes a member. Returns true if the member was present. */
+  /** Removes a member from the list of failed members. Returns true if the member was listed. */
   delete(name: string): boolean {
     return this.#members.delete(name);
   }

@@ -3,15 +3,15 @@ import { META_BYTES_MAX } from './messages.ts';
 import { decodeMsgpack, type MsgpackValue, writeMsgpack } from './msgpack.ts';
 
 /**
- * First byte of metadata that holds tags (serf.go `tagMagicByte`). Other metadata is a plain role.
+ * Magic byte that marks a member's metadata as serf tags (serf.go `tagMagicByte`). Metadata without
+ * this byte is just a role name.
  */
 const TAG_MAGIC = 0xff;
 /** Name of the serf tag that holds a member's role. */
 const ROLE_TAG = 'role';
 const WEFT_ROLE = 'weft';
 /**
- * Name of the tag with the time at which a node took its present address: milliseconds since the
- * Unix epoch.
+ * Name of the serf tag that holds the time of a node's last address change, in epoch milliseconds.
  */
 export const MOVED_TAG = 'moved';
 /** MessagePack encoding of the tag `role=weft`. */
@@ -40,8 +40,8 @@ export function encodeTags(tags: ReadonlyMap<string, string>): Uint8Array {
 }
 
 /**
- * Decodes the tags in a member's metadata. As in serf, metadata without the magic byte is a plain
- * role. Never throws.
+ * Decodes the serf tags in a member's metadata. As in serf, metadata without the magic byte is the
+ * value of the `role` tag. Never throws.
  *
  * @returns the tags with text values, by name; an empty map if the metadata is malformed
  */
@@ -71,11 +71,12 @@ export function movedAtMs(meta: Uint8Array): number {
 }
 
 /**
- * Checks whether the metadata belongs to a weft node. Only weft nodes understand endpoint messages.
+ * Checks whether a gossip member's metadata has the tag `role=weft`. Only weft nodes understand
+ * endpoint table messages.
  */
 export function isWeftMeta(meta: Uint8Array): boolean {
-  // This check runs for each packet sent. weft nodes encode the role first, which allows a fast
-  // path.
+  // Try a byte comparison before decoding the tags, because this check runs for each packet sent.
+  // weft nodes encode the role tag first.
   const isFirst = WEFT_ROLE_ENTRY.every((byte, index) => meta[index + 2] === byte);
   if (isFirst && meta[0] === TAG_MAGIC) return true;
   return decodeTags(meta).get(ROLE_TAG) === WEFT_ROLE;

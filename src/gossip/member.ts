@@ -17,14 +17,21 @@ export interface MemberView extends PeerAddress {
   readonly incarnation: number;
   readonly meta: Uint8Array;
   /**
-   * Minimum, maximum and current protocol version, followed by the same three delegate versions.
+   * Minimum, maximum and current version of the member's memberlist protocol, then of its serf
+   * (delegate) protocol.
    */
   readonly versions: Uint8Array;
 }
 
-/** Internal state of a member. The object is immutable, so that several tables can share it. */
+/**
+ * Internal state of a gossip member. The object is immutable, so that the member tables of
+ * simulated nodes can share it.
+ */
 export interface Member extends MemberView {
-  /** Time of the last state change. 0 for an alive member, which needs no timestamp. */
+  /**
+   * Time at which the member became suspect, dead or left. 0 for an alive member, which needs no
+   * timestamp.
+   */
   readonly stateChangedMs: number;
   /** Suspicion timer, defined only while `state` is 'suspect'. */
   readonly suspicion: Suspicion | undefined;

@@ -14,19 +14,21 @@ import { RateLimiter } from './rate-limiter.ts';
 import { Suspicion, suspicionMinMs } from './suspicion.ts';
 
 /**
- * Maximum incarnation, which has 32 bits on the wire. A node at this value can no longer refute.
+ * Maximum SWIM incarnation number, which has 32 bits on the wire. A node at this value can no
+ * longer refute.
  */
 const INCARNATION_MAX = 0xffff_ffff;
 /**
- * Minimum interval between conflict events about one member, and between direct corrections to one
- * member.
+ * Minimum interval between name conflict events about one member, and between unicast corrections
+ * of membership state to one peer.
  */
 const RATE_LIMIT_MS = 1_000;
 
 /**
- * Interval between direct notifications to a suspect, in probe intervals. The suspecting node may
- * itself have been cut off, losing the suspicion or its refutation. Without a reminder, that node
- * would declare a healthy member dead. memberlist notifies a suspect only when probing it.
+ * Interval at which a suspect is notified directly of the suspicion, in probe intervals. The
+ * suspecting node may itself have been cut off, so the suspect message or the refutation may have
+ * been lost. Without a reminder, that node would declare a healthy member dead. memberlist notifies
+ * a suspect only when probing it.
  */
 const NOTIFY_INTERVALS = 2;
 
@@ -38,7 +40,10 @@ export interface MembershipParts {
   readonly outbox: Outbox;
   /** Sends one membership message directly to a peer. */
   readonly sendDirect: (to: PeerAddress, update: MemberUpdate) => void;
-  /** Returns one shared object for all equal copies of an alive member. See {@link Sharing}. */
+  /**
+   * Returns one shared object for all equal copies of an alive member, to save memory in
+   * simulations. See {@link Sharing}.
+   */
   readonly share?: ((member: Member) => Member) | undefined;
 }
 
@@ -53,15 +58,19 @@ export class Membership {
   readonly #parts: MembershipParts;
   readonly #selfName: string;
   /**
-   * Rate limiter for conflict events and direct corrections, keyed by member name or peer address.
+   * Rate limiter for name conflict events and for unicast corrections of membership state, keyed by
+   * member name or peer address.
    */
   readonly #rateLimiter = new RateLimiter(RATE_LIMIT_MS);
   readonly #failed: FailedMembers;
   #leaving = false;
-  /** Cached result of {@link nextDeadlineMs}. Undefined if the deadline must be recomputed. */
+  /**
+   * Cached time of the next suspicion timer, as returned by {@link nextDeadlineMs}. Undefined if
+   * the time must be recomputed.
+   */
   #deadlineMs: number | undefined;
 
-  /** @param self - This node's own member, which the constructor adds to the table. */
+  /** @param self - This node's own member entry, which the constructor adds to the member table. */
   constructor(parts: MembershipParts, self: Member) {
     this.#parts = parts;
     this.#failed = new FailedMembers(parts.tuning);
@@ -81,12 +90,18 @@ export class Membership {
     return this.#leaving;
   }
 
-  /** Returns the failed members that were reaped from the table, oldest first. */
+  /**
+   * Returns the failed members that were removed from the member table but are remembered for
+   * reconnects, oldest first.
+   */
   failed(): Iterable<Member> {
     return this.#failed.values();
   }
 
-  /** Finds a member by name, including failed members that were reaped. */
+  /**
+   * Finds a gossip member by name, including failed members that are remembered only for
+   * reconnects.
+   */
   find(name: string): Member | undefined {
     return this.#parts.table.get(name) ?? this.#failed.get(name);
   }
@@ -147,8 +162,8 @@ export class Membership {
   }
 
   /**
-   * Returns a membership message with the state of `name`, or undefined if the member is unknown. A
-   * dead member is reported as suspect, so that it can refute.
+   * Returns an alive, suspect or dead message about the member `name`, or undefined if the member
+   * is unknown. A failed member is reported as suspect, so that it can refute.
    */
   updateOf(name: string): MemberUpdate | undefined {
     const member = this.find(name);
@@ -159,7 +174,10 @@ export class Membership {
     return { kind: 'suspect', incarnation, node: name, from: this.#selfName };
   }
 
-  /** Broadcasts that this node leaves. The node stops refuting afterwards. */
+  /**
+   * Broadcasts that this node leaves the cluster. Afterwards the node no longer refutes suspect or
+   * dead messages about itself.
+   */
   leave(nowMs: number): void {
     if (this.#leaving) return;
     this.#leaving = true;
@@ -189,7 +207,8 @@ export class Membership {
   }
 
   /**
-   * Returns the time at which {@link expire} is next due, or Infinity if no suspicion is pending.
+   * Returns the time at which the next suspicion times out or needs a reminder. Returns Infinity if
+   * no member is suspect.
    */
   nextDeadlineMs(): number {
     if (this.#deadlineMs !== undefined) return this.#deadlineMs;
@@ -239,7 +258,7 @@ export class Membership {
     this.#parts.sendDirect({ address, port }, { kind: 'suspect', incarnation, node, from });
   }
 
-  /** Adds a member that is not yet in the table. */
+  /** Adds a newly seen member to the member table and rebroadcasts its alive message. */
   #addMember(update: Alive): void {
     const { table, tuning, outbox } = this.#parts;
     if (update.incarnation === 0) return; // Incarnations start at 1. memberlist also ignores 0.
@@ -283,7 +302,8 @@ export class Membership {
     const member = this.#parts.table.get(update.node);
     if (member === undefined || update.incarnation < member.incarnation) return;
     if (member.suspicion !== undefined) {
-      // Independent confirmations shorten the suspicion timeout, so rebroadcast each confirmation.
+      // Independent confirmations of a suspicion shorten its timeout, so rebroadcast each
+      // confirmation.
       if (member.suspicion.confirm(update.from)) {
         this.#broadcast(update);
         this.#deadlineMs = undefined;
@@ -305,7 +325,7 @@ export class Membership {
   #newSuspicion(from: string, nowMs: number): Suspicion {
     const { tuning, table } = this.#parts;
     const wanted = tuning.suspicionMult - 2;
-    const others = table.size - 2; // Exclude this node and the suspect.
+    const others = table.size - 2; // This node and the suspect cannot confirm.
     const minMs = suspicionMinMs(tuning.suspicionMult, table.size, tuning.probeIntervalMs);
     return new Suspicion(from, nowMs, {
       confirmationsWanted: others < wanted ? 0 : wanted,
@@ -371,7 +391,10 @@ export class Membership {
     });
   }
 
-  /** Reaps the member that has been dead or left the longest. Returns false if there is none. */
+  /**
+   * Frees space in the member table by removing the member that failed or left longest ago. Returns
+   * false if there is none.
+   */
   #makeRoom(): boolean {
     let oldest: Member | undefined;
     for (const member of this.#parts.table.troubled()) {
@@ -383,8 +406,8 @@ export class Membership {
   }
 
   /**
-   * Removes a dead or left member from the table, as memberlist does. Keeps a dead member for
-   * reconnects, as serf does.
+   * Removes a dead or left member from the member table, as memberlist does. Remembers a dead
+   * member separately for reconnects, as serf does.
    */
   #reap(member: Member): void {
     if (member.name === this.#selfName) return;

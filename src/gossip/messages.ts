@@ -3,7 +3,10 @@ import { FieldReader, NODE_NAME_BYTES_MAX } from './field-reader.ts';
 import { decodeMsgpack, type MsgpackInput, writeMsgpack } from './msgpack.ts';
 import { addressBytes, type PeerAddress } from './peer-address.ts';
 
-/** The first byte of every message (memberlist net.go `messageType`). */
+/**
+ * Type codes of gossip messages. The code is the first byte of a message (memberlist net.go
+ * `messageType`).
+ */
 export const MESSAGE_TYPE = {
   ping: 0,
   indirectPing: 1,
@@ -25,8 +28,8 @@ export const MESSAGE_TYPE = {
 /** Maximum size of a node's metadata (memberlist `MetaMaxSize`). */
 export const META_BYTES_MAX = 512;
 /**
- * Size of `Vsn`: minimum, maximum and current version of the protocol, then of the delegate (serf,
- * weft).
+ * Size of memberlist's `Vsn` field: minimum, maximum and current version of the memberlist
+ * protocol, then of the serf (delegate) protocol.
  */
 export const VERSIONS_BYTES = 6;
 
@@ -47,8 +50,8 @@ export interface Ping {
 }
 
 /**
- * Request to ping `node` at `target` on the sender's behalf. The response is an ack or a nack with
- * the same `sequence`.
+ * SWIM request to ping the member `node` at address `target` on the sender's behalf. The response
+ * is an ack or a nack with the same sequence number.
  */
 export interface IndirectPing {
   readonly kind: 'indirectPing';
@@ -59,7 +62,7 @@ export interface IndirectPing {
   readonly source?: PingSource;
 }
 
-/** Response to the ping with the same `sequence`. */
+/** SWIM ack: the response to the ping with the same sequence number. */
 export interface Ack {
   readonly kind: 'ack';
   readonly sequence: number;
@@ -77,13 +80,16 @@ export interface Alive extends PeerAddress {
   readonly incarnation: number;
   readonly node: string;
   readonly meta: Uint8Array;
-  /** Protocol versions: {@link VERSIONS_BYTES} bytes, or fewer from old nodes. */
+  /**
+   * Memberlist and serf protocol versions of the member: {@link VERSIONS_BYTES} bytes, or fewer
+   * from old memberlist releases.
+   */
   readonly versions: Uint8Array;
 }
 
 /**
- * Message in which `from` declares `node` suspect or dead. A node that declares itself dead has
- * left.
+ * SWIM message in which the member `from` declares the member `node` suspect or dead. A node that
+ * declares itself dead has left.
  */
 export interface SuspectOrDead {
   readonly kind: 'suspect' | 'dead';
@@ -100,15 +106,15 @@ export interface UserMessage {
 
 /** Membership message that SWIM disseminates by gossip. */
 export type MemberUpdate = Alive | SuspectOrDead;
-/** Any message that a packet can carry. */
+/** Any memberlist message that a UDP packet can carry. */
 export type Message = Ping | IndirectPing | Ack | Nack | MemberUpdate | UserMessage;
 
-/** Reason for dropping a message. Decoders return the reason instead of throwing. */
+/** Reason for dropping a gossip message. Decoders return the reason instead of throwing. */
 export type MessageDrop = 'empty' | 'malformed' | 'unknown-type' | 'unexpected-type';
 
 /**
- * Encodes `message`, type byte first. Field names and their alphabetical order match go-msgpack's
- * encoding of memberlist's structs.
+ * Encodes a memberlist message, type byte first. Field names and their alphabetical order match
+ * go-msgpack's encoding of memberlist's structs.
  *
  * @throws {RangeError} if the message contains an invalid IP address
  */
@@ -157,11 +163,12 @@ function sourceFields(source: PingSource | undefined): { [key: string]: MsgpackI
 }
 
 /**
- * Decodes one message. packet-codec.ts handles compound, compressed and checksummed messages.
+ * Decodes one memberlist message. packet-codec.ts handles compound, compressed and checksummed
+ * messages.
  *
  * @param bytes - Message including its type byte. The result's `payload` and `meta` are copies.
- * @param defaultPort - Port for members listed without a port, as in protocol 1 (memberlist
- *   `handleAlive`). Without a default, such messages are malformed.
+ * @param defaultPort - Port for members listed without a port, as in memberlist protocol 1
+ *   (`handleAlive`). Without a default, such messages are malformed.
  * @returns the message, or the reason for dropping it
  */
 export function decodeMessage(bytes: Uint8Array, defaultPort = 0): Message | MessageDrop {
@@ -177,7 +184,10 @@ export function decodeMessage(bytes: Uint8Array, defaultPort = 0): Message | Mes
   return message === undefined || fields?.failed === true ? 'malformed' : message;
 }
 
-/** Known types that are invalid as a single packet message: stream messages and container types. */
+/**
+ * Memberlist message types that the decoder of single UDP messages rejects: TCP-only messages, and
+ * wrappers such as compound.
+ */
 const MISPLACED: ReadonlySet<number> = new Set([
   MESSAGE_TYPE.pushPull,
   MESSAGE_TYPE.error,
@@ -223,8 +233,8 @@ function readIndirectPing(fields: FieldReader, defaultPort: number): Message {
 }
 
 /**
- * Reads a ping's source. Old nodes omit the source, and the ack then goes to the packet's source
- * address.
+ * Reads the reply address from a ping. Old memberlist releases omit this address, and the ack then
+ * goes to the packet's source address.
  */
 function readSource(fields: FieldReader): PingSource | undefined {
   if (!fields.present('SourceAddr') || !fields.present('SourcePort')) return undefined;

@@ -14,8 +14,9 @@ export type MsgpackValue =
   | ReadonlyMap<string, MsgpackValue>;
 
 /**
- * Input of {@link encodeMsgpack}. Strings become raw values, and objects become maps. JavaScript
- * reorders integer-like object keys, so use a `Map` to preserve the order of such keys.
+ * Value that {@link encodeMsgpack} accepts. Strings become MessagePack raw values, and objects
+ * become maps. JavaScript reorders integer-like object keys, so use a `Map` to preserve the order
+ * of such keys.
  */
 export type MsgpackInput =
   | null
@@ -28,8 +29,8 @@ export type MsgpackInput =
   | { readonly [key: string]: MsgpackInput };
 
 /**
- * Reason why decoding failed. Only 'truncated' can be resolved by more input. 'unsafe-integer'
- * means an integer above 2^53 - 1, which no protocol field needs.
+ * Reason why MessagePack decoding failed. Only 'truncated' can be resolved by more input.
+ * 'unsafe-integer' means an integer above 2^53 - 1, which no protocol field needs.
  */
 export type MsgpackFault =
   | 'truncated'
@@ -39,22 +40,24 @@ export type MsgpackFault =
   | 'unsafe-integer'
   | 'bad-map-key';
 
-/** Decoded value with its end offset, or the reason why decoding failed. */
+/** Decoded MessagePack value with its end offset, or the reason why decoding failed. */
 export type MsgpackResult =
   | { readonly ok: true; readonly value: MsgpackValue; readonly end: number }
   | { readonly ok: false; readonly fault: MsgpackFault };
 
-/** Maximum nesting depth of arrays and maps. The protocol's own messages need 4 levels. */
+/** Maximum nesting depth of MessagePack arrays and maps. Gossip messages need 4 levels. */
 export const MSGPACK_DEPTH_MAX = 8;
 
 /**
- * Maximum number of nested values in one decoded value. An empty map takes one input byte but
- * hundreds of bytes of memory. serf's state for 65,536 members has 200,000 values. Specific to
- * weft.
+ * Maximum number of values in one decoded MessagePack message. An empty map takes one input byte
+ * but hundreds of bytes of memory. serf's push/pull state for 65,536 members has 200,000 values.
+ * Specific to weft.
  */
 export const MSGPACK_VALUES_MAX = 262_144;
 
-/** Encodes `value` into `writer`, using the shortest form for integers and lengths. */
+/**
+ * Encodes `value` as MessagePack into `writer`, using the shortest form for integers and lengths.
+ */
 export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
   if (value === null) writer.uint8(0xc0);
   else if (typeof value === 'boolean') writer.uint8(value ? 0xc3 : 0xc2);
@@ -92,8 +95,8 @@ function writeRaw(writer: ByteWriter, bytes: Uint8Array): void {
 }
 
 /**
- * Writes a type byte and length in the shortest form. `wide` is the type with a 16-bit length, and
- * `wide + 1` has a 32-bit length.
+ * Writes the MessagePack header of a string, array or map in the shortest form. `wide` is the type
+ * byte for a 16-bit length, and `wide + 1` is the type byte for a 32-bit length.
  */
 function writeLength(
   writer: ByteWriter,
@@ -121,10 +124,10 @@ function writeNumber(writer: ByteWriter, value: number): void {
 }
 
 /**
- * Decodes the value that starts at `offset` and ignores any bytes after it. Raw values are views
- * into `bytes`. Time and memory are bounded by the length of `bytes`.
+ * Decodes the MessagePack value at `offset` and ignores any bytes after it. Decoded byte strings
+ * are views into `bytes`. Time and memory are bounded by the length of `bytes`.
  *
- * @returns the value and its end offset, or a fault; never throws
+ * @returns the value and its end offset, or the reason for failure; never throws
  */
 export function decodeMsgpack(bytes: Uint8Array, offset = 0): MsgpackResult {
   const reader = new Reader(bytes, offset);
@@ -134,7 +137,9 @@ export function decodeMsgpack(bytes: Uint8Array, offset = 0): MsgpackResult {
     : { ok: false, fault: reader.fault };
 }
 
-/** MessagePack decoder that keeps its first fault. After a fault, every read returns null or 0. */
+/**
+ * MessagePack decoder that remembers its first error. After an error, every read returns null or 0.
+ */
 class Reader {
   fault: MsgpackFault | undefined;
   offset: number;
@@ -216,7 +221,7 @@ class Reader {
 
   #array(length: number, depth: number): MsgpackValue {
     if (depth >= MSGPACK_DEPTH_MAX) return this.#fail('too-deep');
-    if (!this.#has(length)) return this.#fail('truncated'); // Each item takes at least one byte.
+    if (!this.#has(length)) return this.#fail('truncated'); // Each array item needs a byte or more.
     const items: MsgpackValue[] = [];
     for (let index = 0; index < length && this.fault === undefined; index++) {
       items.push(this.value(depth + 1));

@@ -1,27 +1,36 @@
 import { fnv1a } from './checksums.ts';
 
-/** Seed that makes this index's hash independent of other hashes of the same names. */
+/**
+ * Seed for hashing node names in the name index. The seed keeps this hash independent of other
+ * hashes of the same names.
+ */
 const HASH_SEED = 3;
 /** Marker for an empty bucket of the hash table. */
 const EMPTY = -1;
 const PLACES_MIN = 16;
 
 /**
- * Maps names to dense integer slots, so that per-member data can be stored in arrays. A `Map` for
- * each kind of data would cost at least forty bytes per name. Slots start at 0, and freed slots are
- * reused. The hash table uses linear probing with backward-shift deletion (Knuth, TAOCP 6.4,
- * algorithm R). BOUNDED by the callers to `membersMax`.
+ * Maps node names to small array indexes (slots), so that per-member data can be stored in arrays.
+ * A `Map` for each kind of data would cost at least forty bytes per name. Slots start at 0, and
+ * freed slots are reused. The hash table uses linear probing with backward-shift deletion (Knuth,
+ * TAOCP 6.4, algorithm R). BOUNDED by the callers to `membersMax`.
  */
 export class NameIndex {
-  /** Hash table of slots. Its size is a power of two and at least twice the number of names. */
+  /**
+   * Hash table that holds the array index of each node name. Its size is a power of two and at
+   * least twice the number of names.
+   */
   #places = new Int32Array(PLACES_MIN).fill(EMPTY);
   #names: (string | undefined)[] = [];
   #free: number[] = [];
   #size = 0;
-  /** True if a clone shares the arrays, which must then be copied before the next write. */
+  /**
+   * True if this name index shares its arrays with a clone, so the arrays must be copied before the
+   * next write.
+   */
   #isShared = false;
 
-  /** Returns a copy-on-write copy of the index with the same slots. */
+  /** Returns a copy-on-write clone in which each node name keeps its array index. */
   clone(): NameIndex {
     const copy = new NameIndex();
     copy.#places = this.#places;
@@ -33,28 +42,30 @@ export class NameIndex {
     return copy;
   }
 
-  /** Number of names in the index. */
+  /** Number of node names that have an array index. */
   get size(): number {
     return this.#size;
   }
 
-  /** Exclusive upper bound of all slot numbers. */
+  /** Exclusive upper bound of the array indexes assigned to node names. */
   get limit(): number {
     return this.#names.length;
   }
 
-  /** Returns the name in `slot`, or undefined if the slot is free. */
+  /**
+   * Returns the node name that is assigned to an array index, or undefined if the index is free.
+   */
   nameOf(slot: number): string | undefined {
     return this.#names[slot];
   }
 
-  /** Returns the slot of `name`, or undefined if the name is not in the index. */
+  /** Returns the array index assigned to a node name, or undefined if the name has none. */
   get(name: string): number | undefined {
     const slot = this.#places[this.#placeOf(name)];
     return slot === EMPTY ? undefined : slot;
   }
 
-  /** Returns the slot of `name`, allocating a slot if necessary. */
+  /** Returns the array index assigned to a node name, allocating an index if necessary. */
   add(name: string): number {
     const known = this.get(name);
     if (known !== undefined) return known;
@@ -67,7 +78,7 @@ export class NameIndex {
     return slot;
   }
 
-  /** Removes `name` and returns its freed slot, or undefined if the name was not in the index. */
+  /** Removes a node name and returns its freed array index, or undefined if the name had none. */
   delete(name: string): number | undefined {
     const place = this.#placeOf(name);
     const slot = this.#places[place] ?? EMPTY;
@@ -80,7 +91,10 @@ export class NameIndex {
     return slot;
   }
 
-  /** Shifts later entries back into an emptied bucket, so that linear probing still finds them. */
+  /**
+   * Shifts later hash table entries back into an emptied bucket, so that linear probing still finds
+   * them.
+   */
   #close(emptied: number): void {
     const mask = this.#places.length - 1;
     let hole = emptied;
@@ -88,7 +102,8 @@ export class NameIndex {
       const slot = this.#places[place] ?? EMPTY;
       if (slot === EMPTY) break;
       const home = this.#homeOf(this.#names[slot] ?? '');
-      // An entry may move into the hole unless its home bucket lies between the hole and the entry.
+      // Move a hash table entry into the emptied bucket, unless the entry hashes to a bucket
+      // between the two.
       if (((place - home) & mask) >= ((place - hole) & mask)) {
         this.#places[hole] = slot;
         hole = place;
@@ -109,7 +124,10 @@ export class NameIndex {
     return fnv1a(name, HASH_SEED) & (this.#places.length - 1);
   }
 
-  /** Returns the bucket that holds `name`, or the empty bucket in which to insert it. */
+  /**
+   * Returns the hash table bucket that holds a node name, or the empty bucket in which to insert
+   * the name.
+   */
   #placeOf(name: string): number {
     const mask = this.#places.length - 1;
     for (let place = this.#homeOf(name); ; place = (place + 1) & mask) {

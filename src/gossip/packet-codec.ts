@@ -5,17 +5,20 @@ import type { LabelDrop } from './label.ts';
 import { decodeMessage, MESSAGE_TYPE, type Message, type MessageDrop } from './messages.ts';
 import type { SealDrop } from './sealing.ts';
 
-/** Size of the `hasCrc` header: a type byte and the CRC-32 of the remaining bytes. */
+/**
+ * Size of memberlist's checksum header (`hasCrc`): a type byte and the CRC-32 of the rest of the
+ * packet.
+ */
 export const CRC_HEADER_BYTES = 5;
-/** Size of a compound header, excluding the length fields. */
+/** Size of the header of memberlist's compound message, excluding the per-message length fields. */
 export const COMPOUND_HEADER_BYTES = 2;
-/** Size of each message's length field in a compound header. */
+/** Size of each length field in the header of memberlist's compound message. */
 export const COMPOUND_ENTRY_BYTES = 2;
-/** Maximum number of messages in a compound, whose count field is one byte. */
+/** Maximum number of messages in one memberlist compound message, whose count field is one byte. */
 export const COMPOUND_MESSAGES_MAX = 255;
 /**
- * Maximum decompressed size of all parts of one packet, about the size of the largest datagram.
- * memberlist allows 40 MiB per part.
+ * Maximum total decompressed size of the messages in one gossip packet, about the size of the
+ * largest UDP datagram. memberlist allows 40 MiB per compressed message.
  */
 export const PACKET_DECOMPRESSED_BYTES_MAX = 65_536;
 /**
@@ -24,7 +27,7 @@ export const PACKET_DECOMPRESSED_BYTES_MAX = 65_536;
  */
 const DEPTH_MAX = 4;
 
-/** Reason for dropping a packet or a part of it. Each reason has its own counter. */
+/** Reason for dropping a gossip packet or a message in it. Each reason has its own counter. */
 export type PacketDrop =
   | MessageDrop
   | CompressionDrop
@@ -35,7 +38,8 @@ export type PacketDrop =
   | 'too-deep';
 
 /**
- * Contents of a UDP payload: the decoded messages in order, and a reason for each dropped message.
+ * Contents of a gossip UDP packet: the decoded messages in order, and a reason for each dropped
+ * message.
  */
 export interface DecodedPacket {
   readonly messages: readonly Message[];
@@ -43,8 +47,8 @@ export interface DecodedPacket {
 }
 
 /**
- * Splits a decrypted UDP payload without a label into messages. Never throws. The work is bounded
- * by the packet's length and {@link PACKET_DECOMPRESSED_BYTES_MAX}.
+ * Splits a gossip packet into messages, after label removal and decryption. Never throws. The work
+ * is bounded by the packet's length and {@link PACKET_DECOMPRESSED_BYTES_MAX}.
  *
  * @param defaultPort - See {@link decodeMessage}.
  */
@@ -86,7 +90,8 @@ class PacketDecoder implements DecodedPacket {
     const limits = { inMax: Number.POSITIVE_INFINITY, outMax: this.#decompressedLeft };
     const inner = decompress(bytes, limits);
     if (typeof inner === 'string') {
-      // An oversized part uses up the packet's whole decompression budget.
+      // After one message exceeds the decompression limit, drop the packet's other compressed
+      // messages too.
       if (inner === 'too-large') this.#decompressedLeft = 0;
       this.drops.push(inner === 'truncated' ? 'bad-compression' : inner);
       return;
@@ -111,7 +116,8 @@ class PacketDecoder implements DecodedPacket {
 }
 
 /**
- * Packs encoded messages into a compound message. Returns a single message unchanged.
+ * Packs encoded messages into a memberlist compound message. A single message needs no wrapper and
+ * is returned unchanged.
  *
  * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX} messages.
  */
@@ -124,7 +130,9 @@ export function encodeCompound(messages: readonly Uint8Array[]): Uint8Array {
   return writer.finish();
 }
 
-/** Prepends a CRC header, which receivers of protocol 5 and later verify. */
+/**
+ * Prepends a CRC header to a gossip packet. Receivers verify the CRC from memberlist protocol 5 on.
+ */
 export function withChecksum(body: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(CRC_HEADER_BYTES + body.length);
   bytes[0] = MESSAGE_TYPE.hasCrc;

@@ -13,15 +13,18 @@ import {
 import type { PeerAddress } from './peer-address.ts';
 import type { Wire } from './wire.ts';
 
-/** First protocol version whose receivers check a CRC (memberlist net.go `rawSendMsgPacket`). */
+/**
+ * First memberlist protocol version in which receivers check a packet's CRC (net.go
+ * `rawSendMsgPacket`).
+ */
 const CRC_VERSION = 5;
 /**
- * Minimum packet size for compression. On smaller packets, LZW saves few bytes and costs both sides
- * CPU time.
+ * Minimum size at which a gossip packet is compressed. On smaller packets, LZW saves few bytes and
+ * costs sender and receiver CPU time.
  */
 const COMPRESS_BYTES_MIN = 768;
 
-/** Queue of broadcasts, and the kind of members that may receive them. */
+/** Queue of gossip broadcasts, with a flag that restricts them to weft nodes. */
 export interface BroadcastSource {
   readonly queue: BroadcastQueue;
   /** True if only weft nodes understand the queued broadcasts. */
@@ -33,7 +36,7 @@ export interface PacketSenderParts {
   readonly table: MemberTable;
   readonly outbox: Outbox;
   readonly wire: Wire;
-  /** Sources of piggybacked broadcasts, in order of priority. */
+  /** Queues of the broadcasts that piggyback on outgoing gossip packets, in order of priority. */
   readonly queues: readonly BroadcastSource[];
 }
 
@@ -56,13 +59,19 @@ export class PacketSender {
     this.#emit(to, node, [...own, ...this.#takeBroadcasts(node, usedBytes, own.length)]);
   }
 
-  /** Sends a packet of broadcasts, if there are any for this receiver. */
+  /**
+   * Sends a member one packet of queued gossip broadcasts, if any are queued that the member
+   * understands.
+   */
   sendBroadcasts(to: PeerAddress, node: string): void {
     const broadcasts = this.#takeBroadcasts(node, 0, 0);
     if (broadcasts.length > 0) this.#emit(to, node, broadcasts);
   }
 
-  /** Sends each encoded user message in its own packet. The receiver must support CRCs. */
+  /**
+   * Sends each encoded memberlist user message in its own UDP packet. The receiver must support
+   * memberlist's CRC header.
+   */
   sendUser(to: PeerAddress, messages: readonly Uint8Array[]): void {
     for (const message of messages) this.#push(to, [message], true);
   }

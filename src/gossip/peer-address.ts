@@ -33,7 +33,8 @@ export function addressBytes(address: string): Uint8Array {
     const value = parseIpv4(address);
     return Uint8Array.of(value >>> 24, value >>> 16, value >>> 8, value);
   }
-  // `Address6` accepts zones ("%eth0") and prefix lengths, which are meaningless to other nodes.
+  // Reject IPv6 zones ("%eth0") and prefix lengths. The address parser accepts them, but they are
+  // meaningless to other nodes.
   const plain = address.length <= ADDRESS_TEXT_LENGTH_MAX && /^[\da-f:.]+$/i.test(address);
   if (!plain || !Address6.isValid(address)) {
     throw new RangeError(

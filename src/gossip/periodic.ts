@@ -3,7 +3,7 @@ export class Periodic {
   #nextMs: number;
   #lastMs = Number.NEGATIVE_INFINITY;
 
-  /** @param firstMs - Time of the first run. */
+  /** @param firstMs - Time at which the periodic action first runs. */
   constructor(firstMs: number) {
     this.#nextMs = firstMs;
   }
@@ -13,7 +13,7 @@ export class Periodic {
   }
 
   /**
-   * Checks whether the action is due, and if so schedules the next run.
+   * Checks whether the periodic action is due, and if so schedules its next run.
    *
    * @param intervalMs - Interval until the next run.
    */
@@ -26,7 +26,7 @@ export class Periodic {
   }
 
   /**
-   * Moves the next run forward to `pauseMs` after the previous run, or to now if that time has
+   * Makes the periodic action run early: `pauseMs` after its previous run, or now if that time has
    * passed.
    */
   hasten(nowMs: number, pauseMs: number): void {

@@ -6,17 +6,17 @@ import type { Ack, IndirectPing, Message, Nack, Ping, PingSource } from './messa
 import type { PeerAddress } from './peer-address.ts';
 
 /**
- * Maximum number of concurrent pings on behalf of other nodes. Further requests are dropped.
- * Specific to weft.
+ * Maximum number of concurrent indirect SWIM pings that this node sends on behalf of other nodes.
+ * Further requests are dropped. Specific to weft.
  */
 export const RELAYS_MAX = 1_024;
-/** First protocol versions that support nacks and TCP pings (memberlist net.go). */
+/** First memberlist protocol versions that support nacks and TCP pings, respectively (net.go). */
 const NACK_VERSION = 4;
 const STREAM_PING_VERSION = 3;
 
 /**
- * Action that the prober asks its caller to perform. In a 'send', `node` is the receiver's name, or
- * empty if unknown.
+ * Action that SWIM's failure detector asks its caller to perform: send a packet, ping over TCP, or
+ * suspect a member. In a 'send', `node` is the receiver's name, or empty if unknown.
  */
 export type ProbeAction =
   | {
@@ -33,21 +33,21 @@ export type ProbeAction =
     }
   | { readonly kind: 'suspect'; readonly node: string; readonly incarnation: number };
 
-/** State of the probe in progress. */
+/** State of the SWIM probe in progress. */
 interface Probe {
   readonly sequence: number;
   readonly target: PeerAddress & { readonly name: string; readonly incarnation: number };
   readonly streamPing: boolean;
   /**
-   * Deadline for the ack to the direct ping. Indirect pings follow, and at `untilMs` the target
-   * becomes a suspect.
+   * Deadline for the ack to the direct ping, after which indirect pings are sent. Without any ack
+   * by `untilMs`, the probed member becomes a suspect.
    */
   readonly directUntilMs: number;
   readonly untilMs: number;
   phase: 'direct' | 'indirect';
   /**
-   * Number of nacks requested. Missing nacks indicate that this node itself is unhealthy
-   * (Lifeguard).
+   * Number of members that were asked to nack a failed indirect ping. Missing nacks indicate that
+   * this node itself is unhealthy (Lifeguard).
    */
   nacksExpected: number;
   nacks: number;
@@ -66,7 +66,10 @@ export interface ProberParts {
   readonly table: MemberTable;
   readonly awareness: Awareness;
   readonly self: PeerAddress & { readonly name: string };
-  /** First sequence number. Must be hard to guess, because only this number identifies an ack. */
+  /**
+   * Initial sequence number of this node's SWIM pings. Must be hard to guess, because only the
+   * sequence number matches an ack to its ping.
+   */
   readonly firstSequence: number;
 }
 
@@ -83,8 +86,8 @@ export class Prober {
   #probe: Probe | undefined;
   #lossAtMs = Number.NEGATIVE_INFINITY;
   /**
-   * Pending relays by local sequence number. BOUNDED by {@link RELAYS_MAX}; each expires after the
-   * ping timeout.
+   * Unanswered pings sent on behalf of other nodes, by local sequence number. BOUNDED by
+   * {@link RELAYS_MAX}; each expires after the ping timeout.
    */
   readonly #relays = new Map<number, Relay>();
 
@@ -95,12 +98,12 @@ export class Prober {
     this.#sequence = parts.firstSequence;
   }
 
-  /** True while a probe is in progress. Only one probe runs at a time. */
+  /** True while a SWIM probe is in progress. Only one probe runs at a time. */
   get busy(): boolean {
     return this.#probe !== undefined;
   }
 
-  /** Time at which a direct ping last went unanswered. */
+  /** Time at which a direct SWIM ping last went unanswered. */
   get lossAtMs(): number {
     return this.#lossAtMs;
   }
@@ -132,7 +135,7 @@ export class Prober {
     return [{ kind: 'send', to: { address, port }, node: name, messages }];
   }
 
-  /** Handles the timeouts of relayed pings and of the current probe. */
+  /** Handles the timeouts of the current SWIM probe and of pings sent on behalf of other nodes. */
   expire(nowMs: number): ProbeAction[] {
     const actions: ProbeAction[] = [];
     for (const [sequence, relay] of this.#relays) {
@@ -149,8 +152,8 @@ export class Prober {
   }
 
   /**
-   * Handles an ack: completes the current probe, or forwards the ack of a relayed ping to its
-   * origin.
+   * Handles a SWIM ack. The ack completes this node's probe, or is forwarded to the node that
+   * requested an indirect ping.
    */
   ack({ sequence }: Ack): ProbeAction[] {
     if (this.#probe?.sequence === sequence) {
@@ -168,7 +171,10 @@ export class Prober {
     if (probe?.sequence === sequence && probe.nacks < probe.nacksExpected) probe.nacks++;
   }
 
-  /** Pings a target on behalf of another node. Returns undefined if too many relays are pending. */
+  /**
+   * Pings a member on behalf of another node (SWIM's indirect ping). Returns undefined if too many
+   * such pings are pending.
+   */
   relay(request: IndirectPing, from: PeerAddress, nowMs: number): ProbeAction[] | undefined {
     if (this.#relays.size >= RELAYS_MAX) return undefined;
     const sequence = this.#nextSequence();
@@ -183,9 +189,12 @@ export class Prober {
     return [{ kind: 'send', to: request.target, node, messages: [ping] }];
   }
 
-  /** Returns the time at which {@link expire} is next due, or Infinity if nothing is pending. */
+  /**
+   * Returns the time at which the next pending SWIM ping times out, or Infinity if no ping is
+   * pending.
+   */
   nextDeadlineMs(): number {
-    // All relays have the same timeout, so the oldest relay expires first.
+    // All pings sent for other nodes have the same timeout, so the oldest expires first.
     const [relay] = this.#relays.values();
     const relayMs = relay?.untilMs ?? Number.POSITIVE_INFINITY;
     if (this.#probe === undefined) return relayMs;
@@ -227,7 +236,8 @@ export class Prober {
   #fail(probe: Probe): ProbeAction {
     this.#probe = undefined;
     const missing = probe.nacksExpected - probe.nacks;
-    // If no nacks were requested, any failed probe may be this node's own fault.
+    // Worsen the local health score by one per missing nack. If no nacks were requested, count the
+    // failed probe as one.
     this.#parts.awareness.apply(probe.nacksExpected > 0 ? missing : 1);
     return { kind: 'suspect', node: probe.target.name, incarnation: probe.target.incarnation };
   }

@@ -5,32 +5,32 @@ import { VERSIONS_BYTES } from './messages.ts';
 export interface Versioned {
   readonly state: MemberState;
   /**
-   * Minimum, maximum and current version of the protocol, then of the delegate. Empty or shorter
-   * for old nodes.
+   * Minimum, maximum and current version of the memberlist protocol, then of the serf (delegate)
+   * protocol. Old memberlist releases send fewer bytes or none.
    */
   readonly versions: Uint8Array;
 }
 
-/**
- * Kinds of version, each with the offset of its minimum, maximum and current value in `versions`.
- */
+/** Offsets of the memberlist and serf (delegate) version triples in a member's `versions` bytes. */
 const KINDS = [
   ['protocol', 0],
   ['delegate', 3],
 ] as const;
 
-/** Kind of version on which the nodes are incompatible. */
+/**
+ * Protocol layer, memberlist or its delegate (serf), in which the nodes' versions are incompatible.
+ */
 export type VersionConflict = (typeof KINDS)[number][0];
 
 /**
- * Checks that each node's current protocol and delegate versions are supported by all alive nodes
- * (memberlist state.go `verifyProtocol`). A remote node without versions counts as version 0.
- * Unlike memberlist, the check skips known members without versions. Otherwise one such alive
- * message would block every later push/pull.
+ * Checks that all alive nodes support the memberlist and serf protocol versions that each node
+ * speaks (memberlist state.go `verifyProtocol`). A node in the push/pull that lists no versions
+ * counts as version 0. Unlike memberlist, the check skips known members without versions. Otherwise
+ * one alive message without versions would block every later push/pull.
  *
  * @param remote - Nodes listed in a push/pull.
  * @param known - Known members, including this node.
- * @returns the kind of version that conflicts, or undefined if all nodes are compatible
+ * @returns the protocol layer that conflicts, or undefined if all nodes are compatible
  */
 export function versionConflict(
   remote: readonly Versioned[],

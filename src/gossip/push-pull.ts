@@ -13,14 +13,15 @@ import {
 } from './stream-envelope.ts';
 
 /**
- * Maximum size of a user state or user message (memberlist `maxPushStateBytes`, `maxUserMsgBytes`).
+ * Maximum size of the application state in a push/pull, or of a user message over TCP (memberlist
+ * `maxPushStateBytes`, `maxUserMsgBytes`).
  */
 export const STATE_BYTES_MAX: number = 20 * 1_024 * 1_024;
 /** Maximum number of members in one push/pull. */
 const NODES_MAX = 65_536;
 /**
- * Maximum encoded size of one struct on a stream. Fits a node state with all fields at their
- * limits.
+ * Maximum size of one MessagePack struct on a gossip TCP stream. Fits a member's push/pull entry
+ * with all fields at their limits.
  */
 const STREAM_STRUCT_BYTES_MAX = 4_096;
 
@@ -29,7 +30,7 @@ export interface PushPullNode extends Omit<Alive, 'kind'> {
   readonly state: MemberState;
 }
 
-/** The whole state of one side of a push/pull. */
+/** Member list and application state that one node sends in a memberlist push/pull. */
 export interface PushPull {
   readonly kind: 'pushPull';
   readonly join: boolean;
@@ -38,7 +39,7 @@ export interface PushPull {
   readonly userState: Uint8Array;
 }
 
-/** Message on a TCP stream. See {@link StreamReader}. */
+/** Message on a gossip TCP stream. See {@link StreamReader}. */
 export type StreamMessage =
   | PushPull
   | { readonly kind: 'ping'; readonly sequence: number; readonly node: string }
@@ -46,16 +47,22 @@ export type StreamMessage =
   | { readonly kind: 'user'; readonly payload: Uint8Array }
   | { readonly kind: 'error'; readonly text: string };
 
-/** Reason for dropping a stream. Each reason has its own counter. */
+/** Reason for dropping a gossip TCP stream. Each reason has its own counter. */
 export type StreamDrop = EnvelopeDrop | 'malformed' | 'unknown-type';
 
-/** Result of {@link StreamReader.push}. 'more' means that the message is still incomplete. */
+/**
+ * Result of passing received TCP bytes to {@link StreamReader.push}. 'more' means that the gossip
+ * message is still incomplete.
+ */
 export type StreamResult =
   | { readonly kind: 'more' }
   | { readonly kind: 'message'; readonly message: StreamMessage }
   | { readonly kind: 'drop'; readonly reason: StreamDrop };
 
-/** Encodes one side's state: type byte, `pushPullHeader`, the node states, the user state. */
+/**
+ * Encodes this node's state for a memberlist push/pull: type byte, `pushPullHeader`, member states,
+ * and application state.
+ */
 export function encodePushPull(
   members: Iterable<Member>,
   userState: Uint8Array,
@@ -68,7 +75,10 @@ export function encodePushPull(
   return writer.bytes(userState).finish();
 }
 
-/** Cache of encoded members. Members are immutable, so each is encoded only once. */
+/**
+ * Cache of each member's push/pull encoding. Member objects are immutable, so each is encoded only
+ * once.
+ */
 const ENCODED_NODES = new WeakMap<Member, Uint8Array>();
 
 /** Encodes a member as memberlist's `pushNodeState`. */
@@ -88,7 +98,7 @@ function encodedNode(node: Member): Uint8Array {
   return bytes;
 }
 
-/** Encodes a user message for a stream: type byte, `userMsgHeader`, the payload. */
+/** Encodes a memberlist user message for TCP: type byte, `userMsgHeader`, and payload. */
 export function encodeUserStream(payload: Uint8Array): Uint8Array {
   const writer = new ByteWriter().uint8(MESSAGE_TYPE.user);
   writeMsgpack(writer, { UserMsgLen: payload.length });
@@ -96,43 +106,52 @@ export function encodeUserStream(payload: Uint8Array): Uint8Array {
 }
 
 /**
- * Settings of a {@link StreamReader}. `defaultPort` applies to members listed without a port
- * (protocol 1).
+ * Settings for reading a gossip TCP stream. `defaultPort` applies to members listed without a port
+ * (memberlist protocol 1).
  */
 export interface StreamReaderOptions extends StreamOptions {
   readonly defaultPort?: number;
 }
 
 /**
- * Reads one message from a TCP stream, chunk by chunk. Messages have no length prefix, so the
- * reader retries the current struct after each chunk. BOUNDED by {@link STREAM_BYTES_MAX}.
+ * Reads one gossip message from a TCP stream, chunk by chunk. Messages have no length prefix, so
+ * the reader retries the incomplete MessagePack struct after each chunk. BOUNDED by
+ * {@link STREAM_BYTES_MAX}.
  */
 export class StreamReader {
   readonly #terms: StreamReaderOptions;
   #bytes = new Uint8Array(4_096);
   #length = 0;
-  /** Offset of the next struct. 0 until the label, encryption and compression have been removed. */
+  /**
+   * Offset of the next MessagePack struct in the receive buffer. 0 until the stream's label,
+   * encryption and compression have been removed.
+   */
   #offset = 0;
   /**
-   * True if the message was encrypted or compressed as a whole, so that no more bytes can follow.
+   * True if the buffer holds the complete gossip message, which is the case after decryption or
+   * decompression.
    */
   #whole = false;
   #type: number | undefined;
   #header: { join: boolean; nodesLeft: number; userBytes: number } | undefined;
   readonly #nodes: PushPullNode[] = [];
 
-  /** @param terms - Expected label and encryption. The default expects neither. */
+  /**
+   * @param terms - Cluster label and encryption that the TCP stream must have. The default expects
+   *   neither.
+   */
   constructor(terms: StreamReaderOptions = PLAIN_STREAM_OPTIONS) {
     this.#terms = terms;
   }
 
-  /** Number of buffered bytes. */
+  /** Number of bytes buffered from the TCP stream. */
   get size(): number {
     return this.#length;
   }
 
   /**
-   * Consumes the next chunk of the stream. Do not call again after a 'message' or 'drop' result.
+   * Consumes the next chunk of a gossip TCP stream. Do not call again once a message is complete or
+   * the stream is dropped.
    */
   push(chunk: Uint8Array): StreamResult {
     if (this.#length + chunk.length > STREAM_BYTES_MAX) return drop('too-large');
@@ -216,7 +235,10 @@ export class StreamReader {
     return fields.failed ? drop('malformed') : message(result);
   }
 
-  /** Reads the next struct. Returns a 'more' or 'drop' result if it is incomplete or malformed. */
+  /**
+   * Reads the next MessagePack struct from the TCP stream. Returns 'more' if the struct is
+   * incomplete, or 'drop' if it is malformed.
+   */
   #struct(): FieldReader | StreamResult {
     const end = Math.min(this.#length, this.#offset + STREAM_STRUCT_BYTES_MAX);
     const result: MsgpackResult = decodeMsgpack(this.#bytes.subarray(0, end), this.#offset);

@@ -1,17 +1,29 @@
-/** Maximum number of rate-limited names. Messages about further names are dropped. */
+/**
+ * Maximum number of member names and peer addresses that the rate limiter tracks. Messages about
+ * further members or peers are dropped.
+ */
 const NAMES_MAX = 4_096;
 
-/** Limits repeated messages to one per name and interval. BOUNDED by {@link NAMES_MAX}. */
+/**
+ * Rate limiter that allows one message per interval for each name, such as a member name or peer
+ * address. BOUNDED by {@link NAMES_MAX}.
+ */
 export class RateLimiter {
   readonly #intervalMs: number;
   readonly #untilMs = new Map<string, number>();
 
-  /** @param intervalMs - Minimum interval between two messages for one name. */
+  /**
+   * @param intervalMs - Minimum interval between two messages about the same member or to the same
+   *   peer.
+   */
   constructor(intervalMs: number) {
     this.#intervalMs = intervalMs;
   }
 
-  /** Checks whether a message for `name` is allowed now, and if so starts a new interval. */
+  /**
+   * Checks whether the rate limit allows a message for the member or peer `name`. If so, blocks
+   * further messages for one interval.
+   */
   allow(name: string, nowMs: number): boolean {
     const untilMs = this.#untilMs.get(name);
     if (untilMs === undefined ? this.#untilMs.size >= NAMES_MAX : nowMs < untilMs) return false;
@@ -19,7 +31,7 @@ export class RateLimiter {
     return true;
   }
 
-  /** Removes the names whose interval has ended. */
+  /** Forgets the members and peers whose rate limit has expired. */
   expire(nowMs: number): void {
     for (const [name, untilMs] of this.#untilMs) {
       if (untilMs <= nowMs) this.#untilMs.delete(name);

@@ -6,7 +6,10 @@ import type { MemberTable } from './member-table.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 import { Periodic } from './periodic.ts';
 
-/** Maximum number of remembered seeds. A further seed replaces the least recently listed one. */
+/**
+ * Maximum number of seed addresses that gossip remembers for rejoining. A further seed evicts the
+ * seed that was supplied longest ago.
+ */
 export const SEEDS_MAX = 64;
 
 export interface ReconnectorParts {
@@ -14,19 +17,28 @@ export interface ReconnectorParts {
   readonly random: Random;
   readonly table: MemberTable;
   readonly outbox: Outbox;
-  /** Returns the failed members that were reaped from the member table. */
+  /**
+   * Returns the failed members that were removed from the member table but are remembered for
+   * reconnects.
+   */
   readonly failed: () => Iterable<Member>;
 }
 
 /**
- * Chooses peers to contact so that partitions heal: seeds while this node is alone, otherwise
- * failed members and lost seeds.
+ * Chooses gossip peers to contact so that partitions heal. An isolated node contacts its seeds. Any
+ * other node contacts failed members, and seeds that are not live members.
  */
 export class Reconnector {
   readonly #parts: ReconnectorParts;
-  /** Remembered seeds, least recently listed first. BOUNDED by {@link SEEDS_MAX}. */
+  /**
+   * Seed addresses for rejoining the gossip cluster, least recently supplied first. BOUNDED by
+   * {@link SEEDS_MAX}.
+   */
   readonly #seeds = new Map<string, PeerAddress>();
-  /** Seeds passed to the latest call of {@link list}. BOUNDED by {@link SEEDS_MAX}. */
+  /**
+   * Most recently supplied list of gossip seed addresses, kept to recognize new seeds. BOUNDED by
+   * {@link SEEDS_MAX}.
+   */
   #listed: ReadonlySet<string> = new Set();
   #joinTurn: Periodic;
   readonly #reconnectTurn: Periodic;
@@ -39,16 +51,16 @@ export class Reconnector {
   }
 
   /**
-   * Time at which {@link tick} is due. A node with peers needs no timer, because its probes trigger
-   * ticks.
+   * Time of the next join attempt while this node is alone. A node with peers needs no reconnect
+   * timer, because its probe timer also runs {@link tick}.
    */
   get nextMs(): number {
     return this.#parts.table.liveCount <= 1 ? this.#joinTurn.nextMs : Number.POSITIVE_INFINITY;
   }
 
   /**
-   * Updates the list of seeds. All members get the same list, so only a random few contact each new
-   * seed.
+   * Updates the list of gossip seeds. All members get the same list, so only a few random members
+   * contact each new seed.
    *
    * @returns the new seeds to start a push/pull with now
    */
@@ -60,11 +72,14 @@ export class Reconnector {
     const share = tuning.gossipNodes / table.liveCount;
     const chosen = before.size === 0 ? added : added.filter(() => random.next() < share);
     if (chosen.length > 0) this.#joinTurn = new Periodic(nowMs + tuning.joinRetryMs);
-    // One responding seed is enough. If this node stays alone, the retry contacts all seeds.
+    // Contact only a few seeds, because one response is enough to join. If this node stays alone,
+    // the retry contacts all seeds.
     return chosen.slice(0, tuning.gossipNodes);
   }
 
-  /** Remembers `seeds` and returns those that are not live members. */
+  /**
+   * Remembers gossip seed addresses, and returns the given addresses that belong to no live member.
+   */
   add(seeds: readonly PeerAddress[]): PeerAddress[] {
     if (seeds.length > SEEDS_MAX) this.#parts.outbox.count('seeds_full');
     for (const seed of seeds.slice(0, SEEDS_MAX)) {
@@ -88,8 +103,8 @@ export class Reconnector {
   }
 
   /**
-   * Picks at most one failed member or lost seed at random. Across the cluster, each lost peer is
-   * tried about once per interval (serf `reconnect`).
+   * Picks at most one random failed member or non-live seed to reconnect to. The cluster as a whole
+   * tries each such peer about once per reconnect interval (serf `reconnect`).
    */
   #pickLostPeer(): PeerAddress[] {
     const { random, table, failed } = this.#parts;
@@ -100,7 +115,7 @@ export class Reconnector {
     return peer === undefined ? [] : [peer];
   }
 
-  /** Returns the seeds that are not live members. */
+  /** Returns the gossip seed addresses that belong to no live member. */
   #lostSeeds(): PeerAddress[] {
     const lost = new Map(this.#seeds);
     if (lost.size === 0) return [];

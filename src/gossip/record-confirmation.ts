@@ -5,15 +5,24 @@ import type { ConfirmRequest } from './endpoint-messages.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import type { PeerAddress } from './peer-address.ts';
 
-/** Timeout for members to confirm. A healthy member confirms within one or two gossip rounds. */
+/**
+ * Timeout for members to confirm that they have applied an endpoint change. A healthy member
+ * confirms within one or two gossip rounds.
+ */
 export const CONFIRM_MS_MAX = 5_000;
-/** Maximum number of records in one confirmation request, so that the request fits one packet. */
+/**
+ * Maximum number of endpoint record versions in one confirmation request, so that the request fits
+ * one packet.
+ */
 export const CONFIRM_RECORDS_MAX = 8;
-/** Interval between retransmissions of a request to members that have not confirmed. */
+/**
+ * Interval between retransmissions of a confirmation request to members that have not yet confirmed
+ * an endpoint change.
+ */
 const RESEND_INTERVAL_MS = 100;
 /**
- * Maximum number of this node's pending confirmation requests, and of peers' requests that wait for
- * a record.
+ * Maximum number of confirmation requests that this node has outstanding, and that it holds for
+ * peers until endpoint changes arrive.
  */
 const WAITS_MAX = 256;
 const HELD_MAX = 1_024;
@@ -21,66 +30,77 @@ const HELD_MAX = 1_024;
 export interface RecordConfirmationParts {
   readonly table: Pick<EndpointTable, 'ownVersion' | 'versionOf'>;
   readonly outbox: Outbox;
-  /** Lists the other live members that keep endpoint tables. */
+  /**
+   * Lists the other live gossip members that run weft, and therefore replicate the endpoint table.
+   */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
-  /** Sends encoded user messages, one per packet. */
+  /** Sends encoded memberlist user messages to a peer, one per UDP packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
-  /** Fetches the missing changes of `node`'s record from the peer `from`. */
+  /** Fetches the missed changes of one node's endpoints from the peer `from`. */
   readonly fetch: (node: string, from: PeerAddress, nowMs: number) => void;
-  /** Reports a version of this node's record that all members have confirmed. */
+  /**
+   * Called with a version of this node's endpoint record once all members have confirmed applying
+   * it.
+   */
   readonly onConfirmed: (version: RecordVersion) => void;
 }
 
 interface Wait extends ConfirmRequest {
   readonly ownVersion: RecordVersion;
-  /** Names of the members that have not confirmed. */
+  /** Names of the members that have not yet confirmed applying the endpoint changes. */
   readonly missing: Set<string>;
   readonly untilMs: number;
 }
 
-/** Request from a peer that waits until the requested record versions arrive. */
+/**
+ * Confirmation request from a peer, held until this node has received the endpoint changes that the
+ * request names.
+ */
 interface Held extends ConfirmRequest {
   readonly to: PeerAddress;
 }
 
 /**
- * Lets a node find out when all peers have applied its announcements. The node sends 'confirm' to
- * each live member. A member responds with 'confirmed' once its data plane has applied the listed
- * record versions or newer versions. Members that join later are not asked, because they start from
- * the current records.
+ * Lets a node find out when all peers have applied its endpoint changes. The node sends 'confirm'
+ * to each live member. A member responds with 'confirmed' once its data plane has applied the
+ * listed endpoint record versions or newer versions. Members that join later are not asked, because
+ * they start from the current endpoints.
  */
 export class RecordConfirmation {
   readonly #parts: RecordConfirmationParts;
-  /** This node's pending requests by ID, oldest first. BOUNDED by {@link WAITS_MAX}. */
+  /**
+   * Outstanding requests for peers to confirm endpoint changes, by request ID, oldest first.
+   * BOUNDED by {@link WAITS_MAX}.
+   */
   readonly #waits = new Map<number, Wait>();
   /**
-   * Peers' waiting requests by sender and ID. BOUNDED by {@link HELD_MAX}; peers resend
-   * evicted requests.
+   * Peers' confirmation requests that wait for endpoint changes to arrive, by sender and request
+   * ID. BOUNDED by {@link HELD_MAX}; peers resend evicted requests.
    */
   readonly #held = new Map<string, Held>();
   #nextId: number;
   #askMs = Number.POSITIVE_INFINITY;
 
   /**
-   * @param firstId - First request ID. Must differ from the IDs that this node used before a
-   *   restart.
+   * @param firstId - ID of this node's first confirmation request. Must differ from the IDs that
+   *   this node used before a restart.
    */
   constructor(parts: RecordConfirmationParts, firstId: number) {
     this.#parts = parts;
     this.#nextId = firstId;
   }
 
-  /** Time at which {@link tick} is due. */
+  /** Time at which {@link tick} must next retransmit the outstanding confirmation requests. */
   get nextMs(): number {
     return this.#askMs;
   }
 
   /**
-   * Asks all peers to confirm the current versions of this node's record and of the records of
+   * Asks all peers to confirm that they have applied the current endpoints of this node and of
    * `nodes`. A 'settled' event reports the result.
    *
-   * @param nodes - Owners of further records. Records beyond {@link CONFIRM_RECORDS_MAX} are
-   *   ignored.
+   * @param nodes - Further nodes whose endpoints need confirmation. One request covers at most
+   *   {@link CONFIRM_RECORDS_MAX} nodes and ignores the rest.
    * @returns the ID that the 'settled' event will carry
    */
   start(nodes: readonly string[], nowMs: number): number {
@@ -100,7 +120,10 @@ export class RecordConfirmation {
     return id;
   }
 
-  /** Resends unconfirmed requests, and settles requests that are complete or have timed out. */
+  /**
+   * Resends confirmation requests to members that have not responded. Reports the result of each
+   * request that is complete or has timed out.
+   */
   tick(nowMs: number): void {
     if (nowMs < this.#askMs) return;
     this.#askMs = Number.POSITIVE_INFINITY;
@@ -112,7 +135,10 @@ export class RecordConfirmation {
     this.#ask([...this.#waits.values()], nowMs);
   }
 
-  /** Handles a peer's confirmation request. Fetches any missing record versions from that peer. */
+  /**
+   * Handles a peer's request to confirm endpoint changes. Fetches any changes that this node lacks
+   * from that peer.
+   */
   requested(request: ConfirmRequest, from: PeerAddress, nowMs: number): void {
     const held = { to: from, id: request.id, versions: request.versions };
     const missing = this.#missing(request);
@@ -121,12 +147,15 @@ export class RecordConfirmation {
       return;
     }
     const key = `${from.address} ${from.port} ${request.id}`;
-    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers soon resend dropped requests.
+    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers soon resend these requests.
     this.#held.set(key, held);
     for (const node of missing) this.#parts.fetch(node, from, nowMs);
   }
 
-  /** Rechecks the waiting requests after a newer version of `node`'s record has arrived. */
+  /**
+   * Rechecks the peers' pending confirmation requests after new endpoint changes of `node` have
+   * arrived.
+   */
   applied(node: string): void {
     for (const [key, held] of this.#held) {
       if (held.versions.every((version) => version.node !== node)) continue;
@@ -137,7 +166,7 @@ export class RecordConfirmation {
   }
 
   /**
-   * Sends the response to a confirmation request.
+   * Confirms to a peer that this node has applied the endpoint changes in the peer's request `id`.
    *
    * @param by - This node's name.
    */
@@ -145,13 +174,18 @@ export class RecordConfirmation {
     this.#parts.send(to, [encodeEndpointMessage({ kind: 'confirmed', id, by })]);
   }
 
-  /** Records that the member `by` has confirmed the request `id`. */
+  /**
+   * Records that a member has confirmed applying the endpoint changes in this node's request `id`.
+   */
   confirmed(id: number, by: string): void {
     const wait = this.#waits.get(id);
     if (wait?.missing.delete(by) === true && wait.missing.size === 0) this.#finish(wait);
   }
 
-  /** Returns the owners of the requested records that are missing or outdated on this node. */
+  /**
+   * Returns the nodes whose endpoint records are missing here, or older than a confirmation request
+   * demands.
+   */
   #missing({ versions }: ConfirmRequest): string[] {
     return versions.flatMap((version) => {
       const known = this.#parts.table.versionOf(version.node);

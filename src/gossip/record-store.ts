@@ -2,12 +2,12 @@ import type { EndpointRecord } from './endpoint-record.ts';
 import { HashTree } from './hash-tree.ts';
 import { NameIndex } from './name-index.ts';
 
-/** Membership state of a record's owner. */
+/** Gossip membership state of the node to which an endpoint record belongs. */
 export type OwnerState = 'live' | 'failed' | 'left';
 
 /**
- * Reason why a record is hidden. 'unknown' means that the record arrived before its owner's alive
- * message.
+ * Reason why a node's endpoints are hidden from the agent. 'unknown' means that the endpoints
+ * arrived before the node's alive message.
  */
 type AbsenceState = Exclude<OwnerState, 'live'> | 'unknown';
 
@@ -17,22 +17,27 @@ interface Absence {
 }
 
 /**
- * Storage for records and their owners' states, with a hash tree over the visible records. A record
- * is visible while its owner is a live member. Remove a record with {@link RecordStore.take} before
- * modifying it. BOUNDED by the caller.
+ * Storage for each node's endpoint record and membership state, with a hash tree over the live
+ * nodes' records. Only those records are visible to the agent. Remove a record with
+ * {@link RecordStore.take} before modifying it. BOUNDED by the caller.
  */
 export class RecordStore {
-  /** Slots of all live owners and of all nodes with a stored record. */
+  /** Array index of each node that is live or has a stored endpoint record. */
   #index = new NameIndex();
-  /** Records by slot. */
+  /** Endpoint record of each node, at the node's array index. */
   #records: (EndpointRecord | undefined)[] = [];
-  /** Hash tree leaf of each record, by slot. A separate array makes range scans fast. */
+  /**
+   * Hash tree leaf of each node's endpoint record, at the node's array index. A separate array
+   * makes range scans fast.
+   */
   #leaves: number[] = [];
-  /** State of each owner that is not live, by slot. */
+  /**
+   * State (failed, left or unknown) of each node that is not live, keyed by the node's array index.
+   */
   readonly #absent = new Map<number, Absence>();
-  /** Slots of the records that contain tombstones. */
+  /** Array indexes of the endpoint records that contain tombstones. */
   readonly #withDeletions = new Set<number>();
-  /** Hash tree over the visible records. */
+  /** Hash tree over the endpoint records of the live members. */
   readonly #tree = new HashTree();
   #bytes = 0;
   #recordCount = 0;
@@ -41,24 +46,24 @@ export class RecordStore {
     return this.#recordCount;
   }
 
-  /** Number of tracked node names: live members plus the owners of stored records. */
+  /** Number of tracked nodes: live members, plus other nodes whose endpoints are still stored. */
   get nameCount(): number {
     return this.#index.size;
   }
 
-  /** Number of records whose owner is not yet a known member. */
+  /** Number of endpoint records from nodes that are not yet known gossip members. */
   get unknownCount(): number {
     let unknown = 0;
     for (const { state } of this.#absent.values()) if (state === 'unknown') unknown++;
     return unknown;
   }
 
-  /** Approximate memory use of all records. */
+  /** Approximate memory use of all endpoint records, in bytes. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Hash tree over the visible records. */
+  /** Hash tree over the endpoint records of the live members. */
   get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#tree;
   }
@@ -68,12 +73,15 @@ export class RecordStore {
     return slot === undefined ? undefined : this.#records[slot];
   }
 
-  /** Yields all records, including hidden records. */
+  /** Yields all endpoint records, including those of nodes that are not live. */
   *all(): Generator<EndpointRecord, void, undefined> {
     for (const record of this.#records) if (record !== undefined) yield record;
   }
 
-  /** Returns the records in the hash tree leaves [`first`, `last`), including hidden records. */
+  /**
+   * Returns the endpoint records in the hash tree leaves [`first`, `last`), including those of
+   * nodes that are not live.
+   */
   inLeaves(first: number, last: number): EndpointRecord[] {
     const found: EndpointRecord[] = [];
     for (const [slot, leaf] of this.#leaves.entries()) {
@@ -83,14 +91,14 @@ export class RecordStore {
     return found;
   }
 
-  /** Yields the records of live owners. */
+  /** Yields the endpoint records of the live gossip members. */
   *visible(): Generator<EndpointRecord, void, undefined> {
     for (const [slot, record] of this.#records.entries()) {
       if (record !== undefined && !this.#absent.has(slot)) yield record;
     }
   }
 
-  /** Returns a snapshot of the records that contain tombstones. */
+  /** Returns a new array of the endpoint records that contain tombstones. */
   withDeletions(): EndpointRecord[] {
     const records = Array.from(this.#withDeletions, (slot) => this.#records[slot]);
     return records.filter((record) => record !== undefined);
@@ -103,16 +111,17 @@ export class RecordStore {
   }
 
   /**
-   * Sets the membership state of `node`.
+   * Sets the gossip membership state of `node`.
    *
-   * @returns the node's record if its visibility changed
+   * @returns the node's endpoint record if the node became live or stopped being live
    */
   setOwner(node: string, state: OwnerState, nowMs: number): EndpointRecord | undefined {
     const slot = this.#index.add(node);
     const record = this.#records[slot];
     const absence = this.#absent.get(slot);
     if (record === undefined && state !== 'live') {
-      // The node has no record to hide. A record that arrives later starts in the 'unknown' state.
+      // Forget a departed node that has no endpoint record. A record that arrives later counts as
+      // coming from an unknown node.
       this.#absent.delete(slot);
       this.#index.delete(node);
       return undefined;
@@ -127,8 +136,8 @@ export class RecordStore {
   }
 
   /**
-   * Stores a record for a node that has none. The record of an unknown owner stays hidden until the
-   * owner is live.
+   * Stores an endpoint record for a node that has none. The endpoints of an unknown node stay
+   * hidden until that node is a live member.
    */
   put(record: EndpointRecord, nowMs: number): void {
     const isKnown = this.#index.get(record.node) !== undefined;
@@ -142,7 +151,7 @@ export class RecordStore {
     if (!this.#absent.has(slot)) this.#tree.add(record.fingerprint);
   }
 
-  /** Removes the record of `node`, if any, but keeps the owner's state. */
+  /** Removes a node's endpoint record, if any, but keeps the node's membership state. */
   take(node: string): void {
     const slot = this.#index.get(node);
     const record = slot === undefined ? undefined : this.#records[slot];
@@ -154,7 +163,10 @@ export class RecordStore {
     if (!this.#absent.has(slot)) this.#tree.remove(record.fingerprint);
   }
 
-  /** Removes owners that have been absent for longer than `keepMs`, together with their records. */
+  /**
+   * Removes nodes that have been failed, left or unknown for longer than `keepMs`, together with
+   * their endpoint records.
+   */
   forgetAbsent(keepMs: Readonly<Record<AbsenceState, number>>, nowMs: number): void {
     for (const [slot, { state, sinceMs }] of this.#absent) {
       const name = this.#index.nameOf(slot);
@@ -165,7 +177,7 @@ export class RecordStore {
     }
   }
 
-  /** Replaces the store's contents with a shallow copy of `other`. */
+  /** Replaces all endpoint records and node states with a shallow copy of those in `other`. */
   adopt(other: RecordStore): void {
     this.#index = other.#index.clone();
     this.#records = other.#records.slice();

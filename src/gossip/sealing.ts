@@ -7,7 +7,10 @@ import { bytesEqual } from './bytes.ts';
 // Version 0 (protocol 1) pads the plaintext to 16-byte blocks with PKCS #7, always adding at least
 // one byte. Version 1 does not pad.
 
-/** Size of a nonce. Random nonces are safe for 2^32 messages per key (NIST SP 800-38D, 8.3). */
+/**
+ * Size of an AES-GCM nonce. Random nonces are safe for 2^32 messages per key (NIST SP 800-38D,
+ * 8.3).
+ */
 export const NONCE_BYTES = 12;
 const HEADER_BYTES = 1 + NONCE_BYTES;
 const TAG_BYTES = 16;
@@ -16,16 +19,22 @@ const BLOCK_BYTES = 16;
 /** Valid key sizes in bytes, for AES-128, AES-192 and AES-256. */
 const KEY_SIZES: readonly number[] = [16, 24, 32];
 /**
- * Maximum number of keys in a keyring, because an undecryptable packet costs one attempt per key.
- * memberlist has no limit.
+ * Maximum number of keys in the gossip keyring, because an undecryptable packet costs one
+ * decryption attempt per key. memberlist has no limit.
  */
 export const KEYS_MAX = 32;
 
 /** AES-GCM implementation. The key size of 16, 24 or 32 bytes selects the AES variant. */
 export interface GossipCipher {
-  /** Encrypts `plaintext` and returns the ciphertext followed by the tag. */
+  /**
+   * Encrypts `plaintext` with AES-GCM and returns the ciphertext followed by the authentication
+   * tag.
+   */
   seal(key: Uint8Array, nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Uint8Array;
-  /** Decrypts `sealed`. Returns undefined if authentication fails. */
+  /**
+   * Decrypts an AES-GCM ciphertext that ends with its authentication tag. Returns undefined if
+   * authentication fails.
+   */
   open(
     key: Uint8Array,
     nonce: Uint8Array,
@@ -34,7 +43,10 @@ export interface GossipCipher {
   ): Uint8Array | undefined;
 }
 
-/** Version of the encryption format: 0 for protocol 1, otherwise 1 (net.go `encryptionVersion`). */
+/**
+ * Version of memberlist's encryption format: 0 in memberlist protocol 1, otherwise 1 (net.go
+ * `encryptionVersion`).
+ */
 export type SealVersion = 0 | 1;
 
 /** Reason why decryption failed. */
@@ -43,12 +55,15 @@ export type SealDrop = 'not-encrypted' | 'undecryptable';
 export interface SealOptions {
   readonly cipher: GossipCipher;
   readonly key: Uint8Array;
-  /** Nonce of {@link NONCE_BYTES}, which must be unique for this key. */
+  /** AES-GCM nonce of {@link NONCE_BYTES}, which must never repeat for one encryption key. */
   readonly nonce: Uint8Array;
   readonly version?: SealVersion;
 }
 
-/** Reason why a key was rejected. Sizes are in bytes. The detail never includes key material. */
+/**
+ * Reason why a gossip encryption key was rejected. Sizes are in bytes. The detail never includes
+ * key material.
+ */
 export type KeyringErrorDetail =
   | { readonly code: 'KEY_SIZE'; readonly bytes: number }
   | { readonly code: 'KEY_UNKNOWN' }
@@ -78,8 +93,8 @@ export function seal(plaintext: Uint8Array, data: Uint8Array, options: SealOptio
 }
 
 /**
- * Decrypts the output of {@link seal}, trying each of `keys`. Returns 'not-encrypted' if the
- * version byte is invalid.
+ * Decrypts a message in memberlist's encryption format, trying each key of the keyring. Returns
+ * 'not-encrypted' if the format's version byte is invalid.
  */
 export function open(
   sealed: Uint8Array,
@@ -99,8 +114,8 @@ export function open(
 }
 
 /**
- * Error for a rejected key, which callers should handle. Match on `detail.code`, never on
- * `message`.
+ * Error for a rejected gossip encryption key, which callers should handle. Match on `detail.code`,
+ * never on `message`.
  */
 export class KeyringError extends Error {
   override readonly name = 'KeyringError';
@@ -121,19 +136,22 @@ export class Keyring {
   #keys: readonly Uint8Array[] = [];
 
   /**
-   * @param keys - Initial keys, primary key first. Duplicates are ignored.
+   * @param keys - Initial gossip encryption keys, primary key first. Duplicates are ignored.
    * @throws {KeyringError} if a key has an invalid size, or there are too many keys
    */
   constructor(keys: readonly Uint8Array[] = []) {
     for (const key of keys) this.install(key);
   }
 
-  /** All keys, primary key first. Each key keeps its object identity while it is installed. */
+  /**
+   * All gossip encryption keys, primary key first. An installed key is always returned as the same
+   * array object.
+   */
   get keys(): readonly Uint8Array[] {
     return this.#keys;
   }
 
-  /** Key that encrypts outgoing messages. Undefined if the keyring is empty. */
+  /** Primary gossip key, which encrypts outgoing messages. Undefined if the keyring is empty. */
   get primary(): Uint8Array | undefined {
     return this.#keys[0];
   }
@@ -162,7 +180,7 @@ export class Keyring {
   }
 
   /**
-   * Makes an installed key the primary key.
+   * Makes an installed gossip key the primary key, which encrypts outgoing messages.
    *
    * @throws {KeyringError} if the key is not installed
    */
@@ -178,7 +196,7 @@ export class Keyring {
   }
 
   /**
-   * Removes a key. Does nothing if the key is not installed.
+   * Removes a key from the gossip keyring. Does nothing if the key is not installed.
    *
    * @throws {KeyringError} if the key is the primary key
    */

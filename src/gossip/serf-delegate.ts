@@ -14,20 +14,25 @@ import {
   type SerfState,
 } from './serf-messages.ts';
 
-/** Retention time of an intent about a node that is not a member (serf `RecentIntentTimeout`). */
+/**
+ * Retention time of a serf join or leave intent about a node that is not a member (serf
+ * `RecentIntentTimeout`).
+ */
 const INTENT_RETENTION_MS = 300_000;
 /**
- * Space reserved for a packet's CRC and compound headers. An oversized broadcast would stay queued
- * forever.
+ * Bytes reserved in a gossip packet for memberlist's CRC and compound headers. A serf broadcast
+ * that does not fit beside them would stay queued forever.
  */
 const PACKET_OVERHEAD_BYTES = 16;
 
 /**
- * Number of recent Lamport times that are remembered (serf config.go `EventBuffer`, `QueryBuffer`).
+ * Number of recent Lamport times for which serf events and queries are remembered, to detect
+ * duplicates (serf config.go `EventBuffer`, `QueryBuffer`).
  */
 export const RECENT_TIMES = 512;
 /**
- * Maximum number of remembered messages per Lamport time, far above normal load. serf has no limit.
+ * Maximum number of serf events or queries remembered per Lamport time, far above normal load. serf
+ * has no limit.
  */
 export const RECENT_PER_TIME_MAX = 64;
 
@@ -38,7 +43,10 @@ export interface SerfDelegateParts {
   readonly queue: Pick<BroadcastQueue, 'push' | 'has'>;
   /** This node's name. */
   readonly self: string;
-  /** Lists all known members, including failed members that were reaped. */
+  /**
+   * Lists all known gossip members, including failed members that are remembered only for
+   * reconnects.
+   */
   readonly members: () => Iterable<{ readonly name: string; readonly state: MemberState }>;
   /** Returns the state of a member, or undefined if the member is unknown. */
   readonly stateOf: (name: string) => MemberState | undefined;
@@ -46,17 +54,17 @@ export interface SerfDelegateParts {
   readonly declareLeft: (name: string) => void;
 }
 
-/** Latest join or leave intent of a member. */
+/** Latest serf join or leave intent of a member. */
 interface Status {
-  /** Lamport time of the last intent. */
+  /** Lamport time of the member's latest serf join or leave intent. */
   time: number;
   /** True if the member has announced its leave, so that its departure is not a failure. */
   leaving: boolean;
 }
 
 /**
- * Result of the duplicate check. Only a 'new' message is rebroadcast. An 'old' message is too old
- * to check, and a 'full' message cannot be remembered.
+ * Result of checking a serf event or query for duplicates. Only a 'new' message is rebroadcast.
+ * 'old' means too old to check, and 'full' means that no room is left to remember the message.
  */
 export type Admission = 'new' | 'seen' | 'old' | 'full';
 
@@ -70,9 +78,14 @@ export class SerfDelegate {
   readonly #clock = new LamportClock();
   readonly #events = new RecentMessages();
   readonly #queries = new RecentMessages();
-  /** Latest intent by member name. BOUNDED by the number of members: see {@link collect}. */
+  /**
+   * Latest serf join or leave intent by member name. BOUNDED by the number of members: see
+   * {@link collect}.
+   */
   readonly #statuses = new Map<string, Status>();
-  /** Latest intents about nodes that are not members. BOUNDED by `membersMax`. */
+  /**
+   * Latest serf join or leave intents about nodes that are not members. BOUNDED by `membersMax`.
+   */
   readonly #intents = new Map<string, Intent & { readonly untilMs: number }>();
   #leaving = false;
 
@@ -80,7 +93,10 @@ export class SerfDelegate {
     this.#parts = parts;
   }
 
-  /** Handles the payload of a serf `user` message. Rebroadcasts each new message once. */
+  /**
+   * Handles a serf message, given as the payload of a memberlist `user` message. Rebroadcasts each
+   * new message once.
+   */
   receive(payload: Uint8Array, nowMs: number): void {
     const message = decodeSerfMessage(payload);
     if (typeof message === 'string') {
@@ -90,7 +106,10 @@ export class SerfDelegate {
     }
   }
 
-  /** Encodes the user state for a push/pull: serf's state, with `weft` embedded. */
+  /**
+   * Encodes the application state for a memberlist push/pull: serf's state, with weft's state as an
+   * extra field.
+   */
   wrapState(weft: Uint8Array): Uint8Array {
     const members = [...this.#parts.members()];
     const serf: SerfState = {
@@ -107,14 +126,15 @@ export class SerfDelegate {
 
   /** Merges serf's state from a push/pull. Call after merging the push/pull's members. */
   merge(state: SerfState, nowMs: number): void {
-    // serf sends the next unused time of each Lamport clock, so witness the time before it.
+    // serf sends the next unused time of each Lamport clock, so subtract one to get the last used
+    // time.
     this.#clock.witness(Math.max(0, state.time - 1));
     this.#events.clock.witness(Math.max(0, state.eventTime - 1));
     this.#queries.clock.witness(Math.max(0, state.queryTime - 1));
     const left = new Set(state.left);
     for (const node of left) {
-      // serf's state omits the Lamport time of a leave. Assume one tick after the member's last
-      // intent.
+      // serf's push/pull state omits the Lamport time at which a member left. Assume the time of
+      // its last intent plus one.
       const time = Math.min((state.statusTimes.get(node) ?? 0) + 1, Number.MAX_SAFE_INTEGER);
       this.#applyIntent({ kind: 'leave', time, node }, nowMs);
     }
@@ -123,14 +143,19 @@ export class SerfDelegate {
     }
   }
 
-  /** Broadcasts a join intent that supersedes all known intents about this node. */
+  /**
+   * Broadcasts a serf join intent that supersedes all known join and leave intents about this node.
+   */
   announceJoin(): void {
-    // Unlike serf, increment the Lamport clock first. After a push/pull, peers date this node's
-    // previous leave one tick too late. The join must be newer than that leave.
+    // Unlike serf, increment the Lamport clock before announcing a join. After a push/pull, peers
+    // store this node's previous leave with its Lamport time plus one. The join must be newer than
+    // that leave.
     this.#announce('join', this.#clock.increment());
   }
 
-  /** Broadcasts a leave intent. This node stops refuting leave intents about itself afterwards. */
+  /**
+   * Broadcasts a serf leave intent. This node stops refuting leave intents about itself afterwards.
+   */
   announceLeave(): void {
     this.#leaving = true;
     const { time } = this.#clock;
@@ -138,12 +163,14 @@ export class SerfDelegate {
     this.#announce('leave', time);
   }
 
-  /** True once this node's latest intent has been fully retransmitted. */
+  /** True once this node's latest serf join or leave intent has used up its retransmissions. */
   get announced(): boolean {
     return !this.#parts.queue.has(intentKey(this.#parts.self));
   }
 
-  /** Applies a member's pending intent when the member joins, returns or fails. */
+  /**
+   * Applies a member's pending serf join or leave intent when the member joins, returns or fails.
+   */
   memberChanged(change: MemberChange, name: string): void {
     if (change === 'joined' || change === 'returned') {
       const intent = this.#intents.get(name);
@@ -156,7 +183,7 @@ export class SerfDelegate {
     }
   }
 
-  /** Discards the status of former members, and expired intents. */
+  /** Discards the serf intents of former members, and expired intents about non-members. */
   collect(nowMs: number): void {
     for (const name of this.#statuses.keys()) {
       if (this.#parts.stateOf(name) === undefined) this.#statuses.delete(name);
@@ -166,7 +193,9 @@ export class SerfDelegate {
     }
   }
 
-  /** Processes `message` and returns true if it must be rebroadcast. */
+  /**
+   * Processes a serf intent, event or query, and returns true if the message must be rebroadcast.
+   */
   #shouldRebroadcast(message: SerfMessage, nowMs: number): boolean {
     if (message.kind !== 'event' && message.kind !== 'query')
       return this.#applyIntent(message, nowMs);
@@ -206,8 +235,8 @@ export class SerfDelegate {
     const known = this.#intents.get(node);
     if (known !== undefined && time <= known.time) return false;
     if (known === undefined && this.#intents.size >= this.#parts.tuning.membersMax) {
-      // Drop the new intent instead of evicting an old intent. An evicted intent would look new
-      // again and be rebroadcast forever.
+      // The buffer of serf intents is full, so drop the new intent instead of evicting an old one.
+      // An evicted intent would look new again and be rebroadcast forever.
       this.#parts.outbox.count('serf_intents_full');
       return false;
     }
@@ -244,14 +273,18 @@ export class SerfDelegate {
 }
 
 /**
- * Detects duplicate messages by their Lamport time and a key (serf.go `handleUserEvent`,
- * `handleQuery`). BOUNDED by {@link RECENT_TIMES} and {@link RECENT_PER_TIME_MAX}.
+ * Detects duplicate serf events or queries by their Lamport time and their content or ID (serf.go
+ * `handleUserEvent`, `handleQuery`). BOUNDED by {@link RECENT_TIMES} and
+ * {@link RECENT_PER_TIME_MAX}.
  */
 export class RecentMessages {
   readonly clock: LamportClock = new LamportClock();
   readonly #slots: { time: number; keys: Set<string> }[] = [];
 
-  /** Witnesses a message's Lamport time, and records the message if it is new. */
+  /**
+   * Advances the Lamport clock past the time of a serf event or query, and remembers the message if
+   * it is new.
+   */
   admit(time: number, key: string): Admission {
     this.clock.witness(time);
     if (time + RECENT_TIMES < this.clock.time) return 'old';
@@ -272,7 +305,10 @@ function intentKey(node: string): string {
   return `intent ${node}`;
 }
 
-/** Returns the key by which serf recognizes duplicates of a message. */
+/**
+ * Returns the string that identifies a serf message for duplicate detection and in the broadcast
+ * queue.
+ */
 function keyOf(message: SerfMessage): string {
   switch (message.kind) {
     case 'event': {

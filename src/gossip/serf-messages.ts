@@ -3,7 +3,10 @@ import { FieldReader, NODE_NAME_BYTES_MAX } from './field-reader.ts';
 import { decodeMsgpack, type MsgpackInput, type MsgpackValue, writeMsgpack } from './msgpack.ts';
 import { STATE_BYTES_MAX } from './push-pull.ts';
 
-/** The first byte of serf's user messages and user state (serf messages.go `messageType`). */
+/**
+ * Type codes of serf's messages and push/pull state. The code is the payload's first byte (serf
+ * messages.go `messageType`).
+ */
 const SERF_TYPE = {
   leave: 0,
   join: 1,
@@ -27,8 +30,8 @@ const QUERY_NO_BROADCAST = 2;
 export const LAMPORT_TIME_MAX: number = Number.MAX_SAFE_INTEGER;
 
 /**
- * Announcement that `node` joins or leaves, with a Lamport time of the member clock. Another node
- * may force a leave.
+ * Serf announcement that `node` joins or leaves, ordered by a Lamport time. Another node may send a
+ * leave on the node's behalf (force-leave).
  */
 export interface Intent {
   readonly kind: 'join' | 'leave';
@@ -36,7 +39,7 @@ export interface Intent {
   readonly node: string;
 }
 
-/** Custom serf event, with a Lamport time of the event clock. */
+/** Custom serf event. Its time comes from serf's Lamport clock for events. */
 export interface UserEvent {
   readonly kind: 'event';
   readonly time: number;
@@ -44,11 +47,11 @@ export interface UserEvent {
   readonly payload: Uint8Array;
 }
 
-/** Serf query to all members, with a Lamport time of the query clock. */
+/** Serf query to all members. Its time comes from serf's Lamport clock for queries. */
 export interface Query {
   readonly kind: 'query';
   readonly time: number;
-  /** Random ID chosen by the query's originator. */
+  /** Random ID of the serf query, chosen by the node that sent it first. */
   readonly id: number;
   readonly broadcast: boolean;
 }
@@ -65,25 +68,33 @@ export type SerfDrop = 'malformed' | 'ignored' | 'unknown';
 /** Serf's state in a push/pull (`messagePushPull`), without the list of recent events. */
 export interface SerfState {
   /**
-   * Next unused Lamport time of the member clock. `eventTime` and `queryTime` hold the same for
-   * their clocks.
+   * Next unused time of serf's Lamport clock for joins and leaves. `eventTime` and `queryTime` hold
+   * the same for the event and query clocks.
    */
   readonly time: number;
-  /** Lamport time of the latest intent about each member, or 0 if there was none. */
+  /**
+   * Lamport time of the latest serf join or leave intent about each member, or 0 if there was none.
+   */
   readonly statusTimes: ReadonlyMap<string, number>;
   readonly left: readonly string[];
   readonly eventTime: number;
   readonly queryTime: number;
 }
 
-/** The user state of a push/pull. */
+/**
+ * Application state in a memberlist push/pull: serf's state, plus weft's state if the sender runs
+ * weft.
+ */
 export interface UserState {
   readonly serf: SerfState;
-  /** State that weft nodes exchange. Undefined if the sender is not a weft node. */
+  /**
+   * Encoded root hash of the sender's endpoint table. Undefined if the sender of the push/pull is
+   * not a weft node.
+   */
   readonly weft: Uint8Array | undefined;
 }
 
-/** Encodes an intent as the payload of a `user` message. */
+/** Encodes a serf join or leave intent as the payload of a memberlist `user` message. */
 export function encodeIntent({ kind, time, node }: Intent): Uint8Array {
   const writer = new ByteWriter().uint8(SERF_TYPE[kind]);
   const fields = { LTime: time, Node: node };
@@ -91,7 +102,10 @@ export function encodeIntent({ kind, time, node }: Intent): Uint8Array {
   return writer.finish();
 }
 
-/** Decodes the payload of a serf `user` message. The result shares no memory with `payload`. */
+/**
+ * Decodes a serf message from the payload of a memberlist `user` message. The result shares no
+ * memory with `payload`.
+ */
 export function decodeSerfMessage(payload: Uint8Array): SerfMessage | SerfDrop {
   const type = payload[0];
   switch (type) {
@@ -116,8 +130,8 @@ export function decodeSerfMessage(payload: Uint8Array): SerfMessage | SerfDrop {
 }
 
 /**
- * Encodes the user state of a push/pull as serf's struct. weft's state is an extra field, which
- * serf's decoder skips.
+ * Encodes the application state of a memberlist push/pull in serf's format. weft's state is an
+ * extra field, which serf's decoder skips.
  */
 export function encodeUserState({ serf, weft }: UserState): Uint8Array {
   const fields: [string, MsgpackInput][] = [
@@ -135,7 +149,7 @@ export function encodeUserState({ serf, weft }: UserState): Uint8Array {
 }
 
 /**
- * Decodes the user state of a push/pull.
+ * Decodes the application state (user state) of a memberlist push/pull.
  *
  * @returns the state, or a drop reason: 'empty' from a plain memberlist node, 'foreign' from an
  *   application other than serf or weft
@@ -162,7 +176,8 @@ export function decodeUserState(
 
 /** Lamport clock that stays ahead of every time it has witnessed (serf lamport.go). */
 export class LamportClock {
-  // Current time. Starts at 1, because 0 marks a member without any intent (serf.go `Create`).
+  // Current Lamport time. Starts at 1, because serf uses 0 for a member without any join or leave
+  // intent (serf.go `Create`).
   #time = 1;
 
   /** Lamport time for the next message. */
@@ -170,13 +185,16 @@ export class LamportClock {
     return this.#time;
   }
 
-  /** Increments the clock and returns the new time. */
+  /** Increments the Lamport clock and returns the new time. */
   increment(): number {
     this.#time = Math.min(this.#time + 1, LAMPORT_TIME_MAX);
     return this.#time;
   }
 
-  /** Advances the clock past `time`, an integer in [0, {@link LAMPORT_TIME_MAX}]. */
+  /**
+   * Advances the Lamport clock past a received time, which is an integer in [0,
+   * {@link LAMPORT_TIME_MAX}].
+   */
   witness(time: number): void {
     if (time >= this.#time) this.#time = Math.min(time + 1, LAMPORT_TIME_MAX);
   }
@@ -228,8 +246,8 @@ function readNames(values: readonly MsgpackValue[]): string[] | undefined {
 }
 
 /**
- * Checks a node name's length in characters instead of bytes. A name with too many bytes matches no
- * member and is harmless.
+ * Checks that a node name is neither empty nor too long. Counts characters instead of bytes, which
+ * is harmless: a name with too many bytes matches no member.
  */
 function isNodeName(name: string): boolean {
   return name !== '' && name.length <= NODE_NAME_BYTES_MAX;

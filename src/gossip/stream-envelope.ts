@@ -10,31 +10,44 @@ import type { SealDrop } from './sealing.ts';
 // Each part in brackets is optional. The encryption authenticates its five header bytes and the
 // label.
 
-/** Maximum size of an encrypted or compressed message (memberlist `maxPushStateBytes`). */
+/**
+ * Maximum size of an encrypted or compressed gossip message over TCP (memberlist
+ * `maxPushStateBytes`).
+ */
 const SEALED_BYTES_MAX: number = 20 * 1_024 * 1_024;
-/** Maximum size of a plain or decompressed message (memberlist `maxDecompressedBytes`). */
+/**
+ * Maximum size of a plain or decompressed gossip message over TCP (memberlist
+ * `maxDecompressedBytes`).
+ */
 export const STREAM_BYTES_MAX: number = 2 * SEALED_BYTES_MAX;
-/** Size of the header before an encrypted message: a type byte and a 32-bit length. */
+/**
+ * Size of the header before an encrypted gossip message over TCP: a type byte and a 32-bit length.
+ */
 export const SEAL_HEADER_BYTES = 5;
 
-/** Label and encryption that a node expects on a stream. */
+/** Cluster label and encryption that a node expects on a gossip TCP stream. */
 export interface StreamOptions {
-  /** Label header that must start the stream. Undefined for responses, which have no label. */
+  /**
+   * Encoded cluster label with which the gossip TCP stream must start. Undefined for responses,
+   * which have no label.
+   */
   readonly labelHeader: Uint8Array | undefined;
-  /** Decrypts a message. Undefined if encryption is not configured. */
+  /**
+   * Decrypts a gossip message received over TCP. Undefined if gossip encryption is not configured.
+   */
   readonly open: ((sealed: Uint8Array, header: Uint8Array) => Uint8Array | SealDrop) | undefined;
-  /** True if unencrypted streams are refused. */
+  /** True if unencrypted gossip TCP streams are refused. */
   readonly strict: boolean;
 }
 
-/** Settings for a stream without label or encryption. */
+/** Settings for a gossip TCP stream without a cluster label or encryption. */
 export const PLAIN_STREAM_OPTIONS: StreamOptions = {
   labelHeader: undefined,
   open: undefined,
   strict: false,
 };
 
-/** Reason for dropping a stream before its message is parsed. */
+/** Reason for dropping a gossip TCP stream because of its label, encryption or compression. */
 export type EnvelopeDrop =
   | LabelDrop
   | SealDrop
@@ -43,9 +56,9 @@ export type EnvelopeDrop =
   | 'truncated';
 
 /**
- * Removes the label, encryption and compression from the bytes received so far. Checks declared
- * lengths before their bytes arrive. Decrypts and decompresses only once, when the data is
- * complete.
+ * Removes the cluster label, encryption and compression from a gossip TCP stream, which may be
+ * incomplete. Checks each length field against its limit before the data arrives. Decrypts and
+ * decompresses only once, when the data is complete.
  *
  * @returns 'more' if more input is needed, a drop reason, or the message bytes. `whole` is true if
  *   no further bytes belong to the message
@@ -87,13 +100,13 @@ function openSealed(
   const end = SEAL_HEADER_BYTES + length;
   if (bytes.length < end) return 'more';
   const opened = open(bytes.subarray(SEAL_HEADER_BYTES, end), bytes.subarray(0, SEAL_HEADER_BYTES));
-  // The stream header marks the data as encrypted, so an invalid version byte counts as
-  // undecryptable.
+  // The stream header marks the data as encrypted, so report an invalid encryption version as
+  // 'undecryptable' instead of 'not-encrypted'.
   return opened === 'not-encrypted' ? 'undecryptable' : opened;
 }
 
 /**
- * Texts of the `error` message for a refused stream, by drop reason. As in memberlist
+ * Error texts sent to a peer whose gossip TCP stream is refused, by drop reason. As in memberlist
  * (`handleConn`), a wrong label or a malformed message gets no response.
  */
 export const REFUSALS: ReadonlyMap<string, string> = new Map<EnvelopeDrop, string>([

@@ -1,6 +1,9 @@
-/** Inputs of the suspicion timeout. See {@link suspicionTimeoutMs}. */
+/** Inputs for computing Lifeguard's suspicion timeout. See {@link suspicionTimeoutMs}. */
 export interface SuspicionWindow {
-  /** Number of independent confirmations. At `confirmationsWanted`, the timeout reaches `minMs`. */
+  /**
+   * Number of other members that have independently confirmed the suspicion. With
+   * `confirmationsWanted` confirmations, the suspicion timeout falls to `minMs`.
+   */
   readonly confirmations: number;
   readonly confirmationsWanted: number;
   readonly minMs: number;
@@ -29,9 +32,12 @@ export function suspicionMinMs(mult: number, members: number, probeIntervalMs: n
   return Math.floor((mult * Math.floor(nodeScale * 1_000) * probeIntervalMs) / 1_000);
 }
 
-/** Parameters of a new suspicion. */
+/** Timeouts and confirmation threshold for a new SWIM suspicion. */
 export interface SuspicionOptions extends Omit<SuspicionWindow, 'confirmations'> {
-  /** Interval between notifications to the suspect while confirmations are missing. */
+  /**
+   * Interval between reminders to a suspect member that it must refute, while too few members have
+   * confirmed the suspicion.
+   */
   readonly notifyIntervalMs: number;
 }
 
@@ -59,12 +65,18 @@ export class Suspicion {
     return this.#startMs + suspicionTimeoutMs({ ...this.#window, confirmations: this.#confirmed });
   }
 
-  /** Time of the next action: declaring the suspect dead or notifying it. */
+  /**
+   * Time at which the suspect member is next reminded of the suspicion, or declared dead if that
+   * comes first.
+   */
   get nextMs(): number {
     return Math.min(this.deadlineMs, this.#notifiedAtMs + this.#notifyIntervalMs);
   }
 
-  /** Checks whether a notification to the suspect is due, and if so records it as sent. */
+  /**
+   * Checks whether the suspect member is due for a reminder of the suspicion, and if so records it
+   * as sent.
+   */
   takeNotification(nowMs: number): boolean {
     if (nowMs < this.#notifiedAtMs + this.#notifyIntervalMs) return false;
     this.#notifiedAtMs = nowMs;
@@ -72,8 +84,8 @@ export class Suspicion {
   }
 
   /**
-   * Interval between notifications. Longer once the suspicion is confirmed, because every node then
-   * notifies the suspect.
+   * Interval between reminders to a suspect member. The interval is longer once the suspicion is
+   * confirmed, because every node then sends reminders.
    */
   get #notifyIntervalMs(): number {
     const { confirmationsWanted, minMs, notifyIntervalMs } = this.#window;
@@ -83,8 +95,8 @@ export class Suspicion {
   }
 
   /**
-   * Records a confirmation by `from`. Returns true if the confirmation counts and must be
-   * rebroadcast.
+   * Records that the member `from` also suspects this member. Returns true if the confirmation
+   * counts and must be rebroadcast.
    */
   confirm(from: string): boolean {
     if (this.#confirmed >= this.#window.confirmationsWanted || this.#accusers.has(from))

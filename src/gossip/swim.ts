@@ -16,7 +16,10 @@ import type { PushPullNode } from './push-pull.ts';
 import { Reconnector } from './reconnector.ts';
 import type { Wire } from './wire.ts';
 
-/** Maximum factor by which early gossip rounds shorten the gossip interval. Specific to weft. */
+/**
+ * Divisor of the gossip interval while a new broadcast is waiting, so that the broadcast leaves
+ * sooner. Specific to weft.
+ */
 const EARLY_GOSSIP_FACTOR = 4;
 
 /** Identity that this node advertises to other members. */
@@ -31,20 +34,29 @@ export interface SwimParts {
   readonly random: Random;
   readonly outbox: Outbox;
   readonly wire: Wire;
-  /** Queues of user messages, which fill the packet space left by membership broadcasts. */
+  /**
+   * Queues of serf and endpoint broadcasts, which fill the packet space left by membership
+   * broadcasts.
+   */
   readonly queues: readonly BroadcastSource[];
-  /** Encodes this node's state for a push/pull, including the user state. */
+  /** Encodes this node's member list and application state for a memberlist push/pull. */
   readonly encodeState: (join: boolean) => Uint8Array;
-  /** Returns one shared object for all equal copies of a member. See {@link Sharing}. */
+  /**
+   * Returns one shared object for all equal copies of a member, to save memory in simulations. See
+   * {@link Sharing}.
+   */
   readonly share?: ((member: Member) => Member) | undefined;
 }
 
 /**
- * Membership state machine: SWIM with suspicion, round-robin probes and memberlist's push/pull.
- * Inputs carry the current time, and effects go to the outbox.
+ * Membership state machine: SWIM with suspicion, round-robin probes and memberlist's push/pull. The
+ * caller supplies the current time, and outgoing packets and events are queued in the outbox.
  */
 export class Swim {
-  /** Packet sender, exposed for sending user messages to individual nodes. */
+  /**
+   * Sender of gossip packets. Public so that the endpoint table protocol can send messages to
+   * individual nodes.
+   */
   readonly sender: PacketSender;
   readonly #parts: SwimParts;
   readonly #self: SelfConfig;
@@ -57,7 +69,10 @@ export class Swim {
   readonly #probeTurn: Periodic;
   readonly #gossipTurn: Periodic;
   #pushPullTurn: Periodic;
-  /** Deadline for broadcasting the leave. Undefined when no leave is in progress. */
+  /**
+   * Deadline for broadcasting that this node leaves the cluster. Undefined when no leave is in
+   * progress.
+   */
   #leaveDeadlineMs: number | undefined;
 
   constructor(parts: SwimParts, self: SelfConfig, nowMs: number) {
@@ -94,17 +109,17 @@ export class Swim {
     return this.#awareness.score;
   }
 
-  /** True once this node has started to leave. */
+  /** True once this node has started to leave the gossip cluster. */
   get leaving(): boolean {
     return this.#membership.leaving;
   }
 
-  /** Time of the next probe. */
+  /** Time of the next SWIM probe. */
   get nextProbeMs(): number {
     return this.#probeTurn.nextMs;
   }
 
-  /** Time at which a direct ping last went unanswered. */
+  /** Time at which a direct SWIM ping last went unanswered. */
   get lossAtMs(): number {
     return this.#prober.lossAtMs;
   }
@@ -115,8 +130,8 @@ export class Swim {
   }
 
   /**
-   * True while no timeout is pending and no broadcast can be sent. Gossip rounds need no timer
-   * then.
+   * True while no ping, suspicion or leave is pending and no broadcast can be sent. The gossip
+   * interval timer can then stay off.
    */
   get isAtRest(): boolean {
     const timeoutMs = Math.min(this.#prober.nextDeadlineMs(), this.#membership.nextDeadlineMs());
@@ -124,18 +139,26 @@ export class Swim {
     return this.#table.size <= 1 || !this.#hasBroadcasts();
   }
 
-  /** Returns views of all members, including reaped failed members. This node comes first. */
+  /**
+   * Returns the public fields of all gossip members, including failed members remembered for
+   * reconnects. This node comes first.
+   */
   members(): MemberView[] {
     const { self } = this.#membership;
     return [self, ...this.allMembers().filter((member) => member !== self)].map(viewMember);
   }
 
-  /** Returns all members, including reaped failed members. */
+  /**
+   * Returns all gossip members, including failed members that are remembered only for reconnects.
+   */
   allMembers(): readonly Member[] {
     return [...this.#table.values(), ...this.#membership.failed()];
   }
 
-  /** Finds a member by name, including failed members that were reaped. */
+  /**
+   * Finds a gossip member by name, including failed members that are remembered only for
+   * reconnects.
+   */
   find(name: string): Member | undefined {
     return this.#membership.find(name);
   }
@@ -145,7 +168,10 @@ export class Swim {
     this.#membership.declareLeft(name);
   }
 
-  /** Counts the alive members, excluding suspects, and all members in the table. */
+  /**
+   * Counts the members in the alive state (excluding suspects), and all members in the member
+   * table.
+   */
   memberCounts(): { readonly alive: number; readonly known: number } {
     let suspects = 0;
     for (const { state } of this.#table.troubled()) if (state === 'suspect') suspects++;
@@ -166,15 +192,18 @@ export class Swim {
     for (const seed of this.#reconnector.list(others, nowMs)) this.exchange(seed, 'join');
   }
 
-  /** Remembers further seeds, and starts a push/pull with each seed that is not a live member. */
+  /**
+   * Remembers additional gossip seed addresses, and starts a push/pull with each one that is not a
+   * live member.
+   */
   seek(seeds: readonly PeerAddress[]): void {
     const others = seeds.filter((seed) => !samePeer(seed, this.#self));
     for (const seed of this.#reconnector.add(others)) this.exchange(seed, 'join');
   }
 
   /**
-   * Broadcasts this node's leave. A 'leaveFinished' event follows when the broadcast completes or
-   * times out.
+   * Broadcasts that this node leaves the cluster. A 'leaveFinished' event follows when the
+   * broadcast completes or times out.
    */
   leave(nowMs: number): void {
     if (this.#membership.leaving) return;
@@ -183,7 +212,7 @@ export class Swim {
     this.#finishLeave(nowMs);
   }
 
-  /** Handles one probe or membership message from a packet. */
+  /** Handles one received SWIM message: ping, indirect ping, ack, nack, alive, suspect or dead. */
   receive(message: Exclude<Message, { kind: 'user' }>, from: PeerAddress, nowMs: number): void {
     switch (message.kind) {
       case 'ping': {
@@ -212,20 +241,21 @@ export class Swim {
     }
   }
 
-  /** Loads `members` from a snapshot, without events or broadcasts. */
+  /** Loads gossip members from a snapshot, without reporting events or sending broadcasts. */
   restore(members: Iterable<Member>, nowMs: number): void {
     for (const member of members) if (member.name !== this.#self.name) this.#table.put(member);
     this.#restored(nowMs);
   }
 
-  /** Copies the member table of `other`, which must include this node. */
+  /** Copies the member table of another SWIM instance. That table must include this node. */
   adopt(other: Swim, nowMs: number): void {
     this.#table.adopt(other.#table);
     this.#restored(nowMs);
   }
 
   /**
-   * Clears the broadcast queue after a restore, and reschedules push/pull for the new cluster size.
+   * Clears the broadcast queue after members were loaded from a snapshot, and reschedules push/pull
+   * for the new cluster size.
    */
   #restored(nowMs: number): void {
     this.#queue.clear();
@@ -236,12 +266,15 @@ export class Swim {
     return scaledPushPullMs(this.#parts.tuning.pushPullIntervalMs, this.#table.size);
   }
 
-  /** Schedules an early gossip round. Call when a broadcast enters an empty queue. */
+  /**
+   * Moves the next gossip transmission ahead of its regular interval. Call when a broadcast enters
+   * an empty queue.
+   */
   hasten(nowMs: number): void {
     this.#gossipTurn.hasten(nowMs, this.#parts.tuning.gossipIntervalMs / EARLY_GOSSIP_FACTOR);
   }
 
-  /** Sends this node's view of the state of the member `node` to the peer `to`. */
+  /** Sends this node's view of a member's SWIM state, such as alive or dead, to a peer. */
   sendMemberState(to: PeerAddress, node: string): void {
     const update = this.#membership.updateOf(node);
     if (update !== undefined) this.sender.send(to, '', [update]);
@@ -258,8 +291,9 @@ export class Swim {
   }
 
   /**
-   * Checks whether `nodes` and the known members have compatible protocol versions. If not, the
-   * caller must discard the push/pull, including its user state (memberlist `mergeRemoteState`).
+   * Checks whether the members in a push/pull and the known members have compatible protocol
+   * versions. If not, the caller must discard the push/pull, including its application state
+   * (memberlist `mergeRemoteState`).
    */
   understands(nodes: readonly PushPullNode[]): boolean {
     const conflict = versionConflict(nodes, this.#table.values());
@@ -267,7 +301,7 @@ export class Swim {
     return conflict === undefined;
   }
 
-  /** Merges the members of a push/pull. */
+  /** Merges the member list from a peer's push/pull into the local member table. */
   merge(nodes: readonly PushPullNode[], nowMs: number): void {
     this.#membership.merge(nodes, nowMs);
   }
@@ -294,7 +328,7 @@ export class Swim {
     this.#finishLeave(nowMs);
   }
 
-  /** Returns the time at which {@link tick} is next due. */
+  /** Returns the time at which the next SWIM timer expires and {@link tick} must run. */
   nextDeadlineMs(): number {
     return Math.min(
       this.#prober.busy ? Number.POSITIVE_INFINITY : this.#probeTurn.nextMs,
@@ -311,7 +345,7 @@ export class Swim {
     return this.#table.pick(count, (member) => member.name !== this.#self.name && accept(member));
   }
 
-  /** Starts a push/pull with `to`. */
+  /** Starts a memberlist push/pull (full state exchange over TCP) with a peer. */
   exchange(to: PeerAddress, purpose: PushPullEffect['purpose']): void {
     const bytes = this.#parts.encodeState(purpose === 'join');
     this.#parts.outbox.push({ kind: 'pushPull', to: plainPeer(to), bytes, purpose });
@@ -336,8 +370,8 @@ export class Swim {
   }
 
   /**
-   * Runs a membership `change`. Schedules an early gossip round if the change queues the first
-   * broadcast.
+   * Applies a membership change. If the change puts a broadcast into an empty queue, gossips ahead
+   * of the regular interval.
    */
   #changing(nowMs: number, change: () => void): void {
     const wasQuiet = this.#queue.size === 0;
@@ -362,7 +396,8 @@ export class Swim {
 
   #finishLeave(nowMs: number): void {
     if (this.#leaveDeadlineMs === undefined) return;
-    // This node has already left, so `liveCount` counts only other members.
+    // This node is already marked as left. A live count of 0 therefore means that no member needs
+    // the leave broadcast.
     const isAnnounced = !this.#queue.has(this.#self.name) || this.#table.liveCount === 0;
     if (!isAnnounced && nowMs < this.#leaveDeadlineMs) return;
     this.#leaveDeadlineMs = undefined;
@@ -370,7 +405,7 @@ export class Swim {
   }
 }
 
-/** Copies only the address and port of a member or seed. */
+/** Returns a copy of a gossip member or seed that has only the address and port. */
 function plainPeer({ address, port }: PeerAddress): PeerAddress {
   return { address, port };
 }

@@ -25,52 +25,56 @@ import {
 } from './sealing.ts';
 import { REFUSALS, SEAL_HEADER_BYTES } from './stream-envelope.ts';
 
-/** Bytes that encryption adds to a packet. */
+/** Bytes that encryption adds to a gossip packet. */
 const SEAL_OVERHEAD_BYTES = sealedBytes(1, 0);
 
 export interface WireDeps {
   /** Source of random nonces. */
   readonly random: Random;
-  /** Cipher for gossip encryption. Keys cannot be set without a cipher. */
+  /** Cipher for gossip encryption. Without a cipher, setting gossip keys fails. */
   readonly cipher?: GossipCipher | undefined;
 }
 
-/** Wire format options. All nodes of a cluster must use the same label. */
+/** Options of gossip's wire format. All nodes of a cluster must use the same cluster label. */
 export interface WireOptions {
-  /** Cluster label, empty by default. See label.ts. */
+  /** Cluster label that prefixes every gossip packet, empty by default. See label.ts. */
   readonly label?: string | undefined;
   /**
-   * True (the default) if outgoing messages are compressed. Compressed input is always accepted.
+   * True (the default) if outgoing gossip messages are compressed. Compressed input is always
+   * accepted.
    */
   readonly compression?: boolean | undefined;
-  /** Port for members listed without a port, as in protocol 1. Should be this node's own port. */
+  /**
+   * Port to assume for members that are announced without one, as in memberlist protocol 1. Should
+   * be this node's own gossip port.
+   */
   readonly defaultPort?: number;
 }
 
 /** Encryption mode: memberlist's `GossipVerifyOutgoing` and `GossipVerifyIncoming`. */
 export interface KeyUse {
-  /** True if outgoing messages are encrypted. */
+  /** True if outgoing gossip messages are encrypted. */
   readonly seal: boolean;
-  /** True if unencrypted incoming messages are refused. */
+  /** True if unencrypted incoming gossip messages are refused. */
   readonly strict: boolean;
 }
 
 /**
- * Direction of a stream message. Only the request, sent by the node that connects, has a label
- * header.
+ * Direction of a gossip message over TCP. Only the request, sent by the node that connects, carries
+ * the cluster label.
  */
 export type StreamSide = 'request' | 'reply';
 
 /**
- * Maximum number of nonces generated at a time. A call for random bytes costs as much as encrypting
- * a packet.
+ * Maximum number of encryption nonces generated in one batch. Batching helps because one call for
+ * random bytes costs as much as encrypting a packet.
  */
 const NONCES_MAX = 64;
 
 /**
- * Adds and removes the outer layers of packets and streams: compression, checksum, encryption and
- * label. Follows memberlist net.go (`rawSendMsgPacket`, `rawSendMsgStream`, `ingestPacket`,
- * `readStream`). Invalid input yields a drop reason and never throws.
+ * Adds and removes the outer layers of gossip packets and TCP streams: compression, checksum,
+ * encryption and cluster label. Follows memberlist net.go (`rawSendMsgPacket`, `rawSendMsgStream`,
+ * `ingestPacket`, `readStream`). Invalid input yields a drop reason and never throws.
  */
 export class Wire {
   readonly #random: Random;
@@ -79,12 +83,12 @@ export class Wire {
   readonly #labelHeader: Uint8Array;
   readonly #label: Uint8Array;
   readonly #defaultPort: number;
-  /** Random bytes for the next nonces. */
+  /** Pregenerated random bytes for the next AES-GCM nonces. */
   #nonces: Uint8Array = new Uint8Array();
   #keyring = new Keyring();
   #use: KeyUse = { seal: true, strict: true };
 
-  /** @throws {RangeError} if the label is too long */
+  /** @throws {RangeError} if the gossip cluster label is too long */
   constructor(deps: WireDeps, options: WireOptions = {}) {
     this.#random = deps.random;
     this.#cipher = deps.cipher;
@@ -94,27 +98,29 @@ export class Wire {
     this.#defaultPort = options.defaultPort ?? 0;
   }
 
-  /** Current keyring. An empty keyring disables encryption. */
+  /** Current gossip keyring. An empty keyring disables encryption. */
   get keyring(): Keyring {
     return this.#keyring;
   }
 
   /**
-   * Bytes that the label and the current encryption mode add to a packet, excluding the checksum.
+   * Bytes that the cluster label and, if enabled, encryption add to a gossip packet. Excludes the
+   * checksum.
    */
   get packetOverheadBytes(): number {
     const sealing = this.#sealingKey() === undefined ? 0 : SEAL_OVERHEAD_BYTES;
     return this.#labelHeader.length + sealing;
   }
 
-  /** Maximum of {@link packetOverheadBytes}, reached when encryption is enabled. */
+  /** Maximum number of bytes that the cluster label and encryption add to a gossip packet. */
   get packetOverheadBytesMax(): number {
     return this.#labelHeader.length + SEAL_OVERHEAD_BYTES;
   }
 
   /**
-   * Replaces all keys. To enable encryption in a running cluster, first install the keys on all
-   * nodes without `seal` and `strict`. Then enable `seal` everywhere, and finally `strict`.
+   * Replaces all gossip encryption keys. To enable encryption in a running cluster, first install
+   * the keys on all nodes. Then encrypt outgoing messages everywhere (`seal`), and finally refuse
+   * plaintext (`strict`).
    *
    * @param keys - Keys, primary key first. An empty list disables encryption.
    * @throws {KeyringError} if a key is invalid; the current keys then stay in use
@@ -131,10 +137,11 @@ export class Wire {
   }
 
   /**
-   * Packs encoded messages into one UDP payload.
+   * Packs encoded gossip messages into one UDP payload, with compression, encryption and cluster
+   * label as configured.
    *
    * @param messages - 1 to 255 messages.
-   * @param checksum - True if the receiver verifies CRCs (protocol 5 and later).
+   * @param checksum - True if the receiver verifies CRCs (memberlist protocol 5 and later).
    * @param compressBytesMin - Minimum packet size for compression.
    */
   sealPacket(messages: readonly Uint8Array[], checksum: boolean, compressBytesMin = 0): Uint8Array {
@@ -149,7 +156,8 @@ export class Wire {
 
   /** Decodes a UDP payload into messages. Accepts every packet format that memberlist accepts. */
   openPacket(packet: Uint8Array): DecodedPacket {
-    // The decoders rely on `slice()` to copy, which a Buffer's `slice()` does not do.
+    // Convert a Node.js Buffer to a plain Uint8Array. The decoders expect `slice()` to copy, and a
+    // Buffer's `slice()` does not.
     const bytes = new Uint8Array(packet.buffer, packet.byteOffset, packet.length);
     const start = checkLabel(bytes, this.#labelHeader);
     if (start === 'truncated') return dropped(bytes.length === 0 ? 'empty' : 'bad-label');
@@ -163,7 +171,10 @@ export class Wire {
     return decodePacket(body, this.#defaultPort);
   }
 
-  /** Compresses, encrypts and labels an encoded stream message, as configured. */
+  /**
+   * Applies compression, encryption and the cluster label to a gossip message for TCP, as
+   * configured.
+   */
   sealStream(message: Uint8Array, side: StreamSide): Uint8Array {
     let bytes = this.#compression ? compress(message, false) : message;
     const key = this.#sealingKey();
@@ -177,9 +188,9 @@ export class Wire {
   }
 
   /**
-   * Creates a reader for one stream message.
+   * Creates a reader for one gossip message on a TCP stream.
    *
-   * @param side - Direction of the message to read.
+   * @param side - Direction of the message to read: request or reply.
    */
   streamReader(side: StreamSide): StreamReader {
     const encrypted = this.#keyring.primary !== undefined;
@@ -193,7 +204,10 @@ export class Wire {
     });
   }
 
-  /** Returns the error response for a dropped stream, or undefined if `reason` gets no response. */
+  /**
+   * Returns the error message to send to a peer whose gossip TCP stream was refused. Returns
+   * undefined for drop reasons that get no response.
+   */
   refusal(reason: string): Uint8Array | undefined {
     const text = REFUSALS.get(reason);
     if (text === undefined) return undefined;

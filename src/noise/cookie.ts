@@ -50,7 +50,10 @@ export class CookieChecker {
     this.#cookieKey = cookieKeyOf(deps.crypto, publicKey);
   }
 
-  /** Checks whether an initiation or response has a valid mac1 for this node's public key. */
+  /**
+   * Checks whether a handshake message has a valid WireGuard mac1, which proves that its sender
+   * knows this node's public key.
+   */
   hasMac1(message: Uint8Array): boolean {
     const body = message.subarray(0, -2 * MAC_BYTES);
     const mac1 = message.subarray(-2 * MAC_BYTES, -MAC_BYTES);
@@ -58,8 +61,8 @@ export class CookieChecker {
   }
 
   /**
-   * Checks whether `message` has a valid mac2, which proves that its sender can receive at
-   * `source`.
+   * Checks whether a handshake message has a valid WireGuard mac2, which proves that its sender can
+   * receive at its source address.
    */
   hasMac2(message: Uint8Array, source: Uint8Array): boolean {
     if (this.#deps.clock.nowMs() >= this.#secretUntilMs) return false;
@@ -69,7 +72,8 @@ export class CookieChecker {
   }
 
   /**
-   * Creates the cookie reply to an initiation or response that lacks a valid mac2.
+   * Creates WireGuard's cookie reply to a handshake message that lacks a valid mac2 (proof of
+   * source address).
    *
    * @param message - Received message. Its mac1 is the associated data, which binds the reply to
    *   this message.
@@ -110,7 +114,10 @@ export class CookieJar {
     this.#cookieKey = cookieKeyOf(deps.crypto, publicKey);
   }
 
-  /** Writes mac1 and mac2 into `message`. mac2 stays zero without an unexpired cookie. */
+  /**
+   * Writes WireGuard's mac1 and mac2 fields into a handshake message. mac2 stays zero unless this
+   * node holds a valid cookie from the peer.
+   */
   addMacs(message: Uint8Array): void {
     const { crypto, clock } = this.#deps;
     const mac1 = truncatedMac(crypto, this.#mac1Key, message.subarray(0, -2 * MAC_BYTES));
@@ -122,8 +129,8 @@ export class CookieJar {
   }
 
   /**
-   * Decrypts and stores the cookie of a cookie reply. Returns false if the reply does not match the
-   * last message sent.
+   * Decrypts and stores the anti-DoS cookie from a peer's cookie reply. Returns false if the reply
+   * does not match the last handshake message sent.
    */
   accept(nonce: Uint8Array, sealedCookie: Uint8Array): boolean {
     if (this.#lastMac1 === undefined) return false;

@@ -10,14 +10,14 @@ export interface KeyPair {
 }
 
 /**
- * Cryptographic primitives of `25519_AESGCM_SHA256`. They are injected because the fast
- * implementations are Node's, and pure code imports no `node:` module. Implementations must not
- * keep or modify their arguments.
+ * Cryptographic primitives of the Noise cipher suite `25519_AESGCM_SHA256`. The caller injects
+ * them, because the fast implementations come from Node.js and the protocol code imports no `node:`
+ * module. Implementations must not keep or modify their arguments.
  */
 export interface NoiseCrypto {
-  /** Generates a key pair from the system's random source. */
+  /** Generates an X25519 key pair from the system's random source. */
   generateKeyPair(): KeyPair;
-  /** Derives the key pair of a private key. */
+  /** Derives the X25519 public key from a private key, and returns both keys. */
   keyPair(privateKey: Uint8Array): KeyPair;
   /**
    * Computes the X25519 shared secret. Returns undefined if the result is all zeros (RFC 7748
@@ -58,12 +58,12 @@ export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
-/** Encodes a protocol label as ASCII. */
+/** Encodes a constant string of the Noise handshake, such as the protocol name, as ASCII. */
 export function labelBytes(label: string): Uint8Array {
   return Uint8Array.from(label, (character) => character.charCodeAt(0));
 }
 
-/** Encodes `bytes` as lowercase hex, the form in which keys are compared and displayed. */
+/** Encodes `bytes` as lowercase hex, the form in which public keys are compared and displayed. */
 export function toHex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
 }

@@ -13,43 +13,49 @@ import { INITIATION_OVERHEAD_BYTES, RESPONSE_OVERHEAD_BYTES } from './handshake.
 export const TAI64N_BYTES = 12;
 
 /**
- * Message types. The data plane uses this first byte to distinguish messages from VXLAN, which
- * starts with 8.
+ * Type codes of the WireGuard-style messages. The data plane uses this first byte to distinguish
+ * them from VXLAN packets, whose first byte is 8.
  */
 export const MESSAGE_INITIATION = 1;
 export const MESSAGE_RESPONSE = 2;
 export const MESSAGE_COOKIE_REPLY = 3;
 export const MESSAGE_DATA = 4;
 
-/** Size of mac1, of mac2, and of a cookie. */
+/** Size of WireGuard's mac1 and mac2 handshake fields, and of an anti-DoS cookie. */
 export const MAC_BYTES = 16;
-/** Size of the nonce of a cookie reply. */
+/** Size of the XChaCha20 nonce in a WireGuard-style cookie reply. */
 export const COOKIE_NONCE_BYTES = 24;
 
 const SENDER = 4;
 const INITIATION_NOISE = 8;
 const INITIATION_NOISE_BYTES = INITIATION_OVERHEAD_BYTES + TAI64N_BYTES;
-/** Size of an initiation. */
+/** Size of a Noise handshake initiation on the wire, including indexes and MACs. */
 export const INITIATION_BYTES: number = INITIATION_NOISE + INITIATION_NOISE_BYTES + 2 * MAC_BYTES;
 
 const RESPONSE_RECEIVER = 8;
 const RESPONSE_NOISE = 12;
-/** Size of a response. */
+/** Size of a Noise handshake response on the wire, including indexes and MACs. */
 export const RESPONSE_BYTES: number = RESPONSE_NOISE + RESPONSE_OVERHEAD_BYTES + 2 * MAC_BYTES;
 
 const COOKIE_NONCE = 8;
 const COOKIE_SEALED = COOKIE_NONCE + COOKIE_NONCE_BYTES;
-/** Size of a cookie reply. */
+/**
+ * Size of a WireGuard-style cookie reply, which a node under load sends instead of processing a
+ * handshake.
+ */
 export const COOKIE_REPLY_BYTES: number = COOKIE_SEALED + MAC_BYTES + TAG_BYTES;
 
-/** Size of a data message's header, counter included. */
+/** Size of an encrypted data message's header, including the nonce counter. */
 export const DATA_HEADER_BYTES = 16;
-/** Offset of the counter in a data message. */
+/** Offset of the nonce counter in an encrypted data message. */
 export const DATA_COUNTER_OFFSET = 8;
-/** Overhead of a data message: header plus tag. */
+/** Overhead of an encrypted data message: header plus authentication tag. */
 export const DATA_OVERHEAD_BYTES: number = DATA_HEADER_BYTES + TAG_BYTES;
 
-/** TAI64 label of the Unix epoch, as two words: 2^62, plus TAI's lead of 10 s over UTC in 1970. */
+/**
+ * TAI64 timestamp of the Unix epoch, as two 32-bit words: 2^62, plus TAI's lead of 10 s over UTC in
+ * 1970.
+ */
 const EPOCH_HIGH = 0x4000_0000;
 const EPOCH_LOW = 10;
 
@@ -99,14 +105,20 @@ export function decodeHandshake(bytes: Uint8Array): HandshakeMessage | undefined
   return undefined;
 }
 
-/** Encodes a handshake initiation, leaving its MACs zero. */
+/**
+ * Encodes a Noise handshake initiation. The caller fills in WireGuard's mac1 and mac2 fields
+ * afterwards.
+ */
 export function encodeInitiation(sender: number, noise: Uint8Array): Uint8Array {
   const bytes = startMessage(MESSAGE_INITIATION, INITIATION_BYTES, sender);
   bytes.set(noise, INITIATION_NOISE);
   return bytes;
 }
 
-/** Encodes a handshake response, leaving its MACs zero. */
+/**
+ * Encodes a Noise handshake response. The caller fills in WireGuard's mac1 and mac2 fields
+ * afterwards.
+ */
 export function encodeResponse(sender: number, receiver: number, noise: Uint8Array): Uint8Array {
   const bytes = startMessage(MESSAGE_RESPONSE, RESPONSE_BYTES, sender);
   writeIndex(bytes, RESPONSE_RECEIVER, receiver);
@@ -115,7 +127,8 @@ export function encodeResponse(sender: number, receiver: number, noise: Uint8Arr
 }
 
 /**
- * Encodes a cookie reply. `receiver` is the sender index of the message that triggered the reply.
+ * Encodes a WireGuard-style cookie reply. `receiver` is the session index that the peer put in the
+ * rejected handshake message.
  */
 export function encodeCookieReply(
   receiver: number,
@@ -128,15 +141,18 @@ export function encodeCookieReply(
   return bytes;
 }
 
-/** Returns the first eight bytes of every data message for the peer's session index `receiver`. */
+/**
+ * Returns the fixed first eight bytes of a session's encrypted data messages: the type and the
+ * peer's session index.
+ */
 export function dataHeader(receiver: number): Uint8Array {
   return startMessage(MESSAGE_DATA, DATA_COUNTER_OFFSET, receiver);
 }
 
 /**
- * Encodes a time as an external TAI64N label (https://cr.yp.to/libtai/tai64.html). Seconds and
- * nanoseconds are big-endian, so labels sort bytewise. Leap seconds are ignored, as in WireGuard,
- * because labels only order the initiations of one sender.
+ * Encodes a time as a TAI64N timestamp (https://cr.yp.to/libtai/tai64.html). Seconds and
+ * nanoseconds are big-endian, so timestamps sort bytewise. Leap seconds are ignored, as in
+ * WireGuard, because the timestamps only order the handshake initiations of one sender.
  *
  * @param epochMs - Milliseconds since the Unix epoch. A fraction becomes nanoseconds.
  */

@@ -7,11 +7,17 @@ import {
   TAG_BYTES,
 } from './crypto.ts';
 
-/** Protocol name (Noise specification, section 8), which is hashed into every transcript. */
+/**
+ * Noise protocol name (Noise specification, section 8), which is hashed into every handshake
+ * transcript.
+ */
 const NOISE_PROTOCOL = 'Noise_IK_25519_AESGCM_SHA256';
-/** Overhead of handshake message 1: ephemeral key, static key and two tags. */
+/**
+ * Overhead of the first Noise IK message (initiation): ephemeral key, static key and two
+ * authentication tags.
+ */
 export const INITIATION_OVERHEAD_BYTES: number = KEY_BYTES + KEY_BYTES + 2 * TAG_BYTES;
-/** Overhead of handshake message 2: ephemeral key and one tag. */
+/** Overhead of the second Noise IK message (response): ephemeral key and one authentication tag. */
 export const RESPONSE_OVERHEAD_BYTES: number = KEY_BYTES + TAG_BYTES;
 
 const ENCRYPTED_KEY_BYTES = KEY_BYTES + TAG_BYTES;
@@ -19,7 +25,7 @@ const ENCRYPTED_KEY_BYTES = KEY_BYTES + TAG_BYTES;
 const EMPTY = new Uint8Array();
 const ONE = Uint8Array.of(1);
 
-/** Static keys and settings that a node uses for all of its handshakes. */
+/** Static key pair and settings that a node uses for all of its Noise handshakes. */
 export interface HandshakeIdentity {
   readonly crypto: NoiseCrypto;
   readonly staticKeys: KeyPair;
@@ -39,7 +45,7 @@ export interface TransportKeys {
  * initiator knows the responder's static key in advance, and sends its own static key encrypted.
  */
 export class InitiatorHandshake {
-  /** Handshake message 1, to be sent to the responder. */
+  /** First Noise handshake message (initiation), to be sent to the responder. */
   readonly message: Uint8Array;
   readonly #identity: HandshakeIdentity;
   readonly #ephemeral: KeyPair;
@@ -58,7 +64,7 @@ export class InitiatorHandshake {
   }
 
   /**
-   * Starts a handshake and creates message 1.
+   * Starts a Noise IK handshake and creates its first message (initiation).
    *
    * @param remoteKey - The responder's static public key.
    * @param ephemeral - Key pair for this handshake only.
@@ -84,8 +90,8 @@ export class InitiatorHandshake {
   }
 
   /**
-   * Reads message 2. A forged message leaves the state unchanged, so the real response is still
-   * accepted.
+   * Completes the Noise handshake with the responder's message. A forged message leaves the
+   * handshake state unchanged, so the real response is still accepted.
    *
    * @returns the payload and the transport keys, or undefined if the message fails authentication
    */
@@ -107,13 +113,13 @@ export class InitiatorHandshake {
 }
 
 /**
- * Responder of a Noise IK handshake. Reads message 1 in two steps, so that unknown initiators are
- * rejected early.
+ * Responder of a Noise IK handshake. Decrypts the initiator's static key before the payload, so
+ * that unknown initiators are rejected early.
  */
 export class ResponderHandshake {
   /**
-   * The initiator's static key. Authentic only once {@link ResponderHandshake.openPayload}
-   * succeeds.
+   * Static public key of the handshake's initiator. The key is authenticated only once
+   * {@link ResponderHandshake.openPayload} succeeds.
    */
   readonly remoteKey: Uint8Array;
   readonly #identity: HandshakeIdentity;
@@ -135,7 +141,7 @@ export class ResponderHandshake {
   }
 
   /**
-   * Decrypts the initiator's static key from message 1.
+   * Decrypts the initiator's static key from the first Noise handshake message.
    *
    * @returns undefined if the message was not created for this node's static key and prologue
    */
@@ -153,8 +159,8 @@ export class ResponderHandshake {
   }
 
   /**
-   * Decrypts the payload, which authenticates {@link ResponderHandshake.remoteKey}. Returns
-   * undefined if authentication fails.
+   * Decrypts the payload of the handshake initiation, which authenticates the initiator's static
+   * key. Returns undefined if authentication fails.
    */
   openPayload(): Uint8Array | undefined {
     const { crypto, staticKeys } = this.#identity;
@@ -163,7 +169,8 @@ export class ResponderHandshake {
   }
 
   /**
-   * Creates message 2 and the transport keys. Call after {@link ResponderHandshake.openPayload}.
+   * Creates the Noise handshake response and the transport keys. Call after
+   * {@link ResponderHandshake.openPayload}.
    *
    * @returns undefined if one of the initiator's keys is a low-order point
    */
@@ -194,7 +201,7 @@ class SymmetricState {
   #nonce = 0;
 
   /**
-   * @param protocolName - Name of at most 32 ASCII characters, such as
+   * @param protocolName - Noise protocol name of at most 32 ASCII characters, such as
    *   `Noise_IK_25519_AESGCM_SHA256`.
    * @param prologue - Data on which both peers must agree in advance.
    */
@@ -233,8 +240,8 @@ class SymmetricState {
   }
 
   /**
-   * Decrypts `ciphertext` and mixes it into the hash. Returns undefined and keeps the state if
-   * authentication fails.
+   * Decrypts part of a Noise handshake message and mixes the ciphertext into the transcript hash.
+   * If authentication fails, returns undefined and changes nothing.
    */
   decryptAndHash(ciphertext: Uint8Array): Uint8Array | undefined {
     if (this.#key === undefined) {
@@ -255,8 +262,8 @@ class SymmetricState {
   }
 
   /**
-   * Returns an independent copy, so that reading a forged message cannot corrupt the original
-   * state.
+   * Returns an independent copy of the Noise handshake state, so that reading a forged message
+   * cannot corrupt the original.
    */
   clone(): SymmetricState {
     const copy = new SymmetricState(this.#crypto, '', EMPTY);
@@ -275,7 +282,8 @@ function begin(identity: HandshakeIdentity, responderKey: Uint8Array): Symmetric
 }
 
 /**
- * Mixes a Diffie-Hellman result into the key. Returns false if the public key is a low-order point.
+ * Mixes a Diffie-Hellman shared secret into the Noise chaining key. Returns false if the peer's
+ * public key is a low-order point.
  */
 function mixDh(
   state: SymmetricState,

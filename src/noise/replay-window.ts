@@ -1,13 +1,18 @@
-/** Number of bits in the ring bitmap, as in Linux's WireGuard (drivers/net/wireguard/noise.h). */
+/**
+ * Number of bits in the anti-replay window's ring bitmap, as in Linux's WireGuard
+ * (drivers/net/wireguard/noise.h).
+ */
 const RING_BITS = 8_192;
 const RING_WORDS = RING_BITS / 32;
 const WORD_MASK = RING_WORDS - 1;
 /**
- * Maximum distance of an accepted counter behind the newest counter: the ring size minus one word.
+ * Maximum distance by which an accepted message's counter may lag the newest counter. Equals the
+ * anti-replay bitmap's size minus one 32-bit word.
  */
 export const REPLAY_WINDOW: number = RING_BITS - 32;
 /**
- * Size of a replay window in 32-bit words: a lock, the newest counter (high, low), and the ring.
+ * Size of an anti-replay window in 32-bit words: a lock, the newest message counter (two words),
+ * and the ring bitmap.
  */
 export const REPLAY_WINDOW_WORDS: number = 3 + RING_WORDS;
 
@@ -28,7 +33,8 @@ export class ReplayWindow {
   readonly #start: number;
 
   /**
-   * @param words - View of an ArrayBuffer, or of a SharedArrayBuffer used by several threads.
+   * @param words - Memory for the anti-replay window: a view of an ArrayBuffer, or of a
+   *   SharedArrayBuffer used by several threads.
    * @param start - Index of the first of this window's {@link REPLAY_WINDOW_WORDS} words.
    */
   constructor(words: Int32Array, start: number) {
@@ -37,7 +43,8 @@ export class ReplayWindow {
   }
 
   /**
-   * Checks whether a counter is new and within the window, and marks the counter as seen.
+   * Checks whether a message counter is new and within the anti-replay window, and marks the
+   * counter as seen.
    *
    * @param high - Upper 32 bits of the counter, as a signed integer.
    * @param low - Lower 32 bits, as a signed integer.
@@ -55,8 +62,8 @@ export class ReplayWindow {
     const start = this.#start;
     const newestHigh = words[start + NEWEST_HIGH] ?? 0;
     const newestLow = words[start + NEWEST_LOW] ?? 0;
-    // The distance from the newest counter loses precision above 2^53. Only its sign and rough size
-    // matter then.
+    // The difference between two 64-bit message counters loses precision above 2^53. That is
+    // harmless, because such a difference far exceeds the replay window.
     const ahead = ((high >>> 0) - (newestHigh >>> 0)) * 2 ** 32 + ((low >>> 0) - (newestLow >>> 0));
     if (ahead > 0) {
       this.#clearBetween(newestLow >>> 5, low >>> 5, ahead > REPLAY_WINDOW);
@@ -72,7 +79,10 @@ export class ReplayWindow {
     return (seen & bit) === 0;
   }
 
-  /** Clears the ring words that the window slides over. Word indexes wrap around the ring. */
+  /**
+   * Clears the bitmap words that the anti-replay window reuses as it advances. Word indexes wrap
+   * around the ring bitmap.
+   */
   #clearBetween(from: number, to: number, isAll: boolean): void {
     const words = this.#words;
     const first = this.#start + RING;

@@ -39,7 +39,7 @@ export interface SecureChannelsDeps {
   readonly random: Random;
   /**
    * Lower bound for handshake timestamps, in milliseconds since the Unix epoch. Without it, peers
-   * would reject a node whose clock was set back across a restart.
+   * would reject a node's handshakes as replays if its clock was set back across a restart.
    */
   readonly timestampFloorMs: number;
 }
@@ -49,7 +49,7 @@ export interface SecureChannelStatus {
   readonly peerId: string;
   readonly endpoint: Endpoint;
   readonly state: 'idle' | 'connecting' | 'established';
-  /** Age of the session that is used for sending. */
+  /** Age of the Noise session whose key encrypts the data sent to the peer. */
   readonly sessionAgeMs: number | undefined;
 }
 
@@ -59,20 +59,24 @@ interface Bucket {
 }
 
 /**
- * State machine for the handshakes and sessions of all peers, without I/O. Its inputs are handshake
- * messages, session requests and timer ticks, and it returns effects. The data plane encrypts and
- * decrypts the data messages.
+ * State machine for the Noise handshakes and sessions with all peers, without I/O. Takes handshake
+ * messages, session requests and timer ticks, and returns actions for the caller to perform. The
+ * data plane encrypts and decrypts the data messages.
  */
 export class SecureChannels {
   readonly #deps: SecureChannelsDeps;
   readonly #peerDeps: PeerDeps;
   readonly #checker: CookieChecker;
   readonly #load: HandshakeLoad;
-  /** Peers by node ID. BOUNDED by the number of nodes that the manager authorizes. */
+  /**
+   * Encrypted channel state of each peer, by node ID. BOUNDED by the number of nodes that the
+   * manager authorizes.
+   */
   readonly #peers = new Map<string, SecurePeer>();
   readonly #byKey = new Map<string, SecurePeer>();
   /**
-   * Peers by the local index of each pending initiation and each session. BOUNDED by four per peer.
+   * Peers by the local session index of each pending handshake and each Noise session. BOUNDED by
+   * four indexes per peer.
    */
   readonly #byIndex = new Map<number, SecurePeer>();
   #lastTimestampMs: number;
@@ -94,7 +98,10 @@ export class SecureChannels {
     };
   }
 
-  /** Time at which {@link SecureChannels.tick} is next due, on the monotonic clock. */
+  /**
+   * Time at which the next handshake or session timer expires and {@link SecureChannels.tick} must
+   * run, on the monotonic clock.
+   */
   get deadlineMs(): number {
     let deadlineMs = Number.POSITIVE_INFINITY;
     for (const peer of this.#peers.values()) deadlineMs = Math.min(deadlineMs, peer.deadlineMs);
@@ -102,10 +109,10 @@ export class SecureChannels {
   }
 
   /**
-   * Replaces the set of peers. A peer that is removed, or whose key or address changes, loses its
-   * sessions immediately.
+   * Replaces the set of nodes that may have an encrypted channel with this node. A peer that is
+   * removed, or whose public key or address changes, loses its Noise sessions immediately.
    *
-   * @throws {RangeError} if a key is not 32 bytes long
+   * @throws {RangeError} if a public key is not 32 bytes long
    */
   setPeers(specs: readonly PeerSpec[]): SecureEffect[] {
     for (const { id, publicKey } of specs) {
@@ -133,12 +140,12 @@ export class SecureChannels {
     return effects;
   }
 
-  /** Starts a handshake because the data plane has packets for a peer but no session. */
+  /** Starts a Noise handshake because the data plane has packets for a peer but no session keys. */
   wantSession(peerId: string): SecureEffect[] {
     return this.#peers.get(peerId)?.wantSession() ?? [];
   }
 
-  /** Handles a received initiation, response or cookie reply. */
+  /** Handles a received Noise handshake message: an initiation, a response or a cookie reply. */
   receive(from: Endpoint, bytes: Uint8Array): SecureEffect[] {
     const message = decodeHandshake(bytes);
     if (message === undefined) return dropped('malformed');
@@ -156,28 +163,34 @@ export class SecureChannels {
     return peer.receiveResponse(message.receiver, message.sender, message.noise, from);
   }
 
-  /** Handles the first authenticated data message of an unconfirmed session. */
+  /**
+   * Confirms a Noise session that the peer initiated, after the session's first authenticated data
+   * message has arrived.
+   */
   confirmed(localIndex: number): SecureEffect[] {
     return this.#byIndex.get(localIndex)?.confirmed(localIndex) ?? [];
   }
 
   /**
-   * Updates a peer's address after an authenticated data message from a new address (roaming).
-   * Keeps the port, because the source ports of data differ from the listening port.
+   * Updates a peer's IP address after an authenticated data message from a new address (roaming).
+   * Keeps the stored UDP port, because a peer sends data from ports other than its listening port.
    */
   moved(localIndex: number, address: Ip): SecureEffect[] {
     const peer = this.#byIndex.get(localIndex);
     return peer?.moved({ address, port: peer.endpoint.port }) ?? [];
   }
 
-  /** Handles the sessions' traffic counts since the last call. Call about once a second. */
+  /**
+   * Updates the keepalive and rekey timers from each Noise session's message counts since the last
+   * call. Call about once a second.
+   */
   active(activities: readonly SessionActivity[]): SecureEffect[] {
     return activities.flatMap(
       (activity) => this.#byIndex.get(activity.localIndex)?.active(activity) ?? [],
     );
   }
 
-  /** Runs the timers that are due for all peers. */
+  /** Runs the handshake, keepalive and session expiry timers that are due for all peers. */
   tick(): SecureEffect[] {
     const nowMs = this.#deps.clock.nowMs();
     return [...this.#peers.values()].flatMap((peer) =>
@@ -185,7 +198,7 @@ export class SecureChannels {
     );
   }
 
-  /** Returns the channel status of each peer. */
+  /** Returns the status of the encrypted channel to each peer. */
   status(): SecureChannelStatus[] {
     const nowMs = this.#deps.clock.nowMs();
     return Array.from(this.#peers.values(), (peer) => {
@@ -200,8 +213,8 @@ export class SecureChannels {
   }
 
   /**
-   * Handles an initiation. Rejects unknown peers before spending a second Diffie-Hellman operation
-   * on the payload.
+   * Handles a Noise handshake initiation. Rejects unknown peers before spending a second
+   * Diffie-Hellman operation on the payload.
    */
   #receiveInitiation(
     message: HandshakeMessage & { readonly type: typeof MESSAGE_INITIATION },
@@ -233,8 +246,8 @@ export class SecureChannels {
   }
 
   /**
-   * Reserves a random session index. With 31 bits, the index stays a small integer for V8 in the
-   * packet loop.
+   * Reserves a random index that identifies a Noise session in messages. The index has 31 bits, so
+   * that V8 stores it as a small integer during packet forwarding.
    */
   #newIndex(peer: SecurePeer): number {
     for (;;) {
@@ -257,7 +270,8 @@ class HandshakeLoad {
   #messages = 0;
   #underLoadUntilMs = Number.NEGATIVE_INFINITY;
   /**
-   * Token buckets by source address, least recently used first. BOUNDED by LIMITED_ADDRESSES_MAX.
+   * Token buckets that rate-limit handshakes, by source address, least recently used first. BOUNDED
+   * by LIMITED_ADDRESSES_MAX.
    */
   readonly #buckets = new Map<string, Bucket>();
 
@@ -265,7 +279,10 @@ class HandshakeLoad {
     this.#clock = clock;
   }
 
-  /** Counts one handshake message. Returns true if the node is under load. */
+  /**
+   * Counts one received handshake message. Returns true if the recent handshake rate is so high
+   * that senders must present a cookie.
+   */
   count(): boolean {
     const nowMs = this.#clock.nowMs();
     const second = Math.floor(nowMs / SECOND_MS);
@@ -277,7 +294,10 @@ class HandshakeLoad {
     return nowMs < this.#underLoadUntilMs;
   }
 
-  /** Takes a token from the bucket of `address`. Returns false if the address is rate-limited. */
+  /**
+   * Charges one handshake message to the token bucket of a source address. Returns false if the
+   * address is rate-limited.
+   */
   allows(address: Ip): boolean {
     const nowMs = this.#clock.nowMs();
     const key = formatIp(address);
@@ -294,7 +314,10 @@ class HandshakeLoad {
     return true;
   }
 
-  /** Deletes buckets that have refilled completely, because a full bucket equals a new bucket. */
+  /**
+   * Deletes the rate limiter's token buckets that have refilled completely, because a full bucket
+   * equals a new bucket.
+   */
   #forgetFull(nowMs: number): void {
     const fullAfterMs = (LOADED_BURST / LOADED_MESSAGES_PER_SECOND) * SECOND_MS;
     for (const [key, bucket] of this.#buckets) {

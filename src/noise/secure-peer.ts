@@ -31,20 +31,23 @@ const NEVER = Number.POSITIVE_INFINITY;
 const DISTANT_PAST = Number.NEGATIVE_INFINITY;
 const EMPTY = new Uint8Array();
 
-/** Peer node that the manager has authorized. */
+/** Node that the manager has authorized for an encrypted channel with this node. */
 export interface PeerSpec {
   /** Node ID of the peer. */
   readonly id: string;
-  /** Static X25519 key, 32 bytes. */
+  /** Static X25519 public key of the peer, 32 bytes. */
   readonly publicKey: Uint8Array;
   /** Initial address of the peer. An authenticated message from another address replaces it. */
   readonly endpoint: Endpoint;
 }
 
-/** Message counts of a session since the previous report. */
+/**
+ * Numbers of messages sent and received on one Noise session since the data plane's previous
+ * report.
+ */
 export interface SessionActivity {
   readonly localIndex: number;
-  /** Numbers of data messages with a payload. */
+  /** Numbers of encrypted data messages sent and received, excluding keepalives. */
   readonly sent: number;
   readonly received: number;
   /** Numbers of keepalives, which are data messages without a payload. */
@@ -52,14 +55,20 @@ export interface SessionActivity {
   readonly keepalivesReceived: number;
 }
 
-/** Dependencies that all peers of a node share. */
+/** Dependencies that a node's encrypted channels to all peers share. */
 export interface PeerDeps {
   readonly identity: HandshakeIdentity;
   readonly clock: Clock;
   readonly random: Random;
-  /** Returns a TAI64N timestamp that is later than all previous timestamps. */
+  /**
+   * Returns a TAI64N timestamp for a handshake initiation, later than all timestamps returned
+   * before.
+   */
   readonly timestamp: () => Uint8Array;
-  /** Reserves a session index for `peer`. */
+  /**
+   * Reserves a local index that identifies a Noise handshake or session with `peer` in incoming
+   * messages.
+   */
   readonly newIndex: (peer: SecurePeer) => number;
   readonly releaseIndex: (index: number) => void;
 }
@@ -67,15 +76,15 @@ export interface PeerDeps {
 interface Attempt {
   readonly handshake: InitiatorHandshake;
   readonly index: number;
-  /** Time at which the first initiation of this attempt was sent. */
+  /** Time at which this Noise handshake was first initiated, before any retries. */
   readonly startedAtMs: number;
   readonly sentAtMs: number;
   readonly retryAtMs: number;
 }
 
 /**
- * Handshakes and sessions with one peer. Implements WireGuard's timers (whitepaper section 6) as
- * deadlines that the caller polls.
+ * State of the Noise handshakes and sessions with one peer. Implements WireGuard's timers
+ * (whitepaper section 6) as deadlines that the caller polls.
  */
 export class SecurePeer {
   readonly spec: PeerSpec;
@@ -83,18 +92,24 @@ export class SecurePeer {
   readonly #keypairs = new Keypairs();
   readonly #cookies: CookieJar;
   /**
-   * True if this node has the smaller public key, so that its initiation wins when both peers
+   * True if this node has the smaller public key, so that its handshake wins when both peers
    * initiate simultaneously.
    */
   readonly #winsTie: boolean;
   #endpoint: Endpoint;
-  /** Source address of the initiation that created the unconfirmed session. */
+  /**
+   * Source address of the peer's latest handshake initiation. Becomes the peer's address once a
+   * data message confirms the new session.
+   */
   #nextEndpoint: Endpoint | undefined;
   #attempt: Attempt | undefined;
   #lastHandshakeSentMs = DISTANT_PAST;
   #lastTimestamp: Uint8Array = new Uint8Array(TAI64N_BYTES);
   #lastInitiationMs = DISTANT_PAST;
-  /** Total number of messages sent on the session with index `#countedIndex`. */
+  /**
+   * Total number of messages sent on the Noise session `#countedIndex`. A high total triggers a
+   * rekey.
+   */
   #sentTotal = 0;
   #countedIndex = 0;
   /**
@@ -120,17 +135,20 @@ export class SecurePeer {
     return this.#endpoint;
   }
 
-  /** Session that is used for sending. */
+  /** Noise session whose key encrypts the data sent to the peer. */
   get session(): Keypair | undefined {
     return this.#keypairs.current;
   }
 
-  /** True while this node waits for the response to its initiation. */
+  /** True while this node waits for the response to its Noise handshake initiation. */
   get isConnecting(): boolean {
     return this.#attempt !== undefined;
   }
 
-  /** Time at which {@link SecurePeer.tick} is next due, on the monotonic clock. */
+  /**
+   * Time at which this peer's next handshake or session timer expires, on the monotonic clock.
+   * {@link SecurePeer.tick} must run then.
+   */
   get deadlineMs(): number {
     const oldest = Math.min(...this.#keypairs.all().map((pair) => pair.createdAtMs));
     const retryAtMs = this.#attempt?.retryAtMs ?? NEVER;
@@ -142,7 +160,9 @@ export class SecurePeer {
     );
   }
 
-  /** Starts a handshake because the data plane has packets for the peer but no session. */
+  /**
+   * Starts a Noise handshake because the data plane has packets for the peer but no session keys.
+   */
   wantSession(): SecureEffect[] {
     return this.#initiate();
   }
@@ -166,15 +186,19 @@ export class SecurePeer {
     return effects;
   }
 
-  /** Updates the keepalive and rekey timers from a session's message counts. */
+  /**
+   * Updates the keepalive and rekey timers from the numbers of messages that a Noise session sent
+   * and received.
+   */
   active(activity: SessionActivity): SecureEffect[] {
     const pair = this.#keypairs.find(activity.localIndex);
     if (pair === undefined) return [];
     const nowMs = this.#deps.clock.nowMs();
     const hasSent = activity.sent + activity.keepalivesSent > 0;
     const hasReceived = activity.received + activity.keepalivesReceived > 0;
-    // The order of sends and receives within a report is unknown. Arm both timers if data flowed
-    // both ways, which at worst costs one extra keepalive.
+    // The data plane's message counts do not show whether a send or a receive came last. If both
+    // occurred, arm the keepalive and the handshake timer, which at worst costs one extra
+    // keepalive.
     if (hasReceived) this.#newHandshakeAtMs = NEVER;
     if (hasSent) this.#keepaliveAtMs = NEVER;
     if (activity.sent > 0 && this.#newHandshakeAtMs === NEVER) {
@@ -188,7 +212,10 @@ export class SecurePeer {
     return isOld || isUsedUp ? this.#initiate() : [];
   }
 
-  /** Confirms the session `localIndex` after its first authenticated message. */
+  /**
+   * Starts to use a Noise session that the peer initiated, after the session's first authenticated
+   * data message has arrived.
+   */
   confirmed(localIndex: number): SecureEffect[] {
     if (this.#keypairs.next?.localIndex !== localIndex) return [];
     const effects = this.#ended(this.#keypairs.confirmNext());
@@ -197,14 +224,19 @@ export class SecurePeer {
     return effects;
   }
 
-  /** Updates the peer's address after an authenticated message from `endpoint`. */
+  /**
+   * Updates the peer's address after an authenticated message has arrived from a new address
+   * (roaming).
+   */
   moved(endpoint: Endpoint): SecureEffect[] {
     if (isSameEndpoint(this.#endpoint, endpoint)) return [];
     this.#endpoint = endpoint;
     return [{ kind: 'move', peerId: this.spec.id, to: endpoint }];
   }
 
-  /** Handles an authenticated initiation from this peer and creates the response. */
+  /**
+   * Handles an authenticated Noise handshake initiation from this peer and creates the response.
+   */
   receiveInitiation(
     handshake: ResponderHandshake,
     sender: number,
@@ -230,13 +262,17 @@ export class SecurePeer {
     this.#cookies.addMacs(bytes);
     this.#lastHandshakeSentMs = nowMs;
     this.#nextEndpoint = from;
-    // Install the keys first, because the initiator may send data as soon as the response arrives.
+    // Install the session keys before sending the handshake response, because the initiator may
+    // send data as soon as the response arrives.
     effects.push(this.#install(keypair, false));
     effects.push({ kind: 'send', to: from, bytes });
     return effects;
   }
 
-  /** Handles the response to the initiation with index `receiver`. */
+  /**
+   * Handles the peer's response to this node's Noise handshake initiation, and installs the new
+   * session.
+   */
   receiveResponse(
     receiver: number,
     sender: number,
@@ -248,30 +284,34 @@ export class SecurePeer {
     const finished = attempt.handshake.finish(noise);
     if (finished === undefined) return dropped('not-authentic');
     const nowMs = this.#deps.clock.nowMs();
-    this.#attempt = undefined; // The new session takes over the handshake's index.
+    this.#attempt = undefined; // The new session reuses the handshake's session index.
     this.#newHandshakeAtMs = NEVER;
     const keypair = sessionOf(finished.keys, receiver, sender, true, nowMs);
     const effects = this.#ended(this.#keypairs.addInitiated(keypair));
     this.#endpoint = from;
     effects.push(this.#install(keypair, true));
-    // The responder cannot send until it has received a message with the new keys.
+    // Send a keepalive, because the responder cannot use the new session keys until it has received
+    // a message with them.
     effects.push({ kind: 'keepalive', peerId: this.spec.id });
     return effects;
   }
 
-  /** Stores a received cookie. The next scheduled retry of the initiation will use it. */
+  /**
+   * Stores the anti-DoS cookie from a peer's cookie reply. The next scheduled retry of the
+   * handshake initiation will use the cookie.
+   */
   receiveCookie(nonce: Uint8Array, sealedCookie: Uint8Array): SecureEffect[] {
     return this.#cookies.accept(nonce, sealedCookie) ? [] : dropped('not-authentic');
   }
 
-  /** Ends all sessions and handshakes with this peer. */
+  /** Ends all Noise sessions and handshakes with this peer. */
   close(): SecureEffect[] {
     this.#abandon();
     return this.#ended(this.#keypairs.end(() => true));
   }
 
   /**
-   * Adds the counts of an activity report to the session's total of sent messages, and returns the
+   * Adds newly reported messages to a Noise session's total of sent messages, and returns the
    * total. Tracks only one session, because only one session sends at a time.
    */
   #countSent({ localIndex, sent, keepalivesSent }: SessionActivity): number {
@@ -282,7 +322,8 @@ export class SecurePeer {
   }
 
   #isOld(pair: Keypair, nowMs: number, hasSent: boolean, hasReceived: boolean): boolean {
-    // Only the initiator rekeys by age. Otherwise both peers would rekey simultaneously.
+    // Only the handshake's initiator rekeys an aging session. Otherwise both peers would rekey
+    // simultaneously.
     if (pair !== this.#keypairs.current || !pair.isInitiator) return false;
     const ageMs = nowMs - pair.createdAtMs;
     const lastMomentMs = REJECT_AFTER_MS - KEEPALIVE_MS - REKEY_TIMEOUT_MS;
@@ -310,7 +351,7 @@ export class SecurePeer {
     const ephemeral = identity.crypto.generateKeyPair();
     const { publicKey } = this.spec;
     const handshake = InitiatorHandshake.start(identity, publicKey, ephemeral, timestamp());
-    if (handshake === undefined) return []; // The peer's key is a low-order point.
+    if (handshake === undefined) return []; // The peer's public key is a low-order point.
     const index = newIndex(this);
     const bytes = encodeInitiation(index, handshake.message);
     this.#cookies.addMacs(bytes);
