@@ -45,8 +45,8 @@ export const DEFAULT_ADDRESS_POOLS: readonly AddressPool[] = [
 ];
 
 /**
- * Route of a host that weft did not create. An overlay network that overlaps the route would shadow
- * it.
+ * Existing route on a host, not created by weft. An overlay network that overlaps the route would
+ * shadow it.
  */
 export interface HostRoute {
   /**
@@ -54,7 +54,7 @@ export interface HostRoute {
    * is more specific.
    */
   readonly destination: string;
-  /** Owner of the route for error messages, such as `node alpha (eth0)`. */
+  /** Host and interface that have the route, for error messages, such as `node alpha (eth0)`. */
   readonly holder: string;
 }
 
@@ -72,13 +72,17 @@ export type AddressSpaceState = {
   readonly vnis: readonly (readonly [vni: number, networkId: string])[];
   /** Start of the next VNI search. A released VNI is reused only after the search wraps around. */
   readonly vniCursor: number;
-  /** Start of the subnet search, as a fraction of each address pool from 0 to 1. Defaults to 0. */
+  /**
+   * Position in each address pool where the search for a free subnet starts, as a fraction from 0
+   * to 1. Defaults to 0.
+   */
   readonly subnetShare?: number;
 };
 
 /**
- * Maximum prefix length that counts as a default route, by address width. VPNs override the default
- * route with 0.0.0.0/1 and 128.0.0.0/1. The IPv6 equivalents are ::/1 with 8000::/1, or 2000::/3.
+ * Maximum prefix length that counts as a default route, for IPv4 and for IPv6. VPNs override the
+ * default route with 0.0.0.0/1 and 128.0.0.0/1. The IPv6 equivalents are ::/1 with 8000::/1, or
+ * 2000::/3.
  */
 const DEFAULT_ROUTE_PREFIX_MAX = { 32: 1, 128: 3 } as const;
 
@@ -139,9 +143,9 @@ export function allocateSubnet(
 }
 
 /**
- * Advances the starting points of the next subnet search and VNI search.
+ * Moves the points where the searches for a free subnet and a free VNI start.
  *
- * @param share - Fraction of the pools and of the VNI range to skip, from 0 to 1.
+ * @param share - Fraction of the address pools and of the VNI range to skip, from 0 to 1.
  */
 export function skipSpace(space: AddressSpaceState, share: number): AddressSpaceState {
   const size = VNI_MAX - VNI_MIN + 1;
@@ -153,7 +157,7 @@ export function skipSpace(space: AddressSpaceState, share: number): AddressSpace
   };
 }
 
-/** Releases the subnets of a network. Returns the same state object if the network has none. */
+/** Releases the subnets of a network. Returns `space` unchanged if the network has no subnet. */
 export function releaseSubnet(space: AddressSpaceState, networkId: string): AddressSpaceState {
   const subnets = space.subnets.filter(([, holder]) => holder !== networkId);
   return subnets.length === space.subnets.length ? space : { ...space, subnets };
@@ -186,7 +190,7 @@ export function allocateVni(
   return { space: { ...space, vnis, vniCursor }, vni };
 }
 
-/** Releases the VNIs of a network. Returns the same state object if the network has none. */
+/** Releases the VNIs of a network. Returns `space` unchanged if the network has no VNI. */
 export function releaseVni(space: AddressSpaceState, networkId: string): AddressSpaceState {
   const vnis = space.vnis.filter(([, holder]) => holder !== networkId);
   return vnis.length === space.vnis.length ? space : { ...space, vnis };
@@ -234,8 +238,8 @@ function findSubnet(
 }
 
 /**
- * Finds the first free subnet of `base` in one pass over the sorted `occupied` blocks. Each
- * overlapping block moves the candidate past that block's end.
+ * Finds the first subnet of the pool `base` that overlaps none of the sorted `occupied` CIDR
+ * blocks. Takes one pass: after an overlap, the search continues behind the overlapping block.
  *
  * @param skipped - Number of subnets to skip at the start of `base`.
  */
@@ -250,7 +254,8 @@ function firstFreeSubnet(
   let first = ipBits(base.address) + skipped * size;
   for (const { cidr } of occupied) {
     if (!isSameFamily(cidr.address, base.address)) continue;
-    // The blocks are sorted, so a candidate that ends before this block overlaps no later block.
+    // The occupied CIDR blocks are sorted. A candidate subnet that ends before this block overlaps
+    // no later block.
     if (first + size <= ipBits(cidr.address)) break;
     const last = lastBitsOf(cidr);
     if (last >= first) first = ((last >> hostBits) + 1n) << hostBits;

@@ -3,13 +3,16 @@ export type IpamErrorDetail =
   /** The IP range has no free address. `capacity` is the number of allocatable addresses. */
   | { readonly code: 'POOL_EXHAUSTED'; readonly subnet: string; readonly capacity: number }
   | { readonly code: 'ADDRESS_IN_USE'; readonly address: string; readonly holder: string }
-  /** The address is outside the subnet, or is its network or broadcast address. */
+  /**
+   * The requested address is outside the subnet, or is the subnet's network or broadcast address.
+   */
   | { readonly code: 'ADDRESS_OUT_OF_RANGE'; readonly address: string; readonly subnet: string }
   | { readonly code: 'ADDRESS_NOT_ALLOCATED'; readonly address: string; readonly subnet: string }
   | { readonly code: 'ADDRESS_INVALID'; readonly address: string; readonly reason: string }
   | { readonly code: 'SUBNET_INVALID'; readonly subnet: string; readonly reason: string }
   /**
-   * The subnet overlaps the block `with`. `holder` names the network or host that owns the block.
+   * The requested subnet overlaps the CIDR block in the field `with`. `holder` names the network or
+   * host that uses that block.
    */
   | {
       readonly code: 'SUBNET_OVERLAP';

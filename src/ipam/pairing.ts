@@ -30,8 +30,8 @@ export type Ipv6Pairing = {
   readonly subnet: string;
   readonly gateway: string;
   /**
-   * Range of the paired addresses within `subnet`. Has at least as many addresses as the IPv4
-   * subnet.
+   * Part of the IPv6 subnet that supplies endpoint addresses. Has at least as many addresses as the
+   * network's IPv4 subnet.
    */
   readonly ipRange: string;
 };
@@ -48,10 +48,11 @@ export interface Ipv6Config {
 }
 
 /**
- * Validates the IPv6 configuration of a network and creates its address pairing.
+ * Validates the IPv6 configuration of a network and creates its mapping from IPv4 to IPv6
+ * addresses.
  *
- * @param subnet - The network's IPv4 subnet, whose addresses will be paired.
- * @returns the pairing, and the reserved gateway and auxiliary addresses
+ * @param subnet - The network's IPv4 subnet.
+ * @returns the mapping, and the reserved gateway and auxiliary addresses
  * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID
  */
 export function createPairing(
@@ -79,15 +80,18 @@ export function createPairing(
   };
 }
 
-/** Returns the IPv6 address that is paired with `address`, an IPv4 address in `subnet`. */
+/**
+ * Returns the IPv6 address that a dual-stack network assigns together with the IPv4 address
+ * `address`.
+ */
 export function pairedAddress(pairing: Ipv6Pairing, subnet: Ipv4Cidr, address: Ipv4): Ipv6 {
   const { address: first } = parseIpv6Cidr(pairing.ipRange);
   return ipOfBits(ipBits(first) + BigInt(address - subnet.address), first);
 }
 
 /**
- * Returns the IPv4 address in `subnet` that is paired with `address`, or undefined if there is
- * none.
+ * Returns the IPv4 address that a dual-stack network assigns together with the IPv6 address
+ * `address`, if any.
  */
 export function pairedIpv4(
   pairing: Ipv6Pairing,
@@ -100,10 +104,11 @@ export function pairedIpv4(
 }
 
 /**
- * Parses a requested IPv6 address and returns its paired IPv4 host address in `subnet`.
+ * Parses a requested IPv6 address and returns the IPv4 address that the dual-stack network assigns
+ * with it.
  *
- * @throws {IpamError} ADDRESS_INVALID if the network has no IPv6, or no host address is paired with
- *   `text`
+ * @throws {IpamError} ADDRESS_INVALID if the network has no IPv6, or `text` maps to no IPv4 host
+ *   address
  */
 export function pairedWith(pairing: Ipv6Pairing | undefined, subnet: Ipv4Cidr, text: string): Ipv4 {
   const refuse: Refuse = (reason, options) =>

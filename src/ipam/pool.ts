@@ -28,13 +28,13 @@ import {
 
 /**
  * Maximum number of released addresses whose reuse is deferred while other addresses are free. A
- * peer that missed a release would send traffic to the address's next holder.
+ * node that missed a release would send traffic to the next endpoint with that address.
  */
 export const RECENTLY_RELEASED_MAX = 128;
 
 /**
  * Kind of object that can hold an address: a service's VIP, a task, a node's own endpoint, or a
- * lease. A node uses leases for workloads that it starts itself.
+ * lease. A node leases addresses for workloads that are not tasks.
  */
 export type HolderKind = 'vip' | 'task' | 'node' | 'lease';
 
@@ -45,8 +45,8 @@ export type HolderKind = 'vip' | 'task' | 'node' | 'lease';
 export type AddressKind = HolderKind | 'gateway' | 'aux';
 
 /**
- * Allocated address. `holder` is an object ID, the name of an auxiliary address, or empty for the
- * gateway.
+ * Allocated IP address with its purpose and its user. `holder` is an object ID, the name of an
+ * auxiliary address, or empty for the gateway.
  */
 export type AddressAllocation = readonly [address: Ipv4, kind: AddressKind, holder: string];
 
@@ -66,7 +66,10 @@ export type PoolState = {
   readonly recentlyReleased: readonly Ipv4[];
   /** Allocated addresses, sorted and unique. BOUNDED by the size of the subnet. */
   readonly allocations: readonly AddressAllocation[];
-  /** Mapping to the paired IPv6 addresses. Absent on a network without IPv6. */
+  /**
+   * Mapping from the network's IPv4 addresses to its IPv6 addresses. Absent on a network without
+   * IPv6.
+   */
   readonly ipv6?: Ipv6Pairing;
 };
 
@@ -85,16 +88,19 @@ export interface PoolConfig {
   readonly ipv6?: Ipv6Config;
 }
 
-/** Request to allocate an address to a holder. */
+/** Request to allocate an IP address to a service, task, node or lease. */
 export interface AddressRequest {
   readonly holder: string;
   readonly kind: HolderKind;
   /**
-   * Specific IPv4 address, which may lie outside the IP range. Defaults to any free address in the
-   * range.
+   * Specific IPv4 address to allocate, which may lie outside `--ip-range`. Defaults to any free
+   * address in that range.
    */
   readonly address?: string;
-  /** Specific IPv6 address. If `address` is also set, the two addresses must be paired. */
+  /**
+   * Specific IPv6 address to allocate. If `address` is also set, both must have the same host
+   * number.
+   */
   readonly address6?: string;
 }
 
@@ -111,15 +117,15 @@ export interface AddressPair {
  * counted.
  */
 export interface PoolUsage {
-  /** Number of allocatable addresses in the range. */
+  /** Number of allocatable addresses in the network's IP range. */
   readonly capacity: number;
-  /** Number of allocated addresses in the range. */
+  /** Number of allocated addresses in the network's IP range. */
   readonly used: number;
 }
 
 /**
- * Creates the pool of a network and reserves its gateway and auxiliary addresses. Also reserves
- * each IPv4 address that is paired with a reserved IPv6 address.
+ * Creates the address pool of a network and reserves its gateway and auxiliary addresses. Also
+ * reserves each IPv4 address that maps to a reserved IPv6 address.
  *
  * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID
  */
@@ -150,8 +156,8 @@ export function createPool(config: PoolConfig): PoolState {
 }
 
 /**
- * Creates the IPv6 pairing for `subnet`. Adds the IPv4 counterparts of reserved IPv6 addresses to
- * `taken`.
+ * Creates a network's mapping from IPv4 to IPv6 addresses. Adds the IPv4 counterparts of reserved
+ * IPv6 addresses to `taken`.
  */
 function pairWith(
   config: Ipv6Config,
@@ -168,10 +174,11 @@ function pairWith(
 }
 
 /**
- * Allocates an address to a holder. Recently released addresses are reused only when no other
- * address is free, oldest first. An explicitly requested address is allocated whenever it is free.
+ * Allocates an IP address to a service, task, node or lease. Recently released addresses are reused
+ * only when no other address is free, oldest first. An explicitly requested address is allocated
+ * whenever it is free.
  *
- * @returns the pool to store, the IPv4 address, and the paired IPv6 address, if any
+ * @returns the pool to store, the IPv4 address, and the IPv6 address on a dual-stack network
  * @throws {IpamError} POOL_EXHAUSTED, ADDRESS_IN_USE, ADDRESS_OUT_OF_RANGE or ADDRESS_INVALID
  */
 export function allocateAddress(
@@ -213,7 +220,10 @@ export function releaseAddress(pool: PoolState, address: string): PoolState {
   return release(pool, (candidate) => candidate === allocation);
 }
 
-/** Releases all addresses of `holder`. Returns the same pool object if the holder has none. */
+/**
+ * Releases all addresses of the service, task, node or lease with the ID `holder`. Returns `pool`
+ * unchanged if there are none.
+ */
 export function releaseHolder(pool: PoolState, holder: string): PoolState {
   return release(pool, (candidate) => isReleasable(candidate) && candidate[2] === holder);
 }
@@ -243,7 +253,10 @@ export function usage(pool: PoolState): PoolUsage {
   return { capacity: last - first + 1 - reserved, used };
 }
 
-/** Returns the bounds for automatic allocation: the host addresses of the IP range. */
+/**
+ * Returns the first and last address that IPAM may allocate automatically from a network's IP
+ * range.
+ */
 function dynamicRange(pool: PoolState): { readonly first: Ipv4; readonly last: Ipv4 } {
   const subnet = parseCidr(pool.subnet);
   const ipRange = parseCidr(pool.ipRange);

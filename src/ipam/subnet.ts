@@ -14,8 +14,9 @@ import { IpamError } from './ipam-error.ts';
 const HOST_BITS_MIN = 2;
 
 /**
- * Blocks that cannot contain host addresses (RFC 6890, RFC 1112 for multicast and class E, RFC 4291
- * section 2.4). Link-local addresses are excluded because they are unique only per link.
+ * CIDR blocks that a network's subnet must not overlap (RFC 6890, RFC 1112 for multicast and class
+ * E, RFC 4291 section 2.4). Link-local addresses are unusable because they are unique only per
+ * link.
  */
 const UNUSABLE_BLOCKS: readonly (readonly [block: IpCidr, use: string])[] = [
   [parseCidr('0.0.0.0/8'), 'this network'],
@@ -85,11 +86,12 @@ export function isHostAddress(subnet: Ipv4Cidr, address: Ipv4): boolean {
   );
 }
 
-/** Factory that turns the reason for rejecting an input into an error. */
+/** Function that creates an IPAM error from the reason why an address or subnet is invalid. */
 export type Refuse = (reason: string, options?: ErrorOptions) => IpamError;
 
 /**
- * Parses user input with one of core's strict parsers.
+ * Parses an address or subnet from a user with `parse`, and converts a parse failure into an IPAM
+ * error.
  *
  * @throws {IpamError} the error that `refuse` creates from the parser's reason
  */

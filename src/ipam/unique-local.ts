@@ -1,9 +1,12 @@
 import { formatIpCidr, type Ipv6Cidr, ipOfBits } from '../core/cidr.ts';
 import { type Ipv6, parseIpv6 } from '../core/ip.ts';
 
-/** Size of a Global ID (RFC 4193 section 3.1). */
+/** Size of the Global ID in an IPv6 unique local address (RFC 4193 section 3.1). */
 export const GLOBAL_ID_BYTES = 5;
-/** fc00::/7 with the L bit set: assigned locally (RFC 4193 section 3.1). */
+/**
+ * First byte of a locally assigned IPv6 unique local address: fc00::/7 with the L bit set (RFC 4193
+ * section 3.1).
+ */
 const LOCAL_PREFIX = 0xfdn;
 const ANY: Ipv6 = parseIpv6('::');
 

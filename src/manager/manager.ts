@@ -39,7 +39,10 @@ import type { NodeRecord } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
 
 export interface ManagerDeps {
-  /** Store of an initialized cluster. The manager does not close the store. */
+  /**
+   * Cluster store, which must already hold an initialized cluster. The manager does not close the
+   * store.
+   */
   readonly store: Store;
   readonly clock: Clock;
   readonly random: Random;
@@ -48,7 +51,8 @@ export interface ManagerDeps {
   readonly certificates: CertificateMaker;
   readonly schedule: Schedule;
   /**
-   * Lookup of the ports that this host's processes use. If absent, services may publish such ports.
+   * Lookup of the ports that this host's processes use. If absent, published ports are not checked
+   * against those ports.
    */
   readonly portHolders?: PortHolders;
   /**
@@ -57,8 +61,8 @@ export interface ManagerDeps {
    */
   readonly hostRoutes?: () => Promise<readonly HostRoute[]>;
   /**
-   * Reports that the store can no longer be watched. The owner must then replace this manager with
-   * a new instance.
+   * Reports that the watch on the cluster store has failed permanently. The agent must then replace
+   * this manager with a new instance.
    */
   readonly onStateLost?: (error: unknown) => void;
   /**
@@ -66,13 +70,13 @@ export interface ManagerDeps {
    */
   readonly invite?: Invite;
   /**
-   * Reader of this host's task logs. If absent, local logs are fetched over the session, like
-   * remote logs.
+   * Reader of this host's task logs. If absent, the leader fetches local logs over the node's
+   * session, as for other nodes.
    */
   readonly taskLogs?: TaskLogs;
 }
 
-/** Object counts of the cluster, for metrics. */
+/** Numbers of tasks, nodes, services and allocated addresses in the cluster, for metrics. */
 export interface ManagerSnapshot {
   readonly tasksByState: ReadonlyMap<TaskState, number>;
   readonly nodesByState: ReadonlyMap<NodeState, number>;
@@ -89,7 +93,8 @@ export interface ManagerSnapshot {
 
 /**
  * A cluster manager. Every manager serves reads of the cluster state. The leader also changes the
- * state and holds the nodes' sessions. The class opens no sockets: both APIs are fetch handlers.
+ * state and holds the nodes' sessions. The class opens no sockets: the Docker API and the session
+ * API are plain request handlers.
  */
 export class Manager {
   /**
@@ -153,13 +158,15 @@ export class Manager {
     this.#leader.start();
   }
 
-  /** Makes this manager a follower. Nodes keep their last assignments. */
+  /**
+   * Makes this manager a follower. Nodes keep running the tasks that were last assigned to them.
+   */
   follow(): void {
     this.#leader?.stop();
     this.#leader = undefined;
   }
 
-  /** Stops leading, closes the event streams and stops watching the store. */
+  /** Gives up leadership, closes the Docker event streams and stops watching the cluster store. */
   stop(): void {
     this.follow();
     this.#endEvents?.();
@@ -180,7 +187,7 @@ export class Manager {
     return this.#requireLeader().sessionApi;
   }
 
-  /** Cached cluster state. Read-only. */
+  /** Read-only, in-memory copy of the cluster state. */
   get state(): ClusterState {
     return this.#state;
   }
@@ -190,7 +197,7 @@ export class Manager {
     return joinTokensOf(clusterOf(this.#state), authorityOf(this.#state));
   }
 
-  /** Adds this host as a node to the cluster that it leads. See {@link Leader.join}. */
+  /** Registers the leader's own host as a node of the cluster. See {@link Leader.join}. */
   async join(request: JoinRequest, nodeId?: string): Promise<JoinResponse> {
     return await this.#requireLeader().join(request, nodeId);
   }
@@ -204,7 +211,10 @@ export class Manager {
     return await this.#requireLeader().renew(node, request);
   }
 
-  /** Makes this manager the cluster's only manager. See {@link recoverCluster}. */
+  /**
+   * Makes this manager the cluster's only manager, as in `--force-new-cluster`. See
+   * {@link recoverCluster}.
+   */
   async recover(request: RecoveryRequest): Promise<Recovery> {
     const { clock, random } = this.#deps;
     return await this.#writer.write((draft) =>
@@ -220,8 +230,8 @@ export class Manager {
   }
 
   /**
-   * Counts the cluster's objects. Every task state and node state is listed, even if its count is
-   * 0.
+   * Counts the cluster's tasks, nodes, services and allocated addresses. Includes task and node
+   * states whose count is zero.
    */
   snapshot(): ManagerSnapshot {
     const state = this.#state;

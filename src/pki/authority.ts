@@ -11,14 +11,14 @@ export interface CertificateOrder {
   /** PKCS #10 request in PEM. Only its public key is used; its subject is ignored. */
   readonly request: string;
   readonly identity: NodeIdentity;
-  /** Validity period, in milliseconds since the Unix epoch. */
+  /** Validity period of the certificate to issue, in milliseconds since the Unix epoch. */
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
 }
 
 /** Fields of a certificate that managers use. */
 export interface CertificateFacts {
-  /** Validity period, in milliseconds since the Unix epoch. */
+  /** Validity period of the certificate, in milliseconds since the Unix epoch. */
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
   /** SHA-256 of the certificate's DER encoding (32 bytes). */
@@ -43,8 +43,8 @@ export interface CertificateMaker {
    */
   issue(order: CertificateOrder, issuer: RootAuthority): Promise<string>;
   /**
-   * Cross-signs the subject and key of `root` with the CA `by`. Nodes that trust `by` then accept
-   * certificates issued by `root`.
+   * Cross-signs a new root CA's subject and key with the CA in the parameter `by`. Nodes that trust
+   * the signing CA then accept certificates issued by the new root.
    */
   crossSign(root: RootAuthority, by: RootAuthority): Promise<string>;
   /**

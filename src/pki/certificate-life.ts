@@ -27,17 +27,21 @@ const LIFE_PER_BACKDATE = 10;
 const RENEWAL_FROM = 0.5;
 const RENEWAL_TO = 0.8;
 /**
- * Minimum interval between renewals, even if the host's clock makes every new certificate look old.
+ * Minimum interval between certificate renewals, even if the host's clock makes every new
+ * certificate look old.
  */
 const RENEWAL_PAUSE_MS = 5 * MINUTE_MS;
 
 /**
- * Delay after the first failed renewal. Each further failure doubles the delay (swarmkit
- * `ca/renewer.go`).
+ * Delay after the first failed certificate renewal. Each further failure doubles the delay
+ * (swarmkit `ca/renewer.go`).
  */
 const RETRY_BASE_MS = 5_000;
 const RETRY_MS_MAX = HOUR_MS;
-/** Maximum retry delay, as a fraction of the certificate's lifetime. */
+/**
+ * Maximum delay before retrying a failed certificate renewal, as a fraction of the certificate's
+ * lifetime.
+ */
 const RETRY_SHARE_MAX = 0.05;
 
 /** Validity period of a certificate, in milliseconds since the Unix epoch. */
@@ -98,8 +102,8 @@ export function renewalRetryMs(failures: number, validity: Validity, random: Ran
 }
 
 /**
- * Derives a certificate's issuance time by undoing the backdating. A validity of at most one hour,
- * from another issuer, counts as not backdated.
+ * Derives a certificate's issuance time from its validity period, whose start is backdated. A
+ * certificate valid for at most one hour comes from another issuer and counts as not backdated.
  */
 function issuedAtMs({ notBeforeMs, notAfterMs }: Validity): number {
   const spanMs = notAfterMs - notBeforeMs;

@@ -1,16 +1,19 @@
 /** Identity of a node, as stated in its certificate's subject (swarmkit `ca/certificates.go`). */
 export interface NodeIdentity {
-  /** Node ID, stored as the common name (CN). */
+  /** Node ID, stored as the certificate's common name (CN). */
   readonly nodeId: string;
-  /** Role, stored as the organizational unit (OU) `swarm-manager` or `swarm-worker`. */
+  /**
+   * Role of the node, stored as the certificate's organizational unit (OU): `swarm-manager` or
+   * `swarm-worker`.
+   */
   readonly role: 'manager' | 'worker';
-  /** Cluster ID, stored as the organization (O). */
+  /** Cluster ID, stored as the certificate's organization (O). */
   readonly clusterId: string;
 }
 
 /**
- * Organizational unit of each role. A certificate also lists its unit as a DNS name. Clients verify
- * that name instead of the manager's address (swarmkit `ca/config.go`).
+ * X.509 organizational unit (OU) for each node role. A node certificate also lists its OU as a DNS
+ * name. TLS clients verify that name instead of the manager's address (swarmkit `ca/config.go`).
  */
 export const ROLE_UNITS: Readonly<Record<NodeIdentity['role'], string>> = {
   manager: 'swarm-manager',

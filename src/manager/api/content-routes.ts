@@ -16,8 +16,8 @@ import { checkVersion } from './request-query.ts';
 const FILTERS = ['id', 'label', 'name', 'names'];
 
 /**
- * Registers the routes under `/secrets` or `/configs`. No response or error message contains a
- * secret's data.
+ * Registers the Docker API routes under `/secrets` or `/configs`. No response or error message
+ * contains a secret's data.
  */
 export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind): void {
   const { state, writer, clock, random } = context;
@@ -66,8 +66,8 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
 }
 
 /**
- * Filters and sorts secrets or configs. Unlike in other lists, matching either a name filter or an
- * ID filter suffices (swarmkit `controlapi/secret.go`).
+ * Filters and sorts secrets or configs. Unlike other objects, a secret or config need only match
+ * the name filter or the ID filter (swarmkit `controlapi/secret.go`).
  */
 function selectContents(contents: Iterable<ContentRecord>, filters: Filters): ContentRecord[] {
   return [...contents]

@@ -34,8 +34,8 @@ import type {
 } from '../state/records.ts';
 
 /**
- * Builds the ID, version and timestamps that all swarm objects share. The version is the record's
- * store revision.
+ * Builds the ID, version and timestamps that all swarm objects share. The version is the object's
+ * revision in the cluster store.
  */
 export function objectHeader(
   state: ClusterState,
@@ -83,7 +83,8 @@ export function nodeObject(
       TLSInfo: tlsInfo(description),
     },
     Status: {
-      // Only the leader receives heartbeats, so liveness is unknown without a leader.
+      // Only the leader receives heartbeats, so a node's liveness is unknown while the cluster has
+      // no leader.
       State: leaderId === undefined && node.state === 'ready' ? 'unknown' : node.state,
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
@@ -114,7 +115,7 @@ function tlsInfo({ tls }: NodeDescription): Partial<TlsInfo> {
 }
 
 /**
- * Lists the plugins of a node's engine. For a node without an engine, lists weft's built-in
+ * Lists the plugins of a node's Docker Engine. For a node without an engine, lists weft's built-in
  * drivers.
  */
 function enginePlugins({ engine }: NodeDescription): readonly EnginePlugin[] {

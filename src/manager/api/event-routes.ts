@@ -9,10 +9,13 @@ const TYPES = {
   lines: 'application/jsonl',
   newlines: 'application/x-ndjson',
   sequence: 'application/json-seq',
-  /** Content type that older clients expect, although a stream is not a single JSON document. */
+  /**
+   * Content type that older Docker clients expect for events, although the event stream is not a
+   * single JSON document.
+   */
   json: 'application/json',
 } as const;
-/** Minimum minor API version whose default content type for events is JSON Lines. */
+/** Minimum minor version of the Docker API in which `GET /events` defaults to JSON Lines. */
 const LINES_SINCE_MINOR = 52;
 /** Character that precedes each object in a JSON text sequence (RFC 7464). */
 const RECORD_SEPARATOR = '\x1e';

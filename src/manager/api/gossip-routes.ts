@@ -30,11 +30,12 @@ interface KeyObject {
   /** Creation time in RFC 3339 format. */
   readonly createdAt: string;
   /**
-   * Number of nodes that are not down. `confirmed` counts the nodes among them that hold the key.
+   * Number of nodes that are not down. `confirmed` counts the nodes among them that hold this
+   * gossip key.
    */
   readonly nodes: number;
   readonly confirmed: number;
-  /** Key material in base64. Present only with `?secret=1`. */
+  /** Gossip encryption key in base64. Present only if the request has `?secret=1`. */
   readonly key?: string;
 }
 

@@ -2,7 +2,7 @@ import type { ObjectHeader } from '../../core/docker-api.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 
 /**
- * Cached JSON of one record. The JSON is valid while the networks table is still at revision
+ * Cached Docker API JSON of one service or task. Valid while no network has changed since revision
  * `networksAt`.
  */
 interface ObjectText {
@@ -11,22 +11,22 @@ interface ObjectText {
 }
 
 /**
- * Cache of serialized API objects, because clients poll lists that rarely change. The key is the
- * record's identity: every write creates a new record, which invalidates the entry. Suits only
- * objects that depend on nothing but their record and the networks.
+ * Cache of serialized Docker API objects, because clients poll lists that rarely change. Entries
+ * are keyed by the in-memory object of a stored record, which every write replaces. Suits only API
+ * objects that depend on nothing but their record and the cluster's networks.
  */
 export class JsonCache<R extends object> {
   readonly #state: ClusterState;
   readonly #objectOf: (state: ClusterState, record: R) => ObjectHeader;
   readonly #texts = new WeakMap<R, ObjectText>();
 
-  /** @param objectOf - Builds the API object of a record. */
+  /** @param objectOf - Builds the Docker API object for a stored service or task. */
   constructor(state: ClusterState, objectOf: (state: ClusterState, record: R) => ObjectHeader) {
     this.#state = state;
     this.#objectOf = objectOf;
   }
 
-  /** Returns the API objects of `records` as a JSON array. */
+  /** Serializes stored services or tasks as a JSON array of Docker API objects. */
   list(records: readonly R[]): string {
     const networksAt = this.#state.changedAt('networks');
     return `[${records.map((record) => this.#text(record, networksAt)).join()}]`;

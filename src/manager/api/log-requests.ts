@@ -10,7 +10,10 @@ import { isFlagSet, parseCount } from './request-query.ts';
 /** Content type of Docker's multiplexed log stream, in which each frame has a header. */
 const CONTENT_TYPE = 'application/vnd.docker.multiplexed-stream';
 
-/** Maximum number of reasons in one error message. Each node can fail for a different reason. */
+/**
+ * Maximum number of failure reasons in the error for unreadable task logs. Each node can fail for a
+ * different reason.
+ */
 const REASONS_MAX = 3;
 
 /**
@@ -52,7 +55,7 @@ async function openLog(
   return await logRelay().open(node, task.id, options);
 }
 
-/** Waits until at least one log is open. Throws if all logs fail to open. */
+/** Waits until at least one task's log is open. Throws if all task logs fail to open. */
 async function requireOne(
   logs: readonly { readonly task: TaskRecord; readonly records: Promise<unknown> }[],
 ): Promise<void> {

@@ -27,7 +27,7 @@ const TYPES = ['custom', 'builtin'];
 const FILTERS = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'];
 const PRUNE_FILTERS = ['label', 'label!', 'until'];
 
-/** Registers the routes under `/networks`. */
+/** Registers the Docker API routes under `/networks`. */
 export function networkRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, random } = context;
 

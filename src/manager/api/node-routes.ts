@@ -28,7 +28,7 @@ const AVAILABILITIES = ['active', 'pause', 'drain'] as const;
 const MEMBERSHIPS = ['accepted', 'pending'];
 const FILTERS = ['engine.label', 'id', 'label', 'membership', 'name', 'node.label', 'role'];
 
-/** Registers the routes under `/nodes`. */
+/** Registers the Docker API routes under `/nodes`. */
 export function nodeRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, clock, local } = context;
   const find = (view: StateView, reference: string) => {
@@ -73,9 +73,9 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
 }
 
 /**
- * Returns the entry of `all` that matches `value`, ignoring case.
+ * Returns the node role or availability in `all` that matches `value`, ignoring case.
  *
- * @throws {ManagerError} MALFORMED with the engine's message (moby
+ * @throws {ManagerError} MALFORMED with the Docker Engine's message (moby
  *   `daemon/cluster/convert/node.go`)
  */
 function oneOf<T extends string>(all: readonly T[], value: string, field: string): T {

@@ -1,12 +1,12 @@
 import type { Context } from 'hono';
 
 /**
- * Cluster role of a host, which the docker CLI reads from the `Swarm` header of a ping (moby
- * `SwarmStatus`).
+ * Cluster role of a host, which the docker CLI reads from the `Swarm` header of the `/_ping`
+ * response (moby `SwarmStatus`).
  */
 export type SwarmState = 'inactive' | 'active/worker' | 'active/manager';
 
-/** Answers `/_ping` as the engine does. */
+/** Responds to `/_ping` as the Docker Engine does. */
 export function answerPing(c: Context, swarm: SwarmState): Response {
   c.header('Cache-Control', 'no-cache, no-store, must-revalidate');
   c.header('Pragma', 'no-cache');

@@ -28,7 +28,8 @@ export function parseFlag(text: string | undefined, name: string): boolean {
 }
 
 /**
- * Checks that an update is based on the object's current version.
+ * Checks that a Docker API update request is based on the current version of the object that it
+ * updates.
  *
  * @param text - Value of the `version` parameter: the `Version.Index` that the client last read.
  * @param current - Current revision of the object.

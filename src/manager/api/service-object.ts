@@ -27,14 +27,14 @@ const UPDATE_DEFAULTS = {
   Order: 'stop-first',
 } as const;
 
-/** Optional parts of a service object. */
+/** Options that select the optional fields of Docker's `Service` object. */
 export interface ServiceView {
   /**
-   * Counts of discovered containers by service name. If given, the service object includes
-   * `ServiceStatus`.
+   * Counts of containers that joined a service by label, by service name. If given, the `Service`
+   * object includes `ServiceStatus`.
    */
   readonly withStatus?: ReadonlyMap<string, DiscoveredCount>;
-  /** True to fill the spec's absent fields with their defaults. */
+  /** True to fill the absent fields of the service spec with their defaults. */
   readonly withDefaults?: boolean;
 }
 
@@ -101,7 +101,8 @@ function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateReco
  * Counts a service's running, desired and completed tasks. For a job, only the current execution
  * counts.
  *
- * @param discovered - Counts of the service's discovered containers, which count like tasks.
+ * @param discovered - Counts of the containers that joined the service by label, which count like
+ *   tasks.
  */
 function serviceStatus(
   state: ClusterState,
@@ -134,8 +135,8 @@ function desiredTasks(spec: ServiceSpec, live: number): number {
 }
 
 /**
- * Fills a spec's absent fields with their defaults (swarmkit `api/defaults/service.go`, moby
- * `daemon/cluster/convert`). The docker CLI requests this form to display a service.
+ * Fills a service spec's absent fields with their defaults (swarmkit `api/defaults/service.go`,
+ * moby `daemon/cluster/convert`). The docker CLI requests this form to display a service.
  */
 function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
   const { TaskTemplate: task } = spec;

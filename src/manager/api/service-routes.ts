@@ -50,13 +50,18 @@ const BASE64 = /^[A-Za-z0-9_+/-]+={0,2}$/;
 
 /** Ports that a service cannot publish because a process on this host uses them. */
 interface HeldPorts {
-  /** Occupied ports that the spec requests by number. */
+  /**
+   * Published ports that the service spec requests by number, but that a process on this host
+   * already uses.
+   */
   readonly requested: readonly { readonly port: number; readonly holder: string }[];
-  /** Occupied ports that automatic allocation must skip. */
+  /**
+   * Ports that processes on this host use, which automatic allocation of published ports must skip.
+   */
   readonly automatic: ReadonlySet<PortName>;
 }
 
-/** Registers the routes under `/services`. */
+/** Registers the Docker API routes under `/services`. */
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
   const texts = new JsonCache<ServiceRecord>(state, (_, service) => serviceObject(state, service));
@@ -160,8 +165,8 @@ function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
 }
 
 /**
- * Gathers the inputs for creating or updating a service. Checks this host's ports now, because a
- * transaction cannot await that check.
+ * Gathers the inputs for creating or updating a service. Checks for occupied host ports beforehand,
+ * because a cluster store transaction cannot await that check.
  */
 async function contextFor(
   context: ApiContext,
@@ -199,8 +204,8 @@ function selectServices(
 }
 
 /**
- * Finds the ports that a spec may need and that this host's processes occupy. Reads the socket
- * tables once. Ignores host-mode ports, because their tasks may run on other nodes.
+ * Finds the ports that a service may publish but that this host's processes occupy. Reads the
+ * kernel's socket tables once. Ignores host-mode ports, because their tasks may run on other nodes.
  *
  * @param previous - Current record of the service. Its ports are skipped, because weft itself holds
  *   them.
@@ -215,8 +220,8 @@ async function heldPorts(
   const mine = new Set(previous?.ports.map(portName));
   const isNew = ingress.some((port) => port.PublishedPort === 0 || !mine.has(portName(port)));
   if (portHolders === undefined || !isNew) return { requested: [], automatic: new Set() };
-  // Skip the ports that services publish. Port allocation reports those conflicts later, with the
-  // service's name.
+  // Skip ports that other services already publish. Port allocation reports those conflicts later,
+  // with the other service's name.
   const published = new Set([...state.all('services')].flatMap(({ ports }) => ports.map(portName)));
   const requested = ingress
     .filter((port) => port.PublishedPort !== 0)
@@ -234,8 +239,8 @@ async function heldPorts(
 }
 
 /**
- * Lists the candidates for automatic allocation, for each protocol that has a port without a
- * number.
+ * Lists the range of automatically assigned published ports, for each protocol in which the service
+ * needs such a port.
  */
 function automaticPorts(ports: readonly PortConfig[]): readonly PortName[] {
   const protocols = new Set(ports.filter((p) => p.PublishedPort === 0).map((p) => p.Protocol));

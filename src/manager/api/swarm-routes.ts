@@ -11,7 +11,10 @@ import type { ApiContext } from './api-context.ts';
 import { checkVersion, parseFlag } from './request-query.ts';
 import { clusterObject } from './system-objects.ts';
 
-/** Registers the routes under `/swarm`. The agent itself handles init, join, leave and unlock. */
+/**
+ * Registers the Docker API routes under `/swarm`, except init, join, leave and unlock, which the
+ * agent handles.
+ */
 export function swarmRoutes(app: Hono, context: ApiContext): void {
   const { state, writer, random, clock, certificates } = context;
 

@@ -51,7 +51,7 @@ export interface InfoState {
   readonly nowMs: number;
 }
 
-/** Builds the response of `GET /version` for a host without an engine. */
+/** Builds the response of `GET /version` for a host without a Docker Engine. */
 export function versionObject(host: HostFacts, versions: ServedVersions): SystemVersion {
   const { architecture, os } = enginePlatform(host);
   const { weft: Version, api: ApiVersion, apiMin: MinAPIVersion } = versions;
@@ -74,8 +74,8 @@ export function versionObject(host: HostFacts, versions: ServedVersions): System
 }
 
 /**
- * Builds the response of `GET /info` for a host without an engine. Tasks count as containers. The
- * fields about images, registries and storage are empty.
+ * Builds the response of `GET /info` for a host without a Docker Engine. Tasks count as containers.
+ * The fields about images, registries and storage are empty.
  */
 export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
   const { tasks } = state;
@@ -133,8 +133,8 @@ export function infoObject(host: HostFacts, state: InfoState): SystemInfo {
 }
 
 /**
- * Resource limits that tasks support. Clients older than API 1.42 warn about each unsupported
- * limit.
+ * Fields of `GET /info` that show which resource limits tasks support. Docker clients older than
+ * API 1.42 warn about each unsupported limit.
  */
 const LIMITS = {
   MemoryLimit: true,
@@ -145,7 +145,8 @@ const LIMITS = {
   CPUSet: false,
   PidsLimit: true,
   OomKillDisable: false,
-  // weft uses no bridge. The bridge netfilter fields are true only to suppress clients' warnings.
+  // weft uses no Linux bridge. `GET /info` reports bridge netfilter as enabled only to suppress
+  // Docker clients' warnings.
   BridgeNfIptables: true,
   BridgeNfIp6tables: true,
 } as const;

@@ -31,7 +31,7 @@ const FILTERS = [
 /** Values of Docker's `runtime` filter that match every weft task. */
 const CONTAINER_RUNTIMES = ['container', ''];
 
-/** Registers the routes under `/tasks`. */
+/** Registers the Docker API routes under `/tasks`. */
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
   const texts = new JsonCache(state, taskObject);
@@ -102,7 +102,8 @@ function taskObject(state: ClusterState, task: TaskRecord): Task {
       Network: attachedNetwork(state, attachment.networkId),
       Addresses: withPrefixes(state.find('networks', attachment.networkId), attachment),
     })),
-    // The API documents `AssignedGenericResources`, but engines and clients use `GenericResources`.
+    // The Docker API documents `AssignedGenericResources`, but engines and clients use
+    // `GenericResources`, so send both fields.
     ...(resources === undefined
       ? {}
       : { AssignedGenericResources: resources, GenericResources: resources }),

@@ -5,7 +5,7 @@ import type { MiddlewareHandler } from 'hono';
  * format.
  */
 export const API_VERSION = '1.54';
-/** Minimum API version that a client may request. */
+/** Minimum version of the Docker Engine API that a client may request. */
 export const API_VERSION_MIN = '1.40';
 
 /**
@@ -21,9 +21,9 @@ export function withoutVersion(path: string): string {
 }
 
 /**
- * Returns middleware that adds the engine's response headers and refuses unsupported API versions
- * (moby `daemon/server/middleware/version.go`). A path without a version selects the newest
- * version.
+ * Returns middleware that adds the Docker Engine's response headers and refuses unsupported API
+ * versions (moby `daemon/server/middleware/version.go`). A path without a version selects the
+ * newest version.
  *
  * @param serverVersion - Version of weft, for the `Server` header.
  */
@@ -40,7 +40,8 @@ export function engineApi(serverVersion: string): MiddlewareHandler {
 }
 
 /**
- * Returns the engine's error message if `path` has an unsupported API version, otherwise undefined.
+ * Returns the Docker Engine's error message if `path` has an unsupported API version, otherwise
+ * undefined.
  */
 function versionRefusal(path: string): string | undefined {
   const requested = VERSION_PREFIX.exec(path)?.[1];

@@ -4,7 +4,7 @@ import { type TableName, tableOfKey } from '../state/record-keys.ts';
 import type { ContentRecord, NetworkRecord, NodeRecord, ServiceRecord } from '../state/records.ts';
 
 /**
- * Kinds of objects that produce events. As in the engine, tasks produce no events, because they
+ * Kinds of objects that produce Docker events. As in Docker, tasks produce no events, because they
  * change too often.
  */
 export type EventKind = 'node' | 'service' | 'network' | 'secret' | 'config';
@@ -16,7 +16,8 @@ export interface ClusterEvent {
   readonly Actor: {
     readonly ID: string;
     /**
-     * Name of the object. An update adds old and new values, such as `state.old` and `state.new`.
+     * Attributes of a Docker event: the changed object's name, plus old and new values for an
+     * update, such as `state.old`.
      */
     readonly Attributes: Readonly<Record<string, string>>;
   };
@@ -30,8 +31,8 @@ export interface ClusterEvent {
 type Change = readonly [name: string, before: string | undefined, after: string | undefined];
 
 /**
- * Converts the changes of a store transaction into Docker events (moby `daemon/events.go`). Changes
- * to a node's internal fields produce no event.
+ * Converts the changes of a cluster store transaction into Docker events (moby `daemon/events.go`).
+ * Changes to a node's internal fields produce no event.
  *
  * @param nowMs - Timestamp for the events, in milliseconds since the Unix epoch.
  */
@@ -41,7 +42,8 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
     const table = tableOfKey(key);
     const mapper = table === undefined ? undefined : EVENT_MAPPERS[table];
     if (mapper === undefined) return [];
-    // Every value under a table's key prefix is a record of that table.
+    // In the cluster store, a key's prefix determines the type of its value, so no validation is
+    // needed.
     const before = unlessRemoved(change.previous?.value);
     const after = change.kind === 'put' ? unlessRemoved(change.entry.value) : undefined;
     if (before === undefined && after === undefined) return [];
@@ -53,8 +55,8 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
 }
 
 /**
- * Returns `record`, or undefined if the record is marked as removed. The store keeps a removed
- * record while it is still in use.
+ * Returns a stored object, or undefined if the object is marked as removed. The cluster store keeps
+ * a removed object while it is still in use.
  */
 function unlessRemoved(record: unknown): unknown {
   const isRemoved =
@@ -70,7 +72,10 @@ interface EventActor {
 
 interface EventMapper {
   readonly kind: EventKind;
-  /** Describes a record's change. Returns undefined if no user-visible field changed. */
+  /**
+   * Returns the Docker event's `Actor` data for a changed cluster object, or undefined if no
+   * user-visible field changed.
+   */
   readonly describe: (before: unknown, after: unknown) => EventActor | undefined;
 }
 
@@ -110,8 +115,8 @@ const EVENT_MAPPERS: Readonly<Partial<Record<TableName, EventMapper>>> = {
 };
 
 /**
- * Lists a node's changed event attributes. Returns undefined if only internal fields changed, such
- * as reported gossip keys.
+ * Lists the old and new values for a node's Docker update event. Returns undefined if only internal
+ * fields changed, such as reported gossip keys.
  */
 function nodeChanges(before: NodeRecord, after: NodeRecord): readonly Change[] | undefined {
   const seen = ({ role, availability, labels, description, state, message }: NodeRecord) =>

@@ -6,7 +6,8 @@ import type { ClusterEvent, EventKind } from './cluster-events.ts';
 /** Time range and filters of a `GET /events` request. */
 export interface EventQuery {
   /**
-   * Bounds of the time range, in Unix nanoseconds. Setting either bound also requests past events.
+   * Bounds of the time range of `GET /events`, in Unix nanoseconds. Setting either bound also
+   * requests past events.
    */
   readonly sinceNano: number | undefined;
   readonly untilNano: number | undefined;
@@ -78,8 +79,8 @@ export function parseTime(text: string | undefined, name: string): number | unde
 }
 
 /**
- * Checks whether an event passes the filters. One value of each filter must match, and all labels
- * must match.
+ * Checks whether a Docker event passes the request's filters. One value of each filter must match,
+ * and all labels must match.
  */
 export function matchesFilters(event: ClusterEvent, filters: Filters): boolean {
   const { ID, Attributes } = event.Actor;
@@ -88,7 +89,8 @@ export function matchesFilters(event: ClusterEvent, filters: Filters): boolean {
     passes(filters, 'type', (type) => type === event.Type) &&
     passes(filters, 'event', (action) => action === event.Action) &&
     passes(filters, 'scope', (scope) => scope === event.scope) &&
-    // As in Docker, object filters ignore the object's kind and match a prefix of the ID or name.
+    // As in Docker, event filters such as `service=` match an ID or name prefix of any kind of
+    // object.
     OBJECT_FILTERS.every((kind) =>
       passes(filters, kind, (wanted) => ID.startsWith(wanted) || name.startsWith(wanted)),
     ) &&

@@ -5,11 +5,11 @@ import type { ClusterEvent } from './cluster-events.ts';
 import { type EventQuery, matchesFilters } from './event-query.ts';
 
 /**
- * Maximum number of events queued for a slow client (moby `daemon/events/events.go`). A full queue
- * aborts the stream.
+ * Maximum number of Docker events queued for a slow client (moby `daemon/events/events.go`). A full
+ * queue aborts the client's stream.
  */
 const WAITING_EVENTS_MAX = 1_024;
-/** Maximum number of past events that the log keeps (moby `daemon/events/events.go`). */
+/** Maximum number of past Docker events that a manager keeps (moby `daemon/events/events.go`). */
 const EVENTS_MAX = 256;
 
 export interface EventStreamDeps {
@@ -62,8 +62,8 @@ export class EventStream {
   }
 
   /**
-   * Returns the past events in the query's time range. Returns no events if the query has no time
-   * range.
+   * Returns the past Docker events between the request's `since` and `until`. Returns no events if
+   * the request sets neither.
    */
   #past(): readonly ClusterEvent[] {
     const { sinceNano, untilNano } = this.#query;
@@ -91,9 +91,9 @@ export class EventStream {
   }
 }
 
-/** Subscriber of an {@link EventLog}. */
+/** Subscriber to the Docker events of an {@link EventLog}. */
 export interface EventListener {
-  /** Receives each new event. */
+  /** Receives each new Docker event. */
   readonly add: (event: ClusterEvent) => void;
   /** Signals that the event log has closed. */
   readonly end: () => void;
@@ -116,7 +116,7 @@ export class EventLog {
     }
   }
 
-  /** Retained events, oldest first. */
+  /** Recent Docker events that this manager has kept, oldest first. */
   get past(): readonly ClusterEvent[] {
     return this.#events;
   }
@@ -135,7 +135,7 @@ export class EventLog {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Ends all subscriptions when the manager stops. */
+  /** Ends all subscriptions to Docker events when the manager stops. */
   close(): void {
     for (const { end } of this.#listeners) end();
     this.#listeners.clear();

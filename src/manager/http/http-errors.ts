@@ -5,7 +5,7 @@ import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
 import { httpStatusOf, ManagerError, type ManagerErrorDetail } from '../spec/manager-error.ts';
 
 /**
- * Names of the gRPC status codes that the engine puts before swarmkit's error messages
+ * Names of the gRPC status codes that the Docker Engine puts before swarmkit's error messages
  * (google.golang.org/grpc/status). Clients match on these names.
  */
 const GRPC_CODES: Readonly<Partial<Record<ManagerErrorDetail['code'], string>>> = {
@@ -17,7 +17,7 @@ const GRPC_CODES: Readonly<Partial<Record<ManagerErrorDetail['code'], string>>> 
   NOT_SUPPORTED: 'Unimplemented',
   OUT_OF_SEQUENCE: 'Unknown',
 };
-/** Store errors that may be temporary, so that a retry can succeed. */
+/** Cluster store errors that may be temporary, so that a retry can succeed. */
 const TRANSIENT_CODES: ReadonlySet<StoreErrorDetail['code']> = new Set([
   'STORE_NO_QUORUM',
   'STORE_FENCED',
@@ -35,18 +35,19 @@ export const FENCED_HEADER = 'weft-fenced';
  */
 const MESSAGE_LENGTH_MAX = 800;
 const MESSAGE_END_LENGTH = 200;
-/** Pattern of weft's own API paths, which the engine does not have. */
+/** Pattern of weft's own API paths, which the Docker Engine API does not have. */
 const OWN_PATH = /^\/weft\//;
 
 /**
- * Formats an error message as the engine would, with the gRPC prefix where the engine has one.
+ * Formats an error message as the Docker Engine would, including the `rpc error:` prefix where
+ * Docker adds it.
  *
  * @param path - Path of the request.
  */
 export function engineMessage({ detail, message }: ManagerError, path: string): string {
   const grpcCode = GRPC_CODES[detail.code];
-  // The engine checks network names itself, before calling swarmkit, so that error has no gRPC
-  // prefix.
+  // The Docker Engine detects a duplicate network name before calling swarmkit, so that error has
+  // no gRPC prefix.
   const isOfEngine = detail.code === 'NAME_CONFLICT' && detail.kind === 'network';
   if (grpcCode === undefined || isOfEngine || OWN_PATH.test(path)) return message;
   return `rpc error: code = ${grpcCode} desc = ${message}`;

@@ -1,7 +1,8 @@
 import { malformed } from '../spec/manager-error.ts';
 
 /**
- * Filters of a list request: accepted values by key. An object must match one value of each key.
+ * Filters of a Docker API list request: the accepted values by filter name. A listed object must
+ * match one value of each filter.
  */
 export type Filters = ReadonlyMap<string, readonly string[]>;
 
@@ -46,7 +47,8 @@ function valuesOf(key: string, value: unknown): readonly string[] {
 }
 
 /**
- * Checks whether any value of the filter `key` matches. An absent or empty filter always passes.
+ * Checks whether an object matches any value of the Docker list filter named `key`. An absent or
+ * empty filter always passes.
  */
 export function passes(filters: Filters, key: string, fits: (wanted: string) => boolean): boolean {
   const wanted = filters.get(key);
@@ -54,8 +56,8 @@ export function passes(filters: Filters, key: string, fits: (wanted: string) => 
 }
 
 /**
- * Checks whether any value of any filter in `fits` matches. Passes if all these filters are absent
- * or empty.
+ * Checks whether an object matches at least one of the Docker list filters named in `fits`. Passes
+ * if all these filters are absent or empty.
  */
 export function passesAny(
   filters: Filters,
@@ -69,9 +71,9 @@ export function passesAny(
 }
 
 /**
- * Checks whether `text` contains `pattern`, which may have the anchors `^` and `$`. The engine
- * accepts full regular expressions. weft does not, because names do not need them and matching
- * could take unbounded time.
+ * Checks whether `text` contains `pattern`, which may have the anchors `^` and `$`. Docker's
+ * network filters accept full regular expressions. weft does not, because names do not need them
+ * and matching could take unbounded time.
  */
 export function matchesPattern(pattern: string, text: string): boolean {
   const fromStart = pattern.startsWith('^');
@@ -82,7 +84,10 @@ export function matchesPattern(pattern: string, text: string): boolean {
   return toEnd ? text.endsWith(wanted) : text.includes(wanted);
 }
 
-/** Checks whether `labels` match every `name` or `name=value` entry of the filter `key`. */
+/**
+ * Checks whether an object's labels match every `name` or `name=value` in the Docker list filter
+ * named `key`.
+ */
 export function passesLabels(
   filters: Filters,
   key: string,
@@ -97,7 +102,7 @@ export function passesLabels(
 }
 
 /**
- * Checks that every value of the filter `key` is in `expected`.
+ * Checks that the Docker list filter named `key` contains only values from `expected`.
  *
  * @throws {ManagerError} MALFORMED
  */

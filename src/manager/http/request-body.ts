@@ -8,8 +8,8 @@ const DEPTH_MAX = 32;
 /** Maximum length of an invalid value quoted in an error message. */
 const SHOWN_LENGTH_MAX = 80;
 /**
- * Maximum length of a field's path in an error message. Client-chosen keys can make a path
- * arbitrarily long.
+ * Maximum length of a JSON field's path in an error message. Map keys that the client chooses can
+ * make a path arbitrarily long.
  */
 const PATH_LENGTH_MAX = 200;
 
@@ -43,7 +43,8 @@ export function parseBody<S extends z.ZodType>(
   try {
     body = text.trim() === '' ? {} : JSON.parse(text);
   } catch (cause) {
-    // The JSON parser's error quotes the body, so it must not reach the client.
+    // The JSON parser's error quotes the request body. If the body holds a secret, do not return
+    // that error.
     if (isSecret) throw malformed('Cannot read the request body as JSON');
     throw malformed(`Cannot read the request body as JSON: ${(cause as Error).message}`);
   }
@@ -95,7 +96,7 @@ function describeIssue(issue: z.core.$ZodIssue | undefined, value: unknown, show
   return malformed(`Invalid ${field}: ${deepest.message}${shown}`, field);
 }
 
-/** Formats the path of a field, such as `A.B[0].C`. */
+/** Formats the path of a JSON field, such as `A.B[0].C`. */
 function formatPath(path: readonly PropertyKey[]): string {
   const text = path
     .map((part, at) =>
@@ -128,7 +129,8 @@ function valueAt(value: unknown, path: readonly PropertyKey[]): unknown {
 }
 
 /**
- * Checks whether a value contains only zero values. Go clients send zero values for unset fields.
+ * Checks whether a JSON value contains only Go zero values, such as 0, false and "". Go clients
+ * send zero values for unset fields.
  */
 function isZeroValue(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;

@@ -44,7 +44,10 @@ export interface ClusterPools {
 /** Subnets and VNI that a new network requests. */
 export interface NetworkClaim {
   readonly ipv4: IpamConfig;
-  /** IPv6 configuration of a dual-stack network. An empty configuration accepts any subnet. */
+  /**
+   * Requested IPv6 configuration of a dual-stack network. If the configuration is empty, IPAM
+   * chooses the subnet.
+   */
   readonly ipv6: IpamConfig | undefined;
   /** Specific VNI to allocate, in decimal. */
   readonly vni: string | undefined;
@@ -130,8 +133,8 @@ export function releaseNetwork(draft: Draft, networkId: string): void {
 }
 
 /**
- * Allocates an address on a network to `request.holder`. A dual-stack network allocates one address
- * per family.
+ * Allocates an address on a network to the object named in `request`. A dual-stack network
+ * allocates one address per family.
  *
  * @throws {IpamError} POOL_EXHAUSTED, or an error of {@link allocateAddress} for a specific address
  */
@@ -145,7 +148,10 @@ export function claimAddress(
   return addresses;
 }
 
-/** Releases all addresses that `holder` has on a network, if any. */
+/**
+ * Releases all addresses on a network that belong to the service, task, node or lease with the ID
+ * `holder`.
+ */
 export function releaseAddresses(draft: Draft, networkId: string, holder: string): void {
   const pool = draft.get(poolKey(networkId));
   if (pool === undefined) return;
@@ -156,7 +162,7 @@ export function releaseAddresses(draft: Draft, networkId: string, holder: string
 /**
  * Allocates an address on each of a task's networks, atomically.
  *
- * @throws {IpamError} POOL_EXHAUSTED; the draft is unchanged then
+ * @throws {IpamError} POOL_EXHAUSTED, in which case no address is allocated
  */
 export function claimTaskAddresses(draft: Draft, task: TaskRecord): NetworkAddress[] {
   const claims = task.networkIds.map((networkId) => {

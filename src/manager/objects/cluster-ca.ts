@@ -31,14 +31,16 @@ export function authorityOf(view: StateView): AuthorityRecord {
   return authority;
 }
 
-/** Returns `root` with the digest, subject and public key of its certificate. */
+/** Returns a root CA together with the digest, subject and public key of its certificate. */
 export function signerOf(root: RootAuthority, certificates: CertificateMaker): Signer {
   const { digest, subject, publicKey } = certificates.read(root.certificate);
   const hex = Array.from(digest, (byte) => byte.toString(16).padStart(2, '0')).join('');
   return { ...root, digest: hex, subject, publicKey };
 }
 
-/** Returns the root that issues certificates. During a rotation, that is the new root. */
+/**
+ * Returns the root CA that issues node certificates. During a root rotation, that is the new root.
+ */
 export function issuerOf({ root, rotation }: AuthorityRecord): Signer {
   return rotation?.root ?? root;
 }
@@ -69,8 +71,8 @@ export function certificateAssignment(
 }
 
 /**
- * Prepares a rotation to the root `next`. The root that all nodes trust cross-signs `next`, even if
- * another rotation is in progress.
+ * Prepares the rotation to the new root CA `next`. The root that all nodes trust cross-signs
+ * `next`, even if another rotation is in progress.
  */
 export async function rotationTo(
   next: RootAuthority,
@@ -84,9 +86,9 @@ export async function rotationTo(
 }
 
 /**
- * Completes a root rotation once every node has a certificate from the new root. As in Swarm, nodes
- * that are down delay the rotation, because completing it would invalidate their certificates.
- * Nodes that left or were removed do not count.
+ * Completes a root CA rotation once every node has a certificate from the new root. As in Swarm,
+ * nodes that are down delay the rotation, because completing it would invalidate their
+ * certificates. Nodes that left or were removed do not count.
  *
  * @returns true if this call completed the rotation
  */

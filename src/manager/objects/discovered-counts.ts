@@ -2,15 +2,24 @@ import { preconditionFailed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
-/** Numbers of discovered containers in one service. */
+/**
+ * Numbers of discovered containers in one service: containers that joined the service by their
+ * `weft.*` labels.
+ */
 export interface DiscoveredCount {
-  /** Number of containers that nodes have reported. */
+  /** Number of containers that nodes have reported with this service's `weft.service` label. */
   readonly all: number;
-  /** Number of containers that are eligible backends on ready nodes. */
+  /**
+   * Number of the service's labeled containers that are on ready nodes and may receive new
+   * connections.
+   */
   readonly serving: number;
 }
 
-/** Counts the discovered containers of each service, keyed by service name. */
+/**
+ * Counts the containers that joined each service by their `weft.service` label, keyed by service
+ * name.
+ */
 export function discoveredCounts(view: StateView): ReadonlyMap<string, DiscoveredCount> {
   const counts = new Map<string, DiscoveredCount>();
   for (const { id, containers } of view.all('labelled')) {
@@ -24,8 +33,8 @@ export function discoveredCounts(view: StateView): ReadonlyMap<string, Discovere
 }
 
 /**
- * Refuses the removal of a discovered service that still has containers. The next reconciliation
- * would recreate the service with different addresses.
+ * Refuses to remove a service that was created from container labels while such containers exist.
+ * The next reconciliation would recreate the service with different addresses.
  *
  * @throws {ManagerError} PRECONDITION
  */

@@ -4,8 +4,8 @@ import { runtimeOf } from '../spec/runtimes.ts';
 import type { ServiceRecord } from '../state/records.ts';
 
 /**
- * Checks whether a discovered service remains one after an update to `requested`. An image or the
- * process runtime turns it into an ordinary service.
+ * Checks whether a service created from container labels keeps that status after an update to
+ * `requested`. Setting an image or the process runtime turns it into an ordinary service.
  */
 export function staysDiscovered({ labelled }: ServiceRecord, requested: ServiceSpec): boolean {
   const { Image = '' } = requested.TaskTemplate.ContainerSpec;
@@ -13,8 +13,8 @@ export function staysDiscovered({ labelled }: ServiceRecord, requested: ServiceS
 }
 
 /**
- * Checks that an update of a discovered service leaves its replicas, ports and networks unchanged.
- * The containers and their labels determine those.
+ * Checks that an update leaves the replicas, ports and networks of a service created from container
+ * labels unchanged. The containers and their labels determine those settings.
  *
  * @param requested - New spec, with network IDs instead of names.
  * @throws {ManagerError} INVALID naming the field

@@ -17,17 +17,17 @@ import { portName, portOwner } from './port-allocation.ts';
 import { createDiscoveredService, deleteService, reshapeService } from './services.ts';
 
 /**
- * Delay before a discovered service without containers is removed. A container that is recreated
- * within the delay finds the same VIPs and ports.
+ * Delay before a service that was created from container labels is removed, after its last
+ * container is gone. A container that is recreated within the delay finds the same VIPs and ports.
  */
 export const DISCOVERED_SERVICE_KEPT_MS: number = 5 * 60 * 1_000;
 /**
- * Maximum number of ports that labels can publish for one service. A service spec has the same
- * limit.
+ * Maximum number of ports that container labels can publish for one service. A service spec has the
+ * same limit.
  */
 const PORTS_MAX = 1_000;
 
-/** Inputs of one reconciliation pass over the discovered services. */
+/** Inputs of one reconciliation pass over the services that are created from container labels. */
 export interface DiscoveryPass {
   /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
@@ -44,7 +44,7 @@ export interface LabelNotice {
 }
 
 /**
- * A discovered container and its node. The container's labels request a service, a network and
+ * A container with `weft.*` labels, and its node. The labels request a service, a network and
  * ports.
  */
 interface LabelRequest {
@@ -53,8 +53,8 @@ interface LabelRequest {
 }
 
 /**
- * A discovered service and the containers that name it. `service` is undefined until the service is
- * created.
+ * A service and the containers whose `weft.service` label names it. `service` is undefined until
+ * the service is created.
  */
 interface NamedByLabels {
   readonly name: string;
@@ -64,9 +64,9 @@ interface NamedByLabels {
 
 /**
  * Creates and updates the services that container labels name, with the requested networks and
- * ports. Leaves services created by users unchanged. Removes a discovered service some time after
- * its last container is gone. Stores each refused request with its container. Level-triggered, like
- * all reconciliation.
+ * ports. Leaves services created by users unchanged. Removes a label-created service some time
+ * after its last container is gone. If a container's labels cannot be applied, stores the reason
+ * with the container. Level-triggered, like all reconciliation.
  */
 export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): LabelNotice[] {
   const refusals = new LabelRefusals();
@@ -76,7 +76,8 @@ export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): 
     if (service.labelled === undefined || byService.has(service.spec.Name ?? '')) continue;
     notices.push(...keepEmpty(draft, service, service.labelled.emptySinceMs, pass));
   }
-  // If two services request the same free port, the first by name gets the port.
+  // If two services request the same free published port, the alphabetically first service gets the
+  // port.
   for (const [name, requests] of [...byService].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const service = serviceNamed(draft, name);
     if (service !== undefined && service.labelled === undefined) {
@@ -88,7 +89,10 @@ export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): 
   return [...notices, ...refusals.save(draft)];
 }
 
-/** Groups the discovered containers by service name. The order is the same in every pass. */
+/**
+ * Groups containers by their `weft.service` label. The order is the same in every reconciliation
+ * pass.
+ */
 function requestsByService(view: StateView): ReadonlyMap<string, readonly LabelRequest[]> {
   const nodes = [...view.all('labelled')].sort((a, b) => (a.id < b.id ? -1 : 1));
   const requests = nodes.flatMap(({ id: nodeId, containers }) =>
@@ -124,8 +128,8 @@ function keepEmpty(
 }
 
 /**
- * Refuses label requests for ports that a user-created service does not already publish. Only the
- * service's spec can add ports.
+ * Refuses ports in container labels that the user-created service does not already publish. Only
+ * that service's spec can add ports.
  */
 function refuseOtherPorts(
   service: ServiceRecord,
@@ -176,8 +180,8 @@ function shapeService(
 }
 
 /**
- * Chooses a discovered service's networks from its containers' labels. Networks that the service
- * already uses come first and keep their order.
+ * Chooses the networks of a label-created service from its containers' `weft.network` labels.
+ * Networks that the service already uses come first and keep their order.
  */
 function chooseNetworks(
   draft: Draft,
@@ -206,8 +210,8 @@ function chooseNetworks(
 }
 
 /**
- * Chooses a discovered service's published ports from its containers' labels. An existing mapping
- * wins conflicts while any container still requests it.
+ * Chooses the published ports of a label-created service from its containers' `weft.port` labels.
+ * An existing port mapping wins conflicts while any container still requests it.
  */
 function choosePorts(
   draft: Draft,
@@ -237,7 +241,10 @@ function portProblem(
     readonly name: string;
     readonly service: ServiceRecord | undefined;
     readonly port: PortConfig;
-    /** The service's existing mapping of the same published port, if any. */
+    /**
+     * The service's existing port mapping for the published port that a container label requests,
+     * if any.
+     */
     readonly known: PortConfig | undefined;
     /** Number of ports that the service already publishes. */
     readonly count: number;
@@ -273,7 +280,7 @@ function portText({ Protocol, TargetPort, PublishedPort }: PortConfig): string {
 }
 
 /**
- * Builds the spec of a discovered service.
+ * Builds the spec of a service that is created from container labels.
  *
  * @param before - Current spec, if any. All fields except networks and ports are kept, because
  *   users may have changed them.
@@ -300,11 +307,11 @@ function specFor(
 }
 
 /**
- * Collector of the requests in container labels that one reconciliation pass refuses. Its size is
- * BOUNDED by the containers and their ports.
+ * Collector of the reasons why one reconciliation pass could not apply containers' `weft.*` labels.
+ * Its size is BOUNDED by the containers and their ports.
  */
 class LabelRefusals {
-  /** Refusals by node ID. */
+  /** Reasons why container labels were refused, by the ID of the container's node. */
   readonly #refusals = new Map<string, LabelRefusal[]>();
 
   add({ nodeId, container }: LabelRequest, message: string): void {
@@ -319,7 +326,8 @@ class LabelRefusals {
   }
 
   /**
-   * Stores the refusals in each node's record of discovered containers.
+   * Saves the reasons for refused container labels in the cluster store, with each node's list of
+   * labeled containers.
    *
    * @returns log messages for the refusals that are new
    */

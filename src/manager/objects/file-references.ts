@@ -13,8 +13,8 @@ import { recordKey } from '../state/record-keys.ts';
  */
 export function checkContents(view: StateView, spec: ServiceSpec): void {
   const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;
-  // Read each record by key, so that the transaction fails if the record is deleted before the
-  // commit.
+  // Read each secret and config by its store key, so that a concurrent deletion makes this
+  // transaction fail.
   const isSecret = ({ SecretID, SecretName }: SecretReference): boolean =>
     view.get(recordKey('secrets', SecretID))?.spec.Name === SecretName;
   const isConfig = ({ ConfigID, ConfigName }: ConfigReference): boolean =>

@@ -2,45 +2,54 @@ import type { GossipKeysAssignment, GossipKeysReport } from '../protocol/gossip-
 import type { GossipKey, GossipKeyRing } from '../state/records.ts';
 
 /**
- * Maximum number of keys between rotations: the primary key, plus older keys that late packets may
- * still use.
+ * Maximum number of gossip keys between rotations: the primary key, plus older keys that late
+ * packets may still use.
  */
 export const GOSSIP_KEYS_MAX = 3;
-/** Timeout for connected nodes to confirm one step of a key change. */
+/** Timeout for connected nodes to confirm one step of a gossip key change. */
 export const STEP_MS_MAX = 60_000;
 /**
- * Maximum number of encryptions with one key and random 96-bit nonces. Up to this number, the
- * probability of a nonce collision stays below 2^-32 (NIST SP 800-38D, section 8.3). All nodes
+ * Maximum number of encryptions with one gossip key and random 96-bit nonces. Up to this number,
+ * the probability of a nonce collision stays below 2^-32 (NIST SP 800-38D, section 8.3). All nodes
  * share the key, so their encryptions add up.
  */
 const SEALS_MAX = 2 ** 32;
 /**
- * Estimated encryptions per second on a constantly busy node. Covers 60 packets of accelerated
- * gossip (120 with the profile `local`), plus some probes, acks and anti-entropy messages.
+ * Estimated gossip encryptions per second on a constantly busy node. Covers 60 gossip packets at
+ * the highest rate (120 with the `local` timing profile), plus some probes, acks and anti-entropy
+ * messages.
  */
 const SEALS_PER_SECOND = 128;
 
-/** A node that should hold the ring's keys. */
+/** A node that should hold the cluster's gossip keys. */
 export interface KeyHolder {
   readonly nodeId: string;
   /**
-   * Keys that the node has confirmed. Absent before the first confirmation, and for agents without
-   * key support.
+   * Gossip keys that the node has reported holding. Absent before the first report, and for agents
+   * that do not support gossip keys.
    */
   readonly report?: GossipKeysReport | undefined;
 }
 
-/** Result of advancing a key change by one step. */
+/** Result of advancing a gossip key change by one step. */
 export interface RingStep {
-  /** Next state of the key ring. The same object if nothing changes. */
+  /** Gossip key ring after one step of a key change. The input object itself if nothing changes. */
   readonly ring: GossipKeyRing;
-  /** Time at which to check again even if no report arrives. Absent if no timeout is pending. */
+  /**
+   * Time at which to check the gossip key change again, even if no node confirms it. Absent if no
+   * timeout is pending.
+   */
   readonly wakeAtMs?: number;
-  /** IDs of the nodes that did not confirm the step before the timeout. */
+  /**
+   * IDs of the nodes that did not confirm this step of the gossip key change before the timeout.
+   */
   readonly skipped: readonly string[];
 }
 
-/** Converts a key ring to the assignment that nodes receive, with the primary key first. */
+/**
+ * Converts the gossip key ring to the form that the leader sends to nodes, with the primary key
+ * first.
+ */
 export function ringAssignment(ring: GossipKeyRing): GossipKeysAssignment {
   const keys = ring.keys.map(({ id, key }) => ({ id, key }));
   keys.sort((a, b) => Number(b.id === ring.primaryId) - Number(a.id === ring.primaryId));
@@ -48,8 +57,8 @@ export function ringAssignment(ring: GossipKeyRing): GossipKeysAssignment {
 }
 
 /**
- * Checks whether a node's report matches the key ring: the same mode, and the same keys in the same
- * order.
+ * Checks whether the gossip keys that a node reports match the cluster's key ring, including their
+ * order and the encryption mode.
  */
 export function conforms(ring: GossipKeyRing, report: GossipKeysReport | undefined): boolean {
   if (report === undefined || report.mode !== ring.mode) return false;
@@ -60,8 +69,9 @@ export function conforms(ring: GossipKeyRing, report: GossipKeysReport | undefin
 }
 
 /**
- * Advances a key change once all nodes have confirmed the current step. Thus no node encrypts with
- * a key that another node lacks, or rejects plaintext that another node still sends. The steps are:
+ * Advances a gossip key change once all nodes have confirmed the current step. Thus no node
+ * encrypts with a key that another node lacks, or rejects plaintext that another node still sends.
+ * The steps are:
  *
  * 1. All nodes install the new key, but do not encrypt with it.
  * 2. All nodes encrypt with the new key. A cluster that was unencrypted still accepts plaintext.
@@ -70,8 +80,7 @@ export function conforms(ring: GossipKeyRing, report: GossipKeysReport | undefin
  *
  * A node that does not confirm delays each step by at most {@link STEP_MS_MAX}.
  *
- * @param holders - All nodes that are not down. The other nodes receive the whole ring when they
- *   return.
+ * @param holders - All nodes that are not down. The other nodes receive all keys when they return.
  */
 export function stepRing(
   ring: GossipKeyRing,
@@ -81,7 +90,7 @@ export function stepRing(
   const { stepSinceMs } = ring;
   if (stepSinceMs === undefined) return { ring, skipped: [] };
   const missing = holders.filter(({ report }) => !conforms(ring, report));
-  // A clock that was set back must not make the wait longer.
+  // Setting the clock back must not extend the wait for nodes to confirm the gossip keys.
   const waitedMs = Math.abs(nowMs - stepSinceMs);
   if (missing.length > 0 && waitedMs < STEP_MS_MAX) {
     return { ring, wakeAtMs: nowMs + STEP_MS_MAX - waitedMs, skipped: [] };
@@ -112,7 +121,7 @@ function nextStep(ring: GossipKeyRing, nowMs: number): GossipKeyRing {
 }
 
 /**
- * Returns the time at which the primary key must be rotated.
+ * Returns the time at which the primary gossip key must be rotated.
  *
  * @param rotationMs - Rotation interval. 0 disables rotation.
  * @returns a time that may be in the past, or undefined if no rotation is scheduled
@@ -124,16 +133,17 @@ export function rotationDueMs(
 ): number | undefined {
   const { primarySinceMs, mode, stepSinceMs } = ring;
   if (rotationMs === 0 || primarySinceMs === undefined) return undefined;
-  // Never rotate during a key change.
+  // Schedule a gossip key rotation only while encryption is enforced and no other key change is in
+  // progress.
   if (mode !== 'strict' || stepSinceMs !== undefined) return undefined;
-  // A primary key dated far in the future means that the clock was set back. Its age is unknown, so
-  // rotate now.
+  // A primary gossip key dated far in the future means that the clock was set back. The key's age
+  // is unknown, so rotate now.
   return primarySinceMs - nowMs > rotationMs ? nowMs : primarySinceMs + rotationMs;
 }
 
 /**
- * Shortens the rotation interval if the nodes could otherwise exceed the safe number of random
- * nonces. An interval of 12 h shrinks above 776 nodes, and reaches 2.3 h at 4,096 nodes.
+ * Shortens the gossip key rotation interval if the nodes could otherwise exceed the safe number of
+ * random nonces. An interval of 12 h shrinks above 776 nodes, and reaches 2.3 h at 4,096 nodes.
  *
  * @param rotationMs - Configured interval. 0 stays 0 at any cluster size, and the operator rotates
  *   keys manually.
@@ -149,7 +159,7 @@ export function firstRing(key: GossipKey): GossipKeyRing {
   return { keys: [key], primaryId: id, primarySinceMs: createdAtMs, mode: 'strict' };
 }
 
-/** Adds a key that nodes accept for decryption but do not encrypt with. */
+/** Adds a gossip key that nodes accept for decryption but do not encrypt with. */
 export function withKey(
   ring: GossipKeyRing | undefined,
   key: GossipKey,
@@ -159,13 +169,14 @@ export function withKey(
   return { ...rest, keys: [...keys, key], stepSinceMs: nowMs };
 }
 
-/** Schedules a key of the ring to become primary once every node holds it. */
+/** Schedules an installed gossip key to become the primary key once every node holds it. */
 export function withNext(ring: GossipKeyRing, id: string, nowMs: number): GossipKeyRing {
   return { ...ring, nextId: id, stepSinceMs: nowMs };
 }
 
 /**
- * Removes a key from the ring. The key must be neither the primary key nor the next primary key.
+ * Removes a key from the gossip key ring. The key must be neither the primary key nor the next
+ * primary key.
  */
 export function withoutKey(ring: GossipKeyRing, id: string, nowMs: number): GossipKeyRing {
   return { ...ring, keys: ring.keys.filter((key) => key.id !== id), stepSinceMs: nowMs };

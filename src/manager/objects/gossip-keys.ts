@@ -31,8 +31,8 @@ import type { Sha256 } from './join-tokens.ts';
  */
 export const KEY_ROTATION_MS_DEFAULT: number = 12 * 3_600_000;
 /**
- * Minimum interval between key rotations. A rotation takes three steps, so a shorter interval could
- * elapse before a slow rotation ends.
+ * Minimum interval between gossip key rotations. A rotation takes three steps, so a shorter
+ * interval could elapse before a slow rotation ends.
  */
 export const KEY_ROTATION_MS_MIN = 60_000;
 /** Key sizes of AES-128, AES-192 and AES-256. */
@@ -93,8 +93,8 @@ function keyOf(bytes: Uint8Array, sha256: Sha256, nowMs: number): GossipKey {
 }
 
 /**
- * Lists the nodes that must confirm a key change. Omits nodes that are down, which receive all keys
- * when they return.
+ * Lists the nodes that must confirm a gossip key change. Omits nodes that are down, which receive
+ * all keys when they return.
  */
 function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
   return [...nodes]
@@ -103,8 +103,8 @@ function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
 }
 
 /**
- * A log message from {@link driveGossipKeys}, to write after the commit. Contains key IDs but no
- * keys.
+ * A log message about a gossip key change, written once the change is committed to the cluster
+ * store. Contains key IDs but no keys.
  */
 export interface KeyProgress {
   readonly message: string;
@@ -182,7 +182,7 @@ export function installGossipKey(draft: Draft, key: GossipKey, nowMs: number): v
 }
 
 /**
- * Starts replacing the primary key with a new random key. Turns encryption on if gossip was
+ * Starts replacing the primary gossip key with a new random key. Turns encryption on if gossip was
  * plaintext.
  *
  * @returns the ID of the new key
@@ -199,7 +199,8 @@ export function rotateGossipKey(draft: Draft, context: KeyContext): string {
 }
 
 /**
- * Starts making an installed key the primary key. Does nothing if the key is already primary.
+ * Starts making an installed gossip key the primary key. Does nothing if the key is already
+ * primary.
  *
  * @throws {ManagerError} NOT_FOUND, or PRECONDITION while another key is about to become primary
  */
@@ -218,7 +219,7 @@ export function useGossipKey(draft: Draft, reference: string, nowMs: number): st
 }
 
 /**
- * Removes a key from the ring.
+ * Removes a key from the gossip key ring.
  *
  * @throws {ManagerError} NOT_FOUND, or PRECONDITION for the primary key or during a key change
  */
@@ -260,8 +261,8 @@ function requireNoKeyChange(ring: GossipKeyRing | undefined, what: string): void
 }
 
 /**
- * Refuses to turn encryption on while a node's agent lacks key support. Encryption would cut that
- * node off.
+ * Refuses to enable gossip encryption while any node's agent does not support gossip keys.
+ * Encryption would cut that node off.
  */
 function requireKeyAgents(draft: Draft, ring: GossipKeyRing | undefined): void {
   if (ring !== undefined && ring.mode !== 'accept') return;
@@ -273,12 +274,12 @@ function requireKeyAgents(draft: Draft, ring: GossipKeyRing | undefined): void {
   }
 }
 
-/** Checks whether a node has reported that it holds `key`. */
+/** Checks whether a node has reported that it holds the gossip key `key`. */
 export function holdsKey(node: NodeRecord, key: GossipKey): boolean {
   return node.gossipKeys?.ids.includes(key.id) === true;
 }
 
-/** Checks whether a node has confirmed the current state of the key ring. */
+/** Checks whether a node has confirmed the current state of the gossip key ring. */
 export function hasConfirmed(node: NodeRecord, ring: GossipKeyRing): boolean {
   return conforms(ring, node.gossipKeys);
 }

@@ -40,7 +40,10 @@ const DATA_PATH_PORT = 4_789;
 const SUBNET_PREFIX = 24;
 const INGRESS_NAME = 'ingress';
 
-/** Maximum length of a gossip label, in UTF-8 bytes (memberlist `label.go`). */
+/**
+ * Maximum length of the memberlist label that prefixes gossip packets, in UTF-8 bytes (memberlist
+ * `label.go`).
+ */
 const LABEL_BYTES_MAX = 255;
 
 /** Settings of a new cluster. Omitted settings default to Docker Swarm's values. */
@@ -52,12 +55,12 @@ export interface InitClusterOptions {
   /** Cluster spec, with settings such as labels, task history limit and heartbeat interval. */
   readonly spec?: ClusterSpecRequest;
   /**
-   * Gossip settings. The defaults are a random key, memberlist's LAN profile, compression and no
-   * label.
+   * Gossip settings. The defaults are a random encryption key, memberlist's LAN timings,
+   * compression and no memberlist label.
    */
   readonly gossip?: InitGossipOptions;
   /**
-   * Default address pools of both families. The IPv4 default is 10.0.0.0/8. The IPv6 default is a
+   * Default IPv4 and IPv6 address pools. The IPv4 default is 10.0.0.0/8. The IPv6 default is a
    * random /48 of unique local addresses (RFC 4193).
    */
   readonly addressPools?: readonly string[];
@@ -76,14 +79,16 @@ export interface InitClusterOptions {
 export interface InitGossipOptions extends Partial<GossipSettings> {
   /** Initial gossip key, such as the key of existing serf agents: 16, 24 or 32 bytes in base64. */
   readonly key?: string;
-  /** Interval between key rotations, 12 h by default. 0 disables rotation. */
+  /** Interval between gossip key rotations, 12 h by default. 0 disables rotation. */
   readonly keyRotationMs?: number;
 }
 
 /**
- * Creates a cluster in an empty store: its record, its join tokens and the ingress network.
+ * Initializes an empty cluster store with a new cluster's settings, CA, join tokens and ingress
+ * network.
  *
- * @throws {ManagerError} PRECONDITION if the store holds a cluster, INVALID if a pool cannot be used
+ * @throws {ManagerError} PRECONDITION if the store holds a cluster, INVALID if an address pool
+ *   cannot be used
  */
 export async function initCluster(
   store: Store,

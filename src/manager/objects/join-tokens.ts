@@ -13,12 +13,12 @@ export type Sha256 = (data: Uint8Array) => Uint8Array;
 const TOKEN_PREFIX = 'SWMTKN-1';
 const TOKEN_PATTERN = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})$/;
 const DIGEST_BYTES = 32;
-/** Length of a token's digest: 256 bits in base36. */
+/** Length of the root certificate digest in a join token: 256 bits in base36. */
 const DIGEST_LENGTH = 50;
 
 /**
- * Docker's error messages for a malformed token, and for a token that is rotated or belongs to
- * another cluster.
+ * Docker's error messages for a malformed join token, and for a token that was rotated or belongs
+ * to another cluster.
  */
 const MALFORMED_TOKEN = 'invalid join token';
 const WRONG_TOKEN = 'A valid join token is necessary to join this cluster';
@@ -35,7 +35,10 @@ export interface TokenSecrets {
   readonly manager: string;
 }
 
-/** Generates secrets for both join tokens. Storing the secrets invalidates the old tokens. */
+/**
+ * Generates new secrets for the worker and manager join tokens. Storing the secrets invalidates the
+ * old tokens.
+ */
 export function newTokenSecrets(random: Random): TokenSecrets {
   return { worker: newSecret(random), manager: newSecret(random) };
 }
@@ -91,7 +94,8 @@ export function roleOfToken(
   if (!equalInConstantTime(digest, rootDigest(authority))) {
     throw refused(WRONG_TOKEN);
   }
-  // Always compare both secrets, so that timing does not reveal which one matched.
+  // Always compare with both the worker and the manager token secret, so that timing does not
+  // reveal which one matched.
   const isWorker = equalInConstantTime(secret, cluster.tokenSecrets.worker);
   const isManager = equalInConstantTime(secret, cluster.tokenSecrets.manager);
   if (isManager) return 'manager';

@@ -10,21 +10,22 @@ import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, poolUsage, releaseAddresses } from './addresses.ts';
 
 /**
- * Maximum number of leases per node. The limit exceeds the number of containers that fit on a host.
+ * Maximum number of address leases per node. The limit exceeds the number of containers that fit on
+ * a host.
  */
 export const LEASES_PER_NODE_MAX = 4_096;
 /**
- * Share of a network's addresses that is never leased as spares, so that immediate requests still
- * find an address.
+ * Fraction of a network's addresses that nodes cannot lease in advance, so that a starting
+ * container still finds an address.
  */
 const RESERVED_SHARE = 1 / 4;
 
-/** Result of one claim: the leased addresses or a refusal. */
+/** Result of one request for an address lease: the leased addresses, or the reason for refusal. */
 type ClaimOutcome = AddressResponse['claims'][number];
 
 /**
- * Releases and grants a node's leases. A refused claim gets an error message and does not affect
- * the other claims.
+ * Releases and grants the address leases in a node's request. A refused lease gets an error message
+ * and does not affect the other leases.
  *
  * @param nowMs - Milliseconds since the Unix epoch.
  * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
@@ -59,8 +60,8 @@ export function applyAddressRequest(
 }
 
 /**
- * Releases all leases of a node, except those for which `kept` returns true. Also works for a
- * removed node.
+ * Releases all address leases of a node, except those for which `kept` returns true. Also works for
+ * a removed node.
  */
 export function releaseLeases(
   draft: Draft,
@@ -73,8 +74,8 @@ export function releaseLeases(
 }
 
 /**
- * Describes a container that has a lease on a network, such as `container db on node beta`. Ignores
- * spare leases.
+ * Describes a container that has an address lease on a network, such as `container db on node
+ * beta`. Ignores leases that no container uses yet.
  */
 export function containerOn(view: StateView, networkId: string): string | undefined {
   for (const lease of view.all('leases')) {
@@ -85,7 +86,7 @@ export function containerOn(view: StateView, networkId: string): string | undefi
   return undefined;
 }
 
-/** Checks whether a network has any leases, including spare leases. */
+/** Checks whether a network has any address leases, including leases that no container uses yet. */
 export function hasLeases(view: StateView, networkId: string): boolean {
   for (const lease of view.all('leases')) if (lease.networkId === networkId) return true;
   return false;
@@ -101,8 +102,8 @@ function release(draft: Draft, lease: LeaseRecord): void {
 }
 
 /**
- * Handles a repeated claim by returning the same addresses. Stores a new container name, but never
- * turns a used lease back into a spare.
+ * Handles a repeated request for an address lease by returning the same addresses. Updates the
+ * lease's container name if one is given, but never clears the name.
  */
 function repeat(
   draft: Draft,
@@ -179,8 +180,8 @@ function grant(draft: Draft, node: NodeRecord, claim: LeaseClaim, nowMs: number)
 }
 
 /**
- * Checks whether a service uses a network. The service's discovered containers may then attach to
- * the network, too.
+ * Checks whether a service uses a network. Containers that join the service by label may then
+ * attach to that network, too.
  */
 function isNetworkOf(
   draft: Draft,
@@ -233,7 +234,7 @@ function describeRefusal(view: StateView, network: NetworkRecord, error: IpamErr
 }
 
 /**
- * Describes the holder of an address for an error message.
+ * Describes the task, service or container that holds an IP address, for an error message.
  *
  * @param holder - Kind and ID, as in an {@link IpamError}.
  */

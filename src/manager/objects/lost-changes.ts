@@ -5,16 +5,19 @@ import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/record-keys.ts';
 import { recoveriesOf } from './recover-cluster.ts';
 
-/** Tables of the objects that users create, update and remove. */
+/** Cluster store tables of the objects that users create, update and remove. */
 const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
 
 /**
- * Recovery history and objects of a recovered cluster. A superseded manager compares its own state
- * with this inventory.
+ * Recovery history and object list of a cluster after `--force-new-cluster` or `--restore`. A
+ * manager of the original cluster uses the list to find out which of its changes are lost.
  */
 export interface Inventory {
   readonly recoveries: readonly Recovery[];
-  /** Objects that were created before the cluster's last recovery. */
+  /**
+   * Services, networks, secrets and configs that were created before the cluster's last
+   * `--force-new-cluster` or `--restore`.
+   */
   readonly objects: readonly {
     readonly table: NamedTable;
     readonly id: string;
@@ -30,7 +33,10 @@ export const inventorySchema: z.ZodType<Inventory> = z.object({
   ),
 });
 
-/** Builds the {@link Inventory} of a cluster. */
+/**
+ * Lists the cluster's recoveries (`--force-new-cluster` or `--restore`) and the objects that
+ * predate the last recovery.
+ */
 export function inventoryOf(view: StateView): Inventory {
   const cluster = clusterOf(view);
   const objects = TABLES.flatMap((table) =>
@@ -47,13 +53,14 @@ export function inventoryOf(view: StateView): Inventory {
 }
 
 /**
- * Lists the changes in `state` that a recovered cluster lacks, such as `services: web, db` or
- * `removal of secrets: key`.
+ * Lists the changes in this manager's cluster state that are missing from a cluster recovered on
+ * another host. Examples are `services: web, db` and `removal of secrets: key`.
  */
 export function lostChanges(state: ClusterState, recovered: Inventory): readonly string[] {
   const own = recoveriesOf(clusterOf(state));
   const theirs = without(recovered.recoveries, own);
-  // The local and the recovered state diverge at the first recovery that they do not share.
+  // The two copies of the cluster state diverge at the first `--force-new-cluster` or `--restore`
+  // that only one has undergone.
   const forks = [...theirs, ...without(own, recovered.recoveries)];
   const commonRevision = Math.min(...forks.map(({ revision }) => revision));
   const forkedAtMs = Math.min(...forks.map(({ atMs }) => atMs));

@@ -28,7 +28,7 @@ export function managerAddresses(view: StateView, leaderId: string | undefined):
 
 /**
  * Status of a manager as shown to users. `unknown` means that the cluster has no leader, so the
- * records may be stale.
+ * stored status may be stale.
  */
 export type ManagerStatus =
   | 'leading'
@@ -38,7 +38,10 @@ export type ManagerStatus =
   | 'unreachable'
   | 'unknown';
 
-/** Derives the state of a manager from its node's last report. */
+/**
+ * Derives a manager's status, such as `reachable` or `locked`, from the last status report of its
+ * node.
+ */
 export function managerStatusOf(
   { id, state, managerState }: NodeRecord,
   leaderId: string | undefined,
@@ -50,7 +53,10 @@ export function managerStatusOf(
   return managerState ?? 'reachable';
 }
 
-/** Maps a state to Docker's `Reachability`. A locked or starting manager cannot take over, so it is unreachable. */
+/**
+ * Maps a manager's status to Docker's `Reachability`. A locked or starting manager cannot become
+ * leader, so it counts as unreachable.
+ */
 export function reachabilityOf(status: ManagerStatus): 'reachable' | 'unreachable' | 'unknown' {
   if (status === 'unknown') return status;
   return status === 'leading' || status === 'reachable' ? 'reachable' : 'unreachable';

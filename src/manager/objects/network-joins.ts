@@ -36,8 +36,8 @@ export function joinNetwork(
 }
 
 /**
- * One network setting, with its requested and actual value. An undefined requested value matches
- * anything.
+ * One network setting to compare: the value that a node requests, and the existing network's value.
+ * An undefined requested value matches anything.
  */
 type Aspect = readonly [name: string, requested: string | undefined, is: string | undefined];
 
@@ -87,7 +87,10 @@ function address(text: string | undefined): string | undefined {
   return readAs((given) => formatIp(parseIp(given)), text);
 }
 
-/** Normalizes `text` to its stored form with `read`. Returns undefined for empty text. */
+/**
+ * Normalizes an IP address or CIDR block with the function `read`. Returns undefined for empty
+ * text.
+ */
 function readAs(read: (text: string) => string, text: string | undefined): string | undefined {
   if (!text) return undefined;
   try {

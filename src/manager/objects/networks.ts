@@ -131,10 +131,11 @@ function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> 
 }
 
 /**
- * Deletes an unused network. Stopping tasks (swarmkit `manager/controlapi/network.go`) and spare
- * leases do not count as use. While any of them remain, the network is only hidden, and
- * {@link dropRemovedNetworks} deletes it later. Nodes then release their spare leases. A container
- * that has just taken a spare lease keeps its address until the container is gone.
+ * Deletes an unused network. Stopping tasks (swarmkit `manager/controlapi/network.go`) and
+ * addresses leased in advance do not count as use. While any of them remain, the network is only
+ * hidden, and {@link dropRemovedNetworks} deletes it later. Nodes release their unused leases on a
+ * hidden network. A container that has just taken such a lease keeps its address until the
+ * container is gone.
  *
  * @throws {ManagerError} FORBIDDEN for the ingress network, PRECONDITION if the network is in use
  */
@@ -155,8 +156,8 @@ export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
 }
 
 /**
- * Deletes the removed networks that no longer have tasks or leases, and releases their subnets and
- * VNIs.
+ * Deletes the networks marked as removed that no longer have tasks or address leases. Releases
+ * their subnets and VNIs.
  */
 export function dropRemovedNetworks(draft: Draft): void {
   for (const network of [...draft.all('networks')]) {
@@ -170,7 +171,8 @@ function dropNetwork(draft: Draft, { id }: NetworkRecord): void {
 }
 
 /**
- * Checks whether a network has a lease or an unfinished task, including tasks that are stopping.
+ * Checks whether a network has an address lease or an unfinished task, including tasks that are
+ * stopping.
  */
 function isAttached(view: StateView, { id }: NetworkRecord): boolean {
   for (const { status, networkIds } of view.all('tasks')) {

@@ -11,8 +11,8 @@ import { possibleRivals } from './recover-cluster.ts';
  */
 export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
-  // Warn only about nodes that can still return. A node cannot return once another node has taken
-  // its address.
+  // After a cluster recovery, warn only about missing nodes that can still rejoin. A node cannot
+  // rejoin once another node has taken its address.
   const absent = new Set(possibleRivals(view));
   return Array.from(view.all('nodes'))
     .filter(({ hasLeft }) => hasLeft !== true)

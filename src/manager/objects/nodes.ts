@@ -71,7 +71,8 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
 }
 
 /**
- * Refuses a key that another node already uses, so that a captured join request cannot be replayed.
+ * Refuses a joining node whose public key another node already uses, so that a captured join
+ * request cannot be replayed.
  */
 function requireOwnKey(draft: Draft, key: string): void {
   for (const { certifiedKey, description } of draft.all('nodes')) {
@@ -84,8 +85,8 @@ function requireOwnKey(draft: Draft, key: string): void {
 }
 
 /**
- * Refuses an address whose family differs from the other nodes' addresses. Gossip and VXLAN cannot
- * cross address families.
+ * Refuses a joining node whose advertised address is of another family than the other nodes'
+ * addresses. Gossip and VXLAN cannot mix IPv4 and IPv6 hosts.
  */
 function requireFamily(draft: Draft, address: Ip): void {
   for (const { advertiseAddress, description } of draft.all('nodes')) {
@@ -121,7 +122,10 @@ function claimIngressAddress(draft: Draft, nodeId: string): AddressPair {
   }
 }
 
-/** Sets a node's state and message. Writes nothing if both are unchanged. */
+/**
+ * Sets a node's state, such as `ready` or `down`, and its status message. Writes nothing if both
+ * are unchanged.
+ */
 export function setNodeState(
   draft: Draft,
   node: NodeRecord,
@@ -134,8 +138,8 @@ export function setNodeState(
 }
 
 /**
- * Records that a node has left: orphans its tasks, releases its leases and invalidates its
- * certificate. The node stays listed as down until it is removed.
+ * Records that a node has left the cluster: orphans its tasks, releases its address leases and
+ * invalidates its certificate. The node stays listed as down until it is removed.
  */
 export function releaseNode(draft: Draft, node: NodeRecord, nowMs: number): void {
   endTasksOf(draft, node.id, nowMs);
@@ -190,8 +194,8 @@ function endTasksOf(draft: Draft, nodeId: string, nowMs: number): void {
 }
 
 /**
- * Updates a node's availability, labels and role. A node learns of a new role through its session.
- * The node then renews its certificate and starts or stops its manager.
+ * Updates a node's availability, labels and role. A node learns of a new role from the leader. The
+ * node then renews its certificate and starts or stops acting as a manager.
  *
  * @param change - `isShared` is true if other hosts can reach the cluster store.
  * @throws {ManagerError} PRECONDITION for demoting the last manager, NOT_AVAILABLE for a promotion

@@ -11,11 +11,11 @@ import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
 /**
- * Minimum port that is allocated when a service requests no published port (swarmkit
+ * Minimum port number for a published port that is assigned automatically (swarmkit
  * `portallocator.go`).
  */
 export const AUTOMATIC_PORT_MIN = 30_000;
-/** Maximum port that is allocated when a service requests no published port. */
+/** Maximum port number for a published port that is assigned automatically. */
 export const AUTOMATIC_PORT_MAX = 32_767;
 
 /** A service that publishes a port, with the service's configuration of that port. */
@@ -30,8 +30,8 @@ export function portName(port: Pick<PortConfig, 'Protocol' | 'PublishedPort'>): 
 }
 
 /**
- * Fills in the ingress ports that a service spec leaves open. Each such port keeps its number from
- * before the update, or gets the lowest free number.
+ * Assigns a published port number to each ingress port that has none in the service spec. Each such
+ * port keeps its number from before the update, or gets the lowest free number.
  *
  * @param view - Cluster state, with the ports of other services.
  * @param request - `previous` is the current service during an update. `avoid` lists ports that
@@ -74,7 +74,10 @@ export function resolvePorts(
   });
 }
 
-/** Reserves the ingress ports of `next`, and releases the ports that only `previous` used. */
+/**
+ * Reserves the ingress ports of a new or updated service. Releases the ports that only its previous
+ * version used.
+ */
 export function claimPorts(
   draft: Draft,
   next: ServiceRecord,
@@ -103,8 +106,8 @@ function isSameTarget(a: PortConfig, b: PortConfig): boolean {
 }
 
 /**
- * Refuses a port that conflicts with another service. Two services may share a host-mode port,
- * because the scheduler places their tasks on different nodes.
+ * Refuses a published port that conflicts with another service's port. Two services may share a
+ * host-mode port, because the scheduler places their tasks on different nodes.
  */
 function refuseIfTaken(port: PortConfig, owners: readonly PortOwner[]): void {
   const owner = owners.find(({ other }) => isConflict(port, other));
@@ -146,7 +149,7 @@ function takenPorts(
   view: StateView,
   ownId: string | undefined,
 ): ReadonlyMap<PortName, readonly PortOwner[]> {
-  const taken = new Map<PortName, PortOwner[]>(); // The map is BOUNDED by the published ports.
+  const taken = new Map<PortName, PortOwner[]>(); // The map is BOUNDED by all published ports.
   for (const service of view.all('services')) {
     if (service.id === ownId) continue;
     for (const other of service.ports) {

@@ -9,27 +9,40 @@ import type { Draft } from '../state/state-writer.ts';
 import { managerAddress, managersOf } from './managers.ts';
 
 /**
- * Timeout for a worker to return to a restored cluster. An operator may have to run `weft join` on
- * the worker.
+ * Timeout for a worker to reconnect after the cluster is restored from a backup. An operator may
+ * have to run `weft join` on the worker.
  */
 export const RETURN_TIMEOUT_MS = 600_000;
-/** Maximum number of removed nodes that the cluster's record keeps from earlier recoveries. */
+/**
+ * Maximum number of removed nodes that the cluster remembers from earlier recoveries
+ * (`--force-new-cluster` or `--restore`).
+ */
 const REMOVED_NODES_MAX = 1_000;
-/** Maximum number of earlier recoveries in the cluster's record. */
+/**
+ * Maximum number of earlier recoveries (`--force-new-cluster` or `--restore`) that the cluster
+ * remembers.
+ */
 const RECOVERIES_MAX = 64;
 
-/** Details of a recovery, supplied by the host that becomes the only manager. */
+/**
+ * Details of a `--force-new-cluster` or `--restore`, supplied by the host that becomes the only
+ * manager.
+ */
 export interface RecoveryRequest extends Pick<Recovery, 'kind' | 'hostname' | 'revision'> {
-  /** ID of the host's node. Absent if the host is not a node yet. */
+  /** Node ID of the host that recovers the cluster. Absent if the host is not a node yet. */
   readonly nodeId?: string;
-  /** Latest recovery that the host knows of, in this fork of the cluster or in another fork. */
+  /**
+   * Latest `--force-new-cluster` or `--restore` of this cluster that the host knows of, even if
+   * another host performed it.
+   */
   readonly known?: Recovery | undefined;
 }
 
 /**
- * Makes one node the cluster's only manager and records the recovery. The other managers may still
- * run the original cluster, and allocate addresses until they learn of the recovery. To avoid
- * collisions, each fork allocates addresses, subnets and VNIs from a different part of each range.
+ * Makes one node the cluster's only manager and records the recovery (`--force-new-cluster` or
+ * `--restore`). The other managers may still run the original cluster, and allocate addresses until
+ * they learn of the recovery. To avoid collisions, the two clusters allocate addresses, subnets and
+ * VNIs from different parts of each range.
  */
 export function recoverCluster(
   draft: Draft,
@@ -54,15 +67,18 @@ export function recoverCluster(
     if (node.id === nodeId) draft.save('nodes', { ...node, role: 'manager' });
     else if (node.hasLeft !== true) draft.save('nodes', awaitedNode(node, facts.kind, nowMs));
   }
-  // Each address range is split into parts, so that forks of the cluster do not collide. The
-  // original cluster uses the first part. A recovery on a former worker or a new host uses the last
-  // part.
+  // Split each address range into parts, so that the original cluster and its recovered copies
+  // allocate different addresses. The original cluster uses the first part. A cluster recovered on
+  // a former worker or a new host uses the last part.
   const index = managers.findIndex((node) => node.id === nodeId);
   skipAllAddresses(draft, ((index < 0 ? managers.length : index) + 1) / (managers.length + 2));
   return recovery;
 }
 
-/** Lists the recoveries that lead to a cluster, oldest first. */
+/**
+ * Lists the recoveries (`--force-new-cluster` or `--restore`) that a cluster has undergone, oldest
+ * first.
+ */
 export function recoveriesOf({
   earlierRecoveries = [],
   recovery,
@@ -70,7 +86,10 @@ export function recoveriesOf({
   return recovery === undefined ? [] : [...earlierRecoveries, recovery];
 }
 
-/** Describes this fork of the cluster for a node, which need not belong to the cluster. */
+/**
+ * Returns this cluster's managers and last recovery (`--force-new-cluster` or `--restore`) for a
+ * requesting node. The node need not belong to the cluster.
+ */
 export function sideFor(view: StateView, nodeId: string, managers: readonly string[]): ClusterSide {
   const { recovery } = clusterOf(view);
   if (recovery === undefined) return { managers };
@@ -79,7 +98,8 @@ export function sideFor(view: StateView, nodeId: string, managers: readonly stri
 }
 
 /**
- * Lists the addresses at which managers of an earlier cluster may listen. That cluster may have promoted any node.
+ * Lists the addresses at which managers of the cluster from before a `--force-new-cluster` or
+ * `--restore` may still listen. That cluster may have promoted any node.
  *
  * @returns `host:port`, former managers first
  */
@@ -107,7 +127,10 @@ function formerRole({ awaited, role }: NodeRecord): NodeRecord['role'] {
   return awaited?.role ?? role;
 }
 
-/** Returns `node` as a worker that gets no new tasks until its next session. */
+/**
+ * Returns the record of `node` after a cluster recovery: a worker that gets no new tasks until it
+ * reconnects.
+ */
 function awaitedNode(node: NodeRecord, kind: Recovery['kind'], nowMs: number): NodeRecord {
   const role = formerRole(node);
   if (node.state === 'down') return { ...node, role: 'worker', awaited: { role } };

@@ -15,13 +15,13 @@ export interface RootCaRequest {
 }
 
 /**
- * Computes the CA that a cluster update requests, following swarmkit
- * `manager/controlapi/ca_rotation.go`. A given root starts a rotation to that root. Without a given
- * root, a changed `ForceRotate` counter starts a rotation to a generated root. Giving the current
- * root cancels a rotation in progress.
+ * Computes the CA state after a swarm update, following swarmkit
+ * `manager/controlapi/ca_rotation.go`. A root certificate in the request starts a rotation to that
+ * root. Otherwise, a changed `ForceRotate` counter starts a rotation to a generated root. Supplying
+ * the current root cancels a rotation in progress.
  *
  * @returns undefined if nothing changes
- * @throws {ManagerError} INVALID if the given root is unusable, PRECONDITION if the current root
+ * @throws {ManagerError} INVALID if the supplied root is unusable, PRECONDITION if the current root
  *   cannot cross-sign
  */
 export async function requestedAuthority(
@@ -77,7 +77,10 @@ async function changeTo(
   }
 }
 
-/** Creates an INVALID error with swarmkit's wording, which does not name the field. */
+/**
+ * Creates the INVALID error for an unusable root CA. The message has swarmkit's wording and does
+ * not name the request field.
+ */
 function refused(reason: string, cause?: unknown): Error {
   return invalid(reason, 'CAConfig.SigningCACert', cause);
 }

@@ -68,9 +68,11 @@ export function createService(
 }
 
 /**
- * Creates a service without tasks of its own, for containers whose labels name it.
+ * Creates a service that has no tasks. Its backends are the containers whose `weft.service` label
+ * names it.
  *
- * @throws {ManagerError} NAME_CONFLICT, NOT_FOUND for a network, or INVALID; nothing is written then
+ * @throws {ManagerError} NAME_CONFLICT, NOT_FOUND for a network, or INVALID; nothing is written
+ *   then
  */
 export function createDiscoveredService(
   draft: Draft,
@@ -139,8 +141,8 @@ export function updateService(
   const changed = { ...kept, ...mark, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
-  // An update back to the previous spec reuses the previous task version. Tasks that the reverted
-  // update had not reached then keep running.
+  // An update back to the previous service spec reuses that spec's version number for tasks. Tasks
+  // that still have that version then keep running.
   const isAsBefore =
     !isAsNow && previous !== undefined && !needsNewTasks({ ...service, ...previous }, changed);
   const newVersion = isAsBefore ? previous.taskVersion : lastTaskVersion + 1;
@@ -220,7 +222,8 @@ function saveChange(
 }
 
 /**
- * Changes the networks and ports of a discovered service, which has no tasks.
+ * Changes the networks and ports of a service that was created from container labels and has no
+ * tasks.
  *
  * @param service - Current record in `draft`, except that `labelled` may differ.
  * @throws {ManagerError} INVALID or NOT_FOUND; nothing is written then
@@ -251,8 +254,8 @@ export function deleteService(draft: Draft, service: ServiceRecord, nowMs: numbe
 }
 
 /**
- * Resolves the networks, ports and VIPs that the spec `requested` needs, and releases unneeded
- * VIPs. A refused spec leaves nothing allocated.
+ * Resolves the networks, published ports and VIPs that a service spec needs, and releases unneeded
+ * VIPs. If the spec is refused, nothing stays allocated.
  */
 function claimParts(
   draft: Draft,
@@ -284,8 +287,8 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
         'TaskTemplate.Networks',
       );
     }
-    // Read the network by key, so that the transaction fails if the network is deleted before the
-    // commit.
+    // Read the network by its store key, so that a concurrent deletion of the network makes this
+    // transaction fail.
     draft.get(recordKey('networks', network.id));
     return { ...attachment, Target: network.id };
   });

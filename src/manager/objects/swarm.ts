@@ -22,7 +22,10 @@ export interface ClusterChange {
   readonly rotatedTokens: readonly NodeRole[];
   /** True to replace the unlock key with a new key. */
   readonly rotatesUnlockKey: boolean;
-  /** New CA record, which starts or cancels a root rotation. Undefined keeps the current record. */
+  /**
+   * New state of the cluster's CA, which starts or cancels a root rotation. Undefined leaves the CA
+   * unchanged.
+   */
   readonly authority?: AuthorityRecord | undefined;
   readonly random: Random;
   /** Current time, in milliseconds since the Unix epoch. */

@@ -5,30 +5,34 @@ import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isNodeBound, wasDispatched, withStatus } from '../state/task-states.ts';
 import { releaseTaskAddresses } from './addresses.ts';
 
-/** Slot of a new task, and the task's relation to its predecessor. */
+/** Service slot of a new task, and the task's relation to the task that it replaces. */
 export interface TaskPlace {
-  /** Slot number. 0 for a global service or job, whose tasks have a `nodeId` instead. */
+  /**
+   * Slot number of the task within its service. 0 for a global service or global job, whose tasks
+   * have a `nodeId` instead.
+   */
   readonly slot: number;
   readonly nodeId?: string;
   readonly startAtMs?: number;
   /** ID of the task that must finish before the new task starts. */
   readonly replaces?: string;
   readonly restartsAtMs?: readonly number[];
-  /** Number of the service update or rollback that creates the task. */
+  /** Sequence number of the service update or rollback that creates the task. */
   readonly round?: number;
 }
 
-/** Returns the slot of `task`, for placing its successor. */
+/** Returns the service slot of `task`, so that a replacement task can take the same slot. */
 export function placeOf(task: TaskRecord): Pick<TaskPlace, 'slot' | 'nodeId'> {
   if (!isNodeBound(task) || task.nodeId === undefined) return { slot: task.slot };
   return { slot: task.slot, nodeId: task.nodeId };
 }
 
 /**
- * Returns the ID of the task that the successor of `task` must wait for. That is `task` itself if
- * it may still run. A task that is still waiting to start passes on its own predecessor.
+ * Returns the ID of the task that must stop before the replacement of `task` starts. That is `task`
+ * itself if it may still run. If `task` is still waiting to start, returns the ID of the task that
+ * it waits for.
  *
- * @returns undefined if the successor need not wait
+ * @returns undefined if the replacement need not wait
  */
 export function predecessorFor(task: TaskRecord): string | undefined {
   if (task.desiredState === 'ready') return task.replaces;

@@ -4,8 +4,8 @@ import { isLive, occupiesNode, stateOrder } from '../state/task-states.ts';
 import { type GenericPool, genericPool, takeAssigned } from './generic-resources.ts';
 
 /**
- * Period for which a task failure counts against its node (swarmkit `scheduler.go`:
- * monitorFailures).
+ * Period for which the scheduler counts a task failure against the task's node (swarmkit
+ * `scheduler.go`: monitorFailures).
  */
 const FAILURE_WINDOW_MS = 5 * 60 * 1_000;
 
@@ -21,19 +21,25 @@ export interface Candidate {
   tasks: number;
   readonly tasksByService: Map<string, number>;
   /**
-   * Recent task failures by {@link failureKey}. The count restarts when a service's task version
-   * changes.
+   * Numbers of recent task failures on the node, by service and task spec version. A new task spec
+   * starts at zero.
    */
   readonly failures: Map<string, number>;
-  /** Host-mode ports in use, such as `tcp/80`. */
+  /** Host-mode ports that the node's tasks use, such as `tcp/80`. */
   readonly hostPorts: Set<string>;
-  /** Unreserved CPU and memory. Negative if the node now has less than its tasks reserve. */
+  /**
+   * CPU and memory of the node that no task has reserved. Negative if the node now has less than
+   * its tasks reserve.
+   */
   nanoCpus: number;
   memoryBytes: number;
   generic: GenericPool;
 }
 
-/** Returns the key under which a task's failure is counted: its service and task version. */
+/**
+ * Returns the map key under which the scheduler counts a task's failure: the service ID and task
+ * spec version.
+ */
 export function failureKey(task: TaskRecord): string {
   return `${task.serviceId}/${task.taskVersion}`;
 }
@@ -84,7 +90,8 @@ export function occupy(candidate: Candidate, task: TaskRecord): void {
   candidate.memoryBytes -= MemoryBytes;
   const { generic } = candidate;
   candidate.generic = takeAssigned(generic, task.genericResources ?? []) ?? generic;
-  // A stopping task still holds its ports and reservations, but does not count as load.
+  // A stopping task still holds its host ports and resource reservations, but is not included in
+  // the node's task counts.
   if (!isLive(task)) return;
   candidate.tasks += 1;
   increment(candidate.tasksByService, task.serviceId);

@@ -2,7 +2,8 @@ import type { GenericResourceSpec } from '../../core/service-spec.ts';
 import type { GenericResource } from '../protocol/session-protocol.ts';
 
 /**
- * Free generic resources of one kind: a count, or a list of names (swarmkit `api/genericresource`).
+ * Free generic resources of one kind, such as GPUs: a count, or a list of names (swarmkit
+ * `api/genericresource`).
  */
 export type FreeOfKind = { readonly count: number } | { readonly names: readonly string[] };
 
@@ -10,8 +11,8 @@ export type FreeOfKind = { readonly count: number } | { readonly names: readonly
 export type GenericPool = ReadonlyMap<string, FreeOfKind>;
 
 /**
- * Builds a pool from the generic resources that a node reports. If a kind has both names and
- * counts, the counts are ignored.
+ * Groups the generic resources that a node reports, such as GPUs, by kind. If a kind has both names
+ * and counts, the counts are ignored.
  */
 export function genericPool(resources: readonly GenericResource[]): GenericPool {
   const pool = new Map<string, FreeOfKind>();
@@ -27,17 +28,18 @@ export function genericPool(resources: readonly GenericResource[]): GenericPool 
   return pool;
 }
 
-/** Generic resources assigned to a task, and the pool that remains. */
+/** Generic resources assigned to a task, and the generic resources that remain free on the node. */
 export interface GenericClaim {
   readonly assigned: readonly GenericResourceSpec[];
   readonly left: GenericPool;
 }
 
 /**
- * Takes a task's reservations from `pool`. A reservation requests a count or a specific name. If
- * the node names its resources, a count is satisfied with that many names.
+ * Takes the generic resources that a task reserves from a node's free resources. A reservation
+ * requests a count or a specific name. If the node names its resources, a count is satisfied with
+ * that many names.
  *
- * @returns undefined if the pool lacks the resources
+ * @returns undefined if the node lacks the resources
  */
 export function claimGeneric(
   pool: GenericPool,
@@ -50,7 +52,7 @@ export function claimGeneric(
     const free = left.get(kind);
     if (free === undefined) return undefined;
     if ('count' in free) {
-      // A count cannot satisfy a request by name.
+      // A node that offers a generic resource only as a count cannot satisfy a reservation by name.
       const count = discrete?.Value ?? Number.POSITIVE_INFINITY;
       if (count > free.count) return undefined;
       left.set(kind, { count: free.count - count });
@@ -67,9 +69,9 @@ export function claimGeneric(
 }
 
 /**
- * Subtracts the resources already assigned to a task from `pool`.
+ * Subtracts the generic resources already assigned to a task from a node's free resources.
  *
- * @returns the remaining pool, or undefined if a resource is missing or taken
+ * @returns the remaining resources, or undefined if a resource is missing or taken
  */
 export function takeAssigned(
   pool: GenericPool,

@@ -11,8 +11,8 @@ import { claimGeneric } from './generic-resources.ts';
 interface NodeFilter {
   readonly fits: (candidate: Candidate, task: TaskRecord) => boolean;
   /**
-   * Describes the nodes that failed the filter, in swarmkit's wording. `nodes` is text such as `2
-   * nodes`.
+   * Explains why this scheduling filter rejected nodes, in swarmkit's wording. `nodes` is text such
+   * as `2 nodes`.
    */
   readonly explain: (nodes: string, task: TaskRecord) => string;
 }
@@ -87,8 +87,8 @@ export class Refusals {
   }
 
   /**
-   * Checks whether the task can run on a node. Counts a rejection against the first filter that
-   * fails.
+   * Checks whether the task can run on a node. If not, counts the node under the first scheduling
+   * filter that rejects it.
    */
   accepts(candidate: Candidate): boolean {
     const at = FILTERS.findIndex((filter) => !filter.fits(candidate, this.#task));

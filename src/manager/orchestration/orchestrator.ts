@@ -12,7 +12,7 @@ import { checkUpdateFailures } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
 /**
- * Reconciles a service's tasks with its spec. Removes surplus slots and creates missing tasks.
+ * Reconciles a service's tasks with its spec. Removes surplus replicas and creates missing tasks.
  * Applies the restart policy to tasks that finished or lost their node, and the update policy to
  * outdated tasks. The scheduler assigns nodes later.
  */
@@ -43,8 +43,8 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
 }
 
 /**
- * Checks whether a finished task is outdated during a rollback. The rollback replaces such a task,
- * instead of the restart policy.
+ * Checks whether a rollback in progress will replace a finished task. The restart policy then does
+ * not apply to that task.
  */
 function isRolledBack(
   plan: Planning,
@@ -60,7 +60,7 @@ function isRolledBack(
 }
 
 /**
- * Shuts down all tasks of a slot except the task that occupies the slot. With `stop-first` order,
+ * Shuts down all tasks in a service slot except the slot's current task. With `stop-first` order,
  * the extra tasks stop at once. With `start-first` order, an extra task stops when the new task
  * runs, or when it must be replaced anyway.
  */
@@ -77,7 +77,10 @@ function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): voi
   }
 }
 
-/** Removes the slots that exceed the replica count, and returns the remaining slots. */
+/**
+ * Removes the tasks of the slots that exceed a service's replica count, and returns the remaining
+ * slots.
+ */
 function keepReplicas(
   plan: Planning,
   service: ServiceRecord,
@@ -120,7 +123,10 @@ function pickSurplus(slots: readonly Slot[], count: number): Slot[] {
   return picked;
 }
 
-/** Shuts down a global service's tasks on ineligible nodes, and returns the remaining slots. */
+/**
+ * Shuts down a global service's tasks on nodes that may no longer run them. Returns the service's
+ * slots on the other nodes.
+ */
 function keepEligibleNodes(
   plan: Planning,
   service: ServiceRecord,
@@ -129,7 +135,8 @@ function keepEligibleNodes(
   return [...slots.values()].filter(({ holder, others }) => {
     if (holder === undefined) return false;
     if (mayStay(plan, service, holder)) return true;
-    // A global service's task cannot move. A new task is created when the node is eligible again.
+    // A global service's task cannot move to another node. A new task is created when its node is
+    // eligible again.
     for (const task of [holder, ...others]) {
       retireTask(plan.draft, { ...task, isFinal: false }, 'shutdown', plan.pass.nowMs);
     }
@@ -138,8 +145,8 @@ function keepEligibleNodes(
 }
 
 /**
- * Checks whether a global service's task may keep its slot. Paused nodes keep their tasks. A task
- * that must not be restarted keeps its slot even on a down or draining node.
+ * Checks whether a global service's task may stay assigned to its node. Paused nodes keep their
+ * tasks. A task that must not be restarted stays assigned even to a down or draining node.
  */
 function mayStay(plan: Planning, service: ServiceRecord, holder: TaskRecord): boolean {
   const node = nodeOf(plan, holder);
@@ -165,7 +172,7 @@ type TaskSpec = TaskRecord['spec'];
 
 /**
  * Cache of each task spec's serialized placement and restart policy. Specs are immutable, and every
- * pass compares them.
+ * reconciliation pass compares them.
  */
 const POLICIES = new WeakMap<TaskSpec, string>();
 
@@ -179,8 +186,8 @@ function policiesOf(spec: TaskSpec): string {
 }
 
 /**
- * Frees the slots that a rollback refills. Clearing `isFinal` turns each slot's last task into
- * ordinary task history.
+ * Frees the service slots in which the restart policy had given up, so that a rollback can refill
+ * them. Each slot's last task becomes ordinary task history.
  */
 function endRevived(plan: Planning, service: ServiceRecord): void {
   for (const task of [...plan.draft.tasksOfService(service.id)]) {

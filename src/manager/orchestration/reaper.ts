@@ -36,9 +36,9 @@ export function orphanTasks(
  * - tasks marked for removal, once their agent has confirmed the stop
  * - orphaned tasks
  * - finished tasks beyond each slot's history limit, oldest first
- * - tasks of a global service or job whose node was removed, because node churn is unbounded
+ * - tasks of a global service or job whose node was removed, which would otherwise accumulate
  *
- * The history limit spares the tasks of the latest update round, which record that update's
+ * The history limit spares the tasks of the latest service update, which record that update's
  * progress.
  */
 export function reapTasks(

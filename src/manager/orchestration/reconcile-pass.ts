@@ -2,11 +2,12 @@ import type { Random } from '../../core/capabilities.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
-/** Maximum number of tasks created in one pass. The next pass creates the rest. */
+/** Maximum number of tasks created in one reconciliation pass. The next pass creates the rest. */
 const CREATIONS_PER_PASS_MAX = 200;
 
 /**
- * Runs `task` once, at `atMs` or soon after, and never synchronously. Lets callers inject timers.
+ * Runs a callback once, at `atMs` or soon after, and never synchronously. Lets callers inject
+ * timers.
  *
  * @param atMs - Time on the monotonic clock (`Clock.nowMs`).
  */
@@ -15,22 +16,28 @@ export type Schedule = (atMs: number, task: () => void) => CancelSchedule;
 /** Cancels a scheduled callback. Does nothing if the callback has already run. */
 export type CancelSchedule = () => void;
 
-/** Inputs for reconciling services in one pass. */
+/** Inputs that all services share during one reconciliation pass. */
 export interface Planning {
   readonly draft: Draft;
   /** All nodes, by ID. */
   readonly nodes: ReadonlyMap<string, NodeRecord>;
-  /** IDs of the tasks that must leave their nodes. See evictions.ts. */
+  /**
+   * IDs of the tasks whose nodes no longer meet their constraints or reservations. See
+   * evictions.ts.
+   */
   readonly evicted: ReadonlySet<string>;
   readonly pass: ReconcilePass;
 }
 
 /** State shared by the stages of one reconciliation pass. */
 export class ReconcilePass {
-  /** Time of the pass, in milliseconds since the Unix epoch. All stages use this same time. */
+  /**
+   * Start time of the reconciliation pass, in milliseconds since the Unix epoch. All stages of the
+   * pass use this same time.
+   */
   readonly nowMs: number;
   readonly random: Random;
-  /** Maximum number of finished tasks kept per slot. */
+  /** Maximum number of finished tasks kept per service slot (Docker `--task-history-limit`). */
   readonly historyLimit: number;
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
@@ -45,14 +52,14 @@ export class ReconcilePass {
     this.historyLimit = options.historyLimit;
   }
 
-  /** Schedules another pass no later than `atMs`. */
+  /** Schedules another reconciliation pass no later than `atMs`. */
   wakeAt(atMs: number): void {
     this.#nextAtMs = Math.min(this.#nextAtMs, atMs);
   }
 
   /**
-   * Runs `work` and returns the earliest time that it passed to `wakeAt`, or infinity if it passed
-   * none.
+   * Runs `work` and returns the earliest time for which `work` requested another reconciliation
+   * pass. Returns infinity if it requested none.
    */
   wakesOf(work: () => void): number {
     const othersAtMs = this.#nextAtMs;
@@ -64,16 +71,16 @@ export class ReconcilePass {
   }
 
   /**
-   * Time at which the next pass is due even without a state change. Undefined if no deadline is
-   * pending.
+   * Time at which the next reconciliation pass is due even if the cluster state does not change.
+   * Undefined if no deadline is pending.
    */
   get nextAtMs(): number | undefined {
     return Number.isFinite(this.#nextAtMs) ? this.#nextAtMs : undefined;
   }
 
   /**
-   * Counts one new task against this pass's limit. At the limit, returns false and schedules
-   * another pass immediately.
+   * Counts one new task against the limit of tasks created per reconciliation pass. At the limit,
+   * returns false and schedules another pass immediately.
    */
   takeCreation(): boolean {
     if (this.#creationsLeft > 0) {

@@ -26,17 +26,20 @@ import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */
 const DEBOUNCE_MS = 20;
-/** Delay before retrying a failed pass. */
+/** Delay before retrying a failed reconciliation pass. */
 const RETRY_MS = 1_000;
-/** Maximum pause after a pass. The pause gives other work time on the event loop. */
+/** Maximum pause after a reconciliation pass. The pause gives other work time on the event loop. */
 const REST_MS_MAX = 500;
 /**
- * Histogram buckets for pass durations. An idle pass falls into the first bucket, and a blocking
- * pass into the last buckets.
+ * Histogram buckets for the duration of a reconciliation pass, in seconds. They range from an idle
+ * pass to a pass that blocks the event loop.
  */
 const PASS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5];
 
-/** Timeout for a task's predecessor to stop (swarmkit `restart.go`: old task timeout). */
+/**
+ * Timeout for an old task to stop before its replacement starts anyway (swarmkit `restart.go`: old
+ * task timeout).
+ */
 const PREDECESSOR_WAIT_MS = 60_000;
 
 const ROOT_CHANGED: LabelNotice = {
@@ -55,17 +58,23 @@ export interface ReconcilerDeps {
   readonly schedule: Schedule;
 }
 
-/** Runs {@link reconcile} after every change of the state, and when a deadline passes. */
+/**
+ * Control loop that reconciles the cluster after every change of the cluster state, and whenever a
+ * deadline expires.
+ */
 export class Reconciler {
   readonly #deps: ReconcilerDeps;
   readonly #seconds = new Histogram(PASS_SECONDS);
   readonly #unchanged = new UnchangedServices();
   #cancel: CancelSchedule | undefined;
-  /** Time of the next pass, on the monotonic clock. Infinite while no pass is scheduled. */
+  /**
+   * Time of the next reconciliation pass, on the monotonic clock. Infinite while no pass is
+   * scheduled.
+   */
   #dueAtMs = Number.POSITIVE_INFINITY;
   /**
-   * End of the pause after the last pass, on the monotonic clock. The pause lasts as long as the
-   * pass computed, so that other work can run.
+   * End of the pause after the last reconciliation pass, on the monotonic clock. The pause matches
+   * the pass's computing time, up to a limit, so that other work can run.
    */
   #restUntilMs = Number.NEGATIVE_INFINITY;
   #running = false;
@@ -76,19 +85,22 @@ export class Reconciler {
     this.#deps = deps;
   }
 
-  /** Runs a first pass and subscribes to state changes. */
+  /** Schedules the first reconciliation pass and subscribes to changes of the cluster state. */
   start(): void {
     const { state, clock } = this.#deps;
     this.#endSubscription = state.subscribe(() => this.#wakeAt(clock.nowMs() + DEBOUNCE_MS));
     this.#wakeAt(clock.nowMs());
   }
 
-  /** Histogram of pass durations, from reading the state until the changes were durable. */
+  /**
+   * Histogram of the durations of reconciliation passes, from reading the cluster state until the
+   * changes are durable.
+   */
   get seconds(): HistogramCounts {
     return this.#seconds;
   }
 
-  /** Stops scheduling passes. A running pass still completes. */
+  /** Stops scheduling reconciliation passes. A running pass still completes. */
   stop(): void {
     this.#stopped = true;
     this.#endSubscription?.();
@@ -102,7 +114,7 @@ export class Reconciler {
     this.#cancel = this.#deps.schedule(atMs, () => {
       this.#dueAtMs = Number.POSITIVE_INFINITY;
       this.#run().catch((error: unknown) => {
-        if (this.#stopped) return; // After stop(), errors from a closed store are expected.
+        if (this.#stopped) return; // Errors from a closed cluster store are expected after stop().
         this.#deps.log.error({ err: error }, 'reconciliation failed, will try again');
         this.#wakeAt(this.#deps.clock.nowMs() + RETRY_MS);
       });
@@ -122,7 +134,7 @@ export class Reconciler {
       let startedAtMs = clock.nowMs();
       let workedMs = 0;
       const { nextAtMs, notices } = await writer.write((draft) => {
-        startedAtMs = clock.nowMs(); // The pass duration excludes the time in the write queue.
+        startedAtMs = clock.nowMs(); // Do not measure the wait behind other cluster store writes.
         const pass = new ReconcilePass({ nowMs: clock.epochMs(), random, historyLimit });
         const wakeAt = (atMs: number): void => pass.wakeAt(atMs);
         const labels = reconcileDiscoveredServices(draft, { nowMs: pass.nowMs, random, wakeAt });
@@ -157,9 +169,11 @@ export class Reconciler {
 
 /**
  * Moves the cluster's tasks one step toward the desired state. Level-triggered: reads the whole
- * state and needs no history, so it can run at any time. Writes nothing if the state has converged.
+ * cluster state and needs no history, so it can run at any time. Writes nothing if the cluster has
+ * converged.
  *
- * @param unchanged - Cache from earlier passes. The cache saves work and never affects the result.
+ * @param unchanged - Cache of the services that needed no work earlier. The cache never affects the
+ *   result.
  */
 export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: UnchangedServices): void {
   const nodes: ReadonlyMap<string, NodeRecord> = new Map(
@@ -181,8 +195,8 @@ export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: Unchange
 }
 
 /**
- * Reaps and reconciles the tasks of every service, skipping services that are known to need no
- * work.
+ * Deletes obsolete tasks and reconciles the remaining tasks of every service. Skips services that
+ * are known to need no work.
  */
 function planServices(
   plan: Planning,
@@ -204,7 +218,7 @@ function planServices(
       continue;
     }
     const changes = draft.changes;
-    reapTasks(draft, inputs, nodes, pass); // Reap first: new tasks may need the freed addresses.
+    reapTasks(draft, inputs, nodes, pass); // Reap tasks first to free their addresses.
     due.push({ inputs, isReaped: draft.changes !== changes });
   }
   for (const { inputs, isReaped } of due) {
@@ -221,8 +235,8 @@ function planServices(
 }
 
 /**
- * Starts each `ready` task once its start delay has passed and its predecessor has finished or
- * timed out.
+ * Starts each task whose desired state is `ready` once its start delay has passed. Also waits, with
+ * a timeout, for the task that it replaces to stop.
  */
 function openStartGates(
   draft: Draft,
@@ -246,7 +260,7 @@ function gateOpensAtMs(
   nodes: ReadonlyMap<string, NodeRecord>,
   nowMs: number,
 ): number {
-  // The clock was set back, so the remaining wait is unknown. Start the task now.
+  // The clock was set back, so the task's remaining start delay is unknown. Start the task now.
   if (task.createdAtMs > nowMs) return nowMs;
   const delayEndsAtMs = task.startAtMs ?? nowMs;
   const predecessor = task.replaces === undefined ? undefined : draft.find('tasks', task.replaces);
@@ -258,11 +272,12 @@ function gateOpensAtMs(
 
 /**
  * Allocates addresses to new tasks and moves the tasks to `pending`. If a network is full, the task
- * stays `new` with an error and holds no addresses. Every pass retries, and releasing an address
- * triggers a pass.
+ * stays `new` with an error and holds no addresses. Every reconciliation pass retries, and
+ * releasing an address triggers a pass.
  */
 function allocateTasks(draft: Draft, pass: ReconcilePass): void {
-  // Cache allocation errors by network list. A full network stays full for the rest of the pass.
+  // Remember each failed address allocation. A full network stays full until this reconciliation
+  // pass ends.
   const refusals = new Map<string, string>();
   for (const task of [...draft.all('tasks')]) {
     if (task.status.state !== 'new' || !isLive(task)) continue;
@@ -289,7 +304,8 @@ function allocateTasks(draft: Draft, pass: ReconcilePass): void {
 }
 
 function refuse(draft: Draft, task: TaskRecord, err: string, pass: ReconcilePass): void {
-  // Saving the same error would trigger endless reconciliation.
+  // Do not save an unchanged task error: every write triggers another reconciliation pass, which
+  // would loop forever.
   if (task.status.err === err) return;
   const status = { state: 'new', message: 'pending task allocation', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));

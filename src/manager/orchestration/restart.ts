@@ -5,7 +5,7 @@ import type { TaskRecord } from '../state/records.ts';
 /** Delay before a finished task is restarted, by default (swarmkit `api/defaults/service.go`). */
 const RESTART_DELAY_MS = 5_000;
 
-/** Reason for replacing the task in a slot. */
+/** Reason for replacing a service's task with a new task. */
 export type ReplacementReason =
   /** The task exited or failed on its own. */
   | 'finished'
@@ -23,14 +23,17 @@ export type RestartDecision =
       readonly kind: 'restart';
       /** Earliest start time of the new task. */
       readonly startAtMs: number;
-      /** Times of recent restarts, to store in the new task's record. */
+      /**
+       * Times of the slot's recent restarts, which count toward the restart policy's `MaxAttempts`.
+       * The new task stores them.
+       */
       readonly restartsAtMs: readonly number[];
     };
 
 /**
- * Applies a task's restart policy (swarmkit `manager/orchestrator/restart`). The delay only slows
- * crash loops, so it does not apply after a node loss or an eviction. A job's completed task is
- * never restarted, regardless of the policy.
+ * Applies a task's restart policy (swarmkit `manager/orchestrator/restart`). The restart delay only
+ * slows crash loops, so it does not apply after a node loss or an eviction. A job's completed task
+ * is never restarted, regardless of the policy.
  *
  * @param policy - The service's current restart policy.
  * @param nowMs - Milliseconds since the Unix epoch.
@@ -49,7 +52,7 @@ export function decideRestart(
     return { kind: 'restart', startAtMs: nowMs, restartsAtMs: task.restartsAtMs };
   }
   const attemptsMax = policy.MaxAttempts ?? 0; // 0 means unlimited restarts.
-  const windowMs = millisecondsOf(policy.Window ?? 0); // 0 means that all past restarts count.
+  const windowMs = millisecondsOf(policy.Window ?? 0); // With no window, every restart counts.
   const since = windowMs === 0 ? Number.NEGATIVE_INFINITY : nowMs - windowMs;
   const recent = task.restartsAtMs.filter((atMs) => atMs > since);
   if (attemptsMax > 0 && recent.length >= attemptsMax) return { kind: 'give-up' };

@@ -9,9 +9,9 @@ import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.t
 
 /**
  * Advances a rolling update or rollback (swarmkit `orchestrator/update/updater.go`). Replaces
- * outdated slots up to the policy's parallelism, and records the update's start and completion.
- * Each round updates a slot once. All progress is stored in the service and task records, so a new
- * leader can resume at any point.
+ * outdated tasks up to the configured parallelism, and records the update's start and completion.
+ * An update replaces the task of each slot only once. All progress is stored in the service and
+ * task records, so a new leader can resume at any point.
  */
 export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   const { draft, pass } = plan;
@@ -29,12 +29,12 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   if (outdated.length === 0 && !isInProgress(update)) return;
   if (!isInProgress(update) || update.slots === undefined) {
     begin(plan, service, outdated.length);
-    return; // begin() continues the rolling update with the saved service record.
+    return; // begin() records the update's start and then replaces the first tasks itself.
   }
   const policy = updatePolicyOf(service);
   const busy = countBusy(plan, [...touched.values(), ...leftBehind(tasks, service)], policy);
   let room = policy.parallelism - busy;
-  // Update the slots without a running task first, because replacing them costs no availability.
+  // Update the service slots without a running task first, because doing so costs no availability.
   outdated.sort((a, b) => Number(isRunning(a)) - Number(isRunning(b)) || a.number - b.number);
   for (const slot of outdated) {
     if (room <= 0 || !pass.takeCreation()) break;
@@ -48,7 +48,9 @@ function isInProgress(update: UpdateRecord | undefined): update is UpdateRecord 
   return update?.state === 'updating' || update?.state === 'rollback_started';
 }
 
-/** Returns the newest task that the current update round created in each slot. */
+/**
+ * Returns, for each service slot, the newest task that the current update or rollback has created.
+ */
 function newestOfRound(
   tasks: readonly TaskRecord[],
   { round }: ServiceRecord,
@@ -93,8 +95,8 @@ function begin(plan: Planning, service: ServiceRecord, slots: number): void {
 }
 
 /**
- * Returns the tasks from earlier update rounds that match the current task version but have not
- * started yet.
+ * Returns the tasks that an earlier service update created and that are still up to date, but have
+ * not started yet.
  */
 function leftBehind(tasks: readonly TaskRecord[], service: ServiceRecord): TaskRecord[] {
   return tasks.filter(
@@ -107,8 +109,9 @@ function leftBehind(tasks: readonly TaskRecord[], service: ServiceRecord): TaskR
 }
 
 /**
- * Counts the slots whose new task has not started, or started less than the update delay ago. A
- * start time in the future means that the clock was set back, so that slot does not count.
+ * Counts the service slots that are still being updated: their new task has not started, or started
+ * within the update delay. A start time in the future means that the clock was set back, so that
+ * slot does not count.
  */
 function countBusy(
   plan: Planning,
@@ -129,8 +132,8 @@ function countBusy(
 }
 
 /**
- * Creates a slot's updated task. Shuts down the old task now, unless the order is `start-first` and
- * the old task runs.
+ * Creates the new task of a service slot during a rolling update. Shuts down the old task now,
+ * unless the order is `start-first` and the old task runs.
  */
 function renew(plan: Planning, service: ServiceRecord, slot: Slot, policy: UpdatePolicy): void {
   const { draft, pass } = plan;
@@ -160,7 +163,10 @@ function isRunning({ holder }: Slot): boolean {
   return holder?.status.state === 'running';
 }
 
-/** Completes an update once the monitor period after its last slot has passed. */
+/**
+ * Marks a rolling update as completed once the monitor period after the last task replacement has
+ * passed.
+ */
 function watch(
   plan: Planning,
   service: ServiceRecord,
@@ -170,7 +176,7 @@ function watch(
   const { draft, pass } = plan;
   const { nowMs } = pass;
   const fromMs = update.watchedFromMs ?? nowMs;
-  const wasSetBack = fromMs > nowMs; // After a backward clock step, the elapsed time is unknown.
+  const wasSetBack = fromMs > nowMs; // If the clock went back, end the monitor period now.
   if (wasSetBack || fromMs + watchMs <= nowMs) {
     draft.save('services', completed(service, nowMs));
     return;

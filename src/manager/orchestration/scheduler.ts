@@ -8,8 +8,8 @@ import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 
 /**
- * Number of a service's recent failures on a node at which the scheduler avoids that node (swarmkit
- * `scheduler.go`: maxFailures).
+ * Minimum number of a service's recent task failures on a node that makes the scheduler avoid the
+ * node (swarmkit `scheduler.go`: maxFailures).
  */
 const FAILURES_MAX = 5;
 
@@ -56,8 +56,8 @@ function spread(
 }
 
 /**
- * Assigns a task to its preassigned node if that node exists and passes the filters. Otherwise the
- * task stays pending.
+ * Assigns a task to its preassigned node if that node exists and passes the scheduling filters.
+ * Otherwise the task stays pending.
  */
 function confirm(
   draft: Draft,
@@ -94,7 +94,8 @@ function assign(
 
 function postpone(draft: Draft, task: TaskRecord, refusals: Refusals, pass: ReconcilePass): void {
   const err = refusals.explain();
-  // Saving the same error would trigger endless reconciliation.
+  // Do not save an unchanged task error: every write triggers another reconciliation pass, which
+  // would loop forever.
   if (task.status.err === err) return;
   const status = { state: 'pending', message: 'pending task scheduling', err } as const;
   draft.save('tasks', withStatus(task, status, pass.nowMs));
@@ -117,7 +118,8 @@ function chooseNode(
   let counted = preferences.length === 0 ? [] : [...all];
   for (const { Spread } of preferences) {
     if (Spread === undefined) continue;
-    // Nodes without the label are a group of their own, as in swarmkit's decision tree.
+    // Nodes that lack the placement preference's label form a group of their own, as in swarmkit's
+    // decision tree.
     const labelOf = ({ node }: Candidate): string =>
       attributeOf(node, Spread.SpreadDescriptor) ?? '';
     const value = leastLoaded(task.serviceId, eligible, counted, labelOf);
@@ -131,8 +133,8 @@ function chooseNode(
 }
 
 /**
- * Returns the label value with the fewest tasks of the service. Considers only values that an
- * eligible node has.
+ * Returns the value of a placement preference's label whose nodes have the fewest tasks of the
+ * service. Considers only values that an eligible node has.
  */
 function leastLoaded(
   serviceId: string,

@@ -7,25 +7,28 @@ import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
  * One replica position of a service: a number for replicated services, a node for global services.
  */
 export interface Slot {
-  /** Slot number. 0 for global services. */
+  /** Number of the replica slot within its service. 0 for global services. */
   readonly number: number;
-  /** Node of the slot. Present only for global services. */
+  /** ID of the node that this service slot stands for. Present only for global services. */
   readonly nodeId?: string;
   /**
-   * Task that occupies the slot: the task that should run, or the last task if the restart policy
-   * gave up.
+   * Current task of the service slot: the task that should run, or the last task if the restart
+   * policy gave up.
    */
   readonly holder: TaskRecord | undefined;
-  /** Other tasks that should still run, such as the old task during a `start-first` update. */
+  /**
+   * Other tasks of the service slot that should still run, such as the old task during a
+   * `start-first` update.
+   */
   readonly others: readonly TaskRecord[];
-  /** Remaining tasks of the slot, which are shut down or shutting down. Unordered. */
+  /** Earlier tasks of the service slot, which are shut down or shutting down. Unordered. */
   readonly history: readonly TaskRecord[];
 }
 
 /**
  * Groups a service's tasks by slot, keyed by slot number or node ID. A slot may be unoccupied. If
- * several tasks should run, the task with the current version occupies the slot. Failing that,
- * a running task does, or else the newest task.
+ * several tasks of a slot should run, the task with the service's current spec occupies the slot.
+ * Failing that, a running task does, or else the newest task.
  */
 export function slotsOf(
   tasks: Iterable<TaskRecord>,
@@ -58,8 +61,8 @@ export function slotsOf(
 }
 
 /**
- * Checks whether `task` occupies its slot: the task should run, or the restart policy gave up on
- * it.
+ * Checks whether `task` occupies its service slot: the task should run, or the restart policy
+ * forbids replacing it.
  */
 export function holdsSlot(task: TaskRecord, service: ServiceRecord): boolean {
   if (task.desiredState === 'remove') return false;
@@ -67,9 +70,8 @@ export function holdsSlot(task: TaskRecord, service: ServiceRecord): boolean {
 }
 
 /**
- * Checks whether a rollback must refill the slot of a task that the restart policy gave up on. A
- * rollback to the task's own version restores all replicas (swarmkit `restart.go`:
- * UpdatableTasksInSlot).
+ * Checks whether a rollback must replace a task that the restart policy no longer restarts. Rolling
+ * back to that task's own spec restores all replicas (swarmkit `restart.go`: UpdatableTasksInSlot).
  */
 function isRevived(task: TaskRecord, { update, taskVersion }: ServiceRecord): boolean {
   return (

@@ -5,7 +5,7 @@ import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
 
 /**
- * Returns the reason to replace a slot's task, or undefined if there is none. Ignores rolling
+ * Returns the reason to replace a service's task, or undefined if there is none. Ignores rolling
  * updates.
  */
 export function reasonToReplace(plan: Planning, holder: TaskRecord): ReplacementReason | undefined {
@@ -37,12 +37,13 @@ export function replaceTask(
     return;
   }
   if (!pass.takeCreation()) return;
-  // If an update's task is replaced before it starts, the update waits for the replacement instead.
+  // If a task created by a rolling update is replaced before it starts, the update waits for the
+  // replacement instead.
   const passesOnRound = holder.round !== undefined && holder.upAtMs === undefined;
   const { round, ...rest } = holder;
   retireTask(draft, passesOnRound ? rest : holder, 'shutdown', pass.nowMs);
-  // A task that was still waiting to start passes its start time and predecessor on to its
-  // successor.
+  // The replaced task may still have been waiting to start. The new task then inherits its start
+  // time and the older task to wait for.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
   const replaces = waits || reason === 'evicted' ? predecessorFor(holder) : undefined;

@@ -15,10 +15,10 @@ interface CacheEntry extends ServiceInputs {
 }
 
 /**
- * Cache of the services that needed no work in an earlier pass, so that later passes can skip them.
- * Each entry holds the input records, which are immutable and compared by identity. A pass with an
- * empty cache gives the same result, only slower. BOUNDED by the services, including deleted
- * services that still have tasks.
+ * Cache of the services that needed no work in an earlier reconciliation pass, so that later passes
+ * can skip them. Each entry holds the service and task records, which are immutable and compared by
+ * identity. A pass with an empty cache gives the same result, only slower. BOUNDED by the services,
+ * including deleted services that still have tasks.
  */
 export class UnchangedServices {
   readonly #entries = new Map<string, CacheEntry>();
@@ -27,8 +27,8 @@ export class UnchangedServices {
   #nowMs = 0;
 
   /**
-   * Starts a pass. Clears the cache if a node or the history limit changed, or if the clock was set
-   * back.
+   * Prepares the cache of unchanged services for a reconciliation pass. Clears the cache if a node
+   * or the task history limit changed, or if the clock was set back.
    */
   begin(
     nodes: ReadonlyMap<string, NodeRecord>,
@@ -57,12 +57,18 @@ export class UnchangedServices {
     return undefined;
   }
 
-  /** Records that a service needs no work until `untilMs`, as long as its inputs stay the same. */
+  /**
+   * Records that a service needs no reconciliation until `untilMs`, as long as the service and its
+   * tasks stay unchanged.
+   */
   remember(inputs: ServiceInputs, untilMs: number): void {
     this.#entries.set(inputs.serviceId, { ...inputs, untilMs });
   }
 
-  /** Ends a pass. Drops the entries of deleted services that have no tasks left. */
+  /**
+   * Drops the cache entries of deleted services that have no tasks left, at the end of a
+   * reconciliation pass.
+   */
   end(isLeft: (serviceId: string) => boolean): void {
     for (const serviceId of this.#entries.keys()) {
       if (!isLeft(serviceId)) this.#entries.delete(serviceId);

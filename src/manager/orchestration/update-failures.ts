@@ -7,7 +7,7 @@ import type { Planning } from './reconcile-pass.ts';
 import { isRollback, type UpdatePolicy, updatePolicyOf } from './update-policy.ts';
 
 /**
- * Counts an update's tasks that failed within the monitor period (swarmkit
+ * Counts a rolling update's new tasks that failed within the monitor period (swarmkit
  * `orchestrator/update/updater.go`). Pauses or rolls back the update if the failure ratio exceeds
  * the limit. Call this before replacing failed tasks.
  *
@@ -32,8 +32,8 @@ export function checkUpdateFailures(plan: Planning, service: ServiceRecord): Ser
 }
 
 /**
- * Checks whether a task is a new failure of the current update. Tasks that the orchestrator stopped
- * never count, whatever their exit status.
+ * Checks whether a task is a failure of the current rolling update that has not been counted yet.
+ * Tasks that the orchestrator stopped never count, whatever their exit status.
  */
 function hasFailedUpdate(
   task: TaskRecord,
@@ -92,7 +92,7 @@ function save(plan: Planning, service: ServiceRecord): ServiceRecord {
   return service;
 }
 
-/** Creates the record of an update that starts at `nowMs`. */
+/** Creates the status record of a rolling update that starts at `nowMs`. */
 export function newUpdate(state: UpdateState, message: string, nowMs: number): UpdateRecord {
   return { state, message, startedAtMs: nowMs, roundAtMs: nowMs, failures: 0 };
 }

@@ -10,20 +10,24 @@ export const UPDATE_DEFAULTS = {
   order: 'stop-first',
 } as const;
 /**
- * Margin for an update's final monitor period (swarmkit `updater.go`). If `Delay` is at least
- * `Monitor`, that period lasts `Delay` plus this margin.
+ * Extra time that a rolling update monitors its tasks before completing (swarmkit `updater.go`). If
+ * the update's `Delay` is at least its `Monitor`, the final monitoring lasts `Delay` plus this
+ * time.
  */
 const WATCH_AFTER_DELAY_MS = 1_000;
 
 /** A service's update or rollback configuration, with defaults filled in. */
 export interface UpdatePolicy {
-  /** Maximum number of slots that are updated at once. */
+  /** Maximum number of tasks that a rolling update replaces at once. */
   readonly parallelism: number;
-  /** Delay after a slot's new task starts, before the slot counts as updated. */
+  /** Delay after a new task starts, before the rolling update replaces the next task. */
   readonly delayMs: number;
   /** Period after a task's start within which an exit counts as an update failure. */
   readonly monitorMs: number;
-  /** Period for monitoring tasks after the last slot is updated, before the update completes. */
+  /**
+   * Period for monitoring tasks after a rolling update has replaced the last task, before the
+   * update completes.
+   */
   readonly watchMs: number;
   readonly failureAction: 'pause' | 'continue' | 'rollback';
   readonly maxFailureRatio: number;

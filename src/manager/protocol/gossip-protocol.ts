@@ -14,15 +14,21 @@ export type GossipProfile = (typeof GOSSIP_PROFILES)[number];
  * Gossip settings of a cluster. They are chosen at cluster creation and are the same on every node.
  */
 export interface GossipSettings {
-  /** True if a node must not gossip until it has a key. */
+  /** True if a node must not gossip until it has an encryption key. */
   readonly encryption: boolean;
   readonly profile: GossipProfile;
   readonly compression: boolean;
-  /** Label that prefixes every packet and stream: 1 to 255 bytes of UTF-8. Absent for no label. */
+  /**
+   * memberlist label that prefixes every gossip packet and stream: 1 to 255 bytes of UTF-8. Absent
+   * for no label.
+   */
   readonly label?: string;
 }
 
-/** Settings that apply to clusters and nodes whose weft version had no gossip settings. */
+/**
+ * Gossip settings assumed for clusters and nodes from older weft versions, which stored no such
+ * settings.
+ */
 export const LEGACY_GOSSIP_SETTINGS: GossipSettings = {
   encryption: false,
   profile: 'lan',
@@ -38,24 +44,24 @@ export const LEGACY_GOSSIP_SETTINGS: GossipSettings = {
 export const GOSSIP_KEY_MODES = ['accept', 'seal', 'strict'] as const;
 export type GossipKeyMode = (typeof GOSSIP_KEY_MODES)[number];
 
-/** A gossip key as the leader sends it to nodes. Secret. */
+/** A gossip key as the leader sends it to nodes. Contains secret key material. */
 export interface GossipKeyAssignment {
-  /** First 10 hexadecimal digits of the key's SHA-256. The ID is not secret. */
+  /** ID of the gossip key: the first 10 hexadecimal digits of its SHA-256. The ID is not secret. */
   readonly id: string;
-  /** Key of 16, 24 or 32 bytes (AES-128, AES-192, AES-256) in base64. */
+  /** Gossip encryption key of 16, 24 or 32 bytes (AES-128, AES-192, AES-256) in base64. */
   readonly key: string;
 }
 
 /** Exact set of gossip keys that a node must hold. */
 export interface GossipKeysAssignment {
   readonly mode: GossipKeyMode;
-  /** Keys, starting with the primary key, which encrypts outgoing messages. */
+  /** Gossip keys, starting with the primary key, which encrypts outgoing messages. */
   readonly keys: readonly GossipKeyAssignment[];
 }
 
 /** Encryption mode and gossip keys that a node currently uses. */
 export interface GossipKeysReport {
   readonly mode: GossipKeyMode;
-  /** Key IDs, in the order of the assignment. */
+  /** IDs of the node's gossip keys, in the order in which the leader sent the keys. */
   readonly ids: readonly string[];
 }

@@ -2,40 +2,43 @@ import { z } from 'zod';
 
 /**
  * A recovery of a cluster from the loss of its managers, by `--force-new-cluster` or `--restore`.
- * Each recovery forks the cluster, and both forks keep the cluster ID. The most recently recovered
- * fork wins.
+ * Each recovery forks the cluster: the original may keep running under the same cluster ID. When
+ * two forks meet, the most recently recovered fork wins.
  */
 export interface Recovery {
   /**
-   * Time of the recovery, in milliseconds since the Unix epoch. Always later than every recovery
-   * that the host knew.
+   * Time of the cluster recovery, in milliseconds since the Unix epoch. Always later than every
+   * earlier recovery known to the recovering host.
    */
   readonly atMs: number;
-  /** Random text that distinguishes two recoveries with the same time. */
+  /** Random ID that distinguishes two cluster recoveries with the same timestamp. */
   readonly id: string;
   readonly kind: 'force' | 'restore';
-  /** Name of the host on which the operator ran the recovery. */
+  /** Name of the host on which the operator ran `--force-new-cluster` or `--restore`. */
   readonly hostname: string;
   /** Last store revision that the recovered cluster shares with the original cluster. */
   readonly revision: number;
 }
 
 /**
- * Description of one fork of a cluster. Managers compare these to find the most recently recovered
- * fork.
+ * Managers and last recovery of one copy of a cluster that `--force-new-cluster` or `--restore` has
+ * forked. Managers compare these descriptions to find the most recently recovered copy.
  */
 export interface ClusterSide {
-  /** Last recovery of the cluster; absent if there was none. */
+  /** Last `--force-new-cluster` or `--restore` of the cluster. Absent if there was none. */
   readonly recovery?: Recovery;
   /** `host:port` of the managers. */
   readonly managers: readonly string[];
   /**
-   * True if the requesting node belonged to the cluster at a recovery and has been removed since.
+   * True if the requesting node belonged to the cluster at a `--force-new-cluster` or `--restore`,
+   * and has been removed since.
    */
   readonly isRemoved?: true;
 }
 
-/** Description of a cluster fork that has been recovered at least once. */
+/**
+ * Managers and last recovery of a cluster that has undergone `--force-new-cluster` or `--restore`.
+ */
 export type RecoveredSide = Required<Pick<ClusterSide, 'recovery' | 'managers'>>;
 
 /** Maximum time that a `Date` can hold. */
@@ -65,8 +68,8 @@ export const recoveredSideSchema: z.ZodType<RecoveredSide> = z.object({
 });
 
 /**
- * Checks whether `recovery` precedes `other`. Undefined stands for a cluster that was never
- * recovered, and precedes every recovery.
+ * Checks whether one cluster recovery happened before another. Undefined stands for a cluster that
+ * was never recovered, and precedes every recovery.
  */
 export function isBefore(recovery: Recovery | undefined, other: Recovery | undefined): boolean {
   if (other === undefined) return false;
@@ -75,7 +78,7 @@ export function isBefore(recovery: Recovery | undefined, other: Recovery | undef
   return recovery.id < other.id;
 }
 
-/** Formats a recovery for users, such as `restored on host1 at 2026-01-31T12:00:00Z`. */
+/** Formats a cluster recovery for users, such as `restored on host1 at 2026-01-31T12:00:00Z`. */
 export function describeRecovery({ kind, hostname, atMs }: Recovery): string {
   const verb = kind === 'restore' ? 'restored' : 'forced';
   return `${verb} on ${hostname} at ${new Date(atMs).toISOString().replace(/\.\d+Z$/, 'Z')}`;

@@ -66,7 +66,7 @@ export const TASK_STATES = [
   'orphaned',
 ] as const;
 
-/** Description that a node reports about itself. */
+/** Hostname, platform, resources and capabilities that a node reports about itself. */
 export interface NodeDescription {
   readonly hostname: string;
   readonly platform: { readonly architecture: string; readonly os: string };
@@ -78,14 +78,17 @@ export interface NodeDescription {
    * leaves the node.
    */
   readonly publicKey?: string;
-  /** Labels that `engine.labels.*` constraints match. */
+  /** Node labels that `engine.labels.*` placement constraints match. */
   readonly labels?: Readonly<Record<string, string>>;
-  /** Runtimes that the node supports. Absent from older agents, which only run processes. */
+  /**
+   * Task runtimes that the node supports: `process` or `docker`. Absent from older agents, which
+   * only run processes.
+   */
   readonly runtimes?: readonly RuntimeKind[];
   /** The node's Docker Engine. Absent while the engine is unreachable. */
   readonly engine?: {
     readonly version: string;
-    /** Installed `Log`, `Network` and `Volume` plugins. */
+    /** `Log`, `Network` and `Volume` plugins installed in the node's Docker Engine. */
     readonly plugins: readonly { readonly type: string; readonly name: string }[];
   };
   /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
@@ -98,7 +101,7 @@ export interface NodeDescription {
 export interface NodeTls {
   /** Root certificate that the node trusts, in PEM. */
   readonly trustRoot: string;
-  /** Subject and public key of the issuer, each as DER in base64. */
+  /** Subject and public key of the CA that issued the node's certificate, each as DER in base64. */
   readonly issuerSubject: string;
   readonly issuerPublicKey: string;
 }
@@ -122,7 +125,7 @@ export interface JoinRequest {
   /** IP address at which other nodes reach this node, for VXLAN and gossip. */
   readonly advertiseAddress: string;
   readonly gossipPort: number;
-  /** TCP port on which the node accepts sessions while it is a manager. */
+  /** TCP port on which the node accepts connections from other nodes while it is a manager. */
   readonly managerPort: number;
   readonly availability: 'active' | 'pause' | 'drain';
   /**
@@ -146,23 +149,25 @@ export interface CertificateResponse {
   readonly trust: string;
 }
 
-/** A new node's identity. */
+/**
+ * Response to a join request: the new node's ID, role and certificate, and the cluster's settings.
+ */
 export interface JoinResponse extends CertificateResponse {
   readonly clusterId: string;
   readonly nodeId: string;
   readonly role: 'worker' | 'manager';
   /** UDP port of VXLAN, the same on every node of the cluster. */
   readonly dataPathPort: number;
-  /** Gossip settings. Absent from older managers. */
+  /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
   readonly gossip?: GossipSettings;
   /**
-   * Gossip keys that the node needs before it sends its first packet. Absent while the cluster has
-   * no keys.
+   * Gossip keys that a joining node needs before it sends its first gossip packet. Absent while the
+   * cluster has no keys.
    */
   readonly gossipKeys?: GossipKeysAssignment;
 }
 
-/** A network of the cluster: every node gets every network. */
+/** An overlay network as the leader describes it to nodes. Every node receives every network. */
 export interface NetworkAssignment {
   readonly id: string;
   readonly name: string;
@@ -186,24 +191,25 @@ export interface NetworkAssignment {
    */
   readonly hostReach?: boolean;
   /**
-   * True if containers that weft did not start may attach (Docker `Attachable`). Always true for a
-   * network that a {@link NetworkRequest} created. If absent, only tasks may attach.
+   * True if containers that weft did not start may attach to the network (Docker `Attachable`).
+   * Always true for a network that a {@link NetworkRequest} created. If absent, only tasks may
+   * attach.
    */
   readonly attachable?: boolean;
   /**
    * True if the network is removed but still has allocated addresses. Nodes must attach nothing new
-   * and must release their spare leases. Another network may already use the name.
+   * and must release their unused address leases. Another network may already use the name.
    */
   readonly removed?: boolean;
 }
 
 /**
- * Identity of a node for encrypted channels. The owner of the matching private key is authenticated
- * as that node.
+ * Public key and VTEP of a node, for encrypted channels between nodes. The owner of the matching
+ * private key is authenticated as that node.
  */
 export interface NodeAssignment {
   readonly id: string;
-  /** X25519 public key: 32 bytes in base64. */
+  /** X25519 public key of the node: 32 bytes in base64. */
   readonly publicKey: string;
   /** Address of the node's VTEP. */
   readonly address: string;
@@ -222,7 +228,10 @@ export interface AddressAssignment {
 export interface PortAssignment {
   readonly protocol: 'tcp' | 'udp';
   readonly targetPort: number;
-  /** Port that clients connect to. In `hostPorts` only, 0 lets the node choose the port. */
+  /**
+   * Published port number that clients connect to. For a host-mode port, 0 lets the node choose the
+   * number.
+   */
   readonly publishedPort: number;
 }
 
@@ -235,8 +244,8 @@ export interface ServiceAssignment {
   /** VIP on the ingress network. Absent if the service publishes no port in ingress mode. */
   readonly ingressVip?: string;
   /**
-   * IPv6 VIP on the ingress network. Also absent if the tasks' first network lacks IPv6, because no
-   * backend could respond.
+   * IPv6 VIP on the ingress network. Absent if the service has no ingress port, or if its tasks'
+   * first network lacks IPv6. No backend could respond without IPv6.
    */
   readonly ingressVip6?: string;
   /** Ports published in `ingress` mode. */
@@ -248,7 +257,7 @@ export interface ServiceAssignment {
   readonly names?: readonly ServiceNames[];
 }
 
-/** Names of a service on one network. */
+/** DNS names of a service on one network. */
 export interface ServiceNames {
   readonly networkId: string;
   /** DNS names in addition to the service's own name. */
@@ -257,19 +266,22 @@ export interface ServiceNames {
 
 /**
  * Health check of a task (Docker `HealthConfig`), with defaults filled in. Exit code 0 means
- * healthy. A service that disables its health check has no such assignment.
+ * healthy. The leader sends none for a service that disables its health check.
  */
 export interface HealthCheckAssignment {
-  /** Complete argument vector. A `CMD-SHELL` command is already wrapped in a shell call. */
+  /**
+   * Command and arguments of the health check. A `CMD-SHELL` command is already wrapped in a shell
+   * call.
+   */
   readonly argv: readonly string[];
   readonly intervalMs: number;
-  /** Timeout after which a running check counts as failed. */
+  /** Timeout after which a running health check counts as failed. */
   readonly timeoutMs: number;
-  /** Number of consecutive failures that make a task unhealthy. */
+  /** Number of consecutive failed health checks that make a task unhealthy. */
   readonly retries: number;
-  /** Period after the task's start during which failed checks do not count. */
+  /** Period after the task's start during which failed health checks do not count. */
   readonly startPeriodMs: number;
-  /** Interval between checks during the start period. */
+  /** Interval between health checks during the start period. */
   readonly startIntervalMs: number;
 }
 
@@ -284,7 +296,7 @@ export interface LimitsAssignment {
 /** A secret or config that a task receives as a file. */
 export interface FileAssignment {
   readonly kind: 'secret' | 'config';
-  /** ID of the {@link ContentAssignment} that holds the file's data. */
+  /** ID of the secret or config whose data the file contains. See {@link ContentAssignment}. */
   readonly contentId: string;
   /** Name of the secret or config in the service spec. */
   readonly name: string;
@@ -297,19 +309,19 @@ export interface FileAssignment {
 }
 
 /**
- * Data of a secret, a config or registry credentials that this node's tasks use. Secret: never
- * write it to disk.
+ * Data of a secret, a config or registry credentials that this node's tasks use. The data is
+ * confidential: never write it to disk.
  */
 export interface ContentAssignment {
-  /** ID of the secret, config or credentials. The data of an ID never changes. */
+  /** ID of the secret, config or registry credentials. The data of an ID never changes. */
   readonly id: string;
-  /** Data in base64. */
+  /** Data of the secret, config or registry credentials, in base64. */
   readonly data: string;
 }
 
 /** Soft and hard resource limit of a process, as in setrlimit(2). -1 means no limit. */
 export interface UlimitAssignment {
-  /** Name of the resource, such as `nofile`. */
+  /** Name of the ulimit, such as `nofile`. */
   readonly name: string;
   readonly soft: number;
   readonly hard: number;
@@ -337,14 +349,14 @@ export interface TaskAssignment {
   readonly desiredState: 'running' | 'shutdown' | 'remove';
   readonly runtime: RuntimeKind;
   /**
-   * Command and arguments. Only a container's vector may be empty, and the image's command then
-   * runs.
+   * Command and arguments of the task. May be empty only for a container, which then runs the
+   * image's command.
    */
   readonly argv: readonly string[];
   /** Environment variables, as `NAME=value`. */
   readonly env: readonly string[];
   readonly directory?: string;
-  /** User name or `uid[:gid]`. */
+  /** User that the task runs as: a name or `uid[:gid]`. */
   readonly user?: string;
   readonly hostname?: string;
   /**
@@ -353,13 +365,13 @@ export interface TaskAssignment {
    */
   readonly stopSignal: string;
   readonly stopGraceMs: number;
-  /** Addresses of the task on each network. The first attachment is `eth0`. */
+  /** Addresses of the task on each of its networks. The first network becomes the task's `eth0`. */
   readonly attachments: readonly AddressAssignment[];
   /** Ports that the task publishes in host mode. Absent if there are none. */
   readonly hostPorts?: readonly PortAssignment[];
   /**
-   * Health check of a process task. Without one, a running task counts as healthy. Absent for
-   * containers, which the engine checks.
+   * Health check of a task that runs as a host process. Without a check, a running task counts as
+   * healthy. Absent for containers, which the Docker Engine checks.
    */
   readonly healthCheck?: HealthCheckAssignment;
   readonly limits?: LimitsAssignment;
@@ -367,8 +379,8 @@ export interface TaskAssignment {
   /** Secrets and configs of the task. Absent if there are none. */
   readonly files?: readonly FileAssignment[];
   /**
-   * Resolver configuration of a process task, if its service sets one. For containers, see
-   * {@link ContainerAssignment}.
+   * DNS resolver configuration of a task that runs as a host process, if its service sets one. For
+   * containers, see {@link ContainerAssignment}.
    */
   readonly dns?: ResolverAssignment;
   /** Container settings. Present if `runtime` is `docker`. */
@@ -384,8 +396,8 @@ export interface ContainerAssignment {
   /** Image reference from the service spec, with a digest if the client resolved one. */
   readonly image: string;
   /**
-   * ID of the {@link ContentAssignment} that holds the `X-Registry-Auth` value for the pull. Absent
-   * without credentials.
+   * ID of the registry credentials (`X-Registry-Auth`) for pulling the image. See
+   * {@link ContentAssignment}. Absent without credentials.
    */
   readonly registryAuthId?: string;
   /** Entry point of the container, which overrides the image's entry point. */
@@ -425,7 +437,10 @@ export interface ContainerAssignment {
   readonly memorySwappiness?: number;
 }
 
-/** Complete assignments of a node. The set replaces all earlier assignments. */
+/**
+ * Complete set of tasks, networks, services and secrets that the leader sends to a node. Replaces
+ * everything that the leader sent earlier.
+ */
 export interface AssignmentSet {
   readonly clusterId: string;
   readonly nodeId: string;
@@ -437,8 +452,8 @@ export interface AssignmentSet {
   readonly services: readonly ServiceAssignment[];
   readonly tasks: readonly TaskAssignment[];
   /**
-   * Secrets, configs and registry credentials that `tasks` use, each listed once. Secret. Absent
-   * from older managers.
+   * Secrets, configs and registry credentials that the node's tasks use, each listed once. The data
+   * is confidential. Managers of older weft versions omit the field.
    */
   readonly contents?: readonly ContentAssignment[];
   /** All nodes that can use encrypted channels, including this node. */
@@ -446,37 +461,40 @@ export interface AssignmentSet {
   /** `host:port` of every manager. */
   readonly managers: readonly string[];
   /**
-   * Required properties of the node's certificate. The node renews a mismatching certificate at
-   * once.
+   * Role, issuer and trusted root that the node's certificate must have. The node renews a
+   * mismatching certificate at once.
    */
   readonly certificate: CertificateAssignment;
   /** `host:port` of the members through which the node joins gossip. */
   readonly gossipSeeds: readonly string[];
-  /** Gossip settings. Absent from older managers. */
+  /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
   readonly gossip?: GossipSettings;
   /**
-   * Gossip keys. Secret: do not save them with the other assignments. Absent while the cluster has
-   * no keys.
+   * Gossip encryption keys. They are confidential: do not save them with the node's other
+   * assignments. Absent while the cluster has no keys.
    */
   readonly gossipKeys?: GossipKeysAssignment;
   /**
-   * Last recovery of the cluster, if any. A node does not follow managers whose cluster predates
-   * this recovery.
+   * Last `--force-new-cluster` or `--restore` of the cluster, if any. The node then rejects
+   * managers that still run the cluster from before that recovery.
    */
   readonly recovery?: Recovery;
 }
 
 /** Required properties of a node's certificate. */
 export interface CertificateAssignment {
-  /** Role that the certificate must state. */
+  /** Role that the node's certificate must state. */
   readonly role: 'worker' | 'manager';
-  /** Public key of the required issuer, as DER in base64. */
+  /** Public key of the CA that must have issued the node's certificate, as DER in base64. */
   readonly issuerPublicKey: string;
   /** Root certificate that the node must trust, in PEM. */
   readonly trust: string;
 }
 
-/** A change to an {@link AssignmentSet}: removals by id, and the objects that are new or changed. */
+/**
+ * Incremental update of a node's assignments: the new or changed objects, and the IDs of removed
+ * objects.
+ */
 export interface AssignmentChange {
   readonly networks: readonly NetworkAssignment[];
   readonly services: readonly ServiceAssignment[];
@@ -494,21 +512,27 @@ export interface AssignmentChange {
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
-  /** Gossip settings. `gossip`, `gossipKeys` and `recovery` are present only if they changed. */
+  /**
+   * Gossip settings of the cluster. An incremental update includes `gossip`, `gossipKeys` and
+   * `recovery` only if they changed.
+   */
   readonly gossip?: GossipSettings;
   readonly gossipKeys?: GossipKeysAssignment;
   readonly recovery?: Recovery;
 }
 
-/** One line of the session stream. The first message is always `complete`. */
+/**
+ * One message in the stream from the leader to a node. The first message always has the kind
+ * `complete` and carries all of the node's assignments.
+ */
 export type SessionMessage =
   | { readonly kind: 'complete'; readonly sequence: number; readonly assignments: AssignmentSet }
   | { readonly kind: 'change'; readonly sequence: number; readonly change: AssignmentChange }
   /** Keepalive, sent every few seconds so that the node detects a dead connection. */
   | { readonly kind: 'ping'; readonly sequence: number }
   /**
-   * Notice that a newer session of the same node replaces this session. The newer agent owns the
-   * node.
+   * Notice that the same node has opened a newer session with the leader. The agent of the newer
+   * session now represents the node.
    */
   | { readonly kind: 'superseded'; readonly sequence: number }
   /**
@@ -518,19 +542,25 @@ export type SessionMessage =
   | { readonly kind: 'removed'; readonly sequence: number }
   | (LogSessionMessage & { readonly sequence: number });
 
-/** Session messages that request or cancel a task log. Log requests end with their session. */
+/**
+ * Messages with which the leader requests a task's log from a node, or cancels the request. A
+ * request ends when the node's session ends.
+ */
 export type LogSessionMessage =
   | {
       readonly kind: 'logs';
-      /** Unguessable ID that pairs the node's upload with this request. */
+      /** Unguessable ID that pairs the node's upload of a task log with the leader's request. */
       readonly requestId: string;
       readonly taskId: string;
       /** True to keep streaming new output until the task exits. */
       readonly follow: boolean;
-      /** Number of most recent records to send first. If absent, the node sends all records. */
+      /**
+       * Number of the task's most recent log lines to send first. If absent, the node sends the
+       * whole log.
+       */
       readonly tail?: number;
     }
-  /** Request to stop an upload, because the log has no reader any more. */
+  /** Request to stop uploading a task's log, because no client reads the log any more. */
   | { readonly kind: 'endLogs'; readonly requestId: string };
 
 /** One line of a task's output, or part of a line. */
@@ -538,13 +568,16 @@ export interface LogRecord {
   /** Time of the log line, in milliseconds since the Unix epoch. */
   readonly timestampMs: number;
   readonly stream: 'stdout' | 'stderr';
-  /** Text without the trailing newline. */
+  /** Text of the log line, without the trailing newline. */
   readonly line: string;
 }
 
-/** Reason for a node to refuse a log request or to end the upload early. */
+/** Reason why a node refuses to send a task's log, or stops sending the log early. */
 export interface LogRefusal {
-  /** Reason, shown after the node's name, such as `it does not have the log of this task`. */
+  /**
+   * Reason why the task's log is unavailable, such as `it does not have the log of this task`.
+   * Users see it after the node's name.
+   */
   readonly message: string;
 }
 
@@ -568,14 +601,22 @@ export interface TaskStatusReport {
   readonly timestampMs: number;
 }
 
-/** States of a node's own manager. `none`: the node runs no manager. `unreachable`: the manager has lost the store. */
+/**
+ * States of the manager role on a node. `none`: the node runs no manager. `unreachable`: the
+ * manager cannot reach the cluster store.
+ */
 export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
 
 export type ReportedManagerState = (typeof MANAGER_STATES)[number];
 
-/** Changes on a node since its last report. A report without changes is a plain heartbeat. */
+/**
+ * Status report from a node to the leader, with the changes since the last report. A report without
+ * changes is a plain heartbeat.
+ */
 export interface StatusReport {
-  /** State of the node's own manager. Absent from older agents. */
+  /**
+   * State of the manager role on the reporting node. Agents of older weft versions omit the field.
+   */
   readonly managerState?: ReportedManagerState;
   /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
   readonly clockOffsetMs?: number;
@@ -584,27 +625,32 @@ export interface StatusReport {
    * tasks.
    */
   readonly tasks: readonly TaskStatusReport[];
-  /** Node description. Present in the first report of a session and after each change. */
+  /**
+   * Hostname, platform and resources of the node. Present in the first status report of a session
+   * and after each change.
+   */
   readonly description?: NodeDescription;
   /** The node's address for other nodes, in the first report of a session; absent from older agents. */
   readonly advertised?: AdvertisedAddress;
-  /** Published ports that this node cannot serve, each with its current holder. */
+  /**
+   * Published ports that this node cannot serve, each with a description of what occupies the port.
+   */
   readonly portConflicts: readonly {
     readonly protocol: 'tcp' | 'udp';
     readonly port: number;
     readonly holder: string;
   }[];
-  /** Gossip keys that this node uses. Absent from agents without key support. */
+  /** Gossip keys that this node uses. Agents that do not support gossip keys omit the field. */
   readonly gossipKeys?: GossipKeysReport;
   /**
-   * IDs of all leases that the node holds or has requested. Sent in the first report of a session.
-   * The leader releases the node's other leases, except those claimed during this session. Absent
-   * from agents without lease support.
+   * IDs of all address leases that the node holds or has requested. Sent in the first status report
+   * of a session. The leader releases the node's other leases, except those requested during this
+   * session. Agents that do not support leases omit the field.
    */
   readonly leases?: readonly string[];
   /**
-   * Complete list of the node's discovered containers. Sent in the first report of a session and
-   * after each change. Absent if nothing changed.
+   * All containers on the node that join a service by their `weft.*` labels. Sent in the first
+   * status report of a session and after each change. Absent if nothing changed.
    */
   readonly labelled?: readonly DiscoveredContainer[];
 }
@@ -616,8 +662,8 @@ export interface StatusResponse {
   /** Maximum delay until the node's next report, in milliseconds. */
   readonly heartbeatMs: number;
   /**
-   * Refused label requests of this node's containers, as of the last reconciliation. Absent if
-   * there are none.
+   * Reasons why the last reconciliation could not apply `weft.*` labels of this node's containers.
+   * Absent if there are none.
    */
   readonly labelRefusals?: readonly LabelRefusal[];
 }
@@ -627,7 +673,8 @@ export interface AdvertisedAddress {
   /** IP address without port. */
   readonly address: string;
   /**
-   * True if no interface of the node has the address, so that other nodes cannot reach the node.
+   * True if no interface of the node has the advertised address, so that other nodes cannot reach
+   * the node.
    */
   readonly isMissing: boolean;
 }
@@ -653,12 +700,12 @@ export interface DiscoveredContainer {
 }
 
 /**
- * A request in a container's labels that the leader refused. The container still joins its service
- * where possible.
+ * Notice that the leader refused a service, network or port named in a container's `weft.*` labels.
+ * The container still joins its service where possible.
  */
 export interface LabelRefusal {
   readonly containerId: string;
-  /** Reason for the refusal, as a complete sentence. */
+  /** Reason why the container's label was refused, as a complete sentence. */
   readonly message: string;
 }
 
@@ -669,30 +716,34 @@ export interface LabelRefusal {
  */
 export interface AddressRequest {
   readonly claims: readonly LeaseClaim[];
-  /** IDs of the leases to release. The leader ignores IDs that the node does not hold. */
+  /** IDs of the address leases to release. The leader ignores IDs that the node does not hold. */
   readonly releases: readonly string[];
 }
 
-/** Request for one address, or for an address pair on a dual-stack network. */
+/** Request to lease one IP address, or an IPv4 and an IPv6 address on a dual-stack network. */
 export interface LeaseClaim {
   /**
-   * Random 128-bit ID in hexadecimal, chosen by the node. Repeating a claim returns the same
-   * addresses. If the leader has lost the lease, a repeated claim that names its addresses succeeds
-   * while they are free.
+   * Random 128-bit ID of the address lease in hexadecimal, chosen by the node. Repeating a request
+   * with the same ID returns the same addresses. If the leader has lost the lease, a repeated
+   * request that names its addresses succeeds while they are free.
    */
   readonly leaseId: string;
-  /** ID of an attachable network, or of a network that `service` uses. */
+  /**
+   * ID of the network on which to lease an address. The network must be attachable, or be used by
+   * the service named in `service`.
+   */
   readonly networkId: string;
   /**
-   * Specific address to lease. If absent, any address fits. The address of the other family is
-   * derived from this one.
+   * Specific IPv4 address to lease. If absent, any address fits. On a dual-stack network, the IPv4
+   * and IPv6 addresses determine each other.
    */
   readonly address?: string;
   readonly address6?: string;
   /**
-   * Name or description of the container that uses the lease. Absent for a spare lease. Spare
-   * leases do not block a network's removal, and are refused when few addresses are free. When a
-   * container takes a spare lease, the node repeats the claim with the container's name.
+   * Name or description of the container that uses the leased address. Absent for a spare lease,
+   * which a node requests in advance. Spare leases do not block a network's removal, and are
+   * refused when few addresses are free. When a container takes a spare lease, the node repeats the
+   * request with the container's name.
    */
   readonly container?: string;
   /**
@@ -702,11 +753,11 @@ export interface LeaseClaim {
   readonly service?: string;
 }
 
-/** Result of each claim, in the order of the request. */
+/** Result for each requested address lease, in the order of the request. */
 export interface AddressResponse {
   readonly claims: readonly (
     | { readonly leaseId: string; readonly address: string; readonly address6?: string }
-    /** A refused claim, with the reason as a complete sentence. */
+    /** A refused address lease, with the reason as a complete sentence. */
     | { readonly leaseId: string; readonly message: string }
   )[];
 }
@@ -718,14 +769,19 @@ export interface NetworkRequest {
   readonly create?: NetworkChoice;
 }
 
-/** Required settings of a network. An absent field matches any value. */
+/**
+ * Settings that a node requires of a network that it joins or creates. An absent field matches any
+ * value.
+ */
 export interface NetworkChoice {
   readonly subnet?: string;
   readonly gateway?: string;
   readonly ipRange?: string;
-  /** Addresses to exclude from allocation. An existing network ignores this list. */
+  /**
+   * Addresses to exclude from allocation in a new network. Ignored if the network already exists.
+   */
   readonly apart?: readonly string[];
-  /** True if the network must have IPv6. False also matches an existing network with IPv6. */
+  /** True if the network must have IPv6. If false, an existing network may have IPv6 or not. */
   readonly ipv6: boolean;
   readonly subnet6?: string;
   readonly gateway6?: string;

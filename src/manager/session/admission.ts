@@ -124,7 +124,7 @@ export class Admission {
 
   /**
    * Checks that a request comes from a host with a certificate of this cluster. The node may be
-   * unknown, because it may have joined after the restored backup was taken.
+   * unknown, because a cluster restored from a backup lacks the nodes that joined later.
    *
    * @throws {ManagerError} UNAUTHENTICATED
    */
@@ -135,7 +135,8 @@ export class Admission {
   }
 
   /**
-   * Checks that a request comes from a host that has a manager's certificate, or was a manager at a recovery.
+   * Checks that the requesting host has a manager's certificate, or was a manager before a
+   * `--force-new-cluster` or `--restore`.
    *
    * @throws {ManagerError} UNAUTHENTICATED, or FORBIDDEN for a worker
    */
@@ -171,8 +172,8 @@ export class Admission {
   }
 
   /**
-   * Returns the client's node ID if the node joined before a recovery but is missing from the
-   * recovered state.
+   * Returns the node ID in the client's certificate if the cluster lost that node in a
+   * `--force-new-cluster` or `--restore`.
    */
   #forgottenId(peer: Peer): string | undefined {
     const { state } = this.#deps;

@@ -38,7 +38,10 @@ import { portAssignment, taskAssignment } from './task-assignment.ts';
 /** Maximum number of gossip seeds sent to a node. One reachable seed is enough to join. */
 const GOSSIP_SEEDS_MAX = 8;
 
-/** A node's assignments, indexed by ID so that two sets can be compared. */
+/**
+ * Tasks, networks, services and secrets that the leader sends to a node. Indexed by ID, so that two
+ * versions can be compared.
+ */
 export interface Assignments {
   readonly networks: ReadonlyMap<string, NetworkAssignment>;
   readonly services: ReadonlyMap<string, ServiceAssignment>;
@@ -54,21 +57,22 @@ export interface Assignments {
 }
 
 /**
- * Builds the assignments of nodes from the cluster state. Caches the assignment of each record, so
- * that all nodes share one object and comparisons can use identity.
+ * Builder of the tasks, networks, services and secrets that the leader sends to each node. Converts
+ * each stored record only once, so that all nodes share the result and comparisons can use object
+ * identity.
  */
 export class AssignmentBuilder {
   readonly #view: ClusterState;
   /**
-   * Assignments that are the same for all nodes, by table. An entry is rebuilt when its table
-   * changes.
+   * Cached networks, services and nodes in the form that every node receives. Each kind is rebuilt
+   * when its table in the cluster store changes.
    */
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
   /**
-   * Cluster default for whether hosts can reach overlays, as used for the cached network
-   * assignments.
+   * Cluster-wide default for whether hosts can reach overlay networks, as of the time when the
+   * networks were cached.
    */
   #hostReach: boolean | undefined;
   readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
@@ -76,7 +80,10 @@ export class AssignmentBuilder {
   readonly #nodes = new WeakMap<NodeRecord, NodeAssignment>();
   readonly #contents = new WeakMap<ContentRecord, ContentAssignment>();
   readonly #auths = new WeakMap<RegistryAuth, ContentAssignment>();
-  /** Cached gossip seeds, with the revision of the node table that they were computed from. */
+  /**
+   * Cached gossip seeds, with the store revision at which any node had last changed when they were
+   * computed.
+   */
   #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
 
   /** @param managers - Returns the `host:port` of every manager. */
@@ -85,7 +92,7 @@ export class AssignmentBuilder {
     this.#managers = managers;
   }
 
-  /** Returns the current assignments of `node`. */
+  /** Returns the tasks, networks, services and secrets that `node` should currently have. */
   build(node: NodeRecord): Assignments {
     const cluster = this.#view.get(CLUSTER_KEY);
     this.#noteHostReach(hostReachOf(cluster));
@@ -133,7 +140,10 @@ export class AssignmentBuilder {
       .map((other) => formatHostPort(other.advertiseAddress, other.gossipPort));
   }
 
-  /** Clears the cached network assignments when the cluster's default for host reach changes. */
+  /**
+   * Clears the cached networks when the cluster-wide default changes for whether hosts can reach
+   * overlay networks.
+   */
   #noteHostReach(hostReach: boolean): void {
     if (hostReach === this.#hostReach) return;
     this.#hostReach = hostReach;
@@ -166,14 +176,18 @@ export class AssignmentBuilder {
     return registryAuths.find(({ id }) => id === registryAuthId);
   }
 
-  /** Returns the assignments of a whole table. All nodes share the map until the table changes. */
+  /**
+   * Returns all networks, services or nodes in the form that nodes receive. Caches the result until
+   * that table of the cluster store changes.
+   */
   #table<N extends TableName, A>(
     table: N,
     make: (records: Iterable<Tables[N]>) => ReadonlyMap<string, A>,
   ): ReadonlyMap<string, A> {
     const changedAt = this.#view.changedAt(table);
     const known = this.#shared.get(table);
-    // The cast is safe: each table is always built by the same function.
+    // The cast is safe: the cached value for a given store table always comes from the same
+    // function.
     if (known?.changedAt === changedAt) return known.assignments as ReadonlyMap<string, A>;
     const assignments = make(this.#view.all(table));
     this.#shared.set(table, { changedAt, assignments });
@@ -181,7 +195,10 @@ export class AssignmentBuilder {
   }
 }
 
-/** Cached assignments of one table, with the table revision that they were built from. */
+/**
+ * Cached networks, services or nodes in the form that nodes receive, with the store revision of
+ * their last change.
+ */
 interface SharedTable {
   readonly changedAt: number;
   readonly assignments: ReadonlyMap<string, unknown>;
@@ -203,7 +220,7 @@ function memoise<R extends object, A>(known: WeakMap<R, A>, record: R, make: (re
   return assignment;
 }
 
-/** Converts a network record to the assignment that nodes receive. */
+/** Converts a stored network to the form that the leader sends to nodes. */
 export function networkAssignment(
   network: NetworkRecord,
   cluster: ClusterRecord | undefined,
@@ -278,7 +295,8 @@ function aliasesOf({ spec }: ServiceRecord, networkId: string): readonly string[
 }
 
 /**
- * Returns a node's current role. The record with which a session opened may predate a promotion.
+ * Returns a node's current role. The node may have been promoted or demoted since its session
+ * opened.
  */
 function currentRole(view: StateView, node: NodeRecord): NodeRole {
   return view.find('nodes', node.id)?.role ?? node.role;
@@ -298,7 +316,10 @@ function gossipSeeds(view: StateView): readonly NodeRecord[] {
     .slice(0, GOSSIP_SEEDS_MAX + 1);
 }
 
-/** Converts `assignments` to the payload of a `complete` message. */
+/**
+ * Converts a node's assignments to the first message of its session, which carries the complete
+ * set.
+ */
 export function completeSet(
   assignments: Assignments,
   node: NodeRecord,
@@ -322,7 +343,7 @@ export function completeSet(
   };
 }
 
-/** Returns the gossip fields of a message, omitting undefined values. */
+/** Returns the gossip settings and keys for a message to a node, omitting undefined values. */
 function gossipPart(
   gossip: GossipSettings | undefined,
   gossipKeys: GossipKeysAssignment | undefined,
@@ -333,7 +354,10 @@ function gossipPart(
   };
 }
 
-/** Computes the difference between two assignment sets. Returns undefined if they are equal. */
+/**
+ * Computes the incremental update between two versions of a node's assignments. Returns undefined
+ * if they are equal.
+ */
 export function changeBetween(
   before: Assignments,
   after: Assignments,

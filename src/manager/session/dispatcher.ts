@@ -20,25 +20,32 @@ import { LeaseRequests } from './lease-requests.ts';
 import { NodeLiveness } from './node-liveness.ts';
 import { applyReport, hasChanges } from './status-reports.ts';
 
-/** Delay for batching state changes into one assignment message (swarmkit: 100 ms). */
+/**
+ * Delay for batching cluster state changes into one assignment update to each node (swarmkit: 100
+ * ms).
+ */
 const ASSIGNMENT_BATCH_MS = 50;
 /**
  * Maximum jitter subtracted from the heartbeat interval, so that nodes do not report in lockstep.
  */
 const HEARTBEAT_EPSILON_MS = 500;
-/** Delay before retrying a failed write to the store. */
+/** Delay before retrying a failed write to the cluster store. */
 const RETRY_MS = 1_000;
-/** Maximum lateness of a timer. A later timer indicates that this manager is overloaded. */
+/**
+ * Maximum time by which a timer may fire late. A longer delay indicates that this manager is
+ * overloaded.
+ */
 const TIMER_DELAY_MS_MAX = 250;
 
 /**
- * Maximum number of messages queued for a slow node. Further changes are merged until the node
- * catches up.
+ * Maximum number of session messages queued for a slow node. Further assignment changes are merged
+ * until the node catches up.
  */
 const QUEUED_MESSAGES_MAX = 4;
 
 /**
- * Maximum number of additional log messages queued for a slow node: one per concurrent log request.
+ * Maximum number of task log requests and cancellations queued for a slow node, beyond the usual
+ * session queue limit. Allows one message per concurrent log request.
  */
 const LOG_MESSAGES_MAX = 500;
 
@@ -92,8 +99,8 @@ export class Dispatcher {
   }
 
   /**
-   * Starts the timers and waits for the known nodes to reconnect. A new leader does not know their
-   * state, so they get twice the usual timeout.
+   * Starts the dispatcher's timers and waits for the known nodes to reconnect. A new leader does
+   * not know which nodes are alive, so they get twice the usual heartbeat timeout.
    */
   start(): void {
     const { state, clock } = this.#deps;
@@ -131,7 +138,8 @@ export class Dispatcher {
    */
   async openSession(nodeId: string, request?: AbortSignal): Promise<ReadableStream<Uint8Array>> {
     const { state, writer, clock } = this.#deps;
-    // Count the request as a heartbeat now, so that the node cannot time out during a slow write.
+    // Count the session request as a heartbeat now, so that the node cannot time out during a slow
+    // store write.
     this.#liveness.recordHeartbeat(nodeId, clock.nowMs());
     const node = await writer.write((draft) => {
       const known = draft.find('nodes', nodeId);
@@ -139,7 +147,7 @@ export class Dispatcher {
       setNodeState(draft, known, 'ready', '', clock.epochMs());
       return known;
     });
-    // A late request must not replace the session that the node has opened since.
+    // A canceled session request must not replace a newer session that the node has opened since.
     if (this.#stopped || request?.aborted === true) {
       throw new ManagerError({ code: 'UNAVAILABLE' }, 'the session was cancelled before it opened');
     }
@@ -207,8 +215,8 @@ export class Dispatcher {
   }
 
   /**
-   * Sends a log message on a node's session. Returns false if the node has no session or the
-   * session's queue is full.
+   * Sends a node a request for a task's log, or its cancellation. Returns false if the node has no
+   * session or the session's queue is full.
    */
   sendLogMessage(nodeId: string, message: LogSessionMessage): boolean {
     return this.#sessions.get(nodeId)?.sendLogMessage(message) ?? false;
@@ -228,7 +236,8 @@ export class Dispatcher {
   #stateChanged(): void {
     this.#planUpdate();
     if (this.#pingMs === this.#heartbeatMs) return;
-    // Nodes that receive a shorter heartbeat interval expect pings at that interval, too.
+    // The heartbeat interval has changed. Nodes expect the leader's keepalive pings at the new
+    // interval, too.
     this.#planPing();
     this.#planLivenessCheck();
   }
@@ -275,20 +284,23 @@ export class Dispatcher {
     void this.#markDown(silent);
   }
 
-  /** Marks silent nodes as down in the store, retrying until the write succeeds. Never rejects. */
+  /**
+   * Marks nodes that missed their heartbeats as down in the cluster store, retrying until the write
+   * succeeds. Never throws.
+   */
   async #markDown(silent: readonly string[]): Promise<void> {
     const { clock, writer, log, schedule } = this.#deps;
     try {
       await writer.write((draft) => {
         for (const nodeId of silent) {
           const node = draft.find('nodes', nodeId);
-          // Skip a node that has opened a new session in the meantime.
+          // Do not mark a node as down if it has reconnected since its heartbeat timeout expired.
           if (node === undefined || node.state === 'down' || this.#sessions.has(nodeId)) continue;
           setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, clock.epochMs());
         }
       });
     } catch (error) {
-      if (this.#stopped) return; // After stop(), errors from a closed store are expected.
+      if (this.#stopped) return; // Errors from a closed cluster store are expected after stop().
       log.error({ err: error, silent }, 'cannot mark nodes as down, will try again');
       schedule(clock.nowMs() + RETRY_MS, () => {
         if (!this.#stopped) void this.#markDown(silent);
@@ -318,19 +330,22 @@ type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 export interface SessionOptions {
   readonly node: NodeRecord;
   readonly clusterId: string;
-  /** Returns the node's current assignments. Called for every update. */
+  /**
+   * Returns the tasks, networks, services and secrets that the node should have. Called for every
+   * update to the node.
+   */
   readonly assignments: () => Assignments;
   /**
-   * Reports the end of the session. Called once, when the node disconnects or {@link Session.end}
-   * runs.
+   * Reports the end of the node's session. Called once, when the node disconnects or the leader
+   * closes the session.
    */
   readonly onEnd: () => void;
 }
 
 /**
- * Stream of one node's session, as newline-delimited {@link SessionMessage}. The complete
- * assignment set comes first, followed by changes. Memory is BOUNDED: no changes are queued for a
- * slow node, and one later message covers them all.
+ * Stream from the leader to one node, as newline-delimited {@link SessionMessage}. The node's
+ * complete assignments come first, followed by changes. Memory is BOUNDED: no changes are queued
+ * for a slow node, and one later message covers them all.
  */
 export class Session {
   readonly stream: ReadableStream<Uint8Array>;
@@ -364,7 +379,10 @@ export class Session {
     this.stream = new ReadableStream(source, { highWaterMark: QUEUED_MESSAGES_MAX });
   }
 
-  /** Sends the assignment changes since the last message, now or once a slow node has caught up. */
+  /**
+   * Sends the node the changes to its assignments since the last update. For a slow node, waits
+   * until the node has caught up.
+   */
   update(): void {
     if (this.#controller === undefined) return;
     this.#isBehind = (this.#controller.desiredSize ?? 0) <= 0;
@@ -376,16 +394,16 @@ export class Session {
   }
 
   /**
-   * Sends a keepalive ping, unless the queue is full. Queued messages already show that the
-   * connection is alive.
+   * Sends the node a keepalive ping, unless the session's send queue is full. Queued messages
+   * already show that the connection is alive.
    */
   ping(): void {
     if ((this.#controller?.desiredSize ?? 0) > 0) this.#send({ kind: 'ping' });
   }
 
   /**
-   * Queues a log message. Unlike assignment changes, log messages cannot be merged into a later
-   * message.
+   * Queues a request for a task's log, or its cancellation. Unlike assignment changes, these
+   * messages cannot be merged into a later message.
    *
    * @returns false if the session has ended or its queue is full
    */

@@ -5,11 +5,13 @@ import type { AddressRequest, AddressResponse } from '../protocol/session-protoc
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 
-/** Maximum number of claims in one request. */
+/** Maximum number of address leases that a node may ask for in one request. */
 const CLAIMS_MAX = 256;
 const RELEASES_MAX = LEASES_PER_NODE_MAX;
 
-/** Schema of a lease ID. The format cannot collide with the IDs of other cluster objects. */
+/**
+ * Schema of an address lease's ID. The format cannot collide with the IDs of other cluster objects.
+ */
 export const leaseIdSchema: z.ZodString = z
   .string('expected a string')
   .regex(/^[0-9a-f]{32}$/, 'expected 32 hexadecimal digits');
@@ -43,17 +45,17 @@ export const addressRequestSchema: z.ZodType<AddressRequest> = z.object({
 const NONE: ReadonlySet<string> = new Set();
 
 /**
- * Handles the nodes' requests for address leases. Each request is atomic, and concurrent requests
- * share a transaction. Remembers the leases claimed during each session, because a report built
- * before a claim does not list that lease.
+ * Handler of the nodes' requests for address leases. Each request is atomic, and concurrent
+ * requests share a store transaction. Remembers the leases requested during each session, because
+ * an older status report from the node does not list them.
  */
 export class LeaseRequests {
   readonly #state: ClusterState;
   readonly #writer: StateWriter;
   readonly #clock: Clock;
   /**
-   * IDs of the leases claimed during each node's current session. Each set is BOUNDED by the lease
-   * limit per node.
+   * IDs of the address leases that each node has requested during its current session. Each set is
+   * BOUNDED by the lease limit per node.
    */
   readonly #claimed = new Map<string, Set<string>>();
 
@@ -69,25 +71,28 @@ export class LeaseRequests {
   }
 
   /**
-   * Starts tracking a node's lease claims. The node's first status report may omit leases that were
-   * claimed after the report was built.
+   * Starts tracking the address leases that a node requests. The node's first status report may
+   * omit leases that were requested after the report was built.
    */
   sessionOpened(nodeId: string): void {
     this.#claimed.set(nodeId, new Set());
   }
 
-  /** Stops tracking the claims of a node whose session has ended. */
+  /** Stops tracking the address lease requests of a node whose session has ended. */
   sessionEnded(nodeId: string): void {
     this.#claimed.delete(nodeId);
   }
 
-  /** Returns the leases that a node has claimed during its current session and has not released. */
+  /**
+   * Returns the address leases that a node has requested during its current session and has not
+   * released.
+   */
   claimedBy(nodeId: string): ReadonlySet<string> {
     return this.#claimed.get(nodeId) ?? NONE;
   }
 
   /**
-   * Releases and grants the leases in a node's request.
+   * Releases and grants the address leases in a node's request.
    *
    * @returns the response, once the changes are durable
    * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
@@ -98,7 +103,7 @@ export class LeaseRequests {
     const response = await this.#writer.write((draft) =>
       applyAddressRequest(draft, nodeId, request, this.#clock.epochMs()),
     );
-    // Stop tracking the leases that were refused or released.
+    // Stop tracking the address leases that were refused or released.
     for (const leaseId of [...request.releases, ...request.claims.map((claim) => claim.leaseId)]) {
       if (this.#state.find('leases', leaseId) === undefined) claimed?.delete(leaseId);
     }

@@ -13,16 +13,16 @@ import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { TaskLogOptions } from './log-stream.ts';
 
-/** Timeout for a node to start responding to a log request. */
+/** Timeout for a node to start responding to a request for a task's log. */
 const ANSWER_TIMEOUT_MS = 10_000;
 /**
- * Maximum number of logs relayed at once. Each log uses a connection and up to two chunks of 64
- * KiB.
+ * Maximum number of task logs that the leader relays from nodes at once. Each log uses a connection
+ * and up to two chunks of 64 KiB.
  */
 const LOGS_MAX = 500;
 /**
- * Maximum length of one encoded log record. Agents send up to 16 KiB of text, which escaping can
- * grow sixfold.
+ * Maximum length of one JSON-encoded line of a task's log. Agents send up to 16 KiB of text, which
+ * escaping can grow sixfold.
  */
 const LINE_CHARS_MAX = 128 * 1024;
 
@@ -32,7 +32,10 @@ const recordSchema: z.ZodType<LogRecord> = z.object({
   line: z.string(),
 });
 
-/** Schema of a log refusal, which can also be the last line of a log upload. */
+/**
+ * Schema of a node's refusal to send a task's log. The refusal can also be the last line of a log
+ * upload.
+ */
 export const logRefusalSchema: z.ZodType<LogRefusal> = z.object({
   message: z.string('expected a string').max(1_024, 'expected 1024 characters at most'),
 });
@@ -54,7 +57,10 @@ export interface LogRelayDeps {
  */
 export class LogRelay {
   readonly #deps: LogRelayDeps;
-  /** Open logs by request ID. The ID is unguessable, so only the addressed node can respond. */
+  /**
+   * Task logs that are being relayed, by request ID. The ID is unguessable, so only the addressed
+   * node can respond.
+   */
   readonly #logs = new Map<string, RelayedLog>();
 
   constructor(deps: LogRelayDeps) {
@@ -106,7 +112,7 @@ export class LogRelay {
   }
 
   /**
-   * Accepts a node's upload of a requested log.
+   * Accepts a node's upload of a task log that the leader requested.
    *
    * @param body - Newline-delimited {@link LogRecord}.
    * @returns once the upload has been read, or the reader has closed the log
@@ -117,7 +123,7 @@ export class LogRelay {
   }
 
   /**
-   * Fails a log request that the node has refused.
+   * Fails a request for a task's log that the node has refused.
    *
    * @param reason - The node's explanation, such as `it does not have the log of this task`.
    * @throws {ManagerError} NOT_FOUND as {@link accept} does
@@ -126,7 +132,7 @@ export class LogRelay {
     this.#waiting(nodeId, requestId).refuse(reason);
   }
 
-  /** Fails all logs of a node whose session has ended. */
+  /** Fails all task logs that are being relayed from a node whose session has ended. */
   sessionEnded(nodeId: string): void {
     for (const log of this.#logs.values()) if (log.nodeId === nodeId) log.lost();
   }
@@ -143,13 +149,16 @@ export class LogRelay {
 interface RelayedLogHooks {
   readonly cancelTimeout: CancelSchedule;
   /**
-   * @param isEnded - True if the node has already stopped sending, so that no `endLogs` message is
-   *   needed.
+   * @param isEnded - True if the node has already stopped uploading the task's log, so that no
+   *   cancellation is needed.
    */
   readonly onClose: (isEnded: boolean) => void;
 }
 
-/** One relayed log. A log is first requested, then open, then closed. */
+/**
+ * One task log that the leader relays from a node to a client. The log is first requested, then
+ * open, then closed.
+ */
 class RelayedLog {
   readonly nodeId: string;
   readonly #name: string;
@@ -168,7 +177,8 @@ class RelayedLog {
   }
 
   /**
-   * Promise that resolves when the node starts its upload, and rejects if the request fails first.
+   * Promise that resolves when the node starts uploading the task's log, and rejects if the request
+   * fails first.
    */
   get answered(): Promise<void> {
     return this.#answered.promise;
@@ -178,7 +188,7 @@ class RelayedLog {
     return this.#reader !== undefined;
   }
 
-  /** Starts reading the node's upload. Resolves when the log is closed. */
+  /** Starts reading the node's upload of the task's log. Resolves when the log is closed. */
   accept(body: ReadableStream<Uint8Array>): Promise<void> {
     this.#reader = body.getReader();
     this.#hooks.cancelTimeout();
@@ -191,14 +201,14 @@ class RelayedLog {
     this.close(logUnavailable(`${this.#name} says: ${reason}`));
   }
 
-  /** Fails the log because the node's session has ended. */
+  /** Fails the relayed task log because the node's session has ended. */
   lost(): void {
     this.#isEnded = true;
     this.close(logUnavailable(`${this.#name} has lost its connection`));
   }
 
   /**
-   * Closes the log. Safe to call more than once.
+   * Closes the relayed task log. Safe to call more than once.
    *
    * @param failure - Error to throw to the reader, unless the reader itself aborted.
    */
@@ -209,15 +219,16 @@ class RelayedLog {
     this.#hooks.cancelTimeout();
     this.#hooks.onClose(this.#isEnded);
     if (failure !== undefined) this.#answered.reject(failure);
-    // Cancelling also ends a pending read. Ignore the error of an upload that has already failed.
+    // Canceling the log upload's stream also ends a pending read. Ignore the error of an upload
+    // that has already failed.
     this.#reader?.cancel().catch(() => {});
     this.#closed.resolve();
   }
 
   /**
-   * Yields the log records as they arrive.
+   * Yields the lines of the task's log as they arrive from the node.
    *
-   * @param signal - Aborted if the reader cancelled the log, which suppresses the error.
+   * @param signal - Aborted if the reader canceled the log, which suppresses the error.
    */
   async *records(signal: AbortSignal): AsyncGenerator<LogRecord, void> {
     const reader = this.#reader;
@@ -228,7 +239,8 @@ class RelayedLog {
         if ('message' in line) this.refuse(line.message);
         else yield line;
       }
-      // Reading also stops when close() is called. In that case the node may still be uploading.
+      // The read loop also ends when this relay closes the log. In that case the node may still be
+      // uploading.
       this.#isEnded ||= !this.#isClosed;
     } catch (error) {
       this.close(logUnavailable(`${this.#name} broke off its answer: ${(error as Error).message}`));

@@ -5,11 +5,11 @@ import { isLogUnavailable } from '../spec/manager-error.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 
-/** Selection of the records to read from a task's log. */
+/** Options that select which lines to read from a task's log. */
 export interface TaskLogOptions {
   /** True to keep streaming new output until the task exits or `signal` aborts. */
   readonly follow: boolean;
-  /** Number of most recent records to start with. The default is all records. */
+  /** Number of the task's most recent log lines to start with. The default is the whole log. */
   readonly tail?: number;
   readonly signal: AbortSignal;
 }
@@ -31,10 +31,11 @@ export interface LogRequest {
   readonly stdout: boolean;
   readonly stderr: boolean;
   readonly timestamps: boolean;
-  /** True to prefix each line with the IDs of its node, service and task. */
+  /** True to prefix each log line with the IDs of its node, service and task. */
   readonly details: boolean;
   /**
-   * Earliest timestamp to include, in milliseconds since the Unix epoch. 0 includes all records.
+   * Earliest timestamp of the log lines to include, in milliseconds since the Unix epoch. 0
+   * includes all lines.
    */
   readonly sinceMs: number;
 }
@@ -50,10 +51,10 @@ export interface TaskLog {
 
 /**
  * Merges task logs into one stream in Docker's multiplexed format (Engine API, "attach"), in order
- * of arrival. The reader sets the pace: only one frame of each log is read ahead. An unreadable log
+ * of arrival. The client sets the pace: only one line of each log is read ahead. An unreadable log
  * yields a line with the reason on stderr, even if stderr was not requested.
  *
- * @param abort - Ends the readers of `logs` when the stream is cancelled or fails.
+ * @param abort - Ends the readers of `logs` when the stream is canceled or fails.
  */
 export function multiplexLogs(
   logs: readonly TaskLog[],
@@ -114,7 +115,10 @@ function detailsOf(task: TaskRecord): string {
     .join(',');
 }
 
-/** Encodes one log frame: `[stream type, 0, 0, 0, 32-bit big-endian length]`, then the text. */
+/**
+ * Encodes one frame of Docker's multiplexed log stream: `[stream type, 0, 0, 0, 32-bit big-endian
+ * length]`, then the text.
+ */
 function encodeFrame(stream: 'stdout' | 'stderr', text: string): Uint8Array {
   const payload = new TextEncoder().encode(text);
   const frame = new Uint8Array(8 + payload.length);
@@ -130,11 +134,14 @@ type Arrival<T> =
   | { readonly error: unknown };
 
 /**
- * Yields the values of all `sources` in order of arrival. Avoids `Promise.race`, which would leak a
- * callback on an idle source for every line of the other sources.
+ * Merges several async iterators, yielding their values in order of arrival. Avoids `Promise.race`,
+ * which would leak a callback on an idle iterator for every value of the other iterators.
  */
 async function* merge<T>(sources: readonly AsyncIterator<T>[]): AsyncGenerator<T, void> {
-  /** Queue of results not yet yielded. The queue is BOUNDED by one result per source. */
+  /**
+   * Queue of values that the merged iterators have produced but that are not yet yielded. BOUNDED
+   * by one value per iterator.
+   */
   const arrived: Arrival<T>[] = [];
   let wake = (): void => {};
   const readNext = (source: AsyncIterator<T>): void => {

@@ -11,17 +11,26 @@ import type { StateWriter } from '../state/state-writer.ts';
 import { networkAssignment } from './assignments.ts';
 
 const text = z.string('expected a string').max(256, 'expected 256 characters at most');
-/** Schema of options or labels. The network create schema checks their contents later. */
+/**
+ * Schema of a network's driver options or labels. Their contents are validated later, with the
+ * rules of `POST /networks/create`.
+ */
 const texts = z.record(z.string(), z.string('expected a string'));
 
-/** Maximum number of excluded addresses per subnet. */
+/**
+ * Maximum number of addresses per subnet that a node's request for a new network may exclude from
+ * allocation.
+ */
 const EXCLUDED_ADDRESSES_MAX = 256;
 const apart = z
   .array(text)
   .max(EXCLUDED_ADDRESSES_MAX, `expected ${EXCLUDED_ADDRESSES_MAX} addresses at most`)
   .exactOptional();
 
-/** Schema of a {@link NetworkRequest}. Checks only the structure, not the addresses or options. */
+/**
+ * Schema of a node's request to find or create a network. Checks only the structure, not the
+ * addresses or options.
+ */
 export const networkRequestSchema: z.ZodType<NetworkRequest> = z.object({
   name: text.min(1, 'expected the name of a network'),
   create: z
@@ -81,8 +90,9 @@ export class NetworkRequests {
 }
 
 /**
- * Drops unknown options that have no value. A node repeats the stored options of an engine's network,
- * and the containers of that network must still start.
+ * Drops unknown driver options with an empty value from a node's request for an existing network.
+ * The node resends the options that its Docker Engine has stored, and rejecting them would keep
+ * containers from starting.
  */
 function withoutEmptyUnknownOptions({ name, create }: NetworkRequest): NetworkRequest {
   if (create === undefined) return { name };
@@ -122,8 +132,8 @@ function createRequestOf({ name, create }: NetworkRequest): NetworkCreate | unde
 }
 
 /**
- * Converts excluded addresses to `AuxiliaryAddresses`. Only the engine knows their names, so each
- * address serves as its own name.
+ * Converts the addresses that a network must not allocate to Docker's `AuxiliaryAddresses`. Only
+ * the node's Docker Engine knows their names, so each address serves as its own name.
  */
 function auxiliaryAddressesOf(addresses: readonly string[] = []): object {
   if (addresses.length === 0) return {};

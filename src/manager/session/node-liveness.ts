@@ -6,11 +6,11 @@ const HEARTBEATS_MISSED_MAX = 3;
  */
 const SUSPECT_EPSILON_MS = 500;
 /**
- * Timeout multiplier for nodes that have not connected since their join or since this leader
- * started.
+ * Multiplier of the heartbeat timeout for nodes that have not connected since they joined or since
+ * this leader started.
  */
 const FIRST_CONTACT_FACTOR = 2;
-/** Timeout multiplier while the manager itself is overloaded. */
+/** Multiplier of the nodes' heartbeat timeout while the leader itself is overloaded. */
 const OVERLOAD_FACTOR = 4;
 
 interface Watched {
@@ -48,8 +48,8 @@ export class NodeLiveness {
   }
 
   /**
-   * Shortens the timeout of a node that gossip reports as failed. The next heartbeat restores the
-   * usual timeout.
+   * Shortens the heartbeat timeout of a node that gossip reports as failed. The next heartbeat
+   * restores the usual timeout.
    */
   suspect(nodeId: string): void {
     const watched = this.#nodes.get(nodeId);
@@ -64,12 +64,12 @@ export class NodeLiveness {
     watched.graceMs = this.downAfterMs * OVERLOAD_FACTOR;
   }
 
-  /** Stops tracking a node. */
+  /** Stops tracking a node's heartbeats. */
   forget(nodeId: string): void {
     this.#nodes.delete(nodeId);
   }
 
-  /** Returns the nodes whose timeout has expired at `nowMs`, and stops tracking them. */
+  /** Returns the nodes whose heartbeat timeout has expired at `nowMs`, and stops tracking them. */
   takeExpired(nowMs: number): string[] {
     const expired: string[] = [];
     for (const [nodeId, { lastSeenMs, graceMs }] of this.#nodes) {
@@ -88,7 +88,7 @@ export class NodeLiveness {
     return Number.isFinite(nextMs) ? nextMs : undefined;
   }
 
-  /** Timeout after which a ready node without heartbeats is down. */
+  /** Timeout after which a ready node that sends no heartbeats is marked as down. */
   get downAfterMs(): number {
     return this.#heartbeatMs() * HEARTBEATS_MISSED_MAX;
   }

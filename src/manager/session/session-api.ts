@@ -32,15 +32,21 @@ const PORT_CONFLICTS_MAX = 1_000;
 /** Maximum number of ports in a task's status. Equals the port limit of a service. */
 const TASK_PORTS_MAX = 1_000;
 /**
- * Maximum number of gossip keys in a report. A key ring never has this many, even during a
- * rotation.
+ * Maximum number of gossip keys in a node's status report. The key ring never has this many, even
+ * during a rotation.
  */
 const GOSSIP_KEYS_MAX = 16;
-/** Maximum number of discovered containers per node. Further containers are ignored. */
+/**
+ * Maximum number of containers with `weft.*` labels that the leader accepts from one node. Further
+ * containers are ignored.
+ */
 const DISCOVERED_CONTAINERS_MAX = 4_096;
-/** Maximum number of ports per discovered container. Agents use the same limit. */
+/** Maximum number of ports in the `weft.port` label of one container. Agents use the same limit. */
 const DISCOVERED_PORTS_MAX = 64;
-/** Maximum number of lease IDs in a report. Exceeds the lease limit per node. */
+/**
+ * Maximum number of address lease IDs in a node's status report. Exceeds the number of leases that
+ * a node may hold.
+ */
 const LEASES_MAX = 10_000;
 
 /** Task states that an agent may report. Only the leader sets the other states. */
@@ -52,8 +58,8 @@ const REPORTED_STATES = TASK_STATES.filter(
 const text = (lengthMax: number) =>
   z.string('expected a string').max(lengthMax, `expected ${lengthMax} characters at most`);
 /**
- * Returns a string schema that truncates long values instead of rejecting them. A node whose
- * reports were rejected would appear to be down.
+ * Returns a schema for text in a node's status report that truncates long values instead of
+ * rejecting them. A node whose reports were rejected would appear to be down.
  */
 const cutText = (lengthMax: number) =>
   z.string('expected a string').transform((value) => value.slice(0, lengthMax));
@@ -190,12 +196,15 @@ export interface SessionApiDeps {
   readonly log: Log;
 }
 
-/** Connection details that the server passes with each request. */
+/** TLS client identity that the manager's server passes with each request from a node. */
 export interface SessionBindings {
   readonly peer: Peer;
 }
 
-/** Header in which a forwarding manager names the original client, as a {@link Peer} in JSON. */
+/**
+ * HTTP header in which a follower names the original client when it forwards a request to the
+ * leader. Holds a {@link Peer} in JSON.
+ */
 export const PEER_HEADER = 'weft-peer';
 /** Path prefix of the Docker API requests that a follower forwards to the leader. */
 export const API_PREFIX = '/weft/v1/api';
@@ -218,8 +227,8 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
   };
   const nodeOf = (context: Context<{ Bindings: SessionBindings }>): NodeRecord =>
     admission.authenticate(peerOf(context));
-  // This route precedes the body limit, which would buffer the whole upload. A log has no size
-  // limit and is streamed.
+  // Register the log upload route before the body size limit, which would buffer the whole upload.
+  // A task's log has no size limit and is streamed.
   app.post('/weft/v1/logs/:requestId', async (context) => {
     const node = nodeOf(context);
     const body = context.req.raw.body ?? new Blob([]).stream();
@@ -286,9 +295,10 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
 }
 
 /**
- * Chooses the error for a forwarded request whose sender is not a manager. A former manager gets
- * UNAVAILABLE, because the original node receives the response and must not conclude that it was
- * itself removed. Unauthenticated clients and workers get the original error.
+ * Chooses the error for a request that was forwarded by a host that is not a manager. A former
+ * manager gets UNAVAILABLE, because it passes the error on to the requesting node. That node must
+ * not conclude that it was itself removed. Unauthenticated clients and workers get the original
+ * error.
  */
 function refusalOfRelay(peer: Peer, cause: unknown): unknown {
   const identity = peer.kind === 'none' ? undefined : peer.identity;

@@ -12,14 +12,14 @@ import { isFinished, stateOrder, withReportedStatus } from '../state/task-states
 export interface ReportContext {
   /** Current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number;
-  /** IDs of the leases that the node has claimed in this session. */
+  /** IDs of the address leases that the node has requested during its current session. */
   readonly claimed: ReadonlySet<string>;
 }
 
 /**
  * Applies a node's status report to the cluster state. Ignores task statuses that are stale, or
- * that concern an unknown task or another node's task. Releases the leases that the report does not
- * list, except those claimed during the session.
+ * that concern an unknown task or another node's task. Releases the node's address leases that the
+ * report does not list, except those requested during the session.
  */
 export function applyReport(
   draft: Draft,
@@ -28,7 +28,7 @@ export function applyReport(
   { nowMs, claimed }: ReportContext,
 ): void {
   const node = draft.find('nodes', nodeId);
-  // The node may have left or been removed while the report was in flight.
+  // The node may have left or been removed while its status report was in flight.
   if (node === undefined || node.hasLeft === true) return;
   if (changesNodeRecord(node, report))
     draft.save('nodes', { ...described(node, report), updatedAtMs: nowMs });
@@ -47,12 +47,12 @@ export function applyReport(
 }
 
 /**
- * Checks whether `report` may change the cluster state. Most heartbeats change nothing and need no
- * write.
+ * Checks whether a node's status report may change the cluster state. Most heartbeats change
+ * nothing and need no write.
  */
 export function hasChanges(view: StateView, node: NodeRecord, report: StatusReport): boolean {
   return (
-    report.leases !== undefined || // Any lease list may require releasing leases.
+    report.leases !== undefined || // Unlisted address leases may need releasing.
     report.tasks.length > 0 ||
     node.state !== 'ready' ||
     changesNodeRecord(node, report) ||
@@ -67,8 +67,8 @@ function hasOtherContainers(view: StateView, nodeId: string, { labelled }: Statu
 }
 
 /**
- * Reads the node's address from a report. Ignores an address of another family, because all nodes
- * must share one family.
+ * Reads a node's advertised address from its status report. Ignores a change between IPv4 and IPv6,
+ * because all nodes must use one address family.
  */
 function addressFields(
   { advertiseAddress, isAddressMissing }: NodeRecord,
@@ -82,7 +82,7 @@ function addressFields(
   return { advertiseAddress: address, ...(isMissing ? { isAddressMissing: true } : {}) };
 }
 
-/** Replaces the fields of a node's record that a report sets. */
+/** Returns a node's stored record, updated with the values from the node's status report. */
 function described(node: NodeRecord, report: StatusReport): NodeRecord {
   const {
     gossipKeys: _keys,

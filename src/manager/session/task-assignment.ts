@@ -31,7 +31,10 @@ const HEALTH_DEFAULTS = {
 /** Shell that runs `CMD-SHELL` health checks, as in Docker. */
 const SHELL = ['/bin/sh', '-c'] as const;
 
-/** Builds the assignment that `node` needs to run `task`, with templates expanded. */
+/**
+ * Builds the description of `task` that the leader sends to the task's node, with Go templates
+ * expanded.
+ */
 export function taskAssignment(task: TaskRecord, node: NodeRecord): TaskAssignment {
   const container = task.spec.ContainerSpec;
   const files = filesOf(container);
@@ -82,7 +85,7 @@ function assignedState({ desiredState }: TaskRecord): TaskAssignment['desiredSta
   return desiredState === 'shutdown' || desiredState === 'remove' ? desiredState : 'running';
 }
 
-/** Converts a port of a service spec to the session protocol's format. */
+/** Converts a port of a service spec to the format that the leader sends to nodes. */
 export function portAssignment({
   Protocol,
   TargetPort,
@@ -92,8 +95,8 @@ export function portAssignment({
 }
 
 /**
- * Builds the container settings of a task assignment. Expands templates in the same fields as
- * swarmkit (`template/expand.go`).
+ * Builds the container settings that the leader sends to a task's node. Expands Go templates in the
+ * same fields as swarmkit (`template/expand.go`).
  */
 function containerAssignment(task: TaskRecord, templates: TemplateContext): ContainerAssignment {
   const { spec, registryAuthId } = task;
@@ -205,8 +208,9 @@ function resolverOf({ DNSConfig }: ContainerSpec): ResolverAssignment | undefine
 }
 
 /**
- * Converts a health check and fills in defaults. Returns undefined if the check is disabled or
- * inherits from the image, which a process lacks.
+ * Converts Docker's `HealthConfig` for a task that runs as a host process, and fills in defaults.
+ * Returns undefined if the check is disabled or inherited from the image, because a process has no
+ * image.
  */
 function healthCheckOf(config: HealthConfig): HealthCheckAssignment | undefined {
   const [kind, ...command] = config.Test ?? [];

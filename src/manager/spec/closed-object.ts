@@ -1,11 +1,11 @@
 import { z } from 'zod';
 
 /**
- * Creates an object schema that refuses every unknown key, even one with a zero value. Use it for
- * option maps and weft's own requests. Docker's structs need `z.strictObject`, because Go clients
- * also send unset fields.
+ * Creates a JSON object schema that refuses every unknown field, even one with an empty value. Use
+ * it for option maps and weft's own requests. Docker's structs need `z.strictObject`, because Go
+ * clients also send unset fields.
  *
- * @param offered - Valid keys that the error message lists.
+ * @param offered - Valid field names that the error message lists.
  */
 export function closedObject<Shape extends z.ZodRawShape>(
   shape: Shape,
@@ -18,7 +18,7 @@ export function closedObject<Shape extends z.ZodRawShape>(
   return z.object(shape, 'expected a JSON object').catchall(unknownKey);
 }
 
-/** Checks whether a validation issue reports an unknown key of a {@link closedObject}. */
+/** Checks whether a schema validation error reports an unknown field of a {@link closedObject}. */
 export function isUnknownKey(issue: z.core.$ZodIssue): boolean {
   return issue.code === 'custom' && issue.params?.isUnknownKey === true;
 }

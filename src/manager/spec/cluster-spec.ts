@@ -11,7 +11,7 @@ import {
 } from './common-spec.ts';
 import { invalid, malformed, notAvailable } from './manager-error.ts';
 
-/** Default number of finished tasks kept per slot (swarmkit `manager/manager.go`). */
+/** Default number of finished tasks kept per service slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;
 /**
  * Minimum and maximum heartbeat interval. Shorter intervals make busy hosts look dead, and longer
@@ -49,9 +49,9 @@ export const RAFT = {
 /** Configurable settings of a cluster. */
 export interface ClusterSpec {
   readonly labels: Readonly<Record<string, string>>;
-  /** Maximum number of finished tasks kept per slot. */
+  /** Maximum number of finished tasks kept per service slot (Docker `--task-history-limit`). */
   readonly taskHistoryLimit: number;
-  /** Maximum interval between two reports of a node. */
+  /** Maximum interval between two heartbeats of a node. */
   readonly heartbeatMs: number;
   readonly certificateLifeMs: number;
   /** Counter that an operator changes to force a rotation of the root certificate. */
@@ -66,7 +66,7 @@ export type ClusterSpecRequest = Omit<SwarmSpec, 'TaskDefaults'>;
 const count = countSchema.exactOptional();
 const text = z.string('expected a string').exactOptional();
 
-/** Schema of a {@link ClusterSpecRequest}. */
+/** Schema of the `SwarmSpec` in a request that creates or updates the cluster. */
 export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
   {
     Name: text,
@@ -101,7 +101,7 @@ export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
 );
 
 /**
- * Validates a request and returns the cluster's settings, with defaults applied.
+ * Validates a requested `SwarmSpec` and returns the cluster's settings, with defaults applied.
  *
  * @throws {ManagerError} MALFORMED or INVALID for an invalid value, NOT_AVAILABLE for external CAs
  *   and non-default Raft settings

@@ -3,7 +3,7 @@ import { type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import type { Placement } from '../../core/service-spec.ts';
 import type { NodeDescription } from '../protocol/session-protocol.ts';
 
-/** Attributes of a node that constraints can test. */
+/** Attributes of a node that placement constraints can test. */
 export interface NodeAttributes {
   readonly id: string;
   readonly role: string;
@@ -12,7 +12,7 @@ export interface NodeAttributes {
   readonly description: NodeDescription;
 }
 
-/** One condition on a node, such as `node.labels.disk==ssd`. */
+/** One placement constraint, such as `node.labels.disk==ssd`. */
 export interface Constraint {
   readonly attribute: string;
   readonly equal: boolean;
@@ -24,8 +24,8 @@ const CONSTRAINT_LENGTH_MAX = 512;
 const OPERATOR_LENGTH = 2;
 const ATTRIBUTE_PATTERN = /^[a-z_][a-z0-9\-_.]+$/i;
 /**
- * Pattern of a constraint's value. swarmkit reserves all other characters for future operators
- * (`manager/constraint`).
+ * Pattern of the value in a placement constraint. swarmkit reserves all other characters for future
+ * operators (`manager/constraint`).
  */
 const VALUE_PATTERN = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i;
 const ATTRIBUTES = [
@@ -49,13 +49,16 @@ export function parseConstraint(text: string): Constraint | undefined {
 
 /** Reason why a placement constraint is invalid. */
 export interface ConstraintProblem {
-  /** Error message that swarmkit uses for this problem. */
+  /** Error message that swarmkit returns for this invalid placement constraint. */
   readonly words: string;
   /** Description of the valid input, such as "expected an address". */
   readonly expected: string;
 }
 
-/** Returns the reason why `text` is not a valid constraint, or undefined if `text` is valid. */
+/**
+ * Returns the reason why `text` is not a valid placement constraint, or undefined if `text` is
+ * valid.
+ */
 export function constraintProblem(text: string): ConstraintProblem | undefined {
   const parts = split(text);
   if (parts !== undefined) return problemOf(parts);
@@ -99,8 +102,8 @@ function hasPrefix(attribute: string, prefix: string): boolean {
 }
 
 /**
- * Cache of parsed constraints by placement. Records are immutable, and the scheduler checks each
- * placement many times.
+ * Cache of the parsed constraints of each `Placement` object. These objects are immutable, and the
+ * scheduler checks each of them many times.
  */
 const PARSED = new WeakMap<Placement, readonly Constraint[]>();
 
@@ -173,7 +176,7 @@ function parseBlock(text: string): Block | undefined {
     const prefixBits = prefix === undefined ? width : Number(prefix);
     return prefixBits > width ? undefined : { base, hostBits: BigInt(width - prefixBits) };
   } catch {
-    return undefined; // The caller reports the invalid address.
+    return undefined; // The caller reports the invalid IP address.
   }
 }
 

@@ -4,12 +4,12 @@ import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { labelsSchema } from './common-spec.ts';
 import { invalid } from './manager-error.ts';
 
-/** Names of the state tables that hold secrets and configs. */
+/** Names of the cluster store tables that hold secrets and configs. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;
 
 /**
- * Exclusive size limits of secrets and configs (swarmkit `api/validation/secrets.go`,
- * `controlapi/config.go`).
+ * Size limits of secrets and configs, in bytes. The data must be smaller than the limit (swarmkit
+ * `api/validation/secrets.go`, `controlapi/config.go`).
  */
 const SIZE_BYTES: Readonly<Record<ContentKind, number>> = {
   secret: 500 * 1024,
@@ -30,8 +30,8 @@ const refusedDriver = (feature: string) =>
     .exactOptional();
 
 /**
- * Schema of a {@link ContentRequest}. The schema skips `Data`, because its error messages could
- * quote a secret.
+ * Schema of a request to create or update a secret or config. Does not validate `Data`, because the
+ * schema's error messages could quote a secret.
  */
 export const contentRequestSchema: z.ZodType<ContentRequest> = z.strictObject(
   {
@@ -75,7 +75,7 @@ export function readContentSpec(kind: ContentKind, request: ContentRequest): Con
  */
 export function readData(data: unknown): string | undefined {
   if (data === undefined || data === '') return undefined;
-  // The engine's Go base64 decoder also skips line breaks.
+  // Remove line breaks, which the Docker Engine's base64 decoder also skips.
   const text = typeof data === 'string' ? data.replaceAll(/[\r\n]/g, '') : undefined;
   if (text === undefined || base64Bytes(text) === undefined) {
     throw invalid('Invalid Data: expected base64 with padding', 'Data');

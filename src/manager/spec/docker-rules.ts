@@ -11,8 +11,8 @@ const REFUSED: readonly {
   readonly field: string;
   readonly reason: string;
   /**
-   * Checks whether a container uses the setting. Zero values do not count, because Go clients send
-   * them for unset fields.
+   * Checks whether a container spec uses this unsupported setting. Zero values do not count,
+   * because Go clients send them for unset fields.
    */
   readonly isUsed: (container: ContainerSpec) => boolean;
 }[] = [
@@ -82,7 +82,7 @@ export function checkDockerSpec({ TaskTemplate }: ServiceSpec): void {
   }
 }
 
-/** Returns the strings of a mount that may contain templates. */
+/** Returns the fields of a mount that may contain Go templates, such as `{{.Task.Slot}}`. */
 function templatesOf({ Source = '', Target = '', VolumeOptions }: Mount): readonly string[] {
   const { Labels = {}, DriverConfig } = VolumeOptions ?? {};
   const options = Object.values(DriverConfig?.Options ?? {});
@@ -90,7 +90,7 @@ function templatesOf({ Source = '', Target = '', VolumeOptions }: Mount): readon
 }
 
 function checkTargets(mounts: readonly Mount[]): void {
-  const targets = new Set<string>(); // The set is BOUNDED by the number of mounts.
+  const targets = new Set<string>(); // The set of mount points is BOUNDED by the number of mounts.
   for (const { Target = '' } of mounts) {
     if (targets.has(Target)) {
       throw invalid(`ContainerSpec: duplicate mount point: ${Target}`, `${PATH}.Mounts`);

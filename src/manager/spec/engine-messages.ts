@@ -1,11 +1,11 @@
 import { z } from 'zod';
 
 /**
- * Engine's error for an invalid value. weft's error starts with the same message, because clients
- * match on it.
+ * Error that the Docker Engine returns for an invalid request value. weft's error starts with the
+ * same message, because clients match on it.
  */
 export interface EngineRefusal {
-  /** Builds the engine's message for the given value. */
+  /** Builds the Docker Engine's error message for the given invalid value. */
   readonly words: (given: string) => string;
   /**
    * Origin of the error in Docker: the engine (MALFORMED), swarmkit (INVALID), or swarmkit without
@@ -15,8 +15,8 @@ export interface EngineRefusal {
 }
 
 /**
- * Creates a schema that accepts one of `texts`. `words` builds the engine's message for any other
- * value.
+ * Creates a schema that accepts only the strings in `texts`. `words` builds the Docker Engine's
+ * error message for any other value.
  */
 export function oneOf<T extends string>(
   texts: readonly T[],
@@ -30,7 +30,10 @@ export function oneOf<T extends string>(
   });
 }
 
-/** Returns the `params` that make a custom schema check fail with the engine's message and code. */
+/**
+ * Returns the Zod `params` that make a failed schema check report the Docker Engine's error message
+ * and code.
+ */
 export function refusedAs(
   code: EngineRefusal['code'],
   words: EngineRefusal['words'],
@@ -39,7 +42,8 @@ export function refusedAs(
 }
 
 /**
- * Returns the engine's error for a validation issue, or undefined if the engine has no equivalent.
+ * Returns the Docker Engine's error for a failed schema check, or undefined if Docker has no
+ * equivalent error.
  */
 export function engineRefusalOf(issue: z.core.$ZodIssue): EngineRefusal | undefined {
   if (issue.code !== 'custom') return undefined;

@@ -7,27 +7,33 @@ export type ManagerErrorDetail =
   /** The request has an invalid value, which swarmkit reports without a gRPC code. */
   | { readonly code: 'UNCODED'; readonly field?: string }
   | { readonly code: 'NOT_FOUND'; readonly kind: ObjectKind; readonly reference: string }
-  /** The reference matches the ID prefix or the name of several objects. */
+  /** The name or ID prefix in the request matches several objects. */
   | { readonly code: 'AMBIGUOUS'; readonly kind: ObjectKind; readonly matches: number }
-  /** An object with this name exists. */
+  /** An object of the same kind already has the requested name. */
   | { readonly code: 'NAME_CONFLICT'; readonly kind: ObjectKind; readonly name: string }
-  /** An object with this name exists, but its `field` differs from the request. */
+  /**
+   * An object with the requested name exists, but the setting named in `field` differs from the
+   * request.
+   */
   | { readonly code: 'MISMATCH'; readonly kind: ObjectKind; readonly field: string }
-  /** The cluster already has its single ingress network, which it receives at creation. */
+  /**
+   * The request creates an ingress network, but the cluster has had its only ingress network since
+   * initialization.
+   */
   | { readonly code: 'INGRESS_EXISTS' }
   /** The request is valid, but the current cluster state does not allow it. */
   | { readonly code: 'PRECONDITION' }
-  /** The object has changed since the client read it. */
+  /** The object to update has changed since the client read its version. */
   | { readonly code: 'OUT_OF_SEQUENCE'; readonly given: number; readonly current: number }
   | { readonly code: 'FORBIDDEN' }
   /** An unlock was requested, but the manager is not locked. */
   | { readonly code: 'NOT_LOCKED' }
   | { readonly code: 'UNAUTHENTICATED' }
-  /** Neither the engine nor weft supports the operation. */
+  /** Neither the Docker Engine nor weft supports the requested operation. */
   | { readonly code: 'NOT_SUPPORTED' }
-  /** The engine supports the operation, but weft does not. */
+  /** The Docker Engine supports the requested operation, but weft does not. */
   | { readonly code: 'NOT_AVAILABLE' }
-  /** The node must open a session before it sends reports. */
+  /** The node must open a session with the leader before it sends status reports. */
   | { readonly code: 'NO_SESSION' }
   /** The cluster store cannot accept writes at the moment. */
   | { readonly code: 'UNAVAILABLE' }
@@ -70,7 +76,10 @@ const HTTP_STATUS: Readonly<Record<ManagerErrorDetail['code'], RefusalStatus>> =
   LOG_UNAVAILABLE: 503,
 };
 
-/** A refusal that the caller is expected to handle. Match on `detail.code`, never on `message`. */
+/**
+ * Error for a request that the manager refuses, which callers should handle. Match on
+ * `detail.code`, never on `message`.
+ */
 export class ManagerError extends Error {
   override readonly name = 'ManagerError';
   readonly detail: ManagerErrorDetail;
@@ -81,7 +90,7 @@ export class ManagerError extends Error {
   }
 }
 
-/** Returns the HTTP status for a refusal. */
+/** Returns the HTTP status for a request that the manager refuses. */
 export function httpStatusOf(detail: ManagerErrorDetail): RefusalStatus {
   return HTTP_STATUS[detail.code];
 }
@@ -103,7 +112,7 @@ export function malformed(message: string, field?: string, cause?: unknown): Man
 }
 
 /**
- * Creates an error with `code` for a field of a request.
+ * Creates the error for an invalid or malformed field of an API request.
  *
  * @param field - Path of the field. Undefined if the whole request is at fault.
  */
@@ -120,7 +129,7 @@ export function refusal(
   );
 }
 
-/** Creates the error for a feature that the engine has and weft lacks. */
+/** Creates the error for a feature that the Docker Engine has and weft lacks. */
 export function notAvailable(message: string): ManagerError {
   return new ManagerError({ code: 'NOT_AVAILABLE' }, message);
 }

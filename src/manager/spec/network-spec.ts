@@ -91,7 +91,7 @@ export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
     Name: nameSchema,
     Driver: z.enum(['overlay', 'weft', ''], 'expected "overlay"').exactOptional(),
     Scope: z.enum(['swarm', ''], 'expected "swarm"').exactOptional(),
-    CheckDuplicate: flagSchema.exactOptional(), // Docker ignores CheckDuplicate too.
+    CheckDuplicate: flagSchema.exactOptional(), // Docker ignores the CheckDuplicate field too.
     EnableIPv4: z.literal(true, 'expected true: an overlay always carries IPv4').exactOptional(),
     EnableIPv6: flagSchema.exactOptional(),
     Internal: flagSchema.exactOptional(),

@@ -5,7 +5,8 @@ import { invalid } from './manager-error.ts';
 import { checkTemplates } from './template-rules.ts';
 
 /**
- * Fields of `TaskTemplate.ContainerSpec` that the process runtime refuses, each with the reason.
+ * Fields of `TaskTemplate.ContainerSpec` that are refused for tasks that run as host processes,
+ * each with the reason.
  */
 const CONTAINER_FIELDS = {
   Mounts: 'a process sees the file system of its host',
@@ -22,15 +23,16 @@ const CONTAINER_FIELDS = {
   OomScoreAdj: 'a process inherits the OOM score of the agent',
 } as const;
 /**
- * Log drivers that the process runtime accepts. The agent stores the logs itself in either case.
+ * Log drivers accepted for tasks that run as host processes. With either value, the agent stores
+ * the logs itself.
  */
 const LOG_DRIVERS: readonly string[] = ['', 'json-file'];
 
 /** Maximum number of name servers that glibc and musl query (MAXNS in resolv.h). */
 const NAMESERVERS_MAX = 3;
 /**
- * Maximum length of a search list that every C library reads fully (resolv.conf(5) of glibc before
- * 2.26, and musl).
+ * Maximum length of a DNS search list that every C library reads fully (resolv.conf(5) of glibc
+ * before 2.26, and musl).
  */
 const SEARCH_CHARS_MAX = 256;
 const OPTIONS_MAX = 16;
@@ -44,14 +46,14 @@ const OPTION = /^[a-z0-9-]{1,32}(?::\d{1,5})?$/;
 
 /** Field of a service's `DNSConfig` that cannot be written to resolv.conf, with the reason. */
 export interface ResolverFault {
-  /** Path of the field, such as `Nameservers[1]`. */
+  /** Path of the invalid field within `DNSConfig`, such as `Nameservers[1]`. */
   readonly field: string;
   readonly reason: string;
 }
 
 /**
- * Checks that the process runtime supports a service's spec. Ignores fields with zero values, which
- * Go clients send for unset fields.
+ * Checks that a service's tasks can run as host processes with the given spec. Ignores fields with
+ * zero values, which Go clients send for unset fields.
  *
  * @throws {ManagerError} INVALID naming the field
  */
@@ -113,7 +115,8 @@ function refusal(field: string, reason: string): Error {
 }
 
 /**
- * Checks whether a value contains only zero values. Go clients send zero values for unset fields.
+ * Checks whether a JSON value contains only Go zero values, such as 0, false and "". Go clients
+ * send zero values for unset fields.
  */
 function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
@@ -122,7 +125,8 @@ function isZero(value: unknown): boolean {
 }
 
 /**
- * Returns the first DNS setting that a process cannot use, or undefined if all settings are valid.
+ * Returns the first setting in a service's `DNSConfig` that cannot be written to resolv.conf, or
+ * undefined if all are valid.
  */
 export function resolverFault(config: ContainerSpec['DNSConfig'] = {}): ResolverFault | undefined {
   const { Nameservers = [], Search = [], Options = [] } = config;

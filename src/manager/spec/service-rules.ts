@@ -19,8 +19,8 @@ const NANO_CPUS_MIN = 1e6;
 const MEMORY_BYTES_MIN = 4 * 2 ** 20;
 
 /**
- * Checks the rules that the schema cannot express, such as fields that conflict (swarmkit
- * `controlapi/service.go`).
+ * Checks the rules for a service spec that its JSON schema cannot express, such as conflicting
+ * fields (swarmkit `controlapi/service.go`).
  *
  * @throws {ManagerError} INVALID naming the field and the expected value
  */
@@ -94,9 +94,9 @@ export function checkServiceUpdate(
 }
 
 /**
- * Checks whether a service's tasks attach to the ingress network, which only services without
- * networks do. A process always needs a network, and a published port needs a task address. Other
- * containers use the engine's default bridge, as in Docker (moby
+ * Checks whether a service's tasks attach to the ingress network. Only services without their own
+ * networks do so, if they run host processes or publish ports. Both cases need a task address.
+ * Other containers without networks use the engine's default bridge, as in Docker (moby
  * `daemon/cluster/executor/container`).
  */
 export function usesIngress({ Labels, TaskTemplate, EndpointSpec }: ServiceSpec): boolean {
@@ -114,7 +114,10 @@ export function needsNewTasks(
   return tasksOf(before.spec) !== tasksOf(after.spec);
 }
 
-/** Serializes the parts of a spec that define its tasks. Equivalent specs give equal strings. */
+/**
+ * Serializes the parts of a service spec that define its tasks, for comparison. Equivalent specs
+ * give equal strings.
+ */
 function tasksOf(spec: ServiceSpec): string {
   const { TaskTemplate, EndpointSpec, Labels } = spec;
   const { ContainerSpec, Runtime: _, ...rest } = TaskTemplate;
@@ -124,7 +127,7 @@ function tasksOf(spec: ServiceSpec): string {
       // A change of placement or restart policy does not require new tasks.
       { ...rest, Placement: undefined, RestartPolicy: undefined },
       { ...container, Isolation: Isolation === 'default' ? '' : Isolation },
-      // A grace period of 0 differs from an absent grace period.
+      // A stop grace period of 0 differs from an unset period, which selects the default.
       { given: ContainerSpec.StopGracePeriod !== undefined },
       (EndpointSpec?.Ports ?? []).filter((port) => !isIngressPort(port)),
       runtimeOf(Labels),

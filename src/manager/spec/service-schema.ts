@@ -22,7 +22,10 @@ const REPLICAS_MAX = 65_536;
  * stores.
  */
 const ATTEMPTS_MAX = 1_000;
-/** Maximum number of ports per service. A node's report has the same limit per task. */
+/**
+ * Maximum number of published ports per service. A node's status report has the same limit per
+ * task.
+ */
 const PORTS_MAX = 1_000;
 
 const portSchema = z
@@ -36,7 +39,7 @@ const portConfigSchema = z.strictObject({
     .enum(['tcp', 'udp'], 'expected "tcp" or "udp": the mesh carries no other protocol')
     .default('tcp'),
   TargetPort: portSchema.min(1, 'expected a port of 1 or more'),
-  /** Port 0 requests automatic allocation. */
+  /** A published port of 0 requests an automatically assigned port number. */
   PublishedPort: portSchema.min(0, 'expected a port of 1 or more, or 0 for any').default(0),
   PublishMode: z.enum(['ingress', 'host'], 'expected "ingress" or "host"').default('ingress'),
 });
@@ -164,7 +167,7 @@ const taskSpecSchema = z.strictObject(
 const failureActionWords = (given: string): string => `unrecognized update failure action ${given}`;
 
 const updateConfigShape = {
-  /** A parallelism of 0 updates all slots at once. */
+  /** An update parallelism of 0 replaces all tasks at once. */
   Parallelism: countSchema.exactOptional(),
   Delay: nanosecondsSchema.exactOptional(),
   Monitor: nanosecondsSchema.exactOptional(),

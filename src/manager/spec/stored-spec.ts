@@ -1,8 +1,8 @@
 import { modeOf, replicasOf, type ServiceMode, type ServiceSpec } from '../../core/service-spec.ts';
 
 /**
- * Normalizes a spec for storage. Sets its name and mode, and moves the deprecated `Networks` into
- * `TaskTemplate`.
+ * Normalizes a service spec for storage. Sets its name and mode, and moves the deprecated
+ * `Networks` into `TaskTemplate`.
  */
 export function storedSpec({ Networks, ...spec }: ServiceSpec, Name: string): ServiceSpec {
   const own = spec.TaskTemplate.Networks ?? [];

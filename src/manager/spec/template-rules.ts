@@ -2,7 +2,8 @@ import { invalid } from './manager-error.ts';
 import { templateFault } from './templates.ts';
 
 /**
- * Checks that the templates in `texts` can be expanded.
+ * Checks that weft can expand the Go templates in a service spec's strings, such as
+ * `{{.Task.Slot}}`.
  *
  * @param field - Path of the field that holds `texts`, such as `TaskTemplate.ContainerSpec.Env`.
  * @throws {ManagerError} INVALID naming the field and the first unsupported template

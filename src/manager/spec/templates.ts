@@ -29,8 +29,8 @@ const FIELDS: Readonly<Record<string, (context: TemplateContext) => string>> = {
 };
 
 /**
- * Returns the first unsupported `{{…}}` action in `text`, or undefined if all actions are
- * supported. weft supports only plain fields, `.Service.Labels.NAME` and `index .Service.Labels
+ * Returns the first unsupported Go template placeholder (`{{…}}`) in `text`, or undefined if there
+ * is none. weft supports only plain fields, `.Service.Labels.NAME` and `index .Service.Labels
  * "NAME"`.
  */
 export function templateFault(text: string): string | undefined {
@@ -42,14 +42,17 @@ export function templateFault(text: string): string | undefined {
 }
 
 /**
- * Expands the `{{…}}` actions in `text`. Unsupported actions stay unchanged, and a missing label
- * becomes an empty string.
+ * Expands the Go template placeholders (`{{…}}`) in `text`. Unsupported placeholders stay
+ * unchanged, and a missing service label becomes an empty string.
  */
 export function expandTemplate(text: string, context: TemplateContext): string {
   return text.replaceAll(ACTION, (whole, action: string) => readAction(action)?.(context) ?? whole);
 }
 
-/** Expands templates in the value part of `NAME=value` (swarmkit `template/expand.go`). */
+/**
+ * Expands Go templates in the value of an environment variable, given as `NAME=value` (swarmkit
+ * `template/expand.go`).
+ */
 export function expandVariable(line: string, context: TemplateContext): string {
   const at = line.indexOf('=') + 1;
   return line.slice(0, at) + expandTemplate(line.slice(at), context);

@@ -46,7 +46,10 @@ export function refuseUnknownNames(requested: ServiceSpec, stored?: ServiceSpec)
   );
 }
 
-/** Lists the network attachment options that `requested` has and `stored` lacks. */
+/**
+ * Lists the driver options of network attachments that the requested service spec adds to the
+ * stored spec.
+ */
 export function newDriverOptions(
   requested: ServiceSpec,
   stored: ServiceSpec | undefined,

@@ -3,14 +3,17 @@ import { type Key, type TableName, type Tables, tableOfKey } from './record-keys
 import type { TaskRecord } from './records.ts';
 
 /**
- * Read access to the cluster's objects, through the cache or through an uncommitted transaction.
+ * Read access to the cluster's objects, through the manager's in-memory copy of the cluster store
+ * or through an uncommitted transaction.
  */
 export interface StateView {
-  /** Returns the value stored under `key`. */
+  /** Returns the value that the cluster store holds under `key`. */
   get<T>(key: Key<T>): T | undefined;
-  /** Returns the object of `table` with the given ID. */
+  /** Returns the cluster object with the given ID from a table such as `nodes` or `services`. */
   find<N extends TableName>(table: N, id: string): Tables[N] | undefined;
-  /** Lists every object of `table`, in no particular order. */
+  /**
+   * Lists every cluster object in a table such as `nodes` or `services`, in no particular order.
+   */
   all<N extends TableName>(table: N): Iterable<Tables[N]>;
   /** Lists the tasks of a service, in no particular order. Also works for a deleted service. */
   tasksOfService(serviceId: string): Iterable<TaskRecord>;
@@ -40,24 +43,34 @@ export class ClusterState implements StateView {
     labelled: new Map(),
     leases: new Map(),
   };
-  /** Revision of the last transaction that changed each table. */
+  /**
+   * Store revision of the last transaction that changed each table, such as `nodes` or `services`.
+   */
   readonly #changedAt = new Map<TableName, number>();
   readonly #tasksByService: TaskIndex = new Map();
   readonly #tasksByNode: TaskIndex = new Map();
   readonly #subscribers = new Set<(changes: readonly StoreEvent[]) => void>();
-  /** Writers that wait for the cache to reach their revision. BOUNDED by the writes in flight. */
+  /**
+   * Callers that wait for their write to appear in this cache of the cluster store. BOUNDED by the
+   * writes in flight.
+   */
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #revision = 0;
   #endWatch: (() => void) | undefined;
   #isStopped = false;
 
-  /** @param onLost - Called when the store can no longer be watched. The cache is then unusable. */
+  /**
+   * @param onLost - Called when the watch on the cluster store fails permanently. This cache of the
+   *   store is then unusable.
+   */
   constructor(store: Store, onLost: (error: unknown) => void = () => {}) {
     this.#store = store;
     this.#onLost = onLost;
   }
 
-  /** Loads the store and starts watching it. Call once, before any other method. */
+  /**
+   * Loads the cluster store into memory and starts watching it. Call once, before any other method.
+   */
   async start(): Promise<void> {
     await this.#follow((entries, revision) => {
       for (const entry of entries) this.#put(entry);
@@ -66,12 +79,13 @@ export class ClusterState implements StateView {
   }
 
   /**
-   * Starts a watch and lists the whole store.
+   * Starts a watch on the cluster store and then reads all of its keys.
    *
-   * @param take - Applies the listed entries to the cache.
+   * @param take - Applies the keys and values that were read to the cache.
    */
   async #follow(take: (entries: readonly StoreEntry[], revision: number) => void): Promise<void> {
-    // The watch comes first, so that no transaction falls between the listing and the watch.
+    // Start watching the cluster store before listing its keys, so that no transaction is missed in
+    // between.
     const early: (readonly StoreEvent[])[] = [];
     let listed = false;
     const onEvents = (events: readonly StoreEvent[]): void => {
@@ -86,7 +100,8 @@ export class ClusterState implements StateView {
   }
 
   /**
-   * Reloads the store after the watch missed events. Applies all differences as one transaction.
+   * Reloads the cluster store after the watch has missed events. Applies all differences to the
+   * cache as one transaction.
    */
   async #catchUp(): Promise<void> {
     try {
@@ -113,7 +128,10 @@ export class ClusterState implements StateView {
     ];
   }
 
-  /** Stops the watch and unblocks waiting writers, because no further revision will arrive. */
+  /**
+   * Stops watching the cluster store. Unblocks callers that wait for their writes to reach the
+   * cache, because no further revision will arrive.
+   */
   stop(): void {
     this.#isStopped = true;
     this.#endWatch?.();
@@ -121,27 +139,28 @@ export class ClusterState implements StateView {
     this.#release();
   }
 
-  /** The revision of the last transaction that this cache has seen. */
+  /** Revision of the last cluster store transaction that this in-memory cache has applied. */
   get revision(): number {
     return this.#revision;
   }
 
   /**
-   * Returns the revision of the last transaction that changed `table`. Equal revisions imply equal
-   * objects.
+   * Returns the store revision of the last change to a table such as `nodes`. If the revision is
+   * unchanged, so are the table's objects.
    */
   changedAt(table: TableName): number {
     return this.#changedAt.get(table) ?? 0;
   }
 
-  /** Resolves when this cache has seen the transaction of `revision`. */
+  /** Resolves when this in-memory cache of the cluster store has caught up to `revision`. */
   reached(revision: number): Promise<void> {
     if (this.#revision >= revision) return Promise.resolve();
     return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
   }
 
   /**
-   * Calls `onChange` with the events of each transaction, after the cache has applied them.
+   * Calls `onChange` with the changes of each cluster store transaction, after the in-memory cache
+   * has applied them.
    *
    * @returns a function that ends the subscription
    */
@@ -150,7 +169,10 @@ export class ClusterState implements StateView {
     return () => this.#subscribers.delete(onChange);
   }
 
-  /** Returns the revision at which `key` was last written, or 0 if the key does not exist. */
+  /**
+   * Returns the revision at which `key` was last written in the cluster store, or 0 if the key does
+   * not exist.
+   */
   revisionOf(key: string): number {
     return this.#entries.get(key)?.revision ?? 0;
   }
@@ -180,7 +202,7 @@ export class ClusterState implements StateView {
   }
 
   #applyTransaction(events: readonly StoreEvent[], revision = revisionOf(events)): void {
-    if (revision <= this.#revision) return; // The cache already contains this transaction.
+    if (revision <= this.#revision) return; // The cache has already applied this store revision.
     for (const event of events) {
       if (event.kind === 'put') this.#put(event.entry);
       else this.#remove(event.key, event.revision);
@@ -202,8 +224,8 @@ export class ClusterState implements StateView {
     this.#entries.set(entry.key, entry);
     const table = tableOfKey(entry.key);
     if (table === undefined) return;
-    // The cast is safe: only StateWriter writes a table's keys, and it writes only that table's
-    // records.
+    // The cast is safe: the keys of a store table, such as `nodes/…`, only ever hold objects of
+    // that table's type.
     const record = entry.value as unknown as Tables[TableName];
     this.#markChanged(table, entry.revision);
     (this.#tables[table] as Map<string, Tables[TableName]>).set(record.id, record);
@@ -222,7 +244,10 @@ export class ClusterState implements StateView {
     if (table === 'tasks') this.#unindex(record as TaskRecord);
   }
 
-  /** Records a table's highest revision. The initial listing is ordered by key, not by revision. */
+  /**
+   * Records the highest store revision at which a table changed. Takes the maximum, because keys
+   * are initially loaded in name order, not in revision order.
+   */
   #markChanged(table: TableName, revision: number): void {
     this.#changedAt.set(table, Math.max(revision, this.changedAt(table)));
   }
@@ -238,7 +263,7 @@ export class ClusterState implements StateView {
   }
 }
 
-/** Returns the revision of a transaction, which all of its events share. */
+/** Returns the revision of a cluster store transaction, which all of its watch events share. */
 function revisionOf([first]: readonly StoreEvent[]): number {
   if (first === undefined) return 0;
   return first.kind === 'put' ? first.entry.revision : first.revision;

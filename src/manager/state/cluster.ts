@@ -5,11 +5,11 @@ import type { StateView } from './cluster-state.ts';
 import { CLUSTER_KEY } from './record-keys.ts';
 import type { ClusterRecord, NodeRecord } from './records.ts';
 
-/** Runtimes assumed for older agents, which do not report theirs. */
+/** Task runtimes assumed for agents of older weft versions, which do not report their runtimes. */
 const DEFAULT_RUNTIMES: readonly RuntimeKind[] = ['process'];
 
 /**
- * Returns the cluster record.
+ * Returns the cluster-wide settings from the cluster store.
  *
  * @throws {ManagerError} UNAVAILABLE if the cluster is not initialized
  */

@@ -1,6 +1,9 @@
 import type { Random } from '../../core/capabilities.ts';
 
-/** Length of an ID: 128 bits fit into 25 base36 digits (swarmkit `identity/randomid.go`). */
+/**
+ * Length of a cluster object's ID: 128 bits fit into 25 base36 digits (swarmkit
+ * `identity/randomid.go`).
+ */
 const ID_LENGTH = 25;
 const ID_BYTES = 16;
 

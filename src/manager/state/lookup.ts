@@ -12,7 +12,9 @@ import type {
 } from './records.ts';
 import { slotKeyOf } from './task-states.ts';
 
-/** Maximum number of IDs listed in the error for an ambiguous reference. */
+/**
+ * Maximum number of IDs listed in the error for a name or ID prefix that matches several objects.
+ */
 const LISTED_IDS_MAX = 10;
 
 /** Finds a node by ID, hostname or unique ID prefix. */
@@ -31,7 +33,7 @@ export function findNode(view: StateView, reference: string): NodeRecord {
  * two nodes with the same hostname.
  */
 export function findDownNode(view: StateView, hostname: string): NodeRecord | undefined {
-  if (view.find('nodes', hostname) !== undefined) return undefined; // An ID takes precedence.
+  if (view.find('nodes', hostname) !== undefined) return undefined; // A node ID beats a name.
   const down = [...view.all('nodes')].filter(
     ({ description, state }) => description.hostname === hostname && state === 'down',
   );
@@ -87,16 +89,20 @@ interface Lookup<N extends TableName> {
   readonly kind: ObjectKind;
   readonly reference: string;
   readonly nameOf: (record: Tables[N]) => string;
-  /** Describes one of several matches. The default is the ID. */
+  /**
+   * Describes one candidate in the error for an ambiguous name or ID prefix. The default
+   * description is the object's ID.
+   */
   readonly describe?: (record: Tables[N]) => string;
-  /** Returns true for records that the lookup must ignore. */
+  /** Returns true for objects that a lookup by name or ID must ignore, such as removed networks. */
   readonly isHidden?: (record: Tables[N]) => boolean;
 }
 
 /**
- * Resolves a reference in Docker's order: full ID, then full name, then ID prefix.
+ * Finds the object that a user's name or ID refers to, in Docker's order: full ID, full name, ID
+ * prefix.
  *
- * @throws {ManagerError} NOT_FOUND, or AMBIGUOUS if several records match equally well
+ * @throws {ManagerError} NOT_FOUND, or AMBIGUOUS if several objects match equally well
  */
 function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Tables[N] {
   const { table, kind, reference, nameOf, isHidden = () => false } = lookup;

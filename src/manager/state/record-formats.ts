@@ -2,19 +2,26 @@ import { latestVersion, type Migration, migrate } from '../../core/migration.ts'
 import type { Json } from '../../core/store.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';
 
-/** Property of a record that holds the version of its format. Version 1 has no such property. */
+/**
+ * JSON property that holds the format version of a record in the cluster store. Version 1 has no
+ * such property.
+ */
 const VERSION_FIELD = 'formatVersion';
 
 /**
- * Migrations that upgrade a table's records from one format version to the next. A record is
- * migrated when read, and stored in the latest version when it changes. Older managers refuse
- * records of a newer version. Add a migration only if an older weft would misread the record.
+ * Migrations that upgrade the records of each cluster store table from one format version to the
+ * next. A record is migrated when read, and stored in the latest version when it changes. Older
+ * managers refuse records of a newer version. Add a migration only if an older weft would misread
+ * the record.
  */
 export type RecordMigrations = Readonly<Partial<Record<TableName, readonly Migration[]>>>;
 
 const MIGRATIONS: RecordMigrations = {};
 
-/** Reads records of any format up to the latest, and writes the latest. */
+/**
+ * Converter for the format versions of cluster store records. Reads any version up to the latest,
+ * and writes the latest.
+ */
 export class RecordFormats {
   readonly #migrations: RecordMigrations;
 
@@ -31,7 +38,10 @@ export class RecordFormats {
     return record;
   }
 
-  /** Returns a record in its stored form, with the format version added if that is above 1. */
+  /**
+   * Prepares a record for writing to the cluster store by adding its format version, unless that
+   * version is 1.
+   */
   write(key: string, value: Json): Json {
     const version = latestVersion(this.#stepsOf(key));
     if (version === 1) return value;

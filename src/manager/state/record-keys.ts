@@ -16,7 +16,7 @@ import type {
 
 declare const valueType: unique symbol;
 
-/** A store key whose value has type `T`. */
+/** A key in the cluster store whose value has type `T`. */
 export type Key<T> = string & { readonly [valueType]?: T };
 
 /** Record type of each table in the cluster store. */
@@ -30,7 +30,7 @@ export interface Tables {
   readonly labelled: DiscoveredRecord;
   readonly leases: LeaseRecord;
 }
-/** Name of a table, which is also the prefix of its keys. */
+/** Name of a table in the cluster store, which is also the prefix of the table's keys. */
 export type TableName = keyof Tables;
 const TABLE_NAMES: readonly TableName[] = [
   'nodes',
@@ -42,20 +42,24 @@ const TABLE_NAMES: readonly TableName[] = [
   'labelled',
   'leases',
 ];
-/** Tables whose objects have unique names. */
+/** Cluster store tables whose objects have unique names. */
 export type NamedTable = 'networks' | 'services' | 'secrets' | 'configs';
 
-/** Key of the cluster record. */
+/** Store key of the cluster-wide settings. */
 export const CLUSTER_KEY: Key<ClusterRecord> = 'cluster';
-/** Key of the gossip key ring. Absent if the cluster never had gossip keys. The value is secret. */
+/**
+ * Store key under which the gossip encryption keys are saved. Absent if the cluster never had
+ * gossip keys. The value is secret.
+ */
 export const GOSSIP_KEYS_KEY: Key<GossipKeyRing> = 'gossip/keys';
-/** Key of the CA that signs node certificates. The value is secret. */
+/** Store key under which the cluster's CA is saved. The value is secret. */
 export const AUTHORITY_KEY: Key<AuthorityRecord> = 'pki/authority';
 /**
- * Key of the autolock unlock key (`SWMKEY-1-…`). Absent while autolock is off. The value is secret.
+ * Store key under which the autolock unlock key (`SWMKEY-1-…`) is saved. Absent while autolock is
+ * off. The value is secret.
  */
 export const UNLOCK_KEY: Key<string> = 'pki/unlock';
-/** Key of the allocated subnets and VNIs of all networks. */
+/** Store key under which the allocated subnets and VNIs of all networks are saved. */
 export const ADDRESS_SPACE_KEY: Key<AddressSpaceState> = 'ipam/space';
 
 /** Returns the store key of the object `id` in `table`. */
@@ -63,7 +67,10 @@ export function recordKey<N extends TableName>(table: N, id: string): Key<Tables
   return `${table}/${id}`;
 }
 
-/** Returns the table that `key` belongs to, or undefined if the key is in no table. */
+/**
+ * Returns the table, such as `nodes`, that a cluster store key belongs to. Returns undefined if the
+ * key is in no table.
+ */
 export function tableOfKey(key: string): TableName | undefined {
   const table = key.slice(0, key.indexOf('/'));
   return TABLE_NAMES.find((name) => name === table);

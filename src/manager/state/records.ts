@@ -36,14 +36,14 @@ export interface ObjectRecord {
   readonly updatedAtMs: number;
 }
 
-/** Cluster-wide settings. Each store holds exactly one such record. */
+/** Cluster-wide settings. The cluster store holds exactly one such record. */
 export interface ClusterRecord extends ObjectRecord {
   readonly tokenSecrets: { readonly worker: string; readonly manager: string };
   /** Default IPv4 address pools (`a.b.c.d/n`), for networks that request no specific subnet. */
   readonly addressPools: readonly string[];
   /** Default IPv6 address pools. Absent if an agent without IPv6 support created the cluster. */
   readonly addressPools6?: readonly string[];
-  /** Prefix length of the IPv4 subnets. */
+  /** Prefix length of the subnets allocated from the default IPv4 address pools. */
   readonly subnetPrefix: number;
   readonly dataPathPort: number;
   /** Maximum number of finished tasks kept per slot (Swarm's task history limit). */
@@ -58,23 +58,34 @@ export interface ClusterRecord extends ObjectRecord {
   readonly certificateLifeMs: number;
   /** Counter that users increment to force a rotation of the root certificate. */
   readonly forceRotate?: number;
-  /** True if managers lock their state with the unlock key. See {@link UNLOCK_KEY}. */
+  /**
+   * True if autolock is on, so that a restarted manager needs the unlock key. See
+   * {@link UNLOCK_KEY}.
+   */
   readonly autolock?: boolean;
-  /** Last recovery; absent in a cluster that was never forced or restored. */
+  /**
+   * Last recovery of the cluster by `--force-new-cluster` or `--restore`. Absent if there was none.
+   */
   readonly recovery?: Recovery;
-  /** Recoveries before the last one, oldest first. */
+  /**
+   * Recoveries of the cluster (`--force-new-cluster` or `--restore`) before the last one, oldest
+   * first.
+   */
   readonly earlierRecoveries?: readonly Recovery[];
   /**
-   * Nodes that belonged to the cluster at one of its recoveries. An entry outlives the removal of
-   * its node.
+   * Nodes that belonged to the cluster at any `--force-new-cluster` or `--restore`. A node stays
+   * listed after it is removed.
    */
   readonly formerNodes?: readonly FormerNode[];
 }
 
-/** A node that belonged to the cluster at the time of a recovery. */
+/** A node that belonged to the cluster at the time of a `--force-new-cluster` or `--restore`. */
 export interface FormerNode {
   readonly id: string;
-  /** The node's `host:port` as a manager. Absent if the node was a worker. */
+  /**
+   * Manager address (`host:port`) that the node had before the cluster was recovered. Absent if the
+   * node was a worker.
+   */
   readonly managerAddress?: string;
 }
 
@@ -89,36 +100,41 @@ export interface ClusterGossip extends Omit<GossipSettings, 'encryption'> {
  * since the Unix epoch. BOUNDED: {@link GOSSIP_KEYS_MAX} keys, plus one during a rotation.
  */
 export interface GossipKeyRing {
-  /** Keys, oldest first. */
+  /** Gossip encryption keys, oldest first. */
   readonly keys: readonly GossipKey[];
-  /** ID of the primary key, which nodes encrypt with. Absent while gossip is not encrypted. */
+  /**
+   * ID of the primary gossip key, which nodes encrypt with. Absent while gossip is not encrypted.
+   */
   readonly primaryId?: string;
-  /** Time at which the primary key became primary. */
+  /** Time at which nodes were instructed to encrypt with the current primary gossip key. */
   readonly primarySinceMs?: number;
-  /** ID of the key that becomes primary as soon as every node holds it. */
+  /** ID of the gossip key that becomes primary as soon as every node holds it. */
   readonly nextId?: string;
   readonly mode: GossipKeyMode;
   /**
-   * Start time of the current step, which nodes must confirm. Absent when no key change is in
-   * progress.
+   * Start time of the current step of a gossip key change, which nodes must confirm. Absent when no
+   * key change is in progress.
    */
   readonly stepSinceMs?: number;
 }
 
 /** A stored key of the gossip key ring. */
 export interface GossipKey {
-  /** The first 10 hexadecimal digits of the key's SHA-256. */
+  /** ID of the gossip key: the first 10 hexadecimal digits of its SHA-256. */
   readonly id: string;
-  /** Key bytes in base64. */
+  /** Gossip encryption key in base64. */
   readonly key: string;
   readonly createdAtMs: number;
 }
 
-/** The cluster's CA. Secret: a manager shares this record only with other managers. */
+/**
+ * The cluster's CA, including its private key. A manager shares this record only with other
+ * managers.
+ */
 export interface AuthorityRecord {
-  /** Root that all nodes trust. */
+  /** Root CA that all nodes trust. */
   readonly root: Signer;
-  /** Root rotation in progress, if any. */
+  /** Root CA rotation in progress, if any. */
   readonly rotation?: Rotation;
 }
 
@@ -129,8 +145,8 @@ export interface Signer extends RootAuthority {
   /** SHA-256 of the root certificate, in lowercase hexadecimal. Join tokens contain this digest. */
   readonly digest: string;
   /**
-   * Subject and public key of the root, each as DER in base64. Docker clients compare issuers by
-   * these values.
+   * Subject and public key of the root certificate, each as DER in base64. Docker clients compare
+   * issuers by these values.
    */
   readonly subject: string;
   readonly publicKey: string;
@@ -138,8 +154,8 @@ export interface Signer extends RootAuthority {
 
 /**
  * A root CA rotation in progress. The new root already issues certificates. Nodes trust the old
- * root until every node has a new certificate. Meanwhile, `bridge` links the new root to the old
- * root (swarmkit `ca/reconciler.go`).
+ * root until every node has a new certificate. Meanwhile, a cross-signed certificate links the new
+ * root to the old root (swarmkit `ca/reconciler.go`).
  */
 export interface Rotation {
   readonly root: Signer;
@@ -158,7 +174,7 @@ export interface NodeRecord extends ObjectRecord {
   readonly isAddressMissing?: true;
   readonly dataPathPort: number;
   readonly gossipPort: number;
-  /** TCP port on which the node accepts sessions while it is a manager. */
+  /** TCP port on which the node accepts connections from other nodes while it is a manager. */
   readonly managerPort: number;
   /** The node's own address on the ingress network. */
   readonly ingressAddress: string;
@@ -175,42 +191,54 @@ export interface NodeRecord extends ObjectRecord {
   readonly certifiedKey: string;
   /** True if the node left the cluster. Its certificate is then no longer accepted. */
   readonly hasLeft?: true;
-  /** Published ports that the node cannot serve. BOUNDED by the session API's limit. */
+  /**
+   * Published ports that the node cannot serve. BOUNDED by the size limit of this list in a node's
+   * status report.
+   */
   readonly portConflicts: readonly PortConflict[];
   /**
-   * Gossip keys that the node has confirmed. Absent before the first confirmation, and for agents
-   * without key support.
+   * Gossip keys that the node has reported holding. Absent before the first report, and for agents
+   * that do not support gossip keys.
    */
   readonly gossipKeys?: GossipKeysReport;
-  /** State of the node's manager in its last report; absent if its agent reports none. */
+  /**
+   * State of the manager role on the node, such as `locked`, from the node's last status report.
+   * Absent if the agent reports none.
+   */
   readonly managerState?: ReportedManagerState;
   /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
   readonly clockOffsetMs?: number;
   /**
-   * Marker of a node that has not reported since the last recovery. The node's first report removes
-   * the marker.
+   * Marker of a node that has not sent a status report since the last `--force-new-cluster` or
+   * `--restore`. The node's first report removes the marker.
    */
   readonly awaited?: AwaitedNode;
 }
 
-/** A node that has not reported since the cluster was recovered. */
+/** A node that has not sent a status report since the last `--force-new-cluster` or `--restore`. */
 export interface AwaitedNode {
-  /** Role of the node before the recovery. */
+  /** Role of the node before the `--force-new-cluster` or `--restore`. */
   readonly role: NodeRole;
   /**
-   * Deadline until which the node keeps its tasks, in milliseconds since the Unix epoch. If absent,
-   * the usual heartbeat timeout applies.
+   * Deadline until which a node that is missing after `--restore` keeps its tasks, in milliseconds
+   * since the Unix epoch. If absent, the usual heartbeat timeout applies.
    */
   readonly untilMs?: number;
 }
 
 /** Discovered containers of one node, which join services by their labels. */
 export interface DiscoveredRecord {
-  /** ID of the node. */
+  /** ID of the node that runs these containers. */
   readonly id: string;
-  /** Containers that the node last reported. BOUNDED by the session API's limit. */
+  /**
+   * Containers with `weft.*` labels that the node last reported. BOUNDED by the size limit of this
+   * list in a status report.
+   */
   readonly containers: readonly DiscoveredContainer[];
-  /** Label requests that the leader refused. BOUNDED by the containers and their ports. */
+  /**
+   * Reasons why the leader could not apply `weft.*` labels of the node's containers. BOUNDED by the
+   * containers and their ports.
+   */
   readonly refusals: readonly LabelRefusal[];
 }
 
@@ -242,12 +270,15 @@ export interface NetworkRecord extends ObjectRecord {
 }
 
 /**
- * Addresses leased to a node for a container that weft did not start, or as a spare. The lease
- * lasts until the node releases it or is removed.
+ * Addresses leased to a node for a container that weft did not start, or in advance for a future
+ * container. The lease lasts until the node releases it or is removed.
  */
 export interface LeaseRecord extends ObjectRecord, NetworkAddress {
   readonly nodeId: string;
-  /** Name of the container that uses the addresses. Absent for a spare lease. */
+  /**
+   * Name of the container that uses the leased addresses. Absent if the node leased them in
+   * advance.
+   */
   readonly container?: string;
 }
 
@@ -271,11 +302,11 @@ export interface NetworkAddress {
 }
 
 /**
- * Credentials for an image registry. Secret: the leader sends them only to nodes that pull with
- * them.
+ * Credentials for an image registry. They are confidential: the leader sends them only to nodes
+ * whose tasks need them.
  */
 export interface RegistryAuth {
-  /** ID of these credentials. Changed credentials get a new ID. */
+  /** ID of these registry credentials. Changed credentials get a new ID. */
   readonly id: string;
   /** Value of the `X-Registry-Auth` header: JSON in URL-safe base64. */
   readonly value: string;
@@ -283,39 +314,47 @@ export interface RegistryAuth {
 
 /** A service: the desired state of a set of tasks. */
 export interface ServiceRecord extends ObjectRecord {
-  /** Spec as received by the API, with network names replaced by IDs. */
+  /** Service spec as received through the Docker API, with network names replaced by IDs. */
   readonly spec: ServiceSpec;
   /**
-   * Version that changes whenever a spec change requires new tasks. Each task records the version
-   * that created it.
+   * Version of the service's task definition, which changes whenever an update requires new tasks.
+   * Each task records the version that it was created from.
    */
   readonly taskVersion: number;
-  /** Ports of `spec`, with automatic ingress ports filled in. */
+  /**
+   * Published ports of the service, including the automatically assigned numbers of ingress ports.
+   */
   readonly ports: readonly PortConfig[];
   readonly vips: readonly NetworkAddress[];
   /** Networks that the service's tasks attach to. The first network is on `eth0`. */
   readonly networkIds: readonly string[];
   /**
-   * State before the last update, which a rollback restores. Absent if there is nothing to roll
-   * back to.
+   * Service spec, task version and registry credentials before the last update, which a rollback
+   * restores. Absent if there is nothing to roll back to.
    */
   readonly previous?: Pick<ServiceRecord, 'spec' | 'taskVersion' | 'registryAuthId'>;
-  /** Highest `taskVersion` so far. If absent, the current `taskVersion` is the highest. */
+  /**
+   * Highest version that the service's task definition has had. If absent, the current
+   * `taskVersion` is the highest.
+   */
   readonly lastTaskVersion?: number;
   /**
-   * Counter of updates and rollbacks, which identifies the tasks that each of them created. Absent
-   * means 0.
+   * Counter of the service's updates and rollbacks. Each task that an update creates stores the
+   * counter's value. Absent means 0.
    */
   readonly round?: number;
-  /** Status of the last update. Absent if that update had no task to replace. */
+  /** Status of the service's last rolling update. Absent if that update had no task to replace. */
   readonly update?: UpdateRecord;
-  /** Current execution. Present only for jobs. */
+  /** Current execution of the job. Present only if the service is a replicated or global job. */
   readonly job?: JobRecord;
-  /** Marker of a discovered service, which container labels created. See {@link DiscoveredMark}. */
+  /**
+   * Marker of a service that weft created from the `weft.service` labels of containers. See
+   * {@link DiscoveredMark}.
+   */
   readonly labelled?: DiscoveredMark;
   /**
-   * Registry credentials that the service and its tasks refer to. Secret: they appear in no API
-   * response, event or log.
+   * Registry credentials that the service and its tasks refer to. They are confidential and appear
+   * in no API response, event or log.
    */
   readonly registryAuths?: readonly RegistryAuth[];
   /** ID of the registry credentials for new tasks. Absent if the service has none. */
@@ -327,28 +366,39 @@ export interface ServiceRecord extends ObjectRecord {
  * name it.
  */
 export interface DiscoveredMark {
-  /** Time at which the service lost its last container. Absent while the service has containers. */
+  /**
+   * Time at which the last container with this service's `weft.service` label disappeared. Absent
+   * while the service has containers.
+   */
   readonly emptySinceMs?: number;
 }
 
-/** Progress of an update or rollback, with everything that a new leader needs to resume it. */
+/**
+ * Progress of a service's rolling update or rollback, with everything that a new leader needs to
+ * resume it.
+ */
 export interface UpdateRecord {
   readonly state: UpdateState;
   readonly message: string;
   readonly startedAtMs: number;
   readonly completedAtMs?: number;
   /**
-   * Start time of the current round. Later than `startedAtMs` if the update turned into a rollback.
+   * Start time of the service's current update or rollback. Later than `startedAtMs` if the update
+   * turned into a rollback.
    */
   readonly roundAtMs: number;
   /**
-   * Number of slots to update, which is the denominator of the failure ratio. Absent until the
-   * slots are counted.
+   * Number of tasks that the rolling update must replace, which is the denominator of its failure
+   * ratio. Absent until the tasks are counted.
    */
   readonly slots?: number;
-  /** Number of this round's tasks that failed within the monitor period. */
+  /**
+   * Number of tasks that this update or rollback created and that failed within the monitor period.
+   */
   readonly failures: number;
-  /** Time at which the last slot was updated and the final monitor period began. */
+  /**
+   * Time at which the rolling update finished replacing tasks and its final monitor period began.
+   */
   readonly watchedFromMs?: number;
 }
 
@@ -365,7 +415,10 @@ export interface TaskStatus {
   /** Reason that the task is blocked, failed or was rejected. */
   readonly err?: string;
   readonly timestampMs: number;
-  /** Time at which the leader stored the status, by the leader's clock. Absent in older records. */
+  /**
+   * Time at which the leader stored the task's status, by the leader's clock. Absent in records
+   * from older weft versions.
+   */
   readonly appliedAtMs?: number;
   readonly pid?: number;
   readonly exitCode?: number;
@@ -375,8 +428,8 @@ export interface TaskStatus {
 }
 
 /**
- * Desired state of a task. A `ready` task waits for its start time or its predecessor. `complete`
- * is for job tasks, which run to completion.
+ * Desired state of a task. A `ready` task waits for its start time, or for the task that it
+ * replaces to stop. `complete` is for job tasks, which run to completion.
  */
 export type DesiredState = 'ready' | 'running' | 'complete' | 'shutdown' | 'remove';
 
@@ -387,8 +440,8 @@ export interface TaskRecord extends ObjectRecord {
   readonly serviceName: string;
   readonly serviceLabels: Readonly<Record<string, string>>;
   /**
-   * Slot number: from 1 for replicated services, from 0 for replicated jobs, always 0 for global
-   * services and jobs.
+   * Slot number of the task: from 1 in replicated services, from 0 in replicated jobs. Always 0 in
+   * global services and global jobs.
    */
   readonly slot: number;
   /** True for tasks of replicated jobs, where 0 is a regular slot number. */
@@ -413,20 +466,21 @@ export interface TaskRecord extends ObjectRecord {
    * and after the task finishes.
    */
   readonly holdsAddresses: boolean;
-  /** Earliest time at which a `ready` task may start. */
+  /** Earliest time at which a task with the desired state `ready` may start. */
   readonly startAtMs?: number;
   /**
-   * ID of the predecessor task. A `ready` task waits a limited time for its predecessor to finish.
+   * ID of the older task that this task replaces. Before starting, this task waits a limited time
+   * for the older task to finish.
    */
   readonly replaces?: string;
   /**
-   * True if the restart policy allows no successor. The task then occupies its slot until the
-   * service changes.
+   * True if the restart policy forbids replacing this task. The task then occupies its service slot
+   * until the service changes.
    */
   readonly isFinal: boolean;
   /**
-   * Times of earlier restarts in this slot, newest last. BOUNDED by the restart policy's
-   * MaxAttempts.
+   * Times of earlier task restarts in the same service slot, newest last. BOUNDED by the restart
+   * policy's MaxAttempts.
    */
   readonly restartsAtMs: readonly number[];
   /** Generic resources assigned to the task. Absent if the task reserves none. */
@@ -437,6 +491,9 @@ export interface TaskRecord extends ObjectRecord {
   readonly round?: number;
   /** Time at which the leader first saw the task running or finished. Absent until then. */
   readonly upAtMs?: number;
-  /** True if the task's failure has already been counted against its update round. */
+  /**
+   * True if the task's failure has already been counted toward the failure ratio of the update that
+   * created it.
+   */
   readonly isCountedFailure?: true;
 }

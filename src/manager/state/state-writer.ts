@@ -11,40 +11,47 @@ import {
 } from './record-keys.ts';
 import type { TaskRecord } from './records.ts';
 
-/** Maximum number of attempts to commit a transaction that conflicts with other writers. */
+/**
+ * Maximum number of attempts to commit a cluster store transaction that conflicts with other
+ * writers.
+ */
 const ATTEMPTS_MAX = 10;
-/** Maximum number of writes that share one transaction. */
+/** Maximum number of queued writes that share one cluster store transaction. */
 const BATCH_MAX = 100;
 /**
- * Tables whose objects users never update by version. Several writes to such an object may share a
- * revision.
+ * Cluster store tables whose objects clients never update with a `Version.Index` check. Several
+ * writes to such an object may share a revision.
  */
 const UNVERSIONED: ReadonlySet<TableName> = new Set(['tasks', 'leases']);
 
-/** State that a draft builds on: the cache or another draft. */
+/**
+ * State that an uncommitted transaction builds on: the cached cluster state, or another uncommitted
+ * transaction.
+ */
 export interface DraftBase extends StateView {
   /**
    * Returns the revision at which `key` was last written in the store, or 0 if the store lacks the
    * key.
    */
   revisionOf(key: string): number;
-  /** Checks whether `key` exists, taking uncommitted writes into account. */
+  /** Checks whether `key` exists in the cluster store, taking uncommitted writes into account. */
   has(key: string): boolean;
 }
 
 /**
- * An uncommitted transaction. Reads see the base state with the draft's own writes applied. The
- * commit succeeds only if every key that was read individually or written is unchanged in the
- * store. Scans (`all`, `tasksOf…`) add no conditions. They are safe because a manager serializes
- * its writes, and each write sees the previous one.
+ * An uncommitted transaction on the cluster store. Reads see the underlying state with the
+ * transaction's own writes applied. The commit succeeds only if every key that was read
+ * individually or written is unchanged in the store. Scans (`all`, `tasksOf…`) are not checked for
+ * conflicts. They are safe because a manager serializes its writes, and each write sees the
+ * previous one.
  */
 export class Draft implements DraftBase {
   readonly #base: DraftBase;
-  /** Pending writes by key. `undefined` marks a deleted key. */
+  /** Uncommitted writes of this transaction, by store key. `undefined` marks a deleted key. */
   readonly #writes = new Map<string, Json | undefined>();
   readonly #conditions = new Map<string, number>();
   #changes = 0;
-  /** Objects that this draft has written or deleted, by table and ID. */
+  /** Objects that this uncommitted transaction has written or deleted, by table and ID. */
   readonly #written = new Map<TableName, Map<string, Tables[TableName] | undefined>>();
 
   constructor(base: DraftBase) {
@@ -83,40 +90,45 @@ export class Draft implements DraftBase {
     return this.#over('tasks', tasks, (task) => task.nodeId === nodeId);
   }
 
-  /** Sets `key`, whether or not it exists. */
+  /** Sets a cluster store key in this transaction, whether or not the key exists. */
   put<T>(key: Key<T>, value: T): void {
-    // Records are plain JSON data, but TypeScript does not treat an interface as Json.
+    // The cast is safe: stored records are plain JSON data, but TypeScript does not accept an
+    // interface as the type `Json`.
     this.#set(key, value as unknown as Json);
   }
 
-  /** Creates or replaces an object of `table`. */
+  /** Creates or replaces a cluster object, such as a node or task, in this transaction. */
   save<N extends TableName>(table: N, record: Tables[N]): void {
     this.put(recordKey(table, record.id) as Key<Tables[N]>, record);
   }
 
-  /** Deletes `key`; nothing happens if it does not exist. */
+  /** Deletes a cluster store key in this transaction. Does nothing if the key does not exist. */
   delete(key: string): void {
     this.#set(key, undefined);
   }
 
-  /** Deletes the object `id` of `table`. */
+  /** Deletes a cluster object, such as a node or task, by ID in this transaction. */
   drop(table: TableName, id: string): void {
     this.delete(recordKey(table, id));
   }
 
-  /** The number of keys that this draft changes. */
+  /** Number of cluster store keys that this uncommitted transaction changes. */
   get size(): number {
     return this.#writes.size;
   }
 
-  /** Counter of all puts and deletes. Equal counts imply that the draft has not changed. */
+  /**
+   * Counter of all writes and deletions in this uncommitted transaction. If the counter is
+   * unchanged, so is the transaction.
+   */
   get changes(): number {
     return this.#changes;
   }
 
   /**
-   * Checks whether this draft and `other` write the same versioned object. Such writes need
-   * separate revisions, because every update by a user must yield a new version.
+   * Checks whether two uncommitted transactions write the same object whose `Version.Index` clients
+   * check. Such writes need separate store revisions, because every update must yield a new
+   * version.
    */
   overwrites(other: Draft): boolean {
     for (const key of this.#writes.keys()) {
@@ -125,7 +137,7 @@ export class Draft implements DraftBase {
     return false;
   }
 
-  /** Merges the writes and conditions of a child draft into this draft. */
+  /** Merges the writes and expected key revisions of a nested transaction into this transaction. */
   absorb(draft: Draft): void {
     for (const [key, revision] of draft.#conditions) {
       if (!this.#conditions.has(key)) this.#conditions.set(key, revision);
@@ -133,7 +145,10 @@ export class Draft implements DraftBase {
     for (const [key, value] of draft.#writes) this.#set(key, value);
   }
 
-  /** Returns the conditions and operations to send to the store. */
+  /**
+   * Returns this transaction's expected key revisions and its writes, in the form that the cluster
+   * store commits.
+   */
   transaction(): { readonly conditions: StoreCondition[]; readonly ops: StoreOp[] } {
     const conditions = Array.from(this.#conditions, ([key, revision]) => ({ key, revision }));
     const ops = Array.from(
@@ -160,21 +175,25 @@ export class Draft implements DraftBase {
     written.set(id, value as unknown as Tables[TableName] | undefined);
   }
 
-  /** Applies this draft's writes and deletions to a list of objects from the base state. */
+  /**
+   * Applies this transaction's uncommitted writes and deletions to a list of objects from the
+   * underlying cluster state.
+   */
   #over<N extends TableName>(
     table: N,
     base: Iterable<Tables[N]>,
     fits: (record: Tables[N]) => boolean,
   ): Iterable<Tables[N]> {
-    // The cast is safe: a table's map holds only that table's objects.
+    // The cast is safe: the map of pending writes for a store table holds only objects of that
+    // table's type.
     const written = this.#written.get(table) as Map<string, Tables[N] | undefined> | undefined;
     return written === undefined ? base : overlay(base, written, fits);
   }
 }
 
 /**
- * Checks whether users update the object under `key` by version. Users never update tasks or
- * leases.
+ * Checks whether clients update the object under the store key `key` with a `Version.Index` check.
+ * Clients never update tasks or address leases.
  */
 function isVersioned(key: string): boolean {
   const table = tableOfKey(key);
@@ -190,27 +209,31 @@ function* overlay<R extends { readonly id: string }>(
   for (const record of written.values()) if (record !== undefined && fits(record)) yield record;
 }
 
-/** A write in the writer's queue. */
+/** A change of the cluster state that waits in the manager's write queue. */
 interface QueuedWrite {
   /**
-   * Runs the write on `base`. Returns the draft, and a callback that settles the caller's promise
-   * after the commit.
+   * Computes the queued write's changes against the cluster state `base`. Returns the changes, and
+   * a callback that settles the caller's promise after the commit.
    */
   readonly build: (base: DraftBase) => BuiltWrite;
   readonly reject: (reason: unknown) => void;
 }
 
 interface BuiltWrite {
-  /** Draft with the write's changes. Undefined if the build function threw. */
+  /**
+   * Uncommitted changes of one queued write to the cluster store. Undefined if computing the
+   * changes threw an error.
+   */
   readonly draft: Draft | undefined;
   readonly settle: () => void;
 }
 
 /**
- * Serializes all writes of a manager into compare-and-swap transactions. Each write sees all
- * earlier writes. Writes that arrive during a commit share the next transaction, and thus one disk
- * sync. When a write resolves, the cache already shows its result. The queue is BOUNDED by the
- * waiting callers: open requests, one reconciler and one status batch.
+ * Serializes all of a manager's writes to the cluster store into compare-and-swap transactions.
+ * Each write sees all earlier writes. Writes that arrive during a commit share the next
+ * transaction, and thus one disk sync. When a write resolves, the cached cluster state already
+ * shows its result. The queue is BOUNDED by the waiting callers: open requests, the reconciler and
+ * one batch of status reports.
  */
 export class StateWriter {
   readonly #store: Store;
@@ -224,9 +247,10 @@ export class StateWriter {
   }
 
   /**
-   * Runs `build` and commits its draft atomically. `build` must have no side effects, because it
-   * may run again on a newer state. That happens when another manager changed a key that `build`
-   * read. It also happens when an earlier write in the same batch changed the same object.
+   * Runs the callback `build` and commits its changes to the cluster store atomically. `build` must
+   * have no side effects, because it may run again on a newer state. That happens when another
+   * manager changed a key that `build` read. It also happens when an earlier write in the same
+   * batch changed the same object.
    *
    * @returns the result of `build` in the committed attempt
    * @throws {ManagerError} UNAVAILABLE if other writers kept changing the same keys
@@ -249,18 +273,19 @@ export class StateWriter {
   }
 
   /**
-   * Commits queued writes until the queue is empty. Never rejects: errors go to the callers of the
-   * failed writes.
+   * Commits queued writes to the cluster store until the queue is empty. Never throws: errors go to
+   * the callers of the failed writes.
    */
   async #drain(): Promise<void> {
     this.#isWriting = true;
-    // Yield first, so that `build` never runs synchronously inside write().
+    // Wait one microtask, so that the caller's transaction callback never runs synchronously inside
+    // write().
     await Promise.resolve();
     while (this.#queue.length > 0) await this.#commit();
     this.#isWriting = false;
   }
 
-  /** Commits as many writes from the head of the queue as can share one transaction. */
+  /** Commits as many queued writes as can share one cluster store transaction, oldest first. */
   async #commit(): Promise<void> {
     let batch: readonly QueuedWrite[] = [];
     try {
@@ -284,8 +309,8 @@ export class StateWriter {
   }
 
   /**
-   * Merges writes from the head of the queue into one draft. Stops before the first write that
-   * needs a separate transaction.
+   * Merges the oldest queued writes into one cluster store transaction. Stops before the first
+   * write that needs a separate transaction.
    */
   #build(): { readonly draft: Draft; readonly built: readonly BuiltWrite[] } {
     const draft = new Draft(this.#state);

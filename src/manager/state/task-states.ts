@@ -14,7 +14,7 @@ export function stateOrder(state: TaskState): number {
   return ORDER.get(state) ?? 0;
 }
 
-/** Checks whether `state` is terminal, so that the task's process no longer runs. */
+/** Checks whether a task state is terminal, so that the task's process no longer runs. */
 export function isFinished(state: TaskState): boolean {
   return stateOrder(state) > stateOrder('running');
 }
@@ -25,16 +25,16 @@ export function isLive({ desiredState }: TaskRecord): boolean {
 }
 
 /**
- * Checks whether `task` belongs to a global service or job, whose slots are nodes instead of
- * numbers.
+ * Checks whether `task` belongs to a global service or global job, whose tasks are identified by
+ * node instead of slot number.
  */
 export function isNodeBound(task: TaskRecord): boolean {
   return task.slot === 0 && task.isNumbered !== true;
 }
 
 /**
- * Returns the key of a task's slot: the node ID for global services and jobs, otherwise the slot
- * number.
+ * Returns the identifier of a task's service slot: the node ID for global services and global jobs,
+ * otherwise the slot number.
  */
 export function slotKeyOf(task: TaskRecord): string {
   return isNodeBound(task) ? (task.nodeId ?? '') : String(task.slot);
@@ -48,8 +48,8 @@ export function occupiesNode(task: TaskRecord): boolean {
 }
 
 /**
- * Checks whether `task` may have been sent to an agent. Assignments omit tasks that have no node or
- * must not start yet.
+ * Checks whether the leader may have sent `task` to a node. The leader does not send tasks that are
+ * unscheduled or must not start yet.
  */
 export function wasDispatched(task: TaskRecord): boolean {
   return (

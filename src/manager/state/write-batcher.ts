@@ -20,9 +20,9 @@ export class WriteBatcher<T> {
   }
 
   /**
-   * Resolves once `item` has been written.
+   * Adds `item` to the next group commit, and resolves once the item has been written.
    *
-   * @throws whatever the write threw
+   * @throws any error of the write
    */
   add(item: T): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
@@ -32,8 +32,8 @@ export class WriteBatcher<T> {
   }
 
   /**
-   * Writes batches until the queue is empty. Never rejects: errors go to the callers that added the
-   * items.
+   * Runs group commits until no item is queued. Never throws: errors go to the callers that added
+   * the items.
    */
   async #drain(): Promise<void> {
     this.#isWriting = true;
