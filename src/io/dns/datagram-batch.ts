@@ -47,7 +47,8 @@ const CLIENTS_MAX = 4_096;
 /**
  * Batch of DNS queries from one recvmmsg(2) call, and their responses for one sendmmsg(2) call.
  * Each query occupies a slot until the next {@link DatagramBatch.receive}.
- *  BOUNDED by {@link RECEIVED_MAX} datagrams, plus the datagram that Node received.
+ *
+ * BOUNDED by {@link RECEIVED_MAX} datagrams, plus the datagram that Node received.
  */
 export class DatagramBatch {
   readonly #clients = new ClientNames();
@@ -204,7 +205,8 @@ export class DatagramBatch {
 /**
  * Cached conversion of client addresses between text and `struct sockaddr`. IPv6 conversions are
  * expensive, and few clients send most queries.
- *  BOUNDED by {@link CLIENTS_MAX} in each direction.
+ *
+ * BOUNDED by {@link CLIENTS_MAX} in each direction.
  */
 class ClientNames {
   /** Text of IPv6 addresses, keyed by the four 32-bit words of the address. */

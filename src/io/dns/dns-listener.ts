@@ -55,9 +55,10 @@ export interface ListenerDelegate {
 
 /**
  * UDP and TCP sockets of one DNS address. The listener passes each message to its delegate.
- *  Node polls the UDP socket, so Node reads the first datagram of each burst. The listener reads
- *  the rest and sends all responses with direct system calls. Node's overhead per datagram exceeds
- *  the time to build a response.
+ *
+ * Node polls the UDP socket, so Node reads the first datagram of each burst. The listener reads
+ * the rest and sends all responses with direct system calls. Node's overhead per datagram exceeds
+ * the time to build a response.
  */
 export class DnsListener {
   scope: Scope;
@@ -152,7 +153,8 @@ export class DnsListener {
 /**
  * Server for DNS over TCP (RFC 1035 section 4.2.2, RFC 7766). Responses on a connection may be sent
  * out of order.
- *  BOUNDED by {@link CONNECTIONS_MAX} connections, each with one partial message.
+ *
+ * BOUNDED by {@link CONNECTIONS_MAX} connections, each with one partial message.
  */
 class DnsStreams {
   readonly #scope: () => Scope;

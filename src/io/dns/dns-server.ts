@@ -43,7 +43,8 @@ interface Waiting {
  * resolvers. The server has its own thread, so it neither blocks nor waits for the control and
  * packet threads. The thread starts at the first query or at {@link DnsServer.prepare}, and exits
  * when no listen address remains.
- *  The server keeps serving the last records that it received until they are replaced.
+ *
+ * The server keeps serving the last records that it received until they are replaced.
  */
 export class DnsServer {
   readonly #log: Log;

@@ -50,7 +50,8 @@ interface Resolver {
  * Client of Docker's embedded DNS servers, for names that weft does not serve. The engine's
  * response depends on the container's networks, so each query leaves from the container's network
  * namespace.
- *  BOUNDED by {@link QUESTIONS_MAX} and the containers of this host.
+ *
+ * BOUNDED by {@link QUESTIONS_MAX} and the containers of this host.
  */
 export class EngineResolvers implements UpstreamDelegate {
   readonly #sockets = new UpstreamSockets(this);

@@ -94,7 +94,8 @@ interface ListenSockets {
 /**
  * Listen addresses of the DNS server. The control thread opens the sockets, so bind errors are
  * known immediately. The DNS thread reads from the sockets.
- *  BOUNDED by the addresses passed to `set`.
+ *
+ * BOUNDED by the addresses passed to `set`.
  */
 export class ListenSet {
   readonly #log: Log;

@@ -19,7 +19,8 @@ export interface UpstreamDelegate {
  * Sockets for queries to upstream resolvers. Each query uses a new socket, so its source port is
  * unpredictable (RFC 5452 section 9.2). The socket accepts responses only from the queried
  * resolver.
- *  BOUNDED by the forwarder's exchanges.
+ *
+ * BOUNDED by the forwarder's exchanges.
  */
 export class UpstreamSockets {
   readonly #delegate: UpstreamDelegate;
