@@ -23,12 +23,12 @@ function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
     .option('--socket <path>', 'Unix socket of the API (default: weft.sock in --run-dir)')
     .option(
       '--engine-socket <path>',
-      'Socket of the Docker Engine; auto uses /var/run/docker.sock, none runs without Docker',
+      'Socket of the Docker Engine; "auto" uses /var/run/docker.sock, and "none" disables Docker support',
       'auto',
     )
     .option(
       '--docker-plugin-socket <path>',
-      'Socket of the network plugin for Docker; none disables the plugin',
+      'Socket of the network plugin for Docker; "none" disables the plugin',
       '/run/docker/plugins/weft.sock',
     );
   addNetworkFlags(command);
@@ -83,18 +83,18 @@ function addNetworkFlags(command: WeftCommand): void {
     )
     .option(
       '--udp-segmentation <auto|off>',
-      'UDP segmentation offload; off sends one datagram at a time',
+      'UDP segmentation offload; "off" sends one datagram at a time',
       'auto',
     )
     .option(
       '--metrics-addr <host:port>',
-      'Address of the Prometheus metrics endpoint; none disables it',
+      'Address of the Prometheus metrics endpoint; "none" disables it',
       '127.0.0.1:9477',
     )
     .option('--dns <on|off>', 'Enable or disable the embedded DNS server', 'on')
     .option(
       '--dns-stub <ip[:port]>',
-      'Address of the DNS server for programs on this host; none disables it',
+      'Address of the DNS server for programs on this host; "none" disables it',
       '127.0.0.89',
     )
     .addOption(

@@ -93,7 +93,7 @@ function addCreateCommand(kind: ContentKind, command: Command, cli: Cli): void {
     .command('create')
     .description(`Create a ${kind} from a file or standard input`)
     .argument('<name>', `Name of the ${kind}`, nonEmpty)
-    .argument('<file>', 'File with the content, or - for standard input', nonEmpty)
+    .argument('<file>', 'File with the content, or "-" for standard input', nonEmpty)
     .addOption(repeatable('-l, --label <name=value>', `Set a label on the ${kind}`, label))
     .action(async (name: string, file: string, options: { readonly label: readonly Pair[] }) => {
       const data = await readContent(cli, file);

@@ -61,7 +61,7 @@ export function fillInit(command: WeftCommand, cli: Cli): void {
     .addOption(certExpiry());
   addStateOptions(command)
     .option('--restore <file>', 'Restore the cluster from this backup', nonEmpty)
-    .option('--unlock-key <key>', 'Passphrase or unlock key of the backup; - prompts for it')
+    .option('--unlock-key <key>', 'Passphrase or unlock key of the backup; "-" prompts for it')
     .option('--force-new-cluster', 'Recover from a lost quorum with this manager as the only one')
     .action((options: InitOptions) => initCluster(cli, command, options));
 }

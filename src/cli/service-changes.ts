@@ -102,7 +102,7 @@ export function addChangeFlags(update: Command): void {
     .addOption(
       new Option(
         '--endpoint-mode <mode>',
-        'Resolve the service name to a virtual IP, or with dnsrr to the tasks',
+        'Resolve the service name to a virtual IP, or to the tasks if the mode is "dnsrr"',
       ).choices(['vip', 'dnsrr']),
     );
   addContainerFlags(update, (text) => text);

@@ -76,7 +76,7 @@ function addServiceFlags(create: Command): void {
     .addOption(
       new Option(
         '--endpoint-mode <mode>',
-        'Resolve the service name to a virtual IP, or with dnsrr to the tasks (default: vip)',
+        'Resolve the service name to a virtual IP, or to the tasks if the mode is "dnsrr" (default: vip)',
       ).choices(['vip', 'dnsrr']),
     )
     .addOption(repeatable('-l, --label <name=value>', 'Set a label on the service', label))

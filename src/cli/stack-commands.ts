@@ -75,7 +75,7 @@ function addFileFlags(command: Command): Command {
     .addOption(
       repeatable(
         '-c, --compose-file <file>',
-        'Path to a Compose file, or - for standard input (default: compose.yaml and compose.override.yaml)',
+        'Path to a Compose file, or "-" for standard input (default: compose.yaml and compose.override.yaml)',
         nonEmpty,
       ),
     )

@@ -47,7 +47,7 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
     .argument('<file>', 'Path of the new backup file', nonEmpty)
     .option(
       '--passphrase <text>',
-      'Passphrase for the backup; - prompts for it (default: the unlock key, if set)',
+      'Passphrase for the backup; "-" prompts for it (default: the unlock key, if set)',
     )
     .action(async (file: string, { passphrase }: { readonly passphrase?: string }) => {
       const { terminal } = cli;

@@ -94,7 +94,8 @@ export function firstTcpState(tcpFlags: number): number {
 
 /**
  * Advances the tracked state of a TCP connection by one segment. Sequence numbers are not checked;
- * the endpoints check them. A forged RST or FIN only shortens the flow's idle timeout.
+ * the endpoints check them. A forged RST or FIN can at most mark the flow as closing. A closing
+ * flow still forwards packets, but expires when idle, and a new SYN replaces the flow.
  *
  * @param status - Flow state in the low byte, `MARK_` bits in the high byte.
  * @param fromClient - True if the side that opened the connection sent the segment.

@@ -128,7 +128,7 @@ for (const [name, at, value] of [
   });
 }
 
-test('isNeighborSolicitation() refuses a solicitation truncated at any length', (t) => {
+test('isNeighborSolicitation() refuses a solicitation truncated to between 8 and 23 bytes', (t) => {
   const bytes = solicitation({ from: ALICE, target: BOB });
   for (let payload = 8; payload < 24; payload++) {
     const cut = bytes.slice(0, 54 + payload);

@@ -337,7 +337,7 @@ test('finds the PMTU of a path whose round trip exceeds the initial timeout', (t
   t.end();
 });
 
-test('never overestimates the PMTU on lossy paths', (t) => {
+test('after 30 minutes on a lossy path, the PMTU estimate does not exceed the real PMTU', (t) => {
   fc.assert(
     fc.property(
       fc.integer({ min: 1280, max: 1500 }),

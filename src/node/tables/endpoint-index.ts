@@ -55,8 +55,8 @@ export interface Announced {
 }
 
 /**
- * Addresses, services and VTEPs that changed in the endpoint index since the last call to
- * `takeTouched`.
+ * Changes in the endpoint index since the last call to `takeTouched`: the changed addresses and
+ * services, and whether any VTEP changed.
  */
 export interface Touched {
   /** Addresses whose endpoints changed, keyed by network id. */
