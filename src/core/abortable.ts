@@ -1,7 +1,8 @@
 /**
- * Waits for `work` until `signal` is aborted. An abort does not cancel `work`.
+ * Waits for the promise `work`, but stops waiting when `signal` is aborted. An abort does not
+ * cancel `work`.
  *
- * @throws the signal's reason after an abort
+ * @throws the abort reason if `signal` is aborted
  */
 export async function abortable<Result>(
   work: Promise<Result>,

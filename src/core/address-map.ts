@@ -15,9 +15,9 @@ class Entry<Value> extends AddressWords {
 }
 
 /**
- * Hash map with IPv4 and IPv6 addresses as keys. A lookup by {@link AddressWords} allocates
- * nothing. The caller must keep the map BOUNDED. The hash is not keyed, so only trusted code may
- * choose the addresses.
+ * Hash map with IPv4 and IPv6 addresses as keys. A lookup by {@link AddressWords} allocates no
+ * memory. The caller must keep the map's size BOUNDED. The hash function has no secret seed, so an
+ * attacker must not be able to choose the addresses.
  */
 export class AddressMap<Value> {
   // Hash collision chains, keyed by the hash of the IP address. Hashes are signed 32-bit integers,

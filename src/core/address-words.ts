@@ -3,9 +3,8 @@ import { delta32 } from './checksum.ts';
 import { IPV4_MAPPED_WORD, type Ip, ipFromWords, ipWords } from './ip.ts';
 
 /**
- * IP address for the packet path: four signed 32-bit words, most significant first. IPv4 addresses
- * are stored in IPv4-mapped form. Callers reuse the object, because V8 updates such fields without
- * allocating.
+ * IP address as four signed 32-bit words, most significant first. IPv4 addresses are stored in
+ * IPv4-mapped form. Per-packet code reuses one such object, to avoid allocating memory.
  */
 export class AddressWords {
   w0 = 0;
@@ -43,7 +42,8 @@ export class AddressWords {
   /**
    * Stores an IPv4 address.
    *
-   * @param address - Signed 32-bit integer. V8 would allocate to pass a large unsigned value.
+   * @param address - IPv4 address as a signed 32-bit integer. Passing a large unsigned number would
+   *   make V8 allocate memory.
    */
   setIpv4(address: number): void {
     this.set(0, 0, IPV4_MAPPED_WORD, address);

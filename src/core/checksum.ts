@@ -47,8 +47,8 @@ export function sum16BigEndian(view: DataView, start: number, length: number): n
 }
 
 /**
- * Returns the change of a one's complement sum when a 16-bit word changes (RFC 1624, equation 3: ~m
- * + m'). Callers may add up about 30,000 results before {@link fold16}.
+ * Returns the change of a one's complement sum when a 16-bit word changes (RFC 1624, equation 3).
+ * About 30,000 such changes can be added up before {@link fold16} must fold the sum to 16 bits.
  */
 export function delta16(before: number, after: number): number {
   return before === after ? 0 : (~before & 0xffff) + after;

@@ -27,8 +27,8 @@ const EXTENSION_HEADERS_MAX = 8;
 /** Upper-layer protocol and fragment state of an IPv6 packet, filled by {@link walkIpv6Headers}. */
 export interface Ipv6Upper {
   /**
-   * Upper-layer protocol number of the IPv6 packet. 43 (routing header) if a routing header still
-   * has segments left.
+   * Upper-layer protocol number of the IPv6 packet. The number is 43 if the packet has a routing
+   * header with segments left.
    */
   protocol: number;
   /** Offset of the upper-layer header. For a non-first fragment, offset of the fragment's data. */

@@ -7,7 +7,10 @@ export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
  */
 export const ENCRYPTED_OPTION = 'encrypted';
 
-/** Docker's option for the MTU of a network. Managers refuse the option with an explanation. */
+/**
+ * Name of Docker's driver option for the MTU of a network. weft does not support this option and
+ * rejects it.
+ */
 export const MTU_OPTION = 'com.docker.network.driver.mtu';
 
 /**

@@ -45,7 +45,7 @@ export type ParseFault = 'none' | 'runt' | 'bad-ipv4' | 'bad-ipv6' | 'bad-l4';
  * nothing per packet. All offsets count from the start of the buffer view, not of the frame.
  */
 export class Packet implements Ipv6Upper {
-  /** Offset of the Ethernet header. `length` is the frame's size in bytes. */
+  /** Buffer offset at which the Ethernet frame starts, and the frame's length in bytes. */
   start = 0;
   length = 0;
   etherType = 0;

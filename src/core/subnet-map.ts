@@ -32,13 +32,12 @@ class Length<Value> {
 
 /**
  * Map from IPv4 and IPv6 subnets to values, with longest-prefix match. A lookup costs one hash
- * lookup per distinct prefix length, and such lengths are few. The caller must keep the map
- * BOUNDED.
+ * lookup per distinct prefix length. The caller must keep the map's size BOUNDED.
  */
 export class SubnetMap<Value> {
   /**
-   * Hash tables of subnets, one per prefix length, longest prefix first. BOUNDED by the number of
-   * possible prefix lengths.
+   * Hash tables of subnets, one per prefix length, longest prefix first. The list is BOUNDED by the
+   * number of possible prefix lengths.
    */
   #lengths: readonly Length<Value>[] = [];
   readonly #key = new AddressWords();

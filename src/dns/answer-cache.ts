@@ -29,8 +29,8 @@ export interface CachedAnswer {
 }
 
 /**
- * LRU cache of upstream DNS responses, keyed by query name and type. BOUNDED by {@link ENTRIES_MAX}
- * and {@link BYTES_MAX}.
+ * LRU cache of upstream DNS responses, keyed by query name and type. The cache is BOUNDED by
+ * {@link ENTRIES_MAX} entries and {@link BYTES_MAX} bytes.
  */
 export class AnswerCache {
   /** Cached DNS responses, least recently used first. */

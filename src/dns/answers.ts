@@ -96,8 +96,8 @@ function addressesOf({ named }: Match): readonly AddressData[] {
   if (named.kind === 'ports') return [];
   if (named.kind === 'endpoints') {
     const serving = named.endpoints.filter(({ endpoint }) => endpoint.serves);
-    // A task's own DNS name resolves even while the task may not get new connections from its
-    // service.
+    // A task's own DNS name still resolves while the task is excluded from its service's load
+    // balancing.
     const list = serving.length > 0 ? serving : named.endpoints;
     return ofEach(list, (entry) => entry.addresses);
   }
@@ -210,8 +210,8 @@ function negativeAnswer(question: Question, rcode: number): LocalAnswer {
 }
 
 /**
- * Returns the owner name for the SOA record of a negative response (RFC 2308 section 3). Names
- * under `.weft` use `weft`, and any other name uses itself.
+ * Returns the owner name for the SOA record of a negative DNS response (RFC 2308 section 3). The
+ * owner name is `weft` for queries under `.weft`, and otherwise the queried name.
  */
 function zoneOf(name: string): string {
   return nameKey(name).endsWith(`.${WEFT_DOMAIN}`) ? WEFT_DOMAIN : name;

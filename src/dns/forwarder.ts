@@ -56,8 +56,8 @@ export interface WaitingQuery<Token> {
 }
 
 /**
- * Socket operation or report that the DNS forwarder asks its caller to perform. The caller must
- * keep the order.
+ * Action that the DNS forwarder returns for its caller to perform, such as sending a message. The
+ * caller must perform the actions in order.
  */
 export type ForwardEffect<Token> =
   /** Sends a DNS response to the client that `token` identifies. */
@@ -112,10 +112,14 @@ interface PendingQuestion<Token> {
   readonly query: Query;
   readonly client: string;
   readonly startMs: number;
-  /** Client queries that wait for this upstream DNS lookup. BOUNDED by {@link WAITING_MAX}. */
+  /**
+   * Client queries that wait for this upstream DNS lookup. The list is BOUNDED by
+   * {@link WAITING_MAX}.
+   */
   readonly waiting: WaitingQuery<Token>[];
   /**
-   * Unanswered upstream queries of this DNS lookup, oldest first. BOUNDED by {@link EXCHANGES_MAX}.
+   * Unanswered upstream queries of this DNS lookup, oldest first. The list is BOUNDED by
+   * {@link EXCHANGES_MAX}.
    */
   readonly exchanges: Exchange<Token>[];
   readonly upstreams: readonly Upstream[];
@@ -139,8 +143,8 @@ interface Exchange<Token> {
  * Caching DNS forwarder. Client queries with the same question share one upstream lookup. This
  * sharing also stops a query from circulating in a forwarding loop.
  *
- * BOUNDED by {@link QUESTIONS_MAX} questions, {@link WAITING_MAX} clients per question, and the
- * cache's limits.
+ * Memory use is BOUNDED by {@link QUESTIONS_MAX} lookups, {@link WAITING_MAX} clients per lookup,
+ * and the cache's size limits.
  */
 export class Forwarder<Token> {
   readonly #deps: ForwarderDeps;
@@ -154,8 +158,8 @@ export class Forwarder<Token> {
    */
   readonly #clients = new Map<string, number>();
   /**
-   * Time of the last failed upstream lookup for each DNS name and type, oldest first. BOUNDED by
-   * {@link FAILURES_MAX}.
+   * Time of the last failed upstream lookup for each DNS name and type, oldest first. The map is
+   * BOUNDED by {@link FAILURES_MAX}.
    */
   readonly #failures = new Map<string, number>();
   #effects: ForwardEffect<Token>[] = [];

@@ -109,8 +109,8 @@ export function readRecord(bytes: Uint8Array, offset: number): RecordView | unde
 }
 
 /**
- * Parses a DNS message. The message must match its header's counts and have no trailing bytes.
- * BOUNDED by the message size: a question takes at least 5 bytes, a record at least 11.
+ * Parses a DNS message. The message must match its header's counts and have no trailing bytes. The
+ * result is BOUNDED by the message size, because each question or record takes at least 5 bytes.
  *
  * @returns undefined if the message is malformed
  */

@@ -36,21 +36,21 @@ const POINTER_MAX = 0x3fff;
 const POINTER = 0xc000;
 
 /**
- * Writer of DNS messages with name compression (RFC 1035 section 4.1.4). All messages reuse one
- * buffer. A record that exceeds the size limit is omitted entirely.
- * BOUNDED by {@link MESSAGE_BYTES_MAX}.
+ * Writer of DNS messages with name compression (RFC 1035 section 4.1.4). A record that would exceed
+ * the message's size limit is omitted entirely. All messages reuse one buffer, which is BOUNDED by
+ * {@link MESSAGE_BYTES_MAX}.
  */
 export class MessageWriter {
   readonly #bytes = new Uint8Array(MESSAGE_BYTES_MAX);
   readonly #view = new DataView(this.#bytes.buffer);
   /**
-   * DNS name compression table: the offset of each name suffix written so far. BOUNDED by the
-   * labels of one message.
+   * DNS name compression table: the offset of each name suffix written so far. The table is BOUNDED
+   * by the number of labels in one message.
    */
   readonly #names = new Map<string, number>();
   /**
-   * QNAME and offset of a question copied from the query, until that name enters the compression
-   * table. Otherwise the name is ''.
+   * Name and offset of the DNS question that was copied from the query, kept for name compression.
+   * The name is empty if no question was copied, or once the compression table has the name.
    */
   #questionName = '';
   #questionAt = 0;

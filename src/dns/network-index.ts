@@ -6,12 +6,12 @@ import { nameOf, parentsOf } from './name.ts';
 import type { NumberedEndpoint, ServiceHead } from './zone.ts';
 
 /**
- * Services or endpoints that a name refers to. Service names take precedence over aliases, and
- * aliases over endpoint names.
- * - `services`: `web`
- * - `tasks`: `tasks.web`
- * - `ports`: `_http._tcp.web`, even if the service lacks that port; or `_tcp.web`, without a port
- * - `endpoints`: `web.1.abc`
+ * Services or endpoints that a DNS name refers to. Service names take precedence over aliases, and
+ * aliases over endpoint names. The kinds of match are:
+ * - `services`: a service name, such as `web`
+ * - `tasks`: the tasks of a service, such as `tasks.web`
+ * - `ports`: an SRV name, such as `_http._tcp.web` or `_tcp.web`; the port need not exist
+ * - `endpoints`: a task or container name, such as `web.1.abc`
  */
 export type Named =
   | { readonly kind: 'services' | 'tasks'; readonly services: readonly ServiceEntry[] }
@@ -41,7 +41,8 @@ export type Owner = ServiceEntry | EndpointEntry;
 
 /**
  * Index of the DNS names and IP addresses of one overlay network. An update touches only the
- * changed services and endpoints. BOUNDED by the network's services and endpoints.
+ * changed services and endpoints. The index is BOUNDED by the number of services and endpoints on
+ * the network.
  */
 export class NetworkIndex {
   readonly id: string;

@@ -7,8 +7,8 @@ const FIRST_BYTES = 512;
 const NOTHING = new Uint8Array();
 
 /**
- * Decoder for length-prefixed DNS messages on a TCP stream (RFC 1035 section 4.2.2).
- * BOUNDED by one message plus the latest chunk.
+ * Decoder for length-prefixed DNS messages on a TCP stream (RFC 1035 section 4.2.2). Memory use is
+ * BOUNDED by one message plus the latest chunk of received bytes.
  */
 export class StreamFrames {
   #input: Uint8Array = NOTHING;

@@ -119,7 +119,7 @@ export class Upstream implements UpstreamAddress {
   }
 }
 
-/** List of upstream resolvers. BOUNDED by {@link UPSTREAMS_MAX}. */
+/** List of upstream DNS resolvers. The list is BOUNDED by {@link UPSTREAMS_MAX}. */
 export class Upstreams {
   #all: readonly Upstream[] = [];
 

@@ -7,8 +7,8 @@ import type {
 } from './zone.ts';
 
 /**
- * Endpoint list that the DNS zones last received, with a numeric ID for each endpoint. The list
- * holds one service's backends or a network's standalone endpoints.
+ * Last known endpoints of one service, or a network's standalone endpoints. Each endpoint has a
+ * numeric ID, by which DNS zone changes refer to the endpoint.
  */
 class EndpointNumbers {
   #list: readonly ZoneEndpoint[] = [];
@@ -40,10 +40,10 @@ class EndpointNumbers {
   }
 
   /**
-   * Matches new endpoint objects to old objects with equal content. A match keeps its ID and is
-   * removed from `left`.
+   * Finds the endpoints of a new snapshot that equal an endpoint of the previous snapshot. Each
+   * such endpoint keeps its ID, and its old entry is removed from the list `left`.
    *
-   * @returns the unmatched new endpoints, with new IDs
+   * @returns the other endpoints of the new snapshot, with new IDs
    */
   #match(
     fresh: readonly ZoneEndpoint[],
@@ -80,16 +80,19 @@ interface KnownService {
 
 interface KnownNetwork {
   network: ZoneNetwork;
-  /** Services of the network's previous snapshot, by name. BOUNDED by the network's services. */
+  /**
+   * Services in the previous snapshot of a network's DNS data, by name. The map is BOUNDED by the
+   * number of services on the network.
+   */
   readonly services: Map<string, KnownService>;
   readonly others: EndpointNumbers;
 }
 
 /**
  * Converter from full snapshots of a network's services and endpoints to incremental DNS zone
- * changes. Objects reused from the previous snapshot are skipped without comparison, which makes a
- * diff cheap. New objects with equal content produce no change either. BOUNDED by the networks
- * passed to `set`.
+ * changes. Unchanged services and endpoints produce no zone change. Objects reused from the
+ * previous snapshot are skipped without comparison, which saves time. Memory use is BOUNDED by the
+ * latest snapshot of each network.
  */
 export class ZoneDiffer {
   readonly #networks = new Map<string, KnownNetwork>();

@@ -31,19 +31,20 @@ export type Resolved =
 const SUFFIX = `.${WEFT_DOMAIN}`;
 
 /**
- * Store of all DNS names on this node. Each client sees only its own networks.
+ * Store of all DNS names on this node. A container sees the names of its own networks, and the host
+ * sees all networks.
  *
  * Lookup order:
- * 1. A name under `weft` is tried as `HOST`, then as `NAME.NETWORK`. It is never forwarded.
+ * 1. A name under `.weft` is tried as a node's name, then as `NAME.NETWORK`. It is never forwarded.
  * 2. Any other name is tried on the query's network, then on the client's other networks.
- *    The host sees all networks, and a service on several networks resolves to all its addresses.
+ *    For the host, a service on several networks resolves to all its addresses.
  *    An endpoint name resolves for the host only if exactly one network has the name.
  * 3. The name is then tried as `NAME.NETWORK`, longest network name first.
  *    Networks with equal names follow rule 2.
- *    This match overrides a dotted alias, so an alias cannot hide another network's service.
+ *    This match overrides an alias with a dot, so no alias can hide another network's service.
  *
  * Name lookups do not depend on the order in which networks were added.
- * BOUNDED by the applied changes.
+ * Memory use is BOUNDED by the names that the caller has added.
  */
 export class Zones {
   readonly #networks = new Map<string, NetworkIndex>();
@@ -55,8 +56,8 @@ export class Zones {
   #nodes = new Map<string, AddressData[]>();
   #nodeParents = new Set<string>();
   /**
-   * IDs of the networks whose names each DNS client may resolve, by client address. BOUNDED by the
-   * registered clients.
+   * IDs of the networks whose names each DNS client may resolve, by client address. The map is
+   * BOUNDED by the number of registered clients.
    */
   readonly #clientNetworks = new Map<string, readonly string[]>();
 

@@ -42,7 +42,7 @@ const DRAIN_MS = 100;
  * processes that remain in its process group afterwards.
  *
  * @param argv - Absolute path of the program, followed by its arguments.
- * @throws {Error} the operating system's error if the process cannot be created
+ * @throws {Error} if the operating system cannot create the process
  */
 export function runBounded(
   argv: readonly string[],

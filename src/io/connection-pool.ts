@@ -49,7 +49,7 @@ function newAgent(): Agent {
   const https = process.getBuiltinModule('node:https');
   return new https.Agent({
     keepAlive: true,
-    keepAliveMsecs: IDLE_TIMEOUT_MS, // This long delay avoids TCP keepalive probes between requests.
+    keepAliveMsecs: IDLE_TIMEOUT_MS, // A long TCP keepalive delay avoids probes on idle connections.
     timeout: IDLE_TIMEOUT_MS,
     maxFreeSockets: IDLE_CONNECTIONS_MAX,
     maxCachedSessions: 0, // A resumed TLS session would skip certificate verification.

@@ -47,8 +47,8 @@ const LINE_FEED = 10;
 const CARRIAGE_RETURN = 13;
 
 /**
- * Pattern of the paths that `docker inspect` tries before it looks for services, networks and
- * nodes.
+ * Pattern of the API paths that inspect a container, image, plugin or volume. `docker inspect`
+ * tries these object types in its search for a name.
  */
 const INSPECTION = /^(?:\/v\d+\.\d+)?\/(?:(?:containers|images|plugins)\/.+\/json|volumes\/[^/]+)$/;
 
@@ -66,12 +66,12 @@ const REQUEST_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+) (\S+) (HTTP\/1\.[01])$/;
 const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
 
 /**
- * Splices a connection to the engine if its first request is for the engine. Only the request head
- * is parsed and changed. Bodies, `100 Continue`, trailers, upgrades and hijacked streams pass
- * through unchanged. Each connection carries one request, because the next request might have a
- * different destination.
+ * Connects a client to the Docker Engine if the client's HTTP request is meant for the engine. Only
+ * the request line and headers are parsed and changed. Bodies, `100 Continue`, trailers, upgrades
+ * and hijacked streams pass through unchanged. Each connection carries one request, because the
+ * next request might be meant for the agent.
  *
- * @param socket - Unread socket with `allowHalfOpen`.
+ * @param socket - Client's socket, not yet read from, with `allowHalfOpen` set.
  * @param serve - Receives the connection, with all its bytes unread, if the request is not for the
  *   engine.
  */

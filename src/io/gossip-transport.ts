@@ -85,15 +85,15 @@ export class GossipTransport {
   readonly #options: GossipTransportOptions;
   readonly #budget = new StreamBudget();
   /**
-   * Counters of gossip transport errors, by reason. BOUNDED by the fixed set of reasons in the
-   * code.
+   * Counters of gossip transport errors, by reason. The map is BOUNDED, because the set of reasons
+   * is fixed.
    */
   readonly #counters = new Map<string, number>();
-  /** Open inbound gossip TCP connections. BOUNDED by {@link STREAMS_IN_MAX}. */
+  /** Open inbound gossip TCP connections. Their number is BOUNDED by {@link STREAMS_IN_MAX}. */
   readonly #streamsIn = new Set<Socket>();
   /**
-   * Open outbound gossip TCP connections, by purpose and peer, so that a hung peer gets no
-   * duplicate request. BOUNDED by {@link STREAMS_OUT_MAX}.
+   * Open outbound gossip TCP connections, keyed by request type and peer. The key prevents
+   * duplicate requests to a hung peer. The map is BOUNDED by {@link STREAMS_OUT_MAX}.
    */
   readonly #streamsOut = new Map<string, Socket>();
   #udp: UdpSocket | undefined;
@@ -101,8 +101,8 @@ export class GossipTransport {
   #timer: NodeJS.Timeout | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
   /**
-   * Callbacks that wait for other nodes to confirm gossiped endpoint changes, by request ID.
-   * BOUNDED by the protocol's pending requests.
+   * Callbacks that wait for other nodes to confirm gossiped endpoint changes, by request ID. The
+   * map is BOUNDED by the number of pending confirmation requests.
    */
   readonly #settling = new Map<number, (missing: readonly string[]) => void>();
   #left: Promise<void> | undefined;
@@ -167,9 +167,10 @@ export class GossipTransport {
   }
 
   /**
-   * Waits until all live nodes have applied the endpoint changes gossiped by this node and by
-   * `nodes`, or until a timeout.
+   * Waits until all live nodes confirm that they have applied the gossiped endpoint changes, or
+   * until a timeout.
    *
+   * @param nodes - Other nodes whose changes must be confirmed, in addition to this node's changes.
    * @returns the names of the nodes that have not confirmed
    */
   requestConfirmation(nodes: readonly string[]): Promise<readonly string[]> {
@@ -181,8 +182,8 @@ export class GossipTransport {
   }
 
   /**
-   * Confirms to a requesting peer that this node has applied the gossiped endpoint changes that the
-   * peer asked about.
+   * Responds to a peer's confirmation request: this node has applied the gossiped endpoint changes
+   * in question.
    */
   confirm(asked: Parameters<Gossip['confirm']>[0]): void {
     this.#perform(this.#gossip.confirm(asked));
@@ -384,7 +385,7 @@ export class GossipTransport {
       socket.destroy();
       return;
     }
-    // The peer gets the same timeout for reading the response as for sending the request.
+    // Close the gossip connection if the peer does not read the response in time.
     const timer = setTimeout(() => socket.destroy(), timeoutMs);
     socket.on('close', () => clearTimeout(timer));
     socket.resume();

@@ -22,8 +22,8 @@ export interface LostUnderlay {
   /** Preferred interface for a replacement underlay address. Empty if the interface is unknown. */
   readonly device: string;
   /**
-   * True if a replacement underlay address may also come from the default route's interface.
-   * Without a preferred interface, a host's only interface with an address also qualifies.
+   * True if a replacement underlay address may also come from the default route's interface. If no
+   * interface is preferred and only one interface has an address, that interface also qualifies.
    */
   readonly anyDevice: boolean;
   /** Name of weft's own host interface (`weft0`), which is never chosen as the underlay. */
@@ -38,7 +38,10 @@ export interface LostUnderlay {
  */
 const LINK_LOCAL_PREFIX = '169.254.';
 
-/** Interfaces that cannot be the underlay. A killed agent leaves its `weft0` behind. */
+/**
+ * Interfaces that cannot be the underlay: the loopback, and `weft0`, which may remain from a killed
+ * agent.
+ */
 const OWN_DEVICES: readonly string[] = ['lo', 'weft0'];
 
 /**

@@ -64,10 +64,9 @@ export interface HttpRequestOptions {
   /** Request body, which is sent as JSON. */
   readonly body?: unknown;
   /**
-   * Streamed HTTP request body, used instead of a JSON body. The stream is sent with backpressure
-   * and without a timeout. If the stream throws, the request is aborted so that the server sees an
-   * incomplete body. The call then rejects with the stream's error. A response that arrives before
-   * the upload ends also ends the call.
+   * Streamed HTTP request body, used instead of a JSON body. The upload has backpressure and no
+   * timeout, and an early response ends the upload. If the stream throws, the request is aborted
+   * and fails with the stream's error.
    */
   readonly bodyStream?: AsyncIterable<Uint8Array>;
   readonly headers?: Readonly<Record<string, string>>;
@@ -158,10 +157,11 @@ export class HttpClient {
   }
 
   /**
-   * Sends a request and streams the response body without a timeout. Leaving the iteration closes
-   * the connection. An early close by the server is an error.
+   * Sends an HTTP request and streams the response body without a timeout. The connection closes
+   * when the caller stops reading the stream.
    *
-   * @throws {HttpError} like {@link json}, from the call or from the iteration
+   * @throws {HttpError} if the server is unreachable or returns an error status. The stream throws
+   *   if the server closes the connection early.
    */
   async stream(
     method: string,
@@ -337,7 +337,7 @@ async function sendStream(
   // Keep the idle timeout until the socket connects, to detect an unreachable server.
   request.once('socket', (socket) => socket.once('connect', () => request.setTimeout(0)));
   request.flushHeaders(); // Send the HTTP headers now: the body may start much later.
-  await pipeline(watched(), request).catch(() => {}); // Upload errors already reach `onFailure` or the 'error' event.
+  await pipeline(watched(), request).catch(() => {}); // Ignore a failed upload here: `onFailure` or the request's 'error' event reports the failure.
 }
 
 function isSuccess(status: number | undefined): boolean {

@@ -33,9 +33,9 @@ export interface ForwardTarget {
   /** Timeout for opening the connection, in milliseconds. The response has no timeout. */
   readonly connectTimeoutMs: number;
   /**
-   * Promise that resolves when another server replaces the proxy's target server. A pending
-   * connection then fails at once, and a pending response shortly after. Otherwise the request
-   * could hang, because a partitioned server neither responds nor closes the connection.
+   * Promise that resolves at a failover from the proxy's target server to another server. A
+   * connection attempt then fails at once, and a request without a response fails shortly after.
+   * Otherwise the request could hang on a partitioned server.
    */
   readonly failover: Promise<void>;
   /**

@@ -76,17 +76,18 @@ export class IdleTimeoutError extends Error {
 const FAILOVER_GRACE_MS = 2_000;
 
 /**
- * Callbacks that notify open HTTP requests of a server failover, grouped by failover promise.
- * BOUNDED by the open requests.
+ * Callbacks that notify open HTTP requests of a server failover, grouped by failover promise. The
+ * number of callbacks is BOUNDED by the number of open requests.
  */
 const FAILOVER_CALLBACKS = new WeakMap<Promise<void>, Set<() => void>>();
 
 /**
- * Sends an HTTP/1.1 request and returns the response, whatever its status, as soon as the headers arrive.
- * Retries once on a new connection if the server has closed a pooled connection.
- * After a protocol upgrade, the caller owns the response's `socket`.
+ * Sends an HTTP/1.1 request and returns the response, whatever its status, as soon as the headers
+ * arrive. Retries once on a new connection if the server has closed a pooled connection. After a
+ * protocol upgrade, the caller owns the response's `socket`.
  *
- * @throws the result of `mapError`, or the system's error without `mapError`
+ * @throws if the request fails before the response headers arrive. The optional `mapError` callback
+ *   converts the error.
  */
 export function sendRequest(outgoing: OutgoingRequest): Promise<IncomingMessage> {
   const { server, body, signal, mapError = (error) => error } = outgoing;

@@ -23,13 +23,13 @@ const GROWTH_BYTES_MIN = 3_000_000;
  */
 const GROWTH_SHARE_MIN = 0.1;
 /**
- * Number of periodic heap checks, with the thread idle, between the first and the second forced
- * garbage collection.
+ * Delay between a thread's first and second forced garbage collection, counted in periodic checks
+ * that find the thread idle.
  */
 const CHECKS_BETWEEN = 3;
 /**
- * Minimum number of consecutive periodic checks that must find a thread idle before a later garbage
- * collection is forced. Work comes in bursts, so a short pause is not enough.
+ * Minimum idle time before a thread is forced to collect garbage again, counted in consecutive
+ * periodic checks. Work comes in bursts, so a short pause is not enough.
  */
 const IDLE_CHECKS_MIN = 10;
 /** Parameter of mallopt(3) that sets how much free memory glibc keeps at the end of an arena. */
@@ -41,17 +41,19 @@ const M_TRIM_THRESHOLD = -1;
 const TRIM_THRESHOLD_BYTES = 128 * 1024;
 
 /**
- * Policy that decides when an idle thread collects its garbage. V8 collects only when the heap must
- * grow, so garbage from startup or a burst stays resident while idle. A second collection follows
- * the first, to free memory that V8 keeps from exited threads. Later collections require a longer
- * idle period, because each costs as much CPU time as many idle seconds.
+ * Policy that decides when an idle thread is forced to collect garbage. V8 itself collects only
+ * when the heap must grow, so an idle thread would keep its garbage.
+ *
+ * The first collection runs as soon as the thread is idle. A second collection soon follows, to
+ * free memory that V8 keeps from exited threads. Later collections wait for a longer idle period,
+ * because they cost much CPU time.
  */
 export class IdleGc {
   /** Heap size after the last garbage collection, in bytes. */
   #leftBytes = 0;
   /**
-   * Number of periodic heap checks, with the thread idle, that remain until the second forced
-   * garbage collection. 0 if no second collection is due.
+   * Countdown to the thread's second forced garbage collection, in periodic checks that find the
+   * thread idle. The value is 0 if no second collection is planned.
    */
   #checksLeft = 0;
   /**

@@ -71,8 +71,8 @@ export class ManagerClient {
 
   /** Joins this host to the manager's cluster. */
   async join(request: JoinRequest): Promise<JoinResponse> {
-    // Allow a long TLS handshake. The manager has just presented its root certificate, so it is
-    // reachable and at worst busy.
+    // Allow a slow TLS handshake. This host has just fetched the root certificate from the manager,
+    // so the manager is reachable.
     const options = {
       body: request,
       timeoutMs: JOIN_TIMEOUT_MS,
@@ -100,7 +100,7 @@ export class ManagerClient {
     return (await this.#http.json('POST', '/weft/v1/status', {
       body: report,
       pool: this.#pool,
-      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager: only it has this node's session.
+      handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager, because no other manager has this node's session.
     })) as StatusResponse;
   }
 
@@ -138,8 +138,8 @@ export class ManagerClient {
   }
 
   /**
-   * Asks a manager of a recovered cluster for the cluster's recovery history, and for the objects
-   * that predate the last recovery.
+   * Fetches a cluster's history of disaster recoveries from a manager, with the objects that
+   * predate the last recovery.
    */
   async inventory(): Promise<unknown> {
     return await this.#http.json('GET', '/weft/v1/recovery/inventory');

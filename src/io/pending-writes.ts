@@ -9,7 +9,10 @@ export class PendingWrites {
   readonly #log: Log;
   readonly #directory: string;
   readonly #retryMs: number;
-  /** Latest pending write of each file, by path. BOUNDED by the files of the directory. */
+  /**
+   * Latest failed write of each file that awaits a retry, by path. The map is BOUNDED by the number
+   * of files in the directory.
+   */
   readonly #attempts = new Map<string, () => Promise<void>>();
   #fault = '';
   #timer: NodeJS.Timeout | undefined;

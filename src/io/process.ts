@@ -22,7 +22,9 @@ const RUN_OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 export type CommandErrorDetail =
   | { readonly code: 'COMMAND_NOT_FOUND' }
   | { readonly code: 'COMMAND_TIMED_OUT'; readonly timeoutMs: number }
-  /** `exitCode` is null if a signal terminated the program. */
+  /**
+   * The program did not exit with status 0. `exitCode` is null if a signal terminated the program.
+   */
   | { readonly code: 'COMMAND_FAILED'; readonly exitCode: number | null; readonly stderr: string };
 
 /** Error of a system program that is missing, failed or timed out. Match on `detail.code`. */

@@ -11,7 +11,8 @@ export type FileContent = string | AsyncIterable<string | Uint8Array>;
  * directories. Calls for one path must not overlap.
  *
  * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old file then remains.
- * @throws {Error} from the system or from `content`. The old file then remains too.
+ * @throws {Error} if another system error occurs or the `content` stream throws. The old file then
+ *   remains too.
  */
 export async function replaceFile(path: string, content: FileContent): Promise<void> {
   const directory = dirname(path);
@@ -36,9 +37,9 @@ export async function replaceFile(path: string, content: FileContent): Promise<v
 
 /**
  * Creates a directory and its missing parents with mode 0700. On a read-only file system, reports
- * EROFS where Node's recursive mkdir reports ENOENT.
+ * EROFS instead of the misleading ENOENT of Node.js.
  *
- * @throws {Error} the system's error
+ * @throws {Error} if the directory cannot be created
  */
 export async function makeDirectory(path: string): Promise<void> {
   try {

@@ -40,9 +40,14 @@ interface Client {
  */
 export class UnauthenticatedClients {
   readonly #isNode: (socket: TLSSocket) => boolean;
-  /** TLS handshakes in progress, by the client's address and port. BOUNDED by HANDSHAKES_MAX. */
+  /**
+   * TLS handshakes in progress, by the client's address and port. The map is BOUNDED by
+   * HANDSHAKES_MAX.
+   */
   readonly #handshakes = new Map<string, Socket>();
-  /** Unauthenticated connections. BOUNDED by CLIENTS_MAX. */
+  /**
+   * Connections from clients without a cluster certificate. Their number is BOUNDED by CLIENTS_MAX.
+   */
   readonly #clients = new Map<Socket, Client>();
 
   /** @param isNode - Checks whether a connection has a valid node certificate. */

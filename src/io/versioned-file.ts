@@ -47,10 +47,12 @@ export class VersionedFile<Value extends object> {
   }
 
   /**
-   * Reads the file. Rewrites a file of an older format after migrating and validating its content.
+   * Reads and validates the JSON file. Rewrites the file in the latest format if its format is
+   * older.
    *
    * @returns undefined if the file does not exist
-   * @throws {FileError} FILE_DAMAGED or FILE_NEWER. The file then stays unchanged.
+   * @throws {FileError} FILE_DAMAGED if the content is invalid, or FILE_NEWER if the format is too
+   *   new. The file then stays unchanged.
    */
   async read(): Promise<Value | undefined> {
     const content = await readJsonFile(this.path, this.#format.advice);
@@ -68,9 +70,9 @@ export class VersionedFile<Value extends object> {
   }
 
   /**
-   * Writes the file.
+   * Writes a value to the JSON file, in the latest format version.
    *
-   * @throws {FileError} DISK_REFUSES. The old file then remains.
+   * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old file then remains.
    */
   async write(value: Value): Promise<void> {
     await this.#inTurn(async () => {
@@ -118,7 +120,8 @@ export class VersionedFile<Value extends object> {
 /**
  * Migrates the content of a JSON file to the latest format version.
  *
- * @throws {FileError} FILE_NEWER, or FILE_DAMAGED if a migration step fails
+ * @throws {FileError} FILE_NEWER if the file's format is too new, or FILE_DAMAGED if a migration
+ *   step fails
  */
 export function migrateFile(
   path: string,
@@ -150,8 +153,8 @@ export function withVersion(value: object, migrations: readonly Migration[] = []
 }
 
 /**
- * Value that is persisted in a JSON file of format version 1. Saves that arrive during a write
- * share the next write, so no save waits for more than two writes.
+ * Value that is persisted in a JSON file of format version 1. All saves requested during a write
+ * are combined into one further write.
  */
 export class SavedValue<Value> {
   readonly #path: string;
@@ -168,9 +171,10 @@ export class SavedValue<Value> {
   }
 
   /**
-   * Reads the last saved value. Returns undefined if the file does not exist.
+   * Reads the last saved value from its JSON file. Returns undefined if the file does not exist.
    *
-   * @throws {FileError} FILE_DAMAGED or FILE_NEWER
+   * @throws {FileError} FILE_DAMAGED if the content is invalid, or FILE_NEWER if the format is too
+   *   new
    */
   async read(): Promise<unknown> {
     return migrateFile(this.#path, await readJsonFile(this.#path), []).value;
@@ -183,7 +187,7 @@ export class SavedValue<Value> {
    */
   save(): Promise<void> {
     this.#next ??= this.#writing
-      .catch(() => {}) // Ignore an earlier write's error: its own callers received it.
+      .catch(() => {}) // Ignore a failure of the previous write, which was already reported.
       .then(async () => {
         this.#next = undefined;
         await writeJsonFile(this.#path, versioned(this.#value()));

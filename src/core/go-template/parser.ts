@@ -32,7 +32,8 @@ export function parseTemplate(text: string, functions: ReadonlySet<string>): Par
 class Parser {
   readonly #parts: readonly Part[];
   readonly #functions: ReadonlySet<string>;
-  // Sub-templates from `{{define}}` and `{{block}}`, by name. BOUNDED by the template's length.
+  // Sub-templates from `{{define}}` and `{{block}}`, by name. Their number is BOUNDED by the
+  // template's length.
   readonly #definitions = new Map<string, readonly Node[]>();
   #at = 0;
   #depth = 0;
@@ -204,8 +205,8 @@ class Parser {
 
   #value(action: Action): Value {
     const token = action.peek;
-    // `.Name` reads a field of the template's current value (Go's "dot"). The caller consumes the
-    // field token.
+    // `.Name` reads a field of the template's current value (Go's "dot"). Leave the `.Name` token
+    // for the caller to parse.
     if (token?.kind === 'field') {
       action.unspace();
       return { kind: 'dot' };
@@ -282,8 +283,8 @@ class Action {
   }
 
   /**
-   * Removes the space before the next token, so that `.Name` parses as a field of the template's
-   * current value.
+   * Marks the next template token as not preceded by a space. A `.Name` token then parses as a
+   * field access instead of a separate operand.
    */
   unspace(): void {
     const [first, ...rest] = this.#tokens;

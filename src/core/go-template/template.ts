@@ -24,8 +24,8 @@ export interface TemplateOptions {
   /** Extra template functions, in addition to Go's built-in functions. */
   readonly functions?: TemplateFunctions;
   /**
-   * Handler for a field that an object lacks. Returns the field's value, or undefined for the zero
-   * value. Without a handler, the template fails.
+   * Callback for a template that reads a field missing from the data. Returns the value to use, or
+   * undefined for Go's zero value. Without this callback, a missing field is an error.
    *
    * @param fields - Object that lacks the field.
    * @throws {TemplateError} if the field is unknown

@@ -35,9 +35,9 @@ const RECORD_OVERHEAD_BYTES = RECORD_COUNTER_BYTES + RECORD_TAG_BYTES;
 /** Offset of the length field in the AES-GCM associated data. */
 const AD_LENGTH = 11;
 /**
- * Number of bytes that OpenSSL subtracts from the length field of the associated data, when
- * encrypting and when decrypting. The result is the authenticated plaintext length (RFC 5246
- * section 6.2.3.3).
+ * Number of bytes that OpenSSL subtracts from a TLS record's length field to get the plaintext
+ * length. The number differs between encryption and decryption. AES-GCM authenticates the plaintext
+ * length (RFC 5246 section 6.2.3.3).
  */
 const LENGTH_EXCESS_SEALING = RECORD_COUNTER_BYTES;
 const LENGTH_EXCESS_OPENING = RECORD_OVERHEAD_BYTES;

@@ -46,9 +46,10 @@ const CLIENTS_MAX = 4_096;
 
 /**
  * Batch of DNS queries from one recvmmsg(2) call, and their responses for one sendmmsg(2) call.
- * Each query occupies a slot until the next {@link DatagramBatch.receive}.
+ * Each query stays in its buffer until the next {@link DatagramBatch.receive}.
  *
- * BOUNDED by {@link RECEIVED_MAX} datagrams, plus the datagram that Node received.
+ * The batch is BOUNDED by {@link RECEIVED_MAX} datagrams, plus a first datagram that Node.js itself
+ * receives.
  */
 export class DatagramBatch {
   readonly #clients = new ClientNames();
@@ -203,10 +204,10 @@ export class DatagramBatch {
 }
 
 /**
- * Cached conversion of client addresses between text and `struct sockaddr`. IPv6 conversions are
- * expensive, and few clients send most queries.
+ * Cache for converting DNS client addresses between text and `struct sockaddr`. IPv6 conversions
+ * are expensive, and a few clients send most queries.
  *
- * BOUNDED by {@link CLIENTS_MAX} in each direction.
+ * The cache is BOUNDED by {@link CLIENTS_MAX} addresses in each direction.
  */
 class ClientNames {
   /** Text of IPv6 addresses, keyed by the four 32-bit words of the address. */

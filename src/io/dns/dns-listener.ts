@@ -54,11 +54,12 @@ export interface ListenerDelegate {
 }
 
 /**
- * UDP and TCP sockets of one DNS address. The listener passes each message to its delegate.
+ * UDP and TCP sockets of one DNS listen address. The listener passes each received message to a
+ * handler.
  *
- * Node polls the UDP socket, so Node reads the first datagram of each burst. The listener reads
- * the rest and sends all responses with direct system calls. Node's overhead per datagram exceeds
- * the time to build a response.
+ * Node.js polls the UDP socket and reads the first datagram of each burst. The listener reads the
+ * other datagrams and sends all UDP responses with direct system calls. These calls avoid the
+ * per-datagram overhead of Node.js, which exceeds the time to build a response.
  */
 export class DnsListener {
   scope: Scope;
@@ -154,7 +155,8 @@ export class DnsListener {
  * Server for DNS over TCP (RFC 1035 section 4.2.2, RFC 7766). Responses on a connection may be sent
  * out of order.
  *
- * BOUNDED by {@link CONNECTIONS_MAX} connections, each with one partial message.
+ * Memory use is BOUNDED by {@link CONNECTIONS_MAX} connections, each with at most one partly
+ * received message.
  */
 class DnsStreams {
   readonly #scope: () => Scope;
@@ -208,7 +210,7 @@ class DnsStreams {
     const isFull = (): boolean =>
       unanswered >= PIPELINED_MAX || socket.writableLength > UNREAD_BYTES_MAX;
     const advance = (): void => {
-      isAdvancing = true; // The flag stops an immediate DNS response from reentering this read loop.
+      isAdvancing = true; // Prevent recursion: sending a DNS response also runs this read loop.
       for (let message = isFull() ? undefined : frames.next(); message !== undefined; ) {
         unanswered += 1;
         idle.refresh();

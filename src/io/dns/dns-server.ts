@@ -55,8 +55,8 @@ export class DnsServer {
   readonly #listens: ListenSet;
   readonly #waiting = new WaitingSockets(() => this.prepare());
   /**
-   * Networks whose names each DNS client may resolve, keyed by client address. BOUNDED by the
-   * clients passed to `setVisible`.
+   * Networks whose names each DNS client may resolve, keyed by client address. The map is BOUNDED
+   * by the number of clients registered with `setVisible`.
    */
   readonly #visibility = new Map<string, Extract<ZoneChange, { kind: 'asker' }>>();
   /**
@@ -243,8 +243,8 @@ export class DnsServer {
 class WaitingSockets {
   readonly #onQuery: () => void;
   /**
-   * Listen sockets that wait for the DNS thread to start, keyed by listener ID. BOUNDED by the
-   * listen addresses.
+   * Listen sockets that wait for the DNS thread to start, keyed by listener ID. The map is BOUNDED
+   * by the number of listen addresses.
    */
   readonly #waiting = new Map<number, Waiting>();
 
@@ -254,8 +254,8 @@ class WaitingSockets {
   }
 
   /**
-   * Applies a `listen`, `rescope` or `unlisten` command while the DNS thread is not running.
-   * Ignores other commands.
+   * Adds, updates or removes a DNS listen address while the DNS thread is not running. Ignores
+   * commands that do not concern listen addresses.
    */
   apply(command: DnsCommand): void {
     if (command.kind === 'listen') {

@@ -50,7 +50,7 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   readonly #deps: DnsServiceDeps;
   readonly #zones = new Zones();
   readonly #responder: Responder;
-  /** DNS listeners, keyed by listener ID. BOUNDED by the listen addresses. */
+  /** DNS listeners, keyed by listener ID. The map is BOUNDED by the number of listen addresses. */
   readonly #listeners = new Map<number, DnsListener>();
   readonly #forwarder: Forwarder<Reply>;
   readonly #upstreams = new UpstreamSockets(this);
@@ -114,9 +114,9 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   }
 
   /**
-   * Forwards a container's query to Docker's embedded DNS server in that container. weft answers
-   * from its own zones if Docker no longer knows the name. If Docker refuses to forward, as on
-   * internal networks, weft forwards the query upstream.
+   * Forwards a container's query to Docker's embedded DNS server in that container. If Docker no
+   * longer resolves one of its own names, weft tries its own zones. If Docker refuses to forward
+   * the query, as on internal networks, weft forwards the query upstream.
    */
   #queryEngine(query: Query, from: Incoming): void {
     this.#engines.ask(from.address, query, (answer) => {

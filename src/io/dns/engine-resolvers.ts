@@ -23,8 +23,8 @@ export interface EngineResolver {
   /** Path of the container's network namespace. */
   readonly netnsPath: string;
   /**
-   * DNS names on the container's networks that Docker manages itself, such as bridges. For these
-   * names, Docker's response takes precedence over weft's.
+   * DNS names from the container's non-weft networks, such as Docker bridges. For these names, the
+   * response of Docker's embedded DNS server takes precedence over weft's.
    */
   readonly engineNames: readonly string[];
 }
@@ -47,11 +47,12 @@ interface Resolver {
 }
 
 /**
- * Client of Docker's embedded DNS servers, for names that weft does not serve. The engine's
- * response depends on the container's networks, so each query leaves from the container's network
+ * Client of Docker's embedded DNS servers, for names that weft does not serve. Docker's response
+ * depends on the container's networks, so each query is sent from the container's network
  * namespace.
  *
- * BOUNDED by {@link QUESTIONS_MAX} and the containers of this host.
+ * Memory use is BOUNDED by {@link QUESTIONS_MAX} pending queries and the number of containers on
+ * this host.
  */
 export class EngineResolvers implements UpstreamDelegate {
   readonly #sockets = new UpstreamSockets(this);

@@ -92,10 +92,10 @@ interface ListenSockets {
 }
 
 /**
- * Listen addresses of the DNS server. The control thread opens the sockets, so bind errors are
+ * Listen addresses of the DNS server. The agent's main thread opens the sockets, so bind errors are
  * known immediately. The DNS thread reads from the sockets.
  *
- * BOUNDED by the addresses passed to `set`.
+ * The number of sockets is BOUNDED by the number of configured addresses.
  */
 export class ListenSet {
   readonly #log: Log;

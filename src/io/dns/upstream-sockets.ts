@@ -20,7 +20,7 @@ export interface UpstreamDelegate {
  * unpredictable (RFC 5452 section 9.2). The socket accepts responses only from the queried
  * resolver.
  *
- * BOUNDED by the forwarder's exchanges.
+ * The number of sockets is BOUNDED by the caller's limit on pending queries.
  */
 export class UpstreamSockets {
   readonly #delegate: UpstreamDelegate;

@@ -207,7 +207,7 @@ export class EngineClient {
 
   async #call(send: (docker: Docker) => Promise<unknown>): Promise<unknown> {
     const apiVersion = await this.apiVersion();
-    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // This timeout also covers reading the response body.
+    const signal = AbortSignal.timeout(2 * RESPONSE_TIMEOUT_MS); // Limit the total time of the Docker request, including the response body.
     return await callEngine(
       this.#engine,
       { apiVersion, timeoutMs: RESPONSE_TIMEOUT_MS, signal },

@@ -42,8 +42,8 @@ export class EngineWatcher {
   readonly #deps: EngineWatcherDeps;
   readonly #stop = new AbortController();
   /**
-   * Registered listeners for Docker events. BOUNDED by the callers: one per agent component that
-   * deals with containers.
+   * Registered listeners for Docker events. The set is BOUNDED, because each agent component
+   * registers at most one listener.
    */
   readonly #followers = new Set<Follower>();
   #isConnected = false;
@@ -132,7 +132,7 @@ class Follower {
   readonly #listener: EngineListener;
   readonly #log: Log;
   readonly #stop = new AbortController();
-  /** Docker events not yet delivered to the listener. BOUNDED by QUEUE_MAX. */
+  /** Docker events not yet delivered to the listener. The queue is BOUNDED by QUEUE_MAX. */
   #events: EngineEvent[] = [];
   #mustReload = false;
   #isWorking = false;

@@ -30,8 +30,8 @@ export class CertificateThread {
   #idle: NodeJS.Timeout | undefined;
   #nextId = 1;
   /**
-   * Pending certificate signing operations, by ID. BOUNDED by the callers: one entry per requested
-   * certificate.
+   * Pending certificate signing operations, by ID. The map is BOUNDED by the number of concurrent
+   * certificate requests.
    */
   readonly #waiting = new Map<number, Waiting>();
 

@@ -25,12 +25,12 @@ const COMMON = {
 } as const;
 
 /**
- * Returns the TLS options of a manager's server, also for `server.setSecureContext`. Client
- * certificates are optional, and `peerOf` verifies them.
+ * Returns the TLS options of a manager's server. Client certificates are optional, and `peerOf`
+ * verifies them.
  *
- * The server's certificate chain includes the root CAs. A joining host finds its root there, by the
- * digest in its join token: see `remoteAuthority`. TLS session resumption is disabled, because a
- * resumed session has no chain and its certificate may have expired.
+ * The server's certificate chain includes the root CAs. A joining host picks the root CA that
+ * matches the digest in its join token (see `remoteAuthority`). TLS session resumption is disabled,
+ * because a resumed session has no certificate chain to verify.
  */
 export function tlsServerOptions({ certificate, key, trust }: TlsIdentity): TlsOptions {
   return {

@@ -9,9 +9,9 @@ import { readCertificates } from './pem.ts';
  */
 const INTERMEDIATES_MAX = 3;
 /**
- * OpenSSL's error for a trusted CA that an unknown parent CA has signed. weft accepts such a CA,
- * but Node's servers lack `allowPartialTrustChain`. OpenSSL reports any other error in preference
- * to this one.
+ * OpenSSL's error code for a trusted CA whose own issuer is unknown. weft accepts such a CA, so
+ * weft ignores this error. Node.js servers have no `allowPartialTrustChain` option for that
+ * purpose. Ignoring the error is safe, because OpenSSL reports any other error instead.
  */
 const ROOT_HAS_ISSUER = 'UNABLE_TO_GET_ISSUER_CERT';
 
