@@ -65,8 +65,8 @@ export interface HttpRequestOptions {
   readonly body?: unknown;
   /**
    * Streamed HTTP request body, used instead of a JSON body. The upload has backpressure and no
-   * timeout, and an early response ends the upload. If the stream throws, the request is aborted
-   * and fails with the stream's error.
+   * timeout. If the stream throws, the request is aborted and fails with the stream's error. If the
+   * server responds early, the call returns without waiting for the upload.
    */
   readonly bodyStream?: AsyncIterable<Uint8Array>;
   readonly headers?: Readonly<Record<string, string>>;
@@ -337,7 +337,7 @@ async function sendStream(
   // Keep the idle timeout until the socket connects, to detect an unreachable server.
   request.once('socket', (socket) => socket.once('connect', () => request.setTimeout(0)));
   request.flushHeaders(); // Send the HTTP headers now: the body may start much later.
-  await pipeline(watched(), request).catch(() => {}); // Ignore a failed upload here: `onFailure` or the request's 'error' event reports the failure.
+  await pipeline(watched(), request).catch(() => {}); // `onFailure` or the 'error' event reports a failed upload.
 }
 
 function isSuccess(status: number | undefined): boolean {
