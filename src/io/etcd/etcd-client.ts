@@ -29,9 +29,9 @@ import { EtcdWatch, type EtcdWatchOptions } from './etcd-watch.ts';
  */
 const TIMEOUT_MS = 10_000;
 /**
- * Timeout for one attempt before the client tries the next etcd member. Doubles after each cycle
- * through the members. A request forwarded to a leader that just failed never receives a response.
- * This timeout detects that case during the election.
+ * Timeout for one attempt of an etcd call, after which the client tries the next member. The
+ * timeout doubles after each cycle through the members. Without it, a request forwarded to a failed
+ * Raft leader would wait in vain for a response.
  */
 const ATTEMPT_TIMEOUT_MS = 500;
 /**
@@ -70,7 +70,7 @@ export interface CallOptions {
   /** Extra time for a large etcd request, added to the timeouts of the call and of each attempt. */
   readonly extraMs?: number;
   /**
-   * Called when an attempt of the etcd call fails, although etcd may still have applied the
+   * Called when an attempt of an etcd call fails with an unknown outcome: etcd may have applied the
    * request.
    */
   readonly onLost?: () => void;
@@ -138,7 +138,8 @@ export class EtcdClient {
   /**
    * Calls a unary gRPC method of etcd. Retries on other members until the timeout expires.
    *
-   * @throws {StoreError} STORE_NO_QUORUM if no member completed the call in time, STORE_CLOSED
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    * @throws {EtcdError} if etcd refuses the request
    */
   call<M extends keyof UnaryMethods>(
@@ -182,7 +183,8 @@ export class EtcdClient {
    * Renews an etcd lease.
    *
    * @returns true if the lease still exists
-   * @throws {StoreError} STORE_NO_QUORUM if no member completed the call in time, STORE_CLOSED
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    */
   renewLease(id: Int64, timeoutMs: number): Promise<boolean> {
     return this.#try({ timeoutMs }, async (attempt) => {
@@ -206,7 +208,7 @@ export class EtcdClient {
    * Starts an etcd watch that resumes at its last revision after a connection or a member fails.
    *
    * @returns a function that cancels the watch
-   * @throws {StoreError} STORE_CLOSED
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    */
   watch(options: EtcdWatchOptions): () => void {
     this.#checkOpen();
@@ -359,8 +361,8 @@ function problemOf(
 ): string | undefined {
   const voters = members.filter(({ isLearner }) => !isLearner).length;
   const needed = Math.floor(voters / 2) + 1;
-  // etcd members briefly keep reporting a leader that is dead or partitioned. If all members were
-  // queried, judge the leader and the quorum by the members that responded.
+  // An etcd member briefly keeps reporting a leader that is dead or partitioned. If all members
+  // were queried, believe such a report only if that leader and a majority responded.
   const isTooFew = answering.length < needed;
   if (!isTooFew || asked < members.length) {
     const ids = answering.map(({ status }) => status?.header.memberId);

@@ -18,8 +18,8 @@ export class EtcdCredentials {
   #token: Promise<string> | undefined;
 
   /**
-   * @param user - Undefined if etcd has authentication disabled or identifies the client by its
-   *   certificate.
+   * @param user - Name and password of the etcd user. Undefined if etcd has authentication disabled
+   *   or identifies the client by its certificate.
    */
   constructor(rpc: EtcdRpc, user: EtcdUser | undefined) {
     this.#rpc = rpc;

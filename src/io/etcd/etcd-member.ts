@@ -49,9 +49,9 @@ export interface MemberOptions extends MemberPlace {
   readonly start: MemberStart;
   readonly log: Log;
   /**
-   * Called when the etcd member exits permanently, with MEMBER_REMOVED or MEMBER_DATA_LOST. The
-   * caller should erase the member and rejoin only after other members invite this host again.
-   * Without other members, the local data is the only remaining copy.
+   * Called when this host's etcd member exits permanently, because it was removed or its data is
+   * lost. The caller should delete the member's files only after another manager invites this host
+   * to rejoin. Until then, those files may be the only copy of the cluster state.
    */
   readonly onLost: (error: MemberError) => void;
   /**

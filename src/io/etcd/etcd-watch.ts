@@ -42,9 +42,11 @@ export interface WatchSource {
 }
 
 /**
- * Watch of etcd keys that resumes after a connection or a member fails. Each new stream starts at
- * the last known revision, because etcd 3.4 can lose deletions at exactly the compacted revision.
- * The watch skips revisions that it has already reported, including events that etcd 3.4 repeats.
+ * Watch of etcd keys that resumes after a connection or a member fails.
+ *
+ * A resumed watch starts at the last known revision instead of the next one. Otherwise etcd 3.4
+ * could lose deletions made at exactly the compacted revision. The watch discards events that it
+ * has already reported.
  */
 export class EtcdWatch {
   readonly #source: WatchSource;

@@ -11,8 +11,8 @@ const RETRY_MS = 200;
 
 /**
  * TTL of the leading manager's etcd lease, in seconds. The TTL exceeds etcd's own election time of
- * about 3 s, so the manager stays leader through a Raft election. A longer TTL would prolong the
- * outage after a leader fails without being declared dead.
+ * about 3 s, so the manager stays leader through a Raft election. A longer TTL would delay the
+ * failover when gossip does not detect the manager's failure.
  */
 const TTL_S = 5;
 /** TTL of the leading manager's etcd lease, in milliseconds. */
@@ -77,15 +77,15 @@ export class Leadership {
   /** Latest etcd revision at which this manager has observed the leader key. */
   #seen = 0;
   /**
-   * Revision that the leader key in etcd must still have for this manager to acquire the key. 0 if
-   * the key is absent, and undefined while a leader exists.
+   * Expected revision of etcd's leader key, for the compare-and-swap with which this manager tries
+   * to become leader. 0 if the key is absent, and undefined while a leader exists.
    */
   #vacancy: number | undefined;
   #lease: LeaseKeepalive | undefined;
   /**
-   * Earlier etcd leases of this candidate. A leader key attached to such a lease counts as vacant.
-   * Such a key can appear late, when etcd recovers. The set is BOUNDED by the election attempts
-   * since the last leader.
+   * IDs of the etcd leases from this manager's earlier attempts to become leader. A delayed write
+   * can still attach the leader key to such a lease. The manager then treats the leadership as
+   * vacant. The set is BOUNDED by the election attempts since the last leader.
    */
   readonly #spentLeases = new Set<Int64>();
   /**
@@ -114,11 +114,13 @@ export class Leadership {
   }
 
   /**
-   * Replaces a leader that the caller knows to be dead, without waiting for its lease to expire.
+   * Replaces a leader that the caller knows to be dead, without waiting for the leader's etcd lease
+   * to expire.
    *
    * @param term - Term of the dead leader. The call has no effect if that term has ended.
-   * @returns true if this candidate is the leader
-   * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
+   * @returns true if this manager is now the leader
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    * @throws {EtcdError} if etcd refuses the write, for example because the database is full
    */
   async takeOver(term: Term): Promise<boolean> {
@@ -219,7 +221,7 @@ export class Leadership {
 
   /**
    * Records that there is no leader, and schedules an attempt to acquire the leader key in etcd.
-   * `vacancy` is the revision that the key must still have.
+   * The attempt succeeds only if the key's revision still equals `vacancy`.
    */
   #stand(vacancy: number): void {
     this.#vacancy = vacancy;
@@ -250,7 +252,8 @@ export class Leadership {
    * Acquires the leader key in etcd if the key is still at `revision`. Attempts run one at a time,
    * each with its own lease.
    *
-   * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    */
   #take(revision: number): Promise<void> {
     const attempt = this.#lastAttempt.then(() => this.#tryToTake(revision));
@@ -301,9 +304,9 @@ function termOf(state: LeadershipState): number | undefined {
 }
 
 /**
- * Keepalive that renews an etcd lease until the lease is revoked. The lease expires locally before
- * it expires in etcd. The local TTL runs on this host's monotonic clock, from the sending of the
- * last renewal.
+ * Keepalive that renews an etcd lease until the lease is revoked. This host measures the TTL on its
+ * monotonic clock, from the moment it sent the last successful renewal. The host therefore
+ * considers the lease expired before etcd does.
  */
 class LeaseKeepalive {
   readonly id: Int64;
@@ -317,7 +320,8 @@ class LeaseKeepalive {
    * Requests a lease from etcd and starts renewing it.
    *
    * @param onLost - Called if the lease expires before it is revoked.
-   * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    */
   static async grant(client: EtcdClient, onLost: () => void): Promise<LeaseKeepalive> {
     const sentAtMs = SYSTEM_CLOCK.nowMs();

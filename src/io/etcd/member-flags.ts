@@ -3,8 +3,8 @@ import { ETCD_TXN_OPS } from '../store/etcd-access.ts';
 import { CLIENT_SOCKET, peerUrl } from './peer-socket.ts';
 
 /**
- * Start mode of an etcd member. A member that runs or has data ignores every mode except
- * `force-new`.
+ * Mode in which an etcd member starts. If the member is already running or has data, only the mode
+ * `force-new` has an effect.
  */
 export type MemberStart =
   /** Starts as the only member of a new etcd cluster. */

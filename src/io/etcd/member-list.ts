@@ -23,7 +23,10 @@ export type Invitation =
    * member first.
    */
   | { readonly kind: 'member' }
-  /** Another etcd member is joining, or a member is or was recently down. Retry in a second. */
+  /**
+   * The etcd cluster cannot add a member now, because another member is joining, is down or was
+   * recently down. Retry in a second.
+   */
   | { readonly kind: 'busy'; readonly reason: string };
 
 /** Error codes with which etcd temporarily refuses a membership change. */
@@ -37,8 +40,8 @@ export interface MemberListDeps {
   readonly client: EtcdClient;
   readonly log: Log;
   /**
-   * Called with true after a membership change. Called with false when etcd refuses a change
-   * because it considers a member down.
+   * Callback that receives true after a successful etcd membership change. It receives false if
+   * etcd refuses the change because a member seems to be down.
    */
   readonly noteHealth?: (isHealthy: boolean) => void;
 }

@@ -34,13 +34,13 @@ const STOP_TIMEOUT_MS = 10_000;
 const STOP_INTERVAL_MS = 20;
 
 /**
- * Shell script that starts etcd and rotates its log. etcd's own log files grow without limit, and
- * SIGPIPE kills etcd if its log pipe has no reader. Arguments: the member's directory,
- * LOG_BYTES_MAX, and the command.
+ * Shell script that starts etcd and rotates its log, which would otherwise grow without limit. The
+ * agent cannot read the log through a pipe, because SIGPIPE would kill etcd after the agent exits.
+ * The arguments are the member's directory, LOG_BYTES_MAX, and the etcd command.
  *
- * The script writes the file `process` before it executes etcd. The next agent therefore finds etcd
- * even if this agent is killed during the start. Field 22 of /proc/PID/stat is the start time of
- * the process.
+ * Before it executes etcd, the script saves the PID and start time (field 22 of /proc/PID/stat) in
+ * the file `process`. The next agent therefore finds etcd even if this agent is killed during the
+ * start.
  */
 const LAUNCH_SCRIPT = `umask 077
 state=$1 max=$2
@@ -89,7 +89,7 @@ export class MemberProcess {
    *
    * @param directory - Working directory of etcd.
    * @returns `ended`, a promise that resolves when etcd has exited and its log file is complete
-   * @throws {MemberError} ETCD_MISSING
+   * @throws {MemberError} ETCD_MISSING if etcd is not installed
    */
   async start(directory: string, args: readonly string[]): Promise<{ ended: Promise<void> }> {
     const etcd = await findExecutable('etcd', SYSTEM_PATH, '/');

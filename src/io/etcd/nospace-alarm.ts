@@ -8,18 +8,18 @@ import { nameOfPeerUrl } from './peer-socket.ts';
 const DEFRAGMENT_TIMEOUT_MS = 120_000;
 
 /**
- * Restores writes after etcd's database has reached `--quota-backend-bytes`. All members refuse
- * writes with NO_SPACE until the full member's alarm is cleared. Each manager compacts the history,
- * defragments its own member and clears that member's alarm. The manager then also clears the
- * alarms of absent and removed members.
+ * Clears etcd's NOSPACE alarm, which blocks all writes after a database has reached
+ * `--quota-backend-bytes`. Compacts the history, defragments this host's member and clears that
+ * member's alarm. Then clears the alarms of absent and removed members.
  *
- * Watchers that lag behind the compaction see a gap. If the database is still full, the next write
- * raises the alarm again.
+ * Watchers that lag behind the compaction miss changes. If the database is still full, the next
+ * write raises the alarm again.
  *
  * @param endpoint - URL of this host's member. Must be one of the client's endpoints.
  * @param isAbsent - Checks whether the named member has no manager that could free its space.
  * @returns true if an alarm was active
- * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED
+ * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+ * @throws {StoreError} STORE_CLOSED if the etcd client is closed
  * @throws {EtcdError} if etcd fails, for example because the disk has no room for a second copy of
  *   the database
  */

@@ -18,8 +18,9 @@ import {
  */
 const CONNECT_TIMEOUT_MS = 1_000;
 /**
- * Minimum delay between attempts to reach an unreachable peer. etcd retries 10 times per second on
- * each of several connections. Attempts within the delay fail locally.
+ * Minimum delay between attempts to open a tunnel to an unreachable etcd peer. etcd itself retries
+ * 10 times per second on each of several connections. Retries during the delay fail without network
+ * traffic.
  */
 const RETRY_MS = 250;
 /**
@@ -34,8 +35,8 @@ const HALF_OPEN_MS = 5_000;
  */
 const SILENCE_MS = 5_000;
 /**
- * Maximum time that etcd should refuse membership changes after a peer was down: HealthInterval
- * (etcdserver/server.go) plus 3 s.
+ * Maximum expected time for which etcd refuses membership changes after a peer reconnects. The
+ * value is etcd's HealthInterval (etcdserver/server.go) plus 3 s.
  */
 const UNHEALTHY_MS = 8_000;
 /**
@@ -80,16 +81,16 @@ export class PeerTunnels {
   readonly #options: PeerTunnelsOptions;
   readonly #listeners = new Map<string, PeerListener>();
   /**
-   * Both ends of all open tunnels between etcd peers. BOUNDED by CONNECTIONS_MAX per peer, plus
-   * CONNECTIONS_MAX for all incoming connections.
+   * Streams of all open tunnels between etcd peers. The number of tunnels is BOUNDED by
+   * CONNECTIONS_MAX per peer, plus CONNECTIONS_MAX for all incoming connections.
    */
   readonly #streams = new Set<Duplex>();
   /** Connections of this host's etcd member to its peers. */
   readonly #outgoing = new Set<Socket>();
   #accepted = 0;
   /**
-   * Time at which etcd first refused a membership change since the last successful change. See
-   * {@link PeerTunnels.noteHealth}.
+   * Time since which etcd has been refusing membership changes because it considers a peer down.
+   * See {@link PeerTunnels.noteHealth}.
    */
   #unhealthySinceMs: number | undefined;
   #change: Promise<void> = Promise.resolve();
@@ -133,10 +134,11 @@ export class PeerTunnels {
   }
 
   /**
-   * Records that etcd applied a membership change, or refused a change because it considers a peer
-   * down. If the refusals persist, closes the outgoing connections so that etcd reconnects. A late
-   * failure of a Raft message can make etcd mark a working peer as down. Only a new connection
-   * clears that mark (rafthttp, `peerStatus`).
+   * Records whether etcd refused a membership change because it considers a peer down. If the
+   * refusals persist, closes the outgoing peer connections so that etcd reconnects.
+   *
+   * A late failure of a Raft message can make etcd mark a working peer as down. Only a new
+   * connection clears that mark (rafthttp, `peerStatus`).
    */
   noteHealth(isHealthy: boolean): void {
     if (isHealthy) {

@@ -27,13 +27,12 @@ const LOW_START = 0x4000_0000;
 const LOW_END = 0x8000_0000;
 
 /**
- * Fixed memory region for frames, headers, iovecs and msghdrs. The kernel and the checksum routine
- * access the region without a copy, and the packet loop allocates nothing.
+ * Fixed memory region (arena) for frames, headers, iovecs and msghdrs, which is never freed. The
+ * kernel and the WebAssembly checksum routine access the region without a copy.
  *
- * Offsets are relative to the arena; add `base` to get an address. V8 places WebAssembly memory at
- * high addresses, and each such system call argument would allocate 16 bytes. The arena is
- * therefore backed by a memfd, which is also mapped below 2 GiB, at `base`. The arena is never
- * freed.
+ * V8 places WebAssembly memory at high addresses. Passing such an address to a system call
+ * allocates 16 bytes on the JavaScript heap. To avoid that allocation, the region is a memfd with a
+ * second mapping below 2 GiB, at `base`. Add `base` to an arena offset to get an address.
  */
 export class Arena {
   readonly memory: WebAssembly.Memory;
@@ -98,10 +97,10 @@ export class Arena {
 export const IOVEC_BYTES = 16;
 
 /**
- * Replaces the `length` bytes at `address` with a zeroed memfd, and maps the memfd again below 2
- * GiB.
+ * Maps a new, zeroed memfd twice: over the `length` bytes at `address`, and at a free address below
+ * 2 GiB.
  *
- * @returns the address of the low mapping
+ * @returns the address of the mapping below 2 GiB
  * @throws {SyscallError} if the kernel refuses
  */
 function mapLow(address: number, length: number): number {

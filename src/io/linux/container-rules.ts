@@ -40,10 +40,9 @@ export interface ContainerInterface {
 /** Redirection of a container's DNS queries to the gateway of a network. */
 export interface NameRedirect {
   /**
-   * Queries to redirect:
-   * - a list of addresses: queries from Docker's embedded DNS server to these resolvers, within the
-   *   container's namespace
-   * - `container`: queries from the container to Docker's embedded DNS server
+   * DNS queries to redirect to weft. The value `container` selects the container's queries to
+   * Docker's embedded DNS server. A list of addresses selects the queries that Docker's server
+   * forwards to those resolvers from the container's namespace.
    */
   readonly queries: readonly Ip[] | 'container';
   /** Name of the container's interface on the overlay network. */
@@ -169,13 +168,13 @@ function ofEngine(
 }
 
 /**
- * Renders the nftables chains that divert the container's queries from Docker's embedded DNS server
- * to weft. The chains run before Docker's rules (priority -100), and the first matching NAT rule
- * wins.
+ * Renders the nftables chains that divert a container's DNS queries from Docker's embedded DNS
+ * server to weft. The chains run before Docker's rules (priority -100), and the first matching NAT
+ * rule wins.
  *
- * While weft does not respond, the kernel sends queries to Docker's server again. The set `asked`
- * holds the server's address from the first unanswered query until a response arrives. The set
- * `recent` holds the address for the first {@link UNANSWERED_SECONDS} seconds of that period.
+ * If weft stops responding, queries fall back to Docker's server. Two nftables sets detect this
+ * case. `asked` is non-empty from the first unanswered query until a response arrives. `recent` is
+ * non-empty only for the first {@link UNANSWERED_SECONDS} seconds of that period.
  */
 function ofContainer({ device, gateway, address }: NameRedirect): string {
   const [to, from] = [formatIpv4(gateway), formatIpv4(address)];

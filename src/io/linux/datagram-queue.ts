@@ -228,7 +228,10 @@ export class DatagramQueue {
     this.#tailLength = length;
   }
 
-  /** Extends the last iovec over the `length` bytes that directly follow it. */
+  /**
+   * Adds `length` bytes to the last queued iovec, for data that directly follows that iovec's
+   * buffer in memory.
+   */
   #extendIovec(length: number): void {
     const vector = this.#iovecs + (this.#iovecCount - 1) * IOVEC_BYTES;
     this.#tailEnd += length;

@@ -16,8 +16,8 @@ const KEEPER_NAME = 'weft-keeper';
  */
 const KEEPER_SCRIPT = 'read -r never';
 /**
- * Descriptor numbers that the keeper process uses for the socket pair in which the saved file
- * descriptors are queued.
+ * Descriptor numbers of a Unix socket pair in the helper process that keeps file descriptors open
+ * across agent restarts.
  */
 const KEEPER_INLET = 3;
 const KEEPER_OUTLET = 4;
@@ -34,8 +34,8 @@ export class FdStore {
   readonly #pid: number;
   readonly #file: string;
   /**
-   * File descriptors inherited from the previous agent and not yet claimed. BOUNDED by that agent's
-   * TAPs and sockets.
+   * File descriptors that this agent inherited from the previous agent and has not used yet. The
+   * map is BOUNDED by the previous agent's TAPs and sockets.
    */
   readonly #offered: Map<string, number>;
 
@@ -132,8 +132,8 @@ export class FdStore {
   }
 
   /**
-   * Closes the file descriptors stored for the next agent in the group `name`, at indexes [first,
-   * end).
+   * Closes some of the file descriptors that were stored for the next agent under the group name
+   * `name`. `first` is the first index to close, and `end` is exclusive.
    */
   dropGroup(name: string, first: number, end: number): void {
     const names = new Set<string>();

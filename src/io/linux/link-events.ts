@@ -55,8 +55,8 @@ interface Waiting {
 export class LinkEvents {
   readonly #log: Log;
   /**
-   * Callers that wait for an interface change. BOUNDED: one caller per endpoint that is being set
-   * up.
+   * Callers that wait for a network interface to change. The set is BOUNDED by the number of
+   * endpoints that are being set up.
    */
   readonly #waiting = new Set<Waiting>();
   #isReading = false;

@@ -63,8 +63,8 @@ export async function changeNftElements(
     WHAT,
   );
   const address = netlinkAddress(OWN_CHANGES_PORT_ID);
-  // A failed bind is harmless. Without its reserved netlink port ID, weft attributes this nftables
-  // change to another program and merely rechecks its table.
+  // A failed bind is harmless. weft then mistakes its own nftables change for another program's,
+  // and merely rechecks its table.
   bind(fd, address, address.length);
   // Writing to or closing the netlink socket can block on another program's nftables transaction.
   // Both calls therefore run in the thread pool.

@@ -55,8 +55,8 @@ export class NftTable {
    * Adds and deletes set elements of the nftables table. A small change uses netlink instead of
    * running `nft`.
    *
-   * @param untouched - Other weft tables that this change does not affect. They need no new
-   *   comparison with the kernel afterwards.
+   * @param untouched - Other nftables tables of weft. This change does not cause them to be
+   *   rechecked for outside modifications.
    * @throws {Error} if the kernel refuses; the table is then unchanged
    */
   async change(changes: readonly ElementChange[], untouched: readonly NftTable[]): Promise<void> {

@@ -96,8 +96,9 @@ export class PublishedPortTable {
    * The interface must exist. weft never disables forwarding again, because other software may have
    * come to rely on it.
    *
-   * @param passed - Firewall chains with a drop policy that already allow the interface. They cause
-   *   no warning.
+   * Logs a warning if a firewall chain drops forwarded packets by default.
+   *
+   * @param passed - Firewall chains to omit from the warning, because they already allow `weft0`.
    * @throws {CommandError} if the kernel refuses a setting
    */
   async enableForwarding(passed: readonly string[] = []): Promise<void> {

@@ -24,8 +24,8 @@ export class SecretMountsOpener {
   #worker: Worker | undefined;
   #idle: NodeJS.Timeout | undefined;
   /**
-   * Pending requests for mount namespaces, in the order in which the worker thread responds.
-   * BOUNDED by the callers: one entry per task that is being prepared.
+   * Pending requests to create a mount namespace, in the order in which the worker thread responds.
+   * The list is BOUNDED by the number of tasks that are being prepared.
    */
   #waiting: Waiting[] = [];
 

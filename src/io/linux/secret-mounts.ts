@@ -72,8 +72,9 @@ export class SecretMountError extends Error {
 }
 
 /**
- * Maximum number of mounts stacked on the temporary mount point of the secrets tmpfs. Bind-mounting
- * an ancestor directory and the root directory can each add a copy of the original mount.
+ * Maximum number of mounts stacked on the temporary mount point of the tmpfs that holds a task's
+ * secrets. The original mount is one. Recursive bind mounts of an ancestor directory and of `/` can
+ * each add a duplicate.
  */
 const COPIES_MAX = 3;
 
@@ -83,8 +84,8 @@ const O_CLOEXEC = 0o2_000_000;
 const NAMESPACE = '/proc/thread-self/ns/mnt';
 
 /**
- * Spare tmpfs capacity for files that a task creates in directories that weft recreated on the
- * tmpfs to add secrets.
+ * Spare capacity of the tmpfs that holds a task's secrets. Some of the task's directories are on
+ * that tmpfs, and the task may create files in them.
  */
 const SPARE_BYTES = 16 * 1024 * 1024;
 const SPARE_FILES = 8_192;
@@ -324,8 +325,8 @@ function write(path: string, root: string, file: SecretFile): void {
  * Mounts a tmpfs copy of `directory` over the original, with the same entries plus the new files in
  * `trees`.
  *
- * The path is resolved only once. The task's user may own the parent and could swap `directory` for
- * a link to a forbidden directory.
+ * Resolves the path only once, to prevent a symlink race. The task's user could otherwise replace
+ * `directory` with a link to a forbidden directory.
  */
 function rebuild(directory: string, copy: string, trees: readonly Tree[]): void {
   withPath(directory, (pinned) => {
@@ -392,6 +393,6 @@ function makeMountPoint(path: string, isDirectory: boolean): void {
 function enterRoot(scratch: string, root: string): void {
   check(chdir(root), 'chdir', `enter ${root}`);
   moveMount('.', '/');
-  detachMount(scratch); // Before chroot, `scratch` still resolves in the old root.
+  detachMount(scratch); // Unmount the temporary mount point before chroot, while its path still resolves in the old root.
   check(chroot('.'), 'chroot', 'change the root');
 }

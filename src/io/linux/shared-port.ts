@@ -18,8 +18,8 @@ const IPV4_SOURCE_PORT = 20;
 const IPV6_SOURCE_PORT = 40;
 
 /**
- * Maximum number of attempts to get a UDP source port with a given remainder modulo the number of
- * sending sockets. With N sockets, one attempt in N succeeds.
+ * Maximum number of attempts to get a UDP source port that maps to a chosen socket of the receiver.
+ * The kernel picks the port at random, so with N sockets one attempt in N succeeds.
  */
 const ATTEMPTS_MAX = 1_000;
 
@@ -55,10 +55,12 @@ export function openSharedPort(
 }
 
 /**
- * Opens UDP sending socket number `index` of `count`, on a source port that equals `index` modulo
- * `count`. Receivers select a socket by source port (see {@link openSharedPort}). A receiver with
- * `count` sockets, or half or a quarter as many, then gets an even load. Flows with the same
- * `index` reach the same receiving socket from every sending thread.
+ * Opens one of `count` UDP sending sockets, on a source port whose remainder modulo `count` is
+ * `index`.
+ *
+ * The receiving host selects one of its sockets by source port (see {@link openSharedPort}). These
+ * source ports spread the load evenly if the receiver's number of sockets divides `count`. All
+ * threads that send with the same `index` then reach the same receiving socket.
  *
  * @throws {SyscallError} if the address does not belong to this host
  */

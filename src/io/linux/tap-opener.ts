@@ -59,14 +59,14 @@ export class TapOpener {
   #idle: NodeJS.Timeout | undefined;
   #nextId = 1;
   /**
-   * Pending requests to open a TAP, keyed by request ID. BOUNDED by the callers: one entry per
-   * network attachment in progress.
+   * Pending requests to open a TAP, keyed by request ID. The map is BOUNDED by the number of
+   * network attachments in progress.
    */
   readonly #waiting = new Map<number, Waiting>();
   readonly #fdStore: FdStore | undefined;
   /**
    * Names under which open TAPs are stored for the next agent, keyed by each TAP's first file
-   * descriptor. BOUNDED by the callers: one entry per switch port.
+   * descriptor. The map is BOUNDED by the number of open TAPs.
    */
   readonly #kept = new Map<number, string>();
 

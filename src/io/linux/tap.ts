@@ -210,9 +210,9 @@ function readInterface(fd: number): { readonly name: string; readonly flags: num
  * segmented, which is slower.
  *
  * @param ioctl - System call, which tests replace to simulate older kernels.
- * @returns the enabled offloads, which also apply to writes. Some kernel releases still refuse such
- *   writes with EINVAL.
- * @throws {SyscallError} if the kernel refuses even the empty set
+ * @returns the enabled offloads, for both reading and writing. Some kernel releases nevertheless
+ *   refuse written GSO packets with EINVAL.
+ * @throws {SyscallError} if the kernel refuses even a request for no offloads
  */
 export function negotiateOffloads(
   fd: number,

@@ -22,8 +22,8 @@ import {
 
 const RECEIVE_BYTES = 65_536;
 /**
- * Maximum number of messages per `recvmmsg` call. The receiver reads several only if the previous
- * message had at most `SMALL_BYTES`.
+ * Maximum number of messages per `recvmmsg` call on a VXLAN socket. After a message larger than
+ * `SMALL_BYTES`, the next call reads only one message.
  */
 const BATCH = 8;
 const SMALL_BYTES = 2048;
@@ -36,9 +36,9 @@ const NAME_STRIDE = 32;
 const CONTROL_STRIDE = 64;
 
 /**
- * Receiver of a VXLAN socket. With `UDP_GRO`, one received message holds many datagrams of one
- * flow. While messages are small because the kernel could not coalesce datagrams, one `recvmmsg`
- * call reads several messages.
+ * Reader of datagrams from a VXLAN socket. With `UDP_GRO`, the kernel coalesces many datagrams of
+ * one flow into one message. If the messages are small instead, the reader fetches several with one
+ * `recvmmsg` call.
  */
 export class VxlanReceiver {
   readonly fd: number;
@@ -165,8 +165,8 @@ export class VxlanReceiver {
  */
 export class VxlanSender {
   /**
-   * Send queues of all VXLAN sockets, for metrics: one per source port for flows, plus
-   * {@link VxlanSender.fragmenting}.
+   * Send queues of all VXLAN sockets, for metrics. The list includes the queue for datagrams that
+   * the kernel may fragment.
    */
   readonly queues: readonly DatagramQueue[];
   /**

@@ -133,8 +133,10 @@ export type BackupLine =
 /**
  * Reads a backup line by line.
  *
- * @throws {BackupError} BACKUP_FOREIGN or BACKUP_VERSION at the first line; BACKUP_DAMAGED instead
- *   of yielding `end`
+ * @throws {BackupError} BACKUP_FOREIGN if the first line is not a backup header
+ * @throws {BackupError} BACKUP_VERSION if a newer weft version wrote the backup
+ * @throws {BackupError} BACKUP_DAMAGED if the backup is truncated or its checksum is wrong, which
+ *   shows only at the last line
  */
 export async function* readBackupLines(path: string): AsyncGenerator<BackupLine> {
   const digest = new BackupDigest();
@@ -194,7 +196,11 @@ const READ_FAULTS: Readonly<Record<string, string>> = {
   EACCES: 'the agent may not read it',
 };
 
-/** Reads a file in chunks. @throws {BackupError} BACKUP_UNREADABLE */
+/**
+ * Reads a file in chunks.
+ *
+ * @throws {BackupError} BACKUP_UNREADABLE if the file cannot be opened or read
+ */
 async function* readChunks(path: string): AsyncGenerator<Buffer> {
   try {
     yield* createReadStream(path, { highWaterMark: READ_BYTES });

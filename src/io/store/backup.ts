@@ -32,20 +32,21 @@ export interface BackupSource {
   /** Wall-clock time to record in the backup, in milliseconds. */
   readonly nowMs: number;
   /**
-   * Unlock key of an autolocked cluster, or a passphrase, that encrypts the store's encryption key
-   * in the backup. If absent, the backup contains that key in plaintext, like a manager's state
-   * directory. Anyone with such a backup can read all cluster secrets, including future secrets in
-   * any copy of the store.
+   * Unlock key or passphrase that protects the backup by encrypting the cluster store's encryption
+   * key. If absent, the backup contains the encryption key in plaintext. Anyone with such a backup
+   * can read all cluster secrets, including future secrets in any copy of the store.
    */
   readonly secret?: string;
 }
 
 /**
  * Yields the text of a backup in chunks, for a file ({@link writeBackup}) or a download. Verifies
- * that each entry decrypts, so a completed backup can be restored.
+ * that each entry decrypts, so a completed backup can be restored. Errors of the cluster store pass
+ * through.
  *
- * @throws {StoreError} STORE_SEALED if the state key does not decrypt an entry;
- *   UNLOCK_KEY_MALFORMED; STORE_UNFINISHED; or any error of the store
+ * @throws {StoreError} STORE_SEALED if an entry cannot be decrypted
+ * @throws {StoreError} UNLOCK_KEY_MALFORMED if `source.secret` is empty or a malformed unlock key
+ * @throws {StoreError} STORE_UNFINISHED if a copy or restore into the store is incomplete
  */
 export async function* formatBackup(source: BackupSource): AsyncGenerator<string> {
   const { store, stateKey, clusterId, nowMs, secret } = source;
@@ -72,7 +73,7 @@ export async function* formatBackup(source: BackupSource): AsyncGenerator<string
  * Writes a backup atomically to a file that only its owner can read. The file is complete and
  * durable when the promise resolves.
  *
- * @throws {StoreError} as {@link formatBackup}
+ * @throws {StoreError} if {@link formatBackup} cannot produce the backup
  * @throws {Error} if a file operation fails
  */
 export async function writeBackup(path: string, source: BackupSource): Promise<void> {
@@ -91,11 +92,12 @@ export interface Backup extends Omit<BackupHeader, 'stateKey'> {
 }
 
 /**
- * Reads a backup and verifies every byte. The restore reads the file again, so save a stream to a
- * file first ({@link replaceFile}).
+ * Reads a backup file and verifies every byte. A restore reads the file a second time, so save a
+ * streamed backup to a file first ({@link replaceFile}).
  *
- * @param secret - Secret from {@link BackupSource}. Ignored if the backup is not locked.
- * @throws {BackupError} with any code; the message includes advice for the operator
+ * @param secret - Unlock key or passphrase of the backup. Ignored if the backup needs none.
+ * @throws {BackupError} if the backup cannot be read, verified or decrypted; the message includes
+ *   advice for the operator
  */
 export async function readBackup(path: string, secret?: string): Promise<Backup> {
   let header: BackupHeader | undefined;
@@ -143,14 +145,15 @@ export interface RestoreTarget {
  * Restores a backup into an empty cluster store. After a failure or a crash, {@link checkFinished}
  * refuses the store until the restore is repeated.
  *
- * @throws {StoreError} STORE_NOT_EMPTY, or STATE_KEY_UNUSABLE if the key file holds a different key
+ * @throws {StoreError} STORE_NOT_EMPTY if the store has entries
+ * @throws {StoreError} STATE_KEY_UNUSABLE if the store's key file holds a different encryption key
  * @throws {BackupError} BACKUP_DAMAGED if the backup file has changed since it was verified
  */
 export async function restoreBackup(backup: Backup, target: RestoreTarget): Promise<void> {
   const { stateKey: key, unlockKey } = backup;
   const entries = async function* (): AsyncGenerator<CopiedEntry> {
-    // Write the key file only now. The destination store is known to be empty, so no data needs a
-    // different encryption key.
+    // Save the backup's encryption key only now that the destination store is known to be empty.
+    // Existing entries could have needed a different key.
     await target.stateKeyFile.create({ key, ...(unlockKey !== undefined && { unlockKey }) });
     yield* readEntries(backup);
   };

@@ -27,8 +27,8 @@ export type CopiedEntry = Pick<StoreEntry, 'key' | 'value'>;
  * the same encryption key (see {@link SealedStore}).
  *
  * @returns the revision of the snapshot
- * @throws {StoreError} STORE_UNFINISHED if the source is itself an incomplete copy; otherwise as
- *   {@link fillStore}
+ * @throws {StoreError} STORE_UNFINISHED if the source is itself an incomplete copy
+ * @throws {StoreError} if {@link fillStore} cannot write to the destination
  */
 export async function copyStore(source: Store, target: Store): Promise<number> {
   const { entries, revision } = await source.list('');
@@ -74,7 +74,8 @@ export async function checkFinished(store: Store): Promise<void> {
 /**
  * Checks that the cluster store is empty, as a new cluster requires.
  *
- * @throws {StoreError} STORE_NOT_EMPTY, or STORE_UNFINISHED
+ * @throws {StoreError} STORE_NOT_EMPTY if the store has entries
+ * @throws {StoreError} STORE_UNFINISHED if a copy or restore into the store is incomplete
  */
 export async function checkEmpty(store: Store): Promise<void> {
   await checkFinished(store);
@@ -112,8 +113,8 @@ class Batch {
   readonly #store: Store;
   readonly #condition: StoreCondition;
   /**
-   * Operations for the next store transaction. BOUNDED by OPS_MAX and BYTES_MAX; a single operation
-   * may exceed BYTES_MAX.
+   * Writes for the next transaction of the cluster store. The list is BOUNDED by OPS_MAX and
+   * BYTES_MAX, although a single write may exceed BYTES_MAX.
    */
   #ops: StoreOp[] = [];
   #bytes = 0;

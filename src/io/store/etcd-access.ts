@@ -13,8 +13,8 @@ export const ETCD_TXN_OPS = 10_240;
 const PAGE_ENTRIES = 1_000;
 
 /**
- * Result of reading the etcd key that records the cluster store's last transaction. No later
- * transaction exists up to the etcd revision `atRevision`.
+ * Record of the cluster store's last transaction, as read from etcd. `atRevision` is etcd's
+ * revision at the time of the read.
  */
 export interface HeadReading {
   readonly head: Head;
@@ -43,10 +43,12 @@ export class EtcdAccess {
   }
 
   /**
-   * Calls {@link EtcdClient.call} and converts its errors.
+   * Calls a gRPC method of etcd with {@link EtcdClient.call}, and converts etcd's errors to
+   * `StoreError`.
    *
-   * @throws {StoreError} STORE_NO_QUORUM, STORE_CLOSED, or STORE_UNAVAILABLE if etcd refuses the
-   *   request
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_CLOSED if the etcd client is closed
+   * @throws {StoreError} STORE_UNAVAILABLE if etcd refuses the request
    */
   async call<M extends keyof UnaryMethods>(
     method: M,
@@ -71,7 +73,7 @@ export class EtcdAccess {
    *
    * @param revision - Revision of etcd at which to read. Defaults to the latest.
    * @returns undefined if the store has not been created yet
-   * @throws {StoreError} as {@link EtcdAccess.call}
+   * @throws {StoreError} if the etcd call fails; see {@link EtcdAccess.call}
    */
   async readHead(revision = 0): Promise<HeadReading | undefined> {
     const { kvs, header } = await this.call('KV/Range', { key: this.layout.head, revision });
@@ -82,7 +84,7 @@ export class EtcdAccess {
    * Reads from etcd the store entries whose keys start with `prefix`. The read is linearizable, and
    * all result pages have the same revision.
    *
-   * @throws {StoreError} as {@link EtcdAccess.call}
+   * @throws {StoreError} if an etcd call fails; see {@link EtcdAccess.call}
    */
   async list(prefix: string): Promise<Listing> {
     const { key, rangeEnd } = this.layout.range(prefix);

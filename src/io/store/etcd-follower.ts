@@ -30,8 +30,8 @@ interface Change {
 }
 
 /**
- * Revision after which a watcher of the cluster store receives events. The revision is unknown
- * until all writes issued before the watch have finished.
+ * Starting revision of a watch on the cluster store. The revision is known only after all writes
+ * issued before the watch have finished.
  */
 interface Start {
   readonly afterWrite: number;
@@ -39,37 +39,42 @@ interface Start {
 }
 
 /**
- * Source of events for the watchers of a cluster store in etcd. One etcd watch delivers all
- * changes, including this manager's own writes. A watcher must not see writes that were issued
- * before its watch. Changes are therefore held back while a write's outcome is unknown. This class
- * uses etcd's revision numbers, except in the events of {@link watch}.
+ * Distributor of etcd's changes to the watchers of the cluster store. One etcd watch receives all
+ * changes, including this manager's own writes.
+ *
+ * A new watcher must not see writes that were issued before it started watching. Changes are
+ * therefore held back while a write's outcome is unknown. Revisions are in etcd's numbering, but
+ * the events passed to watchers use the store's numbering.
  */
 export class EtcdFollower {
   readonly #deps: FollowerDeps;
   readonly #watchers: Watchers;
   /**
    * Cache of all entries of the cluster store, which supplies the previous value in watch events.
-   * Requesting previous values from etcd 3.4 costs 0.5 ms per key. BOUNDED by the size of the
-   * store.
+   * Requesting previous values from etcd 3.4 costs 0.5 ms per key. The cache is BOUNDED by the size
+   * of the store.
    */
   #entries: Map<string, StoredEntry>;
   #endWatch: () => void = () => {};
   /** Revision in etcd of the last store transaction that the watch has received. */
   #received: number;
   /**
-   * Changes received from etcd but not yet delivered to watchers. BOUNDED by the changes that
-   * arrive while one write is pending.
+   * Changes received from etcd but not yet delivered to the cluster store's watchers. The list is
+   * BOUNDED by the changes that arrive while one write is pending.
    */
   #changes: Change[] = [];
   #delivered: number;
   /**
-   * Revision in etcd up to which all changes are known to precede this manager's next write.
-   * Watchers may receive those changes.
+   * Highest etcd revision that cannot come from an unfinished write of this manager. Changes up to
+   * this revision are safe to deliver to the cluster store's watchers.
    */
   #settled: number;
   #writesCalled = 0;
   #writesDone = 0;
-  /** Store watches that start only after earlier writes have finished. BOUNDED by the callers. */
+  /**
+   * Watches of the cluster store that are waiting for earlier writes to finish before they start.
+   * The list is BOUNDED by the number of watches that callers request.
+   */
   #starts: Start[] = [];
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #isClosed = false;

@@ -18,7 +18,7 @@ export interface HeadValue {
   readonly base: number;
   /** Unique ID of the cluster store's last transaction. */
   readonly id: string;
-  /** Revision in etcd of the store transaction before the last, or 0 if there is none. */
+  /** Revision in etcd of the cluster store's second-to-last transaction, or 0 if there is none. */
   readonly after: number;
 }
 

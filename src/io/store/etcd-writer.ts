@@ -15,8 +15,9 @@ import { type Head, type HeadValue, toHead } from './etcd-layout.ts';
 import { checkTransaction, encodeValue } from './transaction.ts';
 
 /**
- * Extra timeout per operation of an etcd transaction. etcd needs 0.5 s for 10,000 operations on two
- * idle cores, and an early retry doubles that time.
+ * Extra timeout per operation of an etcd transaction, so that a large transaction is not retried
+ * too early. etcd needs 0.5 s for 10,000 operations on two idle cores, and a retry doubles that
+ * time.
  */
 const OPERATION_MS = 1;
 
@@ -69,9 +70,10 @@ interface Outcome {
 }
 
 /**
- * Writer that sends the cluster store's transactions to etcd one at a time. Each transaction checks
- * the revision of one fixed key (the head key) and writes its own ID there. A resent transaction
- * therefore applies at most once, and a lost response can be reconstructed.
+ * Writer that sends the cluster store's transactions to etcd one at a time. Each transaction does a
+ * compare-and-swap on one fixed etcd key (the head key), storing the transaction's ID there. A
+ * resent transaction therefore applies at most once. After a lost response, the key's history shows
+ * whether the transaction was applied.
  */
 export class EtcdWriter {
   readonly #deps: WriterDeps;
@@ -184,10 +186,11 @@ export class EtcdWriter {
   }
 
   /**
-   * Returns the conflict result if a transaction condition has failed, or undefined if all
-   * conditions hold.
+   * Returns a conflict result if a condition of the store transaction has failed, or undefined if
+   * all conditions hold.
    *
-   * @throws {StoreError} STORE_FENCED if the write's leadership term has ended
+   * @throws {StoreError} STORE_FENCED if this manager has lost the leadership since it issued the
+   *   transaction
    */
   #refusal(write: Write, { head, atRevision, isFenced, conflict }: Situation): Outcome | undefined {
     this.#head = head.modRevision;
@@ -261,11 +264,11 @@ export class EtcdWriter {
   }
 
   /**
-   * Searches etcd's history of store transactions for a write whose response was lost, from `last`
-   * back to revision `after`.
+   * Determines whether etcd applied a store transaction whose response was lost. Searches the
+   * history of transactions from `last` back to revision `after`.
    *
-   * @returns the write's revision, or undefined if the write was not applied. It then never will
-   *   be, because another transaction took its place or its conditions fail.
+   * @returns the transaction's revision, or undefined if etcd did not apply the transaction and
+   *   never will. In that case, another transaction committed first or a condition failed.
    */
   async #find(id: string, last: Head, after: number): Promise<number | undefined> {
     let head: Head | undefined = last;

@@ -52,8 +52,8 @@ export class EtcdStore implements Store {
   /**
    * Opens the cluster store in etcd, and creates the store if it does not exist.
    *
-   * @throws {StoreError} STORE_NO_QUORUM, or STORE_UNAVAILABLE if etcd is unsuitable; the message
-   *   includes advice
+   * @throws {StoreError} STORE_NO_QUORUM if no etcd member completes the request in time
+   * @throws {StoreError} STORE_UNAVAILABLE if etcd is unsuitable; the message includes advice
    */
   static async open(options: EtcdStoreOptions): Promise<EtcdStore> {
     const { client, prefix, log, baseRevision = 0 } = options;
@@ -73,9 +73,9 @@ export class EtcdStore implements Store {
   }
 
   /**
-   * Leadership term of this manager, from `Leadership`. A transaction issued under this term fails
-   * with STORE_FENCED and writes nothing if the term has ended. All later transactions also fail
-   * until another term is set.
+   * Leadership term of this manager, which serves as the fencing token for writes to the cluster
+   * store. After the term has ended, transactions write nothing and fail with STORE_FENCED until a
+   * new term is set.
    */
   get fence(): Term | undefined {
     return this.#writer.fence;

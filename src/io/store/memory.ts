@@ -14,7 +14,10 @@ import { Watchers } from './watchers.ts';
 
 /** In-memory cluster store for tests and simulations. */
 export class MemoryStore implements Store {
-  /** Entries of the in-memory store, in no particular order. BOUNDED by the caller's writes. */
+  /**
+   * Entries of the in-memory cluster store, in no particular order. The map is BOUNDED by the
+   * number of keys that the caller writes.
+   */
   readonly #entries = new Map<string, StoredEntry>();
   readonly #watchers: Watchers;
   #revision = 0;

@@ -102,13 +102,13 @@ export class RotatingBackups {
   }
 
   /**
-   * Writes a backup if one is due, then removes the oldest backups. Call more often than the backup
-   * interval, and never concurrently.
+   * Writes a backup if one is due, then removes the oldest backups. Removes nothing if the write
+   * fails. Call more often than the backup interval, and never concurrently.
    *
    * @param revision - Latest store revision known to the caller.
    * @returns the path of the new backup; undefined if none was due
-   * @throws {StoreError} as {@link writeBackup}; no backup is removed in that case
-   * @throws {Error} if a file operation fails; no backup is removed after a failed write
+   * @throws {StoreError} if {@link writeBackup} cannot produce the backup
+   * @throws {Error} if a file operation fails
    */
   async run(revision: number, source: BackupSource): Promise<string | undefined> {
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });

@@ -55,7 +55,8 @@ export class SealedStore implements Store {
   /**
    * Reads and decrypts an entry of the cluster store.
    *
-   * @throws {StoreError} STORE_SEALED if the state key does not decrypt the entry, RECORD_VERSION
+   * @throws {StoreError} STORE_SEALED if the entry cannot be decrypted
+   * @throws {StoreError} RECORD_VERSION if the entry has the format of a newer weft version
    */
   async get(key: string): Promise<StoreEntry | undefined> {
     const entry = await this.#store.get(key);
@@ -63,9 +64,10 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Lists and decrypts the store entries whose keys start with `prefix`.
+   * Lists and decrypts the cluster store's entries whose keys start with `prefix`.
    *
-   * @throws {StoreError} STORE_SEALED if the state key does not decrypt an entry, RECORD_VERSION
+   * @throws {StoreError} STORE_SEALED if an entry cannot be decrypted
+   * @throws {StoreError} RECORD_VERSION if an entry has the format of a newer weft version
    */
   async list(prefix: string): Promise<{ entries: StoreEntry[]; revision: number }> {
     const { entries, revision } = await this.#store.list(prefix);
@@ -83,10 +85,11 @@ export class SealedStore implements Store {
   }
 
   /**
-   * Watches a key prefix of the cluster store and decrypts the events. An event's `previous` value
-   * is decrypted on first access, which may throw STORE_SEALED. If a new value fails to decrypt,
-   * the watch ends and calls `onGap`, as after missed changes. The next `list` call then fails and
-   * names the entry.
+   * Watches a key prefix of the cluster store and decrypts the values in the events.
+   *
+   * If a new value cannot be decrypted, the watch ends and calls `onGap` to report missed changes.
+   * The next `list` call then fails and names the entry. An event's `previous` value is decrypted
+   * on first access, which throws STORE_SEALED if decryption fails.
    */
   watch(
     prefix: string,
@@ -204,7 +207,7 @@ export class ValueSealing {
   /**
    * Verifies that an encrypted store value can be decrypted, and returns the value still encrypted.
    *
-   * @throws {StoreError} STORE_SEALED as {@link open}
+   * @throws {StoreError} STORE_SEALED if decryption fails
    */
   check(key: string, sealed: Json): string {
     this.#decrypt(key, sealed);

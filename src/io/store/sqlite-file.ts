@@ -72,7 +72,7 @@ export interface StoreFileOptions {
  * Opens the cluster store's SQLite database with an exclusive lock. Does not modify a file that is
  * corrupt, from another program or from a newer weft version.
  *
- * @throws {StoreError} with any code except STORE_CLOSED
+ * @throws {StoreError} if the file is unusable; the error code gives the reason
  */
 export function openStoreFile({ path, busyTimeoutMs, mustExist }: StoreFileOptions): DatabaseSync {
   if (!mustExist) makeFile(path);

@@ -76,8 +76,12 @@ export class SqliteStore implements Store {
   /**
    * Opens the cluster store in the SQLite file at `options.path`.
    *
-   * @throws {StoreError} STORE_MISSING, STORE_CORRUPT, STORE_FOREIGN, STORE_VERSION, STORE_BUSY or
-   *   STORE_UNAVAILABLE
+   * @throws {StoreError} STORE_MISSING if `mustExist` is set and the store does not exist
+   * @throws {StoreError} STORE_CORRUPT if the file is damaged
+   * @throws {StoreError} STORE_FOREIGN if the file is not a weft store
+   * @throws {StoreError} STORE_VERSION if a newer weft version wrote the file
+   * @throws {StoreError} STORE_BUSY if another process has the file open
+   * @throws {StoreError} STORE_UNAVAILABLE if the file cannot be read or written
    */
   static open(options: SqliteStoreOptions): SqliteStore {
     const { path, busyTimeoutMs = BUSY_TIMEOUT_MS_DEFAULT, mustExist = false } = options;
@@ -231,7 +235,7 @@ export class GroupSync {
   readonly #path: string;
   #descriptor: number | undefined;
   /**
-   * Callers that wait for the next fdatasync. BOUNDED by the pending calls of
+   * Callers that wait for the next fdatasync. The list is BOUNDED by the pending calls of
    * {@link GroupSync.sync}.
    */
   #waiting: Waiter[] = [];

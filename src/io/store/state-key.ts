@@ -13,8 +13,8 @@ import {
 } from './wrapped-key.ts';
 
 /**
- * Encryption key of the cluster store (the state key), as a manager loads it at startup: usable, or
- * locked by autolock.
+ * Result of loading the cluster store's encryption key (the state key) at startup. With autolock,
+ * the key is unavailable until the operator supplies the unlock key.
  */
 export type StateKey =
   | { readonly kind: 'open'; readonly key: Uint8Array }
@@ -53,13 +53,14 @@ export class StateKeyFile {
   }
 
   /**
-   * Creates the file that holds the store's encryption key (the state key). Does nothing if the
-   * file already holds the same `key`.
+   * Creates the file that holds the cluster store's encryption key. Does nothing if the file
+   * already holds the same key.
    *
-   * @param options - `key` is the state key of an existing cluster; the default is a random key.
-   *   `unlockKey` encrypts the state key from the start.
+   * @param options.key - Encryption key of an existing cluster. Defaults to a random key.
+   * @param options.unlockKey - Unlock key with which to encrypt the file, for autolock.
    * @throws {StoreError} STATE_KEY_UNUSABLE if the file holds another key, whose loss would make a
-   *   store unreadable; UNLOCK_KEY_MALFORMED
+   *   store unreadable
+   * @throws {StoreError} UNLOCK_KEY_MALFORMED if `unlockKey` is not a valid unlock key
    */
   async create(options: { key?: Uint8Array; unlockKey?: string } = {}): Promise<Uint8Array> {
     const { key = new Uint8Array(randomBytes(XAES_KEY_BYTES)), unlockKey } = options;
@@ -74,10 +75,11 @@ export class StateKeyFile {
   }
 
   /**
-   * Reads the file that holds the store's encryption key.
+   * Reads the file that holds the cluster store's encryption key.
    *
    * @returns undefined if the file does not exist
-   * @throws {StoreError} STATE_KEY_UNUSABLE if the file is damaged or not a key file, STORE_VERSION
+   * @throws {StoreError} STATE_KEY_UNUSABLE if the file is damaged or not a key file
+   * @throws {StoreError} STORE_VERSION if a newer weft version wrote the file
    */
   async read(): Promise<StateKey | undefined> {
     await this.#writing;
@@ -92,10 +94,12 @@ export class StateKeyFile {
   }
 
   /**
-   * Decrypts the store's encryption key in memory with the unlock key, and leaves the key file
-   * encrypted. Ignores `unlockKey` if the file is not encrypted.
+   * Decrypts the cluster store's encryption key in memory with the unlock key, and leaves the key
+   * file encrypted. Ignores `unlockKey` if the file is not encrypted.
    *
-   * @throws {StoreError} UNLOCK_KEY_MALFORMED, UNLOCK_KEY_WRONG, STATE_KEY_UNUSABLE
+   * @throws {StoreError} UNLOCK_KEY_MALFORMED if `unlockKey` is not a valid unlock key
+   * @throws {StoreError} UNLOCK_KEY_WRONG if `unlockKey` does not decrypt the file
+   * @throws {StoreError} STATE_KEY_UNUSABLE if the file is missing or damaged
    */
   async unlock(unlockKey: string): Promise<Uint8Array> {
     const wrapped = await this.#readFile();
@@ -105,10 +109,11 @@ export class StateKeyFile {
   }
 
   /**
-   * Encrypts the store's key file with `unlockKey`, which replaces any earlier unlock key. Resolves
-   * when the file is on disk.
+   * Encrypts the cluster store's key file with `unlockKey`, which replaces any earlier unlock key.
+   * Resolves when the file is on disk.
    *
-   * @throws {StoreError} STORE_LOCKED if the state key has not been loaded; UNLOCK_KEY_MALFORMED
+   * @throws {StoreError} STORE_LOCKED if the store's encryption key has not been loaded
+   * @throws {StoreError} UNLOCK_KEY_MALFORMED if `unlockKey` is not a valid unlock key
    */
   async lock(unlockKey: string): Promise<void> {
     await this.#write(this.#opened(), unlockKey);

@@ -26,8 +26,8 @@ export class Watchers {
    */
   readonly #watchers = new Set<Watcher>();
   /**
-   * Store transactions not yet delivered to watchers. BOUNDED by the writes that watchers issue
-   * from their callbacks; otherwise empty.
+   * Transactions of the cluster store that are not yet delivered to watchers. The queue is BOUNDED
+   * by the writes that watchers issue from their callbacks.
    */
   readonly #queue: Transaction[] = [];
   #isDelivering = false;

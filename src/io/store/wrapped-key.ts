@@ -20,8 +20,8 @@ const SCRYPT = { N: 2 ** 15, r: 8, p: 3, maxmem: 64 * 1024 * 1024 };
 const SALT_BYTES = 16;
 
 /**
- * AEAD associated data for encrypting the store's encryption key. The label prevents other
- * ciphertexts under the same unlock key from passing as the store's key.
+ * AEAD associated data for encrypting the cluster store's encryption key with the unlock key. This
+ * label prevents an attacker from substituting other data that the same unlock key encrypted.
  */
 const PURPOSE = Buffer.from('weft state key');
 
@@ -76,10 +76,11 @@ export async function wrapKey(stateKey: Uint8Array, secret?: string): Promise<Wr
 /**
  * Recovers the cluster store's encryption key from its stored form.
  *
- * @param secret - Secret that was passed to {@link wrapKey}. Ignored for a plaintext key.
+ * @param secret - Unlock key or passphrase that was passed to {@link wrapKey}. Ignored for a
+ *   plaintext key.
  * @returns the 32-byte key
- * @throws {StoreError} STORE_LOCKED if a required secret is missing; UNLOCK_KEY_MALFORMED or
- *   UNLOCK_KEY_WRONG for an incorrect secret
+ * @throws {StoreError} STORE_LOCKED if a required secret is missing
+ * @throws {StoreError} UNLOCK_KEY_MALFORMED or UNLOCK_KEY_WRONG if the secret is incorrect
  */
 export async function unwrapKey(wrapped: WrappedKey, secret?: string): Promise<Uint8Array> {
   if (wrapped.lock === 'none') return fromText(wrapped.key);
