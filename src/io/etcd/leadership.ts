@@ -12,7 +12,7 @@ const RETRY_MS = 200;
 /**
  * TTL of the leading manager's etcd lease, in seconds. The TTL exceeds etcd's own election time of
  * about 3 s, so the manager stays leader through a Raft election. A longer TTL would delay the
- * failover when gossip does not detect the manager's failure.
+ * failover when the other managers do not detect the leader's failure themselves.
  */
 const TTL_S = 5;
 /** TTL of the leading manager's etcd lease, in milliseconds. */

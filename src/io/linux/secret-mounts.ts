@@ -393,6 +393,6 @@ function makeMountPoint(path: string, isDirectory: boolean): void {
 function enterRoot(scratch: string, root: string): void {
   check(chdir(root), 'chdir', `enter ${root}`);
   moveMount('.', '/');
-  detachMount(scratch); // Unmount the temporary mount point before chroot, while its path still resolves in the old root.
+  detachMount(scratch); // Unmount before chroot, which would make this path unreachable.
   check(chroot('.'), 'chroot', 'change the root');
 }
