@@ -107,8 +107,8 @@ function addNetworkFlags(command: WeftCommand): void {
 }
 
 /**
- * Rethrows an agent failure, as a {@link CliError} if it is a plain `Error` whose message starts
- * with "Cannot ". Only that prefix distinguishes expected failures from bugs.
+ * Rethrows an error from the running agent. A plain `Error` whose message starts with "Cannot " is
+ * an expected failure and becomes a {@link CliError}. Other errors stay unchanged.
  */
 function rethrow(error: unknown): never {
   const isRefusal =

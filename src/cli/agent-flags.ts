@@ -35,8 +35,8 @@ const NETNS_PREFIX = /^weft-[a-z0-9-]{0,20}$/;
 /** Pattern of the kind or name of a generic resource, such as NVIDIA-GPU or GPU-4be8. */
 const RESOURCE_WORD = /^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$/;
 /**
- * Maximum number of `--label` flags, and of `--generic-resource` flags. The node includes all of
- * them in each description that it sends to the manager.
+ * Maximum number of `--label` flags, and of `--generic-resource` flags. The limit keeps small the
+ * node description that the agent sends to the manager.
  */
 const LABELS_MAX = 256;
 
@@ -221,10 +221,10 @@ function dnsOptions(flags: {
 
 /**
  * Parses generic resources like dockerd's `node-generic-resources` (swarmkit
- * `api/genericresource/parse.go`). Each kind has either one `kind=number` or any number of
- * `kind=name`.
+ * `api/genericresource/parse.go`). A resource kind is given either once with a count (`GPU=2`), or
+ * once per named device (`GPU=uuid`).
  *
- * @returns undefined if a kind has both forms, two numbers, or a duplicate name
+ * @returns undefined if a kind has both forms, two counts, or a duplicate name
  */
 function toResources(pairs: readonly Pair[]): readonly NodeResource[] | undefined {
   const resources = pairs.map(([kind, value]): NodeResource => {

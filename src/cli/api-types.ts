@@ -108,7 +108,7 @@ export interface AgentStatus {
       readonly offload?: string;
       readonly device?: string;
       readonly enabled?: boolean;
-      /** Reason why the offload is disabled. Absent if the offload is enabled. */
+      /** Reason why this kernel network offload is disabled. Absent if the offload is enabled. */
       readonly reason?: string;
     }[];
     /** Packet counters by name. */
@@ -178,7 +178,7 @@ export interface AgentStatus {
     readonly port?: number;
     readonly holder?: string;
   }[];
-  /** Parts of the host's network configuration that the agent fails to restore. */
+  /** Parts of the host's network configuration that the agent has tried and failed to repair. */
   readonly failedRepairs?: readonly {
     readonly part?: string;
     readonly error?: string;

@@ -16,7 +16,8 @@ export interface Cli {
 }
 
 /**
- * Suggested weft commands for top-level commands that users know from Docker, Swarm and systemd.
+ * Equivalent weft commands to suggest when the user types a command known from Docker, Swarm or
+ * systemd.
  */
 const SUGGESTIONS: Readonly<Record<string, string>> = {
   backup: 'store backup',
@@ -57,10 +58,10 @@ export class WeftCommand extends Command {
   }
 
   /**
-   * Throws a command-line parsing error, reworded in weft's style and with a suggested flag or
-   * command.
+   * Reports an invalid command line. Rewords the flag parser's message in weft's style, and may
+   * suggest a flag or command.
    *
-   * @throws {CliError} always
+   * @throws {CliError} on every call
    */
   override error(message: string): never {
     const sentence = message
@@ -167,7 +168,7 @@ export function addWaitFlags(command: Command): void {
 /**
  * Calls `act` for each object named on the command line, in order, and continues after a failure.
  *
- * @throws {CliError} after the last object, with the messages of all failures
+ * @throws {CliError} if any call failed; the error lists all failures
  */
 export async function forEachTarget(
   targets: readonly string[],
@@ -180,7 +181,7 @@ export async function forEachTarget(
     } catch (error) {
       if (!isExpected(error)) throw error;
       failures.push(error);
-      if (error.detail.code === 'UNREACHABLE') break; // Later calls need the agent too.
+      if (error.detail.code === 'UNREACHABLE') break; // The other objects need the agent too.
     }
   }
   const [first, ...more] = failures;

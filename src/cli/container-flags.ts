@@ -125,9 +125,9 @@ const ALL = 'ALL';
 const RESET = 'RESET';
 
 /**
- * Adds and drops capabilities of a service as Docker does. Adding a previously dropped capability
- * only removes it from the drop list; a second `--cap-add` adds it. Dropping works the same way. If
- * one command adds and drops the same capability, adding wins.
+ * Applies `--cap-add` and `--cap-drop` to a service as Docker does. Adding a previously dropped
+ * capability only cancels the drop, and vice versa. If one command adds and drops the same
+ * capability, adding wins.
  */
 export function changeCapabilities(
   { CapabilityAdd, CapabilityDrop }: ContainerSpec,

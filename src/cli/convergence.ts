@@ -40,8 +40,8 @@ const FAILED_STATES: ReadonlySet<string> = new Set(['failed', 'rejected']);
 const ENDED_STATES: ReadonlySet<string> = new Set([...FAILED_STATES, 'complete']);
 
 /**
- * Compares the tasks of a service with its spec. A slot is done when its task runs, or has
- * completed without a successor. A job's slot is done only when its task has completed.
+ * Computes how far a service's tasks have converged to its spec. A task slot has converged when its
+ * task runs, or has completed and was not replaced. In a job, only completed tasks count.
  *
  * @param tasks - All tasks of the service, including the task history.
  */

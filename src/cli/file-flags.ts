@@ -33,7 +33,7 @@ const EXPECTED =
 /** Parses one `--secret` or `--config` in Docker's short or long syntax. */
 export function fileFlag(text: string): FileFlag {
   if (!text.includes('=')) return toFlag(new Map([['source', nonEmpty(text)]]));
-  const fields = new Map<string, string>(); // The map is BOUNDED by the flag's text.
+  const fields = new Map<string, string>(); // The map is BOUNDED by the valid field names.
   for (const field of text.split(',')) {
     const [, key, value] = /^(source|src|target|uid|gid|mode)=(.+)$/.exec(field) ?? [];
     const name = key === 'src' ? 'source' : key;

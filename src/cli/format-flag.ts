@@ -9,8 +9,8 @@ import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
 
 /**
- * Names of the `--format` flag with the short form `-f`. As in Docker, only commands without
- * `--filter` have the short form.
+ * Definition of the `--format` flag that also accepts `-f`. As in Docker, only commands without
+ * `--filter` use this short form.
  */
 export const SHORT_FORMAT = '-f, --format <format>';
 /** Prefix of a `--format` template that prints a table. */

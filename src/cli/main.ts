@@ -43,7 +43,7 @@ export async function runProcess(
  * @param argv - Arguments without the interpreter and the script.
  * @param runAgent - Function that `weft agent` calls.
  * @returns the exit code: 0, or 1 after printing the reason to standard error
- * @throws any unexpected error, which indicates a bug in weft
+ * @throws if an unexpected error occurs, which indicates a bug in weft
  */
 export async function main(
   argv: readonly string[],

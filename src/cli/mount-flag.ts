@@ -74,7 +74,7 @@ const SWITCHES: readonly string[] = [
 /**
  * Parses one `--mount` in Docker's syntax.
  *
- * @throws {InvalidArgumentError} with the expected syntax
+ * @throws {InvalidArgumentError} if the value is invalid
  */
 export function mountFlag(text: string): Mount {
   let mount: Mount = { Type: 'volume' };

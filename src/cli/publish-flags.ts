@@ -12,7 +12,7 @@ const EXPECTED =
  * assigns one.
  *
  * @returns one entry per port of a range
- * @throws {InvalidArgumentError} with the expected syntax
+ * @throws {InvalidArgumentError} if the value is invalid
  */
 export function publishedPorts(text: string): PortConfig[] {
   return text.includes('target=') || text.includes(',') ? [longForm(text)] : shortForm(text);
@@ -48,7 +48,7 @@ function shortForm(text: string): PortConfig[] {
 }
 
 function longForm(text: string): PortConfig {
-  const fields = new Map<string, string>(); // The map is BOUNDED by the flag's text.
+  const fields = new Map<string, string>(); // The map is BOUNDED by the four field names.
   for (const field of text.split(',')) {
     const [, key, value] = /^(target|published|protocol|mode)=(.*)$/.exec(field) ?? [];
     if (key === undefined || value === undefined || fields.has(key)) {
@@ -108,8 +108,8 @@ function toProtocol(text: string): 'tcp' | 'udp' {
 export interface PortRemoval {
   readonly ports: readonly PortConfig[];
   /**
-   * True if the `--publish-rm` value is more than a bare port number. Protocol and publish mode
-   * must then match too.
+   * True if the `--publish-rm` value is more than a bare port number. Only port mappings with the
+   * same protocol and publish mode are then removed.
    */
   readonly isExact: boolean;
 }
@@ -135,8 +135,8 @@ export function changePorts(
       (other) =>
         (other.Protocol ?? 'tcp') === (port.Protocol ?? 'tcp') &&
         (other.PublishedPort ?? 0) === (port.PublishedPort ?? 0) &&
-        // Published port 0 means auto-assigned, so two such mappings match only if their target
-        // ports match too.
+        // Published port 0 means that the cluster assigns the port. Two port mappings with port 0
+        // match only if their target ports are equal.
         (other.PublishedPort !== 0 || isSameTarget(other, port)),
     );
   const gone = new Set(removed.flatMap((removal) => findRemoved(current, removal)));

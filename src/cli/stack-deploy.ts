@@ -58,8 +58,8 @@ export class StackDeployment {
     try {
       return await this.#apply(found, pruned);
     } catch (error) {
-      // A name conflict means that another client is deploying the same stack, so do not remove the
-      // stack.
+      // A name conflict suggests that another client is deploying the same stack. Skip the cleanup,
+      // which would remove that client's objects.
       if (isNameTaken(error) && error instanceof Error) {
         throw refused(
           `Cannot deploy stack ${this.#plan.name}: it was changed meanwhile (${error.message}), check it and run the command again`,

@@ -6,9 +6,9 @@ import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../core/units.ts
 import { usageError } from './cli-error.ts';
 
 /**
- * Parser for the value of one flag.
+ * Parser for the value of one command-line flag.
  *
- * @throws {InvalidArgumentError} with the expected syntax
+ * @throws {InvalidArgumentError} if the value is invalid; the message gives the expected syntax
  */
 export type Parse<T> = (text: string) => T;
 

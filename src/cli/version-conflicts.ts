@@ -29,8 +29,8 @@ export interface Update<T extends Updatable, Result> {
 }
 
 /**
- * Updates an API object, and retries after a version conflict if its current and previous specs are
- * unchanged. A status change alone also increments the object's version.
+ * Updates an API object with optimistic locking. Retries after a version conflict unless `Spec` or
+ * `PreviousSpec` has changed, because a mere status change also increments the version.
  *
  * @throws {CliError} CONFLICT if another client has changed a spec
  */

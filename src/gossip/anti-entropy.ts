@@ -20,8 +20,8 @@ import type { PeerAddress } from './peer-address.ts';
  */
 const REPAIR_PACKETS_MAX = 8;
 /**
- * Maximum number of 'digest' messages, and of 'leaves' messages, sent in response to one
- * anti-entropy message.
+ * Maximum number of messages with record versions ('digest'), and with leaf hashes ('leaves'), sent
+ * in response to one anti-entropy message.
  */
 const DIGESTS_MAX = 4;
 /**
@@ -30,9 +30,9 @@ const DIGESTS_MAX = 4;
  */
 const WHOLE_DIGEST_RECORDS_MAX = 64;
 /**
- * Maximum number of anti-entropy requests handled plus response packets sent per anti-entropy
- * round. Normal load is about ten peers at about ten packets each. The limit covers all senders
- * together, so forged source addresses cannot bypass it.
+ * Maximum work per anti-entropy round, counted as requests handled plus response packets sent.
+ * Normal load is about ten peers at about ten packets each. The limit covers all senders together,
+ * so forged source addresses cannot bypass it.
  */
 const RESPONSES_MAX = 512;
 /**
@@ -95,8 +95,8 @@ export class AntiEntropy {
   /** Number of anti-entropy rounds since this node's endpoint table last differed from a peer's. */
   #equalRounds = 0;
   /**
-   * True if the last two differences from a peer's endpoint table were under
-   * {@link EQUAL_ROUNDS_MIN} anti-entropy rounds apart.
+   * True if this node's endpoint table differs from its peers' tables repeatedly. The last two
+   * differences were fewer than {@link EQUAL_ROUNDS_MIN} anti-entropy rounds apart.
    */
   #isRecurring = true;
 
@@ -198,8 +198,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Compares a peer's hash tree branches with the local branches, and sends the record versions in
-   * those that differ. Sends leaf hashes instead if the versions need too much space.
+   * Compares a peer's hash tree branches with the local branches. For each differing branch, sends
+   * the versions of its endpoint records, or its leaf hashes if the versions are too many.
    */
   #compareBranches(sums: Uint8Array, from: PeerAddress): void {
     const { table } = this.#parts;

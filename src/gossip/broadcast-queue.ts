@@ -9,8 +9,9 @@ interface Broadcast {
 /**
  * Queue of gossip broadcasts that piggyback on packets (memberlist queue.go
  * `TransmitLimitedQueue`). Each broadcast is sent a limited number of times, and the broadcast with
- * the fewest transmissions goes first. BOUNDED by `queueMax`: a full queue drops the broadcast with
- * the most transmissions.
+ * the fewest transmissions goes first.
+ *
+ * The queue is BOUNDED by `queueMax`. A full queue drops the broadcast with the most transmissions.
  */
 export class BroadcastQueue {
   readonly #queueMax: number;

@@ -39,9 +39,9 @@ export function utf8Text(bytes: Uint8Array): string | undefined {
 }
 
 /**
- * Size of the cache of decoded short strings, which is indexed by a hash of their bytes. Field
- * names and node names recur often, and a cache hit is five times faster than decoding. BOUNDED by
- * {@link RECENT_TEXTS} strings of {@link SHORT_BYTES}.
+ * Number of entries in the cache of decoded UTF-8 strings. Field names and node names recur often,
+ * and a cache hit is five times faster than decoding. The cache is BOUNDED to this many strings of
+ * at most {@link SHORT_BYTES}.
  */
 const RECENT_TEXTS = 16_384;
 const RECENT: (string | undefined)[] = new Array<string | undefined>(RECENT_TEXTS).fill(undefined);

@@ -16,8 +16,8 @@ export function crc32(bytes: Uint8Array): number {
 }
 
 /**
- * Computes the 32-bit FNV-1a hash of the UTF-16 code units of `text`. A final murmur3 mix keeps the
- * hash sums of similar strings apart. The hash is not cryptographic.
+ * Computes a non-cryptographic 32-bit hash of the UTF-16 code units of `text`. Uses FNV-1a plus
+ * murmur3's finalizer, so that similar strings get very different hashes.
  *
  * @param seed - Different seeds give independent hashes of the same text.
  */

@@ -133,7 +133,7 @@ export const LAN_TUNING: GossipTuning = {
  * Checks that the gossip intervals, timeouts and size limits are in range and consistent with each
  * other.
  *
- * @throws {Error} naming the violated constraint
+ * @throws {Error} if a setting violates a constraint
  */
 export function checkTuning(tuning: GossipTuning): void {
   const { probeIntervalMs, probeTimeoutMs, gossipIntervalMs } = tuning;

@@ -47,8 +47,8 @@ export type GossipEvent =
   | { readonly kind: 'conflict'; readonly member: MemberView; readonly claimed: PeerAddress }
   | ({ readonly kind: 'endpoints' } & EndpointChange)
   /**
-   * Confirmation request from the peer `to`. The agent confirms once it has applied all endpoint
-   * changes reported before this event.
+   * Event in which the peer `to` asks this node to confirm that it has applied endpoint changes.
+   * The agent confirms after applying all changes that gossip reported before this event.
    */
   | { readonly kind: 'confirm'; readonly to: PeerAddress; readonly id: number }
   /**
@@ -118,8 +118,8 @@ export class Outbox {
   #effects: Effect[] = [];
   #settled = 0;
   /**
-   * Counters of dropped gossip messages by reason. BOUNDED: the source code has a fixed set of
-   * reasons.
+   * Counters of dropped gossip messages by reason. The map is BOUNDED, because the set of reasons
+   * is fixed.
    */
   readonly #counters = new Map<string, number>();
 

@@ -30,8 +30,8 @@ export interface Delta {
    */
   readonly atMs: number;
   /**
-   * True if tombstones of deleted endpoints may be missing. The receiver then deletes its endpoints
-   * in this version range that the message does not list.
+   * True if this batch of endpoint changes may omit deletions. The receiver then deletes each
+   * stored endpoint that falls in the batch's version range but is not listed.
    */
   readonly full: boolean;
   /** Changed and deleted endpoints, sorted by version. */

@@ -78,8 +78,8 @@ export interface PullResponse {
    */
   readonly next: number;
   /**
-   * Position at which to resume an endpoint record that this response resends only in part. The
-   * client's record version does not show this progress.
+   * Position at which the next TCP request resumes, if this response holds only part of a node's
+   * complete endpoint record.
    */
   readonly resume?: Resume;
 }

@@ -62,17 +62,18 @@ interface Walk {
 }
 
 /**
- * Fetches (pulls) endpoint changes over TCP when they do not fit in a few UDP packets. Examples are
- * the whole endpoint table after a join, a node with many endpoints, and changes made during a
- * partition.
+ * Fetches (pulls) endpoint changes over TCP when they do not fit in a few UDP packets. This happens
+ * after a join or a partition, or when a node has many endpoints.
  *
- * The client lists its record versions in a range of hash tree leaves. The server responds with a
- * limited amount of missing data and a position to resume from. Each side holds only one request
- * and one response, and an interrupted pull keeps its progress.
+ * The client lists the versions of its endpoint records. The server responds with some of the
+ * missing changes and a position to resume from. An interrupted transfer keeps its progress.
  */
 export class EndpointPull {
   readonly #parts: EndpointPullParts;
-  /** Active TCP transfers of endpoint records, by peer address. BOUNDED by {@link PULLS_MAX}. */
+  /**
+   * Active TCP transfers of endpoint records, by peer address. The map is BOUNDED by
+   * {@link PULLS_MAX}.
+   */
   readonly #walks = new Map<string, Walk>();
 
   constructor(parts: EndpointPullParts) {
@@ -155,8 +156,8 @@ export class EndpointPull {
       deltas.push(part);
       room -= bytes;
       if (part.version === delta.version) continue;
-      // Include a resume position if a resent endpoint record is cut short. The client's record
-      // version does not advance until the whole record has arrived.
+      // If a complete copy of an endpoint record does not fit, include the position at which to
+      // resume. The client's version number does not advance until the whole copy has arrived.
       return answer(leaf, part.full ? { node, until: part.version } : undefined);
     }
     return answer(last);

@@ -35,9 +35,11 @@ interface Entry extends Omit<DeltaEntry, 'value'> {
 export type ApplyResult = 'applied' | 'stale' | 'gap' | 'full';
 
 /**
- * Versioned map of one node's endpoints. Every change increments `version`. A restarted node starts
- * a new record with a higher `generation`. Only that node (the owner) writes the record; other
- * nodes hold copies, which may lag. BOUNDED by {@link RECORD_ENTRIES_MAX}.
+ * Versioned map of one node's endpoints (an endpoint record). Only that node writes the record;
+ * other nodes hold copies, which may lag.
+ *
+ * Every change increments `version`. A restarted node starts a new record with a higher
+ * `generation`. The map is BOUNDED by {@link RECORD_ENTRIES_MAX}.
  */
 export class EndpointRecord {
   readonly node: string;
@@ -59,8 +61,8 @@ export class EndpointRecord {
   #ahead: { readonly since: number; readonly version: number }[] = [];
   readonly #entries = new Map<string, Entry>();
   /**
-   * Keys of the endpoints that this node changed most recently, one key per version. BOUNDED by
-   * twice {@link RECENT_MAX}.
+   * Keys of the endpoints that this node changed most recently, one key per change. The list is
+   * BOUNDED by twice {@link RECENT_MAX}.
    */
   #recent: string[] = [];
   #bytes = 0;
@@ -194,10 +196,10 @@ export class EndpointRecord {
   }
 
   /**
-   * Returns the endpoint changes that a peer at version `copied` of this record lacks. If the peer
-   * missed deletions whose tombstones have expired, returns the whole record (a full delta).
+   * Returns the endpoint changes after version `copied`, for a peer whose copy is outdated. Returns
+   * all of the node's endpoints if the peer missed deletions whose tombstones have expired.
    *
-   * @param fullUntil - Version up to which the peer has already received the whole record.
+   * @param fullUntil - Version at which to resume an interrupted transfer of all endpoints.
    */
   deltaSince(copied: number, fullUntil = 0): Delta {
     const full = copied < this.#floor;
@@ -283,8 +285,8 @@ export class EndpointRecord {
   }
 
   /**
-   * Yields the stored endpoints that a resend without tombstones implicitly deletes: the unlisted
-   * endpoints in the resend's version range.
+   * Yields the stored endpoints that fall in a received update's version range but are not listed
+   * in the update. In an update without tombstones, these endpoints count as deleted.
    */
   *#unlisted({ since, version, entries }: Delta): Generator<Entry, void, undefined> {
     const listed = new Set(entries.map(({ key }) => key));

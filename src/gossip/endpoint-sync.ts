@@ -42,8 +42,8 @@ const DIRECT_PEERS_MAX = 128;
  */
 const DIRECT_BROADCASTS_MAX = 5;
 /**
- * Interval after a lost SWIM ping in which this node sends each direct endpoint update twice. A
- * link with 1 % loss drops a ping about every minute.
+ * Period after a lost SWIM ping during which this node sends its endpoint updates to each member
+ * twice. A link with 1 % loss drops a ping about every minute.
  */
 const LOSSY_MS = 300_000;
 
@@ -138,7 +138,7 @@ export class EndpointSync {
   #flushed: Omit<RecordVersion, 'node'>;
   /**
    * Nodes whose missed endpoint changes this node has requested in the current anti-entropy round.
-   * BOUNDED by {@link GAP_REQUESTS_MAX}.
+   * The set is BOUNDED by {@link GAP_REQUESTS_MAX}.
    */
   readonly #requestedGaps = new Set<string>();
   /**
@@ -148,7 +148,8 @@ export class EndpointSync {
   #lastApplied: Uint8Array | undefined;
   #repairs = 0;
   /**
-   * Propagation delay of the latest endpoint change, by originating node. BOUNDED by `membersMax`.
+   * Propagation delay of the latest endpoint change, by originating node. The map is BOUNDED by
+   * `membersMax`.
    */
   readonly #lagMs = new Map<string, number>();
 
@@ -230,7 +231,7 @@ export class EndpointSync {
   /** Starts an anti-entropy round by sending the endpoint table's root hash to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#requestedGaps.clear();
-    this.#lastApplied = undefined; // Accept duplicates again, as endpoints may have expired.
+    this.#lastApplied = undefined; // Accept a repeated broadcast, as its endpoints may be gone.
     this.#direct.renew();
     this.#antiEntropy.start(peers);
   }
@@ -364,7 +365,7 @@ export class EndpointSync {
 
   #noteLag({ node, atMs }: Delta): void {
     const { epochMs, tuning } = this.#parts;
-    this.#lagMs.delete(node); // Reinserting keeps the map in order of update.
+    this.#lagMs.delete(node); // Reinsert the node to keep the map ordered by last update.
     this.#lagMs.set(node, Math.max(0, epochMs() - atMs));
     const [oldest] = this.#lagMs.keys();
     if (this.#lagMs.size > tuning.membersMax && oldest !== undefined) this.#lagMs.delete(oldest);

@@ -15,8 +15,8 @@ import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
 
 /**
- * Divisor of `membersMax` that gives the maximum number of endpoint records from nodes that are not
- * yet known members.
+ * Divisor that limits the endpoint table's share for nodes that are not yet known members. Such
+ * nodes may hold `membersMax / UNKNOWN_SHARE` records.
  */
 const UNKNOWN_SHARE = 4;
 
@@ -70,7 +70,9 @@ export interface TableParts {
 /**
  * Replicated table of the endpoints of all nodes, with one record per node. Each node writes only
  * its own record and holds copies of the other records. A record is visible only while its node is
- * a live gossip member. BOUNDED by `membersMax` records and {@link TABLE_BYTES_MAX}.
+ * a live gossip member.
+ *
+ * The table is BOUNDED by `membersMax` records and by {@link TABLE_BYTES_MAX}.
  */
 export class EndpointTable {
   readonly #parts: TableParts;
@@ -221,9 +223,9 @@ export class EndpointTable {
   }
 
   /**
-   * Raises the generation of this node's endpoint record if a peer holds a seemingly newer version
-   * of it. Such a version comes from an earlier run of the agent, for example before the clock was
-   * set back.
+   * Makes this node's endpoint record supersede a peer's stale copy that has a higher version, by
+   * raising the record's generation number. Such a copy can remain if the agent restarted with its
+   * clock set back.
    *
    * @returns true if the generation was raised
    */

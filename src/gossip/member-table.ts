@@ -10,8 +10,9 @@ import { NameIndex } from './name-index.ts';
 const DRAWS_PER_PICK = 16;
 
 /**
- * Table of the known gossip members and the order in which SWIM probes them. BOUNDED by the caller
- * to `membersMax`. Lookups, updates and random picks take constant time in large clusters.
+ * Table of the known gossip members and the order in which SWIM probes them. Lookups, updates and
+ * random picks take constant time in large clusters. The table is BOUNDED by `membersMax`, which
+ * the caller enforces.
  */
 export class MemberTable {
   readonly #random: Random;
@@ -177,7 +178,7 @@ export class MemberTable {
 
 /**
  * Failed members that were removed from the member table but are remembered for reconnect attempts,
- * as in serf. BOUNDED by `membersMax`: the oldest member is evicted.
+ * as in serf. The list is BOUNDED by `membersMax`; a full list evicts its oldest member.
  */
 export class FailedMembers {
   readonly #tuning: Pick<GossipTuning, 'membersMax' | 'reconnectTimeoutMs'>;

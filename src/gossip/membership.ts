@@ -25,10 +25,9 @@ const INCARNATION_MAX = 0xffff_ffff;
 const RATE_LIMIT_MS = 1_000;
 
 /**
- * Interval at which a suspect is notified directly of the suspicion, in probe intervals. The
- * suspecting node may itself have been cut off, so the suspect message or the refutation may have
- * been lost. Without a reminder, that node would declare a healthy member dead. memberlist notifies
- * a suspect only when probing it.
+ * Interval between direct reminders to a SWIM suspect that it must refute, in probe intervals.
+ * Without reminders, a lost suspect message or refutation could get a healthy member declared dead.
+ * memberlist notifies a suspect only when probing it.
  */
 const NOTIFY_INTERVALS = 2;
 
@@ -325,7 +324,7 @@ export class Membership {
   #newSuspicion(from: string, nowMs: number): Suspicion {
     const { tuning, table } = this.#parts;
     const wanted = tuning.suspicionMult - 2;
-    const others = table.size - 2; // This node and the suspect cannot confirm.
+    const others = table.size - 2; // Neither this node nor the suspect can confirm the suspicion.
     const minMs = suspicionMinMs(tuning.suspicionMult, table.size, tuning.probeIntervalMs);
     return new Suspicion(from, nowMs, {
       confirmationsWanted: others < wanted ? 0 : wanted,

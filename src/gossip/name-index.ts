@@ -10,10 +10,11 @@ const EMPTY = -1;
 const PLACES_MIN = 16;
 
 /**
- * Maps node names to small array indexes (slots), so that per-member data can be stored in arrays.
- * A `Map` for each kind of data would cost at least forty bytes per name. Slots start at 0, and
- * freed slots are reused. The hash table uses linear probing with backward-shift deletion (Knuth,
- * TAOCP 6.4, algorithm R). BOUNDED by the callers to `membersMax`.
+ * Assigns each node name a small array index, so that per-member data fits in compact arrays.
+ * Indexes start at 0, and freed indexes are reused.
+ *
+ * The names are kept in a hash table with linear probing (Knuth, TAOCP 6.4, algorithm R). The table
+ * is BOUNDED by `membersMax`, which the callers enforce.
  */
 export class NameIndex {
   /**
@@ -102,8 +103,8 @@ export class NameIndex {
       const slot = this.#places[place] ?? EMPTY;
       if (slot === EMPTY) break;
       const home = this.#homeOf(this.#names[slot] ?? '');
-      // Move a hash table entry into the emptied bucket, unless the entry hashes to a bucket
-      // between the two.
+      // Move this hash table entry into the emptied bucket if that bucket lies on the entry's
+      // linear probing path.
       if (((place - home) & mask) >= ((place - hole) & mask)) {
         this.#places[hole] = slot;
         hole = place;

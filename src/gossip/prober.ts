@@ -86,8 +86,8 @@ export class Prober {
   #probe: Probe | undefined;
   #lossAtMs = Number.NEGATIVE_INFINITY;
   /**
-   * Unanswered pings sent on behalf of other nodes, by local sequence number. BOUNDED by
-   * {@link RELAYS_MAX}; each expires after the ping timeout.
+   * Unanswered SWIM pings sent on behalf of other nodes, by local sequence number. Each entry
+   * expires after the ping timeout. The map is BOUNDED by {@link RELAYS_MAX}.
    */
   readonly #relays = new Map<number, Relay>();
 

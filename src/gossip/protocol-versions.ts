@@ -23,10 +23,12 @@ const KINDS = [
 export type VersionConflict = (typeof KINDS)[number][0];
 
 /**
- * Checks that all alive nodes support the memberlist and serf protocol versions that each node
- * speaks (memberlist state.go `verifyProtocol`). A node in the push/pull that lists no versions
- * counts as version 0. Unlike memberlist, the check skips known members without versions. Otherwise
- * one alive message without versions would block every later push/pull.
+ * Checks that all alive nodes have compatible memberlist and serf protocol versions (memberlist
+ * state.go `verifyProtocol`).
+ *
+ * A node that a push/pull lists without versions counts as version 0. Unlike memberlist, this
+ * function skips already known members without versions, which would otherwise block every later
+ * push/pull.
  *
  * @param remote - Nodes listed in a push/pull.
  * @param known - Known members, including this node.

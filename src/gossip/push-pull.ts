@@ -115,7 +115,7 @@ export interface StreamReaderOptions extends StreamOptions {
 
 /**
  * Reads one gossip message from a TCP stream, chunk by chunk. Messages have no length prefix, so
- * the reader retries the incomplete MessagePack struct after each chunk. BOUNDED by
+ * the reader tries to decode again after each chunk. The receive buffer is BOUNDED by
  * {@link STREAM_BYTES_MAX}.
  */
 export class StreamReader {

@@ -6,7 +6,7 @@ const NAMES_MAX = 4_096;
 
 /**
  * Rate limiter that allows one message per interval for each name, such as a member name or peer
- * address. BOUNDED by {@link NAMES_MAX}.
+ * address. The number of tracked names is BOUNDED by {@link NAMES_MAX}.
  */
 export class RateLimiter {
   readonly #intervalMs: number;

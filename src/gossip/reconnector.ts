@@ -31,13 +31,13 @@ export interface ReconnectorParts {
 export class Reconnector {
   readonly #parts: ReconnectorParts;
   /**
-   * Seed addresses for rejoining the gossip cluster, least recently supplied first. BOUNDED by
-   * {@link SEEDS_MAX}.
+   * Seed addresses for rejoining the gossip cluster, least recently supplied first. The map is
+   * BOUNDED by {@link SEEDS_MAX}.
    */
   readonly #seeds = new Map<string, PeerAddress>();
   /**
-   * Most recently supplied list of gossip seed addresses, kept to recognize new seeds. BOUNDED by
-   * {@link SEEDS_MAX}.
+   * Most recently supplied gossip seed addresses, kept to recognize new seeds. The set is BOUNDED
+   * by {@link SEEDS_MAX}.
    */
   #listed: ReadonlySet<string> = new Set();
   #joinTurn: Periodic;
@@ -51,8 +51,8 @@ export class Reconnector {
   }
 
   /**
-   * Time of the next join attempt while this node is alone. A node with peers needs no reconnect
-   * timer, because its probe timer also runs {@link tick}.
+   * Time of the next attempt to join the gossip cluster. Infinity while this node has live peers,
+   * because the SWIM probe timer then drives reconnects.
    */
   get nextMs(): number {
     return this.#parts.table.liveCount <= 1 ? this.#joinTurn.nextMs : Number.POSITIVE_INFINITY;

@@ -21,8 +21,8 @@ export const CONFIRM_RECORDS_MAX = 8;
  */
 const RESEND_INTERVAL_MS = 100;
 /**
- * Maximum number of confirmation requests that this node has outstanding, and that it holds for
- * peers until endpoint changes arrive.
+ * Maximum numbers of pending requests to confirm endpoint changes: sent by this node (`WAITS_MAX`),
+ * and received from peers (`HELD_MAX`).
  */
 const WAITS_MAX = 256;
 const HELD_MAX = 1_024;
@@ -69,13 +69,13 @@ interface Held extends ConfirmRequest {
 export class RecordConfirmation {
   readonly #parts: RecordConfirmationParts;
   /**
-   * Outstanding requests for peers to confirm endpoint changes, by request ID, oldest first.
-   * BOUNDED by {@link WAITS_MAX}.
+   * Outstanding requests for peers to confirm endpoint changes, by request ID, oldest first. The
+   * map is BOUNDED by {@link WAITS_MAX}.
    */
   readonly #waits = new Map<number, Wait>();
   /**
    * Peers' confirmation requests that wait for endpoint changes to arrive, by sender and request
-   * ID. BOUNDED by {@link HELD_MAX}; peers resend evicted requests.
+   * ID. The map is BOUNDED by {@link HELD_MAX}. Peers resend evicted requests.
    */
   readonly #held = new Map<string, Held>();
   #nextId: number;
@@ -147,7 +147,7 @@ export class RecordConfirmation {
       return;
     }
     const key = `${from.address} ${from.port} ${request.id}`;
-    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers soon resend these requests.
+    if (this.#held.size >= HELD_MAX) this.#held.clear(); // Peers resend the dropped requests.
     this.#held.set(key, held);
     for (const node of missing) this.#parts.fetch(node, from, nowMs);
   }

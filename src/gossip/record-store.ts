@@ -17,9 +17,11 @@ interface Absence {
 }
 
 /**
- * Storage for each node's endpoint record and membership state, with a hash tree over the live
- * nodes' records. Only those records are visible to the agent. Remove a record with
- * {@link RecordStore.take} before modifying it. BOUNDED by the caller.
+ * Storage for each node's endpoint record and membership state. A hash tree covers the records of
+ * live nodes, which are the only records visible to the agent.
+ *
+ * Remove a record with {@link RecordStore.take} before modifying it. The storage is BOUNDED by
+ * limits that the caller enforces.
  */
 export class RecordStore {
   /** Array index of each node that is live or has a stored endpoint record. */

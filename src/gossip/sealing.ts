@@ -129,8 +129,10 @@ export class KeyringError extends Error {
 
 /**
  * Keys for gossip encryption (memberlist keyring.go). The first key is the primary key, which
- * encrypts. All keys decrypt. To rotate without loss, install the new key everywhere, make it
- * primary everywhere, and then remove the old key. BOUNDED by {@link KEYS_MAX}.
+ * encrypts. All keys decrypt. The keyring is BOUNDED by {@link KEYS_MAX}.
+ *
+ * To rotate without loss, install the new key everywhere, make it primary everywhere, and then
+ * remove the old key.
  */
 export class Keyring {
   #keys: readonly Uint8Array[] = [];

@@ -79,12 +79,13 @@ export class SerfDelegate {
   readonly #events = new RecentMessages();
   readonly #queries = new RecentMessages();
   /**
-   * Latest serf join or leave intent by member name. BOUNDED by the number of members: see
-   * {@link collect}.
+   * Latest serf join or leave intent by member name. The map is BOUNDED by the number of members,
+   * because {@link collect} removes former members.
    */
   readonly #statuses = new Map<string, Status>();
   /**
-   * Latest serf join or leave intents about nodes that are not members. BOUNDED by `membersMax`.
+   * Latest serf join or leave intents about nodes that are not members. The map is BOUNDED by
+   * `membersMax`.
    */
   readonly #intents = new Map<string, Intent & { readonly untilMs: number }>();
   #leaving = false;
@@ -147,9 +148,8 @@ export class SerfDelegate {
    * Broadcasts a serf join intent that supersedes all known join and leave intents about this node.
    */
   announceJoin(): void {
-    // Unlike serf, increment the Lamport clock before announcing a join. After a push/pull, peers
-    // store this node's previous leave with its Lamport time plus one. The join must be newer than
-    // that leave.
+    // Unlike serf, increment the Lamport clock before announcing a join. Peers may have recorded
+    // this node's previous leave one Lamport tick late, and the join must be newer.
     this.#announce('join', this.#clock.increment());
   }
 
@@ -274,8 +274,8 @@ export class SerfDelegate {
 
 /**
  * Detects duplicate serf events or queries by their Lamport time and their content or ID (serf.go
- * `handleUserEvent`, `handleQuery`). BOUNDED by {@link RECENT_TIMES} and
- * {@link RECENT_PER_TIME_MAX}.
+ * `handleUserEvent`, `handleQuery`). The history is BOUNDED to {@link RECENT_TIMES} Lamport times
+ * with {@link RECENT_PER_TIME_MAX} messages each.
  */
 export class RecentMessages {
   readonly clock: LamportClock = new LamportClock();

@@ -46,7 +46,9 @@ export class Suspicion {
   readonly #startMs: number;
   readonly #window: SuspicionOptions;
   #notifiedAtMs: number;
-  /** Members that have reported the suspicion. BOUNDED by `confirmationsWanted` + 1. */
+  /**
+   * Members that have reported the SWIM suspicion. The set is BOUNDED by `confirmationsWanted` + 1.
+   */
   readonly #accusers: Set<string>;
 
   /**

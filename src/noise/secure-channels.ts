@@ -69,14 +69,14 @@ export class SecureChannels {
   readonly #checker: CookieChecker;
   readonly #load: HandshakeLoad;
   /**
-   * Encrypted channel state of each peer, by node ID. BOUNDED by the number of nodes that the
-   * manager authorizes.
+   * Encrypted channel state of each peer, by node ID. The map is BOUNDED by the number of nodes
+   * that the manager authorizes.
    */
   readonly #peers = new Map<string, SecurePeer>();
   readonly #byKey = new Map<string, SecurePeer>();
   /**
-   * Peers by the local session index of each pending handshake and each Noise session. BOUNDED by
-   * four indexes per peer.
+   * Map from the local index of each Noise session or pending handshake to its peer. The map is
+   * BOUNDED to four entries per peer.
    */
   readonly #byIndex = new Map<number, SecurePeer>();
   #lastTimestampMs: number;
@@ -270,8 +270,8 @@ class HandshakeLoad {
   #messages = 0;
   #underLoadUntilMs = Number.NEGATIVE_INFINITY;
   /**
-   * Token buckets that rate-limit handshakes, by source address, least recently used first. BOUNDED
-   * by LIMITED_ADDRESSES_MAX.
+   * Token buckets that rate-limit handshakes, by source address, least recently used first. The map
+   * is BOUNDED by {@link LIMITED_ADDRESSES_MAX}.
    */
   readonly #buckets = new Map<string, Bucket>();
 
@@ -308,7 +308,7 @@ class HandshakeLoad {
     this.#buckets.delete(key);
     this.#forgetFull(nowMs);
     if (this.#buckets.size >= LIMITED_ADDRESSES_MAX) return false;
-    this.#buckets.set(key, bucket); // Reinserting keeps the map in order of use.
+    this.#buckets.set(key, bucket); // Reinsert the token bucket to keep the map in LRU order.
     if (bucket.tokens < 1) return false;
     bucket.tokens -= 1;
     return true;

@@ -197,8 +197,8 @@ export class SecurePeer {
     const hasSent = activity.sent + activity.keepalivesSent > 0;
     const hasReceived = activity.received + activity.keepalivesReceived > 0;
     // The data plane's message counts do not show whether a send or a receive came last. If both
-    // occurred, arm the keepalive and the handshake timer, which at worst costs one extra
-    // keepalive.
+    // occurred, start both the keepalive timer and the new-handshake timer. At worst, this costs
+    // one extra keepalive.
     if (hasReceived) this.#newHandshakeAtMs = NEVER;
     if (hasSent) this.#keepaliveAtMs = NEVER;
     if (activity.sent > 0 && this.#newHandshakeAtMs === NEVER) {
