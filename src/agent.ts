@@ -33,7 +33,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     collectWhenIdle();
     await stopped.promise.finally(() => agent.stop());
   } finally {
-    await Promise.all(threads.map((thread) => thread.close())); // A host outside a cluster must close its unused packet threads here.
+    await Promise.all(threads.map((thread) => thread.close())); // Close any packet forwarding threads that were never used, as on a host outside a cluster.
   }
 }
 

@@ -124,9 +124,11 @@ export class HostAgent {
   }
 
   /**
-   * Serves weft's network driver to the Docker Engine. Outside a cluster the driver refuses
-   * requests, because the engine would search a long time for a missing driver. The agent continues
-   * if the driver's socket cannot be opened.
+   * Serves weft's network driver to the Docker Engine. The agent continues if the driver's socket
+   * cannot be opened.
+   *
+   * A host outside a cluster also serves the driver, which then refuses requests. Otherwise the
+   * engine would search a long time for the missing driver.
    */
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;

@@ -72,9 +72,8 @@ export interface AddressWatchDeps {
 }
 
 /**
- * Finds the underlay interface and IP address of a node at agent startup. Replaces an address that
- * the host has lost, unless the operator chose that address. A changed `--advertise-addr` also
- * changes the address.
+ * Finds the underlay interface and IP address of a node at agent startup. Picks a new address if
+ * `--advertise-addr` has changed, or if the host has lost an automatically chosen address.
  *
  * @param flag - Value of the agent's `--advertise-addr`.
  */
@@ -121,11 +120,11 @@ export class UnderlayFinder {
   }
 
   /**
-   * Finds the interface that has the advertised address, or finds a replacement address.
+   * Finds the interface that has the node's advertised IP address, or finds a replacement address.
    *
-   * @param missingMs - Time since the host lost the address. The address may return, so at first
-   *   only a newly added address replaces it.
-   * @returns an underlay with `isMissing` set if there is no replacement
+   * @param missingMs - Time since the host lost the address. Shortly after the loss, only a newly
+   *   added address may replace the lost address.
+   * @returns the interface and address; `isMissing` is set if there is no replacement
    */
   async locate(missingMs: number): Promise<Underlay> {
     const { advertiseAddress: address, addressChoice = {} } = this.#advertised;

@@ -50,8 +50,8 @@ export type ClusterLifecycleDeps = Pick<
 >;
 
 /**
- * Own addresses, private key and manager addresses that this host has after creating or joining a
- * cluster.
+ * Settings with which this host starts its node after `init` or `join`: its addresses, private key
+ * and known managers.
  */
 interface Joining extends ChosenAddresses {
   /** Private key of the node's certificate. */
@@ -147,7 +147,10 @@ export class ClusterLifecycle {
     );
   }
 
-  /** Reason why this host is not in a cluster although its state directory holds files of one. */
+  /**
+   * Reason why this host is not in a cluster, although its state directory still holds cluster
+   * files.
+   */
   get obstacle(): string | undefined {
     return this.#obstacle;
   }
@@ -182,12 +185,14 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Restarts this host's node from its saved identity, and restores packet forwarding for running
-   * tasks first. If the node's files are missing or damaged, the host stays outside the cluster and
-   * {@link problems} explains why.
+   * Restarts this host's node from its saved identity. Restores packet forwarding for running tasks
+   * first.
+   *
+   * If the identity or certificate file is missing or damaged, the host stays outside the cluster.
+   * {@link problems} then explains why.
    *
    * @param threads - Packet threads for the data plane, used once this host is in a cluster.
-   * @throws {Error} if another file is damaged, or a port is in use
+   * @throws {Error} if any other saved file is damaged, or a port is in use
    */
   async resume(threads: readonly PacketThread[]): Promise<void> {
     this.#threads = threads;
@@ -306,12 +311,13 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Joins this host to a cluster. An existing node with an expired certificate gets a new
-   * certificate. An existing node that reaches no manager searches for managers at the given
-   * addresses.
+   * Joins this host to a cluster.
+   *
+   * A host that is already a node can join again. Doing so replaces an expired certificate, or
+   * finds managers whose addresses have changed.
    *
    * @throws {LocalApiError} if no manager admits this host; the host is then unchanged
-   * @throws {Error} if the node cannot start; the host then reports its leave to the managers
+   * @throws {Error} if the node cannot start; the host then tells the managers that it has left
    */
   async join(request: JoinClusterRequest): Promise<void> {
     await this.#entering(async () => {
@@ -400,9 +406,9 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Unlocks this host's manager.
+   * Unlocks this host's autolocked manager.
    *
-   * @throws {ManagerError} NOT_LOCKED
+   * @throws {ManagerError} NOT_LOCKED if this host has no locked manager
    * @throws {StoreError} if `unlockKey` is wrong
    */
   async unlock(unlockKey: string): Promise<void> {
@@ -473,10 +479,10 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Checks that this host may create a cluster. For a restore, first leaves a cluster whose state
-   * is damaged.
+   * Checks that this host may create a cluster. If a backup is to replace a damaged cluster state,
+   * the host first leaves the damaged cluster.
    *
-   * @throws {LocalApiError} if the host is in a cluster or has the state of one
+   * @throws {LocalApiError} if the host is in a cluster or still has a cluster state on disk
    */
   async #prepareInit({ Restore: restore }: InitRequest): Promise<void> {
     if (restore !== undefined && this.manager?.isDamaged === true) {
@@ -596,8 +602,8 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Requests a new certificate. The old certificate identifies the node, and the join token
-   * authorizes its return.
+   * Requests a new certificate for a node that rejoins its cluster. The old certificate identifies
+   * the node, and the join token authorizes the request.
    */
   async #certifyAgain(
     { certificate, underlay, identity }: ClusterMember,

@@ -47,7 +47,7 @@ export interface ClusterMemberDeps {
   readonly onRemoved: () => void;
 }
 
-/** Identity, certificate and underlay with which a host starts its node. */
+/** Identity, certificate and underlay address with which a host starts its node. */
 export interface MemberFacts {
   readonly identity: Identity;
   readonly tls: TlsIdentity;
@@ -190,8 +190,8 @@ export class ClusterMember {
   }
 
   /**
-   * Opens the node's session to the leader. Call this after this host's manager listens, because
-   * the node may try that manager first.
+   * Connects this node to the leader. If this host runs a manager, start that manager's listener
+   * first, because the node may connect through it.
    */
   connect(): void {
     this.#node?.session.start(this.likelyManagers);
@@ -317,8 +317,8 @@ export class ClusterMember {
   }
 
   async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {
-    // A certificate renewal normally triggers a promotion. A manager from before a cluster recovery
-    // already has a manager certificate, so start its promotion here.
+    // A promotion normally starts when a manager certificate arrives. A host that was a manager
+    // before a cluster recovery already has that certificate, so start its promotion here.
     if (this.#isPromotedAgain(assignments)) void this.#keepFollowingRole();
     await this.recovery.assigned(assignments, before);
   }

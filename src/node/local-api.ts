@@ -51,8 +51,8 @@ export interface LocalAgent {
   readonly hasStarted: () => Promise<boolean>;
   readonly isInCluster: () => boolean;
   /**
-   * Returns the reason why this host is not in a cluster although its state directory holds files
-   * of one. Returns undefined without such files.
+   * Returns the reason why this host is not in a cluster, although its state directory still holds
+   * cluster files. Returns undefined if there are no such files.
    */
   readonly obstacle: () => string | undefined;
   /** Creates a cluster and returns the node's ID. */

@@ -115,7 +115,7 @@ export async function followRole(
  * Asks the leader to admit this host as a manager, and retries until the timeout. Retries are
  * needed because etcd adds only one member at a time.
  *
- * @throws the abort reason of `signal`, or the managers' refusal
+ * @throws if a manager refuses the request, the timeout expires or `signal` aborts
  */
 export async function untilInvited(
   requests: ManagerRequests,

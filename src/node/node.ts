@@ -474,7 +474,8 @@ export class Node {
 
   /**
    * Restores the node's saved state after an agent restart, while packets queue in the kernel.
-   * Restores the task endpoints before it builds the load balancing tables and starts gossip.
+   *
+   * Task endpoints are restored before the load balancing tables are built and gossip starts.
    * Tables without those endpoints would break the connections of running tasks.
    */
   async #start(): Promise<void> {
@@ -499,8 +500,8 @@ export class Node {
   }
 
   /**
-   * Waits until all live nodes have applied the endpoint changes that this node and `nodes` have
-   * gossiped.
+   * Waits until all live nodes have applied the endpoint changes gossiped by this node and by the
+   * given nodes.
    *
    * @returns the names of the nodes that did not confirm in time
    */

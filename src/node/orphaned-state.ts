@@ -26,10 +26,7 @@ export interface Obstacle {
 
 type OrphanOptions = Pick<HostOptions, 'stateDirectory' | 'runDirectory' | 'netnsPrefix'>;
 
-/**
- * Maximum number of backups to keep when backing up the cluster state of a host that lost its node
- * identity.
- */
+/** Maximum number of cluster state backups kept on a host whose node identity file is lost. */
 const BACKUPS_KEPT = 24;
 
 /** Cluster state left on a host whose node identity or certificate file is missing or damaged. */
@@ -108,7 +105,7 @@ export class OrphanedState {
    * Deletes all cluster files of this host except the backups.
    *
    * @returns false if the host has no cluster files
-   * @throws {LocalApiError} without `force`, or if a newer weft wrote the files
+   * @throws {LocalApiError} if `force` is false, or a newer weft wrote the files
    */
   async eraseOnPurpose(force: boolean): Promise<boolean> {
     const obstacle = await this.explain();

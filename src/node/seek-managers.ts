@@ -42,8 +42,8 @@ export async function untilReady(node: Node | undefined): Promise<void> {
 }
 
 /**
- * Checks whether a node has reported its status to the current leader and has applied assignments
- * from that leader's cluster.
+ * Checks whether a node has reported its status to the leader and has applied its task assignments.
+ * Assignments from before the last cluster recovery do not count.
  */
 function isReady({ session, assignments }: Node): boolean {
   if (!session.hasReported || session.isOutdated || assignments === undefined) return false;

@@ -31,7 +31,7 @@ export interface TaskEngineNetwork {
 export interface ContainerPlace {
   readonly clusterId: string;
   readonly nodeId: string;
-  /** Networks of the task, in the order of its attachments. */
+  /** Docker networks that the task is attached to, with the primary network first. */
   readonly networks: readonly TaskEngineNetwork[];
   /**
    * True if the Docker Engine accepts several networks when it creates a container. Otherwise each

@@ -20,7 +20,8 @@ export interface DockerImagesDeps {
 export class DockerImages {
   readonly #deps: DockerImagesDeps;
   /**
-   * Image pulls in progress, by image and registry credentials. BOUNDED by the tasks of this node.
+   * Image pulls in progress, by image and registry credentials. The map is BOUNDED by the number of
+   * tasks on this node.
    */
   readonly #pulls = new Map<string, Promise<void>>();
 

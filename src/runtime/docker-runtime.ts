@@ -68,8 +68,8 @@ export class DockerRuntime implements TaskRuntime {
   }
 
   /**
-   * Finds the containers of the saved tasks after an agent restart. From then on, each connection
-   * to the Docker Engine removes the containers of unknown tasks.
+   * Finds the containers of the saved tasks after an agent restart. From then on, the agent removes
+   * the containers of unknown tasks whenever it connects to the Docker Engine.
    */
   async adopt(remembered: readonly RememberedTask[]): Promise<readonly AdoptedTask[]> {
     for (const { task, pid } of remembered) {

@@ -32,8 +32,8 @@ export class DockerTask {
   #state: RunState | undefined;
   #end: (exit: TaskExit) => void = () => {};
   /**
-   * Callbacks that wait for the container's next state change. BOUNDED by the task's log readers
-   * and one health monitor; emptied at every change.
+   * Callbacks that wait for the container's next state change. The list is BOUNDED to one callback
+   * per log reader, plus one for health monitoring. Every state change empties the list.
    */
   #waiting: (() => void)[] = [];
 

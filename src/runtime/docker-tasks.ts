@@ -36,7 +36,9 @@ export class DockerTasks {
   readonly availability: EngineAvailability = new EngineAvailability();
   readonly #deps: DockerTasksDeps;
   readonly #owner: DockerOwner;
-  /** Tracked tasks by id. BOUNDED by the tasks that are assigned to this node. */
+  /**
+   * Container tasks by task id. The map is BOUNDED by the number of tasks assigned to this node.
+   */
   readonly #tasks = new Map<string, DockerTask>();
   #unfollow: (() => Promise<void>) | undefined;
 

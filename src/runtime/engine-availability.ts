@@ -19,8 +19,8 @@ export class EngineAvailability {
   #isAvailable = false;
   #isClosed = false;
   /**
-   * Callbacks that wait for the Docker Engine to become reachable or unreachable. BOUNDED by the
-   * tasks of this node; emptied at every change.
+   * Callbacks that wait for the Docker Engine to become reachable or unreachable. The list is
+   * BOUNDED by the number of tasks on this node. Every change of reachability empties the list.
    */
   #waiting: (() => void)[] = [];
 

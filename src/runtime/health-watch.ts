@@ -30,7 +30,7 @@ export interface CheckResult {
    */
   readonly exitCode: number | undefined;
   /**
-   * Output of the health check, or the reason why it did not finish. BOUNDED by
+   * Output of the health check, or the reason why it did not finish. The length is BOUNDED by
    * {@link CHECK_OUTPUT_BYTES_MAX}.
    */
   readonly output: string;
@@ -124,7 +124,7 @@ export class HealthState {
   readonly #taskStartedAtMs: number;
   #health: Health;
   #failures = 0;
-  /** Latest health check results. BOUNDED by RESULTS_MAX. */
+  /** Latest health check results. The list is BOUNDED by RESULTS_MAX. */
   #results: readonly CheckResult[] = [];
 
   /**

@@ -48,12 +48,12 @@ export class OutputFile {
   readonly #run: RunCommand;
   readonly #path: string;
   #file: FileHandle | undefined;
-  /**
-   * Offset of the next read in the task's stdout or stderr file. The bytes before it may include a
-   * buffered, unfinished line.
-   */
+  /** Offset of the next read in the task's stdout or stderr file. */
   #readBytes = 0;
-  /** Last line of the task's output that has no newline yet. Shorter than LINE_BYTES_MAX. */
+  /**
+   * Buffered start of a task's output line whose newline has not been read yet. The buffer is
+   * shorter than LINE_BYTES_MAX.
+   */
   #rest: Buffer = Buffer.alloc(0);
   #discardedBytes = 0;
   #canPunch = true;

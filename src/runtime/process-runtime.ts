@@ -101,7 +101,10 @@ export class ProcessRuntime implements TaskRuntime {
   readonly #clock: Clock;
   readonly #log: Log;
   readonly #options: ProcessRuntimeOptions;
-  /** Task handles by task id. BOUNDED by the tasks that are assigned to this node. */
+  /**
+   * Tasks that run as host processes, by task id. The map is BOUNDED by the number of tasks
+   * assigned to this node.
+   */
   readonly #tasks = new Map<string, TaskHandle>();
   readonly #confiner: Confiner;
   readonly #launcher: TaskLauncher;
@@ -359,7 +362,7 @@ export class ProcessRuntime implements TaskRuntime {
  * Checks that the disk has space for a task's pid and exit code files, by writing and deleting one
  * block.
  *
- * @throws {Error} the operating system's error, such as ENOSPC
+ * @throws {Error} if the write fails, for example with ENOSPC
  */
 async function requireDiskSpace(directory: string): Promise<void> {
   const file = join(directory, 'room');

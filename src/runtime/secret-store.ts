@@ -21,7 +21,8 @@ export class SecretStore {
   readonly #deps: SecretStoreDeps;
   readonly #directory: string;
   /**
-   * Secret and config data by id. BOUNDED by the secrets and configs that this node's tasks use.
+   * Data of secrets and configs, by id. The map is BOUNDED by the number of secrets and configs
+   * that this node's tasks use.
    */
   readonly #contents = new Map<string, Uint8Array>();
   /**

@@ -198,8 +198,8 @@ export class Confiner {
   }
 
   /**
-   * Builds the task's resolv.conf. Also saves a copy in the task's state directory, as evidence
-   * that the task has its own mount namespace.
+   * Builds the task's resolv.conf and saves a copy in the task's state directory. The copy later
+   * shows that the task has its own mount namespace.
    *
    * @returns undefined if the task uses the host's file, or if a secret or config provides
    *   /etc/resolv.conf

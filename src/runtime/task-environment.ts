@@ -27,10 +27,10 @@ const HOSTNAME_CHARACTERS = 12;
 
 /**
  * Resolves a task's environment, and validates its directory, stop signal, user and command. A
- * mistake in the spec thus produces a clear error instead of an exit code.
+ * mistake in the service spec thus produces a clear error instead of an exit code.
  *
  * @param run - Runs `getent`, which also finds users in LDAP and other NSS sources.
- * @throws {RuntimeError} for the first check that fails
+ * @throws {RuntimeError} if the directory, stop signal, user or command is invalid
  */
 export async function resolveTaskEnvironment(
   task: TaskAssignment,

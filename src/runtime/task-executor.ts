@@ -38,8 +38,8 @@ export interface TaskExecutorDeps {
 export class TaskExecutor {
   readonly #deps: TaskExecutorDeps;
   /**
-   * State machines of the tasks, by task id. BOUNDED by the tasks that the leader assigns to this
-   * node.
+   * State machines of the tasks, by task id. The map is BOUNDED by the number of tasks assigned to
+   * this node.
    */
   readonly #workers = new Map<string, TaskWorker>();
   /** Ids of the tasks that the leader currently assigns to this node. */
@@ -151,8 +151,9 @@ export class TaskExecutor {
     const worker = new TaskWorker({ ...this.#deps, runtime }, record, adopted);
     const { id } = record.assignment;
     this.#workers.set(id, worker);
-    // Keep a task's state machine until the task is removed, so that a task never has two. Also
-    // keep it while the leader still assigns the task, to preserve the final status.
+    // Discard a task's state machine only when the task is removed and the leader no longer assigns
+    // it. Discarding it earlier could create a second state machine or lose the task's final
+    // status.
     void worker.removed.then(() => {
       if (!this.#assignedIds.has(id)) this.#workers.delete(id);
     });

@@ -92,8 +92,8 @@ export class TaskLog {
   /** True while the task's output is being dropped because the disk is full or read-only. */
   #isDropped = false;
   /**
-   * Callbacks that wake the readers of the task's log when new lines arrive. BOUNDED by the open
-   * log requests; emptied at every wake.
+   * Callbacks that wake the readers of the task's log when new lines arrive. The list is BOUNDED by
+   * the number of open log requests. Waking the readers empties the list.
    */
   #followers: (() => void)[] = [];
 
@@ -160,8 +160,8 @@ export class TaskLog {
   }
 
   /**
-   * Logs a warning that some of a task's output was dropped and that output is saved again. The
-   * drop may have happened while no agent was running.
+   * Logs a warning that part of a task's output was lost and that saving has resumed. The loss may
+   * have happened while no agent was running.
    */
   #onOutputResumed(): void {
     this.#isDropped = false;

@@ -240,12 +240,11 @@ export interface TaskRuntime {
  */
 export interface TaskNetwork {
   /**
-   * Creates a task's network interfaces. Idempotent: a restarted agent calls this method again for
-   * each running task.
+   * Creates a task's network interfaces. The call is idempotent, because a restarted agent repeats
+   * it for each running task.
    *
-   * @param netnsPath - Path of the task's network namespace. If undefined, the Docker Engine
-   *   requests
-   *   the interfaces at container start, using the addresses of the task's attachments.
+   * @param netnsPath - Path of the task's network namespace. Undefined for a container, whose
+   *   interfaces the Docker Engine requests at start.
    * @param kept - Published ports that an earlier call returned, possibly before an agent restart.
    * @returns the task's host-mode ports, each with the port number that this node publishes
    */

@@ -126,10 +126,10 @@ export function assignedStatus(taskId: string, timestampMs: number): TaskStatusR
 }
 
 /**
- * Returns the status change for a task whose process exited on its own.
+ * Returns the new status of a task whose process exited on its own.
  *
- * @param lastErrorLine - Last line of the task's stderr. The line is the only explanation if the
- *   command could not be executed (exit codes 125 to 127; POSIX.1, Shell 2.8.2).
+ * @param lastErrorLine - Last line of the task's stderr. It explains why a command could not be
+ *   executed (exit codes 125 to 127; POSIX.1, Shell 2.8.2).
  */
 export function statusOfExit(exit: TaskExit, lastErrorLine: string | undefined): StatusChange {
   const { exitCode, outOfMemory, reason } = exit;

@@ -19,8 +19,8 @@ export class TaskStore {
   /**
    * Loads all saved tasks from disk. Logs and skips a corrupt task file.
    *
-   * @throws {FileError} FILE_NEWER if a newer release wrote a task file; skipping that file would
-   *   kill its task as unknown
+   * @throws {FileError} FILE_NEWER if a newer weft wrote a task file. Skipping that file would make
+   *   the agent kill the task.
    */
   async list(): Promise<readonly TaskRecord[]> {
     await mkdir(this.#directory, { recursive: true, mode: 0o700 });
@@ -48,7 +48,7 @@ export class TaskStore {
    * Saves a task's assignment and status to disk, atomically and durably. Calls for one task must
    * not overlap.
    *
-   * @throws {Error} the operating system's error, such as ENOSPC
+   * @throws {Error} if the write fails, for example with ENOSPC
    */
   async save(record: TaskRecord): Promise<void> {
     const path = this.#path(record.assignment.id);

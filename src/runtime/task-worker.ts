@@ -142,8 +142,8 @@ export class TaskWorker {
   }
 
   async #begin(adopted: AdoptedTask | undefined): Promise<void> {
-    // Save only a newly assigned task. A task loaded from disk resumes without a save, because it
-    // may be waiting for its network interfaces.
+    // Write only a newly assigned task to disk. After an agent restart, a write would delay
+    // reconnecting a running task to its networks.
     if (adopted === undefined && this.status.state === 'assigned') await this.#save();
     else await this.#resume(adopted);
   }

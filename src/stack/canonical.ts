@@ -20,7 +20,7 @@ import {
  * steps then handle only the long syntax.
  *
  * @param root - Parsed Compose file that passed schema validation.
- * @throws {StackError} listing every invalid short syntax
+ * @throws {StackError} if a short syntax is invalid; the error lists every such value
  */
 export function canonical(root: MapNode): MapNode {
   const problems: Problem[] = [];

@@ -34,8 +34,8 @@ export function schemaProblems(root: MapNode, completeness: Completeness): Probl
     if (IGNORED.has(error.keyword)) continue;
     const path = pathOf(root, error);
     const key = JSON.stringify(path);
-    // Another Compose file may supply the missing required key, so ignore all schema errors of this
-    // value.
+    // Ignore the schema errors of a value that lacks a required key, because another Compose file
+    // may supply the key.
     if (completeness === 'part' && error.keyword === 'required') waived.add(key);
     const failure = failures.get(key);
     if (failure === undefined) failures.set(key, { path, errors: [error] });
@@ -60,8 +60,8 @@ interface Failure {
 const IGNORED: ReadonlySet<string> = new Set(['oneOf', 'anyOf', 'allOf', 'if']);
 
 /**
- * Keeps only the most deeply nested schema violations. An invalid Compose value violates each of
- * its allowed syntaxes, and the deepest violation is the relevant one.
+ * Keeps only the most deeply nested schema violations of a Compose file, because they are the most
+ * specific.
  */
 function deepest(failures: readonly Failure[]): Failure[] {
   const above = new Set<string>();

@@ -201,8 +201,8 @@ function convertDevices(device: Section): GenericResourceSpec[] {
 }
 
 /**
- * Returns a list of strings from a Compose section without marking the field as handled. An
- * unhandled field later causes a warning.
+ * Reads a list of strings from a Compose field, but leaves the field marked as unread. The user
+ * therefore still gets a warning that the field is ignored.
  */
 function texts(section: Section, key: string): string[] {
   const value = section.node.entries.get(key);

@@ -39,8 +39,8 @@ export interface Networks {
 /**
  * Reads the top-level `networks` of a Compose file. Networks that no service uses are not created.
  *
- * @param used - Compose names of the networks that services use.
- * @param options - `place` is the source location to report for the implicit default network.
+ * @param used - Names of the networks that services use, as written in the Compose file.
+ * @param options.place - File and line to cite in errors about the implicit `default` network.
  */
 export function readNetworks(
   sections: readonly (readonly [string, Section])[],

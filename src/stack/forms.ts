@@ -2,8 +2,8 @@ import type { Problem } from './stack-error.ts';
 import { list, map, scalar, type TreeNode, type TreePath, textOf, withEntry } from './tree.ts';
 
 /**
- * Function that expands one Compose value from short to long syntax. The function leaves other
- * values unchanged, because the schema validates them.
+ * Function that expands one Compose value from short to long syntax. A value that is not in the
+ * short syntax is returned unchanged.
  */
 export type Form = (node: TreeNode, path: TreePath, report: (problem: Problem) => void) => TreeNode;
 

@@ -57,7 +57,7 @@ const CASTS = new PathTable<Cast>([
  * the results where the schema expects numbers or booleans.
  *
  * @param warn - Receives a warning for each unset variable.
- * @throws {StackError} listing every string that cannot be interpolated
+ * @throws {StackError} if a string cannot be interpolated; the error lists every such string
  */
 export function interpolateTree(
   root: MapNode,

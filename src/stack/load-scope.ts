@@ -10,8 +10,8 @@ export interface LoadScope {
   readonly home: string | undefined;
   readonly lookup: Lookup;
   /**
-   * Absolute paths of the Compose files that include the current file, outermost first. BOUNDED by
-   * INCLUDES_MAX.
+   * Absolute paths of the Compose files that include the current file, outermost first. The list is
+   * BOUNDED by INCLUDES_MAX.
    */
   readonly including: readonly string[];
 }

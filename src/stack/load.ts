@@ -16,7 +16,7 @@ import type { MapNode } from './tree.ts';
  * validates each file, resolves its `include` and `extends`, and merges it over the earlier files.
  *
  * @param paths - Absolute paths, at least one.
- * @throws {StackError} listing the problems of the first invalid file
+ * @throws {StackError} if a file is invalid; the error lists the problems of the first such file
  */
 export async function loadModel(
   paths: readonly string[],

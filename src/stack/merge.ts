@@ -28,8 +28,8 @@ const RULES = new PathTable<Rule>([
 ]);
 
 /**
- * Function that returns the string by which duplicates in a merged Compose list are detected. The
- * last duplicate wins (compose-go `uncity.go`).
+ * Function that returns the key for detecting duplicate items in a merged Compose list. The last
+ * duplicate wins (compose-go `uncity.go`).
  */
 type ItemKey = (item: TreeNode) => string;
 
@@ -74,9 +74,9 @@ export function mergeTrees(base: MapNode, over: MapNode, path: TreePath = []): M
 }
 
 /**
- * Merges two Compose mappings, but keeps the overriding mapping's `!reset` and `!override` tags for
- * a later merge. For example, a service is merged with the service that it extends, and afterward
- * with earlier files.
+ * Merges two Compose mappings, but keeps the `!reset` and `!override` tags of the overriding
+ * mapping. After `extends`, for example, the tags must still apply when the Compose files are
+ * merged.
  */
 export function mergeKeepingTags(base: MapNode, over: MapNode, path: TreePath): MapNode {
   return mergeMaps(withoutTags(base), over, path, (node) => node);

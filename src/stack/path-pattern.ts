@@ -29,8 +29,8 @@ export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
  */
 export class PathTable<T> {
   /**
-   * Path patterns and their values, grouped by pattern length so that a lookup tests few patterns.
-   * The map is BOUNDED by the rows given to the constructor.
+   * Patterns for Compose field paths and their values, grouped by length so that a lookup tests few
+   * patterns. The map is BOUNDED by the number of patterns given to the constructor.
    */
   readonly #byLength = new Map<number, (readonly [PathPattern, T])[]>();
 

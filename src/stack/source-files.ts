@@ -58,9 +58,10 @@ export class SourceFiles {
   }
 
   /**
-   * Reads a required file.
+   * Reads a file that a stack requires.
    *
-   * @throws {StackError} at `referrer` if the file is missing or unreadable
+   * @throws {StackError} if the file is missing or unreadable; the error cites the line that named
+   *   the file
    */
   async bytes(path: string, referrer: Referrer): Promise<Uint8Array> {
     const bytes = await this.optionalBytes(path, referrer);

@@ -36,7 +36,7 @@ export interface StackPlan {
  * Converts a Compose project to the networks, secrets, configs and services of a stack.
  *
  * @param stack - Name of the stack. It must pass {@link isStackName}.
- * @throws {StackError} listing all errors in the files
+ * @throws {StackError} if the Compose files are invalid; the error lists all problems
  */
 export async function planStack(stack: string, project: Project): Promise<StackPlan> {
   const errors: Problem[] = [];

@@ -76,8 +76,8 @@ const NO_EXTENSION = /^(?!x-)/;
 const REASON_DEFAULT = 'cluster services do not support this key';
 
 /**
- * Compose service fields that are ignored for services that run as host processes. Each row gives
- * the reason and the matching container spec fields.
+ * Table of Compose fields that only apply to containers, and are ignored for host processes. Each
+ * row has a warning text, the Compose fields and their container spec fields.
  */
 const PROCESS_REASONS: readonly {
   readonly reason: string;

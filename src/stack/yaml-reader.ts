@@ -75,7 +75,7 @@ class DocumentReader {
   readonly #document: Document.Parsed;
   readonly #file: string;
   readonly #lines: LineCounter;
-  /** YAML anchors that are being expanded, for cycle detection. BOUNDED by DEPTH_MAX. */
+  /** YAML anchors that are being expanded, for cycle detection. The set is BOUNDED by DEPTH_MAX. */
   readonly #open = new Set<string>();
   readonly #targets: ReadonlyMap<Alias, unknown>;
   #nodes = 0;

@@ -1,14 +1,11 @@
-/**
- * Queue of length one, in which a new value replaces the value that is still waiting. BOUNDED: at
- * most one value waits.
- */
+/** Queue that is BOUNDED to one value. A new value replaces the value that is still waiting. */
 export class NewestOnly<Value> {
   readonly #plan: (newest: () => Value) => void;
   #waiting: { value: Value } | undefined;
 
   /**
-   * @param plan - Schedules the consumer, which must call `newest` exactly once to take the queued
-   *   value. The next queued value schedules the consumer again.
+   * @param plan - Schedules the queue's consumer when a value enters the empty queue. The consumer
+   *   must call `newest` exactly once to take the value.
    */
   constructor(plan: (newest: () => Value) => void) {
     this.#plan = plan;

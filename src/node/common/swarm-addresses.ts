@@ -32,12 +32,13 @@ export interface ChosenAddresses {
 }
 
 /**
- * Chooses the addresses of a host that creates or joins a cluster, as Docker does (moby
- * `daemon/cluster/listen_addr.go`).
+ * Chooses the listen and advertised addresses of a host that creates or joins a cluster. Follows
+ * Docker's rules (moby `daemon/cluster/listen_addr.go`).
  *
- * @throws {LocalApiError} if this host has no such address or interface
- * @throws {ManagerError} MALFORMED for invalid syntax; NOT_AVAILABLE for a separate data path
- *   address or advertised port
+ * @throws {LocalApiError} if this host lacks the requested address or interface
+ * @throws {ManagerError} MALFORMED if an address has invalid syntax
+ * @throws {ManagerError} NOT_AVAILABLE if the request asks for a separate data path address or a
+ *   separate advertised port
  */
 export async function chooseAddresses(
   ip: IpCommand,

@@ -40,7 +40,7 @@ export class AssignmentFile extends VersionedFile<AssignmentSet> {
 export class AssignmentCache {
   /**
    * Tasks, networks and services assigned to this node. Undefined until received from the leader or
-   * read from disk. BOUNDED by the leader's assignments.
+   * read from disk. The size is BOUNDED by the number of objects that the leader assigns.
    */
   current: AssignmentSet | undefined;
   readonly #file: AssignmentFile;

@@ -33,9 +33,11 @@ export function flowFileProblem(runDirectory: string): string | undefined {
 
 /**
  * Returns a gossip generation (restart counter) above all earlier ones, so that peers do not
- * discard this agent's messages as stale. The clock alone is not enough, because it can be set
- * back. Also saves the generation in the run directory, because the state directory may be
- * read-only or full.
+ * discard this agent's messages as stale. A timestamp alone would not do, because the clock can be
+ * set back.
+ *
+ * Saves the new generation in the run directory, which stays writable when the disk is read-only or
+ * full.
  *
  * @param last - Generation in the node's identity file.
  */

@@ -88,9 +88,8 @@ export class NodeCertificate {
   }
 
   /**
-   * Renews the certificate in the background if the leader requires another role or issuer. The
-   * leader repeats its requirement in every update. An unchanged requirement therefore does not
-   * shorten the backoff after a failed renewal.
+   * Renews this node's certificate in the background if the leader requires another role or issuer.
+   * After a failed renewal, only a changed requirement skips the retry delay.
    */
   expect(assignment: CertificateAssignment): void {
     this.#enqueue(async () => {

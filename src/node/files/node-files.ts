@@ -107,12 +107,13 @@ export class EncryptionKeyFile {
   }
 
   /**
-   * Reads the node's private encryption key, or generates and saves a key if the file does not
+   * Reads the node's private encryption key. Generates and saves a key if the key file does not
    * exist.
    *
    * @returns the 32-byte key
-   * @throws {FileError} FILE_DAMAGED or FILE_NEWER if this weft cannot read the key; DISK_REFUSES
-   *   if a new key cannot be saved
+   * @throws {FileError} FILE_DAMAGED if the key file is damaged
+   * @throws {FileError} FILE_NEWER if a newer weft wrote the key file
+   * @throws {FileError} DISK_REFUSES if a new key cannot be saved
    */
   async load(): Promise<Uint8Array> {
     const text = await readFile(this.#path, 'utf8').catch((error: NodeJS.ErrnoException) => {

@@ -52,7 +52,7 @@ const BACKUPS_KEPT = 24;
 const BACKUP_INTERVAL_MS = 3_600_000;
 const FIRST_BACKUP_INTERVAL_MS = 10_000;
 
-/** Cluster ID of a backup, and the secret that protects the backup's encryption key. */
+/** ID of the cluster to back up, and the secret needed to restore the backup. */
 export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
 
 export interface ClusterStoreOptions {
@@ -92,7 +92,7 @@ export interface ManagerState {
   /**
    * Returns a revision of the cluster store that includes every write committed so far.
    *
-   * @throws {StoreError} STORE_NO_QUORUM
+   * @throws {StoreError} STORE_NO_QUORUM if etcd is unreachable or has no quorum
    */
   head(): Promise<number>;
   /**
@@ -246,8 +246,8 @@ export class ClusterStore {
   }
 
   /**
-   * Writes an automatic backup if one is due. The host keeps several backups of the first hour,
-   * then hourly backups for a day.
+   * Writes an automatic backup of the cluster state if one is due. The host keeps several backups
+   * from the first hour, then hourly backups for a day.
    */
   async backUpRegularly(state: ManagerState, revision: number, about: BackupFacts): Promise<void> {
     await this.#backups.run(revision, await this.#backupSource(state, about));
@@ -261,8 +261,8 @@ export class ClusterStore {
   /**
    * Opens the existing cluster store.
    *
-   * @throws {StoreError} if the store is unreachable; STORE_LOCKED if the manager needs its unlock
-   *   key
+   * @throws {StoreError} if the store is unreachable
+   * @throws {StoreError} STORE_LOCKED if the manager needs its unlock key
    */
   async open(): Promise<ManagerState> {
     if (this.#isLost) await this.#joinAgain();

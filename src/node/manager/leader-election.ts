@@ -60,8 +60,8 @@ interface LeaderWatchDeps {
   /** Called on the first heartbeat of each connection to the leader. */
   readonly onPulse: () => void;
   /**
-   * Called when the leader sends no heartbeats. `wasReachable` is true if heartbeats arrived until
-   * now. Must not reject. Heartbeat monitoring continues afterward.
+   * Called when the leader's heartbeats are missing. `wasReachable` is true if the leader sent
+   * heartbeats before. The callback must not reject. Heartbeat monitoring continues afterward.
    */
   readonly onSilent: (wasReachable: boolean) => Promise<void>;
 }
@@ -119,7 +119,8 @@ export class LeaderElection {
   /**
    * Waits until a leader is known and returns the leader.
    *
-   * @throws {StoreError} STORE_NO_QUORUM after `timeoutMs`, or earlier if the store has no quorum
+   * @throws {StoreError} STORE_NO_QUORUM if `timeoutMs` passes first, or if the cluster store has
+   *   no quorum
    */
   async waitForLeader(timeoutMs: number): Promise<Leader> {
     if (this.leader !== undefined) return this.leader;
@@ -204,8 +205,8 @@ export class LeaderElection {
   }
 
   /**
-   * Deposes the leader after its heartbeats stop. Never deposes a leader that this manager has
-   * never reached. Such a leader counts as alive while etcd has a quorum.
+   * Takes over from a leader whose heartbeats have stopped. If this manager never reached the
+   * leader, the leader counts as alive while etcd has a quorum.
    */
   async #leaderSilent(wasReachable: boolean): Promise<void> {
     const state = this.#state;
@@ -333,9 +334,10 @@ export function pulses(signal: AbortSignal): ReadableStream<Uint8Array> {
 }
 
 /**
- * Notifies hosts that may still act as managers of the old cluster that the cluster was recovered.
- * Gossip is not enough: after a key rotation, the old and the recovered cluster share no gossip
- * key. Stops when all nodes have rejoined, or after one certificate lifetime.
+ * Announces a cluster recovery to former managers, which may still be running the old cluster.
+ * Stops when all nodes have rejoined, or after one certificate lifetime.
+ *
+ * Gossip may not reach those hosts, because the gossip keys may have been rotated.
  *
  * @param term - Signal that aborts when this manager stops leading.
  */

@@ -105,8 +105,10 @@ export class LeaderProxy {
   };
 
   /**
-   * Serves a node's request as the leader. A 401 (unknown node) makes the node stop its tasks, so
-   * it requires an up-to-date cluster state. A partitioned manager may have missed the node's join.
+   * Serves a node's request as the leader.
+   *
+   * A 401 response (unknown node) makes the node stop its tasks. Before sending a 401, this manager
+   * therefore checks that its list of nodes is current.
    */
   async #answer(request: Request, bindings: SessionBindings): Promise<Response> {
     const { manager, state } = this.#deps;
@@ -121,10 +123,11 @@ export class LeaderProxy {
   }
 
   /**
-   * Forwards a request to the leader. Retries only if the request certainly did not reach a leader.
+   * Forwards an HTTP request to the leader. Retries only if the request certainly did not reach a
+   * leader.
    *
-   * @returns the leader's response, or the request with its body if this manager has become the
-   *   leader
+   * @returns the leader's response. If this manager has become the leader meanwhile, returns the
+   *   request for local handling.
    */
   async #forwardToLeader(
     request: Request,

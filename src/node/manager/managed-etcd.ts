@@ -105,7 +105,7 @@ export class ManagedEtcd {
    *
    * @returns the member's client endpoint
    * @throws {MemberError} if the member cannot be started
-   * @throws {StoreError} STORE_CLOSED after {@link ManagedEtcd.release}
+   * @throws {StoreError} STORE_CLOSED if {@link ManagedEtcd.release} was already called
    */
   async start(start: MemberStart): Promise<string> {
     if (this.#release.signal.aborted) throw new StoreError({ code: 'STORE_CLOSED' });
@@ -128,7 +128,8 @@ export class ManagedEtcd {
   /**
    * Updates the etcd peer tunnels to match the list of managers, then saves the list.
    *
-   * @throws {FileError} DISK_REFUSES; {@link ManagedEtcd.savePeers} retries the write
+   * @throws {FileError} DISK_REFUSES if the list cannot be written; {@link ManagedEtcd.savePeers}
+   *   retries the write
    */
   async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     this.#peers.set(peers);
@@ -139,7 +140,7 @@ export class ManagedEtcd {
   /**
    * Saves the list of managers if an earlier write failed.
    *
-   * @throws {FileError} DISK_REFUSES
+   * @throws {FileError} DISK_REFUSES if the write fails again
    */
   async savePeers(): Promise<void> {
     await this.#peers.save();
@@ -150,11 +151,12 @@ export class ManagedEtcd {
   }
 
   /**
-   * Adds an empty etcd member for a node. etcd refuses new members while another member is down.
-   * The members of down managers are therefore removed first. Those managers get new members when
-   * they return.
+   * Adds an etcd member for a new manager.
    *
-   * @returns the member names that the new member must start with
+   * First removes the members of managers that are down, because etcd refuses additions while a
+   * member is down. Those managers get new members when they return.
+   *
+   * @returns the names of the members in the new member's initial cluster
    * @throws {StoreError} STORE_NO_QUORUM if other managers are joining
    * @throws {ManagerError} PRECONDITION if a manager is locked
    */

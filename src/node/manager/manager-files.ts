@@ -281,7 +281,7 @@ export class ManagerPeers {
   /**
    * Writes the list of managers if the file is out of date.
    *
-   * @throws {FileError} DISK_REFUSES; the next call retries the write
+   * @throws {FileError} DISK_REFUSES if the write fails; the next call retries the write
    */
   async save(): Promise<void> {
     if (!this.#isUnsaved) return;

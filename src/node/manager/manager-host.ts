@@ -347,7 +347,8 @@ export class ManagerHost {
   /**
    * Waits until the cluster has a leader.
    *
-   * @throws {StoreError} STORE_NO_QUORUM
+   * @throws {StoreError} STORE_NO_QUORUM if the cluster store is unavailable, or no leader is
+   *   elected in time
    */
   async waitForLeader(): Promise<void> {
     await this.#lifecycle.required().election?.waitForLeader(LEAD_TIMEOUT_MS);
@@ -505,8 +506,8 @@ export class ManagerHost {
 
   async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
     if (this.#lifecycle.retirement.aborted) return;
-    // Until `--force-new-cluster` finishes, the cluster state still lists the lost managers, so
-    // leave them out.
+    // During `--force-new-cluster`, keep only this host in the list of managers. The cluster state
+    // still lists the lost managers until the command finishes.
     const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
     await this.#clusterStore.setPeers(kept).catch((error: unknown) => {
       this.#options.log.error({ error: String(error) }, 'cannot save the list of managers');

@@ -180,9 +180,9 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Returns the running manager.
+   * Returns this host's running manager.
    *
-   * @throws {StoreError} STORE_NO_QUORUM while the cluster store is not open
+   * @throws {StoreError} STORE_NO_QUORUM if the cluster store is not open
    */
   required(): RunningManager {
     if (this.#running !== undefined) return this.#running;
@@ -456,7 +456,7 @@ export class RunningManager {
   stand(own: Leader): LeaderElection {
     const { trust, log, onConditionChanged: onChange } = this.#options;
     const { manager, state } = this;
-    manager.follow(); // Stop leading: the first manager of a new cluster has led without an election until now.
+    manager.follow(); // The first manager of a new cluster leads without an election. Give up that role before entering the election.
     const election = new LeaderElection({ manager, state, trust, log, onChange }, own);
     this.#election = election;
     this.#proxy = new LeaderProxy({ manager, state, election, trust, log });

@@ -111,8 +111,8 @@ export class ManagerRecovery {
   async force(nodeId: string): Promise<RecoveredSide> {
     const { options, files, clusterStore, lifecycle } = this.#deps;
     const hasMember = (await files.settings()).kind === 'members';
-    // After `--force-new-cluster`, this etcd member has a quorum by itself. If the command is
-    // interrupted, a marker file keeps the manager from leading.
+    // Write a marker file, so that this manager does not lead after an interrupted
+    // `--force-new-cluster`. Its etcd member may already have a quorum by itself then.
     if (hasMember) await files.forcing.write({});
     this.#isForcing = true;
     try {
@@ -152,8 +152,8 @@ export class ManagerRecovery {
     if (lifecycle.running === undefined && this.rival.managers.includes(address))
       await lifecycle.waitUntilReady();
     if ((await files.settings().catch(() => undefined))?.kind === 'etcd') {
-      // `--force-new-cluster` keeps using the same external etcd, so this manager's own store may
-      // already record the recovery.
+      // With an external etcd, `--force-new-cluster` on another host writes to the same store as
+      // this manager. Catch up with the store before treating this manager's state as obsolete.
       if (lifecycle.running === undefined) return;
       await lifecycle.running.proxy?.isCurrent();
     }
@@ -220,8 +220,8 @@ export class ManagerRecovery {
   }
 
   /**
-   * Fetches the list of objects in the recovered cluster, to compare with this manager's obsolete
-   * state. If the request fails, the report of lost changes omits removals.
+   * Fetches the list of objects in the recovered cluster, to find the changes that the recovery
+   * lost. If the request fails, lost deletions are not reported.
    */
   async #inventory({ recovery, managers }: RecoveredSide): Promise<Inventory> {
     const { trust, log } = this.#deps.options;

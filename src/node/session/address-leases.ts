@@ -75,8 +75,9 @@ const LEASES_MAX = 4_096;
 /** Maximum number of IP addresses that a node may ask a manager for in one request. */
 const CLAIMS_MAX = 256;
 /**
- * Maximum number of unanswered address requests to remember and release later, in case a manager
- * granted them. The leader frees any others when this node reconnects and reports its leases.
+ * Maximum number of unanswered IP address requests that this node remembers. A manager may have
+ * granted them, so the node releases them later. The leader frees any forgotten leases when the
+ * node reconnects.
  */
 const UNANSWERED_MAX = 256;
 /** Number of random bytes in the ID of an IP address lease. */
@@ -112,17 +113,19 @@ export class AddressLeases implements Leases {
   readonly #deps: AddressLeasesDeps;
   readonly #saved: SavedValue<unknown>;
   /**
-   * IP address leases by lease ID, with the oldest spare addresses first. BOUNDED by LEASES_MAX.
+   * IP address leases by lease ID, with the oldest spare addresses first. The map is BOUNDED by
+   * LEASES_MAX.
    */
   readonly #leases = new Map<string, Lease>();
   /**
-   * IP address leases whose release has not reached a manager yet, by lease ID. An empty address
-   * marks a lease request that got no response. BOUNDED by LEASES_MAX and UNANSWERED_MAX.
+   * IP address leases that still have to be released to a manager, by lease ID. The address is
+   * empty if the lease request got no response. The map is BOUNDED by LEASES_MAX and
+   * UNANSWERED_MAX.
    */
   readonly #returned = new Map<string, Lease>();
   /**
-   * IDs of the networks for which this node keeps spare IP addresses. BOUNDED by the Docker
-   * Engine's networks.
+   * IDs of the networks for which this node keeps spare IP addresses. The set is BOUNDED by the
+   * number of Docker networks.
    */
   #used: ReadonlySet<string> = new Set();
   /**
@@ -187,7 +190,7 @@ export class AddressLeases implements Leases {
   ): Promise<LeasedAddress> {
     const spare = this.#spares(network.id).find((lease) => fits(lease, certain));
     const lease = spare ?? (await this.#claimOrReuse(network, certain, use));
-    const { purpose: _, service: __, ...bare } = lease; // A reused address lease must not keep the previous container's purpose and service.
+    const { purpose: _, service: __, ...bare } = lease; // Clear the fields of the address lease that described the previous container.
     this.#put({ ...bare, holder: UNNAMED, ...use });
     await this.#saved.save();
     this.#tendSoon();
@@ -214,8 +217,8 @@ export class AddressLeases implements Leases {
   /**
    * Releases the leased IP addresses that no container uses any longer.
    *
-   * @param purpose - Kind of leases to check. Absent selects the leases that the Docker Engine
-   *   requested.
+   * @param purpose - Set to check the leases of containers that join a service by labels. If
+   *   omitted, checks the leases that the Docker Engine requested.
    */
   async keepOnly(
     isUsed: (networkId: string, address: string) => boolean,
@@ -443,8 +446,8 @@ export class AddressLeases implements Leases {
       }
       const { leaseId, networkId, holder } = claim;
       const known = this.#leases.get(leaseId);
-      // Skip an address lease that was released while this request, which only reported the
-      // container's name, was in flight.
+      // Do not record an address lease again if this node released it while waiting for the
+      // manager's response.
       if (known === undefined && claim.address !== undefined && this.#returned.has(leaseId))
         continue;
       const { address, address6 } = outcome;

@@ -8,7 +8,7 @@ import type {
  * Applies an incremental update from the leader to this node's assigned tasks, networks and
  * services.
  *
- * @returns a new set. `known` is not modified, and unchanged lists keep their object identity.
+ * @returns an updated copy of `known`, which shares the unchanged lists with the original
  */
 export function applyChange(known: AssignmentSet, change: AssignmentChange): AssignmentSet {
   const tasks = merge(known.tasks, change.tasks, change.removedTasks);

@@ -32,7 +32,7 @@ export interface LogAnswersDeps {
  */
 export class LogAnswers {
   readonly #deps: LogAnswersDeps;
-  /** Task log uploads in progress, by request ID. BOUNDED by {@link ANSWERS_MAX}. */
+  /** Task log uploads in progress, by request ID. The map is BOUNDED by {@link ANSWERS_MAX}. */
   readonly #open = new Map<string, AbortController>();
 
   constructor(deps: LogAnswersDeps) {

@@ -101,7 +101,9 @@ export class RecoveryWatch {
 
   /**
    * Records a node's gossip announcement of a cluster recovery, and starts verifying it with the
-   * managers. Undefined means that the node is gone or withdrew its announcement.
+   * managers.
+   *
+   * @param announced - Undefined if the node is gone or withdrew its announcement.
    */
   receiveAnnouncement(nodeId: string, announced: Json | undefined): void {
     const side = recoveredSideSchema.safeParse(announced).data;

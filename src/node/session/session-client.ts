@@ -113,8 +113,8 @@ export interface SessionClientDeps {
    */
   readonly followed?: () => RecoveredSide | undefined;
   /**
-   * Returns the cluster recovery that the leader named in the assignments that this node last
-   * applied.
+   * Returns the cluster recovery (`--force-new-cluster` or `--restore`) recorded in this node's
+   * current task assignments, if any.
    */
   readonly assignedRecovery?: () => Recovery | undefined;
 }
@@ -146,7 +146,10 @@ export class SessionClient {
   #current: AssignmentSet | undefined;
   #heartbeatMs = HEARTBEAT_MS_DEFAULT;
   #timer: NodeJS.Timeout | undefined;
-  /** Latest status of each task that changed since the last report. BOUNDED by the node's tasks. */
+  /**
+   * Latest status of each task that changed since the last report to the leader. The map is BOUNDED
+   * by the number of tasks on this node.
+   */
   readonly #changed = new Map<string, TaskStatusReport>();
   #full = true;
   /** True if a change other than a task status must be reported to the leader soon. */
@@ -166,9 +169,8 @@ export class SessionClient {
   #loop: Promise<void> = Promise.resolve();
 
   /**
-   * @param managers - Manager addresses (`host:port`) through which the node joined. The leader
-   *   sends
-   *   the current list after each connect.
+   * @param managers - Manager addresses (`host:port`) through which the node joined the cluster.
+   *   The leader sends the current list after each connect.
    */
   constructor(deps: SessionClientDeps, managers: readonly string[]) {
     this.#deps = deps;
@@ -410,8 +412,10 @@ export class SessionClient {
   }
 
   /**
-   * Checks whether a manager refused this node because the cluster removed the node, and ends the
-   * session if so. A restored cluster does not know nodes that joined after the backup. Such a node
+   * Checks whether a manager's 401 response means that this node was removed from the cluster. If
+   * so, stops reconnecting.
+   *
+   * A restored cluster also responds with 401 to nodes that joined after the backup. Such a node
    * keeps its tasks until an operator rejoins it.
    */
   async #isRemoved(error: unknown, manager: string): Promise<boolean> {
