@@ -2,8 +2,8 @@ import type { Clock } from '../core/capabilities.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
 import { CaptureRingWriter } from './capture-ring.ts';
 
-// A crossing identifies where a frame enters or leaves the switch. The low two bits are pcapng's
-// direction, seen from the switch: 1 is inbound, 2 is outbound.
+// The `CROSSING_` constants identify where a captured frame enters or leaves the virtual switch.
+// Their low two bits are the pcapng direction: 1 is into the switch, 2 is out of it.
 /** Capture point of a frame that a task or the host sent to the virtual switch. */
 export const CROSSING_PORT_IN = 1;
 /** Capture point of a frame that the virtual switch delivers to a task or the host. */
@@ -47,7 +47,8 @@ interface Tap {
   readonly id: number;
   readonly scopes: Int32Array;
   /**
-   * Frames to capture: {@link PEER_BIT} for those of peers, 0 for those of switch ports, or ANY.
+   * Frames to capture: {@link PEER_BIT} for traffic with peer nodes, 0 for traffic of local switch
+   * ports, or ANY for both.
    */
   readonly kind: number;
   readonly point: number;
@@ -116,11 +117,11 @@ export class CaptureHooks {
   }
 
   /**
-   * Copies a contiguous frame into every capture whose filter matches.
+   * Copies a contiguous frame into every packet capture whose filter matches.
    *
-   * @param crossing - One of the `CROSSING_` constants.
-   * @param scope - VNI of the frame. For a switch port, the port's scope.
-   * @param point - ID of the switch port, or counter slot of the peer.
+   * @param crossing - Capture point, as one of the `CROSSING_` constants.
+   * @param scope - VNI of the frame, or HOST_SCOPE for the host interface.
+   * @param point - ID of the switch port, or `PeerCounters` index of the peer node.
    * @param start - Arena offset of the Ethernet header.
    */
   frame(crossing: number, scope: number, point: number, start: number, bytes: number): void {

@@ -3,8 +3,7 @@ import type { CaptureRecords, CaptureRingReader } from './capture-ring.ts';
 
 /**
  * Reader that merges the capture ring buffers of several packet threads, oldest available frame
- * first. A frame written later can be older than frames already returned, by at most the reader's
- * lag.
+ * first. A frame that a thread writes late can appear slightly out of order.
  */
 export class MergedCapture implements CaptureRecords {
   readonly #rings: readonly CaptureRingReader[];

@@ -93,8 +93,8 @@ export class Coalescer {
     if (datagram + stride >= end || !this.#canStartSuperframe(datagram, length)) return;
     const { view } = this.#arena;
     const l4 = VXLAN_HEADER_BYTES + this.checksumStart;
-    // The TCP sequence number is kept signed, because V8 stores signed 32-bit values without
-    // allocating.
+    // Keep the TCP sequence number signed, because V8 stores signed 32-bit integers without
+    // allocating memory.
     let sequence = (view.getInt32(datagram + l4 + 4) + this.gsoBytes) | 0;
     let flags = this.#isTcp ? view.getUint8(datagram + l4 + 13) : 0;
     let next = datagram + stride;
@@ -262,8 +262,8 @@ export class Coalescer {
     } else if (view.getUint16(ip + 4) !== l4Bytes) return false;
     if (!this.#isTcp && view.getUint16(l4 + 4) !== l4Bytes) return false;
     const pseudo = fold16(this.#pseudo + swap16(l4Bytes));
-    // Accept a partial checksum. Kernels leave checksums partial on virtual links, and so does weft
-    // for encrypted segments.
+    // Accept a partial (offloaded) checksum. Linux sends such checksums over virtual links, and
+    // weft sends them in encrypted segments.
     if (view.getUint16(l4 + this.checksumOffset, true) === pseudo) return true;
     return fold16(pseudo + this.#checksum.sum16(l4, l4Bytes)) === VALID_SUM;
   }

@@ -23,7 +23,10 @@ export type DataPlaneCommand =
       readonly gateway6?: Ipv6;
       /** True if all underlay traffic of this network must be encrypted. */
       readonly encrypted?: boolean;
-      /** True for the ingress network, on which hosts have addresses that no node announces. */
+      /**
+       * True for the ingress network. Hosts also have addresses on this network, but those
+       * addresses are not in the FDB.
+       */
       readonly ingress?: boolean;
       /** True if the host can reach the network's endpoints and VIPs by address. */
       readonly hostReach?: boolean;
@@ -129,8 +132,8 @@ export type SecureCommand =
       readonly port: number;
       readonly keypair: Keypair;
       /**
-       * Zeroed shared memory for the encryption session's anti-replay windows, SESSION_LANES_MAX in
-       * number.
+       * Zeroed shared memory that holds the SESSION_LANES_MAX anti-replay windows of an encryption
+       * session.
        */
       readonly replayWords: Int32Array;
       readonly isConfirmed: boolean;
@@ -173,8 +176,8 @@ export type DataPlaneRequest =
     }
   | { readonly sequence: number; readonly kind: 'status' }
   /**
-   * Starts reading the underlay socket and the switch ports, if the packet thread was started
-   * paused (`held`).
+   * Makes a packet thread that was started paused begin to read its underlay socket and switch
+   * ports.
    */
   | { readonly sequence: number; readonly kind: 'serve' }
   | { readonly sequence: number; readonly kind: 'stop' };
@@ -249,7 +252,7 @@ export type SecureEvent =
       readonly port: number;
       readonly bytes: Uint8Array;
     }
-  /** A frame for a VTEP, or a message from it, needs an encryption session that does not exist. */
+  /** Event: traffic to or from a VTEP needs an encryption session, but no such session exists. */
   | { readonly kind: 'needSession'; readonly vtep: Ip }
   /**
    * Event: an encryption session received its first authenticated message, which confirms the

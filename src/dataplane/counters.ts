@@ -121,7 +121,7 @@ export class Counters {
     this.#own[index] = (this.#own[index] ?? 0) + amount;
   }
 
-  /** Overwrites a traffic counter with a total that another component maintains. */
+  /** Sets a traffic counter to an absolute value instead of incrementing it. */
   set(index: number, value: number): void {
     this.#own[index] = value;
   }

@@ -120,7 +120,8 @@ export class DataPlane {
    * Starts the packet threads and waits until all are ready.
    *
    * @param threads - Threads created in advance, one per socket. The data plane takes ownership.
-   * @throws {Error} naming the operation, if the kernel refuses one that a thread needs
+   * @throws {Error} if the kernel refuses an operation that a thread needs; the error names the
+   *   operation
    */
   static async start(
     random: Random,
@@ -186,10 +187,7 @@ export class DataPlane {
     });
   }
 
-  /**
-   * True once the packet threads forward traffic. Until then, a slow forwarding table update delays
-   * no packets.
-   */
+  /** True once the packet threads have started forwarding traffic. */
   get isServing(): boolean {
     return this.#isServing;
   }

@@ -56,8 +56,8 @@ const FRAME_BYTES_MAX = 65_535 + 18;
 /** Padding before a frame that aligns its IP header, like Linux's NET_IP_ALIGN. */
 const FRAME_OFFSET = 2;
 /**
- * Number of UDP source ports: enough entropy for the underlay's flow hashing, yet few enough for
- * long GRO batches.
+ * Number of UDP source ports for outgoing VXLAN. More ports spread flows better over the underlay,
+ * but shorten the receiver's GRO batches.
  */
 const SENDING_SOCKETS = 4;
 const TCP_URG = 0x20;
@@ -90,13 +90,11 @@ export interface EgressDeps {
 /**
  * Send path of the underlay: encapsulates frames in VXLAN and sends them to peers.
  *
- * Segmenting a superframe writes only new headers; iovecs refer to the payload in place. Datagrams
- * stay queued until {@link Egress.flush}, so equal-sized datagrams to one peer share one UDP GSO
- * send.
+ * Segmenting a GSO superframe writes new headers but does not copy the payload. Datagrams stay
+ * queued until {@link Egress.flush}, so equal-sized datagrams to one peer share one UDP GSO send.
  *
- * Frames of an encrypted network are copied behind their headers and encrypted there. All frames
- * leave the node through this class, and frames of an encrypted network never leave without a
- * session.
+ * Frames of an encrypted network are copied to a separate buffer and encrypted there. They are
+ * never sent without an encryption session. All frames leave the node through this class.
  */
 export class Egress {
   readonly #arena: Arena;
@@ -210,8 +208,8 @@ export class Egress {
       bytes.set(frame.bytes, this.#resumedFrame);
       parseFrame(view, this.#resumedFrame, frame.bytes.length, this.#resumed);
       const mtuBytes = this.send(this.#resumed, frame.offload, frame.vni, peer);
-      // Drop an oversized queued frame silently. The sender's next large packet gets the ICMP
-      // error.
+      // Send no ICMP error for a queued frame that exceeds the PMTU. The sender's next oversized
+      // packet triggers that error.
       if (mtuBytes !== 0) this.#counters.drop(TOO_BIG);
       this.flush();
     }
@@ -255,7 +253,10 @@ export class Egress {
     this.#add(packet, peer, queue);
   }
 
-  /** Queues a frame with its VXLAN header: in place, or as an encrypted copy. */
+  /**
+   * Adds a VXLAN-encapsulated frame to the send queue. The frame is copied only if it must be
+   * encrypted.
+   */
   #add(packet: Packet, peer: Peer, queue: DatagramQueue): void {
     const start = packet.start - VXLAN_HEADER_BYTES;
     const bytes = VXLAN_HEADER_BYTES + packet.length;
@@ -298,8 +299,9 @@ export class Egress {
   }
 
   /**
-   * Segments or fragments a packet that exceeds the PMTU. Returns the MTU to report if neither is
-   * allowed, else 0.
+   * Segments or fragments a packet that exceeds the PMTU.
+   *
+   * @returns 0 on success, or the MTU for an ICMP "too big" error if the packet must not be split
    */
   #sendTooLong(packet: Packet, offload: Offload, peer: Peer, queue: DatagramQueue): number {
     const mtuBytes = this.#mtuBytes;
@@ -406,8 +408,8 @@ export class Egress {
     const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
     const payload = packet.start + headerBytes;
     const payloadBytes = ETHERNET_HEADER_BYTES + packet.ipTotalBytes - headerBytes;
-    // Encrypted segments keep partial checksums. The AEAD tag protects the payload, and the
-    // receiver sets NEEDS_CSUM.
+    // Skip the full TCP or UDP checksum for encrypted segments, because the AEAD tag protects the
+    // payload. The receiving node marks the checksum as offloaded (NEEDS_CSUM).
     this.#headers.begin(packet, VXLAN_HEADER_BYTES, this.#session !== undefined);
     let done = 0;
     for (let index = 0; done < payloadBytes; index += 1) {
@@ -420,8 +422,8 @@ export class Egress {
   }
 
   /**
-   * Reserves space for a datagram's headers. For an encrypted datagram, also reserves space for the
-   * payload.
+   * Reserves send buffer space for an outgoing datagram's headers. For an encrypted datagram, also
+   * reserves space for the payload.
    */
   #takeSlot(datagramBytes: number): number {
     if (this.#session === undefined) return this.#takeHeaderSlot();

@@ -14,10 +14,11 @@ const DNS_PORT = 53;
 type HostNetwork = Network<Port, Peer>;
 
 /**
- * Index of the overlay networks for traffic of the host interface. The host serves DNS on every
- * gateway address, and can reach the subnets of networks with `hostReach`.
+ * Index that finds the overlay network for a packet of the host interface, by gateway address or
+ * subnet. The host serves DNS on every gateway address, and can reach the subnets of networks with
+ * `hostReach`.
  *
- * BOUNDED by the networks that the manager assigns.
+ * The index is BOUNDED by the number of networks that the manager assigns to this node.
  */
 export class HostNetworks {
   readonly #byGateway = new AddressMap<HostNetwork>();
@@ -32,7 +33,10 @@ export class HostNetworks {
     for (const subnet of network.subnets) this.#bySubnet.set(subnet, network);
   }
 
-  /** Removes a network. Keeps any gateway or subnet entry that another network has taken over. */
+  /**
+   * Removes a network from the index. A gateway address or subnet that now belongs to another
+   * network stays indexed.
+   */
   delete(network: HostNetwork): void {
     for (const gateway of network.gateways) {
       if (this.#byGateway.find(gateway) === network) this.#byGateway.delete(gateway.toIp());

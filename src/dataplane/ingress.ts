@@ -72,8 +72,8 @@ export class Ingress {
   readonly #deps: IngressDeps;
   readonly #coalescer: Coalescer;
   /**
-   * Number of messages (0 or 1) that the last batch decryption dropped as forged or replayed before
-   * it stopped.
+   * Number of forged or replayed messages found while decrypting the last batch. At most 1, because
+   * decryption stops at such a message.
    */
   #refused = 0;
 
@@ -225,8 +225,8 @@ export class Ingress {
   }
 
   /**
-   * Processes decrypted VXLAN packets. An AEAD tag and a message header separate consecutive
-   * packets.
+   * Processes a batch of VXLAN packets that were decrypted in place. Skips the AEAD tag and
+   * encryption header between consecutive packets.
    */
   #handleOpened(peer: Peer, start: number, stride: number, runEnd: number, nowMs: number): void {
     const end = runEnd - (DATA_OVERHEAD_BYTES - DATA_HEADER_BYTES);

@@ -73,8 +73,8 @@ export class Neighbors {
   }
 
   /**
-   * Handles an ARP request from a kernel VTEP, sent by unicast or to its default destination.
-   * Replies only for local endpoints.
+   * Handles an ARP request that a Linux kernel VXLAN device sent over the underlay. Replies only
+   * for local endpoints.
    */
   arpFromVtep(network: Network<Port, Peer>, packet: Packet, decision: Decision): Decision {
     const { view } = this.#deps;
@@ -98,8 +98,8 @@ export class Neighbors {
     this.#sender.read(view, packet.sourceStart, 6);
     if (!isHost && !isProbe && !port.has(this.#sender)) return decision.toNowhere(SPOOFED);
     readSolicitedTarget(view, packet, this.#target);
-    // Duplicate address detection succeeds if no reply arrives (RFC 4862 section 5.4). The host's
-    // addresses always count as free.
+    // Do not reply to the host's duplicate address probes, or to a solicitation for the sender's
+    // own address. No reply means that the address is free (RFC 4862 section 5.4).
     if (port.has(this.#target) || (isHost && isProbe)) return decision.toNowhere(ND_UNKNOWN);
     const owner = this.#ownerFor(port.scope, isProbe);
     if (owner === undefined) return decision.toNowhere(ND_UNKNOWN);

@@ -8,8 +8,8 @@ export interface OffloadFacts {
   /** False if the kernel has no `UDP_GRO`. */
   readonly gro: boolean;
   /**
-   * Total number of peers, number of peers to which the kernel refuses `UDP_SEGMENT` sends, and the
-   * errno of one such send.
+   * Total number of peers, and the number to which the kernel refuses UDP GSO sends. `segmentError`
+   * is the errno of one refused send.
    */
   readonly peers: number;
   readonly refusedPeers: number;
@@ -24,13 +24,16 @@ export interface OffloadFacts {
 export interface OffloadReport {
   readonly offload: 'udp-segment' | 'udp-gro' | 'tcp-superframes' | 'udp-superframes';
   readonly device: 'underlay' | 'interfaces';
-  /** True if the offload is in use on every applicable peer or interface. */
+  /** True if this GSO or GRO offload is in use for every peer or interface to which it applies. */
   readonly enabled: boolean;
-  /** Reason that the offload is not enabled. Absent if it is enabled. */
+  /**
+   * Reason that this GSO or GRO offload is disabled, such as an old kernel. Absent if the offload
+   * is enabled.
+   */
   readonly reason?: string;
 }
 
-/** Minimum kernel version for each offload. */
+/** Minimum Linux versions for the UDP GRO and GSO features that the data plane uses. */
 const UDP_GRO_KERNEL = '5.0';
 const UDP_SUPERFRAMES_KERNEL = '6.2';
 const CHECKSUM_KERNEL = '6.11';

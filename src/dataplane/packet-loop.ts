@@ -117,8 +117,8 @@ export class PacketLoop {
   readonly #secureControl: SecureControl;
   readonly #offload = new Offload();
   /**
-   * Arena offsets of the TAP read buffer and of the next read. Earlier frames in the buffer await a
-   * flush.
+   * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
+   * before that position are waiting to be sent.
    */
   readonly #frames: number;
   #frame: number;
@@ -303,7 +303,9 @@ export class PacketLoop {
     this.#frame = this.#frames;
   }
 
-  /** Reserves the TAP read buffer space of the frame just read, until the send queue is flushed. */
+  /**
+   * Keeps the frame just read from a TAP from being overwritten until the send queue is flushed.
+   */
   #keepFrame(length: number): void {
     const used = HEADROOM_BYTES + length + FRAME_ALIGNMENT - 1;
     this.#frame += used - (used % FRAME_ALIGNMENT);
@@ -367,7 +369,8 @@ export class PacketLoop {
    */
   #portGone(port: Port): void {
     this.#epoll.remove(port.fd);
-    // Every thread that reads the TAP sees the error, but only one thread reports it.
+    // Only one packet thread reports the deleted TAP, although every thread that reads the TAP gets
+    // an error.
     const isReporter = port.id % this.#place.count === this.#place.index;
     if (isReporter) this.#post({ kind: 'portGone', id: port.id });
   }

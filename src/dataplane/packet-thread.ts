@@ -44,8 +44,8 @@ export class PacketThread {
   readonly #channel = new MessageChannel();
   readonly #wakeUp = new WakeUp();
   /**
-   * Requests that await the packet thread's response, by sequence number. BOUNDED by the callers,
-   * which await each response.
+   * Requests that await the packet thread's response, by sequence number. The map is BOUNDED,
+   * because callers await each response.
    */
   readonly #waiting = new Map<number, Waiting>();
   #events: PacketThreadEvents | undefined;

@@ -15,8 +15,8 @@ export const PEER_COUNTERS = [
 export type PeerCounter = (typeof PEER_COUNTERS)[number];
 
 /**
- * Number of per-peer counter sets, called slots. Peers without their own slot share
- * {@link SLOT_OF_OTHERS}, so the packet loop always has a slot to count in.
+ * Number of per-peer sets of traffic counters. Peers that have no set of their own share the set
+ * {@link SLOT_OF_OTHERS}.
  */
 export const PEER_SLOTS = 4_096;
 export const SLOT_OF_OTHERS = 0;

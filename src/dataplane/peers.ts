@@ -56,8 +56,8 @@ export class Peer implements Destination {
   /** Frames queued until the peer has an encryption session. */
   waiting: WaitingFrames | undefined = undefined;
   /**
-   * Earliest times at which the packet thread may next request an encryption session, and next
-   * report the peer's new address.
+   * Rate limits for this peer: the earliest times of the next encryption session request and the
+   * next address change report.
    */
   nextSessionRequestMs = 0;
   nextMoveReportMs = 0;
@@ -109,10 +109,10 @@ export class PeerAddress implements Destination {
 }
 
 /**
- * Table of peers by VTEP address. Holds cluster members, and VTEPs that an endpoint or session
- * refers to.
+ * Table of peers by VTEP address. Holds cluster members, and VTEPs that an endpoint or encryption
+ * session refers to.
  *
- * BOUNDED by the members that gossip reports and by the endpoints of the FDB.
+ * The table is BOUNDED by the number of gossip members and FDB endpoints.
  */
 export class Peers {
   readonly #counters: PeerCounters;

@@ -149,8 +149,8 @@ export class PortWriter {
   }
 
   /**
-   * Writes a superframe segment by segment. If the kernel accepts a segment, disables superframes
-   * of this protocol on the port.
+   * Writes a GSO superframe that a TAP refused as separate segments. If the TAP accepts a segment,
+   * it gets no more superframes of this protocol.
    *
    * @param stride - Distance between the payloads of two segments.
    */

@@ -46,12 +46,14 @@ type Installation = Extract<SecureCommand, { readonly kind: 'installSession' }>;
  * session, and reports events. The control thread performs the handshakes.
  */
 export class SecureSessions {
-  /** VNIs whose underlay traffic must be encrypted. BOUNDED by the number of networks. */
+  /**
+   * VNIs whose underlay traffic must be encrypted. The set is BOUNDED by the number of networks.
+   */
   readonly encryptedVnis: Set<number> = new Set();
   readonly #deps: SecureSessionsDeps;
   /**
-   * Encryption sessions by the local index that peers put in their messages. BOUNDED by the control
-   * thread to three per peer.
+   * Encryption sessions by the receiver index that peers put in their messages. The map is BOUNDED:
+   * the control thread keeps at most three sessions per peer.
    */
   readonly #sessions = new Map<number, SecureSession>();
   /** Peers whose frames are queued until an encryption session exists. */

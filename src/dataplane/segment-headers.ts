@@ -131,8 +131,8 @@ export class SegmentHeaders {
   }
 
   /**
-   * Writes the per-segment transport header fields, with the pseudo-header `sum` as partial
-   * checksum.
+   * Writes the TCP or UDP header fields that differ between GSO segments. The checksum field gets
+   * only the pseudo-header sum.
    */
   #writePartial(
     packet: Packet,

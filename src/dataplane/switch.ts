@@ -79,7 +79,10 @@ export interface SwitchDeps {
  * headers in the arena and returns a decision, but performs no I/O.
  */
 export class Switch {
-  /** Networks by VNI. BOUNDED by the networks that the manager assigns. */
+  /**
+   * Overlay networks by VNI. The map is BOUNDED by the number of networks that the manager assigns
+   * to this node.
+   */
   readonly #networks = new Map<number, Network<Port, Peer>>();
   readonly #hostNetworks = new HostNetworks();
   /** Switch port of the host interface, `weft0`. */
@@ -95,8 +98,8 @@ export class Switch {
   readonly #address = new AddressWords();
   readonly #hostTarget = new HostTarget();
   /**
-   * Parsed headers of an ICMP error that the switch generated. The placeholder sender VTEP lets the
-   * error pass through NAT like a received packet.
+   * Parsed headers of an ICMP error that the switch generated, and a dummy source VTEP. NAT treats
+   * the error as if that VTEP had sent it.
    */
   readonly #answer = new Packet();
   readonly #answerOrigin = new VtepOrigin();
@@ -212,8 +215,8 @@ export class Switch {
   }
 
   /**
-   * Generates an ICMP "too big" error for the current packet, which the switch has just directed to
-   * a peer. If the routing mesh applied NAT to the packet, the error is translated back.
+   * Generates an ICMP "too big" error for the current packet, which exceeds the PMTU to a peer. The
+   * error quotes the packet as it was before any NAT.
    *
    * @param port - Switch port that sent the packet.
    * @param mtuBytes - MTU to report.

@@ -60,7 +60,10 @@ export class Tables {
   readonly #listener: PortListener;
   readonly #place: ThreadPlace;
   readonly #underlay: TablesDeps['underlay'];
-  /** Switch ports by ID. BOUNDED by the network attachments of this node's tasks. */
+  /**
+   * Switch ports by ID. The map is BOUNDED by the number of network attachments of this node's
+   * tasks.
+   */
   readonly #ports = new Map<number, Port>();
 
   constructor(deps: TablesDeps) {

@@ -20,8 +20,8 @@ interface WaitingFrame {
 }
 
 /**
- * FIFO queue of frames for a peer that has no encryption session yet.
- * BOUNDED by {@link WAITING_FRAMES_MAX} and {@link WAITING_BYTES_MAX}: further frames are rejected.
+ * FIFO queue of frames for a peer that has no encryption session yet. The queue is BOUNDED by
+ * {@link WAITING_FRAMES_MAX} and {@link WAITING_BYTES_MAX}, and rejects further frames.
  */
 export class WaitingFrames {
   readonly #frames: WaitingFrame[] = [];

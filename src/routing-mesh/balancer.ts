@@ -193,10 +193,11 @@ export class Balancer {
   }
 
   /**
-   * Checks whether a new flow may replace the flow table entry that has the same 5-tuple. A flow
-   * that is closing or has lost its backend is replaceable. So is a return flow (replies sent via
-   * another node) if the client's connection has moved to this node. A SYN never replaces a return
-   * flow, even a closed one, because the task's kernel keeps that connection in TIME-WAIT.
+   * Checks whether a new flow may replace the flow table entry that has the same 5-tuple.
+   *
+   * A flow that has lost its backend is always replaceable. A NAT flow is also replaceable while
+   * closing. A flow that entered through another node is replaceable by any packet except a SYN.
+   * The task's kernel may still hold that connection, at least in TIME-WAIT.
    */
   #mayTakeOver(slot: number, tcpFlags: number): boolean {
     const { entries } = this.#flows;

@@ -44,8 +44,8 @@ const PAIR = 44;
 const LAST_SEEN = 48;
 const MADE = 52;
 const FIRST_LINE_BYTES = 64;
-// Offsets of the upper 96 bits of each address in a flow table entry. Used by IPv6 flows, and for
-// the VTEP address of an `ACTION_RETURN` entry.
+// Offsets of the upper 96 bits of each IP address in a flow table entry. An IPv4 flow uses them
+// only for a stored VTEP address.
 const SOURCE_UPPER = 64;
 const DESTINATION_UPPER = 76;
 const NEW_SOURCE_UPPER = 88;

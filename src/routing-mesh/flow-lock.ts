@@ -10,8 +10,8 @@ export interface FlowLockLayout {
   /** Index of the flow table's spinlock among the 32-bit words of shared memory. */
   readonly lock: number;
   /**
-   * Word index of the first hash bucket's seqlock version, and the distance between the versions of
-   * consecutive buckets.
+   * Position of the first hash bucket's seqlock counter in shared memory, and the distance between
+   * counters, in 32-bit words.
    */
   readonly versions: number;
   readonly stride: number;
@@ -32,7 +32,8 @@ export class FlowLock {
   readonly #versions: number;
   readonly #stride: number;
   /**
-   * Word indexes of the seqlock versions that this thread has made odd to mark a write in progress.
+   * Flow table hash buckets that this thread is currently changing, identified by the positions of
+   * their seqlock counters.
    */
   readonly #open = new Int32Array(OPEN_SETS_MAX);
   #openCount = 0;

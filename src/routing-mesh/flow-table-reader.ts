@@ -21,7 +21,7 @@ export class FlowTableReader {
    */
   constructor(memory: Uint8Array, capacity: number) {
     this.capacity = capacity;
-    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // The stored hash key is used instead.
+    const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // Ignored: the table has a hash key.
     this.#table = new FlowTable({ memory, capacity, hashKey, sharing: 'further' });
   }
 

@@ -98,14 +98,15 @@ export interface FlowTableOptions {
 }
 
 /**
- * Connection tracking table: a set-associative hash table in memory that the caller provides.
+ * Connection tracking table: a hash table with fixed-size buckets (sets), in memory that the caller
+ * provides.
  *
- * BOUNDED by its capacity: a full set evicts the flow closest to expiry. A flood of half-open
- * connections therefore evicts its own flows before idle established flows.
+ * The table is BOUNDED by its capacity: a full bucket evicts the flow closest to expiry. A SYN
+ * flood therefore evicts half-open flows before idle established flows.
  *
  * Several threads may share the memory. Lookups take no lock: {@link FlowTable.read} copies an
- * entry and retries if its set changed (a seqlock per set). The copy relies on ordered loads, which
- * x86-64 guarantees.
+ * entry and retries if its bucket changed (a seqlock per bucket). The copy relies on ordered loads,
+ * which x86-64 guarantees.
  *
  * Writers hold the table's single lock from {@link FlowTable.lock} to {@link FlowTable.unlock}. A
  * thread killed while holding the lock ends its process, and the next process resets the lock.
@@ -285,7 +286,7 @@ export class FlowTable {
     const slot = this.#vacate(set * FLOW_WAYS, keep);
     this.#lock.open(set);
     this.entries.write(slot, key, action, this.now);
-    this.#tags[tagAt(slot)] = tagOf(hash); // Mark the flow's slot used last, in case of a crash.
+    this.#tags[tagAt(slot)] = tagOf(hash); // Mark the slot used only now, for crash safety.
     this.#count(slot, 1);
     return slot;
   }
@@ -308,8 +309,8 @@ export class FlowTable {
   }
 
   /**
-   * Refreshes a flow's timestamp, which keeps both directions alive. Unless the caller holds the
-   * flow table's lock, `slot` may already hold another flow.
+   * Refreshes a flow's timestamp, which keeps both directions from expiring. If the caller does not
+   * hold the flow table's lock, this may refresh another flow that has reused `slot`.
    */
   touch(slot: number): void {
     this.entries.setLastSeen(slot, this.now);
@@ -362,8 +363,8 @@ export class FlowTable {
   idleTicks(slot: number): number {
     const pair = this.entries.pair(slot);
     const own = ticksBetween(this.entries.lastSeen(slot), this.now);
-    // The index of the flow's opposite direction is out of range if there is none, or after a torn
-    // lock-free read.
+    // Ignore an invalid link to the flow's opposite direction. The flow may have only one
+    // direction, or a lock-free read may be torn.
     if (pair < 0 || pair >= this.capacity) return own;
     return Math.min(own, ticksBetween(this.entries.lastSeen(pair), this.now));
   }
@@ -461,8 +462,8 @@ export class FlowTable {
 
   #hasExpired(slot: number): boolean {
     const limit = flowIdleLimit(this.entries.status(slot) & 0xff);
-    // Read the timestamp of the flow's opposite direction only if this direction has expired,
-    // because it costs another cache line.
+    // Check the flow's opposite direction only if this direction has expired. That check reads
+    // another cache line.
     if (ticksBetween(this.entries.lastSeen(slot), this.now) <= limit) return false;
     return this.idleTicks(slot) > limit;
   }

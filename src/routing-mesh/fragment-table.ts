@@ -17,9 +17,9 @@ export const FRAGMENT_TABLE_BYTES: number = flowTableBytes(DATAGRAMS_MAX);
  * ports and reuse that decision. The cache is a flow table keyed by IP identification instead of
  * ports.
  *
- * BOUNDED by {@link DATAGRAMS_MAX}: a full hash bucket evicts the datagram that has been idle
- * longest. Threads that share the memory see each other's datagrams. The table does not survive an
- * agent restart. Only the constructor allocates.
+ * The cache is BOUNDED by {@link DATAGRAMS_MAX}: a full hash bucket evicts the datagram that has
+ * been idle longest. Threads can share the cache. It does not survive an agent restart. Only the
+ * constructor allocates.
  */
 export class FragmentTable {
   readonly #table: FlowTable;

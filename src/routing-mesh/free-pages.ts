@@ -1,6 +1,6 @@
 /**
- * Size of a memory page in bytes. A kernel with larger pages refuses to free such a page, so the
- * memory stays allocated.
+ * Assumed size of a memory page in bytes. On a kernel with larger pages, unused flow table memory
+ * stays allocated.
  */
 const PAGE_BYTES = 4096;
 /**
@@ -89,8 +89,8 @@ export class FreePages {
   }
 
   /**
-   * Returns the index after the last of the consecutive releasable memory pages that start at
-   * `page`, at most `end`.
+   * Returns the end (exclusive) of the run of releasable memory pages that starts at `page`. The
+   * result is at most `end`.
    */
   #endOfRun(page: number, end: number): number {
     let next = page;

@@ -175,7 +175,10 @@ function rewriteQuote(view: DataView, quoted: QuotedPacket, reply: Rewrite): num
   return header + ports + delta16(before, after);
 }
 
-/** Applies `delta` to the checksum field at `at` and returns the change in the field itself. */
+/**
+ * Updates the checksum field at `at` by `delta`. Returns the field's change, for updating the
+ * enclosing ICMP checksum.
+ */
 function updateAt(view: DataView, at: number, delta: number): number {
   const before = view.getUint16(at);
   const after = applyDelta(before, delta);

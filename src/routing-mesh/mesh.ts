@@ -40,8 +40,8 @@ export class Mesh {
   readonly #flows: FlowTable;
   readonly #path: PacketPath;
   /**
-   * Changed VIPs whose flows must still be checked for removed backends, by VNI or HOST_SCOPE.
-   * BOUNDED by one batch of service updates.
+   * Changed VIPs whose flows must still be checked for removed backends, by VNI or HOST_SCOPE. The
+   * map is BOUNDED, because it is emptied after each batch of service updates.
    */
   #unmarked = new Map<number, AddressMap<BackendAddresses>>();
   #isBatch = false;
@@ -245,8 +245,8 @@ export class Mesh {
   }
 
   /**
-   * Sets MARK_GONE on flows of changed VIPs whose backend was removed, and clears it where the
-   * backend has returned.
+   * Marks the flows whose backend was removed from its service, and unmarks the flows whose backend
+   * has returned.
    */
   #markFlows(): void {
     const changed = this.#unmarked;
@@ -278,7 +278,6 @@ function backendsOf(
 ): BackendAddresses | undefined {
   const scope = scopeOf(owner);
   const listed = changed.get(scope)?.find(destination);
-  // A flow from the host can target an overlay network's VIP, which is stored under the VNI of its
-  // backends.
+  // For a flow from the host, also look for the VIP on the backend's overlay network.
   return listed ?? (scope === HOST_SCOPE ? changed.get(outScope)?.find(destination) : undefined);
 }

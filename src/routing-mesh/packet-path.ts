@@ -48,8 +48,8 @@ export class PacketPath {
   #view: DataView = new DataView(new ArrayBuffer(0));
   #scope = 0;
   /**
-   * VNI (or HOST_SCOPE) of the packet's destination. Differs from the source's `#scope` only for
-   * packets from the host to an overlay network.
+   * VNI (or HOST_SCOPE) of the packet's destination network. It differs from the source network
+   * only for packets from the host to an overlay.
    */
   #reachedScope = 0;
   /** True if the host addressed the packet directly to an endpoint rather than a VIP. */
@@ -240,8 +240,9 @@ export class PacketPath {
   }
 
   /**
-   * Decides whether the packet's flow needs a new backend. Returns the number of backends already
-   * tried, or KEEP_BACKEND.
+   * Decides whether the packet's flow needs a new backend.
+   *
+   * @returns the number of backends already tried if a new backend is needed, else KEEP_BACKEND
    */
   #nextAttempt(): number {
     const { status, slot, made, attempt } = this.#flow;

@@ -49,13 +49,13 @@ export class ReturnFlows {
   }
 
   /**
-   * Checks whether the stored return path (`#flow`) already has this packet's VTEP and TCP state,
-   * and needs no update.
+   * Checks whether the flow's entry already records this packet's source VTEP and TCP state, and so
+   * needs no update.
    */
   #isUpToDate(packet: Packet, origin: VtepOrigin): boolean {
     const { action, status, vtep, vtepPort } = this.#flow;
     if (action !== ACTION_RETURN || vtepPort !== origin.vtepPort || !vtep.equals(origin.vtep)) {
-      return false; // The client may have moved to another node.
+      return false; // The client's packets may now enter the cluster through another node.
     }
     if (packet.protocol !== PROTO_TCP) return true;
     return (

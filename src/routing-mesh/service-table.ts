@@ -72,8 +72,7 @@ export class Service {
   /** Indexes of the backends that are eligible for new flows. */
   readonly #eligible: Uint16Array;
   /**
-   * Maglev table over only the backends that may get new flows (`#eligible`). Adding or removing
-   * another backend leaves the table unchanged.
+   * Maglev table of the backends that may get new flows. Draining backends do not affect the table.
    */
   readonly #table: MaglevTable;
   readonly #newFlows: Float64Array;
@@ -87,7 +86,7 @@ export class Service {
    *   over.
    * @param sibling - Another service, whose Maglev table is reused if the eligible backends are the
    *   same.
-   * @throws {RangeError} naming the invalid backend or gateway
+   * @throws {RangeError} if a backend or the gateway is invalid
    */
   constructor(spec: MeshService, previous: Service | undefined, sibling?: Service) {
     this.scope = spec.scope;
@@ -167,8 +166,8 @@ export class Service {
   /** Checks whether both services have the same backend addresses, including draining backends. */
   hasSameAddresses(other: Service): boolean {
     if (this.backends.length !== other.backends.length) return false;
-    // Both backend lists are sorted by ID. The same addresses in another order count as a change,
-    // which only costs a flow table scan.
+    // Compare the backends in ID order. Reordered addresses count as a change, which only causes an
+    // unnecessary flow table scan.
     return this.backends.every(({ scope, address }, index) => {
       const before = other.backends[index];
       return before?.scope === scope && before.address === address;
@@ -196,15 +195,15 @@ export class Service {
 }
 
 /**
- * Load-balanced services by VNI (or HOST_SCOPE) and VIP. BOUNDED by the managers' assignments: one
- * service per VIP, each with a Maglev table of at most 32 KiB.
+ * Load-balanced services by VNI (or HOST_SCOPE) and VIP. The table is BOUNDED by the number of VIPs
+ * that the manager sends to this node. Each VIP has a Maglev table of at most 32 KiB.
  */
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
   #size = 0;
   /**
-   * Service that was added or replaced last. The VIPs of one service are updated together and can
-   * usually share a Maglev table.
+   * Most recently added or replaced service. Its Maglev table can often be reused, because the VIPs
+   * of one service are updated consecutively.
    */
   #latest: Service | undefined;
 

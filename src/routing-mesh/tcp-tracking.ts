@@ -5,7 +5,7 @@ import { toTicks } from './ticks.ts';
 export const FLOW_SYN_SENT = 1;
 export const FLOW_ESTABLISHED = 2;
 export const FLOW_CLOSING = 3;
-/** State of a flow of UDP, or of any other protocol except TCP and ICMP. */
+/** Connection tracking state for UDP and every other protocol except TCP and ICMP. */
 export const FLOW_DATAGRAM = 4;
 export const FLOW_ICMP = 5;
 /**

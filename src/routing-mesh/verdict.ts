@@ -59,9 +59,9 @@ export class Verdict {
 
 /** Overlay destination of a packet from the host. The object is reused for every frame. */
 export class HostTarget {
-  /** VNI of the destination's network. The host can also reach that network's VIPs. */
+  /** VNI of the overlay network to which the host sent the packet. */
   scope = 0;
-  /** True if the destination address belongs to an endpoint. */
+  /** True if the host's packet is addressed directly to an endpoint, such as a task. */
   isEndpoint = false;
 }
 

@@ -77,7 +77,7 @@ export interface NetworkAddresses {
  * FDB of one overlay network, indexed by MAC and by IPv4 and IPv6 address. Entries come only from
  * the nodes' announcements; nothing is learned from packets.
  *
- * BOUNDED by the size of the subnet: each address has at most one endpoint.
+ * The FDB is BOUNDED by the size of the subnet: each address has at most one endpoint.
  */
 export class Network<Port, Peer> {
   readonly vni: number;
@@ -95,8 +95,8 @@ export class Network<Port, Peer> {
    */
   readonly #byMac = new Map<number, Endpoint<Port, Peer>>();
   /**
-   * Endpoints whose MAC has the same low 32 bits as an endpoint in `#byMac`. Random MACs rarely
-   * collide.
+   * Overflow list of the MAC index: endpoints whose low 32 MAC bits collide with those of another
+   * endpoint. Such collisions are rare.
    */
   #sameLow: readonly Endpoint<Port, Peer>[] = [];
 
@@ -162,8 +162,8 @@ export class Network<Port, Peer> {
   }
 
   /**
-   * Returns the endpoints that share an IP address or the MAC with the argument.
-   * {@link Network.set} would remove them.
+   * Returns the existing endpoints that have the same IP address or MAC as a new endpoint. Adding
+   * the new endpoint would remove them.
    */
   conflicts({ address, address6, mac }: EndpointNames): Set<Endpoint<Port, Peer>> {
     const { macHigh, macLow } = macWords(mac);

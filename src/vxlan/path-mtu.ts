@@ -46,8 +46,8 @@ const JITTER = 1 / 3;
  */
 const PULSES_KEPT = 12;
 /**
- * Maximum number of minimum-size probes that a new peer may leave unanswered before they count as
- * packet loss. Covers about 20 s.
+ * Maximum number of unanswered minimum-size PMTU probes to a new peer that do not count as packet
+ * loss. This grace period lasts about 20 s.
  */
 const GRACE_PULSES = 4;
 
@@ -130,7 +130,7 @@ export class PathMtu {
   #nextMs: number;
   #raiseMs = Number.POSITIVE_INFINITY;
   #sequence = 0;
-  /** Recent minimum-size PMTU probes, newest first. BOUNDED by {@link PULSES_KEPT}. */
+  /** Recent minimum-size PMTU probes, newest first. The list is BOUNDED by {@link PULSES_KEPT}. */
   #pulses: readonly Sent[] = [];
 
   /**
@@ -238,8 +238,8 @@ export class PathMtu {
     if (pulse.outcome !== undefined) this.quality.arrivedLate(pulse.outcome);
     const attempt = this.#attempt;
     if (attempt?.pulse === pulse) {
-      // The large PMTU probe was sent before this minimum-size probe, so the large probe's reply is
-      // due soon.
+      // Shorten the wait for the large PMTU probe's reply. The small probe that was sent after it
+      // has already been answered.
       const soon = attempt.startedMs + this.quality.timeoutMs;
       attempt.deadlineMs = Math.max(nowMs, Math.min(attempt.deadlineMs, soon));
     } else if (this.#state === 'unanswered') {

@@ -314,7 +314,7 @@ test('captures a frame at any alignment up to the snaplen, with its length and t
   t.end();
 });
 
-test('captures a frame from iovecs without the header that precedes it', (t) => {
+test('a packet capture copies a frame from iovecs and skips the encapsulation header before the frame', (t) => {
   const thread = new FakeThread();
   const { arena } = thread;
   const random = makeRandom(3);

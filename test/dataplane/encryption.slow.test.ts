@@ -496,7 +496,7 @@ test('handshake messages go to the control thread, up to a limit per second', (t
   t.end();
 });
 
-test('a packet thread reports a peer’s new source address, and sends there only after a movePeer command', (t) => {
+test('a packet thread reports a peer’s new source address, but sends to that address only when commanded', (t) => {
   const pair = makePair(t);
   pair.connect();
   pair.receiving.move(LOOPBACK, ELSEWHERE, 4_789);

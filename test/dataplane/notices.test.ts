@@ -22,7 +22,7 @@ function endpoint(vni: number, text: string): DataPlaneCommand {
 }
 
 for (const threads of [1, 2]) {
-  test(`${threads} packet threads apply unacknowledged commands in order, and report rejected commands`, async (t) => {
+  test(`${threads} packet threads apply fire-and-forget commands in order, and report rejected commands`, async (t) => {
     const refusals: string[] = [];
     const dataPlane = await DataPlane.start(SYSTEM_RANDOM, {
       vtepAddress: LOOPBACK,

@@ -302,7 +302,7 @@ test('segments an IPv6 TCP superframe to fit the PMTU', (t) => {
   t.end();
 });
 
-test('sends IPv6 packets up to 1280 bytes intact, and reports the MTU for larger ones', (t) => {
+test('an IPv6 packet above the PMTU is still sent if it has at most 1280 bytes, and otherwise reported as too big', (t) => {
   const { carry } = makeWire(t);
   for (const [ipBytes, reportedMtu] of [
     [INNER_MTU, 0],
@@ -320,7 +320,7 @@ test('sends IPv6 packets up to 1280 bytes intact, and reports the MTU for larger
   t.end();
 });
 
-test('sends datagrams of an IPv6 UDP superframe intact up to 1280 bytes', (t) => {
+test('datagrams of an IPv6 UDP GSO superframe are sent unsplit if they have at most 1280 bytes', (t) => {
   const { carry } = makeWire(t);
   const payload = randomBytes(5000, 8);
   const superframe = ethernetFrame({ ...FLOW6, protocol: PROTO_UDP, payload, partial: true });

@@ -42,7 +42,7 @@ function makeNode(t: Test) {
   return { arena, underlay, peers, peer, probes, probe, receive, events };
 }
 
-test('a PMTU probe is answered with its own header, and the sender measures the round-trip time', (t) => {
+test('the reply to a PMTU probe holds only the probe’s header, and the sender measures the round-trip time', (t) => {
   const { probe, receive, events } = makeNode(t);
   for (const sizeBytes of [PROBE_HEADER_BYTES, 1472, 60_000]) {
     probe(sizeBytes);

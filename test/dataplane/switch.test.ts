@@ -851,7 +851,7 @@ eachFamily('switch: fragments follow the first one to a backend', (t, family) =>
   t.end();
 });
 
-test('switch: a decision to reply to the sender holds the offset and length of the reply frame', (t) => {
+test('switch: returns the buffer offset and length of each reply frame that it generates', (t) => {
   const world = new World();
   world.send('alice', { from: ALICE, to: `${VIPS.nobody}:80`, ...toGateway, tcpFlags: TCP_SYN });
   t.match(world.decide.decision, { action: 'back', answerStart: world.scratch, answerBytes: 54 });

@@ -249,7 +249,7 @@ test('forwarding tables: an updated network answers pings only at its new gatewa
   t.end();
 });
 
-test('forwarding tables: adding and removing a switch port notifies the listener once each', (t) => {
+test('forwarding tables: each added or removed switch port triggers one callback', (t) => {
   const { apply, tables, decide, served } = makeTables();
   const hostMac = parseMac('02:42:0a:ff:00:02');
   apply(NETWORK, addPort(1, '10.0.1.5'));
@@ -280,7 +280,7 @@ test('forwarding tables: commands with unknown networks, duplicate port IDs or i
   t.end();
 });
 
-test('forwarding tables: a known VTEP gets its PMTU stored and its PMTU probes sent', (t) => {
+test('forwarding tables: commands set the PMTU of a known VTEP and send it a PMTU probe', (t) => {
   const { apply, peers, probed } = makeTables();
   const find = (): number | undefined => peers.find(AddressWords.of(VTEP_B))?.innerMtuBytes;
   apply({ kind: 'setPathMtu', address: VTEP_B, mtuBytes: 1400 });
@@ -360,7 +360,7 @@ test('forwarding tables: the reported sizes follow added and removed VTEPs, serv
   t.end();
 });
 
-test('forwarding tables: the status counts offloads that the kernel refused, and only UDP_SEGMENT is retried', (t) => {
+test('forwarding tables: the status counts GSO offloads that the kernel refused, and only UDP GSO to peers is retried', (t) => {
   const { tables, apply, peers } = makeTables();
   const offloads = { tcp: true, udp: false };
   const address = parseIpv4('240.255.0.2');
@@ -432,7 +432,7 @@ test('forwarding tables: a peer is kept only while it is a cluster member or has
   t.end();
 });
 
-test('a TAP has one queue per packet thread, or one queue with a single reader', (t) => {
+test('packet threads each read their own queue of a multiqueue TAP, but only one thread reads a single-queue TAP', (t) => {
   const places = [0, 1, 2].map((index) => ({ index, count: 3 }));
   const share = (id: number, fds: readonly number[]) =>
     places.map((place) => shareOfPort(id, fds, place));

@@ -84,7 +84,7 @@ test('DNS responses for two networks with the same name do not depend on which h
   t.end();
 });
 
-test("if two networks share a name, DNS returns both networks' VIPs to the host and only the querying network's VIP to a task", (t) => {
+test('if two networks share a name, the host resolves a service to both VIPs, but a task gets only the VIP of the network it queries on', (t) => {
   const [one, two] = ['1', '2'].map((digit) => {
     const web = service('web', { vips: `10.0.${digit}.2` });
     return { ...network('blue', `10.0.${digit}.0/24`, [web]), id: `id-${digit}` };

@@ -50,7 +50,7 @@ function change(sim: GossipSim, value: number): void {
   sim.announce('n0');
 }
 
-test('gossip join() contacts only new seed nodes that are not members, and seek() also retries earlier seeds', async (t) => {
+test('gossip join() contacts only newly listed seed nodes, seek() also retries old ones, and both skip current members', async (t) => {
   const sim = idleCluster(3);
   const ask = (way: 'join' | 'seek', ...names: string[]): readonly string[] =>
     exchanges(
@@ -107,7 +107,7 @@ test('gossip encryption uses each nonce once, although nonces are generated in b
   t.equal(new Set(packets.map(String)).size, 200);
 });
 
-test('the gossip clock (MachineTime) counts a planned sleep in full, but only part of an unplanned stall', async (t) => {
+test('the gossip clock advances by the full length of a planned sleep, but by a capped amount after a process stall', async (t) => {
   const time = new MachineTime(0, 250);
   t.equal(time.advance(1_000, 1_000), 1_000);
   t.equal(time.advance(60_000, 2_000), 2_250);
@@ -122,7 +122,7 @@ for (const count of [20, 60]) {
   });
 }
 
-test('a node sends each change of its endpoints twice for five minutes after a lost ping', async (t) => {
+test('for five minutes after a lost ping, a node sends every endpoint change twice', async (t) => {
   const sim = lossyCluster(20);
   t.equal(packetsOfChange(sim, 1), 2);
   sim.run(260_000);

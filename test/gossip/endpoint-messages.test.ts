@@ -52,7 +52,7 @@ test('anti-entropy digests cover their range of hash tree leaves without gaps, a
   t.end();
 });
 
-test('packWindows() stops at a hash tree leaf that does not fit one packet, and returns the remaining range', (t) => {
+test('building anti-entropy digests stops at a hash tree leaf too large for one packet, and returns the remaining leaves', (t) => {
   const [some] = versionsOf(['a']);
   const crowd = Array.from({ length: 40 }, (_, index) => ({
     ...some!,

@@ -264,7 +264,7 @@ const steps = fc.array(fc.tuple(fc.nat(39), fc.nat(3), fc.nat(19), fc.nat(9_999)
   size: 'max',
 });
 
-test('endpoint tables converge despite any gossip message faults, and match the changes that they report', (t) => {
+test('endpoint tables converge despite gossip message faults, and their change events match their contents', (t) => {
   let checked = 0;
   fc.assert(
     fc.property(steps, (all) => {

@@ -53,7 +53,7 @@ test('a replica of a node’s endpoint record equals the original after all upda
   t.end();
 });
 
-test('a full transfer of an endpoint record, even in parts, updates a replica that missed expired tombstones', (t) => {
+test('a full transfer of a node’s endpoints repairs a replica that missed deletions whose tombstones have expired', (t) => {
   fc.assert(
     fc.property(writes, writes, fc.integer({ min: 150, max: 400 }), (before, after, bytesMax) => {
       const record = new EndpointRecord('n', 1);

@@ -142,7 +142,7 @@ test('anti-entropy exchanges digests and repairs until two differing endpoint ta
   t.end();
 });
 
-test('anti-entropy sends a member’s state if two nodes have equal endpoints but disagree on whether that member is alive', (t) => {
+test('anti-entropy sends a member’s liveness state when two nodes disagree only on whether that member is alive', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) for (const node of ['a', 'b']) table.setOwner(node, 'live', 0);
   compare(a, b);
@@ -238,7 +238,7 @@ test('a new node pulls the whole endpoint table in size-limited responses, even 
   t.end();
 });
 
-test('a large replica of an endpoint record that missed expired tombstones is updated over several pull responses', (t) => {
+test('a replica that missed endpoint deletions is repaired even if the full transfer takes several responses', (t) => {
   const [a, b] = [newSync('a'), newSync('b')];
   for (const { table } of [a, b]) {
     for (const node of ['a', 'b', 'large']) table.setOwner(node, 'live', 0);

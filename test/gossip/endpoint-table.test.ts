@@ -162,7 +162,7 @@ test('a node limits the size of its own endpoint record, so that peers can store
   t.end();
 });
 
-test('the hash tree finds the leaves in which two endpoint tables differ, in any order of changes', (t) => {
+test('the hash tree finds the leaves in which two endpoint tables differ, regardless of the order of updates', (t) => {
   const nodes = fc.uniqueArray(fc.integer({ min: 0, max: 400 }), { maxLength: 60 });
   fc.assert(
     fc.property(nodes, nodes, (mine, theirs) => {

@@ -165,7 +165,7 @@ test('an empty anti-entropy digest does not make a node build updates for its wh
   t.end();
 });
 
-test('anti-entropy repairs of several packets go only to members, and are rate-limited', (t) => {
+test('a node sends multi-packet anti-entropy responses only to cluster members, and rate-limits them', (t) => {
   const small = { first: 0, last: 32, versions: [] }; // about 2 records
   const payload = encodeEndpointPayload({ kind: 'digest', windows: [small], answer: true });
   const stranger = { address: '192.0.2.1', port: 53 };

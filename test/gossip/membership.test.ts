@@ -278,7 +278,7 @@ test('each new confirmation of a suspicion shortens its timeout and is rebroadca
   t.end();
 });
 
-test('a suspected member is sent the suspect message every two seconds, but only once if others confirm the suspicion', (t) => {
+test('a node notifies a suspected member every two seconds, but only once if other members confirm the suspicion', (t) => {
   const { membership, sentDirect } = setUp();
   for (const node of 'abcdef') membership.apply(alive(node, 1), 0);
   const suspect = (from: string): void =>
@@ -319,7 +319,7 @@ test('a node resends its refutation to a member that sends an outdated suspicion
   t.end();
 });
 
-test('a push/pull merges members that the peer lists as dead as suspects, and members that left as left', (t) => {
+test('a push/pull merge marks a member as suspect if the peer lists it as dead, and as left if the peer lists it as left', (t) => {
   const { membership, table } = setUp();
   for (const node of 'abc') membership.apply(alive(node, 1), 0);
   const node = (name: string, state: Member['state']) => ({ ...alive(name, 1), state });

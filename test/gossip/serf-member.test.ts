@@ -216,7 +216,7 @@ test('a push/pull with malformed or non-serf user state is counted, and its memb
   t.end();
 });
 
-test('a repeated serf intent about a non-member is rebroadcast again after five minutes', (t) => {
+test('a duplicate serf join intent about a non-member is rebroadcast only after five minutes', (t) => {
   const { gossip } = startNode({ serf: true });
   const intent = Uint8Array.of(8, ...encodeIntent({ kind: 'join', node: 'stranger', time: 7 }));
   const rebroadcastsAt = (nowMs: number): boolean => {

@@ -401,7 +401,7 @@ for (const { before, change, after } of [
   });
 }
 
-test('a force-leave marks a failed member as left, and no longer applies after it rejoins', (t) => {
+test('a serf force-leave marks a failed member as left, but has no effect once that member has rejoined', (t) => {
   const { delegate, receiveIntent, left, change, state } = setUp({ a: 'dead', b: 'dead' });
   receiveIntent('leave', 'a', 5);
   t.same(left, ['a']);

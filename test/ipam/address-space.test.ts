@@ -127,7 +127,7 @@ for (const [name, networks, options, expected] of [
   });
 }
 
-test('allocateSubnet() refuses an overlapping subnet and names the user of the existing subnet', async (t) => {
+test('allocateSubnet() refuses an overlapping subnet and names the network or host route that it overlaps', async (t) => {
   const { space } = subnetsOf(['net1']);
   const hostRoutes = [route('192.168.0.0/16'), route('fd00:1::/56')];
   for (const [subnet, expected] of [

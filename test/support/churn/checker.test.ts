@@ -203,7 +203,7 @@ test('the churn test’s checker reports wrong DNS answers and answers for remov
   t.same(change('gone', ['ETIMEOUT']).length, 1);
 });
 
-test('the churn test’s checker reports address leases that are missing, unused or misplaced, and excess spare leases', async (t) => {
+test('the churn test’s checker reports IP address leases that are missing, unused or on the wrong host, and too many spare addresses', async (t) => {
   const { leases } = consistent();
   const change = (list: typeof leases) => found(() => ({}), { leases: list });
   t.same(change(leases.slice(1)), ['10.0.0.5 of shop is used without a lease']);
