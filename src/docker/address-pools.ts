@@ -15,14 +15,15 @@ import { conflictOf } from './requested-network.ts';
 export const NETWORK_OPTION = 'weft.network';
 
 /**
- * Placeholder subnet for a pool whose real subnet is still unknown. libnetwork neither checks nor
- * routes this subnet (libnetwork `types.IsIPNetValid`).
+ * Placeholder subnet that the IPAM driver returns to Docker while a network's real subnet is still
+ * unknown. libnetwork neither checks nor routes this subnet (libnetwork `types.IsIPNetValid`).
  */
 const ANY_IPV4 = '0.0.0.0/0';
 const ANY_IPV6 = '::/0';
 /**
- * Number of placeholder gateway addresses per address family, for pools whose subnet is still
- * unknown. Far exceeds {@link POOLS_MAX}.
+ * Number of placeholder gateway addresses per address family. The IPAM driver returns such an
+ * address to Docker while a network's real subnet is unknown. The number far exceeds
+ * {@link POOLS_MAX}.
  */
 const PLACEHOLDERS = 2 ** 24 - 2;
 
@@ -32,17 +33,19 @@ export interface AddressPoolsDeps {
 }
 
 /**
- * Address pools that weft's IPAM driver has allocated to the Docker Engine. The engine requests a
- * pool before it creates the network, and never sends the network's name. Unless an option names
- * the network, a pool is a placeholder until the network exists.
+ * Address pools that weft's IPAM driver has allocated to the Docker Engine.
+ *
+ * The engine requests a pool before it creates the network, and never sends the network's name.
+ * Unless the option `weft.network` supplies the name, the driver cannot look up the cluster network
+ * yet. The pool then serves as a placeholder until the network exists.
  */
 export class AddressPools {
   readonly #deps: AddressPoolsDeps;
-  /** Allocated address pools, keyed by pool ID. BOUNDED by POOLS_MAX. */
+  /** Allocated address pools, keyed by pool ID. The map is BOUNDED by POOLS_MAX. */
   readonly #pools: Map<string, PoolRecord>;
   /**
-   * ID of the latest address pool, if the engine requested that pool without a subnet. Cleared once
-   * the pool gets a gateway or a network.
+   * ID of the address pool that Docker requested last, if that request specified no subnet. Used to
+   * detect a repeated request. Cleared once the pool gets a gateway or a network.
    */
   #unconfirmed: string | undefined;
 
@@ -69,10 +72,9 @@ export class AddressPools {
   }
 
   /**
-   * Allocates a pool for a `RequestPool` call.
+   * Allocates an address pool for Docker's IPAM request `RequestPool`.
    *
-   * @param network - Cluster network with the name that {@link nameIn} returns, if that network
-   *   exists.
+   * @param network - Cluster network that the request's options name, if that network exists.
    * @throws {DriverError} if the requested subnet differs from the cluster network's subnet
    */
   request(
@@ -178,7 +180,8 @@ export class AddressPools {
   }
 
   /**
-   * Finds the pool that a `CreateNetwork` request names, and binds the pool to that network.
+   * Finds the address pool in Docker's `CreateNetwork` request, and binds the pool to the new
+   * network.
    *
    * @throws {DriverError} if the agent has not allocated such a pool
    */

@@ -49,7 +49,10 @@ export interface DiscoveredContainersDeps {
  */
 export class DiscoveredContainers implements EngineListener {
   readonly #deps: DiscoveredContainersDeps;
-  /** Containers with a `weft.service` label, keyed by container ID. BOUNDED by CONTAINERS_MAX. */
+  /**
+   * Containers with a `weft.service` label, keyed by container ID. The map is BOUNDED by
+   * CONTAINERS_MAX.
+   */
   readonly #seen = new Map<string, EngineContainer>();
   /**
    * Containers that received a terminating signal, each with the function that cancels its exit
@@ -57,8 +60,8 @@ export class DiscoveredContainers implements EngineListener {
    */
   readonly #leaving = new Map<string, () => void>();
   /**
-   * Token that identifies each container's latest pending inspection, so that results of earlier
-   * inspections are discarded. The map is BOUNDED by the number of containers.
+   * Token of each container's latest pending `docker inspect` call, used to discard the results of
+   * earlier calls. The map is BOUNDED by the number of containers.
    */
   readonly #inspections = new Map<string, symbol>();
   /** True once the agent has listed all containers since its start. */

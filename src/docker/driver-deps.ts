@@ -6,8 +6,8 @@ export interface ClusterNetworks {
   find(id: string): NetworkAssignment | undefined;
   named(name: string): NetworkAssignment | undefined;
   /**
-   * Requests a network by name from a manager, which creates a missing network if the request has
-   * `create`. Resolves when this node knows the network.
+   * Asks a manager for a cluster network by name. If the request has the field `create`, the
+   * manager creates a missing network. Resolves once this node has received the network.
    *
    * @throws {Error} with a message for the user if no manager responds or the manager refuses
    */
@@ -27,8 +27,7 @@ export interface Leases {
   /**
    * Leases an IP address on a cluster network for a container.
    *
-   * @param certain - Required IPv4 address, or its paired IPv6 address. If absent, any free address
-   *   is leased.
+   * @param certain - Specific IPv4 or IPv6 address to lease. If absent, any free address is leased.
    * @throws {Error} with a message for the user if no address is available
    */
   take(network: NetworkAssignment, certain?: Partial<LeasedAddress>): Promise<LeasedAddress>;

@@ -97,12 +97,12 @@ export interface ResolverRecords {
 
 /** Complete state that weft's Docker network driver saves on disk. */
 export interface DriverRecords extends ResolverRecords {
-  /** Allocated address pools. BOUNDED by {@link POOLS_MAX}. */
+  /** Allocated address pools. The list is BOUNDED by {@link POOLS_MAX}. */
   readonly pools: readonly PoolRecord[];
-  /** Docker networks that use the driver `weft`. BOUNDED by {@link NETWORKS_MAX}. */
+  /** Docker networks that use the driver `weft`. The list is BOUNDED by {@link NETWORKS_MAX}. */
   readonly networks: readonly EngineNetworkRecord[];
   /**
-   * Container endpoints on Docker networks with the driver `weft`. BOUNDED by
+   * Container endpoints on Docker networks with the driver `weft`. The list is BOUNDED by
    * {@link ENDPOINTS_MAX}.
    */
   readonly endpoints: readonly EngineEndpointRecord[];

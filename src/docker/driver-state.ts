@@ -2,13 +2,16 @@ import type { EngineEndpointRecord, EngineNetworkRecord } from './driver-records
 
 /** In-memory state of weft's Docker network driver: its networks and their endpoints. */
 export class DriverState {
-  /** Networks with the driver `weft`, keyed by Docker network ID. BOUNDED by NETWORKS_MAX. */
+  /**
+   * Networks with the driver `weft`, keyed by Docker network ID. The map is BOUNDED by
+   * NETWORKS_MAX.
+   */
   readonly networks: Map<string, EngineNetworkRecord>;
-  /** Container endpoints, keyed by Docker endpoint ID. BOUNDED by ENDPOINTS_MAX. */
+  /** Container endpoints, keyed by Docker endpoint ID. The map is BOUNDED by ENDPOINTS_MAX. */
   readonly #endpoints: Map<string, EngineEndpointRecord>;
   /**
-   * IDs of the endpoints that Docker has created since both dockerd and this agent last started.
-   * BOUNDED by ENDPOINTS_MAX.
+   * IDs of the endpoints that Docker has created since the last start of either dockerd or this
+   * agent. The set is BOUNDED by ENDPOINTS_MAX.
    */
   readonly #fresh = new Set<string>();
 
@@ -34,7 +37,10 @@ export class DriverState {
     this.#fresh.add(endpoint.id);
   }
 
-  /** Replaces an endpoint's record. Does nothing if the endpoint has been removed. */
+  /**
+   * Replaces the network driver's data about a container endpoint. Does nothing if the endpoint has
+   * been removed.
+   */
   updateEndpoint(endpoint: EngineEndpointRecord): void {
     if (this.#endpoints.has(endpoint.id)) this.#endpoints.set(endpoint.id, endpoint);
   }

@@ -18,7 +18,7 @@ export interface EngineFollowerDeps {
   readonly resolver: NetworkResolver;
   readonly driver: Pick<NetworkDriver, 'removeEndpoint' | 'isGiven' | 'engineGone'>;
   readonly leases: Leases & {
-    /** Records the name of the container that uses an address. */
+    /** Records the name of the container that uses a leased IP address. */
     name(networkId: string, address: string, container: string): void;
   };
   readonly ends: EndpointDevices;
@@ -47,8 +47,8 @@ const SHORT_ID_CHARS = 12;
 export class EngineFollower implements EngineListener {
   readonly #deps: EngineFollowerDeps;
   /**
-   * Containers with a `docker inspect` call in progress, each mapped to true if the call must be
-   * repeated. BOUNDED by the engine's containers.
+   * Containers with a `docker inspect` call in progress. The value is true if the call must be
+   * repeated. The map is BOUNDED by the number of containers.
    */
   readonly #inspecting = new Map<string, boolean>();
 
@@ -98,8 +98,8 @@ export class EngineFollower implements EngineListener {
   }
 
   /**
-   * Reconciles a network's endpoints with the engine: removes stale endpoints and reopens closed
-   * endpoints.
+   * Reconciles the driver's endpoints on one network with the Docker Engine. Removes stale
+   * endpoints, and reopens the TAPs of endpoints that are not attached to the data plane.
    */
   async #reconcileNetwork(id: string): Promise<void> {
     const { client, driverState, driver, resolver, log } = this.#deps;

@@ -35,13 +35,13 @@ export interface EngineNamesDeps {
 export class EngineNames implements EngineListener {
   readonly #deps: EngineNamesDeps;
   /**
-   * IDs of the running containers on each network, by network ID. BOUNDED by the engine's
-   * endpoints.
+   * IDs of the running containers on each Docker network, keyed by network ID. The map is BOUNDED
+   * by the number of Docker endpoints.
    */
   readonly #members = new Map<string, Set<string>>();
   /**
-   * Cached `docker inspect` results of the containers on networks of other drivers, keyed by
-   * container ID. BOUNDED by the engine's containers.
+   * Cached `docker inspect` results of the containers on non-weft networks, keyed by container ID.
+   * The map is BOUNDED by the number of containers.
    */
   readonly #seen = new Map<string, EngineContainer>();
   /** True once the engine has listed its networks. */

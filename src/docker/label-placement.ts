@@ -53,8 +53,8 @@ export interface DiscoveredPlace {
    */
   readonly isOnNetwork: boolean;
   /**
-   * True if Docker has attached the container to any cluster network, which then serves the
-   * container's DNS queries.
+   * True if Docker has attached the container to any cluster network. weft's DNS server already
+   * answers such a container's queries through that network.
    */
   readonly hasNames: boolean;
 }

@@ -60,16 +60,17 @@ export interface NetworkDriverDeps {
 }
 
 /**
- * Network and IPAM driver for the engine's `weft` networks. A cluster network backs each engine
- * network and supplies its addresses. Each endpoint is a TAP that the engine moves into the
- * container. Requests are idempotent, because the engine retries them if the agent exits before
- * responding.
+ * Network and IPAM driver for Docker networks with the driver `weft`. Each such network represents
+ * a cluster network, which supplies the IP addresses. Each endpoint is a TAP that Docker moves into
+ * the container.
+ *
+ * Requests are idempotent, because Docker retries them if the agent exits before responding.
  */
 export class NetworkDriver implements EngineNetworkDriver {
   readonly #deps: NetworkDriverDeps;
   /**
    * IPv4 addresses that Docker has obtained but not yet used in `CreateEndpoint`, keyed by network
-   * and MAC address. BOUNDED by ENDPOINTS_MAX.
+   * and MAC address. The map is BOUNDED by ENDPOINTS_MAX.
    */
   readonly #pending = new Map<string, string>();
 

@@ -23,13 +23,13 @@ export interface NetworkResolverDeps {
 export class NetworkResolver {
   readonly #deps: NetworkResolverDeps;
   /**
-   * Pending lookups of cluster networks, keyed by Docker network ID. BOUNDED by the engine's
-   * networks.
+   * Pending lookups of cluster networks, keyed by Docker network ID. The map is BOUNDED by the
+   * number of Docker networks.
    */
   readonly #pending = new Map<string, Promise<NetworkAssignment>>();
   /**
-   * Last error message of each network, so that each error is logged once. BOUNDED by the engine's
-   * networks.
+   * Last error message of each Docker network, kept so that each error is logged once. The map is
+   * BOUNDED by the number of Docker networks.
    */
   readonly #refused = new Map<string, string>();
 

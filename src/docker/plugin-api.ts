@@ -76,7 +76,10 @@ export interface PluginApiDeps {
   readonly driver: () => EngineNetworkDriver | undefined;
 }
 
-/** Name of the only IPAM address space. The cluster allocates the addresses of all networks. */
+/**
+ * Name of the only address space that weft's IPAM driver offers to Docker. The cluster allocates
+ * the addresses of all networks.
+ */
 export const ADDRESS_SPACE = 'weft';
 
 /** Media type of the plugin protocol (docker `pkg/plugins/transport`). */
@@ -130,8 +133,8 @@ function handlesOf({ driver }: PluginApiDeps): ReadonlyMap<string, Handle> {
   const nothing = (): object => ({});
   return new Map<string, Handle>([
     ['Plugin.Activate', () => ({ Implements: ['NetworkDriver', 'IpamDriver'] })],
-    // Docker sees a local-scope network on each host. Only the weft cluster network behind it spans
-    // hosts.
+    // Report local scope, so that Docker treats each network as local to its host. weft itself
+    // connects the networks across hosts.
     ['NetworkDriver.GetCapabilities', () => ({ Scope: 'local', ConnectivityScope: 'global' })],
     ['NetworkDriver.AllocateNetwork', () => ({ Options: {} })],
     ['NetworkDriver.FreeNetwork', nothing],

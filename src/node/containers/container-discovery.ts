@@ -201,8 +201,8 @@ export class ContainerDiscovery {
   }
 
   /**
-   * Waits until the container is ready for its first flow. Keeps checking the target ports in the
-   * background until the container listens on all of them.
+   * Waits until a container is ready to receive connections for its service. Keeps polling in the
+   * background until the container listens on all its target ports.
    */
   async #listening(
     { container }: SeenContainer,
@@ -243,8 +243,9 @@ export class ContainerDiscovery {
 function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
   const ip = new IpCommand();
   /**
-   * Returns the destinations whose DNS queries are redirected to the gateway. Returns undefined if
-   * this interface does not handle the container's DNS queries.
+   * Returns the name server addresses for which a container's DNS queries are redirected to weft's
+   * DNS server. Returns undefined if this overlay interface does not handle the container's DNS
+   * queries.
    */
   const queriesOf = (made: AddedInterface): NameRedirect['queries'] | undefined => {
     const { asksNames, hasEngineResolver = false } = made;

@@ -71,7 +71,10 @@ export class ContainerEndpoints implements EndpointDevices {
   readonly #deps: ContainerEndpointsDeps;
   readonly #links: LinkEvents;
   readonly #ip = new IpCommand();
-  /** Open endpoints, keyed by the engine's endpoint id. BOUNDED by the engine's endpoints. */
+  /**
+   * Open container endpoints, keyed by Docker endpoint id. The map is BOUNDED by the number of
+   * Docker endpoints.
+   */
   readonly #endpoints = new Map<string, Endpoint>();
 
   constructor(deps: ContainerEndpointsDeps) {
@@ -283,9 +286,9 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Lets weft's DNS server query a container's embedded Docker DNS server, if the container's
-   * queries are redirected to weft. Disables these queries if the embedded server itself forwards
-   * to weft, which would loop.
+   * Lets weft's DNS server forward a container's queries to Docker's embedded DNS server in that
+   * container. Does so only if the container's queries are redirected to weft. Disables the
+   * forwarding if the embedded server itself forwards to weft, which would cause a loop.
    */
   #updateResolver(endpoint: Endpoint): void {
     const { ownerId: containerId, record } = endpoint;
@@ -298,9 +301,9 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Removes an endpoint's configuration from its container, which may keep running without this
-   * network. Also handles a setup that is in progress or failed halfway. Does nothing if the TAP is
-   * in the host's namespace, which holds no such configuration.
+   * Removes an endpoint's network configuration from its container, which may keep running. Also
+   * cleans up after an unfinished or failed endpoint setup. Does nothing if the endpoint's TAP is
+   * in the host's namespace.
    */
   #clear(endpoint: Endpoint): void {
     this.#run(endpoint, async (path, name) => {

@@ -77,8 +77,8 @@ export class ContainerNetworks {
   readonly #engineNames: EngineNames;
   #unfollow = async (): Promise<void> => {};
   /**
-   * Callbacks that wait for the leader to assign a requested network to this node. BOUNDED by the
-   * engine's requests.
+   * Callbacks that wait for the leader to assign a requested network to this node. The set is
+   * BOUNDED by the number of pending requests from Docker.
    */
   readonly #waiters = new Set<() => void>();
 
@@ -238,7 +238,9 @@ export class ContainerNetworks {
     void this.#leases.tend();
   }
 
-  /** Updates the address leases. Called when a manager becomes reachable. */
+  /**
+   * Updates this node's IP address leases for containers. Called when a manager becomes reachable.
+   */
   managerAnswers(): void {
     void this.#leases.tend();
   }

@@ -39,13 +39,13 @@ export class ContainerResolvers {
   readonly #deps: ContainerResolversDeps;
   readonly #lastApiVersion: string | undefined;
   /**
-   * Embedded DNS servers, keyed by the container's overlay address as text. BOUNDED by the
-   * containers.
+   * Docker's embedded DNS servers, keyed by the container's overlay address as text. The map is
+   * BOUNDED by the number of containers.
    */
   readonly #resolvers = new Map<string, ContainerResolver & { readonly address: Ip }>();
   /**
-   * DNS names that each container can resolve on Docker networks of other drivers, keyed by
-   * container id. BOUNDED by the containers.
+   * DNS names that each container can resolve on non-weft Docker networks, keyed by container id.
+   * The map is BOUNDED by the number of containers.
    */
   #engineNames: ReadonlyMap<string, readonly string[]>;
 
@@ -140,8 +140,9 @@ export class ContainerResolvers {
   }
 
   /**
-   * Returns the path of a container's network namespace. Returns a nonexistent path while the
-   * engine is down, because its embedded DNS servers are down too.
+   * Returns the path of a container's network namespace, for reaching Docker's embedded DNS server
+   * there. Returns a nonexistent path while dockerd is down, because that DNS server is then down
+   * too.
    */
   #namespaceOf(sandboxKey: string): string {
     try {

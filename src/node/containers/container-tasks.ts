@@ -76,8 +76,8 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
           if (network === undefined) {
             throw new Error(`Cannot attach to network ${networkId}: this node does not know it`);
           }
-          // Use only the IPv4 gateway as the name server. Docker's embedded DNS server forwards
-          // over IPv4 only, and would leave an IPv6 name server to the container.
+          // Use only the IPv4 gateway as the name server, because Docker's embedded DNS server does
+          // not forward to IPv6 name servers.
           const name = await deps.networks.ensure(network);
           return { name, nameservers: [network.gateway] };
         },
@@ -103,7 +103,10 @@ export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions
  */
 export class EngineTaskNetworks implements TaskNetworks {
   readonly #deps: EngineTaskNetworksDeps;
-  /** Pending network creations, keyed by cluster network id. BOUNDED by the cluster's networks. */
+  /**
+   * Pending creations of Docker networks, keyed by cluster network id. The map is BOUNDED by the
+   * number of cluster networks.
+   */
   readonly #ensuring = new Map<string, Promise<string>>();
 
   constructor(deps: EngineTaskNetworksDeps) {
@@ -170,7 +173,7 @@ export class EngineTaskNetworks implements TaskNetworks {
    * `internal` flag must match the cluster network's, or tasks could lose external connectivity.
    */
   #suitsTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
-    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // Docker keeps the label if the driver's state is lost.
+    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // This label marks networks created for tasks, and survives a loss of the network driver's state.
     const asked = this.#deps.driverState.networks.get(id)?.asked;
     const hasSubnets =
       asked?.subnet !== undefined && (network.subnet6 === undefined || asked.subnet6 !== undefined);

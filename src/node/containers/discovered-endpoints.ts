@@ -96,11 +96,12 @@ interface DiscoveredEntry {
 type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
 
 /**
- * Reconciler for the endpoints of containers that join a service by their `weft.*` labels.
+ * Reconciler for the endpoints of containers that join a service by their `weft.*` labels. Runs
+ * whenever a container, service or network changes.
  *
- * Updates interfaces and gossip announcements whenever a container, service or network changes. If
- * Docker already attached a container to the network, only the endpoint's announcement changes. Any
- * other container gets a new interface on the network.
+ * A container that is not yet on its service's network gets a new interface on that network. If
+ * Docker already attached the container, the reconciler only updates the endpoint's gossip
+ * announcement.
  */
 export class DiscoveredEndpoints {
   readonly #deps: DiscoveredEndpointsDeps;
@@ -212,8 +213,8 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Checks whether the agent gave this IP address on this network to an interface that it added to
-   * a container.
+   * Checks whether an IP address is in use on any interface that the agent added to a container.
+   * Considers only the given network.
    */
   isUsed(networkId: string, address: string): boolean {
     for (const { made } of this.#entries.values()) {
@@ -437,7 +438,10 @@ function desiredInterfaceOf({ seen, placement }: DiscoveredEntry): WantedInterfa
   };
 }
 
-/** Checks whether two interfaces have the same namespace and network, or are both undefined. */
+/**
+ * Checks whether two container interfaces are in the same network namespace and on the same overlay
+ * network. Also returns true if both are undefined.
+ */
 function isSamePlace(a: WantedInterface | undefined, b: WantedInterface | undefined): boolean {
   return a?.sandboxKey === b?.sandboxKey && a?.networkId === b?.networkId;
 }
@@ -458,8 +462,8 @@ function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membe
 }
 
 /**
- * Returns a container's endpoint state. An active container counts as `warm` until its process
- * listens on its ports.
+ * Returns a container's load-balancing state. An otherwise active container is `warm`, and gets no
+ * flows, until its process listens on its ports.
  */
 function stateOf(
   { seen, listeningPid }: DiscoveredEntry,

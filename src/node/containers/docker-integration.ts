@@ -84,8 +84,8 @@ export class DockerIntegration {
   readonly #options: DockerIntegrationOptions;
   readonly #facts: EngineFacts;
   /**
-   * Docker networks that represent cluster networks. This field and `#discovery` are undefined
-   * until the saved state is loaded.
+   * Local Docker networks that represent cluster networks. Like `#discovery`, this field is
+   * undefined until the agent has loaded the network driver's saved state.
    */
   #networks: ContainerNetworks | undefined;
   #discovery: ContainerDiscovery | undefined;
@@ -200,7 +200,9 @@ export class DockerIntegration {
     this.#discovery?.changed();
   }
 
-  /** Updates the address leases. Called when a manager becomes reachable. */
+  /**
+   * Updates this node's IP address leases for containers. Called when a manager becomes reachable.
+   */
   managerAnswers(): void {
     this.#networks?.managerAnswers();
   }

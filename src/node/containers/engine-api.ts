@@ -47,8 +47,8 @@ const createSchema = z.looseObject({
 });
 
 /**
- * First path segments that weft serves: the Swarm endpoints of the Docker Engine API, and weft's
- * own endpoints.
+ * First segments of the URL paths that weft serves: the Swarm part of the Docker Engine API, and
+ * weft's own API.
  */
 const FAMILIES: readonly string[] = [
   ...['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'],
@@ -71,10 +71,10 @@ type Forward = (request: Request, options?: ForwardOptions) => Promise<Response 
 
 /**
  * Returns a handler that merges the responses of weft and the Docker Engine for `/_ping`,
- * `/version`, `/info`, `/events` and `/networks`. weft alone serves all other paths.
+ * `/version`, `/info`, `/events` and `/networks`. On a host that is not a manager, the engine's
+ * response takes precedence. weft alone serves all other paths.
  *
- * @param weft - Handler of the agent's own API. On a host that is not a manager, the engine's
- *   response takes precedence.
+ * @param weft - Handler of the agent's own API.
  */
 export function withEngine(
   weft: FetchHandler,

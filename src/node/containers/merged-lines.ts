@@ -45,8 +45,8 @@ type Arrival =
   | { readonly error: unknown };
 
 /**
- * Queue of the results of several line readers, in order of arrival. Avoids `Promise.race`, which
- * would leak one reaction on an idle reader for each line from the other readers.
+ * Queue of the lines read from several streams, in order of arrival. The queue replaces
+ * `Promise.race`, which would leak memory with every line while one of the streams is idle.
  */
 class Arrivals {
   /**
@@ -63,9 +63,9 @@ class Arrivals {
   }
 
   /**
-   * Returns the next lines from any reader, or undefined once all readers have ended.
+   * Returns the next lines from any source stream, or undefined once all streams have ended.
    *
-   * @throws the error of a reader that failed
+   * @throws the stream's own error if a source stream fails
    */
   async next(): Promise<Uint8Array | undefined> {
     while (this.#open > 0) {

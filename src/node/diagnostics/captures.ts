@@ -38,7 +38,7 @@ export interface CapturesDeps {
 /** Packet captures running on this node. Each capture produces a pcapng stream. */
 export class Captures {
   readonly #deps: CapturesDeps;
-  /** Running packet captures, keyed by id. BOUNDED by {@link CAPTURES_MAX}. */
+  /** Running packet captures, keyed by id. The map is BOUNDED by {@link CAPTURES_MAX}. */
   readonly #running = new Map<string, AbortController>();
 
   constructor(deps: CapturesDeps) {
@@ -136,7 +136,7 @@ export class Captures {
       if (file.isComplete || (isStopped && chunk.length === 0)) break;
       if (isStopped) continue;
       if (over.aborted || clock.nowMs() >= deadlineMs) {
-        await running.stop(); // The loop still drains the capture's ring buffer.
+        await running.stop(); // After the capture stops, the loop still reads the frames left in the ring buffer.
         isStopped = true;
       } else if (chunk.length === 0) {
         const pauseMs = Math.min(POLL_INTERVAL_MS, deadlineMs - clock.nowMs());
@@ -163,8 +163,9 @@ class CaptureFile {
   readonly #countMax: number;
   readonly #writer = new PcapngWriter();
   /**
-   * Captured and dropped frames per pcapng interface. The key is a switch port id, or the bitwise
-   * complement of a peer's counter index. BOUNDED by the ports and peers.
+   * Numbers of captured and dropped frames per pcapng interface. A switch port's key is its id. A
+   * peer's key is the bitwise complement of its traffic counter index. The map is BOUNDED by the
+   * number of switch ports and peers.
    */
   readonly #interfaces = new Map<number, InterfaceTally>();
   #last: InterfaceTally | undefined;

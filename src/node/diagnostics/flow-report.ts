@@ -222,8 +222,8 @@ function flowDescriber(names: FlowNames): (flow: FlowRecord) => FlowView {
 }
 
 /**
- * Returns the services' names, keyed by each VIP's address and its VNI (or `HOST_SCOPE` for a
- * published port).
+ * Returns a map from each VIP to its service's name. Each key combines the VIP with its network's
+ * VNI, or with `HOST_SCOPE` for a published port.
  */
 function vipNames(names: FlowNames): ReadonlyMap<string, string> {
   const vnis = vnisOf(names);

@@ -60,8 +60,8 @@ export interface LookupReport {
 }
 
 /**
- * Data needed to pick the DNS server address to query, and to label each returned IP address with
- * its holder.
+ * Data for an operator's DNS lookup. Used to pick the server address to query, and to name the
+ * owner of each returned IP address.
  */
 export interface LookupSources {
   readonly listening: readonly NameListen[];

@@ -4,8 +4,8 @@ import type { Names } from '../names/names.ts';
 type Counter = keyof ReturnType<Names['counters']>;
 
 /**
- * Prometheus metric with one label, and the DNS server counter that supplies the sample for each
- * label value.
+ * Definition of a Prometheus metric with one label. Maps each label value to one of the DNS
+ * server's counters.
  */
 interface Counted {
   readonly name: string;

@@ -146,8 +146,8 @@ export class HostInterface {
   }
 
   /**
-   * Routes the ingress network and the host-local VIPs of host-mode ports into `weft0`, and enables
-   * IP forwarding. Later calls do nothing.
+   * Adds routes through `weft0` for the ingress network and for the VIPs behind host-mode published
+   * ports. Also enables IP forwarding. Later calls do nothing.
    *
    * @returns true if this call did the setup
    * @throws {Error} if the kernel rejects an address, a route or a setting
@@ -194,7 +194,7 @@ export class HostInterface {
 
   #exclusively<Result>(step: () => Promise<Result>): Promise<Result> {
     const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // A failed step must not block the queued steps.
+    this.#tail = done.catch(() => {}); // A failed operation on the host interface must not block the queued operations.
     return done;
   }
 

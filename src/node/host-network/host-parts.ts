@@ -135,9 +135,11 @@ function interfacePart({ device, routes, recreate, exclusively }: HostNetworkSta
 }
 
 /**
- * Returns the check of the host interface's next-hop neighbor entries, whose removal causes no
- * kernel event. A missing entry triggers a check of all routes, because an interface that goes down
- * also loses its routes.
+ * Returns a periodic check that the host interface still has the neighbor entries for its next
+ * hops. The kernel reports no event when they are removed.
+ *
+ * A missing neighbor entry also triggers a check of all routes. The interface may have gone down,
+ * which removes its routes too.
  */
 function nextHopsPart(state: HostNetworkState): HostPart {
   const { device, routes, exclusively } = state;

@@ -107,8 +107,8 @@ export class HostReconciler {
   readonly #watched = new Map<HostPart, Watched>();
   readonly #repairs = new Map<HostDifferenceKind, number>();
   /**
-   * Recent deviations of the host's network state, each with its number of occurrences. BOUNDED by
-   * {@link DIFFERENCES_MAX}.
+   * Recent deviations of the host's network state, each with its number of occurrences. The map is
+   * BOUNDED by {@link DIFFERENCES_MAX}.
    */
   readonly #seen = new Map<string, { times: number; lastMs: number }>();
   #timer: NodeJS.Timeout | undefined;

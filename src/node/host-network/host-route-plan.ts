@@ -18,8 +18,8 @@ import type { NetworkAssignment } from '../../manager/protocol/session-protocol.
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 
 /**
- * Routing table for replies from gateway addresses to tasks, on networks that the host's own
- * programs may not reach.
+ * Number of the routing table for replies from a network's gateway address to tasks. Used for
+ * overlay networks that the host's own programs may not reach.
  */
 const REPLY_TABLE = 4789;
 /**
@@ -113,8 +113,8 @@ export interface HostRoutePlan extends HostRouteCommands {
 }
 
 /**
- * Plans the `ip` commands that assign the networks' gateway addresses and route the networks that
- * the host may reach.
+ * Plans the `ip` commands that connect the host to overlay networks. The commands assign the
+ * gateway addresses, and add routes to the networks that the host may reach.
  *
  * The host's own configuration takes precedence. A network that overlaps another interface's subnet
  * gets no gateway address and no route. A network that overlaps another route keeps its gateway

@@ -161,8 +161,8 @@ export class PortPublisher implements HostPorts {
   }
 
   /**
-   * Opens the host interface once this node has an ingress address. Adds no routes or firewall
-   * rules, but any from before an agent restart still apply.
+   * Opens the host interface `weft0` once this node has an address on the ingress network. Adds no
+   * routes or firewall rules. Routes and rules from before an agent restart still apply.
    */
   async open(assignments: AssignmentSet): Promise<void> {
     const { networks, ingressAddress: address, ingressAddress6 } = assignments;
@@ -178,8 +178,8 @@ export class PortPublisher implements HostPorts {
   }
 
   /**
-   * Allocates and publishes a task's host-mode ports. After an agent restart, the old rules keep
-   * forwarding to the task until load balancing starts.
+   * Allocates and publishes a task's host-mode ports. After an agent restart, the existing nftables
+   * rules forward to the task until the agent resumes load balancing.
    */
   async claim(
     task: TaskAssignment,

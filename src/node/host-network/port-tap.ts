@@ -9,8 +9,8 @@ export interface PortTapDeps {
 }
 
 /**
- * Opens the TAP of a switch port, with one queue per packet thread. A TAP created by an agent with
- * one packet thread keeps its single queue until its task exits.
+ * Opens the TAP of a switch port, with one queue per packet thread. An existing single-queue TAP
+ * keeps its single queue until its task exits.
  *
  * @param keptAs - See {@link TapOpener.open}.
  * @returns the opened TAP, whose descriptors the caller passes to `addPort`

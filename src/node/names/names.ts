@@ -59,9 +59,9 @@ export interface NamesSources {
 }
 
 /**
- * DNS service of a node. Keeps the DNS server's zones in sync with the assignments and the
- * announced endpoints. Listens on every network's gateway and on the host's stub address. Computes
- * the zones only once the node has an endpoint or receives a query.
+ * DNS service of a node. Keeps the DNS zones in sync with the assigned networks and services, and
+ * with the gossiped endpoints. Listens on every network's gateway and on the host's stub address.
+ * Computes the zones only once the node has an endpoint or receives a query.
  */
 export class Names {
   readonly #deps: NamesDeps;
@@ -101,8 +101,8 @@ export class Names {
   }
 
   /**
-   * Updates the zones and listening addresses from new assignments. If another process holds one
-   * address, the server still listens on the other addresses.
+   * Updates the DNS zones and listening addresses from newly assigned networks and services. If one
+   * address is in use, the DNS server still listens on the other addresses.
    *
    * @param hasIpv6 - True if the interfaces on the networks can use IPv6.
    * @throws {RangeError} if a gateway is not a valid address

@@ -32,7 +32,10 @@ export interface ZoneChanges {
 /** DNS data of a service on one network, without the service's endpoints. */
 type ServiceFrame = Omit<ZoneService, 'endpoints'>;
 
-/** DNS data of a network and its services, parsed from the assignments and without endpoints. */
+/**
+ * DNS data of a network and its services, as received from the leader. Excludes the endpoints,
+ * which come from gossip.
+ */
 interface NetworkFrame {
   readonly identity: Omit<ZoneNetwork, 'services' | 'endpoints'>;
   /** True for the ingress network, on which nothing has a DNS name. */
@@ -52,11 +55,11 @@ interface EmittedZone {
 }
 
 /**
- * Builder of the DNS zones from the assignments and the announced endpoints. Uses the load
- * balancer's rules to select eligible backends, and recomputes only the changed parts. Keeps the
- * last known zones while no manager or peer is reachable.
+ * Builder of the DNS zones from the assigned networks and services, and from the gossiped
+ * endpoints. Selects backends by the load balancer's rules, and recomputes only the changed parts.
+ * Keeps the last known zones while no manager or peer is reachable.
  *
- * BOUNDED by the endpoint index and the assignments.
+ * Memory use is BOUNDED by the number of networks, services and endpoints.
  */
 export class ZoneBuilder {
   readonly #view: EndpointIndex;
@@ -129,8 +132,8 @@ export class ZoneBuilder {
   }
 
   /**
-   * Marks the DNS records of a network's services for recomputation where the old and new
-   * assignments differ.
+   * Compares the old and new definitions of a network and its services. Marks the affected services
+   * so that their DNS records are recomputed.
    */
   #compare(id: string, before: NetworkFrame | undefined, after: NetworkFrame | undefined): void {
     const isSame = isEqual(before?.identity, after?.identity);
@@ -176,16 +179,16 @@ export class ZoneBuilder {
   }
 
   /**
-   * Returns a service's reachable endpoints, sorted by address. If several endpoints claim one IP
-   * address, only the winning endpoint is included.
+   * Returns a service's reachable endpoints, sorted by IP address. If several endpoints claim one
+   * address, only the endpoint that receives the traffic is included.
    */
   #endpoints(networkId: string, serviceId: string): ZoneEndpoint[] {
     const all: Announced[] = [];
     for (const one of this.#view.at(networkId, serviceId)) {
       if (this.#view.holderOf(networkId, one.record.address) === one) all.push(one);
     }
-    // Endpoints without a service do not back up each other, so judge each one's eligibility for
-    // new flows separately.
+    // Endpoints without a service cannot replace each other, so check each endpoint's eligibility
+    // for DNS answers separately.
     const isEligible =
       serviceId === '' ? (one: Announced) => eligibleBackends([one])(one) : eligibleBackends(all);
     return all

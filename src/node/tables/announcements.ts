@@ -48,7 +48,7 @@ export interface EndpointRecord {
   readonly reserve?: true;
   /**
    * DNS names of the endpoint besides the service name: a task's name, or a container's name and
-   * aliases. BOUNDED to {@link ENDPOINT_NAMES_MAX}.
+   * aliases. The list is BOUNDED by {@link ENDPOINT_NAMES_MAX}.
    */
   readonly names?: readonly string[];
   /**
@@ -58,8 +58,8 @@ export interface EndpointRecord {
   readonly weight?: number;
   /**
    * Published TCP ports of the service on which the endpoint does not listen. Absent if there are
-   * none. Older agents ignore this field and still send flows to these ports. BOUNDED to
-   * {@link CLOSED_RANGES_MAX} ranges.
+   * none. Older agents ignore this field and still send flows to these ports. The list is BOUNDED
+   * to {@link CLOSED_RANGES_MAX} ranges.
    */
   readonly closedPorts?: readonly PortRange[];
 }

@@ -104,8 +104,9 @@ export class ClusterGossip {
   /** True if a broadcast of new announcements is scheduled for the end of this event loop turn. */
   #isBroadcastScheduled = false;
   /**
-   * Pending requests that ask all peers to confirm that they have applied endpoint announcements.
-   * The requests are sent at the end of this event loop turn. Each key lists the announcing nodes.
+   * Pending requests for all peers to confirm that they have applied the endpoint announcements of
+   * certain nodes. The map is keyed by the list of those nodes. The requests are sent at the end of
+   * this event loop turn.
    */
   readonly #confirmations = new Map<string, Promise<readonly string[]>>();
   #closed = false;

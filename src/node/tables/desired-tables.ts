@@ -30,11 +30,11 @@ export type PlaceVteps = (
 ) => readonly (PlacedVtep & { readonly slot: number })[];
 
 /**
- * Desired state of the forwarding tables, excluding switch ports, derived from the assignments and
- * the announced endpoints. Produces the data plane commands that reach this state, and recomputes
- * only the changed parts.
+ * Desired state of the forwarding tables, excluding switch ports. The state derives from the
+ * assigned networks and services, and from the gossiped endpoints. This class produces the data
+ * plane commands that reach the state, and recomputes only the changed parts.
  *
- * BOUNDED by the endpoint index and the assignments.
+ * Memory use is BOUNDED by the number of networks, services, VTEPs and endpoints.
  */
 export class DesiredTables {
   readonly #view: EndpointIndex;
@@ -43,16 +43,13 @@ export class DesiredTables {
   #definitions: TableDefinitions = NO_DEFINITIONS;
   /** Lookup keys of each service's VIPs (see {@link VipDefinition.key}), by service id. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
-  /**
-   * True if the assigned networks changed since the forwarding tables were last updated.
-   * `#changedVnis` and `#changedVips` list the other outdated parts.
-   */
+  /** True if the assigned networks changed since the forwarding tables were last updated. */
   #networksChanged = false;
   readonly #changedVnis = new Set<number>();
   readonly #changedVips = new Set<string>();
   /**
-   * Networks that the data plane has once it applies all commands produced so far. `#vteps`,
-   * `#endpoints` and `#services` mirror its other forwarding tables.
+   * Copy of the data plane's table of networks, including all updates produced so far. `#vteps`,
+   * `#endpoints` and `#services` are copies of the other forwarding tables.
    */
   #networks: ReadonlyMap<number, SetNetwork> = new Map();
   #vteps: ReadonlyMap<Ip, SetVtep> = new Map();

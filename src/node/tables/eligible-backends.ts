@@ -5,9 +5,9 @@ import type { Announced } from './endpoint-index.ts';
  * Returns a predicate that selects the endpoints of a service that may get new flows. Load
  * balancing and DNS both use this predicate.
  *
- * Prefers active endpoints on nodes that are not suspect, then any active endpoints, then draining
- * endpoints marked as `reserve`. Endpoints with weight 0 do not influence this choice, and the
- * caller must exclude them separately.
+ * The first choice is active endpoints on nodes that gossip does not suspect. The second choice is
+ * any active endpoints. The last resort is draining endpoints with the `reserve` flag. Endpoints
+ * with weight 0 do not influence the choice, and the caller must exclude them separately.
  *
  * @param candidates - All reachable endpoints of the service.
  */

@@ -108,7 +108,7 @@ export class Encryption {
         endpoint: { address: vtep, port },
       })),
     );
-    this.#perform(effects); // Run first: closing sessions needs the old VTEP map.
+    this.#perform(effects); // Close the encrypted sessions of removed peers while their VTEP addresses are still known.
     this.#vteps.clear();
     this.#nodeIds.clear();
     for (const { nodeId, vtep } of peers) {
@@ -144,7 +144,7 @@ export class Encryption {
     }
   }
 
-  /** Returns the status of the encrypted channel to each peer in the assignments. */
+  /** Returns the status of the encrypted channel to each peer that the leader has listed. */
   status(): SecureChannelStatus[] {
     return this.#channels.status();
   }

@@ -123,10 +123,11 @@ export class EndpointCache {
 
 /**
  * Append-only cache file of the peers' endpoint announcements: a snapshot of all entries, followed
- * by each later change. A write costs only the size of the change. A killed agent loses only its
+ * by each later change. A write costs only the size of the change. A killed agent loses only the
  * most recent changes.
  *
- * BOUNDED to about twice the size of the entries. At that size, a new snapshot replaces the file.
+ * The file is BOUNDED to about twice the size of a snapshot. At that size, a new snapshot replaces
+ * the file.
  */
 class EndpointLog {
   readonly #path: string;

@@ -45,8 +45,8 @@ export interface Announcer {
 }
 
 /**
- * Endpoint, with the node that announces it. Each endpoint change creates a new `Announced` object,
- * whereas the node's object in `by` is updated in place.
+ * Gossiped endpoint, with the node that announces it (`by`). A change of the endpoint creates a new
+ * `Announced` object. A change of the node updates `by` in place.
  */
 export interface Announced {
   readonly by: Announcer;
@@ -78,17 +78,17 @@ interface Owner extends Announcer {
   vtep: VtepRecord | undefined;
   isSuspect: boolean;
   /**
-   * Endpoints of the node, by their key in the gossiped endpoint table. BOUNDED by gossip's limit
-   * on entries per node.
+   * Endpoints of the node, by their key in the gossiped endpoint table. The map is BOUNDED by
+   * gossip's limit on entries per node.
    */
   readonly endpoints: Map<string, Announced>;
 }
 
 /**
- * Parsed copy of the endpoint table, indexed by node, network and service. The cost of an update
- * depends only on the size of the change, not of the table.
+ * Parsed copy of the gossiped endpoint table, indexed by node, network and service. The cost of an
+ * update depends only on the size of the change, not of the table.
  *
- * BOUNDED by the endpoint table, which this index mirrors.
+ * Memory use is BOUNDED by the size of the endpoint table.
  */
 export class EndpointIndex {
   readonly #self: string;
@@ -103,8 +103,8 @@ export class EndpointIndex {
   /** Endpoints, keyed by network id and then by service id. */
   readonly #byPlace = new Map<string, Map<string, Set<Announced>>>();
   /**
-   * Listeners for endpoint changes. BOUNDED by the node's components that listen to the endpoint
-   * index.
+   * Listeners for endpoint changes. The list is BOUNDED, because only the node's own components
+   * register listeners.
    */
   readonly #followers: EndpointFollower[] = [];
   #addresses = new Map<string, Set<Ipv4>>();

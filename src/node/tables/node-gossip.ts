@@ -120,8 +120,8 @@ export class NodeGossip {
 }
 
 /**
- * Gossip keyring of this node. Loads the keys from a file at startup, and then follows the
- * manager's assignments.
+ * Gossip keyring of this node. Loads the encryption keys from a file at startup, and later installs
+ * the keys that the manager sends.
  */
 export class GossipKeys {
   readonly #deps: GossipKeysDeps;
@@ -161,10 +161,10 @@ export class GossipKeys {
 
   /**
    * Installs the gossip keys that the manager assigned, if they changed. Saves the keys before
-   * confirming them to the manager, so that keys on which peers rely survive a restart. If saving
-   * fails, the keys are still used and confirmed.
+   * confirming them to the manager, so that confirmed keys survive a restart. If saving fails, the
+   * keys are still used and confirmed.
    *
-   * @returns true if the assignment changed
+   * @returns true if the assigned keys changed
    */
   async take(assigned: GossipKeysAssignment): Promise<boolean> {
     if (JSON.stringify(assigned) === JSON.stringify(this.#held)) return false;

@@ -30,8 +30,9 @@ const NOTHING = { services: [], taskPorts: [] };
 const BATCH_COST_MAX = 1_000;
 
 /**
- * Cost of updating one service in the data plane, in units of one endpoint change, excluding
- * backends. Covers a scan of the flow table and a rebuild of the Maglev table.
+ * Estimated cost of updating one service in the data plane, where one endpoint change costs 1.
+ * Covers a scan of the flow table and a rebuild of the Maglev table. The service's backends add to
+ * this cost.
  */
 const SERVICE_COST = 200;
 
@@ -39,8 +40,8 @@ const SERVICE_COST = 200;
 type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
 
 /**
- * Forwarding tables of a node. Keeps the packet threads in sync with the assignments and the
- * announced endpoints. Also passes the peers' VTEPs to the path MTU monitor.
+ * Forwarding tables of a node. Keeps the packet threads in sync with the assigned networks and
+ * services, and with the gossiped endpoints. Also passes the peers' VTEPs to the path MTU monitor.
  */
 export class NodeTables {
   /** Index of each peer in the data plane's traffic counters. */
@@ -77,8 +78,8 @@ export class NodeTables {
   }
 
   /**
-   * Updates the forwarding tables from the current assignments and host-mode ports. Resolves once
-   * the packet threads have applied the update.
+   * Updates the forwarding tables from this node's current networks, services and host-mode
+   * published ports. Resolves once the packet threads have applied the update.
    *
    * @throws {RangeError} if an assigned address or VNI is invalid
    */

@@ -71,8 +71,8 @@ export class PathMonitor {
   readonly #deps: PathMonitorDeps;
   readonly #options: PathMtuOptions;
   /**
-   * Probe state of the path to each peer, keyed by VTEP address as text. BOUNDED by the members
-   * that gossip reports.
+   * MTU probe state of the path to each peer, keyed by VTEP address as text. The map is BOUNDED by
+   * the number of gossip members.
    */
   #paths: ReadonlyMap<string, Path> = new Map();
   /** Time of the next round of path MTU probes. `#cancel` cancels that round's timer. */
@@ -113,8 +113,8 @@ export class PathMonitor {
     else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
     const commands = this.#changedMtu(path);
     if (commands.length > 0) this.#deps.apply(commands);
-    // Recompute the probe timer once a path is idle. The timeout of the answered probe would
-    // otherwise wake the main thread needlessly.
+    // Reschedule the MTU probe timer once a path carries no traffic. The timer would otherwise fire
+    // needlessly at the timeout of a probe that was already answered.
     if (this.#isIdle(path)) this.#scheduleTurn();
     else this.#wakeBy(path.prober.dueMs);
   }

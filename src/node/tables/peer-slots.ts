@@ -8,8 +8,9 @@ import { PEER_SLOTS, type PeerCounters, SLOT_OF_OTHERS } from '../../dataplane/p
 export class PeerSlots {
   readonly #counters: PeerCounters;
   /**
-   * Traffic counter slot of each peer, keyed by VTEP address. The longest-absent peer comes first
-   * and is evicted first. BOUNDED by the slots.
+   * Index of each peer in the array of traffic counters, keyed by VTEP address. The peer that has
+   * been absent longest comes first and is evicted first. The map is BOUNDED by the length of the
+   * array.
    */
   readonly #slots = new Map<Ip, number>();
 

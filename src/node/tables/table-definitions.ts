@@ -11,7 +11,10 @@ import { toVni } from '../../vxlan/header.ts';
 import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
 import type { TaskPort } from './task-ports.ts';
 
-/** Assignments and host-mode ports from which the forwarding tables are derived. */
+/**
+ * Networks, services and host-mode published ports from which this node builds its forwarding
+ * tables.
+ */
 export interface TableSources {
   readonly networks: readonly NetworkAssignment[];
   /** Services to load-balance. */
@@ -48,7 +51,10 @@ export interface VipDefinition {
   readonly taskId?: string;
 }
 
-/** Networks and VIPs, parsed from the assignments. */
+/**
+ * Networks and VIPs for the forwarding tables, parsed from the networks and services that the
+ * leader sent.
+ */
 export interface TableDefinitions {
   /** Networks, keyed by id, in creation order. */
   readonly networks: ReadonlyMap<string, SetNetwork>;
@@ -59,7 +65,10 @@ export interface TableDefinitions {
 /** Forwarding table definitions without any network or VIP. */
 export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
 
-/** Assigned networks, with the data plane commands and VIPs derived from them. */
+/**
+ * Networks that the leader assigned to this node, with the data plane commands and VIPs derived
+ * from them.
+ */
 interface ReadNetworks {
   readonly assigned: readonly NetworkAssignment[];
   readonly byId: ReadonlyMap<string, NetworkAssignment>;
@@ -69,14 +78,15 @@ interface ReadNetworks {
 }
 
 /**
- * Parser that turns assignments into the networks and VIPs of the forwarding tables. Returns the
- * same result objects for as long as the assignment objects stay the same.
+ * Parser that turns the assigned networks and services into entries for the forwarding tables.
+ * Caches its results, so that unchanged input objects yield the same result objects.
  */
 export class DefinitionReader {
   #networks: ReadNetworks = readNetworks([]);
 
   /**
-   * Parses assignments into the networks and VIPs of the forwarding tables.
+   * Parses the assigned networks, services and host-mode ports into network and VIP entries for the
+   * forwarding tables.
    *
    * @throws {RangeError} if an address or VNI is invalid
    */

@@ -54,13 +54,13 @@ export interface TaskPortsDeps {
 export class TaskPorts {
   readonly #deps: TaskPortsDeps;
   /**
-   * Allocated host-mode ports, keyed by a name such as `tcp/8080`. BOUNDED by the ports of this
-   * node's tasks.
+   * Allocated host-mode ports, keyed by a name such as `tcp/8080`. The map is BOUNDED by the number
+   * of ports that this node's tasks publish.
    */
   readonly #ports = new Map<PortName, TaskPort>();
   /**
-   * Host-mode ports that tasks could not get because another process uses them. BOUNDED: each port
-   * is rechecked, and removed once it is free.
+   * Host-mode ports that tasks could not get because another process uses them. The map is BOUNDED,
+   * because each port is rechecked and removed once it is free.
    */
   readonly #refused = new Map<PortName, PortConflict>();
   /**
@@ -86,8 +86,9 @@ export class TaskPorts {
   /**
    * Allocates the host-mode ports that a task requests. Idempotent.
    *
-   * @param kept - Ports that the previous agent allocated to the task. The task keeps these ports.
-   * @throws {Error} naming the busy port and its holder. The task then gets none of its ports.
+   * @param kept - Ports that the task held before the agent restarted. The task keeps these ports.
+   * @throws {Error} if a port is in use, naming the port and its user. The task then gets none of
+   *   its ports.
    */
   async claim(
     task: TaskAssignment,
@@ -146,7 +147,7 @@ export class TaskPorts {
   async #readListeners(ports: readonly PortAssignment[]): Promise<HostView> {
     const { portHolders, listeningPorts, portRange } = this.#deps;
     const holders = await portHolders(ports.filter((port) => !isDynamic(port)).map(nameOf));
-    const listening = new Map<string, ReadonlySet<number>>(); // The map is BOUNDED by the number of protocols.
+    const listening = new Map<string, ReadonlySet<number>>(); // This map of listening ports is BOUNDED to one entry per transport protocol.
     for (const protocol of new Set(ports.filter(isDynamic).map((port) => port.protocol))) {
       listening.set(protocol, await listeningPorts(protocol));
     }

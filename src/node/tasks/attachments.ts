@@ -52,7 +52,8 @@ export interface ExpectedAttachment {
 export class Attachments implements TaskNetwork {
   readonly #deps: AttachmentsDeps;
   /**
-   * Tasks that are attached to their networks, keyed by task id. BOUNDED by the tasks of this node.
+   * Tasks that are attached to their networks, keyed by task id. The map is BOUNDED by the number
+   * of tasks on this node.
    */
   readonly #tasks = new Map<string, TaskAssignment>();
 
@@ -61,14 +62,15 @@ export class Attachments implements TaskNetwork {
   }
 
   /**
-   * Creates a task's interfaces: `eth0` on its first network, and so on. Idempotent: reuses the
-   * TAPs that a previous agent left in the namespace. Announces the endpoints as `warm`, or as
-   * `active` if the task is already running. If IPv6 is unavailable, the task joins a dual-stack
-   * network with IPv4 only.
+   * Creates a task's interfaces: `eth0` on its first network, and so on. Reuses any TAPs left in
+   * the task's namespace from before an agent restart, so the call is idempotent.
+   *
+   * Announces the endpoints as `warm` (no flows yet), or as `active` if the task is already
+   * running. If IPv6 is unavailable, the task joins a dual-stack network with IPv4 only.
    *
    * @param netnsPath - Network namespace of the task, under /run/netns. Undefined for a container,
-   *   whose interfaces the engine requests at startup.
-   * @param kept - Host-mode ports that the previous agent allocated to the task.
+   *   whose interfaces Docker requests at startup.
+   * @param kept - Host-mode ports that the task held before the agent restarted.
    * @returns the task's host-mode ports
    * @throws {Error} if a network is unknown, an interface cannot be created, or a port is in use.
    *   Leaves nothing behind in that case.

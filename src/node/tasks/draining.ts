@@ -3,9 +3,9 @@ import { type EndpointState, hasWeight } from '../tables/announcements.ts';
 import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 /**
- * Timeout for a service's last active task to wait for its replacement to become ready before
- * stopping. The timeout allows for a slow start, but a replacement that never starts cannot block
- * the stop forever.
+ * Timeout for a replacement task to become ready while the service's last active task waits to
+ * stop. The timeout allows for a slow start, but a replacement that never starts cannot block the
+ * stop forever.
  */
 const SUCCESSOR_TIMEOUT_MS = 15_000;
 
@@ -32,17 +32,19 @@ export interface DrainingDeps {
 
 /**
  * Drainer of tasks that are about to stop. A drain completes when every node has confirmed that it
- * sends the task no new flows. The wait for unresponsive nodes is limited by gossip's confirmation
- * timeout.
+ * sends the task no new flows. A timeout limits the wait for unresponsive nodes.
  *
- * A service's last active task keeps serving while its replacements start. The leaving task first
- * becomes a *reserve*, which gets flows while no task is active. It looks for another active task
- * only after all nodes have confirmed this state. So if two tasks leave at once, at most one sees
- * the other as active and stops (Dekker's algorithm).
+ * A service's last active task keeps serving while its replacements start. A stopping task first
+ * becomes a *reserve*: it gets flows only while no other task is active. After all nodes have
+ * confirmed that state, the drainer looks for another active task. Two tasks that stop at once
+ * therefore cannot both see the other as active (Dekker's algorithm).
  */
 export class Draining {
   readonly #deps: DrainingDeps;
-  /** Callbacks that wait for a change of the endpoint index. BOUNDED by this node's tasks. */
+  /**
+   * Callbacks of draining tasks that wait for a change of the gossiped endpoints. The set is
+   * BOUNDED by the number of tasks on this node.
+   */
   readonly #waiting = new Set<() => void>();
 
   constructor(deps: DrainingDeps) {

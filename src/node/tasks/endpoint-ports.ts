@@ -114,8 +114,8 @@ interface Entry {
    */
   closedPorts: readonly PortRange[];
   /**
-   * True if the task stays registered even without endpoints, which exist only while its container
-   * runs.
+   * True if the task stays registered while it has no endpoints. A container task has endpoints
+   * only while its container runs.
    */
   isExpected: boolean;
   readonly ports: Port[];
@@ -127,13 +127,13 @@ interface Entry {
 export class EndpointPorts {
   readonly #deps: EndpointPortsDeps;
   /**
-   * Endpoints and state of each task or container, keyed by its id. BOUNDED by this node's tasks
-   * and containers.
+   * Endpoints and load-balancing state of each task or container, keyed by task or container id.
+   * The map is BOUNDED by the number of tasks and containers on this node.
    */
   readonly #entries = new Map<string, Entry>();
   /**
    * Service memberships from container labels, keyed by container id. The container may have no
-   * endpoints yet. BOUNDED by the discovered containers.
+   * endpoints yet. The map is BOUNDED by the number of containers that join services by label.
    */
   readonly #memberships = new Map<string, Membership>();
 
@@ -207,9 +207,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Transfers all endpoints from one task or container to another. The recipient keeps its
-   * announced state, or inherits the previous holder's state if it has none. Does nothing if
-   * `fromId` is unknown.
+   * Transfers all endpoints from one task or container to another. A recipient without an announced
+   * load-balancing state inherits the previous owner's state. Does nothing if `fromId` is unknown.
    */
   transfer(fromId: string, owner: EndpointOwner): void {
     const from = this.#entries.get(fromId);

@@ -16,8 +16,8 @@ const POLL_INTERVAL_MS = 100;
  */
 const POLL_INTERVAL_MS_MAX = 5_000;
 /**
- * Timeout for a task to open all ports that other tasks of its service serve. Starts when the task
- * listens on the first of these ports.
+ * Timeout for a starting task to listen on every port that the service's other tasks serve. The
+ * timeout begins when the task listens on the first of these ports.
  */
 const REMAINING_PORTS_TIMEOUT_MS = 10_000;
 /**
@@ -54,9 +54,12 @@ export interface PortState {
 }
 
 /**
- * Decides whether a task may get flows. Until a timeout expires, the task must listen on some port,
- * and on every port that its service's other tasks serve. A new service thus responds as early as
- * possible, and a replacement task never takes over with fewer ports.
+ * Decides whether a starting task may get flows. The task must listen on at least one port, and on
+ * every port that the service's other tasks serve. After a timeout, the task counts as ready
+ * anyway.
+ *
+ * A new service thus responds as early as possible, while a replacement task does not take over
+ * with ports missing.
  */
 export function isReady({ ports, listening, served, waitedMs, partlyMs }: PortState): boolean {
   if (ports.length === 0 || waitedMs >= READY_TIMEOUT_MS || partlyMs >= REMAINING_PORTS_TIMEOUT_MS)

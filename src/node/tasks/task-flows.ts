@@ -29,8 +29,8 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
 /** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
 /**
- * Number of consecutive status requests to the data plane that guarantees that each packet thread
- * has polled all its inputs.
+ * Number of status requests to send to the packet threads in sequence while draining a task. After
+ * that many responses, each thread has polled all its packet sources.
  */
 const READ_TURNS = 3;
 
@@ -73,8 +73,8 @@ export class TaskFlows {
   readonly #deps: TaskFlowsDeps;
   readonly #draining: Draining;
   /**
-   * Abort controllers of the running readiness checks, keyed by task id. BOUNDED by this node's
-   * tasks that do not listen on all their ports.
+   * Abort controllers of the running readiness checks, keyed by task id. The map is BOUNDED by the
+   * number of local tasks that do not yet listen on all their ports.
    */
   readonly #readinessChecks = new Map<string, AbortController>();
 
