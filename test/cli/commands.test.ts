@@ -704,7 +704,7 @@ test('`agent` validates its flags before it starts the agent', async (t) => {
   t.same(started, []);
 });
 
-test('`agent` prints an expected start failure as a message and rethrows a bug', async (t) => {
+test('`weft agent` prints an expected startup failure as a message, but rethrows an unexpected error', async (t) => {
   const failWith = (error: Error) => ({ runAgent: () => Promise.reject(error) });
   const refusal = failWith(new Error('Cannot start the agent: this host lacks\n  nft'));
   t.equal(

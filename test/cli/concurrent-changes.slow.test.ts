@@ -55,7 +55,7 @@ test('a CLI update does not overwrite a concurrent change by another client', as
   t.match((await run('update --cert-expiry 5h')).stderr, `the cluster: ${CHANGED}`);
 });
 
-test('a CLI update sees no conflict in a newer object version with an unchanged spec', async (t) => {
+test("a CLI update succeeds if the object's version increased meanwhile but the spec did not change", async (t) => {
   const { lab, must, beforeNextWrite } = await startRealManager(t);
   await must(DEPLOY, STACK);
   const raiseVersion = async (): Promise<void> => {
@@ -77,7 +77,7 @@ test('a CLI update sees no conflict in a newer object version with an unchanged 
   await must('update --host-reach off');
 });
 
-test('the slower of two concurrent first deployments does not remove the stack', async (t) => {
+test('when two `stack deploy` commands race to create a stack, the loser fails without removing the stack', async (t) => {
   const { lab, run, must, beforeNextWrite } = await startRealManager(t);
   beforeNextWrite(() => must(DEPLOY, STACK));
   t.match(await run(DEPLOY, STACK), { code: 1, stderr: 'stack st: it was changed meanwhile' });

@@ -92,7 +92,7 @@ test('the setup instructions of `weft dns` fall back to resolv.conf and detect a
   t.end();
 });
 
-test('the DNS setup instructions cover a custom port, an address in use and a disabled stub resolver', (t) => {
+test('the setup instructions of `weft dns` handle a custom port, a busy address and a disabled stub resolver', (t) => {
   const has = ['systemd-resolved', 'dnsmasq', 'NetworkManager'];
   const failure = 'it is taken';
   const other = dnsGuide({ addresses: [{ address: '[fd00::1]:54', failure }], host: { has } });

@@ -69,7 +69,7 @@ test('no command prints control characters from the agent’s data', async (t) =
   }
 });
 
-test('control characters are escaped in table cells and errors, and JSON keeps the value', async (t) => {
+test('the CLI escapes control characters in tables and errors, while JSON output keeps the original value', async (t) => {
   const agent = await startFakeAgent(t, ROUTES);
   const { stdout } = await weft(agent, ['service', 'ps', 'web', '--no-trunc']);
   t.equal(stdout.split('\n').length, 3);

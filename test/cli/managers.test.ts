@@ -170,7 +170,7 @@ for (const [flags, changed, showsKey] of [
   });
 }
 
-test('`unlock-key` prints the unlock key, and a repeated `update --autolock` does not', async (t) => {
+test('`unlock-key` prints the unlock key, but `update --autolock` does not if autolock is already on', async (t) => {
   const agent = await startFakeAgent(t, { ...ROUTES, 'GET /swarm': LOCKED });
   t.equal((await weft(agent, ['update', '--autolock'])).stdout, 'Cluster updated.\n');
   t.equal((await weft(agent, ['unlock-key'])).stdout, UNLOCK_ADVICE);

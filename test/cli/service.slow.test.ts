@@ -404,7 +404,7 @@ test('`service create` fails after five minutes if the tasks exit after every st
   });
 });
 
-test('a global service converges when every node that has a task runs it', async (t) => {
+test('the CLI reports a global service as converged once the task on every assigned node is running', async (t) => {
   const global = { ...service(0), Spec: { ...service(0).Spec, Mode: { Global: {} } } };
   const agent = await startFakeAgent(
     t,

@@ -321,7 +321,7 @@ test('`stack deploy --prune` removes services that the Compose files no longer d
   t.equal(result.stdout, lines('Removing service st_web', 'Creating service st_other'));
 });
 
-test('`stack deploy` waits only for services that were created without warnings', async (t) => {
+test('`stack deploy` does not wait for a service to converge if creating the service returned a warning', async (t) => {
   const service = {
     ID: 'svc1',
     Spec: { Name: 'st_a', Mode: { Replicated: { Replicas: 1 } } },
@@ -567,7 +567,7 @@ test('the CLI creates, lists, inspects and removes secrets and configs', async (
   }
 });
 
-test('isSameSpec() treats empty spec fields as omitted, except for meaningful zeros and service modes', (t) => {
+test('comparing specs treats an empty field as absent, except for values such as `Replicas: 0` and `Global: {}`', (t) => {
   t.ok(isSameSpec({ a: 0, b: '', c: [], d: {}, e: { f: null } }, {}));
   t.ok(isSameSpec({ a: [{ b: 1, c: false }] }, { a: [{ b: 1 }] }));
   t.notOk(isSameSpec({ a: [{}, { b: 1 }] }, { a: [{ b: 1 }] }));

@@ -54,7 +54,7 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   [DEPLOY, 'Labels["weft.x"]', service('deploy: {labels: [weft.x]}')],
 ];
 
-test('an unknown option, label, field or value is rejected by name and changes nothing', async (t) => {
+test('a command with an unknown option, label, field or value changes nothing, and the error names the culprit', async (t) => {
   const { lab, run, must } = await startRealManager(t);
   await must(DEPLOY, `x-other: 1\n${WEB}`);
   await lab.time.advance(1_000);
@@ -71,7 +71,7 @@ test('an unknown option, label, field or value is rejected by name and changes n
   t.equal((await lab.store.list('')).revision, revision);
 });
 
-test("unknown API fields with empty values are accepted in Docker's structs but rejected in weft's structs", async (t) => {
+test("an unknown but empty JSON field is accepted in Docker API objects and rejected in weft's own API objects", async (t) => {
   const { lab, run } = await startRealManager(t);
   const request = { Name: 'n', Later: false, IPAM: { Options: {} }, Options: { encrypted: '' } };
   t.equal((await lab.post('/networks/create', request)).status, 201);

@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { readContainerLabels } from '../../src/docker/container-labels.ts';
 import { nameSchema } from '../../src/manager/spec/common-spec.ts';
 
-test('parses service, network, ports and weight from container labels', (t) => {
+test("a container's service, network, ports and weight are parsed from its labels", (t) => {
   t.equal(readContainerLabels({}), undefined);
   t.equal(readContainerLabels({ 'weft.port': '80', 'weft.weight': 'x' }), undefined, 'no service');
   t.same(readContainerLabels({ 'weft.service': 'web' }), {

@@ -82,7 +82,7 @@ test('a container joins the service and the network that its labels name', (t) =
   t.end();
 });
 
-test('a container without a weft.network label gets a network inferred from its attachments and its service', (t) => {
+test("without a weft.network label, a container's overlay network is chosen from the networks of the container and its service", (t) => {
   const on = (...networks: string[]) => ({ endpoints: networks.map(engineEndpoint) });
   const web = { 'weft.service': 'web' };
   t.match(place(web), { networkId: 'id-b', isOnNetwork: false }, 'the first of the service');
@@ -107,7 +107,7 @@ test('a container without a weft.network label gets a network inferred from its 
   t.end();
 });
 
-test('a container waits if its labels name a missing service or network, and is refused if they are unsatisfiable', (t) => {
+test('joining a service by container label waits for a missing service or network, and fails for unsatisfiable labels', (t) => {
   for (const [labels, fields, reason] of [
     [{ 'weft.network': 'a', 'weft.service': 'new' }, {}, 'waiting: service new does not exist yet'],
     [{ 'weft.network': 'x' }, {}, 'waiting: network x does not exist'],

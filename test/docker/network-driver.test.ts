@@ -217,7 +217,7 @@ function engineNetwork(id: string, name: string, more: Partial<EngineNetwork> = 
 
 const EID = 'e'.repeat(64).replace(/^e/, 'a');
 
-test('a Docker network gets a placeholder IPAM pool, and is matched to a cluster network once its name is known', async (t) => {
+test('a new Docker network starts with the dummy subnet 0.0.0.0/0 and joins the cluster network of the same name', async (t) => {
   const world = new World();
   const pool = await world.create('n1');
   t.match(world.driverState.networks.get('n1'), {
@@ -238,7 +238,7 @@ test('a Docker network gets a placeholder IPAM pool, and is matched to a cluster
   t.equal(world.driverState.endpoints.get(EID)?.address6, 'fd00:1::2', 'IPv6 comes with it');
 });
 
-test("a Docker network with the weft.network option gets the cluster's subnet at once, and conflicting settings are refused", async (t) => {
+test("a Docker network created with the weft.network option gets that cluster network's subnet, and conflicting options are refused", async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const Options = { 'weft.network': 'net' };
@@ -261,7 +261,7 @@ test("a Docker network with the weft.network option gets the cluster's subnet at
   t.ok(world.pools.records.every(({ networkId }) => [undefined, 'n1'].includes(networkId)));
 });
 
-test('the IPAM driver returns a placeholder pool when libnetwork rejects a subnet that overlaps a host route', async (t) => {
+test('the IPAM driver returns the dummy subnet 0.0.0.0/0 when Docker rejects the real subnet and asks again', async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const request = { Pool: '', Options: { 'weft.network': 'net' } };
@@ -348,7 +348,7 @@ test('the network driver removes stale endpoints, TAPs and networks, but keeps a
   t.same([world.driverState.networks.size, world.pools.records.length], [0, 0]);
 });
 
-test('the network driver gives an endpoint the names of its container', async (t) => {
+test("the Docker network driver records a container's name and short ID on the container's endpoint", async (t) => {
   const world = new World();
   world.networks.set('k1', NET);
   const pool = await world.create('n1', { 'weft.network': 'net' });
@@ -385,7 +385,7 @@ test('the network driver refuses malformed plugin requests without throwing', as
   t.match(await world.ask('IpamDriver.Nothing', {}), { Err: 'weft has no IpamDriver.Nothing' });
 });
 
-test('each placeholder IPAM pool has a unique gateway address that identifies the pool', (t) => {
+test('each Docker IPAM pool without a real subnet gets a unique gateway address that identifies the pool', (t) => {
   fc.assert(
     fc.property(fc.array(fc.boolean(), { maxLength: 20 }), fc.nat(), (families, seed) => {
       // The generator would be stuck at 0 or at the modulus, so the seed avoids both.
@@ -448,7 +448,7 @@ test("the agent determines a Docker engine's upstream resolvers in the same way 
   t.end();
 });
 
-test("nftables rules redirect a container's DNS queries to its gateway only for resolvers of the same address family", (t) => {
+test("nftables rules redirect a container's queries for IPv4 DNS resolvers to the container's IPv4 gateway", (t) => {
   const link = { device: 'eth0', gateway: 0x0a00_0101, address: 0x0a00_0102 };
   const { servers } = engineUpstreams('1.41', () => '');
   const rules = renderRedirect({ queries: [0xc000_0201, ...servers], ...link });

@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { type EngineNetworkDriver, pluginApi } from '../../src/docker/plugin-api.ts';
 
-test('the Docker plugin API closes the connection after each request, and explains its refusal of a bodiless retry', async (t) => {
+test('the Docker plugin API closes each connection after one request, and reports an empty request as a broken connection', async (t) => {
   const released: string[] = [];
   const driver = { releasePool: async (id: string) => void released.push(id) };
   const api = pluginApi({

@@ -8,7 +8,7 @@ import { join, logOnFailure } from '../support/manager-hosts.ts';
 
 const HOUR_S = 3_600;
 
-test('a host with a wrong clock joins only if that is safe, and error messages point to the clock', {
+test('a host cannot join if its wrong clock makes certificates invalid, and the error points to the clock', {
   skip: !canMakeLab() && 'needs root',
   timeout: 400_000,
 }, async (t) => {

@@ -50,7 +50,7 @@ test('containers survive outages of the agent and the engine, and nothing leaks'
   });
 
   await t.test(
-    'containers regain connectivity after the agent and the process that holds its TAP descriptors are killed',
+    'containers regain connectivity after both the agent and the helper process that keeps TAP devices open are killed',
     async () => {
       await two.agent.kill();
       const { stdout } = await lab.exec(two.host, [

@@ -354,8 +354,9 @@ test('hosts reach overlay networks, and the networks stay isolated', {
     t.ok(await isCutOff(setup, addresses));
     await reachesOnlyDns(t, setup, hidden, app);
   });
-  await t.test('tasks reach only the DNS port of their gateway on a host-reachable network', (t) =>
-    reachesOnlyDns(t, setup, app, hidden),
+  await t.test(
+    "on an overlay network that hosts can reach, tasks can reach only the gateway's DNS port",
+    (t) => reachesOnlyDns(t, setup, app, hidden),
   );
   await t.test(
     'overlay networks stay isolated from each other although hosts can reach them',

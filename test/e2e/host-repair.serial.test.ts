@@ -192,8 +192,9 @@ test("the agent repairs changes that other programs make to its host's network c
     'the agent recreates its weft0 interface after another program renames the interface',
     (t) => survivesRenaming(t, lab, client, manager),
   );
-  await t.test('a private network stays unreachable while nftables rules are missing', (t) =>
-    staysPrivate(t, cluster, neighbour),
+  await t.test(
+    "an outside host cannot route into an overlay network, even while weft's nftables rules are missing",
+    (t) => staysPrivate(t, cluster, neighbour),
   );
   await t.test('a task whose interface was deleted is replaced', (t) =>
     replacesCutOff(t, cluster, client),

@@ -65,7 +65,7 @@ test('a new host can replace a lost manager', {
   );
 
   await t.test(
-    'a locked manager is listed as locked, and is named in the error of a join that it blocks',
+    "`node ls` shows a locked manager as Locked, and another manager's join fails with the locked manager's name",
     async (t) => {
       await first.weft('update', '--autolock', 'true');
       const UnlockKey = (await third.weft('unlock-key', '-q')).stdout.trim();

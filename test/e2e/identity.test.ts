@@ -111,7 +111,7 @@ test('certificates, join tokens and autolock protect the cluster', {
   });
 
   await t.test(
-    'the manager accepts only valid certificates of current nodes, limited to their role',
+    "the manager accepts only valid certificates of current nodes, and allows only requests that the node's role permits",
     async (t) => {
       const now = Date.now();
       const valid = await authority.identify(identity);

@@ -72,7 +72,7 @@ function everything(folder: string): string {
     .join('\n');
 }
 
-test('a task gets its secret, and the state of its endpoint follows its health check', {
+test("a task receives its secret, and the task's health check determines the state of its network endpoint", {
   skip: !canMakeLab() && 'needs root',
   timeout: 120_000,
 }, async (t) => {

@@ -52,7 +52,7 @@ for (const provider of providers) {
     t.end();
   });
 
-  test(`${provider.name} increments its nonce counter and keeps the given lane number in the top byte`, (t) => {
+  test(`AES-GCM provider ${provider.name} increments the nonce counter for each message and keeps the counter's top byte fixed`, (t) => {
     for (const lane of [0, 1, 255]) {
       const sealer = provider.sealer(KEY, HEADER, lane);
       for (const step of [0n, 1n, 2n]) {

@@ -35,7 +35,7 @@ function flow(to: string, port: number, target = to, targetPort = port): Tracked
   };
 }
 
-test('staleFlowTest() selects conntrack entries whose DNAT target differs from the target that a new flow would get', (t) => {
+test('a conntrack entry counts as stale if a new flow would get a different DNAT target', (t) => {
   const published = {
     ports: [
       { protocol: 'udp', publishedPort: 514, vip: '10.0.0.5', vip6: 'fd00::5', targetPort: 5140 },

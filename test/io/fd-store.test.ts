@@ -85,7 +85,7 @@ test('FdQueue returns file descriptors in order, with their names', (t) => {
   t.end();
 });
 
-test('a stored group of file descriptors keeps its order, and descriptors beyond the requested count are dropped', async (t) => {
+test('file descriptors stored as a group come back in order, and any beyond the requested count are dropped', async (t) => {
   const { place, open } = await setUp(t);
   const first = await open();
   const names = ['one', 'two', 'three'];
@@ -169,7 +169,7 @@ test('FdStore holds hundreds of file descriptors', async (t) => {
   for (const one of taken) if (one !== undefined) closeSync(one);
 });
 
-test('FdStore replaces its descriptor-holding process if dead, and finds a live process despite a wrong PID file', async (t) => {
+test('the helper process that keeps file descriptors open is restarted if dead, and found despite a wrong PID file', async (t) => {
   const { place, open, pid } = await setUp(t);
   const first = await open();
   first.keep('one', place.open('one'));

@@ -29,7 +29,7 @@ async function serve(t: Test, server: Server, failover: Promise<void>): Promise<
   };
 }
 
-test('the HTTP proxy aborts a request to an unresponsive server after another server takes over', async (t) => {
+test('the HTTP proxy aborts an unanswered request once its target server has been replaced', async (t) => {
   const server = createServer(tlsServerOptions(identity));
   const isAsked = once(server, 'request');
   const another = Promise.withResolvers<void>();
@@ -40,7 +40,7 @@ test('the HTTP proxy aborts a request to an unresponsive server after another se
   await t.rejects(answer, { code: 'ECONNABORTED' });
 });
 
-test('the HTTP proxy keeps relaying a response that has begun, even after another server takes over', async (t) => {
+test('the HTTP proxy finishes relaying a response that has begun, even if its target server is replaced', async (t) => {
   const server = createServer(tlsServerOptions(identity), (_, response) => {
     response.write('a');
     another.promise.then(() => setTimeout(() => response.end('b'), 2_500));

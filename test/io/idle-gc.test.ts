@@ -23,7 +23,7 @@ test('IdleGc collects garbage when the thread is idle and the heap has grown eno
   t.end();
 });
 
-test('IdleGc collects garbage a second time on an idle thread, but not a third time', (t) => {
+test('a thread that stays idle gets two garbage collections and no more', (t) => {
   const heap = new IdleGc();
   const looks = [0, 0, 0.5, 0, 0, 0, 0].map((busyShare) => {
     const isDue = heap.look(busyShare, 20 * MB);

@@ -101,7 +101,7 @@ test('portHolders() names the process that holds a port', async (t) => {
   await once(socket, 'close');
 });
 
-test('possiblyHeld() omits TCP ports without a listener from the ports that may be in use', async (t) => {
+test('the check for ports that may be in use rules out TCP ports without a listener', async (t) => {
   for (const host of ['127.0.0.1', '::1']) {
     const server = createServer().listen(0, host);
     await once(server, 'listening');

@@ -76,7 +76,7 @@ test('createNetns() and deleteNetns() are idempotent and handle stale files', as
   }
 });
 
-test('configureInterface() applies the configuration from any previous state', async (t) => {
+test("configureInterface() configures a network interface correctly regardless of the interface's previous state", async (t) => {
   const netns = await newNetns(t);
   const ip = new IpCommand();
   await ip.batch(netns, ['tuntap add dev eth0 mode tap', 'addr add 10.9.9.9/16 dev eth0']);
@@ -162,7 +162,7 @@ const WEB: PublishedPort = {
   targetPort: 80,
 };
 
-test('renderPublishedPorts() ignores input order and rejects invalid input', (t) => {
+test('the nftables ruleset for published ports is the same for any port order, and invalid ports are rejected', (t) => {
   const dns: PublishedPort = { ...WEB, protocol: 'udp', targetPort: 53 };
   const other: PublishedPort = { ...WEB, publishedPort: 443 };
   const ports = [WEB, dns, other];
@@ -406,7 +406,7 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
   t.match(await run(['iptables', '-S', 'DOCKER-USER']), '-i weft01 -j DROP');
 }
 
-test('DockerUserChain detects missing rules without starting a process', async (t) => {
+test('the agent detects missing rules in the DOCKER-USER chain without starting a process', async (t) => {
   await t.test('DockerUserChain detects missing rules in nftables', (t) =>
     seesMissingRules(t, 'nft'),
   );

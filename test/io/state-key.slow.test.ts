@@ -64,7 +64,7 @@ test('wrapKey: a wrapped key can be unwrapped only with the secret that wrapped 
   await t.rejects(wrapKey(KEY, 'SWMKEY-1-x'), MALFORMED);
 });
 
-test('StateKeyFile: locks the cluster state’s encryption key, changes the unlock key and removes the lock', async (t) => {
+test("the cluster store's encryption key can be locked with an unlock key, relocked with another, and left unlocked", async (t) => {
   const path = join(t.testdir(), 'manager', 'state-key.json');
   const [first, second] = [createUnlockKey(), createUnlockKey()];
   const running = new StateKeyFile(path);
@@ -96,7 +96,7 @@ test('StateKeyFile: locks the cluster state’s encryption key, changes the unlo
   t.equal(await restarted.read(), undefined);
 });
 
-test('StateKeyFile: stores an existing cluster’s locked encryption key and refuses to overwrite it', async (t) => {
+test("an existing cluster's encryption key can be saved in a locked key file, which is never overwritten", async (t) => {
   const path = join(t.testdir(), 'state-key.json');
   const unlockKey = createUnlockKey();
   t.same(await new StateKeyFile(path).create({ key: KEY, unlockKey }), KEY);

@@ -179,7 +179,7 @@ test('a restore explains why it cannot use a locked, damaged, newer or foreign b
   await t.rejects(readBackup(join(path, 'none')), { message: /ENOTDIR/ });
 });
 
-test('a restore detects an entry that a forger without the encryption key removed from a locked backup', async (t) => {
+test('restoring an autolocked backup fails if an attacker without the encryption key removed an entry', async (t) => {
   const unlockKey = createUnlockKey();
   const path = await smallBackup(t, unlockKey);
   const lines = readFileSync(path, 'utf8').split('\n');

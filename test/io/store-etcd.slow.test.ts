@@ -54,7 +54,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     return store as EtcdStore;
   });
 
-  test('EtcdStore: starts at the configured base revision and shares its state with a second instance', async (t) => {
+  test('EtcdStore: revision numbers start at a configured offset, and a second instance sees the same data', async (t) => {
     const [first, second] = await open(t, [server.url, server.url], { baseRevision: 41 });
     t.equal(await first?.head(), 41);
     t.same(await first?.transact([], [put('a', 1)]), { ok: true, revision: 42 });
@@ -129,7 +129,7 @@ async function testWith(cluster: EtcdCluster): Promise<void> {
     t.same(own.all, all);
   });
 
-  test('EtcdStore: a reconnected watcher receives missed changes, or a notice of lost events after compaction', async (t) => {
+  test('EtcdStore: a reconnected watcher receives the missed changes, or is notified if compaction discarded them', async (t) => {
     const path = await FaultyPath.open(t, server.url);
     const [writer, follower] = await open(t, [server.url, path.url]);
     if (writer === undefined || follower === undefined) throw new Error('There are two stores');

@@ -54,7 +54,7 @@ test('SealedStore: no plaintext value appears in the files of a SqliteStore', as
   t.same(inFiles('horse'), ['plain.db'], 'a value that is not sealed would be found');
 });
 
-test('SealedStore: refuses a modified, moved or unencrypted value and names its key', async (t) => {
+test('the encrypted store refuses a modified, moved or unencrypted value, and the error names the entry', async (t) => {
   const { under, sealed } = await sealedPair(t);
   const other = (await under.get('secrets/b'))?.value ?? null;
   for (const value of [other, `${other}`.replace(/^./, '_'), '', SECRET, { plain: true }, null]) {
@@ -103,7 +103,7 @@ test('SealedStore: decrypts a watch event’s previous value only on access', as
   );
 });
 
-test('SealedStore: forwards notices of lost watch events from the underlying store', (t) => {
+test('the encrypted store notifies its watchers when the underlying store has lost watch events', (t) => {
   let report: (() => void) | undefined;
   const under: Store = Object.assign(new MemoryStore(), {
     watch: (_prefix: string, _onEvents: unknown, onGap?: () => void) => {

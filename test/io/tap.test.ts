@@ -70,7 +70,7 @@ test('a TAP gets the best offloads that the kernel supports', (t) => {
   t.end();
 });
 
-test('an open TAP reports its offloads, and renegotiation returns the same offloads', {
+test('an open TAP device reports its offload features, and negotiating them again gives the same result', {
   skip,
 }, async (t) => {
   const { netns, opener } = await setUp(t);

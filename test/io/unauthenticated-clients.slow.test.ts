@@ -64,7 +64,7 @@ const UNFINISHED = {
   'half a chunk': `${HEAD}Transfer-Encoding: chunked\r\n\r\n400\r\nx`,
 } as const;
 
-test('closes the connections of stalled clients and keeps serving nodes', {
+test("the manager's TLS server disconnects stalled clients and keeps serving nodes", {
   timeout: 120_000,
 }, async (t) => {
   const { port, node, stranger } = await serve(t);
@@ -92,7 +92,7 @@ test('closes the connections of stalled clients and keeps serving nodes', {
   t.pass('all are closed');
 });
 
-test('a client without a certificate gets one request, with a small body', async (t) => {
+test('a TLS client without a certificate may send only one small request per connection', async (t) => {
   const { port, node, stranger } = await serve(t);
   const body = 'x'.repeat(BODY_BYTES_MAX);
   t.match(await node.json('POST', '/', { body }), { bytes: BODY_BYTES_MAX + 2 });

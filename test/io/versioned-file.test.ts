@@ -124,7 +124,7 @@ test('removing a VersionedFile cancels its pending write', async (t) => {
   t.notOk(existsSync(path));
 });
 
-test('VersionedFile does not retry a write that failed without a disk error', async (t) => {
+test('a failed state file write is not retried unless a disk problem caused the failure', async (t) => {
   const folder = t.testdir({ file: '' });
   const pending = pendingWrites(t);
   const file = new VersionedFile<People>(join(folder, 'file', 'people.json'), FORMAT, pending);

@@ -90,7 +90,7 @@ test('unknown API paths and methods return 404 with a message', async (t) => {
   }
 });
 
-test('POST /networks/create creates a network that inspects as in Docker', async (t) => {
+test("POST /networks/create creates a network, and inspecting the network returns Docker's format", async (t) => {
   const lab = await startLab(t);
   const created = await lab.post('/networks/create', {
     Name: 'app',

@@ -136,7 +136,7 @@ test('a node that rejoins with an expired certificate keeps its ID and role', as
   t.not(afterLeave.body.nodeId, nodeId, 'a node that left gets a new ID');
 });
 
-test("the leader renews its own node's certificate without a connection, and a follower refuses", async (t) => {
+test('a manager can renew its own node certificate locally only while it is the leader', async (t) => {
   const lab = await startLab(t);
   const { id } = await FakeAgent.join(lab, 'alpha', 'manager');
   const node = lab.manager.state.find('nodes', id);
@@ -184,7 +184,7 @@ test('manager-only routes refuse workers and unauthenticated clients', async (t)
   t.equal(clusterId, beta.identity.clusterId);
 });
 
-test('only a manager may name another client in the weft-peer header', async (t) => {
+test('only a manager may forward a request on behalf of another node, using the weft-peer header', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'manager');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -331,7 +331,7 @@ test("an unusable root certificate is refused with swarmkit's error message", as
   t.equal((await lab.store.list('')).revision, before);
 });
 
-test('a root CA rotation is refused if an earlier rotation completes while it is being prepared', async (t) => {
+test('a new root CA rotation is refused if the previous rotation completes while the new certificates are being signed', async (t) => {
   const made = Promise.withResolvers<void>();
   const isAsked = Promise.withResolvers<void>();
   const certificates = {

@@ -139,7 +139,7 @@ test('the networks and ports of a label-defined service follow the labels of its
   t.equal(networksOf(await world.service('web')), 2);
 });
 
-test('the first container to publish a port by label keeps the port, and conflicting containers get a refusal', async (t) => {
+test('when container labels claim the same published port, the first container keeps the port and the others are refused', async (t) => {
   const world = await startWorld(t);
   await world.lab.post(
     '/services/create',
@@ -176,7 +176,7 @@ test('the first container to publish a port by label keeps the port, and conflic
   t.same(await world.published('web'), ['8080:81/tcp'], 'a waiting container gets the freed port');
 });
 
-test('invalid container labels are refused with a reason, and take effect once their network exists', async (t) => {
+test('invalid container labels are refused with a reason, and labels naming a missing network apply once the network exists', async (t) => {
   const world = await startWorld(t, []);
   const odd = [container('no such name!'), container('web', '', { network: 'ingress' })];
   await world.report(0, [container('web'), ...odd]);

@@ -46,7 +46,7 @@ test('the gossip keys sent to nodes list the primary key first', (t) => {
   t.end();
 });
 
-test("a node is up to date only with exactly the cluster's gossip keys, primary first, and the same encryption mode", (t) => {
+test("a node's gossip keyring counts as current only if its keys, primary key and encryption mode match the cluster's", (t) => {
   const ring = ringOf('abc', { primaryId: 'b' });
   const cases: readonly (readonly [GossipKeysReport | undefined, boolean])[] = [
     [{ mode: 'strict', ids: ['b', 'a', 'c'] }, true],
@@ -195,7 +195,7 @@ test('a gossip key rotation is due after the rotation interval, unless a key cha
   t.end();
 });
 
-test('the gossip key rotation interval shrinks in large clusters to keep random nonces safe', (t) => {
+test('gossip keys rotate more often in large clusters, to limit the risk of a repeated random nonce', (t) => {
   const HOUR = 3_600_000;
   for (const [wantedMs, nodes, expected] of [
     [12 * HOUR, 0, 12 * HOUR],

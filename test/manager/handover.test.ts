@@ -49,19 +49,19 @@ async function drain({ lab }: Cluster, nodeId: string): Promise<void> {
   await lab.post(`/nodes/${nodeId}/update?version=${Version.Index}`, drained);
 }
 
-test('a replacement task still waits for the old task after its own node is drained', async (t) => {
+test("a replacement task still waits for the old task to stop after the replacement's node is drained", async (t) => {
   const world = await handover(t);
   await drain(world, world.next.NodeID);
   await isHeldBack(t, world);
 });
 
-test('a replacement task still waits for the old task after a second update', async (t) => {
+test('a replacement task still waits for the old task to stop after the service is updated again', async (t) => {
   const world = await handover(t);
   await change(world.lab, 'web', command('newer', world.old.NodeID));
   await isHeldBack(t, world);
 });
 
-test('a replacement task still waits for the old task after its own node is removed', async (t) => {
+test("a replacement task still waits for the old task to stop after the replacement's node is removed", async (t) => {
   const world = await handover(t);
   const { lab, agents, next } = world;
   t.equal((await lab.delete(`/nodes/${next.NodeID}?force=1`)).status, 200);

@@ -83,7 +83,7 @@ test('a repeated request for an address lease returns the same IPv4 and IPv6 add
   t.match(await claim(stranger, first), [{ message: /another node has it/ }]);
 });
 
-test('a requested IPv4 or IPv6 address is leased, or refused with the name of its current user', async (t) => {
+test("the manager leases a requested IP address if it is free, and otherwise names the address's current user", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const Config = [
@@ -171,7 +171,7 @@ test("a container with a service label can lease an address on its service's net
   );
 });
 
-test('a nearly full network refuses to lease spare addresses, and a full network refuses all leases', async (t) => {
+test('a nearly full network refuses to lease addresses in advance, and a full network refuses all address leases', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'tiny', {
@@ -207,7 +207,7 @@ test('a nearly full network refuses to lease spare addresses, and a full network
   );
 });
 
-test('an address lease ends on release, when its node omits it after reconnecting, or when the node is gone', async (t) => {
+test('an IP address lease ends when the node releases it, no longer reports it after reconnecting, or is removed', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha');
   const beta = await FakeAgent.join(lab, 'beta');
@@ -257,7 +257,7 @@ test('a recently released address is not reused immediately', async (t) => {
   t.match(second, { address: '10.0.1.3' });
 });
 
-test("a container's address lease blocks the removal of its network, but a node's unused spare address does not", async (t) => {
+test('an address leased to a container blocks network removal, but an unused address leased in advance does not', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const networkId = await makeNetwork(lab, 'app', {

@@ -70,7 +70,7 @@ test('the manager limits concurrent task log streams, and an aborted stream no l
   t.equal(sent.length, 502);
 });
 
-test("a node's malformed task log upload fails with a reason, and the node receives an endLogs message", async (t) => {
+test('a malformed task log upload fails with a reason, and the manager asks the node to stop uploading', async (t) => {
   for (const [line, reason] of [
     ['no json', /^node alpha broke off its answer: .*JSON/],
     ['{"timestampMs":1,"stream":"stdout"}', /expected a log record, received \{"timestampMs"/],
@@ -90,7 +90,7 @@ test("a node's malformed task log upload fails with a reason, and the node recei
   }
 });
 
-test("a node's session queues only a limited number of messages about task logs", async (t) => {
+test('the manager queues only a limited number of task log requests for one node', async (t) => {
   let ends = 0;
   const session = new Session({
     node: { id: 'n1', ingressAddress: '' } as NodeRecord,

@@ -83,7 +83,7 @@ test('nodes that concurrently request the same network name get one attachable o
   );
 });
 
-test('a node can join a user-created network that is attachable and matches its request', async (t) => {
+test("a node's request for an existing network succeeds if the network is attachable and has the requested settings", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const { Id } = (await lab.post('/networks/create', { Name: 'app', Attachable: true })).body;
@@ -161,7 +161,7 @@ test("a node's invalid request for a network is refused and creates nothing", as
   t.equal(response.status, 401);
 });
 
-test('an unknown driver option without a value is refused for a new network but ignored for an existing one', async (t) => {
+test('an unknown, empty network driver option is refused when creating a network but ignored when joining an existing network', async (t) => {
   const agent = await FakeAgent.join(await startLab(t), 'alpha');
   const mistyped = { options: { encryptd: '' } };
   t.match(await ask(agent, 'app', mistyped), { status: 400, body: { message: /encryptd is not/ } });

@@ -32,7 +32,7 @@ test('a restored cluster waits longer for workers than for former managers to re
   t.same(states(), ['down', 'down']);
 });
 
-test("a removed former manager can still learn of the cluster's recovery and of its own removal", async (t) => {
+test('after a cluster recovery, a removed former manager can still learn of the recovery and of its own removal', async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const { state } = lab.manager;
@@ -46,7 +46,7 @@ test("a removed former manager can still learn of the cluster's recovery and of 
   );
 });
 
-test("former managers can read a recovered cluster's list of objects, but workers cannot", async (t) => {
+test("after a cluster recovery, former managers may list the cluster's objects, but workers may not", async (t) => {
   const { lab, alpha, beta } = await startLab(t);
   await restore(lab);
   const statuses: number[] = [];
@@ -57,7 +57,7 @@ test("former managers can read a recovered cluster's list of objects, but worker
   t.same(statuses, [200, 403, 401]);
 });
 
-test('lostChanges() lists the changes made since the first recovery that the old and recovered cluster states do not share', async (t) => {
+test('lostChanges() lists the changes made in the old cluster after a recovered cluster split off from it', async (t) => {
   const { lab } = await startLab(t);
   const { state } = lab.manager;
   for (const Name of ['kept', 'gone']) await lab.post('/configs/create', { Name, Data: 'eA==' });
@@ -81,7 +81,7 @@ test('lostChanges() lists the changes made since the first recovery that the old
   t.same(lostChanges(state, recovered), ['configs: new', 'removal of configs: gone']);
 });
 
-test("a node's aborted session request is refused, so that it cannot replace the current session", async (t) => {
+test("the leader refuses a session request that the node has already aborted, so the node's current session survives", async (t) => {
   const { lab, beta } = await startLab(t);
   const request = new Request('http://manager/weft/v1/session', { signal: AbortSignal.abort() });
   t.equal((await lab.manager.sessionApi.fetch(request, { peer: beta.peer })).status, 503);

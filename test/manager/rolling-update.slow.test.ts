@@ -72,7 +72,7 @@ test('a rolling update replaces tasks one by one, waits between them, and monito
   t.same(PreviousSpec.TaskTemplate.ContainerSpec.Command, ['old']);
 });
 
-test('a rolling update starts the next replacement as soon as one runs, and waits for tasks that are still starting', async (t) => {
+test('a rolling update replaces the next task as soon as any new task is running, and not before', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 5);
   agents[0]!.behaviour = () => ['starting'];
@@ -305,7 +305,7 @@ test('a rolling update that cannot be rolled back pauses with the reason', async
   t.equal(lab.manager.snapshot().pools.length, before.length);
 });
 
-test('a new service update supersedes a running update, and reverting an update keeps the old tasks', async (t) => {
+test('a new service update supersedes an update in progress, and reverting an update keeps the tasks not yet replaced', async (t) => {
   const { lab, agents } = await cluster(t, 1);
   await running(lab, 4);
   const before = await ids(lab);

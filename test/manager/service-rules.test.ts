@@ -213,7 +213,7 @@ test('the API moves the deprecated Networks field into TaskTemplate', async (t) 
   t.equal(body.Endpoint.VirtualIPs.length, 1);
 });
 
-test('insertDefaults fills the absent fields of an inspected spec', async (t) => {
+test('inspecting a service with the insertDefaults parameter fills absent spec fields with their defaults', async (t) => {
   const { lab } = await cluster(t, 1);
   await lab.post('/services/create', { ...serviceSpec('web', 2), UpdateConfig: { Delay: 1 } });
   const spec = async (query: string): Promise<Body> =>

@@ -44,7 +44,7 @@ test('a join token grants its role, and invalid tokens are refused', async (t) =
   t.equal((await lab.get('/nodes')).body.length, 2);
 });
 
-test('a second manager is refused without any write while the cluster store is a local file', async (t) => {
+test('a second manager cannot join while the cluster store is a local file, and the attempt writes nothing', async (t) => {
   const lab = await startLab(t, { cluster: { dataPathPort: 4790 } });
   await FakeAgent.join(lab, 'alpha', 'manager');
   const before = (await lab.store.list('')).revision;
@@ -95,7 +95,7 @@ test('a joining node does not change the list of gossip seed nodes once the list
   );
 });
 
-test('a node can change its IP address within its family, and gets no new tasks while the address is missing', async (t) => {
+test('a node may change its IP address within one address family, and gets no new tasks while lacking an address', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha', 'worker', { advertiseAddress: '192.0.2.1' });
   const beta = await FakeAgent.join(lab, 'beta', 'worker', { advertiseAddress: '192.0.2.2' });
@@ -250,7 +250,7 @@ test("a node's second session with the leader supersedes its first session, whic
   t.match(await answer.json(), { message: /has no session: open one/ });
 });
 
-test("a node's session with the leader ends only once, even if its last messages are never read", async (t) => {
+test("the leader handles the end of a node's session only once, even if the node never reads the last messages", async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');
   const [node] = lab.manager.state.all('nodes');
@@ -513,7 +513,7 @@ test('an oversized status report from a node is truncated instead of refused', a
   t.equal(Status.Err, 'x'.repeat(16_384));
 });
 
-test('an overloaded manager waits longer for heartbeats of nodes that gossip does not report as failed', async (t) => {
+test("an overloaded manager extends a node's heartbeat timeout, unless gossip reports that the node has failed", async (t) => {
   let lateMs = 0;
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());

@@ -102,7 +102,7 @@ test('the last manager cannot be demoted, and managers that left do not count', 
   t.same(await setRole(lab, gamma, 'worker'), LAST_ONE);
 });
 
-test('a request forwarded by a manager that left gets 503 instead of 401', async (t) => {
+test("a node's request gets 503 instead of 401 if the manager that forwarded it has left the cluster", async (t) => {
   const { lab } = await startCluster(t);
   const beta = await FakeAgent.join(lab, 'beta', 'manager');
   const gamma = await FakeAgent.join(lab, 'gamma');
@@ -202,7 +202,7 @@ test('a new leader gives nodes 30 s to reconnect', async (t) => {
   t.equal(await stateOfBeta(), 'ready');
 });
 
-test("calling lead() again replaces the manager's previous leadership term instead of running two terms", async (t) => {
+test('a leader that is elected again ends its previous leadership term, so that two terms never run at once', async (t) => {
   const { lab, alpha } = await startCluster(t);
   lab.manager.lead();
   await lab.time.advance(1_000);

@@ -65,7 +65,7 @@ test('a cluster state writer gives up after ten conflicting attempts', async (t)
   t.equal(attempts, 10);
 });
 
-test('a cluster state write that throws fails only for its own caller', async (t) => {
+test('an exception in one cluster state write does not fail other concurrent writes', async (t) => {
   const store = new MemoryStore();
   const { state, writer } = await writerOn(store);
   const refused = writer.write(() => {
@@ -231,7 +231,7 @@ test('a cluster state cache that cannot catch up with the store reports the erro
   }
 });
 
-test('task indexes follow every change, in the cluster state cache and in uncommitted transactions', async (t) => {
+test('the indexes for looking up tasks stay current, both in the cluster state cache and within uncommitted transactions', async (t) => {
   const { state, writer } = await writerOn(new MemoryStore());
   const ids = (tasks: Iterable<TaskRecord>): string =>
     Array.from(tasks, ({ id }) => id)
@@ -378,7 +378,7 @@ test('parseSignal() accepts signal names and numbers', async (t) => {
 //   b: expected at 0 ........................30 down
 //   c: h0, s1 ...5.5 down
 //   d: h0, s1, h3 ........18 down
-test('NodeLiveness expires nodes according to heartbeats and gossip suspicions', async (t) => {
+test('missed heartbeats mark a node as down, and a gossip suspicion shortens the timeout', async (t) => {
   const liveness = new NodeLiveness(() => 5_000);
   for (const node of ['a', 'c', 'd']) liveness.recordHeartbeat(node, 0);
   liveness.expect('b', 0);

@@ -317,7 +317,7 @@ test('skipping unchanged services gives the same writes as reconciling every ser
   t.ok(skipped > 100 && writes > 100, `${skipped} services skipped, ${writes} writes`);
 });
 
-test('the orchestrator skips an unchanged service only until its inputs change or its next deadline passes', (t) => {
+test('the orchestrator skips reconciling a service until the service, its tasks or the nodes change, or a deadline passes', (t) => {
   const cache = new UnchangedServices();
   const nodes = new Map([['node0', nodeRecord(0)]]);
   const service = { id: 'web' } as ServiceRecord;

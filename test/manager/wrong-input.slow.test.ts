@@ -156,7 +156,7 @@ test('every API operation with a request body has a valid sample body in the tes
 });
 
 for (const operation of withBody) {
-  test(`${operation.id} either refuses an invalid field by name or stores its value`, async (t) => {
+  test(`for any unusual field value, ${operation.id} either stores the value or returns an error that names the field`, async (t) => {
     const campaign = new Campaign(t, document, roleFor(operation));
     const valid = BODIES[operation.id];
     for (const field of fieldsOf(document, operation.body ?? {})) {
@@ -172,7 +172,7 @@ for (const operation of withBody) {
   });
 }
 
-test('API request bodies with two invalid fields are either refused with a field name or stored', async (t) => {
+test('when two request fields get unusual values, the API either stores the values or names a field in its error', async (t) => {
   const campaigns = {
     manager: new Campaign(t, document),
     outside: new Campaign(t, document, 'outside'),
@@ -231,7 +231,7 @@ test('API request bodies that are not one JSON object are refused', async (t) =>
   }
 });
 
-test('unusual API parameter values are either refused by name or accepted as valid', async (t) => {
+test('for an unusual parameter value, the API either accepts a valid value or names the parameter in its error', async (t) => {
   for (const role of ['manager', 'outside'] satisfies HostRole[]) {
     const campaign = new Campaign(t, document, role);
     for (const operation of document.operations) {

@@ -130,7 +130,7 @@ for (const [title, links, addressChoice, flag, expected] of [
   });
 }
 
-test('a running node replaces a lost advertised address at once only with an address newly added to the host', async (t) => {
+test('a node that loses its advertised address adopts a newly added address at once, other addresses after a delay', async (t) => {
   const links = { eth0: [OLD, '192.0.2.7'], eth1: ['198.51.100.1'] };
   let now: HostLinks = links;
   let route = 'eth0';

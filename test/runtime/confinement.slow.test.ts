@@ -363,7 +363,7 @@ test('a task and its health check get their own resolv.conf, and the host file i
   await runtime.remove(task.id);
 });
 
-test('a secret can override resolv.conf, and a task without its own resolv.conf has the mounts of the host', async (t) => {
+test("a secret can override resolv.conf, and a task that needs no private files shares the host's mount namespace", async (t) => {
   const { runtime } = await openRuntime(t, async ({ slot }) =>
     slot === 1 ? 'nameserver 10.0.1.1\n' : undefined,
   );

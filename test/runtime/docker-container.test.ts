@@ -33,7 +33,7 @@ function requestFor(
   return containerRequest(task, task.container, { ...PLACE, ...place });
 }
 
-test('a minimal task uses the image defaults and the default bridge', (t) => {
+test("the container for a task with a minimal spec uses the image's defaults and Docker's default bridge", (t) => {
   t.same(requestFor({}), {
     Image: 'busybox:latest',
     Env: [
@@ -192,7 +192,7 @@ test('the container create request carries every field of a task', (t) => {
   t.end();
 });
 
-test('each additional network gets an endpoint with its own IP and MAC address', (t) => {
+test("a task's container gets a separate IP and MAC address on each additional network", (t) => {
   const task = dockerTask({}, { attachments: ATTACHMENTS });
   t.same(taskEndpoints(task, { networks: NETWORKS }).slice(1), [
     {

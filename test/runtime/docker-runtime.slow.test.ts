@@ -28,7 +28,7 @@ async function started(tasks: DockerRuntime, task: TaskAssignment): Promise<numb
   return await tasks.start(task);
 }
 
-test('a container with the name of the task exists from prepare() until remove()', async (t) => {
+test("preparing a task creates a container with the task's name, and removing the task deletes the container", async (t) => {
   const { docker, tasks, networks } = await fresh(t);
   const attachments = ATTACHMENTS;
   const task = dockerTask({}, { attachments });
@@ -117,7 +117,7 @@ test('stop() rounds the grace period up, and ignores a task that is not running'
   t.equal(docker.stops.length, 1, 'an exited or unknown task is not stopped');
 });
 
-test('prepare() and start() reject with the reason, quoting the engine verbatim', async (t) => {
+test("a failure to prepare or start a container task quotes the Docker engine's error verbatim", async (t) => {
   const { docker, tasks } = await fresh(t);
   const refused = (message: string | RegExp) => ({ name: 'RuntimeError', message });
   const missing = dockerTask({ image: 'nothing:1' });
@@ -310,7 +310,7 @@ test('an agent that starts during an engine outage trusts its saved task states'
   health?.close();
 });
 
-test('the container of a task released during a Docker engine outage is removed once the engine is back', async (t) => {
+test("a task's container that cannot be removed during a Docker engine outage is removed once the engine is back", async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask();
   await started(tasks, task);
@@ -355,7 +355,7 @@ test('logs() returns the container log, or the error of the engine', async (t) =
   });
 });
 
-test('following the log of a prepared container task waits for the task to start', async (t) => {
+test('following the log of a container that has not started yet waits for the container to start', async (t) => {
   const { docker, tasks } = await fresh(t);
   const task = dockerTask({ tty: true });
   await tasks.prepare(task, NEVER_ABORTED);

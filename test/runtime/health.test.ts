@@ -129,7 +129,7 @@ test('runBounded() kills a command on timeout, and kills its leftover children',
   process.kill(Number(fled.output.trim()));
 });
 
-test('HealthWatch reports the first successful health check, then the latest results when the task is unhealthy', async (t) => {
+test('a task is reported healthy after its first successful health check, and an unhealthy report includes the recent check results', async (t) => {
   const codes = [1, 0, 1, 1];
   const probe = async () => {
     const exitCode = codes.shift() ?? 0;

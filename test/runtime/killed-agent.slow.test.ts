@@ -120,7 +120,7 @@ for (const statuses of [1, 2, 3, 4, 5, 6]) {
   });
 }
 
-test('secrets never reach the state directory, and a task does not pin other network namespaces', async (t) => {
+test('secrets are never written to the state directory, and a running task does not keep other network namespaces alive', async (t) => {
   const place = await scratch(t);
   const other = `${place.netnsPrefix}other`;
   await createNetns(other);

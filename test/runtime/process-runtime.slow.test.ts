@@ -133,7 +133,7 @@ test('the supervisor process adds nothing to the log of a task that a signal kil
   }
 });
 
-test('stop() kills processes that ignore the signal or left the process session, after the grace period', async (t) => {
+test('stopping a task kills its remaining processes after the grace period, even those that ignore SIGTERM or called setsid', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const script = `trap '' TERM; setsid sh -c 'trap "" TERM; echo child; while :; do sleep 1; done' &
     wait; while :; do sleep 1; done`;
@@ -183,7 +183,7 @@ test('a task’s invalid command, directory, user or signal is reported with its
   t.match(record, { stream: 'stderr', line: /env: .*broken.*: No such file/ });
 });
 
-test('prepare() and start() fail on a full disk and leave no process behind', async (t) => {
+test('preparing or starting a task on a full disk fails and leaves no process behind', async (t) => {
   const place = await scratch(t);
   const state = join(place.directory, 'tasks');
   await mkdir(state);
@@ -274,7 +274,7 @@ test('tasks survive SIGKILL of the agent, and the next agent adopts them', async
   );
 });
 
-test('adopt() reports exited tasks, and detects pid reuse and reboots', async (t) => {
+test('a restarted agent reports tasks that have exited, and is not misled by PID reuse or a reboot', async (t) => {
   const { runtime, place } = await openRuntime(t);
   const done = shellTask('exit 4');
   const reused = shellTask('sleep 1000');

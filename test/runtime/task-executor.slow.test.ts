@@ -218,7 +218,7 @@ test('a task’s exit is reported with its reason, after its network interfaces 
   }
 });
 
-test('a long task error is shortened to 1,024 characters and retains its end', async (t) => {
+test("a task's long error message is shortened to 1,024 characters, keeping the end of the message", async (t) => {
   const { node, executor, until } = await openBench(t);
   const task = shellTask('');
   node.failures.set('prepare', new Error(`Cannot start ${'x'.repeat(100_000)}: no such file`));
@@ -248,7 +248,7 @@ test('a task that cannot run is rejected or failed with the reason, and cleaned 
   t.match(reported.at(-1), /this node has no docker runtime/);
 });
 
-test('a failure to drain, detach or release a task does not block its shutdown', async (t) => {
+test('a task still shuts down if draining its connections, detaching its networks or freeing its resources fails', async (t) => {
   const { node, executor, until } = await openBench(t);
   for (const call of ['drain', 'detach', 'release']) node.failures.set(call, new Error('no'));
   const task = shellTask('');

@@ -142,7 +142,7 @@ test('the disk blocks of output already copied to the log are freed while the ta
   t.same(text(await read(log, { follow: false, tail: 1 })), ['last']);
 });
 
-test('a task’s log survives a file system without hole punching, and truncation by the task', async (t) => {
+test('task logging keeps working if the file system cannot punch holes or the task truncates its output file', async (t) => {
   const path = await directory(t);
   const refuse = () => {
     const detail = { code: 'COMMAND_FAILED', exitCode: 1, stderr: 'not supported' } as const;

@@ -129,7 +129,7 @@ test('the environment and directory of a task cannot influence programs that run
   for (const name of linked) t.equal((await stat(join(own, name))).uid, NOBODY, name);
 });
 
-test('configs that shadow host programs run only as the user of the task', async (t) => {
+test("a config mounted over a host program never runs as root, only as the task's user", async (t) => {
   const contents = new Map<string, Uint8Array>();
   const { runtime, own, ran } = await openPlace(t, contents);
   const names = ['env', 'prlimit', 'setpriv', 'nsenter', 'setsid', 'mv'];
@@ -207,7 +207,7 @@ test('a task’s program name may contain an equals sign', async (t) => {
   }
 });
 
-test('a task can start in a working directory that its user cannot access, unless that user controls the path', async (t) => {
+test('a task may start in a directory that its user cannot access, but not through a symlink that user controls', async (t) => {
   const { runtime, own } = await openPlace(t);
   const closed = join(dirname(own), 'closed');
   const inner = join(closed, 'inner');

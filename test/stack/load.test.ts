@@ -194,7 +194,7 @@ services:
   t.notOk('extends' in services.web);
 });
 
-test('the Compose loader applies !reset in an extending service to earlier files too', async (t) => {
+test('!reset in a Compose service that uses `extends` also clears values from earlier Compose files', async (t) => {
   const { services } = await configOf({
     'a.yml': 'services: {web: {image: a, hostname: h, ports: [80]}}',
     'b.yml': `

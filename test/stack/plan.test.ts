@@ -210,7 +210,7 @@ test("a minimal Compose service is attached to the stack's default network", asy
   t.same(custom.networks, []);
 });
 
-test('a Compose service without an image selects the process runtime by label, service key or top-level key', async (t) => {
+test('a Compose file can run a service as a host process through the weft.runtime label or the x-weft-runtime key', async (t) => {
   const runtimes = async (text: string) =>
     (await planOf(text)).services.map(({ key, runtime, spec }) => [
       key,

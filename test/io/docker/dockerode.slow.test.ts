@@ -131,7 +131,7 @@ test('a Docker plugin is uploaded in chunks, and a refusal by the engine during 
   });
 });
 
-test('an object name that would cause a Docker API redirect is reported as not found, without a request', async (t) => {
+test('the Docker client reports "not found" without contacting the engine if a name would cause an HTTP redirect', async (t) => {
   const paths: unknown[] = [];
   const engine = await startEngine(t, (request, response) => {
     paths.push(request.url);

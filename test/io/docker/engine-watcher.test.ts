@@ -68,7 +68,7 @@ class Recorder implements EngineListener {
   }
 }
 
-test('EngineWatcher notifies a listener of the connection, of events in order, and of a reconnect after an engine restart', async (t) => {
+test('a Docker event subscriber is notified of the engine connection, each event in order, and each reconnect', async (t) => {
   const { engine, watcher } = world(t);
   const recorder = new Recorder();
   watcher.follow(recorder);
@@ -93,7 +93,7 @@ test('EngineWatcher notifies a listener of the connection, of events in order, a
   ]);
 });
 
-test('EngineWatcher queues Docker events while a listener reloads, and notifies a late listener of the connection at once', async (t) => {
+test('Docker events are queued for a subscriber that is still initializing, without delaying other subscribers', async (t) => {
   const { engine, watcher } = world(t);
   await engine.start();
   const first = new Recorder();
@@ -116,7 +116,7 @@ test('EngineWatcher queues Docker events while a listener reloads, and notifies 
   t.equal(other.calls.length, 2, 'a removed listener gets no more events');
 });
 
-test("EngineWatcher retries a listener's failed connection callback, but not a failed event callback", async (t) => {
+test("a Docker event subscriber's failed on-connect callback is retried, but a failed event callback is not", async (t) => {
   const { engine, watcher } = world(t);
   await engine.start();
   let reloads = 0;

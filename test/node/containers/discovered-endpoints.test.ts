@@ -228,7 +228,7 @@ test('a container gets an overlay interface when its service appears, and loses 
   t.same(world.made, []);
 });
 
-test("a container's problems in joining a service are logged once and stay in its status while they last", async (t) => {
+test('an error that keeps a container from joining a service is logged once and reported until it clears', async (t) => {
   const world = startWorld(t);
   world.failure = 'network a is full';
   world.put({ id: 'c1' });

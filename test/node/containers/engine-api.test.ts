@@ -60,7 +60,7 @@ function make(
   return { send, json, requests };
 }
 
-test("/_ping reports the older of weft's and the engine's API versions, and the engine's capabilities", async (t) => {
+test("/_ping reports the Docker engine's capabilities, and the lower API version of weft and the engine", async (t) => {
   const pong = (version: string, more = {}) =>
     new Response('OK', { headers: { 'api-version': version, ...more } });
   const engine = { 'GET /_ping': pong('1.41', { 'builder-version': '1', server: 'x' }) };
@@ -260,7 +260,7 @@ test("a network's driver decides whether weft or the engine creates it", async (
   t.match(await make('worker').json('POST', path, { Driver: 'overlay' }), { status: 503 });
 });
 
-test('weft itself serves API paths that need no engine, and rejects requests that loop back through the engine socket', async (t) => {
+test('weft serves cluster API paths without the Docker engine, and rejects a request that loops back to weft', async (t) => {
   const made = make({ 'GET /services': Response.json([]) }, {});
   t.same(await made.json('GET', '/services'), { status: 200, body: [] });
   t.same(made.requests, []);

@@ -74,7 +74,7 @@ class World {
   }
 }
 
-test("a Docker network for tasks is created once with the cluster's subnets, and removed with its last task", async (t) => {
+test("the local Docker network for an overlay's tasks is created once and removed with the last task", async (t) => {
   const world = new World();
   t.same(await Promise.all([world.forTasks.ensure(DUAL), world.forTasks.ensure(DUAL)]), [
     'net',
@@ -133,7 +133,7 @@ test("tasks reuse a user's Docker network only if its subnets and internal flag 
   }
 });
 
-test('a Docker network for tasks gets the suffix .tasks if its name is taken', async (t) => {
+test("the local Docker network for an overlay's tasks gets the suffix .tasks if the overlay's name is taken", async (t) => {
   const world = new World();
   world.made('net', {});
   world.made('mine', { subnet: NET.subnet }, 'another');

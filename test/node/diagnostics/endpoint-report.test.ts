@@ -62,7 +62,7 @@ test('any change to the endpoint table’s entries changes the digest', (t) => {
   t.end();
 });
 
-test("moving characters between an endpoint table entry's node, key and value changes the digest", (t) => {
+test('the endpoint table digest distinguishes entries whose node, key and value concatenate to the same text', (t) => {
   const entries: VisibleEntry[] = [
     { node: 'a', key: 'bc', value: 1 },
     { node: 'ab', key: 'c', value: 1 },

@@ -50,7 +50,7 @@ function dual(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssi
   return network(index, { subnet6: `fd00:${index}::/64`, gateway6: `fd00:${index}::1`, ...more });
 }
 
-test('planHostRoutes() adds routes for host-reachable networks, and only routes for reply packets for other networks', (t) => {
+test('the host gets routes into the overlay networks that it may reach, and only reply routes into the others', (t) => {
   const networks = [dual(1, { encrypted: true }), network(2, { hostReach: false })];
   const ingress = network(255, { ingress: true, subnet: '10.255.0.0/16', gateway: '10.255.0.1' });
   const { wanted: _, ...plan } = planHostRoutes([...networks, ingress], HOST, NOTHING);
@@ -142,7 +142,7 @@ async function newHost(t: Test, before: readonly string[] = []) {
   return { newRoutes, sees, way, show, warnings, errors, batches: () => commands };
 }
 
-test('HostRoutes tracks the networks across an agent restart and leaves nothing behind', async (t) => {
+test("a host's routes to overlay networks stay current across an agent restart, and cleanup removes them all", async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
   const networks = [dual(1), dual(2, { hostReach: false, encrypted: true })];
@@ -303,7 +303,7 @@ test('HostRoutes repairs external changes to its own addresses and routes and to
   t.same(host.errors, []);
 });
 
-test('packets that the host forwards have no route into a host-reachable network', async (t) => {
+test('a host routes its own packets into an overlay network, but not packets forwarded from other hosts', async (t) => {
   const host = await newHost(t);
   await host.newRoutes().follow([dual(1)]);
   await runCommand(['sysctl', '-qw', 'net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1']);

@@ -35,7 +35,7 @@ test('a leader without a quorum responds with 503, not 401, to an unknown node',
   t.equal(await ask('stranger'), 503);
 });
 
-test('a leader whose node list changes during the request responds with 503, not 401', async (t) => {
+test('the leader responds to an unknown node with 503, not 401, if the node list changes during the request', async (t) => {
   const { ask } = await leader(t, async (lab) => {
     await FakeAgent.join(lab, 'beta');
     return lab.manager.state.revision;

@@ -8,7 +8,7 @@ import { ManagerFiles, type ManagerPeer } from '../../../src/node/manager/manage
 
 const peer = (name: string): ManagerPeer => ({ nodeId: name, address: `${name}:2377` });
 
-test('concurrent updates of the manager list save every manager and open a tunnel to each', async (t) => {
+test('concurrent updates of the manager list save every manager and open an etcd peer tunnel to each manager', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'weft-')); // Socket paths must be short.
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const files = new ManagerFiles(directory);

@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { ManagerLifecycle } from '../../../src/node/manager/manager-lifecycle.ts';
 
-test('a repeated failure to open the cluster store is logged once, and again after a success', async (t) => {
+test('a recurring failure to open the cluster store is logged only once until the store opens successfully', async (t) => {
   const logged: string[] = [];
   const note = ({ error }: { error?: unknown }) => void logged.push(String(error));
   let fault: string | undefined = 'the disk is read-only';

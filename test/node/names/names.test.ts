@@ -65,7 +65,7 @@ test('a node without endpoints computes its DNS zones on the first DNS query', a
   t.equal(definitions().length, 1);
 });
 
-test('the first endpoint of a node starts the DNS thread', async (t) => {
+test('a node starts its DNS thread when the node gets its first local endpoint', async (t) => {
   const names = namesWithTaskOn(t, 'self');
   await once(process, 'worker');
   t.same(await resolve(names, 'tasks.web'), [ADDRESS]);

@@ -153,7 +153,7 @@ async function withSpares(world: World): Promise<AddressLeases> {
   return leases;
 }
 
-test('a node keeps spare addresses for each attachable network while the network is in use', async (t) => {
+test('a node leases spare IP addresses in advance for each attachable network that it uses', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -202,7 +202,7 @@ test('a node leases a requested address, with its IPv6 address in the same lease
   await leases.close();
 });
 
-test('a node gives containers spare and previously released addresses while no manager responds', async (t) => {
+test('while no manager responds, a node gives containers the addresses that it leased in advance or recently released', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await withSpares(world);
@@ -322,7 +322,7 @@ test('a restarted agent keeps the address leases and pending releases of the pre
   await t.rejects(world.agent(), /leaseId/);
 });
 
-test('keepOnly() releases only the unused addresses that were leased for the given purpose', async (t) => {
+test('cleaning up IP address leases releases only the unused leases of the specified kind', async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const leases = await world.agent();
@@ -414,7 +414,7 @@ test('no address is leased to two containers despite lost messages, and node and
   t.ok(runs > 0);
 });
 
-test('a recovered cluster learns the addresses of containers and grants new spare addresses', async (t) => {
+test("after a cluster recovery, a node reports its containers' addresses to the manager and leases new spare addresses", async (t) => {
   const world = worldOf(t);
   const { manager } = world;
   const before = await withSpares(world);

@@ -275,7 +275,7 @@ function* ordersOf(names: readonly string[]): Generator<readonly string[]> {
   }
 }
 
-test('exactly one cluster survives every order of partitions and recoveries', {
+test('exactly one cluster remains after any sequence of network partitions and disaster recoveries', {
   timeout: 600_000,
 }, async (t) => {
   const lab = await ManagerLab.start({ isStateShared: true });

@@ -59,7 +59,7 @@ function entriesOf(peers: ClusterGossip): string[] {
   ).sort();
 }
 
-test('announced endpoints reach a gossip peer in canonical form, and the peer measures their delay until applied', async (t) => {
+test("gossip delivers a node's endpoints to a peer in canonical form, and the peer measures the delay in applying them", async (t) => {
   const directory = t.testdir();
   const [a, b] = [
     makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2'),
@@ -100,7 +100,7 @@ test('announced endpoints reach a gossip peer in canonical form, and the peer me
   t.equal(a.peers.applyTimes.seconds.count, count, 'local changes are not counted');
 });
 
-test('tasks that stop together share one request for peers to confirm all their endpoint changes', async (t) => {
+test('when several tasks stop together, the node asks its peers only once to confirm the endpoint changes', async (t) => {
   const directory = t.testdir();
   const a = makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2');
   const b = makePeers(join(directory, 'b.jsonl'), 'b', '127.0.0.3');

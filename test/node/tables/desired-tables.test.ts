@@ -273,7 +273,7 @@ test('an IPv6 VIP uses a backend on a suspect node if the only other backend has
   t.end();
 });
 
-test('local, conflicting and unassigned endpoints get no forwarding entry', (t) => {
+test('an endpoint gets no forwarding entry if it is local, claims a local address, or is on an unknown network', (t) => {
   for (const [why, endpoints] of [
     ['a local endpoint', [placed({ address: '10.0.1.5', taskId: 'a' })]],
     [

@@ -96,7 +96,7 @@ function makePair(t: Test, clusterIds: readonly [string, string] = ['c', 'c']) {
   return { time, a, b };
 }
 
-test("the data plane's request for an encrypted session installs the session on both nodes", (t) => {
+test('when the data plane needs to encrypt traffic to a peer, a handshake installs session keys on both nodes', (t) => {
   const { time, a, b } = makePair(t);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });
   deliver(a, b);
@@ -122,7 +122,7 @@ test("the data plane's request for an encrypted session installs the session on 
   t.end();
 });
 
-test('an unanswered encryption handshake is retried on time, and no timer runs while nothing is due', (t) => {
+test('an unanswered encryption handshake is retried on schedule, and an idle node runs no handshake timer', (t) => {
   const { time, a, b } = makePair(t);
   t.equal(time.pending, 0);
   a.encryption.receive({ kind: 'needSession', vtep: b.peer.vtep });

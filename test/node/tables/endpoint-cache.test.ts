@@ -84,7 +84,7 @@ for (const [name, reported, gone, expected] of [
     [entry('b'), entry('c')],
   ],
 ] as const) {
-  test(`the endpoint cache fills in nodes that gossip has not reported: ${name}`, async (t) => {
+  test(`endpoints cached on disk are used for nodes that gossip has not yet reported: ${name}`, async (t) => {
     stopClock(t);
     const path = await fileWith(t, [entry('self'), entry('b'), entry('b', KEY, TASK), entry('c')]);
     const { cache, report, shown } = makeCache(t, path);
@@ -110,7 +110,7 @@ test('a cached endpoint entry does not reappear after its node deletes the entry
   t.same(shown(), []);
 });
 
-test('gossip that repeats the cached endpoint entries marks their service as changed only once', async (t) => {
+test('a service is marked as changed only once when gossip repeats the endpoints already loaded from the disk cache', async (t) => {
   stopClock(t);
   const { cache, view, report } = makeCache(
     t,
@@ -133,7 +133,7 @@ test('cached endpoints expire after 15 seconds', async (t) => {
   t.same([shown(), expired()], [[], 1]);
 });
 
-test('endpoints that gossip reports in time survive the expiry of the endpoint cache', async (t) => {
+test('an endpoint loaded from the disk cache does not expire if gossip confirms the endpoint in time', async (t) => {
   stopClock(t);
   const { cache, report, shown } = makeCache(t, await fileWith(t, [entry('b'), entry('c')]));
   await cache.load();

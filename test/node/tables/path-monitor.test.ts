@@ -202,7 +202,7 @@ function settledWorld(count: number): World {
   return world;
 }
 
-test('probing idle underlay paths costs the same for any number of peers, and covers every path', (t) => {
+test('idle underlay paths are probed at the same total rate for any number of peers, and no path is skipped', (t) => {
   for (const count of [2, 59, 200]) {
     const world = settledWorld(count);
     world.run(900_000);

@@ -14,7 +14,7 @@ function placed(slots: PeerSlots, ...addresses: readonly string[]): string[] {
   return peers.map(({ address, slot }) => `${formatIp(address)}=${slot}`);
 }
 
-test('each peer node keeps its own traffic counters, even while the peer is absent', (t) => {
+test("a peer node's traffic counters are preserved while the peer is temporarily absent", (t) => {
   const counters = new PeerCounters();
   const slots = new PeerSlots(counters);
   t.same(placed(slots, '192.0.2.1', 'fd00::2'), ['192.0.2.1=1', 'fd00::2=2']);

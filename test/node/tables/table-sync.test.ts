@@ -62,7 +62,7 @@ class Plane {
   }
 }
 
-test('small forwarding table changes need no acknowledgment from the data plane until a caller waits for their effect', async (t) => {
+test('small forwarding table changes are sent to the data plane without acknowledgment, unless a caller waits for them', async (t) => {
   const plane = new Plane();
   const next = [1];
   const sync = new TableSync(plane, SILENT_LOG, () => next.splice(0).map(removal));
@@ -74,7 +74,7 @@ test('small forwarding table changes need no acknowledgment from the data plane 
   t.same(plane.batches, [[]], 'one acknowledgment confirms the earlier changes');
 });
 
-test("the data plane gets at most one batch's worth of forwarding table changes without an acknowledgment request", async (t) => {
+test('the agent requests an acknowledgment from the data plane once unacknowledged forwarding table changes exceed one batch', async (t) => {
   const plane = new Plane();
   plane.isQuick = false;
   const sync = new TableSync(plane, SILENT_LOG, () => [service(100)]);
@@ -119,7 +119,7 @@ test('a forwarding table change made right after a sync() that found no changes 
   t.same(plane.held, [1]);
 });
 
-test('sync() resolves only after its forwarding table change is applied, even as another update finishes', async (t) => {
+test('waiting for a forwarding table change ends only when that change is applied, not when an earlier update finishes', async (t) => {
   for (let turns = 0; turns < 30; turns++) {
     const plane = new Plane();
     const next = [1];
@@ -147,7 +147,7 @@ test('a rejected forwarding table entry is logged and does not block the other e
   t.same(plane.batches.at(-1), [6], 'rejected entries are not retried');
 });
 
-test('batches() keeps all forwarding table changes in order and fills each batch up to the cost limit', (t) => {
+test('forwarding table changes are split into batches in order, and each batch is filled up to the size limit', (t) => {
   const change = fc.oneof(
     { weight: 20, arbitrary: fc.nat(9_999).map(removal) },
     { weight: 1, arbitrary: fc.nat(1_500).map(service) },

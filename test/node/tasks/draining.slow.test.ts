@@ -138,7 +138,7 @@ class World {
   }
 }
 
-test('while several tasks drain concurrently, every node always has a backend for new flows and never a stopped backend', async (t) => {
+test("while several tasks drain at once, every node's load balancer keeps a usable backend and never selects a stopped task", async (t) => {
   const leavers = fc.integer({ min: 1, max: 4 });
   await fc.assert(
     fc.asyncProperty(fc.scheduler(), leavers, fc.boolean(), async (scheduler, count, stays) => {

@@ -78,7 +78,7 @@ test('a task that listens on all its ports is ready, on IPv4 or IPv6', async (t)
   t.same(reports, [{ isReady: true, closed: [] }]);
 });
 
-test("a closed port does not delay a task's readiness, and is reported when it opens", async (t) => {
+test('a task that listens on only some of its ports becomes ready, and ports that open later are reported', async (t) => {
   const first = await listen(t, '127.0.0.1');
   const port = await closedPort(t);
   const { done, next } = follow([portOf(first), port]);
@@ -127,7 +127,7 @@ test('a readiness check stops when its signal aborts or the task exits', async (
   await followReadiness(`/proc/${pid}`, options);
 });
 
-test('isReady() waits for the ports that other tasks serve, up to a timeout', (t) => {
+test("a new task's readiness waits, up to a timeout, for the ports that its service's other tasks serve", (t) => {
   const state = (changes: Partial<PortState>): PortState => ({
     ports: [80, 443],
     listening: new Set(),
@@ -156,7 +156,7 @@ test('isReady() waits for the ports that other tasks serve, up to a timeout', (t
   t.end();
 });
 
-test('servedPorts() returns the ports on which another eligible backend listens', (t) => {
+test("servedPorts() returns the ports on which a service's other load-balanced tasks listen", (t) => {
   const view = new EndpointIndex('self');
   const announce = (taskId: string, changes: Partial<EndpointRecord>) => {
     const address = parseIpv4(`10.0.1.${taskId}`);
