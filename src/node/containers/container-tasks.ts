@@ -173,7 +173,7 @@ export class EngineTaskNetworks implements TaskNetworks {
    * `internal` flag must match the cluster network's, or tasks could lose external connectivity.
    */
   #suitsTasks({ id, internal, labels }: EngineNetwork, network: NetworkAssignment): boolean {
-    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // This label marks networks created for tasks, and survives a loss of the network driver's state.
+    if (labels[TASK_NETWORK_LABEL] !== undefined) return true; // This Docker network label survives a loss of driver state.
     const asked = this.#deps.driverState.networks.get(id)?.asked;
     const hasSubnets =
       asked?.subnet !== undefined && (network.subnet6 === undefined || asked.subnet6 !== undefined);

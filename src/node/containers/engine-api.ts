@@ -71,8 +71,7 @@ type Forward = (request: Request, options?: ForwardOptions) => Promise<Response 
 
 /**
  * Returns a handler that merges the responses of weft and the Docker Engine for `/_ping`,
- * `/version`, `/info`, `/events` and `/networks`. On a host that is not a manager, the engine's
- * response takes precedence. weft alone serves all other paths.
+ * `/version`, `/info`, `/events` and `/networks`. weft alone serves all other paths.
  *
  * @param weft - Handler of the agent's own API.
  */

@@ -108,7 +108,7 @@ export class Encryption {
         endpoint: { address: vtep, port },
       })),
     );
-    this.#perform(effects); // Close the encrypted sessions of removed peers while their VTEP addresses are still known.
+    this.#perform(effects); // Closing encrypted sessions needs the old VTEP addresses.
     this.#vteps.clear();
     this.#nodeIds.clear();
     for (const { nodeId, vtep } of peers) {
