@@ -207,7 +207,7 @@ test('a nearly full network refuses to lease addresses in advance, and a full ne
   );
 });
 
-test('an IP address lease ends when the node releases it, no longer reports it after reconnecting, or is removed', async (t) => {
+test('an IP address lease ends when the node releases it, omits it after reconnecting, or leaves the cluster', async (t) => {
   const lab = await startLab(t);
   const alpha = await FakeAgent.join(lab, 'alpha');
   const beta = await FakeAgent.join(lab, 'beta');
