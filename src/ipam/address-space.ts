@@ -64,11 +64,11 @@ export interface HostRoute {
  */
 export type AddressSpaceState = {
   /**
-   * Allocated subnets without overlaps, sorted by address with IPv4 first. BOUNDED by twice the
-   * number of networks, because a dual-stack network has two subnets.
+   * Allocated subnets without overlaps, sorted by address with IPv4 first. The list is BOUNDED by
+   * two subnets per network, one for each address family.
    */
   readonly subnets: readonly (readonly [subnet: string, networkId: string])[];
-  /** Allocated VNIs, sorted and unique. BOUNDED by the number of networks. */
+  /** Allocated VNIs, sorted and unique. The list is BOUNDED by the number of networks. */
   readonly vnis: readonly (readonly [vni: number, networkId: string])[];
   /** Start of the next VNI search. A released VNI is reused only after the search wraps around. */
   readonly vniCursor: number;
@@ -122,8 +122,9 @@ export function checkAddressPools(pools: readonly AddressPool[]): void {
  * for a dual-stack network.
  *
  * @returns the state to store, and the subnet
- * @throws {IpamError} SUBNET_INVALID, SUBNET_OVERLAP, ADDRESS_POOL_INVALID or
- *   ADDRESS_SPACE_EXHAUSTED
+ * @throws {IpamError} SUBNET_INVALID or SUBNET_OVERLAP if the requested subnet is invalid or in use
+ * @throws {IpamError} ADDRESS_POOL_INVALID if an address pool is invalid, ADDRESS_SPACE_EXHAUSTED
+ *   if no pool has a free subnet
  * @throws {RangeError} if the destination of a host route is not a subnet
  */
 export function allocateSubnet(
@@ -169,7 +170,7 @@ export function releaseSubnet(space: AddressSpaceState, networkId: string): Addr
  * @param request - Network ID, and optionally a specific `vni` in [{@link VNI_MIN},
  *   {@link VNI_MAX}].
  * @returns the state to store, and the VNI
- * @throws {IpamError} VNI_IN_USE or VNI_OUT_OF_RANGE
+ * @throws {IpamError} VNI_IN_USE or VNI_OUT_OF_RANGE if the requested VNI is taken or out of range
  */
 export function allocateVni(
   space: AddressSpaceState,

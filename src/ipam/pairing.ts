@@ -20,10 +20,10 @@ import {
 
 /**
  * Mapping from the IPv4 addresses of a dual-stack network to its IPv6 addresses. The n-th address
- * of the IPv4 subnet is paired with the n-th address of `ipRange`. An endpoint therefore has the
- * same host number in both addresses and in its MAC. IPv6 needs no allocator of its own, because
- * unique IPv4 addresses imply unique IPv6 addresses. Declared as a type alias to be assignable to
- * `Json`.
+ * of the IPv4 subnet is paired with the n-th address of the IPv6 range. IPv6 therefore needs no
+ * allocator of its own.
+ *
+ * This type is an alias, not an interface, so that it is assignable to `Json`.
  */
 export type Ipv6Pairing = {
   /** IPv6 subnet, such as `fd00:1::/64`. */
@@ -53,7 +53,8 @@ export interface Ipv6Config {
  *
  * @param subnet - The network's IPv4 subnet.
  * @returns the mapping, and the reserved gateway and auxiliary addresses
- * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID
+ * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID if
+ *   the corresponding setting is invalid
  */
 export function createPairing(
   config: Ipv6Config,

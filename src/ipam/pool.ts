@@ -27,14 +27,15 @@ import {
 } from './subnet.ts';
 
 /**
- * Maximum number of released addresses whose reuse is deferred while other addresses are free. A
- * node that missed a release would send traffic to the next endpoint with that address.
+ * Maximum number of released IP addresses whose reuse is deferred while other addresses are free.
+ * Early reuse is risky: a node that missed the release would send the old endpoint's traffic to the
+ * new endpoint.
  */
 export const RECENTLY_RELEASED_MAX = 128;
 
 /**
- * Kind of object that can hold an address: a service's VIP, a task, a node's own endpoint, or a
- * lease. A node leases addresses for workloads that are not tasks.
+ * Kind of object that can hold an IP address: a service's VIP, a task, a node, or an address lease.
+ * Nodes lease addresses for containers that weft did not start.
  */
 export type HolderKind = 'vip' | 'task' | 'node' | 'lease';
 
@@ -62,9 +63,12 @@ export type PoolState = {
   readonly ipRange: string;
   /** Start of the next search for a free address. */
   readonly cursor: Ipv4;
-  /** Recently released addresses, oldest first. BOUNDED by {@link RECENTLY_RELEASED_MAX}. */
+  /**
+   * Recently released addresses, oldest first. The list is BOUNDED by
+   * {@link RECENTLY_RELEASED_MAX}.
+   */
   readonly recentlyReleased: readonly Ipv4[];
-  /** Allocated addresses, sorted and unique. BOUNDED by the size of the subnet. */
+  /** Allocated addresses, sorted and unique. The list is BOUNDED by the size of the subnet. */
   readonly allocations: readonly AddressAllocation[];
   /**
    * Mapping from the network's IPv4 addresses to its IPv6 addresses. Absent on a network without
@@ -127,7 +131,8 @@ export interface PoolUsage {
  * Creates the address pool of a network and reserves its gateway and auxiliary addresses. Also
  * reserves each IPv4 address that maps to a reserved IPv6 address.
  *
- * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID
+ * @throws {IpamError} SUBNET_INVALID, GATEWAY_INVALID, IP_RANGE_INVALID or AUX_ADDRESS_INVALID if
+ *   the corresponding setting is invalid
  */
 export function createPool(config: PoolConfig): PoolState {
   const subnet = parseIpv4Subnet(config.subnet);
@@ -179,7 +184,9 @@ function pairWith(
  * whenever it is free.
  *
  * @returns the pool to store, the IPv4 address, and the IPv6 address on a dual-stack network
- * @throws {IpamError} POOL_EXHAUSTED, ADDRESS_IN_USE, ADDRESS_OUT_OF_RANGE or ADDRESS_INVALID
+ * @throws {IpamError} POOL_EXHAUSTED if no address is free
+ * @throws {IpamError} ADDRESS_IN_USE, ADDRESS_OUT_OF_RANGE or ADDRESS_INVALID if the requested
+ *   address cannot be allocated
  */
 export function allocateAddress(
   pool: PoolState,

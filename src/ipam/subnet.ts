@@ -42,7 +42,7 @@ export function parseSubnet(text: string): IpCidr {
 /**
  * Parses and validates the IPv4 subnet of a network.
  *
- * @throws {IpamError} SUBNET_INVALID, as {@link parseSubnet}
+ * @throws {IpamError} SUBNET_INVALID if the subnet is malformed, too small or not unicast
  */
 export function parseIpv4Subnet(text: string): Ipv4Cidr {
   return parseUsable(parseCidr, text);
@@ -51,7 +51,7 @@ export function parseIpv4Subnet(text: string): Ipv4Cidr {
 /**
  * Parses and validates the IPv6 subnet of a network.
  *
- * @throws {IpamError} SUBNET_INVALID, as {@link parseSubnet}
+ * @throws {IpamError} SUBNET_INVALID if the subnet is malformed, too small or not unicast
  */
 export function parseIpv6Subnet(text: string): Ipv6Cidr {
   return parseUsable(parseIpv6Cidr, text);
@@ -90,10 +90,9 @@ export function isHostAddress(subnet: Ipv4Cidr, address: Ipv4): boolean {
 export type Refuse = (reason: string, options?: ErrorOptions) => IpamError;
 
 /**
- * Parses an address or subnet from a user with `parse`, and converts a parse failure into an IPAM
- * error.
+ * Parses a user-supplied IP address or subnet with the function `parse`.
  *
- * @throws {IpamError} the error that `refuse` creates from the parser's reason
+ * @throws {IpamError} if `text` is malformed. The callback `refuse` creates the error.
  */
 export function parseOrRefuse<T>(parse: (text: string) => T, text: string, refuse: Refuse): T {
   try {

@@ -17,9 +17,8 @@ export const BACKDATE_MS: number = 48 * HOUR_MS;
 /** Minimum time by which a certificate is backdated (swarmkit `ca/certificates.go`). */
 const BACKDATE_MIN_MS = HOUR_MS;
 /**
- * Ratio of a certificate's lifetime to the time by which it is backdated. A host whose clock is
- * behind renews late, and accepts expired certificates for equally long. A clock error of a tenth
- * of the lifetime still lets the host renew before expiry.
+ * Ratio of a certificate's lifetime to the time by which the certificate is backdated. A host whose
+ * clock is behind by a tenth of the lifetime still renews its certificate before expiry.
  */
 const LIFE_PER_BACKDATE = 10;
 

@@ -11,9 +11,9 @@ interface ObjectText {
 }
 
 /**
- * Cache of serialized Docker API objects, because clients poll lists that rarely change. Entries
- * are keyed by the in-memory object of a stored record, which every write replaces. Suits only API
- * objects that depend on nothing but their record and the cluster's networks.
+ * Cache of the Docker API JSON of services and tasks, because clients poll lists that rarely
+ * change. A cache entry expires when its service or task changes, or when any network changes. The
+ * JSON must depend on nothing else.
  */
 export class JsonCache<R extends object> {
   readonly #state: ClusterState;

@@ -96,12 +96,12 @@ function selectNetworks(state: ClusterState, query: string | undefined): Network
 }
 
 /**
- * Parses the `filters` of a prune request (moby `daemon/prune.go`).
+ * Parses the `filters` of a request to prune networks (moby `daemon/prune.go`).
  *
  * @param nowMs - Current Unix time in milliseconds. A relative `until`, such as `24h`, counts back
  *   from this time.
  * @returns a predicate that selects the networks to prune
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if a filter is unknown or invalid
  */
 function readPruneFilters(
   query: string | undefined,

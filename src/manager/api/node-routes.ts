@@ -73,10 +73,10 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
 }
 
 /**
- * Returns the node role or availability in `all` that matches `value`, ignoring case.
+ * Returns the node role or availability that `value` names, ignoring case (moby
+ * `daemon/cluster/convert/node.go`).
  *
- * @throws {ManagerError} MALFORMED with the Docker Engine's message (moby
- *   `daemon/cluster/convert/node.go`)
+ * @throws {ManagerError} MALFORMED if `value` is not in the list `all`
  */
 function oneOf<T extends string>(all: readonly T[], value: string, field: string): T {
   const known = all.find((one) => one === value.toLowerCase());

@@ -18,7 +18,7 @@ const BOOLEANS: ReadonlyMap<string, boolean> = new Map([
  * Parses a boolean query parameter strictly. An absent parameter is false.
  *
  * @param name - Name of the parameter, for the error message.
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if the value is not a boolean
  */
 export function parseFlag(text: string | undefined, name: string): boolean {
   if (text === undefined || text === '') return false;
@@ -54,7 +54,7 @@ export function checkVersion(text: string | undefined, current: number): void {
  *
  * @param name - Name of the parameter, for the error message.
  * @returns undefined if the parameter is absent
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if the value is not a non-negative integer
  */
 export function parseCount(text: string | undefined, name: string): number | undefined {
   if (text === undefined || text === '') return undefined;

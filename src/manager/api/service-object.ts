@@ -30,8 +30,8 @@ const UPDATE_DEFAULTS = {
 /** Options that select the optional fields of Docker's `Service` object. */
 export interface ServiceView {
   /**
-   * Counts of containers that joined a service by label, by service name. If given, the `Service`
-   * object includes `ServiceStatus`.
+   * Number of containers that joined each service through a `weft.service` label. If this option is
+   * set, Docker's `Service` object includes `ServiceStatus`.
    */
   readonly withStatus?: ReadonlyMap<string, DiscoveredCount>;
   /** True to fill the absent fields of the service spec with their defaults. */

@@ -204,11 +204,10 @@ function selectServices(
 }
 
 /**
- * Finds the ports that a service may publish but that this host's processes occupy. Reads the
- * kernel's socket tables once. Ignores host-mode ports, because their tasks may run on other nodes.
+ * Finds the ports that a service needs for publishing but that processes on this host already use.
+ * Ignores host-mode ports, because the tasks may run on other nodes.
  *
- * @param previous - Current record of the service. Its ports are skipped, because weft itself holds
- *   them.
+ * @param previous - The service before the update. Ports that it already publishes are skipped.
  */
 async function heldPorts(
   context: Pick<ApiContext, 'portHolders' | 'state'>,
@@ -239,8 +238,8 @@ async function heldPorts(
 }
 
 /**
- * Lists the range of automatically assigned published ports, for each protocol in which the service
- * needs such a port.
+ * Lists all ports that could be assigned automatically to a service's published ports that have no
+ * number.
  */
 function automaticPorts(ports: readonly PortConfig[]): readonly PortName[] {
   const protocols = new Set(ports.filter((p) => p.PublishedPort === 0).map((p) => p.Protocol));
@@ -260,7 +259,7 @@ function numberOf(name: PortName): number {
  * @param header - Value of `X-Registry-Auth`: JSON in base64.
  * @param source - Value of `registryAuthFrom`, which selects stored credentials if the header is
  *   absent.
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if either value is invalid
  */
 function readRegistryAuth(header = '', source = ''): RegistryAuthChange {
   if (!['', 'spec', 'previous-spec'].includes(source)) {

@@ -49,7 +49,8 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
 /**
  * Returns the tasks that match the `filters` parameter, sorted by slot and then newest first.
  *
- * @throws {ManagerError} NOT_FOUND or AMBIGUOUS for a service or node filter, as in moby
+ * @throws {ManagerError} NOT_FOUND or AMBIGUOUS if a filter names an unknown or ambiguous service
+ *   or node, as in moby
  */
 function selectTasks(state: ClusterState, query: string | undefined): TaskRecord[] {
   const filters = parseFilters(query, FILTERS);

@@ -40,7 +40,7 @@ const RFC3339 = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d
 /**
  * Reads the parameters of `GET /events`.
  *
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if a parameter is invalid
  */
 export function readEventQuery(query: {
   readonly since: string | undefined;
@@ -62,7 +62,7 @@ export function readEventQuery(query: {
  * Parses a time parameter, given as Unix seconds or in RFC 3339 format.
  *
  * @returns nanoseconds since the Unix epoch, or undefined if the parameter is absent
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if the value has neither format
  */
 export function parseTime(text: string | undefined, name: string): number | undefined {
   if (text === undefined || text === '') return undefined;

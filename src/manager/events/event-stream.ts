@@ -100,8 +100,8 @@ export interface EventListener {
 }
 
 /**
- * Log of recent cluster events since this manager started. Also forwards new events to listeners.
- * BOUNDED by 256 events, and by one listener per open request.
+ * Log of the cluster's recent Docker events, which also forwards new events to listeners. The log
+ * is BOUNDED by 256 events, and by one listener per open request.
  */
 export class EventLog {
   readonly #events: ClusterEvent[] = [];

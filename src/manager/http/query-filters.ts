@@ -102,9 +102,9 @@ export function passesLabels(
 }
 
 /**
- * Checks that the Docker list filter named `key` contains only values from `expected`.
+ * Validates the values of the Docker list filter named `key`.
  *
- * @throws {ManagerError} MALFORMED
+ * @throws {ManagerError} MALFORMED if a value is not in `expected`
  */
 export function requireValues(filters: Filters, key: string, expected: readonly string[]): void {
   for (const value of filters.get(key) ?? []) {

@@ -24,14 +24,13 @@ type Show = (joint: string, value: unknown) => string;
  * Go.
  *
  * Unknown fields with a zero value are ignored, because the docker CLI sends many. Other unknown
- * fields are refused, so that no setting is silently dropped. A `closedObject` refuses every
- * unknown key.
+ * fields are refused, so that no setting is silently dropped. A `closedObject` schema refuses every
+ * unknown field.
  *
  * @param text - Request body. An empty body counts as `{}`.
  * @param options - With `isSecret`, error messages quote no value from the body.
- * @throws {ManagerError} MALFORMED naming the field, the given value and the expected value. If the
- *   engine has a message for the fault, the error starts with that message and has the engine's
- *   code.
+ * @throws {ManagerError} MALFORMED if the body is invalid. Where the Docker Engine has its own
+ *   error for the fault, that error's message and code are used.
  */
 export function parseBody<S extends z.ZodType>(
   schema: S,

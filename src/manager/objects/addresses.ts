@@ -136,7 +136,7 @@ export function releaseNetwork(draft: Draft, networkId: string): void {
  * Allocates an address on a network to the object named in `request`. A dual-stack network
  * allocates one address per family.
  *
- * @throws {IpamError} POOL_EXHAUSTED, or an error of {@link allocateAddress} for a specific address
+ * @throws {IpamError} if the network is full, or the requested address cannot be allocated
  */
 export function claimAddress(
   draft: Draft,
@@ -162,7 +162,7 @@ export function releaseAddresses(draft: Draft, networkId: string, holder: string
 /**
  * Allocates an address on each of a task's networks, atomically.
  *
- * @throws {IpamError} POOL_EXHAUSTED, in which case no address is allocated
+ * @throws {IpamError} POOL_EXHAUSTED if one of the networks is full. No address is allocated then.
  */
 export function claimTaskAddresses(draft: Draft, task: TaskRecord): NetworkAddress[] {
   const claims = task.networkIds.map((networkId) => {

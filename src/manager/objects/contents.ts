@@ -21,7 +21,7 @@ export interface ContentContext {
 /**
  * Creates a secret or config.
  *
- * @throws {ManagerError} INVALID, or NAME_CONFLICT if an object of the same kind has the name
+ * @throws {ManagerError} INVALID if the name or data is invalid, NAME_CONFLICT if the name is taken
  */
 export function createContent(
   draft: Draft,

@@ -33,10 +33,10 @@ export function discoveredCounts(view: StateView): ReadonlyMap<string, Discovere
 }
 
 /**
- * Refuses to remove a service that was created from container labels while such containers exist.
- * The next reconciliation would recreate the service with different addresses.
+ * Guards against removing a service that weft created from container labels. The next
+ * reconciliation would recreate the service with different addresses.
  *
- * @throws {ManagerError} PRECONDITION
+ * @throws {ManagerError} PRECONDITION if containers with the service's label still exist
  */
 export function refuseIfDiscovered(view: StateView, { labelled, spec }: ServiceRecord): void {
   const name = spec.Name ?? '';

@@ -13,11 +13,11 @@ export function staysDiscovered({ labelled }: ServiceRecord, requested: ServiceS
 }
 
 /**
- * Checks that an update leaves the replicas, ports and networks of a service created from container
- * labels unchanged. The containers and their labels determine those settings.
+ * Validates an update of a service that weft created from container labels. The containers and
+ * their labels determine the service's replicas, ports and networks.
  *
  * @param requested - New spec, with network IDs instead of names.
- * @throws {ManagerError} INVALID naming the field
+ * @throws {ManagerError} INVALID if the update changes one of those settings
  */
 export function checkDiscoveredUpdate({ spec }: ServiceRecord, requested: ServiceSpec): void {
   const name = spec.Name ?? '';

@@ -63,10 +63,9 @@ interface NamedByLabels {
 }
 
 /**
- * Creates and updates the services that container labels name, with the requested networks and
- * ports. Leaves services created by users unchanged. Removes a label-created service some time
- * after its last container is gone. If a container's labels cannot be applied, stores the reason
- * with the container. Level-triggered, like all reconciliation.
+ * Creates and updates the services that containers name in their `weft.service` label. Removes such
+ * a service some time after its last container is gone. Never changes a service that a user
+ * created. If a container's labels cannot be applied, stores the reason with the container.
  */
 export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): LabelNotice[] {
   const refusals = new LabelRefusals();
@@ -128,8 +127,8 @@ function keepEmpty(
 }
 
 /**
- * Refuses ports in container labels that the user-created service does not already publish. Only
- * that service's spec can add ports.
+ * Refuses the ports that container labels try to add to a service that a user created. Only the
+ * spec of such a service can publish ports.
  */
 function refuseOtherPorts(
   service: ServiceRecord,

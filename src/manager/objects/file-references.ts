@@ -7,9 +7,9 @@ import type { StateView } from '../state/cluster-state.ts';
 import { recordKey } from '../state/record-keys.ts';
 
 /**
- * Checks that every secret and config in a service spec exists under the given ID and name.
+ * Validates the secrets and configs that a service spec refers to.
  *
- * @throws {ManagerError} INVALID
+ * @throws {ManagerError} INVALID if a secret or config does not exist under the given ID and name
  */
 export function checkContents(view: StateView, spec: ServiceSpec): void {
   const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;

@@ -15,9 +15,9 @@ export const STEP_MS_MAX = 60_000;
  */
 const SEALS_MAX = 2 ** 32;
 /**
- * Estimated gossip encryptions per second on a constantly busy node. Covers 60 gossip packets at
- * the highest rate (120 with the `local` timing profile), plus some probes, acks and anti-entropy
- * messages.
+ * Estimated number of gossip messages that a busy node encrypts per second. A node sends up to 60
+ * gossip packets per second, or 120 with the `local` timing profile. The remainder covers probes,
+ * acks and anti-entropy.
  */
 const SEALS_PER_SECOND = 128;
 
@@ -33,7 +33,10 @@ export interface KeyHolder {
 
 /** Result of advancing a gossip key change by one step. */
 export interface RingStep {
-  /** Gossip key ring after one step of a key change. The input object itself if nothing changes. */
+  /**
+   * Gossip key ring after one step of a key change. If the step changes nothing, this is the same
+   * object as before.
+   */
   readonly ring: GossipKeyRing;
   /**
    * Time at which to check the gossip key change again, even if no node confirms it. Absent if no

@@ -202,7 +202,8 @@ export function rotateGossipKey(draft: Draft, context: KeyContext): string {
  * Starts making an installed gossip key the primary key. Does nothing if the key is already
  * primary.
  *
- * @throws {ManagerError} NOT_FOUND, or PRECONDITION while another key is about to become primary
+ * @throws {ManagerError} NOT_FOUND if the key is unknown, PRECONDITION if another key is about to
+ *   become primary
  */
 export function useGossipKey(draft: Draft, reference: string, nowMs: number): string {
   const { ring, key } = findKey(draft, reference);
@@ -221,7 +222,8 @@ export function useGossipKey(draft: Draft, reference: string, nowMs: number): st
 /**
  * Removes a key from the gossip key ring.
  *
- * @throws {ManagerError} NOT_FOUND, or PRECONDITION for the primary key or during a key change
+ * @throws {ManagerError} NOT_FOUND if the key is unknown, PRECONDITION if the key is primary or a
+ *   key change is in progress
  */
 export function removeGossipKey(draft: Draft, reference: string, nowMs: number): string {
   const { ring, key } = findKey(draft, reference);

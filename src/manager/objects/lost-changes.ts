@@ -9,8 +9,9 @@ import { recoveriesOf } from './recover-cluster.ts';
 const TABLES = ['services', 'networks', 'secrets', 'configs'] as const;
 
 /**
- * Recovery history and object list of a cluster after `--force-new-cluster` or `--restore`. A
- * manager of the original cluster uses the list to find out which of its changes are lost.
+ * Summary of a cluster that was recovered with `--force-new-cluster` or `--restore`: its recoveries
+ * and its objects. A manager of the original cluster uses the summary to find which of its own
+ * changes were lost.
  */
 export interface Inventory {
   readonly recoveries: readonly Recovery[];
@@ -59,8 +60,8 @@ export function inventoryOf(view: StateView): Inventory {
 export function lostChanges(state: ClusterState, recovered: Inventory): readonly string[] {
   const own = recoveriesOf(clusterOf(state));
   const theirs = without(recovered.recoveries, own);
-  // The two copies of the cluster state diverge at the first `--force-new-cluster` or `--restore`
-  // that only one has undergone.
+  // The original and the recovered cluster diverged at the earliest `--force-new-cluster` or
+  // `--restore` that they do not share.
   const forks = [...theirs, ...without(own, recovered.recoveries)];
   const commonRevision = Math.min(...forks.map(({ revision }) => revision));
   const forkedAtMs = Math.min(...forks.map(({ atMs }) => atMs));

@@ -14,8 +14,10 @@ import { createNetwork, type NetworkContext, refuseKinds } from './networks.ts';
  * if it does not exist.
  *
  * @param spec - Required settings. If undefined, the network must exist and may have any settings.
- * @throws {ManagerError} NOT_FOUND, FORBIDDEN if the network is not attachable, MISMATCH if it
- *   differs from `spec`, or an error of {@link createNetwork}
+ * @throws {ManagerError} NOT_FOUND if a required network is missing, FORBIDDEN if the network is
+ *   not attachable
+ * @throws {ManagerError} MISMATCH if the network differs from `spec`
+ * @throws any error of {@link createNetwork} if creating the network fails
  */
 export function joinNetwork(
   draft: Draft,

@@ -28,10 +28,10 @@ export interface NetworkContext {
 /**
  * Creates a network with its subnets, gateways and VNI.
  *
- * @throws {ManagerError} NAME_CONFLICT, or FORBIDDEN for a name that Docker reserves
+ * @throws {ManagerError} NAME_CONFLICT if the name is taken, FORBIDDEN if Docker reserves the name
  * @throws {ManagerError} INVALID if the subnet, an address or the VNI cannot be allocated
  * @throws {ManagerError} INGRESS_EXISTS for a second ingress network, or NOT_AVAILABLE for an
- *   unsupported kind
+ *   unsupported kind of network
  */
 export function createNetwork(
   draft: Draft,
@@ -69,9 +69,10 @@ export function createNetwork(
 }
 
 /**
- * Refuses a second ingress network, config-only networks and the MTU option.
+ * Refuses requests for networks that weft does not support.
  *
- * @throws {ManagerError} INVALID, INGRESS_EXISTS or NOT_AVAILABLE
+ * @throws {ManagerError} INVALID, INGRESS_EXISTS or NOT_AVAILABLE if the request is for an ingress
+ *   network, a config-only network or a custom MTU
  */
 export function refuseKinds(view: StateView, spec: NetworkCreate): void {
   if (spec.Ingress === true) {
@@ -131,11 +132,11 @@ function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> 
 }
 
 /**
- * Deletes an unused network. Stopping tasks (swarmkit `manager/controlapi/network.go`) and
- * addresses leased in advance do not count as use. While any of them remain, the network is only
- * hidden, and {@link dropRemovedNetworks} deletes it later. Nodes release their unused leases on a
- * hidden network. A container that has just taken such a lease keeps its address until the
- * container is gone.
+ * Deletes an unused network. Tasks that are stopping do not block the removal (swarmkit
+ * `manager/controlapi/network.go`). Neither do addresses that nodes leased for future containers.
+ *
+ * While such tasks or leases remain, the network is only hidden from users.
+ * {@link dropRemovedNetworks} deletes the network later.
  *
  * @throws {ManagerError} FORBIDDEN for the ingress network, PRECONDITION if the network is in use
  */

@@ -98,8 +98,9 @@ export function sideFor(view: StateView, nodeId: string, managers: readonly stri
 }
 
 /**
- * Lists the addresses at which managers of the cluster from before a `--force-new-cluster` or
- * `--restore` may still listen. That cluster may have promoted any node.
+ * Lists the addresses at which the original cluster's managers may still listen after a
+ * `--force-new-cluster` or `--restore`. Includes former workers, because the original cluster may
+ * have promoted them.
  *
  * @returns `host:port`, former managers first
  */

@@ -41,9 +41,9 @@ export function chooseRegistryAuth(
 }
 
 /**
- * Returns `service` with `own` as the registry credentials for new tasks. Keeps other credentials
- * only if the previous spec or an active task uses them. BOUNDED by the spec versions that still
- * have tasks.
+ * Returns a copy of `service` whose new tasks use the registry credentials `own`. Keeps older
+ * credentials only if the previous spec or an active task uses them. The stored credentials are
+ * thus BOUNDED by the spec versions that still have tasks.
  */
 export function withRegistryAuth(
   view: StateView,

@@ -55,7 +55,8 @@ type ServiceParts = Pick<ServiceRecord, 'spec' | 'ports' | 'vips' | 'networkIds'
 /**
  * Creates a service with its VIPs and published ports. The reconciler creates the tasks later.
  *
- * @throws {ManagerError} NAME_CONFLICT, NOT_FOUND for a network, or INVALID
+ * @throws {ManagerError} NAME_CONFLICT if the name is taken, NOT_FOUND if a network is missing,
+ *   INVALID if the spec is invalid
  */
 export function createService(
   draft: Draft,
@@ -69,10 +70,10 @@ export function createService(
 
 /**
  * Creates a service that has no tasks. Its backends are the containers whose `weft.service` label
- * names it.
+ * names it. Writes nothing on failure.
  *
- * @throws {ManagerError} NAME_CONFLICT, NOT_FOUND for a network, or INVALID; nothing is written
- *   then
+ * @throws {ManagerError} NAME_CONFLICT if the name is taken, NOT_FOUND if a network is missing,
+ *   INVALID if the spec is invalid
  */
 export function createDiscoveredService(
   draft: Draft,
@@ -119,8 +120,8 @@ function addService(
  * definition changed, not for a new replica count. A job starts a new execution.
  *
  * @param service - Current record in `draft`.
- * @throws {ManagerError} INVALID, NOT_FOUND for a network, or NOT_SUPPORTED for a change of name or
- *   mode
+ * @throws {ManagerError} INVALID if the spec is invalid, NOT_FOUND if a network is missing,
+ *   NOT_SUPPORTED if the name or mode changes
  */
 export function updateService(
   draft: Draft,
@@ -141,8 +142,8 @@ export function updateService(
   const changed = { ...kept, ...mark, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
-  // An update back to the previous service spec reuses that spec's version number for tasks. Tasks
-  // that still have that version then keep running.
+  // If an update returns to the service's previous task definition, reuse that definition's version
+  // number. Tasks that still have that version then keep running.
   const isAsBefore =
     !isAsNow && previous !== undefined && !needsNewTasks({ ...service, ...previous }, changed);
   const newVersion = isAsBefore ? previous.taskVersion : lastTaskVersion + 1;
@@ -223,10 +224,10 @@ function saveChange(
 
 /**
  * Changes the networks and ports of a service that was created from container labels and has no
- * tasks.
+ * tasks. Writes nothing on failure.
  *
  * @param service - Current record in `draft`, except that `labelled` may differ.
- * @throws {ManagerError} INVALID or NOT_FOUND; nothing is written then
+ * @throws {ManagerError} INVALID if the spec is invalid, NOT_FOUND if a network is missing
  */
 export function reshapeService(
   draft: Draft,

@@ -29,7 +29,7 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   if (outdated.length === 0 && !isInProgress(update)) return;
   if (!isInProgress(update) || update.slots === undefined) {
     begin(plan, service, outdated.length);
-    return; // begin() records the update's start and then replaces the first tasks itself.
+    return; // begin() starts the rolling update and replaces the first tasks.
   }
   const policy = updatePolicyOf(service);
   const busy = countBusy(plan, [...touched.values(), ...leftBehind(tasks, service)], policy);

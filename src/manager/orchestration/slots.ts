@@ -70,8 +70,9 @@ export function holdsSlot(task: TaskRecord, service: ServiceRecord): boolean {
 }
 
 /**
- * Checks whether a rollback must replace a task that the restart policy no longer restarts. Rolling
- * back to that task's own spec restores all replicas (swarmkit `restart.go`: UpdatableTasksInSlot).
+ * Checks whether a rollback must replace a task on which the restart policy has given up. A
+ * rollback to that task's spec must restore all replicas (swarmkit `restart.go`:
+ * UpdatableTasksInSlot).
  */
 function isRevived(task: TaskRecord, { update, taskVersion }: ServiceRecord): boolean {
   return (
@@ -97,9 +98,9 @@ export function isOutdated(
 }
 
 /**
- * Checks whether a task's node meets the task's own constraints but not the service's current
- * constraints. An update must then move the task. If the node also fails the task's own
- * constraints, the node has changed, and the task is evicted instead.
+ * Checks whether a task must move because a service update changed the placement constraints.
+ * Returns false if the node also fails the task's original constraints, because the task is then
+ * evicted instead.
  */
 export function isMisplaced(
   task: TaskRecord,

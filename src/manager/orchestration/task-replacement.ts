@@ -42,8 +42,8 @@ export function replaceTask(
   const passesOnRound = holder.round !== undefined && holder.upAtMs === undefined;
   const { round, ...rest } = holder;
   retireTask(draft, passesOnRound ? rest : holder, 'shutdown', pass.nowMs);
-  // The replaced task may still have been waiting to start. The new task then inherits its start
-  // time and the older task to wait for.
+  // If the replaced task was still waiting to start, the new task takes over the wait. The new task
+  // starts no sooner, and waits for the same earlier task to stop.
   const { desiredState, startAtMs = pass.nowMs } = holder;
   const waits = desiredState === 'ready';
   const replaces = waits || reason === 'evicted' ? predecessorFor(holder) : undefined;

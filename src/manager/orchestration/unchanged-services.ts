@@ -16,9 +16,8 @@ interface CacheEntry extends ServiceInputs {
 
 /**
  * Cache of the services that needed no work in an earlier reconciliation pass, so that later passes
- * can skip them. Each entry holds the service and task records, which are immutable and compared by
- * identity. A pass with an empty cache gives the same result, only slower. BOUNDED by the services,
- * including deleted services that still have tasks.
+ * can skip them. An empty cache gives the same result, only slower. The cache is BOUNDED by the
+ * number of services, including deleted services that still have tasks.
  */
 export class UnchangedServices {
   readonly #entries = new Map<string, CacheEntry>();

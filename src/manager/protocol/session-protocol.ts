@@ -244,8 +244,8 @@ export interface ServiceAssignment {
   /** VIP on the ingress network. Absent if the service publishes no port in ingress mode. */
   readonly ingressVip?: string;
   /**
-   * IPv6 VIP on the ingress network. Absent if the service has no ingress port, or if its tasks'
-   * first network lacks IPv6. No backend could respond without IPv6.
+   * IPv6 VIP on the ingress network. Absent if the service has no ingress port, or if its tasks
+   * have no IPv6 address on their first network.
    */
   readonly ingressVip6?: string;
   /** Ports published in `ingress` mode. */
@@ -470,8 +470,8 @@ export interface AssignmentSet {
   /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
   readonly gossip?: GossipSettings;
   /**
-   * Gossip encryption keys. They are confidential: do not save them with the node's other
-   * assignments. Absent while the cluster has no keys.
+   * Gossip encryption keys. They are confidential, so the node must not save them with the rest of
+   * this message. Absent while the cluster has no keys.
    */
   readonly gossipKeys?: GossipKeysAssignment;
   /**
@@ -492,8 +492,8 @@ export interface CertificateAssignment {
 }
 
 /**
- * Incremental update of a node's assignments: the new or changed objects, and the IDs of removed
- * objects.
+ * Incremental update of a node's tasks, networks, services and secrets. Lists the new or changed
+ * objects, and the IDs of removed objects.
  */
 export interface AssignmentChange {
   readonly networks: readonly NetworkAssignment[];
@@ -522,8 +522,8 @@ export interface AssignmentChange {
 }
 
 /**
- * One message in the stream from the leader to a node. The first message always has the kind
- * `complete` and carries all of the node's assignments.
+ * One message in the stream from the leader to a node. The first message has the kind `complete`
+ * and carries all of the node's tasks, networks, services and secrets.
  */
 export type SessionMessage =
   | { readonly kind: 'complete'; readonly sequence: number; readonly assignments: AssignmentSet }
@@ -682,7 +682,7 @@ export interface AdvertisedAddress {
 /** A container that weft did not start, and the service that its labels name. */
 export interface DiscoveredContainer {
   readonly id: string;
-  /** Container name in the engine, for display. */
+  /** Name of the container in the Docker Engine, for display. */
   readonly name: string;
   /** Service name from the `weft.service` label. */
   readonly service: string;

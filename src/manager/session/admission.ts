@@ -126,7 +126,7 @@ export class Admission {
    * Checks that a request comes from a host with a certificate of this cluster. The node may be
    * unknown, because a cluster restored from a backup lacks the nodes that joined later.
    *
-   * @throws {ManagerError} UNAUTHENTICATED
+   * @throws {ManagerError} UNAUTHENTICATED if the certificate is missing or invalid
    */
   authenticateHolder(peer: Peer): NodeIdentity {
     const refusal = refusalOf(peer, clusterOf(this.#deps.state).id);
@@ -138,7 +138,8 @@ export class Admission {
    * Checks that the requesting host has a manager's certificate, or was a manager before a
    * `--force-new-cluster` or `--restore`.
    *
-   * @throws {ManagerError} UNAUTHENTICATED, or FORBIDDEN for a worker
+   * @throws {ManagerError} UNAUTHENTICATED if the certificate is missing or invalid, FORBIDDEN if
+   *   the host is a worker
    */
   authenticateFormerManager(peer: Peer): void {
     const { nodeId, role } = this.authenticateHolder(peer);
@@ -150,7 +151,8 @@ export class Admission {
   /**
    * Returns the manager node that sent a request.
    *
-   * @throws {ManagerError} UNAUTHENTICATED, or FORBIDDEN for a worker
+   * @throws {ManagerError} UNAUTHENTICATED if the sender is not a node of this cluster, FORBIDDEN
+   *   if the sender is a worker
    */
   authenticateManager(peer: Peer): NodeRecord {
     const node = this.authenticate(peer);

@@ -71,8 +71,8 @@ export class AssignmentBuilder {
   readonly #managers: () => readonly string[];
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
   /**
-   * Cluster-wide default for whether hosts can reach overlay networks, as of the time when the
-   * networks were cached.
+   * Value of the cluster setting that lets hosts reach overlay networks. The cached networks were
+   * built with this value.
    */
   #hostReach: boolean | undefined;
   readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
@@ -81,8 +81,7 @@ export class AssignmentBuilder {
   readonly #contents = new WeakMap<ContentRecord, ContentAssignment>();
   readonly #auths = new WeakMap<RegistryAuth, ContentAssignment>();
   /**
-   * Cached gossip seeds, with the store revision at which any node had last changed when they were
-   * computed.
+   * Cached gossip seeds, with the store revision of the node list from which they were computed.
    */
   #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
 
@@ -141,8 +140,8 @@ export class AssignmentBuilder {
   }
 
   /**
-   * Clears the cached networks when the cluster-wide default changes for whether hosts can reach
-   * overlay networks.
+   * Clears the cached networks after a change of the cluster setting that lets hosts reach overlay
+   * networks.
    */
   #noteHostReach(hostReach: boolean): void {
     if (hostReach === this.#hostReach) return;
@@ -317,8 +316,8 @@ function gossipSeeds(view: StateView): readonly NodeRecord[] {
 }
 
 /**
- * Converts a node's assignments to the first message of its session, which carries the complete
- * set.
+ * Builds the first message of a node's session, which carries all of the node's tasks, networks,
+ * services and secrets.
  */
 export function completeSet(
   assignments: Assignments,
@@ -355,8 +354,8 @@ function gossipPart(
 }
 
 /**
- * Computes the incremental update between two versions of a node's assignments. Returns undefined
- * if they are equal.
+ * Computes the changes between two versions of the tasks, networks, services and secrets sent to a
+ * node. Returns undefined if nothing changed.
  */
 export function changeBetween(
   before: Assignments,

@@ -38,14 +38,14 @@ const RETRY_MS = 1_000;
 const TIMER_DELAY_MS_MAX = 250;
 
 /**
- * Maximum number of session messages queued for a slow node. Further assignment changes are merged
- * until the node catches up.
+ * Maximum number of messages that the leader queues for a slow node. Further updates are merged
+ * into one message until the node catches up.
  */
 const QUEUED_MESSAGES_MAX = 4;
 
 /**
- * Maximum number of task log requests and cancellations queued for a slow node, beyond the usual
- * session queue limit. Allows one message per concurrent log request.
+ * Maximum number of extra messages that the leader queues for a slow node to request or cancel task
+ * logs. Allows one message per concurrent log request.
  */
 const LOG_MESSAGES_MAX = 500;
 
@@ -80,7 +80,7 @@ export class Dispatcher {
   readonly #cancels = new Map<'update' | 'ping' | 'liveness', CancelSchedule>();
   #endSubscription: (() => void) | undefined;
   #stopped = false;
-  /** Interval with which the next keepalive ping to the nodes was scheduled. */
+  /** Interval between the leader's keepalive pings to the nodes, as currently scheduled. */
   #pingMs = 0;
 
   constructor(deps: DispatcherDeps) {
@@ -266,8 +266,8 @@ export class Dispatcher {
     this.#cancels.get('liveness')?.();
     this.#cancels.delete('liveness');
     if (deadlineMs === undefined) return;
-    // Schedule the liveness check at most one heartbeat timeout ahead. After the heartbeat interval
-    // shrinks, a node's report can move its deadline earlier.
+    // Check for silent nodes again within one heartbeat timeout. A node's deadline can move earlier
+    // if the heartbeat interval is shortened.
     const latestMs = this.#deps.clock.nowMs() + this.#liveness.downAfterMs;
     this.#plan('liveness', Math.min(deadlineMs, latestMs), () => this.#markSilentNodes());
   }
@@ -343,9 +343,10 @@ export interface SessionOptions {
 }
 
 /**
- * Stream from the leader to one node, as newline-delimited {@link SessionMessage}. The node's
- * complete assignments come first, followed by changes. Memory is BOUNDED: no changes are queued
- * for a slow node, and one later message covers them all.
+ * Stream from the leader to one node, as newline-delimited {@link SessionMessage}. The first
+ * message carries all of the node's tasks, networks, services and secrets. Later messages carry
+ * changes. Memory is BOUNDED, because the changes for a slow node are merged into one later
+ * message.
  */
 export class Session {
   readonly stream: ReadableStream<Uint8Array>;
@@ -380,8 +381,8 @@ export class Session {
   }
 
   /**
-   * Sends the node the changes to its assignments since the last update. For a slow node, waits
-   * until the node has caught up.
+   * Sends the node the changes to its tasks, networks, services and secrets. For a slow node,
+   * defers the changes until the node has caught up.
    */
   update(): void {
     if (this.#controller === undefined) return;
@@ -402,8 +403,7 @@ export class Session {
   }
 
   /**
-   * Queues a request for a task's log, or its cancellation. Unlike assignment changes, these
-   * messages cannot be merged into a later message.
+   * Queues a message that asks the node to start or stop uploading a task's log.
    *
    * @returns false if the session has ended or its queue is full
    */

@@ -50,10 +50,10 @@ export interface LogRelayDeps {
 }
 
 /**
- * Relays task logs from other nodes. Nodes open all connections, so the leader requests a log over
- * the session, and the node uploads it by POST. This class pairs each upload with its request.
- * Nothing is buffered: TCP backpressure slows the node to the reader's pace. A log ends with the
- * session that requested it. BOUNDED by {@link LOGS_MAX}.
+ * Relays task logs from other nodes. The leader requests a log over the node's session, and the
+ * node uploads the log by POST. Nothing is buffered: TCP backpressure slows the node to the
+ * reader's pace. An upload ends when the node's session ends. The number of uploads is BOUNDED by
+ * {@link LOGS_MAX}.
  */
 export class LogRelay {
   readonly #deps: LogRelayDeps;
@@ -126,7 +126,7 @@ export class LogRelay {
    * Fails a request for a task's log that the node has refused.
    *
    * @param reason - The node's explanation, such as `it does not have the log of this task`.
-   * @throws {ManagerError} NOT_FOUND as {@link accept} does
+   * @throws {ManagerError} NOT_FOUND if no such request to this node is pending
    */
   refuse(nodeId: string, requestId: string, reason: string): void {
     this.#waiting(nodeId, requestId).refuse(reason);

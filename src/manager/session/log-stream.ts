@@ -139,8 +139,8 @@ type Arrival<T> =
  */
 async function* merge<T>(sources: readonly AsyncIterator<T>[]): AsyncGenerator<T, void> {
   /**
-   * Queue of values that the merged iterators have produced but that are not yet yielded. BOUNDED
-   * by one value per iterator.
+   * Values that the merged iterators have produced but that are not yet yielded. The queue is
+   * BOUNDED by one value per iterator.
    */
   const arrived: Arrival<T>[] = [];
   let wake = (): void => {};

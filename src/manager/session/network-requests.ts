@@ -70,10 +70,11 @@ export class NetworkRequests {
   }
 
   /**
-   * Returns the requested network, creating it if the request allows. Concurrent requests for one
-   * name get the same network.
+   * Returns the network that a node requests, creating the network if the request allows.
+   * Concurrent requests for one name get the same network.
    *
-   * @throws {ManagerError} NOT_FOUND, FORBIDDEN, MISMATCH, or any error of creating a network
+   * @throws {ManagerError} if the network is missing, is not attachable, differs from the request
+   *   or cannot be created
    */
   async answer(request: NetworkRequest): Promise<NetworkAssignment> {
     const { writer, clock, random } = this.#deps;
@@ -106,7 +107,7 @@ function withoutEmptyUnknownOptions({ name, create }: NetworkRequest): NetworkRe
  * Converts a node's request to a Docker network create request. Returns undefined if the request
  * creates no network.
  *
- * @throws {ManagerError} MALFORMED naming the field
+ * @throws {ManagerError} MALFORMED if a network setting is invalid
  */
 function createRequestOf({ name, create }: NetworkRequest): NetworkCreate | undefined {
   if (create === undefined) return undefined;

@@ -20,7 +20,7 @@ interface Watched {
 
 /**
  * Tracks the heartbeat deadline of each node. Has no timers: callers pass times from the monotonic
- * clock. BOUNDED by the nodes of the cluster.
+ * clock. Memory is BOUNDED by the number of nodes.
  */
 export class NodeLiveness {
   readonly #nodes = new Map<string, Watched>();

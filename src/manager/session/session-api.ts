@@ -223,7 +223,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     } catch (error) {
       throw refusalOfRelay(env.peer, error);
     }
-    return JSON.parse(forwarded) as Peer; // The forwarding manager has verified the client.
+    return JSON.parse(forwarded) as Peer; // The forwarding manager verified the TLS client.
   };
   const nodeOf = (context: Context<{ Bindings: SessionBindings }>): NodeRecord =>
     admission.authenticate(peerOf(context));
@@ -295,9 +295,9 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
 }
 
 /**
- * Chooses the error for a request that was forwarded by a host that is not a manager. A former
- * manager gets UNAVAILABLE, because it passes the error on to the requesting node. That node must
- * not conclude that it was itself removed. Unauthenticated clients and workers get the original
+ * Chooses the error for a node's request that reached the leader through a host that is no longer a
+ * manager. The error is UNAVAILABLE, because an authentication error would make the node conclude
+ * that it was removed. A worker or unauthenticated client that forwards a request gets the original
  * error.
  */
 function refusalOfRelay(peer: Peer, cause: unknown): unknown {

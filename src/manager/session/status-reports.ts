@@ -52,7 +52,7 @@ export function applyReport(
  */
 export function hasChanges(view: StateView, node: NodeRecord, report: StatusReport): boolean {
   return (
-    report.leases !== undefined || // Unlisted address leases may need releasing.
+    report.leases !== undefined || // Address leases that the report omits may need releasing.
     report.tasks.length > 0 ||
     node.state !== 'ready' ||
     changesNodeRecord(node, report) ||

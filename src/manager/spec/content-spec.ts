@@ -45,9 +45,9 @@ export const contentRequestSchema: z.ZodType<ContentRequest> = z.strictObject(
 );
 
 /**
- * Validates the name and data of a new secret or config, and returns its spec.
+ * Validates a new secret or config and returns its spec (swarmkit `manager/controlapi/common.go`).
  *
- * @throws {ManagerError} INVALID with swarmkit's message (`manager/controlapi/common.go`)
+ * @throws {ManagerError} INVALID if the name or the data is invalid
  */
 export function readContentSpec(kind: ContentKind, request: ContentRequest): ContentSpec {
   const { Name = '', Labels = {} } = request;
@@ -71,7 +71,7 @@ export function readContentSpec(kind: ContentKind, request: ContentRequest): Con
  * Validates the base64 data of a secret or config, and removes line breaks.
  *
  * @returns undefined if the data is absent or empty
- * @throws {ManagerError} INVALID, with a message that does not quote the data
+ * @throws {ManagerError} INVALID if the data is not base64. The message does not quote the data.
  */
 export function readData(data: unknown): string | undefined {
   if (data === undefined || data === '') return undefined;

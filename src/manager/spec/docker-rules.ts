@@ -58,10 +58,10 @@ const REFERENCE = new RegExp(
 const IMAGE_ID = /^[a-f0-9]{64}$/;
 
 /**
- * Checks that the docker runtime supports a service's spec. Each node later checks the parts that
- * depend on its engine, such as plugins.
+ * Checks that a service's tasks can run as Docker containers with the given spec. Each node later
+ * checks the parts that depend on its Docker Engine, such as plugins.
  *
- * @throws {ManagerError} INVALID naming the field
+ * @throws {ManagerError} INVALID if a field is invalid or unsupported
  */
 export function checkDockerSpec({ TaskTemplate }: ServiceSpec): void {
   const container = TaskTemplate.ContainerSpec;

@@ -16,10 +16,7 @@ export type ManagerErrorDetail =
    * request.
    */
   | { readonly code: 'MISMATCH'; readonly kind: ObjectKind; readonly field: string }
-  /**
-   * The request creates an ingress network, but the cluster has had its only ingress network since
-   * initialization.
-   */
+  /** The request creates an ingress network, but the cluster already has one. */
   | { readonly code: 'INGRESS_EXISTS' }
   /** The request is valid, but the current cluster state does not allow it. */
   | { readonly code: 'PRECONDITION' }

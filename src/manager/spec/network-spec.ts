@@ -31,7 +31,7 @@ export interface NetworkCreate extends NetworkCreateRequest {
  * Returns a network's IPAM configurations by address family. A configuration without a subnet
  * counts as IPv4.
  *
- * @throws {RangeError} naming a duplicate or unusable configuration
+ * @throws {RangeError} if a configuration is a duplicate or unusable
  */
 export function ipamConfigsOf(spec: Pick<NetworkCreate, 'EnableIPv6' | 'IPAM'>): {
   readonly ipv4: IpamConfig;

@@ -55,7 +55,7 @@ export interface ResolverFault {
  * Checks that a service's tasks can run as host processes with the given spec. Ignores fields with
  * zero values, which Go clients send for unset fields.
  *
- * @throws {ManagerError} INVALID naming the field
+ * @throws {ManagerError} INVALID if a field is invalid or unsupported
  */
 export function checkProcessSpec(spec: ServiceSpec): void {
   const { TaskTemplate } = spec;

@@ -21,10 +21,10 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
 };
 
 /**
- * Refuses any new `weft.*` label that this kind of object does not support.
+ * Validates the `weft.*` labels of an object, such as a service or node.
  *
  * @param stored - Existing labels of the object, which stay valid.
- * @throws {ManagerError} INVALID naming the label
+ * @throws {ManagerError} INVALID if this kind of object does not support a new `weft.*` label
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
   const unknown = Object.keys(requested).find(

@@ -22,7 +22,7 @@ const MEMORY_BYTES_MIN = 4 * 2 ** 20;
  * Checks the rules for a service spec that its JSON schema cannot express, such as conflicting
  * fields (swarmkit `controlapi/service.go`).
  *
- * @throws {ManagerError} INVALID naming the field and the expected value
+ * @throws {ManagerError} INVALID if the spec breaks a rule
  */
 export function checkServiceSpec(spec: ServiceSpec): void {
   checkResources(spec.TaskTemplate.Resources ?? {});
@@ -77,9 +77,9 @@ function checkRuntime(spec: ServiceSpec): void {
 }
 
 /**
- * Checks that an update changes neither the name nor the mode of a service.
+ * Validates an update of a service's spec.
  *
- * @throws {ManagerError} NOT_SUPPORTED
+ * @throws {ManagerError} NOT_SUPPORTED if the update changes the service's name or mode
  */
 export function checkServiceUpdate(
   service: { readonly spec: ServiceSpec },
@@ -94,10 +94,9 @@ export function checkServiceUpdate(
 }
 
 /**
- * Checks whether a service's tasks attach to the ingress network. Only services without their own
- * networks do so, if they run host processes or publish ports. Both cases need a task address.
- * Other containers without networks use the engine's default bridge, as in Docker (moby
- * `daemon/cluster/executor/container`).
+ * Checks whether a service's tasks attach to the ingress network. They do if the service has no
+ * networks of its own, and either publishes ports or runs host processes. Other containers without
+ * networks use Docker's default bridge (moby `daemon/cluster/executor/container`).
  */
 export function usesIngress({ Labels, TaskTemplate, EndpointSpec }: ServiceSpec): boolean {
   if ((TaskTemplate.Networks ?? []).length > 0) return false;

@@ -51,10 +51,10 @@ function placeOf(
 }
 
 /**
- * Checks that each secret and config has a unique target path (swarmkit `controlapi/service.go`:
+ * Validates the target paths of a service's secrets and configs (swarmkit `controlapi/service.go`:
  * validateSecretRefsSpec, validateConfigRefsSpec).
  *
- * @throws {ManagerError} INVALID
+ * @throws {ManagerError} INVALID if a path is invalid or used twice
  */
 export function checkFileTargets(spec: ServiceSpec): void {
   const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;

@@ -6,7 +6,7 @@ import { templateFault } from './templates.ts';
  * `{{.Task.Slot}}`.
  *
  * @param field - Path of the field that holds `texts`, such as `TaskTemplate.ContainerSpec.Env`.
- * @throws {ManagerError} INVALID naming the field and the first unsupported template
+ * @throws {ManagerError} INVALID if a template is unsupported
  */
 export function checkTemplates(field: string, texts: readonly string[]): void {
   for (const text of texts) {

@@ -21,10 +21,11 @@ const ENDPOINT_OPTIONS: readonly string[] = [
 ];
 
 /**
- * Refuses unknown `weft.*` labels, capabilities and network attachment options in a service's spec.
+ * Validates the names of a service's `weft.*` labels, Linux capabilities and network attachment
+ * options.
  *
  * @param stored - Current spec of the service. The names in that spec stay valid.
- * @throws {ManagerError} INVALID with the unknown name
+ * @throws {ManagerError} INVALID if a new name is unknown
  */
 export function refuseUnknownNames(requested: ServiceSpec, stored?: ServiceSpec): void {
   const container = requested.TaskTemplate.ContainerSpec;

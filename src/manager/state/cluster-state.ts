@@ -21,13 +21,13 @@ export interface StateView {
   tasksOfNode(nodeId: string): Iterable<TaskRecord>;
 }
 
-/** Index of tasks by service ID or node ID. BOUNDED by the tasks in the store. */
+/** Index of tasks by service ID or node ID. The index is BOUNDED by the number of stored tasks. */
 type TaskIndex = Map<string, Map<string, TaskRecord>>;
 
 /**
  * In-memory cache of the whole cluster store. Reads are synchronous. Writes go to the store and
  * reach the cache through a watch. Records are immutable, so callers may compare them by identity.
- * BOUNDED by the size of the store.
+ * The cache is BOUNDED by the size of the store.
  */
 export class ClusterState implements StateView {
   readonly #store: Store;
@@ -51,8 +51,8 @@ export class ClusterState implements StateView {
   readonly #tasksByNode: TaskIndex = new Map();
   readonly #subscribers = new Set<(changes: readonly StoreEvent[]) => void>();
   /**
-   * Callers that wait for their write to appear in this cache of the cluster store. BOUNDED by the
-   * writes in flight.
+   * Callers that wait for their write to appear in this cache of the cluster store. The list is
+   * BOUNDED by the writes in flight.
    */
   #waiting: { readonly revision: number; readonly resolve: () => void }[] = [];
   #revision = 0;

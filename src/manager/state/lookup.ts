@@ -33,7 +33,7 @@ export function findNode(view: StateView, reference: string): NodeRecord {
  * two nodes with the same hostname.
  */
 export function findDownNode(view: StateView, hostname: string): NodeRecord | undefined {
-  if (view.find('nodes', hostname) !== undefined) return undefined; // A node ID beats a name.
+  if (view.find('nodes', hostname) !== undefined) return undefined; // IDs outrank hostnames.
   const down = [...view.all('nodes')].filter(
     ({ description, state }) => description.hostname === hostname && state === 'down',
   );
@@ -102,7 +102,7 @@ interface Lookup<N extends TableName> {
  * Finds the object that a user's name or ID refers to, in Docker's order: full ID, full name, ID
  * prefix.
  *
- * @throws {ManagerError} NOT_FOUND, or AMBIGUOUS if several objects match equally well
+ * @throws {ManagerError} NOT_FOUND if no object matches, AMBIGUOUS if several match equally well
  */
 function resolve<N extends TableName>(view: StateView, lookup: Lookup<N>): Tables[N] {
   const { table, kind, reference, nameOf, isHidden = () => false } = lookup;

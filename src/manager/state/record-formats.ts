@@ -29,7 +29,11 @@ export class RecordFormats {
     this.#migrations = migrations;
   }
 
-  /** Migrates a stored record to the latest format version. @throws {NewerFormatError} */
+  /**
+   * Migrates a record from the cluster store to the latest format version.
+   *
+   * @throws {NewerFormatError} if the record has a newer format than this weft version supports
+   */
   read(key: string, value: Json): Json {
     const steps = this.#stepsOf(key);
     const { value: migrated, found } = migrate(value, VERSION_FIELD, steps);

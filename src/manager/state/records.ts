@@ -97,7 +97,8 @@ export interface ClusterGossip extends Omit<GossipSettings, 'encryption'> {
 
 /**
  * Gossip keys of the cluster, with the progress of the current key change. Times are milliseconds
- * since the Unix epoch. BOUNDED: {@link GOSSIP_KEYS_MAX} keys, plus one during a rotation.
+ * since the Unix epoch. The key ring is BOUNDED by {@link GOSSIP_KEYS_MAX} keys, plus one during a
+ * rotation.
  */
 export interface GossipKeyRing {
   /** Gossip encryption keys, oldest first. */
@@ -192,8 +193,8 @@ export interface NodeRecord extends ObjectRecord {
   /** True if the node left the cluster. Its certificate is then no longer accepted. */
   readonly hasLeft?: true;
   /**
-   * Published ports that the node cannot serve. BOUNDED by the size limit of this list in a node's
-   * status report.
+   * Published ports that the node cannot serve. The list is BOUNDED by the limits of a status
+   * report.
    */
   readonly portConflicts: readonly PortConflict[];
   /**
@@ -206,7 +207,10 @@ export interface NodeRecord extends ObjectRecord {
    * Absent if the agent reports none.
    */
   readonly managerState?: ReportedManagerState;
-  /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
+  /**
+   * Offset of the node's clock from the leader's clock, in milliseconds. Positive if the node is
+   * ahead, and absent while the clocks agree.
+   */
   readonly clockOffsetMs?: number;
   /**
    * Marker of a node that has not sent a status report since the last `--force-new-cluster` or
@@ -231,13 +235,13 @@ export interface DiscoveredRecord {
   /** ID of the node that runs these containers. */
   readonly id: string;
   /**
-   * Containers with `weft.*` labels that the node last reported. BOUNDED by the size limit of this
-   * list in a status report.
+   * Containers with `weft.*` labels that the node last reported. The list is BOUNDED by the limits
+   * of a status report.
    */
   readonly containers: readonly DiscoveredContainer[];
   /**
-   * Reasons why the leader could not apply `weft.*` labels of the node's containers. BOUNDED by the
-   * containers and their ports.
+   * Reasons why the leader could not apply `weft.*` labels of the node's containers. The list is
+   * BOUNDED by the number of containers and their ports.
    */
   readonly refusals: readonly LabelRefusal[];
 }
@@ -479,8 +483,8 @@ export interface TaskRecord extends ObjectRecord {
    */
   readonly isFinal: boolean;
   /**
-   * Times of earlier task restarts in the same service slot, newest last. BOUNDED by the restart
-   * policy's MaxAttempts.
+   * Times of earlier task restarts in the same service slot, newest last. The list is BOUNDED by
+   * the restart policy's `MaxAttempts`.
    */
   readonly restartsAtMs: readonly number[];
   /** Generic resources assigned to the task. Absent if the task reserves none. */

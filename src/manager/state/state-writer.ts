@@ -126,9 +126,8 @@ export class Draft implements DraftBase {
   }
 
   /**
-   * Checks whether two uncommitted transactions write the same object whose `Version.Index` clients
-   * check. Such writes need separate store revisions, because every update must yield a new
-   * version.
+   * Checks whether two uncommitted transactions write the same versioned object, such as a service.
+   * Such transactions must commit separately, so that each update gets its own `Version.Index`.
    */
   overwrites(other: Draft): boolean {
     for (const key of this.#writes.keys()) {

@@ -6,8 +6,8 @@ interface Queued<T> {
 
 /**
  * Group commit: items that arrive during a write share the next write. This adds no delay under low
- * load, and yields few large writes under high load. BOUNDED by the callers that wait for
- * {@link WriteBatcher.add}.
+ * load, and yields few large writes under high load. The queue is BOUNDED by the callers that wait
+ * for {@link WriteBatcher.add}.
  */
 export class WriteBatcher<T> {
   readonly #write: (items: readonly T[]) => Promise<void>;
