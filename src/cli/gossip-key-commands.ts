@@ -31,21 +31,21 @@ export function fillGossipKey(key: WeftCommand, cli: Cli): void {
   addListOptions(key.command('list').alias('ls').description('List gossip encryption keys'))
     .option('--show-keys', 'Also show the secret keys, in the format that serf agents use')
     .action((options: KeyListOptions) => listKeys(cli, options));
-  addChange(key, 'rotate', 'Replace the primary key with a new random key').action(
+  addChange(key, 'rotate', 'Replace the primary gossip key with a new random key').action(
     (options: ChangeOptions) => change(cli, options, (client) => client.rotateGossipKey()),
   );
-  addChange(key, 'install', 'Add a key that nodes accept, but do not encrypt with')
+  addChange(key, 'install', 'Add a gossip key that nodes accept, but do not encrypt with')
     .argument('<key>', 'Key of 16, 24 or 32 bytes, in base64')
     .action((text: string, options: ChangeOptions) => {
       const given = gossipKey(text, 'the key');
       return change(cli, options, (client) => client.installGossipKey(given));
     });
-  addChange(key, 'use', 'Make an installed key the primary key, which nodes encrypt with')
+  addChange(key, 'use', 'Encrypt gossip with an installed key, which becomes the primary key')
     .argument('<id>', 'ID of the key', nonEmpty)
     .action((id: string, options: ChangeOptions) =>
       change(cli, options, (client) => client.useGossipKey(id)),
     );
-  addChange(key, 'remove', 'Remove a key other than the primary key')
+  addChange(key, 'remove', 'Remove a gossip key other than the primary key')
     .alias('rm')
     .argument('<id>', 'ID of the key', nonEmpty)
     .action((id: string, options: ChangeOptions) =>

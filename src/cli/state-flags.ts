@@ -63,7 +63,7 @@ function endpoint(text: string): string {
  * Builds the API request that selects the cluster store. The CLI reads the etcd certificate files
  * itself, because the agent may run on another host.
  *
- * @returns undefined if no flag is set, which selects a local file on a single manager
+ * @returns undefined if no flag is set. `weft init` then uses a local file.
  * @throws {CliError} if the flags contradict each other, or a file cannot be read
  */
 export async function stateRequest(
