@@ -41,6 +41,8 @@ export interface StackObjects {
   readonly volumes: ReadonlyMap<string, VolumeDefinition>;
   /** Runtime (host process or Docker container) for Compose services that select none. */
   readonly runtime: Runtime | undefined;
+  /** True if the cluster allows host options, such as `privileged` and `devices`. */
+  readonly allowsHostConfig: boolean;
 }
 
 /**

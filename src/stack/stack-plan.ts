@@ -2,11 +2,19 @@ import type { DataSpec, NetworkRequest } from './api-objects.ts';
 import { type External, readDefinitions } from './convert-data.ts';
 import { readVolume } from './convert-mounts.ts';
 import { networksOf, readNetworks } from './convert-networks.ts';
-import { convertService, RUNTIME_KEY, readRuntime, type ServicePlan } from './convert-service.ts';
+import {
+  convertService,
+  RUNTIME_KEY,
+  readRuntime,
+  type ServicePlan,
+  type StackObjects,
+} from './convert-service.ts';
+import { locateField, type PlannedKind } from './field-places.ts';
 import type { Project } from './project.ts';
 import { Section } from './section.ts';
+import type { Referrer } from './source-files.ts';
 import { type Problem, StackError, sortProblems } from './stack-error.ts';
-import { textOf } from './tree.ts';
+import { type MapNode, textOf } from './tree.ts';
 import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
 /**
@@ -30,6 +38,22 @@ export interface StackPlan {
   readonly services: readonly ServicePlan[];
   /** Warnings about ignored Compose fields, unset variables and unused networks. */
   readonly warnings: readonly Problem[];
+  /**
+   * Finds the place in the Compose files that a manager's error is about.
+   *
+   * @param name - Name of the object in the cluster, such as `front_web`.
+   * @param field - Field that the error names, such as `TaskTemplate.ContainerSpec.Image`.
+   */
+  readonly locate: (kind: PlannedKind, name: string, field?: string) => Referrer;
+}
+
+/** Cluster settings that affect the conversion of a Compose project. */
+export interface PlanOptions {
+  /**
+   * True if the cluster allows host options, such as `privileged` and `devices`. Otherwise these
+   * keys are ignored with a warning.
+   */
+  readonly allowsHostConfig?: boolean;
 }
 
 /**
@@ -38,7 +62,11 @@ export interface StackPlan {
  * @param stack - Name of the stack. It must pass {@link isStackName}.
  * @throws {StackError} if the Compose files are invalid; the error lists all problems
  */
-export async function planStack(stack: string, project: Project): Promise<StackPlan> {
+export async function planStack(
+  stack: string,
+  project: Project,
+  { allowsHostConfig = false }: PlanOptions = {},
+): Promise<StackPlan> {
   const errors: Problem[] = [];
   const report = (problem: Problem) => errors.push(problem);
   const { model, files, lookup } = project;
@@ -58,7 +86,7 @@ export async function planStack(stack: string, project: Project): Promise<StackP
     place: model.place,
     report,
   });
-  const objects = { stack, networks, secrets, configs, volumes, runtime };
+  const objects = { stack, networks, secrets, configs, volumes, runtime, allowsHostConfig };
   const services = sections.map(([key, section]) => convertService(key, section, objects));
   checkPublished(sections, services);
   if (textOf(model.entries.get('name')) === stack) root.skip('name');
@@ -89,6 +117,25 @@ export async function planStack(stack: string, project: Project): Promise<StackP
       ...ignoredKeyWarnings(root),
       ...processWarnings,
     ]),
+    locate: locatorOf(model, services, objects),
+  };
+}
+
+function locatorOf(
+  model: MapNode,
+  services: readonly ServicePlan[],
+  { networks, secrets, configs }: StackObjects,
+): StackPlan['locate'] {
+  const names = {
+    service: new Map(services.map(({ key, spec }) => [key, spec.Name])),
+    network: networks.names,
+    secret: secrets.names,
+    config: configs.names,
+  };
+  return (kind, name, field) => {
+    const key = [...names[kind]].find(([, each]) => each === name)?.[0] ?? name;
+    const spec = kind === 'service' ? services.find((each) => each.key === key)?.spec : undefined;
+    return locateField(model, { kind, key, spec, networks: networks.names }, field);
   };
 }
 
