@@ -69,12 +69,12 @@ export function withHealth(container: ContainerSpec, flags: HealthFlags): Contai
     if (changes !== undefined) {
       throw usageError('Cannot use --health-… with --no-healthcheck: expected one or the other');
     }
-    return { ...container, HealthCheck: { Test: ['NONE'] } };
+    return { ...container, Healthcheck: { Test: ['NONE'] } };
   }
   if (changes === undefined) return container;
-  const { Test, ...known } = container.HealthCheck ?? {};
+  const { Test, ...known } = container.Healthcheck ?? {};
   const kept = Test === undefined || Test[0] === 'NONE' ? {} : { Test };
-  return { ...container, HealthCheck: { ...known, ...kept, ...changes } };
+  return { ...container, Healthcheck: { ...known, ...kept, ...changes } };
 }
 
 function toTest(command: string | undefined): readonly string[] | undefined {

@@ -123,7 +123,7 @@ export interface ContainerSpec {
   readonly StopSignal?: string;
   /** Delay between the stop signal and SIGKILL, in nanoseconds. */
   readonly StopGracePeriod?: number;
-  readonly HealthCheck?: HealthConfig;
+  readonly Healthcheck?: HealthConfig;
   /** Extra lines for the container's /etc/hosts, in the form `address name…`. */
   readonly Hosts?: readonly string[];
   readonly DNSConfig?: {

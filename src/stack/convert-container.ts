@@ -24,7 +24,7 @@ export function convertProcess(service: Section): Partial<ContainerSpec> {
     Init: service.flag('init'),
     StopSignal: service.text('stop_signal'),
     StopGracePeriod: service.duration('stop_grace_period'),
-    HealthCheck: convertHealthCheck(service.section('healthcheck')),
+    Healthcheck: convertHealthCheck(service.section('healthcheck')),
     ...convertEnvironment(service),
   });
 }

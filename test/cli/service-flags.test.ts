@@ -33,7 +33,7 @@ test('`service create` sends resource limits, health checks, policies and placem
       ContainerSpec: {
         Command: ['serve'],
         Labels: { a: 'b' },
-        HealthCheck: {
+        Healthcheck: {
           Test: ['CMD-SHELL', 'curl -f localhost'],
           Interval: 2e9,
           Timeout: 1e9,
@@ -77,7 +77,7 @@ test('`service create` sends resource limits, health checks, policies and placem
   });
   await weft(agent, [...CREATE, '--no-healthcheck', 'serve']);
   t.match(agent.requests.at(-1)?.body, {
-    TaskTemplate: { ContainerSpec: { HealthCheck: { Test: ['NONE'] } } },
+    TaskTemplate: { ContainerSpec: { Healthcheck: { Test: ['NONE'] } } },
   });
 });
 
@@ -141,7 +141,7 @@ test('`service update` can change single fields of a policy and single items of 
     Spec: {
       Name: 'web',
       TaskTemplate: {
-        ContainerSpec: { Command: ['serve'], HealthCheck: { Test: ['CMD', 'x'], Retries: 2 } },
+        ContainerSpec: { Command: ['serve'], Healthcheck: { Test: ['CMD', 'x'], Retries: 2 } },
         Placement: { Preferences: [{ Spread: { SpreadDescriptor: 'node.labels.zone' } }] },
         Resources: { Limits: { NanoCPUs: 1e9, Pids: 5 } },
         RestartPolicy: { Condition: 'any', MaxAttempts: 3 },
@@ -170,7 +170,7 @@ test('`service update` can change single fields of a policy and single items of 
     query: { version: '7' },
     body: {
       TaskTemplate: {
-        ContainerSpec: { HealthCheck: { Test: ['CMD', 'x'], Retries: 9 } },
+        ContainerSpec: { Healthcheck: { Test: ['CMD', 'x'], Retries: 9 } },
         Placement: { MaxReplicas: 1, Preferences: undefined },
         Resources: { Limits: { NanoCPUs: 2e9, Pids: 5 } },
         RestartPolicy: { Condition: 'any', MaxAttempts: 3, Delay: 2e9 },

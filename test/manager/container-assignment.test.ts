@@ -66,7 +66,7 @@ test('every field of a container spec reaches the node', async (t) => {
     ],
     StopSignal: 'SIGQUIT',
     StopGracePeriod: 3e9,
-    HealthCheck: { Test: ['CMD-SHELL', 'true'], Interval: 2e9, Retries: 4 },
+    Healthcheck: { Test: ['CMD-SHELL', 'true'], Interval: 2e9, Retries: 4 },
     Hosts: ['192.0.2.1 origin'],
     DNSConfig: { Nameservers: ['192.0.2.53'], Search: ['example'], Options: ['ndots:2'] },
     OomScoreAdj: 100,
@@ -108,7 +108,7 @@ test('every field of a container spec reaches the node', async (t) => {
     command: ['/bin/server'],
     args: ['--verbose'],
     stopSignal: 'SIGQUIT',
-    healthCheck: ContainerSpec.HealthCheck,
+    healthCheck: ContainerSpec.Healthcheck,
     groups: ['adm'],
     tty: true,
     openStdin: true,
@@ -144,7 +144,7 @@ test('every field of a container spec reaches the node', async (t) => {
 });
 
 test("a disabled health check reaches the node, so that it overrides the image's check", async (t) => {
-  const HealthCheck = { Test: ['NONE'] };
-  const task = await taskOf(t, { ContainerSpec: { Image: 'nginx', HealthCheck } });
+  const Healthcheck = { Test: ['NONE'] };
+  const task = await taskOf(t, { ContainerSpec: { Image: 'nginx', Healthcheck } });
   t.same(task.container?.healthCheck, { Test: ['NONE'] });
 });

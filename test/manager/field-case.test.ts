@@ -41,14 +41,14 @@ test('normalizing the letter case of JSON fields leaves non-object values unchan
   t.end();
 });
 
-test('the API accepts the spelling Healthcheck that the docker CLI sends', (t) => {
+test("the API accepts the spelling HealthCheck of Docker's API reference", (t) => {
   const spec = parseBody(
     serviceSpecSchema,
     JSON.stringify({
       Name: 'web',
-      TaskTemplate: { ContainerSpec: { Image: 'x', Healthcheck: { Test: ['CMD-SHELL', 'true'] } } },
+      TaskTemplate: { ContainerSpec: { Image: 'x', HealthCheck: { Test: ['CMD-SHELL', 'true'] } } },
     }),
   );
-  t.same(spec.TaskTemplate.ContainerSpec.HealthCheck, { Test: ['CMD-SHELL', 'true'] });
+  t.same(spec.TaskTemplate.ContainerSpec.Healthcheck, { Test: ['CMD-SHELL', 'true'] });
   t.end();
 });

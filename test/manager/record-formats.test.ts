@@ -31,3 +31,23 @@ test('old records in the cluster store are migrated on read and stored in the la
     message: /was written by a newer weft \(format 2; this one reads up to 1\)$/,
   });
 });
+
+test('service and task records keep the spelling HealthCheck in the cluster store', (t) => {
+  const formats = new RecordFormats();
+  const task = (name: string) => ({
+    ContainerSpec: { [name]: { Test: ['NONE'] }, Labels: { HealthCheck: 'a', Healthcheck: 'b' } },
+  });
+  const records = (name: string) => ({
+    [SERVICE]: {
+      spec: { TaskTemplate: task(name) },
+      previous: { spec: { TaskTemplate: task(name) } },
+    },
+    'tasks/a': { spec: task(name) },
+  });
+  const stored: Record<string, Json> = records('HealthCheck');
+  for (const [key, record] of Object.entries(records('Healthcheck'))) {
+    t.strictSame(formats.write(key, record), stored[key], `writes ${key}`);
+    t.strictSame(formats.read(key, stored[key] ?? null), record, `reads ${key}`);
+  }
+  t.end();
+});

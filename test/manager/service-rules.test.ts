@@ -331,12 +331,12 @@ test('the assignments sent to a node include the health check, limits and ulimit
   };
   await lab.post('/services/create', serviceSpec('web', 1));
   const nothing = { healthCheck: undefined, limits: undefined, ulimits: undefined };
-  t.same(await settings({ HealthCheck: { Test: ['NONE'] } }), nothing);
-  t.same(await settings({ HealthCheck: { Interval: 1e9 } }), nothing, 'a process has no image');
+  t.same(await settings({ Healthcheck: { Test: ['NONE'] } }), nothing);
+  t.same(await settings({ Healthcheck: { Interval: 1e9 } }), nothing, 'a process has no image');
   t.same(
     await settings(
       {
-        HealthCheck: { Test: ['CMD-SHELL', 'curl localhost'] },
+        Healthcheck: { Test: ['CMD-SHELL', 'curl localhost'] },
         Ulimits: [{ Name: 'nofile', Soft: 5, Hard: -1 }],
       },
       { Resources: { Limits: { NanoCPUs: 5e8, MemoryBytes: 0, Pids: 7 } } },
@@ -354,7 +354,7 @@ test('the assignments sent to a node include the health check, limits and ulimit
       ulimits: [{ name: 'nofile', soft: 5, hard: -1 }],
     },
   );
-  const HealthCheck = {
+  const Healthcheck = {
     Test: ['CMD', '/bin/check', 'x'],
     Interval: 1e9,
     Timeout: 2e9,
@@ -362,7 +362,7 @@ test('the assignments sent to a node include the health check, limits and ulimit
     StartPeriod: 4e9,
     Retries: 5,
   };
-  t.match(await settings({ HealthCheck }), {
+  t.match(await settings({ Healthcheck }), {
     healthCheck: {
       argv: ['/bin/check', 'x'],
       intervalMs: 1_000,

@@ -84,7 +84,7 @@ configs: {conf: {content: "x: $$y", labels: {c: 1}}}
         Init: true,
         StopSignal: 'SIGINT',
         StopGracePeriod: 90e9,
-        HealthCheck: {
+        Healthcheck: {
           Test: ['CMD-SHELL', 'curl localhost'],
           Interval: 10e9,
           Timeout: 1e9,
@@ -282,11 +282,11 @@ test('every Compose syntax for service modes, restart policies and resource limi
     ],
     [
       'healthcheck: {disable: true}',
-      { TaskTemplate: { ContainerSpec: { HealthCheck: { Test: ['NONE'] } } } },
+      { TaskTemplate: { ContainerSpec: { Healthcheck: { Test: ['NONE'] } } } },
     ],
     [
       'healthcheck: {test: [CMD, a, b]}',
-      { TaskTemplate: { ContainerSpec: { HealthCheck: { Test: ['CMD', 'a', 'b'] } } } },
+      { TaskTemplate: { ContainerSpec: { Healthcheck: { Test: ['CMD', 'a', 'b'] } } } },
     ],
     ['deploy: {update_config: {}}', { UpdateConfig: { Parallelism: 1 } }],
     ['deploy: {endpoint_mode: dnsrr}', { EndpointSpec: { Mode: 'dnsrr' } }],

@@ -107,7 +107,7 @@ function service(name: string): unknown {
         User: 'nobody',
         StopSignal: 'SIGTERM',
         StopGracePeriod: 1_000_000_000,
-        HealthCheck: { Test: ['CMD', 'true'], Interval: 1_000_000_000, Timeout: 1_000_000_000 },
+        Healthcheck: { Test: ['CMD', 'true'], Interval: 1_000_000_000, Timeout: 1_000_000_000 },
         Secrets: [{ SecretID: SECRET_ID, SecretName: 'key', File: file }],
         Configs: [{ ConfigID: CONFIG_ID, ConfigName: 'conf', File: file }],
         Ulimits: [{ Name: 'nofile', Soft: 1_024, Hard: 2_048 }],

@@ -109,7 +109,7 @@ function containerAssignment(task: TaskRecord, templates: TemplateContext): Cont
       command: unlessEmpty(container.Command),
       args: unlessEmpty(container.Args),
       stopSignal: parseSignal(container.StopSignal ?? ''),
-      healthCheck: container.HealthCheck,
+      healthCheck: container.Healthcheck,
       groups: unlessEmpty(container.Groups),
       tty: container.TTY,
       openStdin: container.OpenStdin,
@@ -182,7 +182,7 @@ function unlessEmpty<T>(items: readonly T[] | undefined): readonly T[] | undefin
  * not set.
  */
 function settingsOf(spec: TaskSpec): Pick<TaskAssignment, 'healthCheck' | 'limits' | 'ulimits'> {
-  const healthCheck = healthCheckOf(spec.ContainerSpec.HealthCheck ?? {});
+  const healthCheck = healthCheckOf(spec.ContainerSpec.Healthcheck ?? {});
   const limits = limitsOf(spec);
   const ulimits = (spec.ContainerSpec.Ulimits ?? []).map(({ Name, Soft, Hard }) => ({
     name: Name,

@@ -182,7 +182,7 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
     )
     .exactOptional(),
   StopGracePeriod: nanosecondsSchema.exactOptional(),
-  HealthCheck: healthCheckSchema.exactOptional(),
+  Healthcheck: healthCheckSchema.exactOptional(),
   Hosts: z
     .array(cStringSchema.regex(/^\S+\s+\S/, 'expected an address and a name'))
     .exactOptional(),

@@ -1,6 +1,7 @@
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';
+import { withApiSpelling, withStoredSpelling } from './stored-spelling.ts';
 
 /**
  * JSON property that holds the format version of a record in the cluster store. Version 1 has no
@@ -37,9 +38,9 @@ export class RecordFormats {
   read(key: string, value: Json): Json {
     const steps = this.#stepsOf(key);
     const { value: migrated, found } = migrate(value, VERSION_FIELD, steps);
-    if (found === 1 && steps.length === 0) return value;
+    if (found === 1 && steps.length === 0) return withApiSpelling(tableOfKey(key), value);
     const { [VERSION_FIELD]: _, ...record } = migrated as { readonly [name: string]: Json };
-    return record;
+    return withApiSpelling(tableOfKey(key), record);
   }
 
   /**
@@ -48,8 +49,9 @@ export class RecordFormats {
    */
   write(key: string, value: Json): Json {
     const version = latestVersion(this.#stepsOf(key));
-    if (version === 1) return value;
-    return { ...(value as { readonly [name: string]: Json }), [VERSION_FIELD]: version };
+    const record = withStoredSpelling(tableOfKey(key), value);
+    if (version === 1) return record;
+    return { ...(record as { readonly [name: string]: Json }), [VERSION_FIELD]: version };
   }
 
   #stepsOf(key: string): readonly Migration[] {
