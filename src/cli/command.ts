@@ -1,6 +1,7 @@
-import { Command, Help, Option } from 'commander';
+import { Command, Help, Option, type ParseOptionsResult } from 'commander';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected } from './cli-error.ts';
+import { isBoolean, parseBoolean, readWords, type Word } from './flag-words.ts';
 import type { Terminal } from './terminal.ts';
 import { collect, type Parse } from './values.ts';
 
@@ -49,8 +50,43 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
  * instead of exiting.
  */
 export class WeftCommand extends Command {
+  #isPassingThrough = false;
+
   override createCommand(name?: string): WeftCommand {
     return new WeftCommand(name).helpOption('-h, --help', 'Show this help').helpCommand(false);
+  }
+
+  override passThroughOptions(isOn = true): this {
+    this.#isPassingThrough = isOn;
+    return super.passThroughOptions(isOn);
+  }
+
+  /** Splits the words after the command's name into flags and arguments. */
+  readWords(texts: readonly string[]): Word[] {
+    return readWords(this, texts, this.#isPassingThrough || this.commands.length > 0);
+  }
+
+  /**
+   * Parses the flags as Docker does: every boolean flag accepts `=true` and `=false`, and a short
+   * flag accepts `=`. The last value of a repeated boolean flag applies.
+   */
+  override parseOptions(texts: string[]): ParseOptionsResult {
+    const booleans = new Map<Option, boolean>(); // The map is BOUNDED by the command's flags.
+    const plain = this.readWords(texts).flatMap((word) => {
+      if (word.kind !== 'flag') return [word.text];
+      const { option, value } = word;
+      const name = option.long ?? option.short ?? '';
+      if (!isBoolean(option)) return [value === undefined ? name : `${name}=${value}`];
+      const isOn = parseBoolean(value ?? 'true');
+      if (isOn === undefined) this.error(`Cannot use ${name}=${value}: expected true or false`);
+      booleans.set(option, isOn);
+      return isOn ? [name] : [];
+    });
+    const result = super.parseOptions(plain);
+    for (const [option, isOn] of booleans) {
+      if (!isOn) this.setOptionValueWithSource(option.attributeName(), option.negate, 'cli');
+    }
+    return result;
   }
 
   override createHelp(): Help {
@@ -124,12 +160,7 @@ export function repeatable<T>(flags: string, description: string, parse: Parse<T
  * @param flags - Short and long name, such as `-t, --tty`.
  */
 export function addSwitch(command: Command, flags: string, description: string): void {
-  const option = new Option(flags, description);
-  command.addOption(option);
-  for (const value of [true, false]) {
-    const written = new Option(`${option.long}=${value}`).hideHelp();
-    command.addOption(written.implies({ [option.attributeName()]: value }));
-  }
+  command.option(flags, description);
 }
 
 /** Flags of commands that wait for services to converge. */

@@ -153,7 +153,7 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Ini
     ...(options.defaultAddrPoolMaskLength === undefined
       ? {}
       : { SubnetSize: options.defaultAddrPoolMaskLength }),
-    ...(options.forceNewCluster === undefined ? {} : { ForceNewCluster: true }),
+    ...(options.forceNewCluster === true ? { ForceNewCluster: true } : {}),
     ...(Object.keys(spec).length === 0 ? {} : { Spec: spec }),
     ...(state === undefined ? {} : { State: state }),
     ...(restore === undefined
