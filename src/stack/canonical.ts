@@ -1,4 +1,12 @@
-import { applyForms, type Form, type Forms, labels, listOfOne, pairs } from './forms.ts';
+import {
+  applyForms,
+  type Form,
+  type FormReport,
+  type Forms,
+  labels,
+  listOfOne,
+  pairs,
+} from './forms.ts';
 import { extraHosts, ports, volumes } from './list-forms.ts';
 import { shellWords } from './shell-words.ts';
 import { type Problem, StackError } from './stack-error.ts';
@@ -20,11 +28,13 @@ import {
  * steps then handle only the long syntax.
  *
  * @param root - Parsed Compose file that passed schema validation.
+ * @param warn - Receives a warning for each ignored part of a short syntax.
  * @throws {StackError} if a short syntax is invalid; the error lists every such value
  */
-export function canonical(root: MapNode): MapNode {
+export function canonical(root: MapNode, warn: (problem: Problem) => void): MapNode {
   const problems: Problem[] = [];
-  const report = (problem: Problem) => problems.push(problem);
+  const report: FormReport = (problem, severity) =>
+    severity === 'warning' ? warn(problem) : problems.push(problem);
   let result = mapEntries(root, 'services', (service, name) =>
     applyForms(service, SERVICE_FORMS, ['services', name], report),
   );

@@ -2,7 +2,7 @@ import type { HealthConfig } from '../core/container-spec.ts';
 import type { ContainerSpec, TaskSpec } from './api-objects.ts';
 import { present, presentOrNone } from './present.ts';
 import type { Section } from './section.ts';
-import { textOf } from './tree.ts';
+import { nearestTo, textOf } from './tree.ts';
 
 type Environment = Pick<ContainerSpec, 'Env' | 'Labels'>;
 
@@ -31,12 +31,18 @@ export function convertProcess(service: Section): Partial<ContainerSpec> {
 
 /**
  * Converts a Compose service's `environment` and `labels` to container spec fields. Sorts the
- * variables, so their order in the file does not change the spec.
+ * variables, so their order in the file does not change the spec. A variable without a value
+ * becomes a bare name, which removes the value that the image sets.
  */
 function convertEnvironment(service: Section): Environment {
-  const variables = Object.entries(service.pairs('environment'));
+  const variables = Object.entries(service.pairs('environment')).map(([name, value]) => {
+    if (textOf(nearestTo(service.node, ['environment', name])) !== undefined)
+      return `${name}=${value}`;
+    service.warn(['environment', name], 'has no value here, and is left out');
+    return name;
+  });
   return {
-    Env: variables.map(([name, value]) => `${name}=${value}`).sort(),
+    Env: variables.sort(),
     Labels: service.pairs('labels'),
   };
 }
@@ -72,8 +78,6 @@ function capability(name: string): string {
   return upper === 'ALL' || upper.startsWith('CAP_') ? upper : `CAP_${upper}`;
 }
 
-const TESTS = ['NONE', 'CMD', 'CMD-SHELL'];
-
 function convertHealthCheck(check: Section | undefined): HealthConfig | undefined {
   if (check === undefined) return undefined;
   const test = check.texts('test');
@@ -82,13 +86,14 @@ function convertHealthCheck(check: Section | undefined): HealthConfig | undefine
     return { Test: ['NONE'] };
   }
   const [kind, ...rest] = test;
-  const isWrong =
-    kind !== undefined && (!TESTS.includes(kind) || (kind !== 'NONE' && !rest.length));
-  if (isWrong) {
-    check.fail('test', 'expected ["CMD", command, …], ["CMD-SHELL", command line] or ["NONE"]');
-  }
+  const expected = 'expected ["CMD", command, …], ["CMD-SHELL", command line] or ["NONE"]';
+  const isCommand = kind === 'CMD' || kind === 'CMD-SHELL';
+  if (isCommand && rest.length === 0) check.fail('test', expected);
+  // The engine runs no check for a test of an unknown kind.
+  const isOff = kind !== undefined && !isCommand;
+  if (isOff && kind !== 'NONE') check.warn(['test'], `is ignored, and no check runs: ${expected}`);
   return presentOrNone({
-    Test: test,
+    Test: isOff ? ['NONE'] : test,
     Interval: check.duration('interval'),
     Timeout: check.duration('timeout'),
     Retries: check.integer('retries', 0),

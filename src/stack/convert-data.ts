@@ -5,7 +5,7 @@ import type { Lookup } from './interpolation.ts';
 import { dataNameProblem, scopedName, stackLabels } from './namespace.ts';
 import type { Section } from './section.ts';
 import type { SourceFiles } from './source-files.ts';
-import type { Place, TreePath } from './tree.ts';
+import { type Place, type TreePath, textOf } from './tree.ts';
 
 /**
  * Maximum size of a secret or config, exclusive (swarmkit `api/validation/secrets.go`,
@@ -62,7 +62,7 @@ export async function readDefinitions(
     const problem = dataNameProblem(name);
     if (problem !== undefined) section.fail('name', problem);
     if (isExternal) {
-      refuseContent(section);
+      ignoreContent(section);
       external.push({ name, place: section.node.place, path: section.path });
       continue;
     }
@@ -72,6 +72,7 @@ export async function readDefinitions(
       Name: name,
       Labels: stackLabels(sources.stack, section.pairs('labels')),
       Data: data,
+      ...templatingOf(section),
     });
   }
   return { names, created, external };
@@ -79,10 +80,17 @@ export async function readDefinitions(
 
 const CONTENT_KEYS = ['file', 'environment', 'content'] as const;
 
-function refuseContent(section: Section): void {
-  for (const key of [...CONTENT_KEYS, 'driver']) {
-    if (section.has(key)) section.fail(key, 'is not allowed with external: true');
+function ignoreContent(section: Section): void {
+  for (const key of [...CONTENT_KEYS, 'driver', 'template_driver', 'labels']) {
+    if (section.has(key)) section.ignore(key, 'an external object is used as it is');
   }
+}
+
+/** Converts `template_driver`. Another driver than `golang` stays unread, and causes a warning. */
+function templatingOf(section: Section): Pick<DataSpec, 'Templating'> {
+  if (textOf(section.node.entries.get('template_driver')) !== 'golang') return {};
+  section.skip('template_driver');
+  return { Templating: { Name: 'golang' } };
 }
 
 /**
@@ -98,7 +106,14 @@ async function contentOf(
   const [key] = given;
   if (key === undefined || given.length > 1) {
     const choices = kind === 'secret' ? 'file or environment' : 'file, environment or content';
-    section.fail(key ?? 'file', `expected one of ${choices}, or external: true`);
+    const expected = `expected one of ${choices}, or external: true`;
+    const driver = key === undefined ? section.text('driver') : undefined;
+    if (driver === undefined) section.fail(key ?? 'file', expected);
+    else
+      section.fail(
+        'driver',
+        `secret drivers such as ${JSON.stringify(driver)} are not supported: ${expected}`,
+      );
     return undefined;
   }
   const text = section.text(key) ?? '';

@@ -45,12 +45,14 @@ const ORDERS = ['stop-first', 'start-first'] as const;
  */
 export function convertUpdate(section: Section | undefined): UpdateConfig | undefined {
   if (section === undefined) return undefined;
-  const isRollback = section.path.at(-1) === 'rollback_config';
+  const action = section.choice('failure_action', ACTIONS);
+  const isLoop = section.path.at(-1) === 'rollback_config' && action === 'rollback';
+  if (isLoop) section.ignore('failure_action', 'a failed rollback pauses');
   return {
     Parallelism: section.integer('parallelism', 0) ?? 1,
     ...present({
       Delay: section.duration('delay'),
-      FailureAction: section.choice('failure_action', isRollback ? ACTIONS.slice(0, 2) : ACTIONS),
+      FailureAction: isLoop ? 'pause' : action,
       Monitor: section.duration('monitor'),
       MaxFailureRatio: section.ratio('max_failure_ratio'),
       Order: section.choice('order', ORDERS),
@@ -95,6 +97,8 @@ export function convertRestart(
 
 /** Pattern of a placement constraint: `key==value` or `key!=value`. */
 const CONSTRAINT = /^\s*[\w.-]+\s*(==|!=)\s*\S/;
+/** Pattern of the spread descriptors that a scheduler uses (swarmkit `scheduler/nodeset.go`). */
+const SPREAD = /^(?:node|engine)\.labels\../i;
 
 /** Converts `deploy.placement` to constraints, preferences and a per-node replica limit. */
 export function convertPlacement(deploy: Section | undefined): Placement | undefined {
@@ -110,6 +114,12 @@ export function convertPlacement(deploy: Section | undefined): Placement | undef
     Constraints: constraints,
     Preferences: placement.sections('preferences').flatMap((preference) => {
       const spread = preference.text('spread');
+      if (spread !== undefined && !SPREAD.test(spread)) {
+        preference.ignore(
+          'spread',
+          'expected node.labels.NAME or engine.labels.NAME; tasks spread over nodes by default',
+        );
+      }
       return spread === undefined ? [] : [{ Spread: { SpreadDescriptor: spread } }];
     }),
     MaxReplicas: placement.integer('max_replicas_per_node', 0),

@@ -47,7 +47,7 @@ export function convertMounts(
     ...service.texts('tmpfs').map((text) => convertTmpfs(service, text)),
   ];
   const seen = new Set<string>(); // The set of mount targets is BOUNDED by the number of mounts.
-  for (const { Target: target } of mounts) {
+  for (const target of mounts.map(({ Target }) => normalizePath(Target))) {
     if (seen.has(target)) service.fail('volumes', `two mounts have the target ${target}`);
     seen.add(target);
   }
@@ -73,7 +73,7 @@ function convertMount(
   }
   const common = {
     Type: type,
-    Target: normalizePath(target),
+    Target: target,
     ...present({ ReadOnly: volume.flag('read_only'), Consistency: volume.text('consistency') }),
   };
   if (type === 'tmpfs') {
@@ -132,7 +132,7 @@ function bindOptions(bind: Section | undefined): Mount['BindOptions'] {
   const recursive = bind.choice('recursive', ['enabled', 'disabled', 'writable', 'readonly']);
   return presentOrNone({
     Propagation: bind.text('propagation'),
-    CreateMountpoint: bind.flag('create_host_path') === true ? true : undefined,
+    CreateMountpoint: bind.flag('create_host_path'),
     NonRecursive: recursive === 'disabled' ? true : undefined,
     ReadOnlyNonRecursive: recursive === 'writable' ? true : undefined,
     ReadOnlyForceRecursive: recursive === 'readonly' ? true : undefined,

@@ -3,6 +3,7 @@ import {
   ENCRYPTED_VALUES,
   HOST_REACH_OPTION,
   HOST_REACH_VALUES,
+  MTU_OPTION,
   NETWORK_OPTIONS,
 } from '../core/network-options.ts';
 import type { NetworkAttachment } from '../core/service-spec.ts';
@@ -20,11 +21,8 @@ import { map, type Place, textOf } from './tree.ts';
  */
 export const DEFAULT_NETWORK = 'default';
 
-/** Allowed values of each network driver option that takes a fixed set of values. */
-const OPTION_VALUES = new Map<string, readonly string[]>([
-  [ENCRYPTED_OPTION, ENCRYPTED_VALUES],
-  [HOST_REACH_OPTION, HOST_REACH_VALUES],
-]);
+/** Networks that every engine has. A stack refers to them as external networks. */
+const ENGINE_NETWORKS: readonly string[] = ['host', 'bridge'];
 
 /** Networks that a Compose file declares at its top level. */
 export interface Networks {
@@ -62,17 +60,16 @@ export function readNetworks(
     const name = section.text('name') ?? (isExternal ? key : scopedName(stack, key));
     names.set(key, name);
     const problem = dnsNameProblem(name);
-    if (problem !== undefined) section.fail('name', problem);
+    if (problem !== undefined && used.has(key)) section.fail('name', problem);
     const request = isExternal ? undefined : convertNetwork(section, name, stack);
     const { place: own } = section.node;
     if (!used.has(key)) {
       const message = 'is used by no service, and is not created';
       warnings.push({ place: own, path: section.path, message });
     } else if (request === undefined) {
-      external.push({ name, place: own, path: section.path });
+      if (!ENGINE_NETWORKS.includes(name)) external.push({ name, place: own, path: section.path });
     } else {
-      checkDriverOptions(section, request.Options);
-      created.push(request);
+      created.push({ ...request, Options: supportedOptions(section, request.Options) });
     }
   }
   return { names, created, external, warnings };
@@ -109,23 +106,41 @@ function convertNetwork(section: Section, name: string, stack: string): NetworkR
 }
 
 /**
- * Reports invalid `driver_opts` of a Compose network. The check is needed here because no manager
- * validates the options if the network already exists.
+ * Returns the `driver_opts` of a Compose network that weft supports. Warns about other options of
+ * Docker, and reports an error for an invalid option of weft.
  */
-function checkDriverOptions(network: Section, options: NetworkRequest['Options']): void {
-  for (const [given, value] of Object.entries(options)) {
+function supportedOptions(
+  network: Section,
+  options: NetworkRequest['Options'],
+): NetworkRequest['Options'] {
+  const entries = Object.entries(options).flatMap(([given, value]): [string, string][] => {
     const name = given.toLowerCase();
-    const values = OPTION_VALUES.get(name);
-    if (!NETWORK_OPTIONS.includes(name)) {
+    const warn = (message: string) => network.warn(['driver_opts', given], message);
+    if (name === ENCRYPTED_OPTION && !isOneOf(ENCRYPTED_VALUES, value)) {
+      warn(
+        `is ${JSON.stringify(value)}, but any value turns encryption on: remove the option to turn it off`,
+      );
+      return [[given, 'true']];
+    }
+    if (name === HOST_REACH_OPTION && !isOneOf(HOST_REACH_VALUES, value)) {
       network.fail(
         'driver_opts',
-        `${given} is not supported: expected one of ${NETWORK_OPTIONS.join(', ')}`,
+        `${given} is ${JSON.stringify(value)}: expected "true" or "false"`,
       );
-    } else if (values !== undefined && !values.includes(value)) {
-      const expected = values.map((each) => JSON.stringify(each)).join(' or ');
-      network.fail('driver_opts', `${given} is ${JSON.stringify(value)}: expected ${expected}`);
     }
-  }
+    const expected = `expected one of ${NETWORK_OPTIONS.join(', ')}`;
+    if (name === MTU_OPTION) warn('is not honoured: weft discovers the MTU of each path');
+    else if (NETWORK_OPTIONS.includes(name)) return [[given, value]];
+    else if (name.startsWith('weft.'))
+      network.fail('driver_opts', `${given} is not supported: ${expected}`);
+    else warn(`is not honoured: ${expected}`);
+    return [];
+  });
+  return Object.fromEntries(entries);
+}
+
+function isOneOf(values: readonly string[], value: string): boolean {
+  return values.includes(value);
 }
 
 function skipIf(section: Section, key: string, text: string): void {
@@ -144,7 +159,7 @@ export function networksOf(service: Section): string[] {
 
 /**
  * Converts a Compose service's `networks` to network attachments, sorted by name. Adds the
- * service's name in the Compose file as an alias on each network.
+ * service's name in the Compose file as an alias on each overlay.
  */
 export function convertAttachments(
   service: Section,
@@ -159,6 +174,11 @@ export function convertAttachments(
       if (target === undefined) {
         section?.failWhole(`there is no network ${key} at the top level`);
         return [];
+      }
+      if (ENGINE_NETWORKS.includes(target)) {
+        if (section?.has('aliases'))
+          section.ignore('aliases', `the network ${target} has no names`);
+        return [{ Target: target }];
       }
       const aliases = new Set([...(section?.texts('aliases') ?? []), name]);
       const options = section?.pairs('driver_opts') ?? {};

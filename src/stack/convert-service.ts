@@ -1,4 +1,6 @@
-import type { ContainerSpec, Port, ServiceSpec, TaskSpec } from './api-objects.ts';
+import type { Labels } from '../core/docker-api.ts';
+import { isImageReference } from '../core/image-syntax.ts';
+import type { ContainerSpec, ServiceSpec, TaskSpec } from './api-objects.ts';
 import { convertLogging, convertProcess, convertSandbox } from './convert-container.ts';
 import { convertConfigs, convertSecrets, type Definitions } from './convert-data.ts';
 import {
@@ -8,8 +10,10 @@ import {
   convertRestart,
   convertUpdate,
 } from './convert-deploy.ts';
+import { convertHostConfig, ignoreHostConfig, networkModeOf } from './convert-host-config.ts';
 import { convertMounts, type VolumeDefinition } from './convert-mounts.ts';
 import { convertAttachments, type Networks } from './convert-networks.ts';
+import { convertPorts, type PortHolders } from './convert-ports.ts';
 import {
   dnsNameProblem,
   IMAGE_LABEL,
@@ -18,10 +22,10 @@ import {
   scopedName,
   stackLabels,
 } from './namespace.ts';
-import { portRange } from './port-form.ts';
 import { present } from './present.ts';
+import type { Project } from './project.ts';
 import type { Section } from './section.ts';
-import { textOf } from './tree.ts';
+import { nearestTo, textOf } from './tree.ts';
 import { forProcess } from './unsupported-fields.ts';
 
 /**
@@ -39,6 +43,12 @@ export interface StackObjects {
   readonly secrets: Definitions;
   readonly configs: Definitions;
   readonly volumes: ReadonlyMap<string, VolumeDefinition>;
+  readonly ports: PortHolders;
+}
+
+/** Settings that apply to all services of a stack. */
+export interface StackSettings {
+  readonly project: Project;
   /** Runtime (host process or Docker container) for Compose services that select none. */
   readonly runtime: Runtime | undefined;
   /** True if the cluster allows host options, such as `privileged` and `devices`. */
@@ -62,18 +72,29 @@ export function readRuntime(section: Section): Runtime | undefined {
 }
 
 /** Converts a Compose service to a service spec (docker/cli `compose/convert/service.go`). */
-export function convertService(key: string, service: Section, objects: StackObjects): ServicePlan {
+export async function convertService(
+  key: string,
+  service: Section,
+  objects: StackObjects,
+  settings: StackSettings,
+): Promise<ServicePlan> {
   const { stack } = objects;
   const name = scopedName(stack, key);
   const problem = dnsNameProblem(name);
   if (problem !== undefined) service.failWhole(problem);
   const deploy = service.section('deploy');
   const ownLabels = deploy?.pairs('labels') ?? {};
-  const runtime = runtimeOf(service, ownLabels[RUNTIME_LABEL], objects.runtime);
-  const container = convertContainer(service, objects);
+  const runtime = runtimeOf(service, settings.runtime);
+  const container = convertContainer(
+    service,
+    objects,
+    await hostLabels(service, runtime, settings),
+  );
   checkCommand(service, runtime, container);
-  const ports = convertPorts(service);
-  const endpointMode = deploy?.choice('endpoint_mode', ['vip', 'dnsrr']);
+  const isAttached = hasNetworks(service, settings);
+  if (!isAttached) checkDetached(service);
+  const ports = isAttached ? convertPorts(service, objects.ports) : [];
+  const endpointMode = deploy?.choice('endpoint_mode', ['vip', 'dnsrr'], 'any-case');
   if (endpointMode === 'dnsrr' && ports.some((port) => port.PublishMode === 'ingress')) {
     deploy?.fail('endpoint_mode', 'dnsrr allows published ports only in host mode');
   }
@@ -85,7 +106,7 @@ export function convertService(key: string, service: Section, objects: StackObje
       Placement: convertPlacement(deploy),
       LogDriver: convertLogging(service),
     }),
-    Networks: convertAttachments(service, key, objects.networks),
+    Networks: isAttached ? convertAttachments(service, key, objects.networks) : [],
   };
   const spec: ServiceSpec = {
     Name: name,
@@ -105,11 +126,48 @@ export function convertService(key: string, service: Section, objects: StackObje
   return { key, runtime, spec };
 }
 
-function convertContainer(service: Section, objects: StackObjects): ContainerSpec {
+/** Checks whether a Compose service attaches to networks, instead of using its `network_mode`. */
+export function hasNetworks(
+  service: Section,
+  { runtime, allowsHostConfig }: StackSettings,
+): boolean {
+  return (
+    !allowsHostConfig ||
+    networkModeOf(service) === undefined ||
+    runtimeOf(service, runtime) === 'process'
+  );
+}
+
+/** Reports the keys of a Compose service that contradict its `network_mode`. */
+function checkDetached(service: Section): void {
+  const mode = `network_mode: ${networkModeOf(service)}`;
+  if (service.named('networks').length > 0) {
+    service.fail('networks', `contradicts ${mode}: expected one of them`);
+  }
+  if (service.has('ports')) service.ignore('ports', `a task with ${mode} publishes no ports`);
+}
+
+/** Converts the host options of a Compose service to container labels, or warns about them. */
+async function hostLabels(
+  service: Section,
+  runtime: Runtime,
+  { project, allowsHostConfig }: StackSettings,
+): Promise<Labels> {
+  if (runtime === 'docker' && allowsHostConfig) return convertHostConfig(service, project);
+  ignoreHostConfig(
+    service,
+    runtime === 'process'
+      ? 'it is for containers, and the service runs as a process'
+      : 'the cluster does not allow it, expected weft update --privileged-services on',
+  );
+  return {};
+}
+
+function convertContainer(service: Section, objects: StackObjects, labels: Labels): ContainerSpec {
   const process = convertProcess(service);
   return {
     ...process,
-    Labels: { ...process.Labels, [NAMESPACE_LABEL]: objects.stack },
+    Labels: { ...process.Labels, ...labels, [NAMESPACE_LABEL]: objects.stack },
     ...convertSandbox(service),
     ...present({
       Mounts: convertMounts(service, objects.volumes, objects.stack),
@@ -123,11 +181,8 @@ function convertContainer(service: Section, objects: StackObjects): ContainerSpe
  * Selects whether a Compose service runs as a host process or a container. The `weft.runtime` label
  * overrides the service's `x-weft-runtime`, which overrides the file's top-level setting.
  */
-function runtimeOf(
-  service: Section,
-  label: string | undefined,
-  ofFile: Runtime | undefined,
-): Runtime {
+function runtimeOf(service: Section, ofFile: Runtime | undefined): Runtime {
+  const label = textOf(nearestTo(service.node, ['deploy', 'labels', RUNTIME_LABEL]));
   const own = readRuntime(service);
   if (label === undefined || label === '') return own ?? ofFile ?? 'docker';
   const found = RUNTIMES.find((runtime) => runtime === label);
@@ -149,51 +204,11 @@ function checkCommand(service: Section, runtime: Runtime, container: ContainerSp
       `image is missing: expected one, or the label ${RUNTIME_LABEL}: process in deploy.labels`,
     );
   }
-}
-
-/** Values of `host_ip` that mean all addresses of a host. */
-const ALL_ADDRESSES: ReadonlySet<string> = new Set(['0.0.0.0', '::', '']);
-
-/**
- * Converts a Compose service's `ports` to published ports, sorted by port number. Expands a range
- * into single ports.
- */
-export function convertPorts(service: Section): Port[] {
-  return service
-    .sections('ports')
-    .flatMap(convertPort)
-    .sort(
-      (a, b) =>
-        a.TargetPort - b.TargetPort ||
-        (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0) ||
-        (a.Protocol < b.Protocol ? -1 : 1),
+  if (runtime === 'docker' && container.Image !== undefined && !isImageReference(container.Image)) {
+    const expected = 'expected [registry/]name[:tag][@digest], with the name in lower case';
+    service.fail(
+      'image',
+      `${JSON.stringify(container.Image)} is not a valid image reference: ${expected}`,
     );
-}
-
-function convertPort(section: Section): Port[] {
-  const name = section.text('name');
-  const protocol = section.choice('protocol', ['tcp', 'udp']) ?? 'tcp';
-  const mode = section.choice('mode', ['ingress', 'host']) ?? 'ingress';
-  const target = section.integer('target', 1, 65_535);
-  const text = section.text('published');
-  const published = text === undefined || text === '' ? undefined : portRange(text);
-  if (ALL_ADDRESSES.has(textOf(section.node.entries.get('host_ip')) ?? '')) section.skip('host_ip');
-  if (text !== undefined && text !== '' && published === undefined) {
-    section.fail('published', `${JSON.stringify(text)} is not a port or range`);
   }
-  if (target === undefined) {
-    if (!section.has('target')) section.fail('target', 'is missing: expected a port');
-    return [];
-  }
-  const port = (number: number | undefined): Port => ({
-    ...(name === undefined ? {} : { Name: name }),
-    Protocol: protocol,
-    TargetPort: target,
-    ...(number === undefined ? {} : { PublishedPort: number }),
-    PublishMode: mode,
-  });
-  if (published === undefined) return [port(undefined)];
-  return Array.from({ length: published.last - published.first + 1 }, (_, index) =>
-    port(published.first + index),
-  );
 }

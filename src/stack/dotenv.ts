@@ -1,4 +1,5 @@
 import { InterpolationError, interpolate, type Lookup } from './interpolation.ts';
+import { FENCE, FENCE_MESSAGE, findLookalike } from './source-text.ts';
 
 /** Syntax or interpolation error in an env file. */
 export class DotenvError extends Error {
@@ -31,27 +32,46 @@ const ESCAPED: Readonly<Record<string, string>> = {
   $: '$$',
 };
 
+export interface DotenvOptions {
+  /**
+   * Purpose of the variables: a task's environment (`env_file`), or the interpolation of Compose
+   * files (`.env`). An unset `$NAME` stays as text in both. An unset `${NAME}` stays as text only in
+   * an environment, and is otherwise empty, as in a Compose file.
+   */
+  readonly use: 'environment' | 'interpolation';
+  /** Receives the warnings. They never quote a value, because the value may be a password. */
+  readonly warn: (line: number, message: string) => void;
+}
+
 /**
  * Parses an env file of `NAME=value` lines as Compose does (compose-go `dotenv`). Supports
  * comments, `export`, quotes, multi-line values and interpolation. A name without a value takes its
  * value from `lookup`.
  *
+ * @param text - Text with LF as line ends.
  * @param lookup - Outer variables. In interpolation, they take precedence over the file's
  *   variables.
  * @throws {DotenvError} if a line is invalid
  */
-export function readDotenv(text: string, lookup: Lookup): Map<string, string> {
-  const reader = new DotenvReader(text.replace(/^\uFEFF/, '').replaceAll('\r\n', '\n'), lookup);
-  return reader.read();
+export function readDotenv(
+  text: string,
+  lookup: Lookup,
+  options: DotenvOptions,
+): Map<string, string> {
+  return new DotenvReader(text, lookup, options).read();
 }
 
 class DotenvReader {
   readonly #text: string;
   readonly #lookup: Lookup;
   readonly #values = new Map<string, string>(); // The map of variables is BOUNDED by the env file's size.
+  readonly #options: DotenvOptions;
   #position = 0;
+  /** Line number at an earlier position, from which counting continues. */
+  #counted = { position: 0, line: 1 };
 
-  constructor(text: string, lookup: Lookup) {
+  constructor(text: string, lookup: Lookup, options: DotenvOptions) {
+    this.#options = options;
     this.#text = text;
     this.#lookup = lookup;
   }
@@ -63,7 +83,7 @@ class DotenvReader {
         const value = this.#lookup(name);
         if (value !== undefined) this.#values.set(name, value);
       } else {
-        this.#values.set(name, this.#value());
+        this.#values.set(name, this.#value(name));
       }
     }
     return this.#values;
@@ -80,7 +100,9 @@ class DotenvReader {
   }
 
   #name(): { readonly name: string; readonly isAlone: boolean } {
-    const exported = EXPORT.exec(this.#text.slice(this.#position, this.#lineEnd()));
+    const line = this.#text.slice(this.#position, this.#lineEnd());
+    if (FENCE.test(line)) throw this.#error(`this line ${FENCE_MESSAGE}`);
+    const exported = EXPORT.exec(line);
     this.#position += exported?.[0].length ?? 0;
     const start = this.#position;
     for (;;) {
@@ -97,33 +119,38 @@ class DotenvReader {
         return { name, isAlone: isEnd };
       }
       if (!NAME_CHARACTER.test(character)) {
-        const line = this.#text.slice(start, this.#lineEnd());
+        const found = findLookalike(character);
+        const name = this.#text.slice(start, this.#position + character.length);
         throw this.#error(
-          `unexpected ${JSON.stringify(character)} in the name of a variable: ${JSON.stringify(line)}`,
+          found === undefined
+            ? `unexpected ${JSON.stringify(character)} in the name of a variable: ${JSON.stringify(name)}`
+            : `this line ${found.message}`,
         );
       }
       this.#position += character.length;
     }
   }
 
-  #value(): string {
+  #value(name: string): string {
     while (BLANK.test(this.#text[this.#position] ?? '')) this.#position += 1;
     const quote = this.#text[this.#position];
-    if (quote === '"' || quote === "'") return this.#quoted(quote);
+    if (quote === '"' || quote === "'") return this.#quoted(name, quote);
     const line = this.#text.slice(this.#position, this.#lineEnd());
     const value = (line.split(' #', 1)[0] ?? '').trimEnd();
-    const expanded = this.#expand(value);
+    const found = findLookalike(value);
+    if (found !== undefined) this.#warn(`the value of ${name} ${found.message}`);
+    const expanded = this.#expand(name, value);
     this.#position = this.#lineEnd();
     return expanded;
   }
 
-  #quoted(quote: '"' | "'"): string {
+  #quoted(name: string, quote: '"' | "'"): string {
     let value = '';
     for (let position = this.#position + 1; position < this.#text.length; position += 1) {
       const character = this.#text[position] ?? '';
       const next = this.#text[position + 1];
       if (character === quote) {
-        const expanded = quote === '"' ? this.#expand(withoutEscapes(value)) : value;
+        const expanded = quote === '"' ? this.#expand(name, withoutEscapes(value)) : value;
         this.#position = position + 1;
         return expanded;
       }
@@ -139,10 +166,22 @@ class DotenvReader {
     throw this.#error('the value has no closing quote');
   }
 
-  #expand(value: string): string {
-    const lookup: Lookup = (name) => this.#lookup(name) ?? this.#values.get(name);
+  #expand(name: string, value: string): string {
+    const lookup: Lookup = (other) => this.#lookup(other) ?? this.#values.get(other);
+    const keep = (written: string) => {
+      this.#warn(
+        `the value of ${name} has a "$" that names no set variable, and stays as text: ` +
+          'write $$ or use single quotes to avoid this warning',
+      );
+      return written;
+    };
+    const unset = (variable: string, written: string) => {
+      if (this.#options.use === 'environment' || !written.endsWith('}')) return keep(written);
+      this.#warn(`the variable ${variable} is not set: it is empty`);
+      return '';
+    };
     try {
-      return interpolate(value, lookup, () => {});
+      return interpolate(value, lookup, { unset, malformed: () => keep('${') });
     } catch (error) {
       if (!(error instanceof InterpolationError)) throw error;
       throw this.#error(error.message, { cause: error });
@@ -154,9 +193,19 @@ class DotenvReader {
     return end === -1 ? this.#text.length : end;
   }
 
+  #line(): number {
+    const { position, line } = this.#counted;
+    const more = this.#text.slice(position, this.#position).split('\n').length - 1;
+    this.#counted = { position: this.#position, line: line + more };
+    return line + more;
+  }
+
+  #warn(message: string): void {
+    this.#options.warn(this.#line(), message);
+  }
+
   #error(message: string, options?: ErrorOptions): DotenvError {
-    const line = this.#text.slice(0, this.#position).split('\n').length;
-    return new DotenvError(line, message, options);
+    return new DotenvError(this.#line(), message, options);
   }
 }
 

@@ -15,8 +15,8 @@ import {
 /**
  * Merges each Compose service's `env_file` into `environment`, and `label_file` into `labels`
  * (compose-go `WithServicesEnvironmentResolved`). A service's own entries take precedence. A
- * variable without a value takes its value from the project's environment, or is dropped with a
- * warning.
+ * variable without a value takes its value from the project's environment, or keeps the
+ * value null.
  *
  * @param model - Parsed Compose file in the long syntax, with absolute paths.
  * @throws {StackError} if a required file is missing or a file cannot be read
@@ -66,17 +66,10 @@ class ServiceEnvironment {
   }
 
   #withValues(variables: ReadonlyMap<string, TreeNode>): [string, TreeNode][] {
-    return [...variables].flatMap(([name, node]): [string, TreeNode][] => {
-      if (textOf(node) !== undefined) return [[name, node]];
-      const value = this.#lookup(name);
-      if (value !== undefined) return [[name, scalar(value, node.place)]];
-      this.#files.warn({
-        place: node.place,
-        path: [...this.#path, 'environment', name],
-        message: 'has no value here, and is left out',
-      });
-      return [];
-    });
+    return [...variables].map(([name, node]) => [
+      name,
+      textOf(node) === undefined ? scalar(this.#lookup(name) ?? null, node.place) : node,
+    ]);
   }
 
   /**
@@ -114,18 +107,18 @@ class ServiceEnvironment {
   ): Iterable<readonly [string, string]> {
     const format = item.kind === 'map' ? textOf(item.entries.get('format')) : undefined;
     if (format === undefined || format === '' || format === '.env') {
-      return this.#files.parseVariables(bytes, pathOf(item), lookup);
+      return this.#files.parseVariables(bytes, pathOf(item), lookup, 'environment');
     }
     if (format !== 'raw') {
       const message = `${JSON.stringify(format)} is not a known format: expected raw, or no format`;
       throw stackError(item.place, [...path, 'format'], message);
     }
-    return rawLines(new TextDecoder().decode(bytes));
+    return rawLines(this.#files.text(bytes, pathOf(item)));
   }
 }
 
 function rawLines(text: string): [string, string][] {
-  return text.split(/\r?\n/).flatMap((line): [string, string][] => {
+  return text.split('\n').flatMap((line): [string, string][] => {
     const split = line.indexOf('=');
     return line.trimStart().startsWith('#') || split < 1
       ? []

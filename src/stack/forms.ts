@@ -1,11 +1,14 @@
 import type { Problem } from './stack-error.ts';
 import { list, map, scalar, type TreeNode, type TreePath, textOf, withEntry } from './tree.ts';
 
+/** Callback that collects the errors and warnings about short syntax. */
+export type FormReport = (problem: Problem, severity?: 'warning') => void;
+
 /**
  * Function that expands one Compose value from short to long syntax. A value that is not in the
  * short syntax is returned unchanged.
  */
-export type Form = (node: TreeNode, path: TreePath, report: (problem: Problem) => void) => TreeNode;
+export type Form = (node: TreeNode, path: TreePath, report: FormReport) => TreeNode;
 
 /**
  * List of Compose fields, such as `build.args`, each with the function that expands its value to
@@ -21,7 +24,7 @@ export function applyForms(
   node: TreeNode,
   forms: Forms,
   path: TreePath,
-  report: (problem: Problem) => void,
+  report: FormReport,
 ): TreeNode {
   if (node.kind !== 'map') return node;
   let result = node;

@@ -80,9 +80,16 @@ export function interpolateTree(
   };
   const visitText = (node: ScalarNode, text: string, path: TreePath): ScalarNode => {
     try {
-      const value = interpolate(text, lookup, (name) =>
-        warn({ place: node.place, path, message: `the variable ${name} is not set: it is empty` }),
-      );
+      const value = interpolate(text, lookup, {
+        unset: (name) => {
+          warn({
+            place: node.place,
+            path,
+            message: `the variable ${name} is not set: it is empty`,
+          });
+          return '';
+        },
+      });
       return { ...node, value: CASTS.find(path)?.(value) ?? value };
     } catch (error) {
       if (!(error instanceof InterpolationError)) throw error;

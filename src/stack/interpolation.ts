@@ -17,17 +17,26 @@ const SHOWN_CHARACTERS = 80;
  * `$$` yields a literal `$`, and so does a `$` without a name. Substituted values are not
  * interpolated again.
  *
- * @param onUnset - Receives each unset variable without a default. Such a variable expands to the
- *   empty string.
  * @throws {InterpolationError} if the syntax is invalid or a variable required by `?` is missing
  */
-export function interpolate(text: string, lookup: Lookup, onUnset: (name: string) => void): string {
-  return substitute(text, { lookup, onUnset, depth: 0 });
+export function interpolate(text: string, lookup: Lookup, fallbacks: Fallbacks = {}): string {
+  return substitute(text, { ...fallbacks, lookup, depth: 0 });
 }
 
-interface Scope {
+/** Functions that return the replacement for a reference without a value. */
+export interface Fallbacks {
+  /**
+   * Replaces an unset variable without a default. Without this function, the variable is empty.
+   *
+   * @param written - Reference as written, such as `$A` or `${A}`.
+   */
+  readonly unset?: (name: string, written: string) => string;
+  /** Replaces a `${` that begins no valid reference. Without this function, the text is invalid. */
+  readonly malformed?: () => string;
+}
+
+interface Scope extends Fallbacks {
   readonly lookup: Lookup;
-  readonly onUnset: (name: string) => void;
   readonly depth: number;
 }
 
@@ -47,12 +56,13 @@ function substitute(text: string, scope: Scope): string {
       position = dollar + 2;
     } else if (next === '{') {
       const end = closingBrace(text, dollar + 1);
-      result += braced(text, text.slice(dollar + 2, Math.max(end, dollar + 2)), end, scope);
-      position = end + 1;
+      const parts = end === -1 ? null : BRACED.exec(text.slice(dollar + 2, end));
+      result += parts === null ? malformed(text, scope) : braced(parts, scope);
+      position = parts === null ? dollar + 2 : end + 1;
     } else {
       NAME.lastIndex = dollar + 1;
       const [name] = NAME.exec(text) ?? [];
-      result += name === undefined ? '$' : variable(name, scope);
+      result += name === undefined ? '$' : variable(name, `$${name}`, scope);
       position = dollar + 1 + (name?.length ?? 0);
     }
   }
@@ -69,15 +79,16 @@ function closingBrace(text: string, open: number): number {
   return -1;
 }
 
-function braced(whole: string, body: string, end: number, scope: Scope): string {
-  const [, name, operator, word = ''] = (end === -1 ? null : BRACED.exec(body)) ?? [];
-  if (name === undefined) {
-    throw new InterpolationError(
-      `cannot interpolate ${JSON.stringify(shorten(whole))}: expected \${NAME}, ` +
-        `\${NAME:-default}, \${NAME:?message} or \${NAME:+value}, and $$ for a dollar sign`,
-    );
-  }
-  if (operator === undefined) return variable(name, scope);
+function malformed(text: string, scope: Scope): string {
+  if (scope.malformed !== undefined) return scope.malformed();
+  throw new InterpolationError(
+    `cannot interpolate ${JSON.stringify(shorten(text))}: expected \${NAME}, ` +
+      `\${NAME:-default}, \${NAME:?message} or \${NAME:+value}, and $$ for a dollar sign`,
+  );
+}
+
+function braced([, name = '', operator, word = '']: RegExpExecArray, scope: Scope): string {
+  if (operator === undefined) return variable(name, `\${${name}}`, scope);
   const value = scope.lookup(name);
   const isSet = value !== undefined && (operator.length === 1 || value !== '');
   const other = () => substitute(word, { ...scope, depth: scope.depth + 1 });
@@ -91,10 +102,8 @@ function braced(whole: string, body: string, end: number, scope: Scope): string 
   );
 }
 
-function variable(name: string, scope: Scope): string {
-  const value = scope.lookup(name);
-  if (value === undefined) scope.onUnset(name);
-  return value ?? '';
+function variable(name: string, written: string, scope: Scope): string {
+  return scope.lookup(name) ?? scope.unset?.(name, written) ?? '';
 }
 
 function shorten(text: string): string {

@@ -1,15 +1,21 @@
-import { normalizePath } from './file-path.ts';
 import { applyForms, asText, type Form, labels, listOfOne } from './forms.ts';
-import { parseShortPort } from './port-form.ts';
+import { PORTS_MAX, parseShortPort, tooManyPorts } from './port-form.ts';
 import { list, map, scalar, type TreeNode, textOf, withEntry } from './tree.ts';
 
 /** Expands a Compose service's `ports` to the long syntax, with one entry per target port. */
 export const ports: Form = (node, path, report) => {
   if (node.kind !== 'list') return node;
+  let count = 0;
   const items = node.items.flatMap((item, index) => {
+    if (count > PORTS_MAX) return [];
     const text = textOf(item);
-    if (text === undefined) return [longPort(item)];
-    const parsed = parseShortPort(text);
+    const parsed = text === undefined ? undefined : parseShortPort(text);
+    count += Array.isArray(parsed) ? parsed.length : 1;
+    if (count > PORTS_MAX) {
+      const message = `brings the list to ${tooManyPorts(count)}`;
+      report({ place: item.place, path: [...path, index], message });
+    }
+    if (parsed === undefined) return [longPort(item)];
     if (typeof parsed === 'string') {
       report({ place: item.place, path: [...path, index], message: parsed });
       return [];
@@ -61,8 +67,11 @@ export const volumes: Form = (node, path, report) => {
       return item;
     }
     const { place } = item;
+    for (const flag of parsed.ignored ?? []) {
+      const message = `the mount option ${JSON.stringify(flag)} is ignored: expected ${FLAGS.join(', ')}`;
+      report({ place, path: [...path, index], message }, 'warning');
+    }
     const bind = [
-      ...(parsed.type === 'bind' ? [['create_host_path', scalar(true, place)] as const] : []),
       ...optional('propagation', parsed.propagation, place),
       ...optional('selinux', parsed.selinux, place),
     ];
@@ -97,15 +106,15 @@ export const extraHosts: Form = (node, path, report) => {
   if (node.kind !== 'list') return node;
   const hosts = new Map<string, TreeNode[]>(); // The map of host names is BOUNDED by the number of `extra_hosts` entries.
   for (const [index, item] of node.items.entries()) {
-    const [, host, addresses] = /^([^=:\s]+)[=:](.+)$/.exec(textOf(item) ?? '') ?? [];
+    const [, host, addresses] = /^([^=:]+)[=:](.+)$/.exec(textOf(item)?.trim() ?? '') ?? [];
     if (host === undefined || addresses === undefined) {
-      const message = `${JSON.stringify(textOf(item) ?? '')} is not a host entry: expected name=address`;
-      report({ place: item.place, path: [...path, index], message });
+      const message = `${JSON.stringify(textOf(item) ?? '')} is ignored: expected name=address`;
+      report({ place: item.place, path: [...path, index], message }, 'warning');
       continue;
     }
     const nodes = addresses
       .split(',')
-      .map((address) => scalar(address.replace(/^\[(.*)\]$/, '$1'), item.place));
+      .map((address) => scalar(address.trim().replace(/^\[(.*)\]$/, '$1'), item.place));
     hosts.set(host, [...(hosts.get(host) ?? []), ...nodes]);
   }
   return map(
@@ -123,6 +132,8 @@ export interface LongVolume {
   readonly noCopy: boolean;
   readonly propagation?: string;
   readonly selinux?: string;
+  /** Unknown options, such as `cached`, which `docker stack deploy` ignores too. */
+  readonly ignored?: readonly string[];
 }
 
 const PROPAGATIONS: readonly string[] = [
@@ -145,19 +156,17 @@ export function parseShortVolume(text: string): LongVolume | string {
   const [first = '', second, mode] = parts;
   const source = second === undefined ? undefined : first;
   const flags = mode?.split(',') ?? [];
-  const unknown = flags.find((flag) => !FLAGS.includes(flag));
-  if (unknown !== undefined) {
-    return `${JSON.stringify(unknown)} is not a mount option: expected ${FLAGS.join(', ')}`;
-  }
+  const ignored = flags.filter((flag) => !FLAGS.includes(flag));
   const propagation = flags.findLast((flag) => PROPAGATIONS.includes(flag));
   const selinux = flags.findLast((flag) => flag === 'z' || flag === 'Z');
   return {
     type: source !== undefined && /^[./~]/.test(source) ? 'bind' : 'volume',
     ...(source === undefined ? {} : { source }),
-    target: normalizePath(second ?? first),
+    target: second ?? first,
     readOnly: flags.findLast((flag) => flag === 'ro' || flag === 'rw') === 'ro',
     noCopy: flags.includes('nocopy'),
     ...(propagation === undefined ? {} : { propagation }),
     ...(selinux === undefined ? {} : { selinux }),
+    ...(ignored.length === 0 ? {} : { ignored }),
   };
 }

@@ -8,7 +8,7 @@ import type { LoadScope } from './load-scope.ts';
 import { mergeTrees } from './merge.ts';
 import { resolvePaths } from './relative-paths.ts';
 import type { Referrer } from './source-files.ts';
-import { StackError } from './stack-error.ts';
+import { type Problem, StackError } from './stack-error.ts';
 import type { MapNode } from './tree.ts';
 
 /**
@@ -60,10 +60,11 @@ async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Pro
  * syntax.
  */
 function prepare(document: MapNode, scope: LoadScope): MapNode {
-  const own = interpolateTree(document, scope.lookup, (problem) => scope.files.warn(problem));
+  const warn = (problem: Problem) => scope.files.warn(problem);
+  const own = interpolateTree(document, scope.lookup, warn);
   const problems = schemaProblems(own, 'part');
   if (problems.length > 0) throw new StackError(problems);
-  return canonical(own);
+  return canonical(own, warn);
 }
 
 function emptyOf(node: MapNode): MapNode {

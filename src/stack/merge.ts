@@ -1,3 +1,4 @@
+import { normalizePath } from './file-path.ts';
 import { PathTable } from './path-pattern.ts';
 import { stackError } from './stack-error.ts';
 import {
@@ -58,7 +59,7 @@ const ITEM_KEYS = new PathTable<ItemKey>([
   ['services.*.devices', field('target', 'source')],
   ['services.*.env_file', field('path')],
   ['services.*.ports', port],
-  ['services.*.volumes', field('target')],
+  ['services.*.volumes', (item) => normalizePath(field('target')(item))],
 ]);
 
 /**

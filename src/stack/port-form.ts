@@ -1,4 +1,6 @@
 const PORT_MAX = 65_535;
+/** Maximum number of published ports per service. The manager has the same limit. */
+export const PORTS_MAX = 1_000;
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp'];
 const SHORT_FORM = /^(?:(?:\[([^\]]+)\]|([^:]*)):)?(?:([\d-]*):)?(\d+(?:-\d+)?)(?:\/([a-z]+))?$/i;
 const EXPECTED = 'expected [[address:]published:]target[/protocol], such as 8080:80';
@@ -31,6 +33,16 @@ export function portRange(text: string): PortRange | undefined {
     : undefined;
 }
 
+/** Returns the number of ports in a range. */
+export function sizeOf({ first, last }: PortRange): number {
+  return last - first + 1;
+}
+
+/** Returns the end of the error message for a service with too many ports. */
+export function tooManyPorts(count: number): string {
+  return `${count} ports: expected ${PORTS_MAX} at most for a service`;
+}
+
 /**
  * Parses the short syntax of `ports` (docker/go-connections `nat.ParsePortSpec`). Examples: `80`,
  * `8080:80`, `127.0.0.1:8080:80/udp`, `8000-8010:80-90`.
@@ -40,7 +52,8 @@ export function portRange(text: string): PortRange | undefined {
 export function parseShortPort(text: string): LongPort[] | string {
   const match = splitShortPort(text);
   if (match === undefined) return `${JSON.stringify(text)} is not a port: ${EXPECTED}`;
-  const { hostIp, published, target, protocol } = match;
+  const { hostIp, target, protocol } = match;
+  const published = match.published === '0' ? '' : match.published;
   const targets = portRange(target);
   if (targets === undefined) {
     return `${JSON.stringify(target)} is not a port or range: expected 1 to ${PORT_MAX}`;
@@ -52,8 +65,10 @@ export function parseShortPort(text: string): LongPort[] | string {
   if (published !== '' && sources === undefined) {
     return `${JSON.stringify(published)} is not a port or range: expected 1 to ${PORT_MAX}`;
   }
-  const count = targets.last - targets.first + 1;
-  if (sources !== undefined && count > 1 && sources.last - sources.first + 1 !== count) {
+  const count = sizeOf(targets);
+  const largest = Math.max(count, sizeOf(sources ?? targets));
+  if (largest > PORTS_MAX) return `${JSON.stringify(text)} has ${tooManyPorts(largest)}`;
+  if (sources !== undefined && count > 1 && sizeOf(sources) !== count) {
     return `${JSON.stringify(text)}: expected as many published ports as target ports`;
   }
   return Array.from({ length: count }, (_, index) => ({

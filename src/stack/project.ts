@@ -36,6 +36,8 @@ export interface Project {
   readonly model: MapNode;
   readonly files: SourceFiles;
   readonly lookup: Lookup;
+  /** Absolute base directory for relative paths. */
+  readonly directory: string;
 }
 
 /** Placeholder source location for errors about files that the command line names. */
@@ -48,8 +50,17 @@ const COMMAND_LINE: Referrer = { place: NOWHERE, path: [] };
  * @throws {StackError} if a file is unreadable or invalid
  */
 export async function readProject(options: ProjectOptions): Promise<Project> {
+  const files = new SourceFiles(options.readFile, options.workingDirectory);
+  try {
+    return await loadProject(files, options);
+  } catch (error) {
+    if (!(error instanceof StackError)) throw error;
+    throw files.failure(error.detail.problems, { cause: error });
+  }
+}
+
+async function loadProject(files: SourceFiles, options: ProjectOptions): Promise<Project> {
   const { paths, workingDirectory, environment } = options;
-  const files = new SourceFiles(options.readFile, workingDirectory);
   const projectDirectory = options.projectDirectory ?? directoryOf(paths[0] ?? workingDirectory);
   const variables = await readVariables(files, projectDirectory, options);
   const base: Lookup = (name) => environment[name] ?? variables.get(name);
@@ -65,10 +76,10 @@ export async function readProject(options: ProjectOptions): Promise<Project> {
   const active = withProfiles(
     loaded,
     profiles.map((profile) => profile.trim()),
-    (problem) => problems.push(problem),
+    (problem) => files.warn(problem),
   );
-  if (problems.length > 0) throw new StackError(problems);
-  return { model: await resolveEnvironment(active, files, lookup), files, lookup };
+  const model = await resolveEnvironment(active, files, lookup);
+  return { model, files, lookup, directory: projectDirectory };
 }
 
 async function readVariables(
@@ -108,7 +119,7 @@ async function readName(
     }
   }
   try {
-    return found === undefined ? undefined : interpolate(found, lookup, () => {});
+    return found === undefined ? undefined : interpolate(found, lookup);
   } catch {
     return undefined; // Ignore the interpolation error here. Loading the Compose file reports it later, with its line number.
   }
@@ -119,12 +130,12 @@ async function readName(
  * specification, 15-profiles).
  *
  * @param active - Names of the active profiles. `*` activates all profiles.
- * @param report - Receives an error for each required dependency that is missing or inactive.
+ * @param warn - Receives a warning for each required dependency that is missing or inactive.
  */
 export function withProfiles(
   model: MapNode,
   active: readonly string[],
-  report: (problem: Problem) => void,
+  warn: (problem: Problem) => void,
 ): MapNode {
   const services = mapOf(model, 'services');
   if (services === undefined) return model;
@@ -139,8 +150,8 @@ export function withProfiles(
       if (entries.has(needed) || !isRequired) continue;
       const message = services.entries.has(needed)
         ? `${needed} is in no active profile: expected --profile, or required: false`
-        : 'there is no such service';
-      report({
+        : 'there is no such service in this stack';
+      warn({
         place: dependency.place,
         path: ['services', name, 'depends_on', needed],
         message,

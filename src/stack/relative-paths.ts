@@ -1,5 +1,13 @@
-import { expandHome, resolvePath } from './file-path.ts';
-import { type MapNode, mapEntries, mapOf, type TreeNode, textOf, withEntry } from './tree.ts';
+import { expandHome, isAbsolute, resolvePath } from './file-path.ts';
+import {
+  type MapNode,
+  mapEntries,
+  mapOf,
+  scalar,
+  type TreeNode,
+  textOf,
+  withEntry,
+} from './tree.ts';
 
 /** Base directories for resolving relative paths in a Compose file. */
 export interface PathBase {
@@ -34,9 +42,18 @@ function resolveService(service: MapNode, base: PathBase): MapNode {
   result = eachItem(result, 'label_file', (item) => absoluteText(item, base));
   return eachItem(result, 'volumes', (item) =>
     item.kind === 'map' && textOf(item.entries.get('type')) === 'bind'
-      ? absolute(item, 'source', base)
+      ? bindSource(item, base)
       : item,
   );
+}
+
+/** Makes the source of a bind mount absolute. Keeps an absolute path as written, as Docker does. */
+function bindSource(mount: MapNode, base: PathBase): MapNode {
+  const source = mount.entries.get('source');
+  const path = expandHome(textOf(source) ?? '', base.home);
+  return source !== undefined && isAbsolute(path)
+    ? withEntry(mount, 'source', scalar(path, source.place))
+    : absolute(mount, 'source', base);
 }
 
 function eachItem(node: MapNode, key: string, change: (item: TreeNode) => TreeNode): MapNode {

@@ -1,6 +1,6 @@
 import { parseComposeDurationNs, parseNanoCpus, parseSizeBytes } from '../core/units.ts';
 import type { Problem } from './stack-error.ts';
-import { type MapNode, map, type TreeNode, type TreePath, textOf } from './tree.ts';
+import { type MapNode, map, nearestTo, type TreeNode, type TreePath, textOf } from './tree.ts';
 
 /** Callback that collects the errors in a Compose file. */
 export type Report = (problem: Problem) => void;
@@ -16,6 +16,7 @@ export class Section {
   readonly #report: Report;
   readonly #read = new Set<string>(); // The set of read field names is BOUNDED by the supported Compose fields.
   readonly #inner: Section[] = []; // The list of nested sections is BOUNDED by the Compose file's size.
+  readonly #warnings: Problem[] = []; // The list of warnings is BOUNDED by the section's size.
 
   constructor(node: MapNode, path: TreePath, report: Report) {
     this.node = node;
@@ -33,8 +34,28 @@ export class Section {
    * absent.
    */
   fail(key: string, message: string): void {
-    const place = this.node.entries.get(key)?.place ?? this.node.place;
-    this.#report({ place, path: [...this.path, key], message });
+    this.#report(this.#problem([key], message));
+  }
+
+  /** Reports an error at the line of an item of a Compose list. */
+  failItem(key: string, index: number, message: string): void {
+    this.#report(this.#problem([key, index], message));
+  }
+
+  /** Records a warning about a Compose field, or about a value below the field. */
+  warn(steps: TreePath, message: string): void {
+    this.#warnings.push(this.#problem(steps, message));
+  }
+
+  /** Marks a Compose field as handled, and warns that the field has no effect. */
+  ignore(key: string, reason: string): void {
+    this.skip(key);
+    this.warn([key], `is not honoured: ${reason}`);
+  }
+
+  /** Lists the recorded warnings, including those of nested sections. */
+  warnings(): Problem[] {
+    return [...this.#warnings, ...this.#inner.flatMap((section) => section.warnings())];
   }
 
   /** Reports an error about a whole section of the Compose file, such as a service. */
@@ -88,9 +109,15 @@ export class Section {
   }
 
   /** Reads a Compose field that must be one of the given strings. */
-  choice<T extends string>(key: string, choices: readonly T[]): T | undefined {
+  choice<T extends string>(
+    key: string,
+    choices: readonly T[],
+    spelling?: 'any-case',
+  ): T | undefined {
     const text = this.text(key);
-    const found = choices.find((choice) => choice === text);
+    const found = choices.find(
+      (choice) => choice === (spelling === 'any-case' ? text?.toLowerCase() : text),
+    );
     if (text !== undefined && found === undefined) {
       this.fail(key, `expected ${choices.join(', ')}, not ${JSON.stringify(text)}`);
     }
@@ -162,6 +189,10 @@ export class Section {
       .filter(([key]) => !this.#read.has(key) && pattern.test(key))
       .map(([key, { place }]) => ({ place, path: [...this.path, key], message: '' }));
     return [...own, ...this.#inner.flatMap((section) => section.unread(pattern))];
+  }
+
+  #problem(steps: TreePath, message: string): Problem {
+    return { place: nearestTo(this.node, steps).place, path: [...this.path, ...steps], message };
   }
 
   #take(key: string): TreeNode | undefined {

@@ -1,7 +1,8 @@
-import { DotenvError, readDotenv } from './dotenv.ts';
+import { DotenvError, type DotenvOptions, readDotenv } from './dotenv.ts';
 import { shownPath } from './file-path.ts';
 import type { Lookup } from './interpolation.ts';
-import { type Problem, stackError } from './stack-error.ts';
+import { decodeText } from './source-text.ts';
+import { type Problem, StackError, stackError } from './stack-error.ts';
 import type { MapNode, Place, TreePath } from './tree.ts';
 import { readYaml } from './yaml-reader.ts';
 
@@ -35,6 +36,8 @@ export class SourceFiles {
    * value in the files.
    */
   readonly warnings: Problem[] = [];
+  /** Warnings about characters that only look like YAML syntax. The list is BOUNDED like the warnings. */
+  readonly #suspects: Problem[] = [];
 
   /**
    * @param workingDirectory - Absolute directory. Error messages show files below it with relative
@@ -47,6 +50,21 @@ export class SourceFiles {
 
   warn(problem: Problem): void {
     this.warnings.push(problem);
+  }
+
+  /**
+   * Creates the error for invalid files. Adds the warnings that may name the cause: those about
+   * the same value, and those about misleading characters in the same file.
+   */
+  failure(problems: readonly Problem[], options?: ErrorOptions): StackError {
+    const files = new Set(problems.map(({ place }) => place.file));
+    const keyOf = ({ place, path }: Problem) => JSON.stringify([place, path]);
+    const values = new Set(problems.map(keyOf));
+    const causes = [
+      ...this.#suspects.filter(({ place }) => files.has(place.file)),
+      ...this.warnings.filter((warning) => values.has(keyOf(warning))),
+    ];
+    return new StackError([...causes, ...problems], options);
   }
 
   /**
@@ -81,7 +99,10 @@ export class SourceFiles {
 
   async yaml(path: string, referrer: Referrer): Promise<MapNode[]> {
     const bytes = await this.bytes(path, referrer);
-    return readYaml(this.#text(bytes, path), this.shown(path));
+    return readYaml(this.text(bytes, path), this.shown(path), (problem) => {
+      this.#suspects.push(problem);
+      this.warn(problem);
+    });
   }
 
   /**
@@ -94,22 +115,25 @@ export class SourceFiles {
     return this.parseVariables(bytes, path, lookup);
   }
 
-  parseVariables(bytes: Uint8Array, path: string, lookup: Lookup): Map<string, string> {
+  parseVariables(
+    bytes: Uint8Array,
+    path: string,
+    lookup: Lookup,
+    use: DotenvOptions['use'] = 'interpolation',
+  ): Map<string, string> {
+    const file = this.shown(path);
+    const warn = (line: number, message: string) =>
+      this.warn({ place: { file, line }, path: [], message });
     try {
-      return readDotenv(this.#text(bytes, path), lookup);
+      return readDotenv(this.text(bytes, path), lookup, { use, warn });
     } catch (error) {
       if (!(error instanceof DotenvError)) throw error;
-      const place = { file: this.shown(path), line: error.line };
-      throw stackError(place, [], error.message, { cause: error });
+      throw stackError({ file, line: error.line }, [], error.message, { cause: error });
     }
   }
 
-  #text(bytes: Uint8Array, path: string): string {
-    try {
-      return new TextDecoder('utf-8', { fatal: true }).decode(bytes);
-    } catch (error) {
-      const place = { file: this.shown(path), line: 1 };
-      throw stackError(place, [], 'expected text in UTF-8', { cause: error });
-    }
+  /** @throws {StackError} if the file is not text in UTF-8 or UTF-16 */
+  text(bytes: Uint8Array, path: string): string {
+    return decodeText(bytes, this.shown(path));
   }
 }

@@ -4,6 +4,7 @@ import { readVolume } from './convert-mounts.ts';
 import { networksOf, readNetworks } from './convert-networks.ts';
 import {
   convertService,
+  hasNetworks,
   RUNTIME_KEY,
   readRuntime,
   type ServicePlan,
@@ -13,7 +14,7 @@ import { locateField, type PlannedKind } from './field-places.ts';
 import type { Project } from './project.ts';
 import { Section } from './section.ts';
 import type { Referrer } from './source-files.ts';
-import { type Problem, StackError, sortProblems } from './stack-error.ts';
+import { type Problem, sortProblems } from './stack-error.ts';
 import { type MapNode, textOf } from './tree.ts';
 import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
@@ -72,7 +73,9 @@ export async function planStack(
   const { model, files, lookup } = project;
   const root = new Section(model, [], report);
   const runtime = readRuntime(root);
+  const settings = { project, runtime, allowsHostConfig };
   root.skip('include');
+  root.skip('version');
   const sources = { stack, files, lookup };
   const secrets = await readDefinitions('secret', root.named('secrets'), sources);
   const configs = await readDefinitions('config', root.named('configs'), sources);
@@ -80,20 +83,24 @@ export async function planStack(
     root.named('volumes').map(([key, section]) => [key, readVolume(section)]),
   );
   const sections = root.named('services');
-  const used = new Set(sections.flatMap(([, section]) => networksOf(section)));
+  const used = new Set(
+    sections.flatMap(([, section]) => (hasNetworks(section, settings) ? networksOf(section) : [])),
+  );
   const networks = readNetworks(root.named('networks'), used, {
     stack,
     place: model.place,
     report,
   });
-  const objects = { stack, networks, secrets, configs, volumes, runtime, allowsHostConfig };
-  const services = sections.map(([key, section]) => convertService(key, section, objects));
-  checkPublished(sections, services);
+  const objects = { stack, networks, secrets, configs, volumes, ports: new Map() };
+  const services: ServicePlan[] = [];
+  for (const [key, section] of sections) {
+    services.push(await convertService(key, section, objects, settings));
+  }
   if (textOf(model.entries.get('name')) === stack) root.skip('name');
   if (sections.length === 0)
     report({ place: model.place, path: ['services'], message: 'is empty' });
   errors.push(...unknownExtensions(root));
-  if (errors.length > 0) throw new StackError(errors);
+  if (errors.length > 0) throw files.failure(errors);
   const processWarnings = services.flatMap((service, index) => {
     const section = sections[index]?.[1];
     return section === undefined || service.runtime !== 'process'
@@ -105,19 +112,35 @@ export async function planStack(
     networks: networks.created,
     secrets: secrets.created,
     configs: configs.created,
-    external: {
-      networks: networks.external,
-      secrets: secrets.external,
-      configs: configs.external,
-    },
+    external: usedExternals(services, objects),
     services,
     warnings: sortProblems([
       ...files.warnings,
       ...networks.warnings,
+      ...root.warnings(),
       ...ignoredKeyWarnings(root),
       ...processWarnings,
     ]),
     locate: locatorOf(model, services, objects),
+  };
+}
+
+/** Lists the external objects that services use. Docker does not need the others to exist. */
+function usedExternals(
+  services: readonly ServicePlan[],
+  { networks, secrets, configs }: StackObjects,
+): StackPlan['external'] {
+  const containers = services.map(({ spec }) => spec.TaskTemplate.ContainerSpec);
+  const secretNames = new Set(
+    containers.flatMap(({ Secrets = [] }) => Secrets.map((each) => each.SecretName)),
+  );
+  const configNames = new Set(
+    containers.flatMap(({ Configs = [] }) => Configs.map((each) => each.ConfigName)),
+  );
+  return {
+    networks: networks.external,
+    secrets: secrets.external.filter(({ name }) => secretNames.has(name)),
+    configs: configs.external.filter(({ name }) => configNames.has(name)),
   };
 }
 
@@ -143,23 +166,4 @@ function locatorOf(
 function unknownExtensions(root: Section): Problem[] {
   const message = `is not an extension of weft here: expected ${RUNTIME_KEY}, at the top level or in a service`;
   return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({ place, path, message }));
-}
-
-/** Reports an error for each ingress port that the stack publishes more than once. */
-function checkPublished(
-  sections: readonly (readonly [string, Section])[],
-  services: readonly ServicePlan[],
-): void {
-  const holders = new Map<string, string>(); // The map from port to service is BOUNDED by the stack's published ports.
-  for (const [index, { key, spec }] of services.entries()) {
-    for (const port of spec.EndpointSpec.Ports) {
-      if (port.PublishedPort === undefined || port.PublishMode !== 'ingress') continue;
-      const name = `${port.PublishedPort}/${port.Protocol}`;
-      const holder = holders.get(name);
-      if (holder !== undefined) {
-        sections[index]?.[1].fail('ports', `${name} is published by the service ${holder} as well`);
-      }
-      holders.set(name, key);
-    }
-  }
 }

@@ -1,5 +1,6 @@
 import type { ContainerSpec, TaskSpec } from './api-objects.ts';
 import { PathTable } from './path-pattern.ts';
+import { present } from './present.ts';
 import type { Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
 
@@ -12,7 +13,8 @@ const ADDRESS = 'addresses come from the cluster';
 const BY_NAME = 'services on a network find each other by name';
 const COMPOSE_ONLY = 'it is for docker compose on one host';
 const DEVICES = 'a node chooses the devices: expected one capability and a count';
-const CONTENT = 'the data is used unchanged, from a file or a variable';
+const CONTENT = 'the data comes from a file or a variable';
+const TEMPLATE = 'the data is used unchanged, expected the driver golang';
 const WINDOWS = 'it is for Windows containers';
 const DRIVER = 'stack networks always use the overlay driver';
 
@@ -21,7 +23,6 @@ const DRIVER = 'stack networks always use the overlay driver';
  * {@link REASON_DEFAULT}.
  */
 const REASONS = new PathTable<string>([
-  ['version', 'it is obsolete: the current Compose specification is read'],
   ['name', 'the name of the stack is an argument'],
   ['models', 'models are not run here'],
   ['services.*.build', BUILD],
@@ -36,6 +37,7 @@ const REASONS = new PathTable<string>([
   ['services.*.attach', COMPOSE_ONLY],
   ['services.*.develop', COMPOSE_ONLY],
   ['services.*.provider', COMPOSE_ONLY],
+  ['services.*.network_mode', 'expected host or none, or networks of the stack'],
   ['services.*.mac_address', ADDRESS],
   ...['ipv4_address', 'ipv6_address', 'link_local_ips', 'mac_address', 'interface_name'].map(
     (key) => [`services.*.networks.*.${key}`, ADDRESS] as const,
@@ -44,16 +46,16 @@ const REASONS = new PathTable<string>([
     (key) =>
       [`services.*.networks.*.${key}`, 'networks are attached in the order of names'] as const,
   ),
-  ...['privileged', 'network_mode', 'pid', 'ipc', 'uts', 'userns_mode', 'cgroup', 'devices'].map(
+  ...['pid', 'ipc', 'uts', 'userns_mode', 'cgroup'].map(
     (key) => [`services.*.${key}`, HOST] as const,
   ),
-  ...['cgroup_parent', 'device_cgroup_rules', 'gpus', 'volumes_from', 'security_opt'].map(
+  ...['cgroup_parent', 'device_cgroup_rules', 'volumes_from'].map(
     (key) => [`services.*.${key}`, HOST] as const,
   ),
   ...['cpu_count', 'cpu_percent', 'cpu_shares', 'cpu_quota', 'cpu_period', 'cpuset'].map(
     (key) => [`services.*.${key}`, CPU] as const,
   ),
-  ...['mem_swappiness', 'memswap_limit', 'oom_kill_disable', 'shm_size'].map(
+  ...['mem_swappiness', 'memswap_limit', 'oom_kill_disable'].map(
     (key) => [`services.*.${key}`, MEMORY] as const,
   ),
   ...['', '.capabilities', '.count', '.device_ids', '.driver', '.options'].map(
@@ -66,8 +68,8 @@ const REASONS = new PathTable<string>([
   ['networks.*.ipam.options', 'the cluster allocates the addresses'],
   ['secrets.*.driver', CONTENT],
   ['secrets.*.driver_opts', CONTENT],
-  ['secrets.*.template_driver', CONTENT],
-  ['configs.*.template_driver', CONTENT],
+  ['secrets.*.template_driver', TEMPLATE],
+  ['configs.*.template_driver', TEMPLATE],
 ]);
 
 /** Pattern that matches every Compose field name except `x-` extensions. */
@@ -152,5 +154,8 @@ export function forProcess({
   const left = Object.entries(container).filter(
     ([field]) => !PROCESS_REASONS.some(({ fields }) => fields.some((other) => other === field)),
   );
-  return { ...rest, ContainerSpec: Object.fromEntries(left) };
+  // A bare name removes a variable of an image, and a process has no image.
+  const Env = container.Env?.filter((line) => line.includes('='));
+  const { Env: _all, ...kept }: ContainerSpec = Object.fromEntries(left);
+  return { ...rest, ContainerSpec: { ...kept, ...present({ Env }) } };
 }

@@ -6,13 +6,12 @@ import {
   isScalar,
   isSeq,
   LineCounter,
-  parseAllDocuments,
   parseDocument,
   type Scalar,
   visit,
   type YAMLMap,
 } from 'yaml';
-import { type Problem, StackError, stackError } from './stack-error.ts';
+import { type Problem, stackError } from './stack-error.ts';
 import {
   type ListNode,
   type MapNode,
@@ -23,13 +22,13 @@ import {
   type TreeNode,
   type TreePath,
 } from './tree.ts';
+import { DEPTH_MAX, parseDocuments } from './yaml-syntax.ts';
 
 /**
  * Maximum number of values in a YAML document after alias expansion. A small file can expand to a
  * huge tree (compose-go `reset.go`).
  */
 const NODES_MAX = 100_000;
-const DEPTH_MAX = 100;
 
 const TAGS: Readonly<Record<string, MergeTag>> = { '!reset': 'reset', '!override': 'override' };
 /**
@@ -45,26 +44,17 @@ const CORE_TAG = 'tag:yaml.org,2002:';
  * keys, and skips empty documents.
  *
  * @param file - File name to show in messages.
+ * @param suspect - Receives a warning for each character that only looks like YAML syntax.
  * @throws {StackError} if the YAML is invalid, a key is not a string, or the root is not a mapping
  */
-export function readYaml(text: string, file: string): MapNode[] {
-  const lineCounter = new LineCounter();
-  const documents = parseAllDocuments(text, { version: '1.2', lineCounter, logLevel: 'error' });
-  if ('empty' in documents) return [];
-  const problems = documents
-    .flatMap((document) => document.errors)
-    .map(
-      (error): Problem => ({
-        place: { file, line: error.linePos?.[0].line ?? 1 },
-        path: [],
-        // Keep only the first line of the YAML parser's error message. The other lines quote the
-        // source.
-        message: (error.message.split('\n')[0] ?? '').replace(/ at line \d+, column \d+:?$/, ''),
-      }),
-    );
-  if (problems.length > 0) throw new StackError(problems);
-  return documents.flatMap((document) => {
-    const root = new DocumentReader(document, file, lineCounter).read();
+export function readYaml(
+  text: string,
+  file: string,
+  suspect: (problem: Problem) => void = () => {},
+): MapNode[] {
+  const lines = new LineCounter();
+  return parseDocuments(text, { file, lines, suspect }).flatMap((document) => {
+    const root = new DocumentReader(document, file, lines).read();
     if (root.kind === 'scalar' && root.value === null) return [];
     if (root.kind === 'map') return [root];
     throw stackError(root.place, [], 'expected a mapping at the top, such as services:');

@@ -2,9 +2,15 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { DotenvError, readDotenv } from '../../src/stack/dotenv.ts';
+import { decodeText } from '../../src/stack/source-text.ts';
 
 function read(text: string, outside: Readonly<Record<string, string>> = {}) {
-  return Object.fromEntries(readDotenv(text, (name) => outside[name]));
+  return Object.fromEntries(
+    readDotenv(decodeText(new TextEncoder().encode(text), '.env'), (name) => outside[name], {
+      use: 'interpolation',
+      warn: () => {},
+    }),
+  );
 }
 
 /** Test vectors from compose-go `godotenv_test.go`. */
@@ -103,7 +109,7 @@ test('the env file parser reports the line number of a syntax error', (t) => {
     line: 5,
     message: /without spaces/,
   });
-  t.throws(() => read('A=1\nB=${'), { line: 2, message: /expected \$\{NAME\}/ });
+  t.throws(() => read('A=1\nB=${C?}'), { line: 2, message: /C is not set/ });
   t.end();
 });
 

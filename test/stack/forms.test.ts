@@ -53,7 +53,8 @@ test('the Compose loader parses the short syntax of mounts', (t) => {
   const base = { readOnly: false, noCopy: false };
   for (const [text, expected] of [
     ['/a', { ...base, type: 'volume', target: '/a' }],
-    ['/a/../b/', { ...base, type: 'volume', target: '/b' }],
+    ['/a/../b/', { ...base, type: 'volume', target: '/a/../b/' }],
+    ['a:/b:quick', { ...base, type: 'volume', source: 'a', target: '/b', ignored: ['quick'] }],
     ['data:/var', { ...base, type: 'volume', source: 'data', target: '/var' }],
     ['./x:/var', { ...base, type: 'bind', source: './x', target: '/var' }],
     ['~/x:/var:ro', { ...base, type: 'bind', source: '~/x', target: '/var', readOnly: true }],
@@ -66,7 +67,7 @@ test('the Compose loader parses the short syntax of mounts', (t) => {
   ] as const) {
     t.same(parseShortVolume(text), expected, text);
   }
-  for (const text of ['', ':', 'a:', ':b', 'a:/b:', 'a:/b:ro:x', 'a:/b:quick']) {
+  for (const text of ['', ':', 'a:', ':b', 'a:/b:', 'a:/b:ro:x']) {
     t.type(parseShortVolume(text), 'string', text);
   }
   t.end();

@@ -10,11 +10,7 @@ const VALUES = new Map([
 ]);
 
 function run(text: string): string {
-  return interpolate(
-    text,
-    (name) => VALUES.get(name),
-    () => {},
-  );
+  return interpolate(text, (name) => VALUES.get(name));
 }
 
 /** Test vectors from compose-go `template_test.go`, with additions. */
@@ -100,11 +96,12 @@ test('stack file interpolation reports the custom message of a missing required 
 test('stack file interpolation reports an unset variable only if its value is used', (t) => {
   const unsetNames = (text: string) => {
     const names: string[] = [];
-    interpolate(
-      text,
-      (name) => VALUES.get(name),
-      (name) => names.push(name),
-    );
+    interpolate(text, (name) => VALUES.get(name), {
+      unset: (name) => {
+        names.push(name);
+        return '';
+      },
+    });
     return names;
   };
   t.same(unsetNames('$A ${B} $FOO ${BAR}'), ['A', 'B']);

@@ -136,13 +136,20 @@ services:
   const config = await configOf(files, { environment: { OUT: 'out', HERE: 'here' } });
   t.same(config.services.web, {
     image: 'a',
-    environment: { A: 'own', B: '2', C: '1out', HERE: 'here', R: '"$$x"', S: '', OUT: 'out' },
+    environment: {
+      A: 'own',
+      B: '2',
+      C: '1out',
+      HERE: 'here',
+      R: '"$$x"',
+      S: '',
+      OUT: 'out',
+      UNSET: null,
+    },
     labels: { a: '1', b: '2' },
   });
   t.same(config.services.db.environment, { A: '1', B: '1', HERE: 'here' });
-  t.same(project.files.warnings.map(formatProblem), [
-    'a.yml:8: services.web.environment.UNSET has no value here, and is left out',
-  ]);
+  t.same(project.files.warnings, []);
   t.same(
     await problemsOf(
       readText('services:\n  web:\n    image: a\n    env_file:\n      - gone.env\n'),
@@ -283,23 +290,19 @@ services:
   t.same(await names({ profiles: ['*'] }), ['all', 'debug', 'web']);
   t.same(await names({ environment: { COMPOSE_PROFILES: 'x, debug' } }), ['all', 'debug', 'web']);
   t.same(await names({ environment: { COMPOSE_PROFILES: 'debug' }, profiles: ['x'] }), ['web']);
-  t.same(
-    await problemsOf(
-      readText(
-        'services:\n  web:\n    image: a\n    depends_on: [db, gone]\n  db: {image: a, profiles: [x]}\n',
-      ),
-    ),
-    [
-      'stack.yml:4: services.web.depends_on.db: db is in no active profile: expected --profile, or required: false',
-      'stack.yml:4: services.web.depends_on.gone: there is no such service',
-    ],
+  const { files: read } = await readText(
+    'services:\n  web:\n    image: a\n    depends_on: [db, gone]\n  db: {image: a, profiles: [x]}\n',
   );
+  t.same(read.warnings.map(formatProblem), [
+    'stack.yml:4: services.web.depends_on.db: db is in no active profile: expected --profile, or required: false',
+    'stack.yml:4: services.web.depends_on.gone: there is no such service in this stack',
+  ]);
 });
 
 test('the Compose loader rejects empty, non-UTF-8 and missing files, and lists at most 20 problems', async (t) => {
   t.same(await problemsOf(readText('')), ['stack.yml:1: is empty: expected services']);
-  t.same(await problemsOf(readFiles({ 'a.yml': new Uint8Array([0xff, 0xfe]) })), [
-    'a.yml:1: expected text in UTF-8',
+  t.same(await problemsOf(readFiles({ 'a.yml': new Uint8Array([0x61, 0xe9]) })), [
+    'a.yml:1: expected text in UTF-8 or UTF-16',
   ]);
   t.same(
     await problemsOf(readFiles({ 'a.yml': 'services: {}' }, { paths: [`${DIRECTORY}/b.yml`] })),

@@ -20,7 +20,7 @@ test('merging Compose files combines mappings and removes duplicates from combin
       'environment: [B=3, C=4]',
       { environment: { A: '1', B: '3', C: '4' } },
     ],
-    ['environment: {A: 1}', 'environment: {A: }', { environment: {} }],
+    ['environment: {A: 1}', 'environment: {A: }', { environment: { A: null } }],
     ['labels: [a=1, b]', 'labels: {b: 2, c: true}', { labels: { a: '1', b: '2', c: 'true' } }],
     ['sysctls: {a: 1}', 'sysctls: [b=2]', { sysctls: { a: '1', b: '2' } }],
     ['cap_add: [A, B]', 'cap_add: [B, C]', { cap_add: ['A', 'B', 'C'] }],

@@ -329,7 +329,7 @@ volumes:
       Target: '/code',
       ReadOnly: true,
       Source: '/home/user/app/code',
-      BindOptions: { Propagation: 'rslave', CreateMountpoint: true },
+      BindOptions: { Propagation: 'rslave' },
     },
     { Type: 'volume', Target: '/ext', Source: 'other', VolumeOptions: { Subpath: 's' } },
     {
@@ -347,7 +347,12 @@ volumes:
       Target: '/tmp',
       TmpfsOptions: { SizeBytes: 10 * 1024 ** 2, Mode: 0o755 },
     },
-    { Type: 'bind', Target: '/dst', Source: '/src', BindOptions: { ReadOnlyForceRecursive: true } },
+    {
+      Type: 'bind',
+      Target: '/dst/',
+      Source: '/src',
+      BindOptions: { ReadOnlyForceRecursive: true },
+    },
     { Type: 'image', Target: '/img', Source: 'img', ImageOptions: { Subpath: 'x' } },
     { Type: 'tmpfs', Target: '/run' },
     {
@@ -396,7 +401,7 @@ test('converting a Compose file rejects invalid values and reports all errors to
     ['ports: [{target: 80, mode: mesh}]', 'ports[0].mode: expected ingress, host, not "mesh"'],
     [
       'ports: ["80:80", "80:81"]',
-      'services.web.ports: 80/tcp is published by the service web as well',
+      'services.web.ports[1]: 80/tcp is published at stack.yml:2 as well',
     ],
     [
       'ports: ["80:80"], deploy: {endpoint_mode: dnsrr}',
@@ -405,7 +410,7 @@ test('converting a Compose file rejects invalid values and reports all errors to
     ['volumes: [{type: npipe, source: a, target: /a}]', 'volumes[0].type: expected volume, bind'],
     ['volumes: [{type: cluster, source: a, target: /a}]', 'tmpfs, image, not "cluster"'],
     ['isolation: hyperv', 'services.web.isolation: expected default, not "hyperv"'],
-    ['healthcheck: {test: [EXEC, a]}', 'healthcheck.test: expected ["CMD", command'],
+    ['healthcheck: {test: [CMD]}', 'healthcheck.test: expected ["CMD", command'],
     ['healthcheck: {test: a, disable: true}', 'healthcheck.disable: contradicts test'],
     ['healthcheck: {interval: soon}', 'healthcheck.interval: "soon" is not a duration'],
     ['stop_grace_period: "10"', 'stop_grace_period: "10" is not a duration such as 10s'],
@@ -447,7 +452,6 @@ configs:
       'stack.yml:6: secrets.a.file: expected one of file or environment, or external: true',
       'stack.yml:7: secrets.b.file: expected one of file or environment, or external: true',
       'stack.yml:8: secrets.c.environment: the variable UNSET is not set, expected a value',
-      'stack.yml:9: secrets.d.file is not allowed with external: true',
       `stack.yml:10: secrets.${'s'.repeat(64)}.name: the name st_${'s'.repeat(64)} is too long: expected 64 characters at most`,
       'stack.yml:12: configs.e.content: the config has 0 bytes, expected 1 to 1023999',
     ],
@@ -520,14 +524,13 @@ networks:
   back: {driver: bridge, enable_ipv4: false, ipam: {driver: default, options: {a: b}}}
   unused: {}
 secrets:
-  s: {environment: A, template_driver: golang, x-more: 1}
+  s: {environment: A, template_driver: jinja, x-more: 1}
 models: {m: {model: x}}
 `,
     { environment: { A: '1' } },
   );
   const named = plan.warnings.map((warning) => formatProblem(warning).split(': ', 2).join(': '));
   t.same(named, [
-    'stack.yml:1: version is not honoured',
     'stack.yml:2: name is not honoured',
     'stack.yml:6: services.web.build is not honoured',
     'stack.yml:8: services.web.ports[0].host_ip is not honoured',
@@ -550,7 +553,7 @@ models: {m: {model: x}}
     'stack.yml:30: models is not honoured',
   ]);
   t.equal(
-    formatProblem(plan.warnings[2]!),
+    formatProblem(plan.warnings[1]!),
     'stack.yml:6: services.web.build is not honoured: images are not built here, expected one that exists',
   );
 });

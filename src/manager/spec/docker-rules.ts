@@ -1,4 +1,5 @@
 import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
+import { isImageReference } from '../../core/image-syntax.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import { invalid } from './manager-error.ts';
 import { checkTemplates } from './template-rules.ts';
@@ -43,20 +44,6 @@ const REFUSED: readonly {
   },
 ];
 
-/** Maximum length of an image name (distribution `reference`: NameTotalLengthMax). */
-const NAME_LENGTH_MAX = 255;
-/** Maximum length of a full image reference: name, tag and the longest digest. */
-const LENGTH_MAX = 600;
-const DOMAIN_PART = '(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])';
-const DOMAIN = `(?:${DOMAIN_PART}(?:\\.${DOMAIN_PART})*|\\[[a-fA-F0-9:]+\\])(?::[0-9]+)?`;
-const PATH_PART = '[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*';
-const TAG = '[\\w][\\w.-]{0,127}';
-const DIGEST = '[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}';
-const REFERENCE = new RegExp(
-  `^((?:${DOMAIN}/)?${PATH_PART}(?:/${PATH_PART})*)(?::${TAG})?(?:@${DIGEST})?$`,
-);
-const IMAGE_ID = /^[a-f0-9]{64}$/;
-
 /**
  * Checks that a service's tasks can run as Docker containers with the given spec. Each node later
  * checks the parts that depend on its Docker Engine, such as plugins.
@@ -97,13 +84,4 @@ function checkTargets(mounts: readonly Mount[]): void {
     }
     targets.add(Target);
   }
-}
-
-/**
- * Checks whether `text` is a valid image reference (distribution `reference`:
- * ParseNormalizedNamed).
- */
-function isImageReference(text: string): boolean {
-  const name = text.length > LENGTH_MAX ? undefined : REFERENCE.exec(text)?.[1];
-  return name !== undefined && name.length <= NAME_LENGTH_MAX && !IMAGE_ID.test(text);
 }
