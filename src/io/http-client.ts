@@ -1,5 +1,6 @@
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import { pipeline } from 'node:stream/promises';
+import { parseExactJson } from '../core/int64.ts';
 import { formatHostPort } from '../core/ip.ts';
 import type { ConnectionPool } from './connection-pool.ts';
 import { type HttpAddress, IdleTimeoutError, jsonHeaders, sendRequest } from './http-request.ts';
@@ -150,7 +151,7 @@ export class HttpClient {
     const text = await this.#readText(response, REPLY_BYTES_MAX, options.signal);
     if (text.trim() === '') return undefined;
     try {
-      return JSON.parse(text);
+      return parseExactJson(text);
     } catch (error) {
       throw this.#badReply(`expected JSON, received ${JSON.stringify(text.slice(0, 80))}`, error);
     }

@@ -2,6 +2,7 @@ import { closeSync, constants, open as openCallback, writeFile } from 'node:fs';
 import { readFile, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { promisify } from 'node:util';
+import { parseExactJson } from '../core/int64.ts';
 import { FileError, toFileError } from './file-error.ts';
 import { makeDirectory, unfinishedPath } from './replace-file.ts';
 
@@ -25,7 +26,7 @@ export async function readJsonFile(path: string, advice?: string): Promise<unkno
   });
   if (text === undefined) return undefined;
   try {
-    return JSON.parse(text);
+    return parseExactJson(text);
   } catch (error) {
     const reason = text === '' ? 'it is empty' : 'it holds no valid JSON';
     throw new FileError({ code: 'FILE_DAMAGED', path, reason }, { cause: error, advice });

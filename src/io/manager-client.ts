@@ -1,3 +1,4 @@
+import { parseExactJson } from '../core/int64.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -206,7 +207,7 @@ async function* decodeLines(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<S
     if (pending.length > LINE_CHARS_MAX) throw new Error('The manager sent a line without end');
     const lines = pending.split('\n');
     pending = lines.pop() ?? '';
-    for (const line of lines) if (line !== '') yield JSON.parse(line) as SessionMessage;
+    for (const line of lines) if (line !== '') yield parseExactJson(line) as SessionMessage;
   }
 }
 

@@ -40,7 +40,7 @@ export function systemLog(level: string): Log {
 }
 
 /** Maximum delay of a Node timer, about 24 days. A longer timer would fire at once. */
-const TIMER_MS_MAX = 0x7fff_ffff;
+export const TIMER_MS_MAX = 0x7fff_ffff;
 
 /**
  * Runs a callback once, at or soon after the time `atMs` on the monotonic clock

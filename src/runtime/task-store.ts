@@ -1,6 +1,7 @@
 import { mkdir, open, readdir, readFile, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
+import { parseExactJson } from '../core/int64.ts';
 import { FileError } from '../io/file-error.ts';
 import { migrateFile, withVersion } from '../io/versioned-file.ts';
 import type { TaskRecord } from './task-steps.ts';
@@ -31,7 +32,7 @@ export class TaskStore {
 
   async #read(path: string): Promise<TaskRecord | undefined> {
     try {
-      const { value } = migrateFile(path, JSON.parse(await readFile(path, 'utf8')), []);
+      const { value } = migrateFile(path, parseExactJson(await readFile(path, 'utf8')), []);
       const { assignment, status } = value as Partial<TaskRecord>;
       if (assignment !== undefined && status?.taskId === assignment.id) {
         return { assignment, status };

@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { type Log, SILENT_LOG } from '../../src/core/capabilities.ts';
+import { fromBigInt, UINT64_MAX } from '../../src/core/int64.ts';
 import type {
   Json,
   Store,
@@ -78,6 +79,12 @@ export function testStoreCompliance(name: string, open: OpenStore): void {
   storeTest('an empty store has no entries and revision 0', async (t, store) => {
     t.equal(await store.get('a'), undefined);
     t.same(await store.list(''), { entries: [], revision: 0 });
+  });
+
+  storeTest('a 64-bit integer stays exact', async (t, store) => {
+    await store.transact([], [put('a', { n: fromBigInt(UINT64_MAX) })]);
+    const entries = [await store.get('a'), ...(await store.list('')).entries];
+    for (const entry of entries) t.equal(JSON.stringify(entry?.value), `{"n":${UINT64_MAX}}`);
   });
 
   storeTest('revisions count as in etcd', async (t, store) => {

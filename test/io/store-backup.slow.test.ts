@@ -11,6 +11,7 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { fromBigInt, UINT64_MAX } from '../../src/core/int64.ts';
 import type { Json, Store } from '../../src/core/store.ts';
 import { StoreError } from '../../src/core/store-error.ts';
 import {
@@ -62,6 +63,17 @@ async function smallBackup(t: Test, secret?: string): Promise<string> {
   await writeBackup(path, { ...source, ...(secret !== undefined && { secret }) });
   return path;
 }
+
+test('a backup keeps a 64-bit integer exact', async (t) => {
+  const directory = t.testdir();
+  const path = join(directory, 'backup');
+  await writeBackup(path, await sourceOf({ a: { n: fromBigInt(UINT64_MAX) } }));
+  const store = new MemoryStore();
+  const stateKeyFile = new StateKeyFile(join(directory, 'key'));
+  await restoreBackup(await readBackup(path), { store, stateKeyFile });
+  const restored = await contentOf(new SealedStore(store, STATE_KEY));
+  t.equal(JSON.stringify(restored), `[["a",{"n":${UINT64_MAX}}]]`);
+});
 
 test('a backup restores any cluster state and preserves autolock', async (t) => {
   const directory = t.testdir();

@@ -1,6 +1,7 @@
 import { createHash, createHmac, type Hash, hkdfSync } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { z } from 'zod';
+import { parseExactJson } from '../../core/int64.ts';
 import { invariant } from '../../core/invariant.ts';
 import { BackupError } from './backup-error.ts';
 import { type WrappedKey, wrappedKeySchema } from './wrapped-key.ts';
@@ -218,7 +219,7 @@ function toLine(value: unknown): string {
 /** Parses a line as JSON. Returns undefined for invalid JSON. */
 function parseJson(line: Buffer): unknown {
   try {
-    return JSON.parse(line.toString());
+    return parseExactJson(line.toString());
   } catch {
     return undefined;
   }

@@ -1,3 +1,4 @@
+import { parseExactJson } from '../../core/int64.ts';
 import { NewerFormatError } from '../../core/migration.ts';
 import type {
   Json,
@@ -201,7 +202,7 @@ export class ValueSealing {
    * @throws {StoreError} STORE_SEALED if `sealed` is not a result of {@link seal} for `key`
    */
   open(key: string, sealed: Json): Json {
-    return JSON.parse(this.#decrypt(key, sealed).toString());
+    return parseExactJson(this.#decrypt(key, sealed).toString()) as Json;
   }
 
   /**

@@ -1,3 +1,4 @@
+import { parseExactJson } from '../../core/int64.ts';
 import type {
   Json,
   StoreCondition,
@@ -52,7 +53,7 @@ export interface TransactionPlan {
 /** Parses the JSON value of a store entry. Each call returns a separate copy of the value. */
 export function decodeEntry(stored: StoredEntry): StoreEntry {
   const { key, text, revision, createRevision } = stored;
-  return { key, value: JSON.parse(text) as Json, revision, createRevision };
+  return { key, value: parseExactJson(text) as Json, revision, createRevision };
 }
 
 /**
