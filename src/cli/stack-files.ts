@@ -9,6 +9,7 @@ export interface FileFlags {
   readonly composeFile: readonly string[];
   readonly envFile: readonly string[];
   readonly profile: readonly string[];
+  readonly skipInterpolation?: boolean;
 }
 
 /** Maximum size of each file that a stack reads, including the files of secrets and configs. */
@@ -67,6 +68,7 @@ class StackFiles {
       profiles: flags.profile,
       environment: env,
       name: stack,
+      skipInterpolation: flags.skipInterpolation,
       readFile: (path) => this.#readFile(path),
     });
   }

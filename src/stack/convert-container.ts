@@ -1,4 +1,5 @@
 import type { HealthConfig } from '../core/container-spec.ts';
+import { fromBigInt, INT64_MAX } from '../core/int64.ts';
 import type { ContainerSpec, TaskSpec } from './api-objects.ts';
 import { present, presentOrNone } from './present.ts';
 import type { Section } from './section.ts';
@@ -113,20 +114,25 @@ function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
   const limits = service.named('ulimits').map(([name, section]) => {
     const single = both.get(name);
     if (single !== undefined) {
-      const number = Number(textOf(single));
-      if (!Number.isSafeInteger(number) || number < -1) {
-        section.failWhole(`${textOf(single)} is not a valid limit: expected a whole number, or -1`);
-      }
-      return { Name: name, Soft: number, Hard: number };
+      const limit = limitOf(textOf(single), (message) => section.failWhole(message));
+      return { Name: name, Soft: limit, Hard: limit };
     }
-    const soft = section.integer('soft', -1) ?? 0;
-    const hard = section.integer('hard', -1) ?? 0;
+    const soft = limitOf(section.text('soft'), (message) => section.fail('soft', message));
+    const hard = limitOf(section.text('hard'), (message) => section.fail('hard', message));
     if (hard !== -1 && (soft === -1 || soft > hard)) {
       section.fail('soft', `${soft} is more than hard, ${hard}`);
     }
     return { Name: name, Soft: soft, Hard: hard };
   });
   return limits.sort((a, b) => (a.Name < b.Name ? -1 : 1));
+}
+
+/** Reads the value of a ulimit, which has 64 bits. */
+function limitOf(text: string | undefined, fail: (message: string) => void): number {
+  if (text === undefined) return 0;
+  if (/^(?:-1|\d{1,19})$/.test(text) && BigInt(text) <= INT64_MAX) return fromBigInt(BigInt(text));
+  fail(`${text} is not a valid limit: expected a whole number, or -1`);
+  return 0;
 }
 
 /** Converts `extra_hosts` to `/etc/hosts` lines of the form `ADDRESS NAME`. */

@@ -9,6 +9,8 @@ export interface LoadScope {
   readonly projectDirectory: string;
   readonly home: string | undefined;
   readonly lookup: Lookup;
+  /** True to keep references to variables as text. */
+  readonly skipInterpolation: boolean;
   /**
    * Absolute paths of the Compose files that include the current file, outermost first. The list is
    * BOUNDED by INCLUDES_MAX.

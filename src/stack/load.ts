@@ -61,7 +61,7 @@ async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Pro
  */
 function prepare(document: MapNode, scope: LoadScope): MapNode {
   const warn = (problem: Problem) => scope.files.warn(problem);
-  const own = interpolateTree(document, scope.lookup, warn);
+  const own = scope.skipInterpolation ? document : interpolateTree(document, scope.lookup, warn);
   const problems = schemaProblems(own, 'part');
   if (problems.length > 0) throw new StackError(problems);
   return canonical(own, warn);

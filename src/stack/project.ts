@@ -28,6 +28,8 @@ export interface ProjectOptions {
   readonly environment: Readonly<Record<string, string | undefined>>;
   /** Value of COMPOSE_PROJECT_NAME. Defaults to the top-level `name` in the Compose files. */
   readonly name?: string | undefined;
+  /** True to keep references to variables in the Compose files as text. */
+  readonly skipInterpolation?: boolean | undefined;
   readonly readFile: ReadFile;
 }
 
@@ -67,7 +69,14 @@ async function loadProject(files: SourceFiles, options: ProjectOptions): Promise
   const name = options.name ?? (await readName(paths, files, base));
   const lookup: Lookup = (variable) =>
     variable === 'COMPOSE_PROJECT_NAME' ? (name ?? base(variable)) : base(variable);
-  const scope = { files, projectDirectory, home: environment.HOME, lookup, including: [] };
+  const scope = {
+    files,
+    projectDirectory,
+    home: environment.HOME,
+    lookup,
+    skipInterpolation: options.skipInterpolation === true,
+    including: [],
+  };
   const loaded = await loadModel(paths, COMMAND_LINE, scope);
   const problems: Problem[] = schemaProblems(loaded, 'whole');
   if (problems.length > 0) throw new StackError(problems);

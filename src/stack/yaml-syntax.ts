@@ -31,7 +31,8 @@ export function parseDocuments(text: string, source: YamlSource): Document.Parse
     ...documents.flatMap((document) => document.errors),
     ...(documents.length === 0 ? composer.streamInfo().errors : []),
   ];
-  const fence = text.split('\n').findIndex((line, at) => FENCE.test(at === 0 ? line.trim() : line));
+  const texts = text.split('\n');
+  const fence = texts.findIndex((line, at) => FENCE.test(at === 0 ? line.trim() : line));
   if (fence !== -1 && (errors.length > 0 || fence === 0)) {
     throw stackError({ file, line: fence + 1 }, [], `this line ${FENCE_MESSAGE}`);
   }
@@ -45,6 +46,11 @@ export function parseDocuments(text: string, source: YamlSource): Document.Parse
       message,
     }))
     .filter(({ place }) => !explained.has(place.line));
+  // A tab confuses the parser about all later lines.
+  const tabbed = problems.find(({ place }) => /^ *\t/.test(texts[place.line - 1] ?? ''));
+  if (tabbed !== undefined) {
+    throw stackError(tabbed.place, [], 'this line is indented with a tab: expected spaces');
+  }
   throw new StackError([...lookalikes, ...problems]);
 }
 

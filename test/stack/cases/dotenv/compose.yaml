@@ -1,0 +1,4 @@
+services:
+  shop:
+    image: example/shop:${TAG}
+    environment: ["PASSWORD=${PASSWORD}"]

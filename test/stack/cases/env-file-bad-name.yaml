@@ -1,0 +1,4 @@
+services:
+  shop:
+    image: example/shop:2
+    env_file: env-file-bad-name.env

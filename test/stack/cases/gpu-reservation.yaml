@@ -1,0 +1,7 @@
+services:
+  shop:
+    image: example/shop:2
+    deploy:
+      resources:
+        reservations:
+          devices: [{capabilities: [gpu], count: 2}]

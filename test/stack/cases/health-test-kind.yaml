@@ -1,0 +1,5 @@
+services:
+  shop:
+    image: example/shop:2
+    healthcheck:
+      test: [curl, localhost]

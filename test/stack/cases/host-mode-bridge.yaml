@@ -1,0 +1,4 @@
+services:
+  shop:
+    image: example/shop:2
+    network_mode: bridge

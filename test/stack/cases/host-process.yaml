@@ -1,0 +1,5 @@
+services:
+  shop:
+    x-weft-runtime: process
+    command: env
+    privileged: true

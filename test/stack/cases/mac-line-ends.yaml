@@ -1,0 +1,1 @@
+services:  shop:    image: example/shop:2    command: listen

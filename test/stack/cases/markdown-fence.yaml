@@ -1,0 +1,6 @@
+```yaml
+services:
+  shop:
+    image: example/shop:2
+    command: listen
+```

@@ -1,0 +1,3 @@
+# A shopservices:
+  shop:    image: example/shop:2
+    build: .

@@ -1,0 +1,3 @@
+services:
+  shop:
+    ports: ["443:8443"]

@@ -1,0 +1,3 @@
+services:
+  shop:
+    ports: !override ["443:8443"]

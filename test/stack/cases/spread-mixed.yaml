@@ -1,0 +1,8 @@
+services:
+  shop:
+    image: example/shop:2
+    deploy:
+      placement:
+        preferences:
+          - spread: node.labels.zone
+          - spread: node.hostname

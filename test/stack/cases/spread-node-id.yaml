@@ -1,0 +1,7 @@
+services:
+  shop:
+    image: example/shop:2
+    deploy:
+      placement:
+        preferences:
+          - spread: node.id
