@@ -5,6 +5,7 @@ import type {
   SwarmJoinRequest,
   SwarmSpec,
 } from '../core/docker-api.ts';
+import type { DryRunChange, DryRunRefusal } from '../core/dry-run-types.ts';
 import type { HttpRequestOptions } from '../io/http-client.ts';
 import { HttpClient, HttpError } from '../io/http-client.ts';
 import type { HttpAddress } from '../io/http-request.ts';
@@ -24,6 +25,7 @@ import type {
 import { refused, usageError } from './cli-error.ts';
 import type {
   Content,
+  DistributionInspect,
   Network,
   Node,
   NodeSpec,
@@ -282,8 +284,21 @@ export class AgentClient {
     return this.#list('/networks', filters);
   }
 
-  network(reference: string): Promise<Network> {
-    return this.#object(path('networks', reference));
+  /** Reads a network. With `verbose`, the response includes the network's services and tasks. */
+  network(reference: string, verbose = false): Promise<Network> {
+    return this.#object(path('networks', reference), { verbose: verbose ? 'true' : undefined });
+  }
+
+  /** Removes the unused networks that match `filters`, and returns their names. */
+  async pruneNetworks(filters: Filters): Promise<readonly string[]> {
+    const query = { filters: JSON.stringify(filters) };
+    const answer = await this.#http.json('POST', '/networks/prune', { query });
+    return asObject<{ readonly NetworksDeleted?: string[] | null }>(answer).NetworksDeleted ?? [];
+  }
+
+  /** Inspects a network as services see it, although the engine has a network of that name. */
+  serviceNetwork(reference: string): Promise<Network> {
+    return this.#object(path('networks', reference), { scope: 'swarm' });
   }
 
   /** Creates a network. Returns the network's ID and a warning, which may be empty. */
@@ -303,6 +318,21 @@ export class AgentClient {
 
   service(reference: string): Promise<Service> {
     return this.#object(path('services', reference));
+  }
+
+  /** Asks the host's engine for the digest and the platforms of an image in its registry. */
+  async distribution(
+    image: string,
+    registryAuth: string | undefined,
+    timeoutMs: number,
+  ): Promise<DistributionInspect> {
+    const url = `${path('distribution', image).replaceAll('%2F', '/')}/json`;
+    return asObject(await this.#http.json('GET', url, { timeoutMs, ...authHeader(registryAuth) }));
+  }
+
+  /** Reads a service, with the default values of the fields that its spec omits. */
+  serviceWithDefaults(reference: string): Promise<Service> {
+    return this.#object(path('services', reference), { insertDefaults: 'true' });
   }
 
   /**
@@ -366,6 +396,12 @@ export class AgentClient {
 
   async removeContent(kind: ContentKind, reference: string): Promise<void> {
     await this.#http.json('DELETE', path(`${kind}s`, reference));
+  }
+
+  /** Tries changes in the given order without storing them. Returns the manager's refusals. */
+  async dryRun(changes: readonly DryRunChange[]): Promise<readonly DryRunRefusal[]> {
+    const answer = await this.#http.json('POST', '/weft/dry-run', { body: { Changes: changes } });
+    return asObject<{ readonly Refusals?: readonly DryRunRefusal[] }>(answer).Refusals ?? [];
   }
 
   tasks(filters: Filters = {}): Promise<Task[]> {
@@ -456,10 +492,22 @@ export function connect(
   env: Readonly<Record<string, string | undefined>>,
   onWait: () => void,
 ): AgentClient {
+  return new AgentClient(agentAddress(host, env), onWait);
+}
+
+/**
+ * Returns the address that {@link connect} uses.
+ *
+ * @throws {CliError} if the address is invalid
+ */
+export function agentAddress(
+  host: string | undefined,
+  env: Readonly<Record<string, string | undefined>>,
+): HttpAddress {
   const [origin, text] =
     host === undefined ? ['WEFT_HOST', env.WEFT_HOST || HOST_DEFAULT] : ['--host', host];
   const address = parseAgentHost(text);
-  if (address !== undefined) return new AgentClient(address, onWait);
+  if (address !== undefined) return address;
   throw usageError(
     `Cannot use ${origin} ${JSON.stringify(text)}: ` +
       'expected unix:///path/to/socket or tcp://host:port',
@@ -492,6 +540,11 @@ export function isUnavailable(error: unknown): boolean {
 /** Checks whether the agent responded that an object with that name already exists. */
 export function isNameTaken(error: unknown): boolean {
   return hasStatus(error, 409);
+}
+
+/** Checks whether the agent responded that the request body is too large. */
+export function isTooLarge(error: unknown): boolean {
+  return hasStatus(error, 413);
 }
 
 function hasStatus(error: unknown, status: number): boolean {

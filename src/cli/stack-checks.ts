@@ -4,7 +4,6 @@ import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { compareTexts, type Problem, StackError } from '../stack/stack-error.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
 import type { AgentClient } from './agent-client.ts';
-import { refused } from './cli-error.ts';
 import type { Content, Network, Service } from './docker-types.ts';
 
 /** Existing networks, services, secrets and configs of the cluster, by name. */
@@ -56,21 +55,16 @@ export function outdatedServices(plan: StackPlan, found: Found): Service[] {
 /**
  * Checks a stack for conflicts and missing dependencies before any of its objects is created.
  *
- * @param pruned - Services that the deployment will remove.
- * @throws {StackError} if a network, secret or config that is declared `external` does not exist
- * @throws {CliError} if an object outside the stack has one of the stack's names or published ports
+ * @throws {StackError} if an object that is declared `external` does not exist, or an object
+ *   outside the stack has one of the stack's names
  */
-export function checkStack(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
-  checkExternal(plan, found);
-  checkOwners(plan, found);
-  checkPorts(plan, found, pruned);
-}
-
-function checkExternal({ external }: StackPlan, found: Found): void {
+export function checkStack(plan: StackPlan, found: Found): void {
+  const { external } = plan;
   const problems = [
     ...missing('network', external.networks, found.networks),
     ...missing('secret', external.secrets, found.secrets),
     ...missing('config', external.configs, found.configs),
+    ...foreignNames(plan, found),
   ];
   if (problems.length > 0) throw new StackError(problems);
 }
@@ -90,51 +84,22 @@ function missing(
 }
 
 /**
- * Rejects a stack that would reuse the name of a service or network outside the stack. A deployment
+ * Finds the stack's services and networks whose names objects outside the stack have. A deployment
  * must not change such objects.
  */
-function checkOwners({ name: stack, services, networks }: StackPlan, found: Found): void {
-  const foreign = [
-    ...services
-      .map(({ spec }) => found.services.get(spec.Name))
-      .filter((service) => service !== undefined && ownerOf(service.Spec?.Labels) !== stack)
-      .map((service) => `service ${service?.Spec?.Name}`),
-    ...networks
-      .map((network) => found.networks.get(network.Name))
-      .filter((network) => network !== undefined && ownerOf(network.Labels) !== stack)
-      .map((network) => `network ${network?.Name}`),
-  ];
-  if (foreign.length === 0) return;
-  throw refused(
-    `Cannot deploy stack ${stack}: ${foreign.join(', ')} does not belong to this stack, ` +
-      'expected another name, or external: true for a network',
-  );
-}
-
-/**
- * Rejects a stack that publishes a port that a service outside the stack already publishes.
- * Otherwise the deployment would fail halfway.
- */
-function checkPorts(plan: StackPlan, found: Found, pruned: readonly Service[]): void {
-  const own = new Set(plan.services.map(({ spec }) => spec.Name));
-  const holders = new Map<string, string>(); // The map is BOUNDED by the cluster's published ports.
-  for (const [name, service] of found.services) {
-    if (own.has(name) || pruned.includes(service)) continue;
-    for (const port of service.Endpoint?.Ports ?? []) {
-      if (port.PublishMode !== 'host') holders.set(`${port.PublishedPort}/${port.Protocol}`, name);
-    }
-  }
-  for (const { spec } of plan.services) {
-    for (const port of spec.EndpointSpec.Ports) {
-      const name = `${port.PublishedPort}/${port.Protocol}`;
-      const holder = port.PublishMode === 'ingress' ? holders.get(name) : undefined;
-      if (holder === undefined) continue;
-      throw refused(
-        `Cannot deploy stack ${plan.name}: service ${spec.Name} publishes ${name}, ` +
-          `which service ${holder} already publishes`,
-      );
-    }
-  }
+function foreignNames(plan: StackPlan, found: Found): Problem[] {
+  const services = plan.services
+    .flatMap(({ spec }) => found.services.get(spec.Name)?.Spec ?? [])
+    .map((spec) => ({ kind: 'service', ...spec, remedy: '' }) as const);
+  const networks = plan.networks
+    .flatMap(({ Name }) => found.networks.get(Name) ?? [])
+    .map((network) => ({ kind: 'network', ...network, remedy: ', or external: true' }) as const);
+  return [...services, ...networks]
+    .filter(({ Labels }) => ownerOf(Labels) !== plan.name)
+    .map(({ kind, Name = '', remedy }) => ({
+      ...plan.locate(kind, Name),
+      message: `${kind} ${Name} does not belong to this stack, expected another name${remedy}`,
+    }));
 }
 
 /**

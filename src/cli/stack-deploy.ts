@@ -1,20 +1,21 @@
-import { toBase64 } from '../core/base64.ts';
-import type { ContentKind, ContentSpec } from '../core/docker-api.ts';
-import { bindReferences, type DataSpec, type ServiceSpec } from '../stack/api-objects.ts';
-import { IMAGE_LABEL } from '../stack/namespace.ts';
+import { bindReferences, type ServiceSpec } from '../stack/api-objects.ts';
+import type { ServicePlan } from '../stack/convert-service.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
 import { type AgentClient, isNameTaken } from './agent-client.ts';
 import { isExpected, refused } from './cli-error.ts';
-import type { Content, Network, Service } from './docker-types.ts';
+import type { ImageResolver } from './image-resolver.ts';
+import { adoptExisting } from './stack-adoption.ts';
+import { existingIds, listChanges, type ObjectIds, type StackChange } from './stack-changes.ts';
 import {
   checkStack,
   type Found,
   findObjects,
   hasStack,
-  isSameSpec,
   networkDifferences,
   outdatedServices,
 } from './stack-checks.ts';
+import { tryChanges } from './stack-dry-run.ts';
+import { showWarnings } from './stack-files.ts';
 import { removeStack } from './stack-remove.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -36,11 +37,13 @@ export interface Deployed {
 export class StackDeployment {
   readonly #client: AgentClient;
   readonly #terminal: Terminal;
+  readonly #images: ImageResolver;
   readonly #plan: StackPlan;
 
-  constructor(client: AgentClient, terminal: Terminal, plan: StackPlan) {
+  constructor(client: AgentClient, terminal: Terminal, images: ImageResolver, plan: StackPlan) {
     this.#client = client;
     this.#terminal = terminal;
+    this.#images = images;
     this.#plan = plan;
   }
 
@@ -48,15 +51,20 @@ export class StackDeployment {
    * Creates or updates the stack's networks, secrets, configs and services.
    *
    * @param prune - True to remove the stack's services that the Compose files no longer define.
-   * @throws {StackError} before any change, if an object that is declared `external` does not exist
-   * @throws {CliError} if an object outside the stack has one of the stack's names
+   * @throws {StackError} before any change, if the stack conflicts with the cluster's objects or
+   *   the manager would refuse a part of it
    */
   async run(prune: boolean): Promise<Deployed[]> {
     const found = await findObjects(this.#client);
-    const pruned = prune ? outdatedServices(this.#plan, found) : [];
-    checkStack(this.#plan, found, pruned);
+    checkStack(this.#plan, found);
+    const { plan, warnings } = adoptExisting(await this.#withImages(found), found);
+    showWarnings(this.#terminal, warnings);
+    const changes = listChanges(plan, found, prune ? outdatedServices(plan, found) : []);
+    const obstacle = await tryChanges(this.#client, plan, changes, existingIds(found));
+    if (obstacle !== undefined) this.#warn(`Cannot check the stack in advance: ${obstacle}`);
+    this.#warnAboutNetworks(found);
     try {
-      return await this.#apply(found, pruned);
+      return await this.#apply(changes, existingIds(found));
     } catch (error) {
       // A name conflict suggests that another client is deploying the same stack. Skip the cleanup,
       // which would remove that client's objects.
@@ -71,22 +79,32 @@ export class StackDeployment {
     }
   }
 
-  async #apply(found: Found, pruned: readonly Service[]): Promise<Deployed[]> {
-    // Update existing secrets and configs first. Their data is immutable, so changed data fails the
-    // deployment before anything is created.
-    await this.#updateContents('config', this.#plan.configs, found.configs);
-    await this.#updateContents('secret', this.#plan.secrets, found.secrets);
-    for (const service of pruned) {
-      this.#print(`Removing service ${service.Spec?.Name}`);
-      await this.#client.removeService(service.ID ?? '');
-    }
-    const networks = await this.#createNetworks(found.networks);
-    const secrets = await this.#createContents('secret', this.#plan.secrets, found.secrets);
-    const configs = await this.#createContents('config', this.#plan.configs, found.configs);
+  /** Resolves the services' images. Unreadable credentials thus fail before any change. */
+  async #withImages(found: Found): Promise<StackPlan> {
+    const resolve = async (service: ServicePlan): Promise<ServicePlan> => {
+      await this.#images.registryAuth(service.spec);
+      const stored = found.services.get(service.spec.Name)?.Spec;
+      return { ...service, spec: await this.#images.resolve(service.spec, stored) };
+    };
+    const services = await Promise.all(this.#plan.services.map(resolve));
+    return { ...this.#plan, services };
+  }
+
+  async #apply(changes: readonly StackChange[], ids: ObjectIds): Promise<Deployed[]> {
     const deployed: Deployed[] = [];
-    for (const { spec } of this.#plan.services) {
-      const bound = bindReferences(spec, { networks, secrets, configs });
-      deployed.push(await this.#deployService(bound, found.services.get(spec.Name)));
+    for (const change of changes) {
+      if (change.action === 'remove') {
+        this.#print(`Removing service ${change.existing.Spec?.Name}`);
+        await this.#client.removeService(change.existing.ID ?? '');
+      } else if (change.kind === 'service') {
+        deployed.push(await this.#deployService(change, bindReferences(change.spec, ids)));
+      } else if (change.action === 'update') {
+        await this.#client.updateContent(change.kind, change.existing, change.spec);
+      } else {
+        const name = change.spec.Name;
+        this.#print(`Creating ${change.kind} ${name}`);
+        ids[`${change.kind}s`].set(name, (await this.#create(change)) ?? name);
+      }
     }
     return deployed;
   }
@@ -105,96 +123,47 @@ export class StackDeployment {
     }
   }
 
-  async #createNetworks(found: ReadonlyMap<string, Network>): Promise<Map<string, string>> {
-    const ids = new Map<string, string>();
-    for (const [name, network] of found) ids.set(name, network.Id ?? name);
+  #warnAboutNetworks({ networks }: Found): void {
     for (const request of this.#plan.networks) {
-      const existing = found.get(request.Name);
-      if (existing !== undefined) {
-        const fields = networkDifferences(existing, request);
-        if (fields.length === 0) continue;
-        this.#warn(
-          `network ${request.Name} already exists and was not updated: a network cannot change ` +
-            `its ${fields.join(', ')}`,
-        );
-        continue;
-      }
-      this.#print(`Creating network ${request.Name}`);
-      const { Id: id, Warning: warning } = await this.#client.createNetwork(request);
-      if (warning) this.#warn(warning);
-      ids.set(request.Name, id ?? request.Name);
-    }
-    return ids;
-  }
-
-  async #updateContents(
-    kind: ContentKind,
-    specs: readonly DataSpec[],
-    found: ReadonlyMap<string, Content>,
-  ): Promise<void> {
-    for (const spec of specs) {
-      const existing = found.get(spec.Name);
-      if (existing === undefined) continue;
-      await this.#updateContent(kind, existing, { ...spec, Data: toBase64(spec.Data) });
-    }
-  }
-
-  async #updateContent(kind: ContentKind, existing: Content, request: ContentSpec): Promise<void> {
-    const isKnownSame = existing.Spec?.Data === request.Data;
-    if (isKnownSame && isSameSpec({ Labels: existing.Spec?.Labels }, { Labels: request.Labels }))
-      return;
-    const isKnownOther = existing.Spec?.Data !== undefined && !isKnownSame;
-    try {
-      if (isKnownOther) throw refused('only updates to Labels are allowed');
-      await this.#client.updateContent(kind, existing, request);
-    } catch (error) {
-      if (!(error instanceof Error) || !error.message.includes('only updates to Labels'))
-        throw error;
-      throw refused(
-        `Cannot update ${kind} ${request.Name}: it exists with other data, which cannot change, ` +
-          `expected another name for it (name: in the file), or its removal first`,
-        { cause: error },
+      const existing = networks.get(request.Name);
+      const fields = existing === undefined ? [] : networkDifferences(existing, request);
+      if (fields.length === 0) continue;
+      this.#warn(
+        `network ${request.Name} already exists and was not updated: a network cannot change ` +
+          `its ${fields.join(', ')}`,
       );
     }
   }
 
-  /**
-   * Creates a stack's missing secrets or configs. Returns the IDs of all secrets or configs in the
-   * cluster, by name.
-   */
-  async #createContents(
-    kind: ContentKind,
-    specs: readonly DataSpec[],
-    found: ReadonlyMap<string, Content>,
-  ): Promise<Map<string, string>> {
-    // The map is BOUNDED by the cluster's secrets or configs.
-    const ids = new Map<string, string>();
-    for (const [name, content] of found) ids.set(name, content.ID ?? name);
-    for (const spec of specs) {
-      if (found.has(spec.Name)) continue;
-      this.#print(`Creating ${kind} ${spec.Name}`);
-      const request = { ...spec, Data: toBase64(spec.Data) };
-      const { ID: id } = await this.#client.createContent(kind, request);
-      ids.set(spec.Name, id ?? spec.Name);
+  /** Creates a network, secret or config, and returns its ID. */
+  async #create(change: Exclude<StackChange, { kind: 'service' }>): Promise<string | undefined> {
+    if (change.kind !== 'network') {
+      return (await this.#client.createContent(change.kind, change.spec)).ID;
     }
-    return ids;
+    const { Id: id, Warning: warning } = await this.#client.createNetwork(change.spec);
+    if (warning) this.#warn(warning);
+    return id;
   }
 
-  async #deployService(spec: ServiceSpec, existing: Service | undefined): Promise<Deployed> {
+  async #deployService(
+    change: Extract<StackChange, { kind: 'service' }>,
+    spec: ServiceSpec,
+  ): Promise<Deployed> {
     const name = spec.Name;
-    if (existing === undefined) {
+    const auth = await this.#images.registryAuth(spec);
+    if (change.action === 'create') {
       this.#print(`Creating service ${name}`);
-      const { ID: id = '', Warnings: warnings } = await this.#client.createService(spec);
+      const { ID: id = '', Warnings: warnings } = await this.#client.createService(spec, auth);
       return { id, name, isExpectedToRun: this.#warnAll(warnings) };
     }
-    const id = existing.ID ?? name;
-    const updated = withPreservedFields(spec, existing);
-    if (isSameSpec(existing.Spec, updated)) {
+    const id = change.existing.ID ?? name;
+    // The API never returns credentials, so only an update can tell whether they differ.
+    if (change.action === 'keep' && auth === undefined) {
       this.#print(`Service ${name} is up to date (id: ${id})`);
       return { id, name, isExpectedToRun: true };
     }
     this.#print(`Updating service ${name} (id: ${id})`);
-    const { Warnings: warnings } = await this.#client.updateService(existing, updated);
+    const { Warnings: warnings } = await this.#client.updateService(change.existing, spec, auth);
     return { id, name, isExpectedToRun: this.#warnAll(warnings) };
   }
 
@@ -211,26 +180,4 @@ export class StackDeployment {
   #warn(text: string): void {
     this.#terminal.writeError(`Warning: ${text}\n`);
   }
-}
-
-/**
- * Copies `ForceUpdate` and the resolved digest of an unchanged image from the existing service. A
- * redeployment then does not replace tasks needlessly (docker/cli `deploy_composefile.go`).
- */
-function withPreservedFields(spec: ServiceSpec, existing: Service): ServiceSpec {
-  const { TaskTemplate: template } = spec;
-  const before = existing.Spec?.TaskTemplate;
-  const image = before?.ContainerSpec?.Image;
-  const isSameImage = spec.Labels[IMAGE_LABEL] === existing.Spec?.Labels?.[IMAGE_LABEL];
-  return {
-    ...spec,
-    TaskTemplate: {
-      ...template,
-      ContainerSpec: {
-        ...template.ContainerSpec,
-        ...(isSameImage && image !== undefined ? { Image: image } : {}),
-      },
-      ForceUpdate: before?.ForceUpdate ?? 0,
-    },
-  };
 }

@@ -24,7 +24,9 @@ secrets: {pw: {file: pw.txt}}
 configs: {conf: {content: hello}}
 `;
 const FILES = { '/home/user/stack.yml': STACK, '/home/user/pw.txt': 'secret' };
+const ACCEPTING: Routes = { 'GET /swarm': {}, 'POST /weft/dry-run': { Refusals: [] } };
 const EMPTY: Routes = {
+  ...ACCEPTING,
   'GET /networks': [],
   'GET /services': [],
   'GET /secrets': [],
@@ -39,7 +41,7 @@ const CREATES: Routes = {
 const DEPLOY = ['stack', 'deploy', '-d', '-c', 'stack.yml', 'st'];
 
 function written(agent: FakeAgent) {
-  return agent.requests.filter(({ request }) => !request.startsWith('GET'));
+  return agent.requests.filter(({ request }) => !/^GET|dry-run$/.test(request));
 }
 
 /** Deploys the stack to a fake agent and returns routes that describe the resulting cluster. */
@@ -58,6 +60,7 @@ async function deployedRoutes(): Promise<Routes> {
     recorded.find((one) => one.request === request)?.body as Record<string, unknown>;
   const { Data: _, ...secret } = body('POST /secrets/create');
   return {
+    ...ACCEPTING,
     'GET /networks': [{ Id: 'net1', Scope: 'swarm', ...body('POST /networks/create') }],
     'GET /secrets': [{ ID: 'sec1', Version: { Index: 3 }, Spec: secret }],
     'GET /configs': [{ ID: 'con1', Version: { Index: 4 }, Spec: body('POST /configs/create') }],
@@ -120,7 +123,7 @@ test('`stack deploy` creates networks, secrets, configs and services, in this or
         Labels: { ...LABELS, 'com.docker.stack.image': 'nginx' },
         TaskTemplate: {
           ContainerSpec: {
-            Image: 'nginx',
+            Image: 'nginx:latest',
             Labels: LABELS,
             Secrets: [
               {
@@ -175,7 +178,7 @@ test('`stack deploy` preserves ForceUpdate, the image digest and existing networ
       TaskTemplate: {
         ...template,
         ForceUpdate: 7,
-        ContainerSpec: { ...template.ContainerSpec, Image: 'nginx@sha256:1' },
+        ContainerSpec: { ...template.ContainerSpec, Image: 'nginx:latest@sha256:1' },
       },
     },
   };
@@ -205,9 +208,6 @@ test('`stack deploy` preserves ForceUpdate, the image digest and existing networ
 });
 
 test('`stack deploy` creates nothing if the stack file is invalid or conflicts with the cluster', async (t) => {
-  const routes = await deployedRoutes();
-  const [service] = routes['GET /services'] as [object];
-  const [config] = routes['GET /configs'] as [{ Spec: object }];
   const deploy = async (text: string, changes: Routes = {}, files = {}) => {
     const agent = await startFakeAgent(t, { ...EMPTY, ...CREATES, ...changes });
     const result = await weft(agent, DEPLOY, {
@@ -238,23 +238,11 @@ test('`stack deploy` creates nothing if the stack file is invalid or conflicts w
   );
   t.match(
     await deploy(STACK, { 'GET /services': [{ ID: 'x', Spec: { Name: 'st_web' } }] }),
-    'Cannot deploy stack st: service st_web does not belong to this stack',
+    'stack.yml:2: services.web: service st_web does not belong to this stack',
   );
   t.match(
     await deploy(STACK, { 'GET /networks': [{ Id: 'x', Name: 'st_default' }] }),
-    'Cannot deploy stack st: network st_default does not belong to this stack',
-  );
-  t.match(
-    await deploy(STACK.replace('web:', 'other:'), { 'GET /services': [service] }),
-    'Cannot deploy stack st: service st_other publishes 8080/tcp, which service st_web already publishes',
-  );
-  t.match(
-    await deploy(STACK, {
-      'GET /configs': [{ ...config, Spec: { ...config.Spec, Data: 'b3RoZXI=' } }],
-      'GET /networks': routes['GET /networks'],
-      'GET /secrets': [],
-    }),
-    'Cannot update config st_conf: it exists with other data, which cannot change',
+    'stack.yml:8: networks.default: network st_default does not belong to this stack',
   );
   t.match(await deploy('services: {web: {image: a, env_file: gone}}'), 'there is no file gone');
   t.match(await deploy(STACK, {}, { '/home/user/pw.txt': '' }), 'the secret has 0 bytes');
@@ -263,6 +251,7 @@ test('`stack deploy` creates nothing if the stack file is invalid or conflicts w
 test('`stack deploy` removes a new stack if the manager refuses one of its objects', async (t) => {
   const later = (objects: readonly object[]) => (times: number) => (times === 1 ? [] : objects);
   const agent = await startFakeAgent(t, {
+    ...ACCEPTING,
     ...CREATES,
     'GET /services': [],
     'GET /tasks': [],
@@ -285,28 +274,13 @@ test('`stack deploy` removes a new stack if the manager refuses one of its objec
   );
 });
 
-test('`stack deploy` stops if a secret exists with different data', async (t) => {
-  const routes = await deployedRoutes();
-  const agent = await startFakeAgent(t, {
-    ...EMPTY,
-    ...CREATES,
-    'GET /secrets': routes['GET /secrets'],
-    'POST /secrets/sec1/update': new Refusal(
-      400,
-      'rpc error: code = InvalidArgument desc = only updates to Labels are allowed',
-    ),
-  });
+test('`stack deploy` warns and deploys if the leader is too old for a dry run', async (t) => {
+  const old = { 'POST /weft/dry-run': new Refusal(404, 'page not found') };
+  const agent = await startFakeAgent(t, { ...EMPTY, ...CREATES, ...old });
   const result = await weft(agent, DEPLOY, { files: FILES });
-  t.equal(result.code, 1);
-  t.match(
-    result.stderr,
-    'Cannot update secret st_pw: it exists with other data, which cannot change, ' +
-      'expected another name for it (name: in the file), or its removal first',
-  );
-  t.same(
-    written(agent).map(({ request }) => request),
-    ['POST /secrets/sec1/update'],
-  );
+  t.equal(result.code, 0);
+  t.match(result.stderr, 'Cannot check the stack in advance: the leader runs an older version');
+  t.equal(written(agent).length, 4);
 });
 
 test('`stack deploy --prune` removes services that the Compose files no longer define', async (t) => {
@@ -548,11 +522,11 @@ test('the CLI creates, lists, inspects and removes secrets and configs', async (
       kind === 'secret'
         ? lines(
             'ID        NAME      DRIVER    CREATED       UPDATED',
-            'id1       pw                  2 hours ago   about a minute ago',
+            'id1       pw                  2 hours ago   About a minute ago',
           ).replaceAll('CREATED       UPDATED', 'CREATED       UPDATED')
         : lines(
             'ID        NAME      CREATED       UPDATED',
-            'id1       pw        2 hours ago   about a minute ago',
+            'id1       pw        2 hours ago   About a minute ago',
           ),
     );
     t.equal((await run(['ls', '-q'])).stdout, 'id1\n');

@@ -100,7 +100,6 @@ const STEPS: readonly Step[] = [
   { operation: 'NetworkList', query: UNKNOWN_FILTER, status: 400 },
   { operation: 'NetworkInspect', id: 'app', status: 200 },
   { operation: 'NetworkInspect', status: 404 },
-  { operation: 'NetworkDelete', id: 'ingress', status: 403 },
   { operation: 'NetworkDelete', status: 404 },
   { operation: 'NetworkPrune', query: { filters: '{"label":["team=red"]}' }, status: 200 },
   { operation: 'NetworkPrune', query: UNKNOWN_FILTER, status: 400 },
@@ -174,6 +173,7 @@ const STEPS: readonly Step[] = [
 
   { operation: 'NetworkInspect', id: 'app', query: { verbose: '1' }, status: 200 },
   { operation: 'NetworkDelete', id: 'app', status: 400 },
+  { operation: 'NetworkDelete', id: 'ingress', status: 400 },
   { operation: 'SystemEvents', query: { since: '0', until: '1' }, status: 200 },
   { operation: 'SystemEvents', query: UNKNOWN_FILTER, status: 400 },
 
@@ -187,6 +187,12 @@ const STEPS: readonly Step[] = [
   { operation: 'NodeDelete', id: 'beta', query: { force: '1' }, status: 200 },
 
   { operation: 'WeftStatus', status: 200 },
+  {
+    operation: 'DryRun',
+    body: { Changes: [{ Action: 'create', Kind: 'service', ID: 'a', Spec: { Name: '-' } }] },
+    status: 200,
+  },
+  { operation: 'DryRun', body: { Changes: [{ Action: 'scale' }] }, status: 400 },
   { operation: 'StoreInspect', status: 200 },
   { operation: 'StoreMigrate', body: { HighlyAvailable: true }, status: 204 },
   { operation: 'StoreMigrate', body: { Etcd: { Endpoints: [] } }, status: 400 },

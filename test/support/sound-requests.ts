@@ -61,6 +61,7 @@ export const BODIES: Readonly<Record<string, unknown>> = {
   },
   SwarmUpdate: { Name: 'default', Orchestration: { TaskHistoryRetentionLimit: 5 } },
   SwarmUnlock: { UnlockKey: 'SWMKEY-1-x' },
+  DryRun: { Changes: [{ Action: 'create', Kind: 'network', ID: 'a', Spec: { Name: 'a' } }] },
   StoreMigrate: { Etcd: ETCD },
   StoreBackup: { Path: '/var/backups/weft', Secret: 'SWMKEY-1-x' },
   GossipKeyInstall: { Key: btoa('0123456789abcdef') },

@@ -20,7 +20,7 @@ export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<Po
 /** Cluster state and host facilities that all API handlers share. */
 export interface ApiContext {
   readonly state: ClusterState;
-  readonly writer: StateWriter;
+  readonly writer: Pick<StateWriter, 'write'>;
   readonly clock: Clock;
   readonly random: Random;
   readonly sha256: Sha256;

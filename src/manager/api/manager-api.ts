@@ -2,6 +2,7 @@ import { Hono } from 'hono';
 import { answerErrors, limitBody } from '../http/http-errors.ts';
 import type { ApiContext } from './api-context.ts';
 import { contentRoutes } from './content-routes.ts';
+import { dryRunRoutes } from './dry-run.ts';
 import { eventRoutes } from './event-routes.ts';
 import { gossipRoutes } from './gossip-routes.ts';
 import { requireJson } from './json-content.ts';
@@ -22,6 +23,10 @@ const BODY_BYTES_MAX = 1024 * 1024;
 const CONTENT_BODY_BYTES_MAX = 2 * 1024 * 1024;
 const CONTENT_PATH = /^(?:\/v1\.[0-9]+)?\/(?:secrets|configs)\//;
 
+/** Maximum body size of a dry run, which holds all objects of a stack. */
+const DRY_RUN_BODY_BYTES_MAX = 8 * 1024 * 1024;
+const DRY_RUN_PATH = /^(?:\/v1\.[0-9]+)?\/weft\/dry-run$/;
+
 /**
  * Creates the swarm endpoints of the Docker Engine API, for the agent's Unix socket. Every path
  * works with and without a version prefix: `/nodes` and `/v1.54/nodes`.
@@ -38,10 +43,17 @@ export function managerApi(context: ApiContext): Hono {
   contentRoutes(routes, context, 'config');
   eventRoutes(routes, context);
   gossipRoutes(routes, context);
+  dryRunRoutes(routes, context);
   const app = new Hono();
   answerErrors(app, context.log);
   app.use(engineApi(context.local.version));
-  app.use(limitBody(BODY_BYTES_MAX, { path: CONTENT_PATH, bytesMax: CONTENT_BODY_BYTES_MAX }));
+  app.use(
+    limitBody(
+      BODY_BYTES_MAX,
+      { path: CONTENT_PATH, bytesMax: CONTENT_BODY_BYTES_MAX },
+      { path: DRY_RUN_PATH, bytesMax: DRY_RUN_BODY_BYTES_MAX },
+    ),
+  );
   app.use(requireJson);
   app.route('/', routes);
   app.route(`/${VERSION_SEGMENT}`, routes);

@@ -1,0 +1,147 @@
+/**
+ * Dry run of several changes, such as the deployment of a stack. The changes pass through the
+ * handlers of the Docker API, so a dry run refuses exactly what real requests would. The handlers
+ * write to a transaction that is never committed.
+ */
+
+import { Hono } from 'hono';
+import { z } from 'zod';
+import {
+  DRY_RUN_ACTIONS,
+  DRY_RUN_KINDS,
+  type DryRunChange,
+  type DryRunRefusal,
+} from '../../core/dry-run-types.ts';
+import { boundedMessage } from '../http/http-errors.ts';
+import { parseBody } from '../http/request-body.ts';
+import { closedObject } from '../spec/closed-object.ts';
+import { ManagerError } from '../spec/manager-error.ts';
+import { recordKey } from '../state/record-keys.ts';
+import { Draft } from '../state/state-writer.ts';
+import type { ApiContext } from './api-context.ts';
+import { contentRoutes } from './content-routes.ts';
+import { networkRoutes } from './network-routes.ts';
+import { serviceRoutes } from './service-routes.ts';
+
+/** Maximum number of changes in one dry run. */
+const CHANGES_MAX = 10_000;
+/** Maximum number of attempts at an update whose object the leader changes at the same time. */
+const ATTEMPTS_MAX = 5;
+/** Maximum time that a dry run keeps the manager from serving other requests. */
+const SLICE_MS = 20;
+
+const changeSchema = closedObject({
+  Action: z.enum(DRY_RUN_ACTIONS, `expected one of ${DRY_RUN_ACTIONS.join(', ')}`),
+  Kind: z.enum(DRY_RUN_KINDS, `expected one of ${DRY_RUN_KINDS.join(', ')}`),
+  ID: z.string('expected a string').regex(/^\w[\w:.-]*$/, 'expected letters, digits and "_:.-"'),
+  Spec: z.unknown().exactOptional(),
+}).refine(({ Action, Kind }) => Action !== 'update' || Kind !== 'network', {
+  error: 'expected create or remove, because networks cannot be updated',
+  path: ['Action'],
+});
+
+const requestSchema = closedObject({
+  Changes: z
+    .array(changeSchema, 'expected a list')
+    .max(CHANGES_MAX, `expected ${CHANGES_MAX} changes at most`),
+});
+
+/** Registers `POST /weft/dry-run`. */
+export function dryRunRoutes(app: Hono, context: ApiContext): void {
+  const { clock, schedule } = context;
+  app.post('/weft/dry-run', async (c) => {
+    const { Changes } = parseBody(requestSchema, await c.req.text(), { isSecret: true });
+    const run = new DryRun(context);
+    const Refusals: DryRunRefusal[] = [];
+    let pausedAtMs = clock.nowMs();
+    for (const [index, change] of Changes.entries()) {
+      const error = await run.attempt(change);
+      if (error !== undefined) Refusals.push(refusalOf(index, error));
+      if (clock.nowMs() - pausedAtMs < SLICE_MS) continue;
+      await new Promise<void>((resolve) => schedule(clock.nowMs(), resolve));
+      pausedAtMs = clock.nowMs();
+    }
+    return c.json({ Refusals });
+  });
+}
+
+function refusalOf(Change: number, { detail, message }: ManagerError): DryRunRefusal {
+  const Field = 'field' in detail ? detail.field : undefined;
+  return { Change, Message: boundedMessage(message), ...(Field === undefined ? {} : { Field }) };
+}
+
+/** Uncommitted cluster state with the accepted changes of one dry run. */
+class DryRun {
+  readonly #state: ApiContext['state'];
+  readonly #routes = new Hono();
+  /**
+   * IDs of new objects, by the text that the client chose. A refused object has no ID. The map is
+   * BOUNDED by CHANGES_MAX.
+   */
+  readonly #ids = new Map<string, string | undefined>();
+
+  constructor(context: ApiContext) {
+    this.#state = context.state;
+    const accepted = new Draft(context.state);
+    const write = async <T>(build: (draft: Draft) => T): Promise<T> => {
+      const draft = new Draft(accepted);
+      const result = build(draft);
+      accepted.absorb(draft);
+      return result;
+    };
+    const scratch = { ...context, writer: { write } };
+    networkRoutes(this.#routes, scratch);
+    contentRoutes(this.#routes, scratch, 'secret');
+    contentRoutes(this.#routes, scratch, 'config');
+    serviceRoutes(this.#routes, scratch);
+    this.#routes.onError((error) => {
+      throw error;
+    });
+  }
+
+  /**
+   * Tries a change and returns the manager's refusal, if any. Skips a change that refers to a
+   * refused object, because that refusal is already reported.
+   */
+  async attempt(change: DryRunChange): Promise<ManagerError | undefined> {
+    const body = this.#bodyOf(change);
+    if (change.Action === 'create') this.#ids.set(change.ID, undefined);
+    if (body === undefined) return undefined;
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        await this.#send(change, body);
+        return undefined;
+      } catch (error) {
+        if (!(error instanceof ManagerError)) throw error;
+        if (error.detail.code !== 'OUT_OF_SEQUENCE' || attempt === ATTEMPTS_MAX) return error;
+      }
+    }
+  }
+
+  /** Serializes a spec with the IDs of new objects. Returns undefined if one of them has no ID. */
+  #bodyOf({ Spec = {} }: DryRunChange): string | undefined {
+    let isComplete = true;
+    const body = JSON.stringify(Spec, (_, value: unknown) => {
+      if (typeof value !== 'string' || !this.#ids.has(value)) return value;
+      const id = this.#ids.get(value);
+      isComplete &&= id !== undefined;
+      return id;
+    });
+    return isComplete ? body : undefined;
+  }
+
+  async #send({ Action, Kind, ID }: DryRunChange, body: string): Promise<void> {
+    const table = `${Kind}s` as const;
+    const post = { method: 'POST', body };
+    if (Action === 'remove') {
+      await this.#routes.request(`/${table}/${ID}`, { method: 'DELETE' });
+    } else if (Action === 'update') {
+      const version = this.#state.revisionOf(recordKey(table, ID));
+      await this.#routes.request(`/${table}/${ID}/update?version=${version}`, post);
+    } else {
+      const response = await this.#routes.request(`/${table}/create`, post);
+      const created = (await response.json()) as { readonly ID?: string; readonly Id?: string };
+      this.#ids.set(ID, created.ID ?? created.Id);
+    }
+  }
+}
