@@ -91,3 +91,8 @@ export function ipFromWords(w0: number, w1: number, w2: number, w3: number): Ip 
 export function writeIp16(view: DataView, offset: number, ip: Ip): void {
   for (const [index, word] of ipWords(ip).entries()) view.setInt32(offset + 4 * index, word);
 }
+
+/** Checks whether an address is in 127.0.0.0/8 or is ::1. */
+export function isLoopback(ip: Ip): boolean {
+  return isIpv6(ip) ? ip === '::1' : ip >>> 24 === 127;
+}

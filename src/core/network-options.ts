@@ -7,10 +7,7 @@ export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
  */
 export const ENCRYPTED_OPTION = 'encrypted';
 
-/**
- * Name of Docker's driver option for the MTU of a network. weft does not support this option and
- * rejects it.
- */
+/** Docker's option for the MTU of a network. weft stores the option, but finds the MTU itself. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu';
 
 /**
@@ -19,11 +16,14 @@ export const MTU_OPTION = 'com.docker.network.driver.mtu';
  */
 export const HOST_REACH_OPTION = 'weft.host-reach';
 
-/** Driver options that a network can have. */
+/** Driver options that have an effect on a network. */
 export const NETWORK_OPTIONS: readonly string[] = [ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION];
 
-/** Accepted values of the network option `encrypted`. */
+/** Usual values of the network option `encrypted`. Any other value enables encryption, too. */
 export const ENCRYPTED_VALUES = ['', 'true'] as const;
 
 /** Accepted values of the network option `weft.host-reach`. */
 export const HOST_REACH_VALUES = ['true', 'false'] as const;
+
+/** Label that marks the Docker networks that the agent created for tasks and must later remove. */
+export const TASK_NETWORK_LABEL = 'weft.made-for-tasks';

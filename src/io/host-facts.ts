@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, cpus, platform, release, totalmem } from 'node:os';
-import { parseIpv6 } from '../core/ip.ts';
+import { isIpAddress, isLoopback, parseIp, parseIpv6 } from '../core/ip.ts';
 import type { InterfaceState, IpCommand } from './linux/ip-command.ts';
 
 /** Interface through which other nodes reach this host. */
@@ -38,27 +38,36 @@ export interface LostUnderlay {
  */
 const LINK_LOCAL_PREFIX = '169.254.';
 
+/** Interface that cannot be the underlay, because it is weft's own. A killed agent may leave it. */
+const OWN_DEVICE = 'weft0';
+const LOOPBACK_DEVICE = 'lo';
+/** Names that the Docker Engine gives its bridges, which other hosts cannot reach. */
+const DOCKER_BRIDGE = /^(?:docker0|docker_gwbridge|br-[\da-f]{12})$/;
 /**
- * Interfaces that cannot be the underlay: the loopback, and `weft0`, which may remain from a killed
- * agent.
+ * Maximum MTU of an underlay on the loopback interface, in bytes. Ethernet's MTU lets running tasks
+ * keep their interfaces when the node moves to another address.
  */
-const OWN_DEVICES: readonly string[] = ['lo', 'weft0'];
+const LOOPBACK_MTU_BYTES = 1_500;
 
 /**
  * Finds the interface through which other nodes reach this host. Prefers an interface's IPv4
  * address to its IPv6 address.
  *
  * @param wanted - Address or interface name. The default is the default route's interface, or else
- *   the only interface with an address.
+ *   the only interface with an address, apart from the loopback and Docker's bridges.
  * @throws {Error} with the possible choices if no interface matches
  */
 export async function findUnderlay(ip: IpCommand, wanted: string | undefined): Promise<Underlay> {
-  const interfaces = (await ip.interfaces()).filter(({ name }) => !OWN_DEVICES.includes(name));
+  const interfaces = (await ip.interfaces()).filter(({ name }) => name !== OWN_DEVICE);
   if (wanted !== undefined) return await chooseWanted(ip, interfaces, wanted);
   const device = (await defaultRouteDevice(ip, '-4')) ?? (await defaultRouteDevice(ip, '-6'));
-  const addressed = interfaces.filter((link) => link.isUp && addressOf(link) !== undefined);
+  const addressed = interfaces.filter(
+    (link) => link.isUp && link.name !== LOOPBACK_DEVICE && addressOf(link) !== undefined,
+  );
+  const outward = addressed.filter(({ name }) => !DOCKER_BRIDGE.test(name));
   const chosen =
     addressed.find(({ name }) => name === device) ??
+    (outward.length === 1 ? outward[0] : undefined) ??
     (addressed.length === 1 ? addressed[0] : undefined);
   if (chosen === undefined) {
     const known = addressed.map((link) => `${link.name} (${addressOf(link)})`).join(', ');
@@ -75,8 +84,7 @@ export async function findUnderlay(ip: IpCommand, wanted: string | undefined): P
  * @returns `undefined` if this host does not have the address
  */
 export async function underlayWith(ip: IpCommand, address: string): Promise<Underlay | undefined> {
-  const links = (await ip.interfaces()).filter(({ name }) => name !== 'lo');
-  const link = links.find(({ addresses }) => addresses.some((one) => one.address === address));
+  const link = (await ip.interfaces()).find((one) => hasAddress(one, address));
   return link && (await underlayOf(ip, link, address));
 }
 
@@ -102,7 +110,10 @@ export async function replaceUnderlay(
       .filter((one) => !ignoredAddresses.has(one))
       .find((one) => one.includes(':') === isIpv6 && !one.startsWith(LINK_LOCAL_PREFIX));
   const links = (await ip.interfaces()).filter(
-    (link) => !['lo', ignoredDevice].includes(link.name) && link.isUp && usable(link) !== undefined,
+    (link) =>
+      ![LOOPBACK_DEVICE, ignoredDevice].includes(link.name) &&
+      link.isUp &&
+      usable(link) !== undefined,
   );
   let chosen = links.find(({ name }) => name === device);
   if (chosen === undefined && anyDevice) {
@@ -122,11 +133,11 @@ async function chooseWanted(
   for (const link of interfaces) {
     const address = link.name === wanted ? addressOf(link) : undefined;
     if (address !== undefined) return await underlayOf(ip, link, address);
-    if (link.addresses.some((entry) => entry.address === wanted)) {
-      return await underlayOf(ip, link, wanted);
-    }
+    if (hasAddress(link, wanted)) return await underlayOf(ip, link, wanted);
   }
-  const known = interfaces.map((link) => `${link.name} (${addressOf(link) ?? 'no address'})`);
+  const known = interfaces
+    .filter(({ name }) => name !== LOOPBACK_DEVICE)
+    .map((link) => `${link.name} (${addressOf(link) ?? 'no address'})`);
   throw new Error(
     `Cannot advertise ${JSON.stringify(given)}: expected an IP address or interface of this host, which has ${known.join(', ')}`,
   );
@@ -150,6 +161,13 @@ async function defaultRouteDevice(ip: IpCommand, family: '-4' | '-6'): Promise<s
   return routes[0]?.dev;
 }
 
+/** Checks whether an interface has an address. The loopback interface has all of 127.0.0.0/8. */
+function hasAddress({ name, addresses }: InterfaceState, address: string): boolean {
+  if (addresses.some((one) => one.address === address)) return true;
+  const isIpv4 = isIpAddress(address) && !address.includes(':');
+  return name === LOOPBACK_DEVICE && isIpv4 && isLoopback(parseIp(address));
+}
+
 function addressOf(link: InterfaceState): string | undefined {
   const [first] = link.addresses;
   return (link.addresses.find(({ address }) => address.includes('.')) ?? first)?.address;
@@ -162,6 +180,7 @@ async function underlayOf(ip: IpCommand, link: InterfaceState, address: string):
     readonly metrics?: readonly { readonly mtu?: number }[];
   }[];
   const mtus = routes.flatMap(({ metrics = [] }) => metrics.flatMap(({ mtu = [] }) => mtu));
+  if (link.name === LOOPBACK_DEVICE) mtus.push(LOOPBACK_MTU_BYTES);
   return { device: link.name, address, mtuBytes: Math.min(link.mtuBytes, ...mtus) };
 }
 

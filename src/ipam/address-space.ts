@@ -16,8 +16,10 @@ import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import { parseSubnet, type Refuse } from './subnet.ts';
 
-/** Minimum VNI, as in Swarm (moby `drivers/overlay/ovmanager`, `vxlanIDStart`). */
+/** Minimum VNI of a network that requests none (moby `drivers/overlay/ovmanager`, `vxlanIDStart`). */
 export const VNI_MIN = 4_096;
+/** Minimum VNI that a network can request. The data plane reserves 0 for the host interface. */
+const REQUESTED_VNI_MIN = 1;
 /** Maximum VNI. The field has 24 bits (RFC 7348 section 5). */
 export const VNI_MAX = 0xff_ff_ff;
 
@@ -167,8 +169,7 @@ export function releaseSubnet(space: AddressSpaceState, networkId: string): Addr
 /**
  * Allocates a VXLAN network identifier to a network.
  *
- * @param request - Network ID, and optionally a specific `vni` in [{@link VNI_MIN},
- *   {@link VNI_MAX}].
+ * @param request - Network ID, and optionally a specific `vni` from 1 to {@link VNI_MAX}.
  * @returns the state to store, and the VNI
  * @throws {IpamError} VNI_IN_USE or VNI_OUT_OF_RANGE if the requested VNI is taken or out of range
  */
@@ -180,8 +181,8 @@ export function allocateVni(
   const range = { first: VNI_MIN, last: VNI_MAX, from: space.vniCursor };
   const vni = request.vni ?? nextFree(space.vnis, range);
   invariant(vni !== undefined, 'There are fewer networks than VNIs');
-  if (!Number.isInteger(vni) || vni < VNI_MIN || vni > VNI_MAX) {
-    throw new IpamError({ code: 'VNI_OUT_OF_RANGE', vni, min: VNI_MIN, max: VNI_MAX });
+  if (!Number.isInteger(vni) || vni < REQUESTED_VNI_MIN || vni > VNI_MAX) {
+    throw new IpamError({ code: 'VNI_OUT_OF_RANGE', vni, min: REQUESTED_VNI_MIN, max: VNI_MAX });
   }
   const index = lowerBound(space.vnis, vni);
   const holder = space.vnis[index];

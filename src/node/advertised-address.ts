@@ -1,6 +1,6 @@
 import type { Log } from '../core/capabilities.ts';
 import { isSameFamily } from '../core/cidr.ts';
-import { formatHostPort, isIpAddress, parseIp } from '../core/ip.ts';
+import { formatHostPort, isIpAddress, isLoopback, parseIp } from '../core/ip.ts';
 import {
   findUnderlay,
   hostAddresses,
@@ -88,6 +88,7 @@ export async function findMemberUnderlay(
     try {
       const underlay = await findUnderlay(ip, flag);
       requireFamily(underlay.address, known.advertiseAddress);
+      requireReachable(underlay.address, known.advertiseAddress);
       return { underlay, wanted: flag, flag };
     } catch (error) {
       log.error({ error: String(error) }, 'the node keeps the address that it has advertised');
@@ -195,6 +196,16 @@ function requireFamily(address: string, before: string): void {
   throw new Error(
     `Cannot advertise ${address}: expected ${family} address, as those of the cluster's other nodes`,
   );
+}
+
+/**
+ * Checks that a node does not move to a loopback address, unless the node has advertised one before.
+ *
+ * @throws {Error} if the other nodes could not reach the new address
+ */
+function requireReachable(address: string, before: string): void {
+  if (!isLoopback(parseIp(address)) || isLoopback(parseIp(before))) return;
+  throw new Error(`Cannot advertise ${address}: expected an address that other hosts can reach`);
 }
 
 /** Watcher that detects when this host loses or changes its advertised address. */

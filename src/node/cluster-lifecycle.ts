@@ -8,6 +8,7 @@ import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { digestOfToken } from '../manager/objects/join-tokens.ts';
 import type { JoinResponse } from '../manager/protocol/session-protocol.ts';
+import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
 import { ManagerError, malformed } from '../manager/spec/manager-error.ts';
 import {
   AddressWatch,
@@ -32,13 +33,14 @@ import { NodeFiles } from './files/node-files.ts';
 import { closedInterfaceProblems } from './host-network/closed-interfaces.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { type HostJoinRequest, type HostOptions, newJoinRequest } from './host-options.ts';
-import { clusterInitOptions, stateSettings } from './init-options.ts';
+import { clusterInitOptions, specOf, stateSettings } from './init-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
 import { leavingManager, loadManager, managerOptions, promotionText } from './manager-promotion.ts';
 import type { Node } from './node.ts';
 import type { RecoveryReport } from './node-recovery.ts';
 import type { OrphanedState } from './orphaned-state.ts';
+import { applySpec } from './recovered-spec.ts';
 import { RequestGate } from './request-gate.ts';
 import { seekManagers, untilReady } from './seek-managers.ts';
 import { requestJoin } from './session/join-client.ts';
@@ -266,48 +268,59 @@ export class ClusterLifecycle {
   }
 
   /**
-   * Creates a cluster with this host as its manager.
+   * Creates a cluster with this host as its manager, or recovers a cluster. As in Docker,
+   * `ForceNewCluster` creates a cluster on a host that is not in one.
    *
    * @returns the node's ID
    * @throws {LocalApiError} if a field is invalid or the host is already in a cluster; the host is
    *   then unchanged
    */
   async init(request: InitRequest): Promise<string> {
+    const spec = specOf(request);
+    readClusterSpec(spec); // Refuse invalid settings before a recovery changes the cluster.
     return await this.#entering(async () => {
       const { Restore: restore, ForceNewCluster: isForced = false } = request;
-      if (isForced && restore === undefined) return await this.#forceNewCluster();
-      const requested = clusterInitOptions(request);
-      await this.#prepareInit(request);
-      const addresses = await chooseAddresses(this.#ip, request, this.#options);
-      const cluster = {
-        dataPathPort: this.#options.dataPathPort,
-        hostRoutes: await hostRoutes(this.#ip, HOST_DEVICE),
-        ...requested,
-      };
-      const { log } = this.#deps;
-      const options = managerOptions(this.#options, log, addresses, () => this.#member);
-      const { ManagerHost } = await loadManager();
-      const manager = await ManagerHost.create(options, cluster, {
-        settings: stateSettings(request.State),
-        restored: restore && { path: restore.Path, secret: restore.Secret },
-      });
-      try {
-        const { key, ...joining } = await this.#joinRequest(addresses);
-        const availability = request.Availability || 'active';
-        const joined = await manager.join({ ...joining, availability });
-        if (!isForced) await manager.requireNoLeader({ ...joined, key });
-        const managers = [formatHostPort(addresses.underlay.address, joining.managerPort)];
-        const member = await this.#become(joined, { ...addresses, key, managers, manager });
-        await manager.serve(member.certificate.identity);
-        await manager.waitForLeader();
-        member.connect();
-        await untilReady(member.node);
-        return joined.nodeId;
-      } catch (error) {
-        await this.#abandon(manager);
-        throw error;
-      }
+      const recovers = restore !== undefined || (isForced && this.#member !== undefined);
+      if (recovers && restore === undefined) await this.#requireManager().forceNewCluster();
+      else await this.#create(request);
+      if (recovers) await applySpec(this.#requireManager().api, spec);
+      return this.#requireMember().identity.nodeId;
     });
+  }
+
+  /** Creates a cluster, or restores one from a backup, and makes this host its first node. */
+  async #create(request: InitRequest): Promise<void> {
+    const { Restore: restore, ForceNewCluster: isForced = false } = request;
+    const requested = clusterInitOptions(request);
+    await this.#prepareInit(request);
+    const addresses = await chooseAddresses(this.#ip, request, this.#options);
+    const cluster = {
+      dataPathPort: this.#options.dataPathPort,
+      hostRoutes: await hostRoutes(this.#ip, HOST_DEVICE),
+      ...requested,
+    };
+    const { log } = this.#deps;
+    const options = managerOptions(this.#options, log, addresses, () => this.#member);
+    const { ManagerHost } = await loadManager();
+    const manager = await ManagerHost.create(options, cluster, {
+      settings: stateSettings(request.State),
+      restored: restore && { path: restore.Path, secret: restore.Secret },
+    });
+    try {
+      const { key, ...joining } = await this.#joinRequest(addresses);
+      const availability = request.Availability || 'active';
+      const joined = await manager.join({ ...joining, availability });
+      if (!isForced) await manager.requireNoLeader({ ...joined, key });
+      const managers = [formatHostPort(addresses.underlay.address, joining.managerPort)];
+      const member = await this.#become(joined, { ...addresses, key, managers, manager });
+      await manager.serve(member.certificate.identity);
+      await manager.waitForLeader();
+      member.connect();
+      await untilReady(member.node);
+    } catch (error) {
+      await this.#abandon(manager);
+      throw error;
+    }
   }
 
   /**
@@ -452,14 +465,6 @@ export class ClusterLifecycle {
     });
   }
 
-  /**
-   * Recovers the cluster from this manager's state after a loss of quorum. Returns the node's ID.
-   */
-  async #forceNewCluster(): Promise<string> {
-    await this.#requireManager().forceNewCluster();
-    return this.#requireMember().identity.nodeId;
-  }
-
   #requireMember(): ClusterMember {
     if (this.#member !== undefined) return this.#member;
     throw new LocalApiError(503, 'This node is not part of a swarm');
@@ -580,10 +585,9 @@ export class ClusterLifecycle {
     request: JoinClusterRequest,
     digest: Uint8Array,
   ): Promise<void> {
-    const { node, certificate, underlay, recovery } = member;
+    const { node, certificate, recovery } = member;
     const { RemoteAddrs: managers } = request;
     if (node === undefined) return this.#requireNoCluster();
-    const ingressAddress = node.assignments?.ingressAddress;
     const isExpired = certificate.validity.notAfterMs <= SYSTEM_CLOCK.epochMs();
     if (!isExpired) {
       if (node.manager !== undefined) {
@@ -596,9 +600,6 @@ export class ClusterLifecycle {
       await this.#certifyAgain(member, request, digest);
       await seekManagers(node, managers);
     }
-    // A node reads its address on the ingress network only at startup, so a changed address needs a
-    // restart.
-    if (node.assignments?.ingressAddress !== ingressAddress) await this.#move(member, underlay);
   }
 
   /**

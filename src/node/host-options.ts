@@ -83,9 +83,11 @@ export function describeHost(
     ...machineFacts(),
     hostname,
     agentVersion: packageVersion(),
+    followsIngress: true,
     publicKey: Buffer.from(publicKey).toString('base64'),
     labels,
     runtimes: ['process'],
+    appliesHostOptions: true,
     genericResources,
   };
 }

@@ -30,7 +30,7 @@ export function clusterInitOptions(
  * Returns the cluster spec of an init request. Copies the request's `AutoLockManagers` into the
  * spec, as Docker does (moby `daemon/cluster/swarm.go`).
  */
-function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpecRequest {
+export function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpecRequest {
   return AutoLockManagers === true
     ? { ...Spec, EncryptionConfig: { AutoLockManagers: true } }
     : Spec;

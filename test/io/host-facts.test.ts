@@ -121,3 +121,22 @@ for (const [name, routes, mtuBytes] of [
     }
   });
 }
+
+test("without a default route, Docker's bridges do not count as addresses", async (t) => {
+  const bridges: readonly Link[] = [
+    ['docker0', '172.17.0.1'],
+    ['docker_gwbridge', '172.18.0.1'],
+    ['br-0123456789ab', '172.19.0.1'],
+  ];
+  t.match(await findUnderlay(ipWith([...bridges, BOTH]), undefined), { device: 'eth0' });
+  await t.rejects(findUnderlay(ipWith([...bridges, BOTH, ['br-lan', '10.1.0.1']]), undefined));
+});
+
+test('a loopback address is advertised only on request', async (t) => {
+  const ip = ipWith([['lo', '127.0.0.1', '::1']]);
+  for (const address of ['127.0.0.1', '127.0.0.2', '::1']) {
+    t.match(await findUnderlay(ip, address), { device: 'lo', address });
+  }
+  t.match(await findUnderlay(ip, 'lo'), { address: '127.0.0.1' });
+  await t.rejects(findUnderlay(ip, undefined), /Cannot choose the address/);
+});

@@ -15,7 +15,6 @@ import {
   releaseSubnet,
   releaseVni,
   VNI_MAX,
-  VNI_MIN,
 } from '../../src/ipam/address-space.ts';
 import { IpamError, type IpamErrorDetail } from '../../src/ipam/ipam-error.ts';
 
@@ -208,7 +207,7 @@ test('allocateVni() counts up from 4096 and reuses a released VNI only after wra
   t.equal(next('last', VNI_MAX), VNI_MAX);
   for (const [vni, expected] of [
     [4101, { code: 'VNI_IN_USE', vni: 4101, networkId: 'custom' }],
-    [VNI_MIN - 1, { code: 'VNI_OUT_OF_RANGE', vni: 4095, min: 4096, max: 16_777_215 }],
+    [0, { code: 'VNI_OUT_OF_RANGE', vni: 0, min: 1, max: 16_777_215 }],
     [VNI_MAX + 1, { code: 'VNI_OUT_OF_RANGE' }],
     [4200.5, { code: 'VNI_OUT_OF_RANGE' }],
     [Number.NaN, { code: 'VNI_OUT_OF_RANGE' }],

@@ -161,11 +161,7 @@ test('the API refuses a second ingress network, config-only networks and the MTU
     ],
     [{ ConfigOnly: true }, 501, /^ConfigOnly \(--config-only\)/],
     [{ ConfigFrom: { Network: 'base' } }, 501, /^ConfigFrom \(--config-from\)/],
-    [
-      { Options: { 'com.docker.network.driver.mtu': '1400' } },
-      501,
-      /^Options\.com\.docker\.network\.driver\.mtu cannot be set/,
-    ],
+    [{ Scope: 'local' }, 403, 'cannot downgrade network scope for overlay networks'],
   ] as const) {
     const answer = await lab.post('/networks/create', { Name: 'x', Driver: 'overlay', ...body });
     t.match(answer, { status, body: { message } });

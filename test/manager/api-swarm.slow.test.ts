@@ -96,26 +96,18 @@ test('POST /swarm/update changes labels and limits only if the version is curren
 for (const [title, change, status, message] of [
   ['another name', { Name: 'mine' }, 400, /swarm spec must be named "default"/],
   [
-    'a negative history limit',
-    { Orchestration: { TaskHistoryRetentionLimit: -1 } },
-    400,
-    /Retention/,
-  ],
-  [
     'a fractional history limit',
     { Orchestration: { TaskHistoryRetentionLimit: 1.5 } },
     400,
     /Retention/,
   ],
-  ['heartbeats of a nanosecond', { Dispatcher: { HeartbeatPeriod: 1 } }, 400, /HeartbeatPeriod/],
-  ['heartbeats of a day', { Dispatcher: { HeartbeatPeriod: 864e11 } }, 400, /HeartbeatPeriod/],
+  ['a negative heartbeat period', { Dispatcher: { HeartbeatPeriod: -1 } }, 400, /HeartbeatPeriod/],
   ['a label that is a number', { Labels: { a: 1 } }, 400, /Labels\.a/],
-  ['an unknown field', { Quorum: 3 }, 400, /Quorum is not supported/],
   [
-    'a Raft snapshot interval',
-    { Raft: { SnapshotInterval: 5 } },
-    501,
-    /^Raft\.SnapshotInterval .* 5: .*etcd's$/,
+    'a negative Raft snapshot interval',
+    { Raft: { SnapshotInterval: -5 } },
+    400,
+    /SnapshotInterval/,
   ],
   [
     'certificates of 59 minutes',
@@ -135,7 +127,7 @@ for (const [title, change, status, message] of [
     400,
     /AutoLockManagers/,
   ],
-  ['a log driver', { TaskDefaults: { LogDriver: { Name: 'syslog' } } }, 400, /LogDriver/],
+  ['a numeric log driver', { TaskDefaults: { LogDriver: { Name: 7 } } }, 400, /LogDriver/],
 ] as const) {
   test(`POST /swarm/update refuses ${title}, and changes nothing`, async (t) => {
     const lab = await startLab(t);

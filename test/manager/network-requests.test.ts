@@ -140,7 +140,6 @@ test("a node's invalid request for a network is refused and creates nothing", as
     ['host', {}, 403, /predefined host network/],
     ['no way', {}, 400, /DNS name component/],
     ['new', { options: { parent: 'eth0' } }, 400, /^Options\.parent is not supported: "eth0"/],
-    ['new', { options: { 'com.docker.network.driver.mtu': '1' } }, 501, /mtu cannot be set/],
     ['new', { subnet: '10.0.0' }, 400, /Subnet/],
     ['new', { subnet: '10.0.0.0/16' }, 400, /overlaps 10\.0\.0\.0\/24 of network ingress/],
     ['new', { subnet: '10.9.0.0/24', gateway: '10.8.0.1' }, 400, /10\.8\.0\.1/],

@@ -271,6 +271,7 @@ function describeHost(hostname: string): NodeDescription {
     platform: { architecture: 'x86_64', os: 'linux' },
     resources: { nanoCpus: 2e9, memoryBytes: 2 ** 32 },
     agentVersion: '0.1.0',
+    followsIngress: true,
   };
 }
 

@@ -1,4 +1,4 @@
-import { type Ip, isIpv6, parseIp } from '../../core/ip.ts';
+import { type Ip, isLoopback, parseIp } from '../../core/ip.ts';
 import { isApiVersion } from './api-version.ts';
 
 /** File in which systemd-resolved lists its own upstream servers. */
@@ -72,9 +72,4 @@ function addresses(texts: readonly string[]): readonly Ip[] {
       return [];
     }
   });
-}
-
-/** Checks whether an address is in 127.0.0.0/8 or is ::1. */
-function isLoopback(ip: Ip): boolean {
-  return isIpv6(ip) ? ip === '::1' : ip >>> 24 === 127;
 }

@@ -16,7 +16,7 @@ import type {
   ObjectHeader,
   TlsInfo,
 } from '../../core/docker-api.ts';
-import { ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION } from '../../core/network-options.ts';
+import { VNI_OPTION } from '../../core/network-options.ts';
 import { timestamp } from '../http/docker-json.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
@@ -59,7 +59,12 @@ export function nodeObject(
   const { description } = node;
   return {
     ...objectHeader(state, 'nodes', node),
-    Spec: { Labels: node.labels, Role: node.role, Availability: node.availability },
+    Spec: {
+      ...(node.name ? { Name: node.name } : {}),
+      Labels: node.labels,
+      Role: node.role,
+      Availability: node.availability,
+    },
     Description: {
       Hostname: description.hostname,
       Platform: {
@@ -148,12 +153,21 @@ function messageOf(node: NodeRecord): string {
   return [node.message, ...conflicts].filter((text) => text !== '').join('; ');
 }
 
+/**
+ * Checks whether the API lists a network's IPv6 subnet and addresses. Docker's ingress network has
+ * only IPv4, so the IPv6 side of the routing mesh stays internal unless a user requested it.
+ */
+export function listsIpv6({ subnet6, ingress, spec }: NetworkRecord): boolean {
+  return subnet6 !== undefined && (!ingress || (spec.Ingress === true && spec.EnableIPv6 === true));
+}
+
 function ipamOf(network: NetworkRecord): NetworkSummary['IPAM'] {
   const { subnet, gateway, subnet6, gateway6, spec } = network;
   const { ipv4, ipv6 } = ipamConfigsOf(spec);
   const Config = [ipamConfig(subnet, gateway, ipv4)];
-  if (subnet6 !== undefined) Config.push(ipamConfig(subnet6, gateway6, ipv6));
-  return { Driver: 'default', Options: null, Config };
+  if (subnet6 !== undefined && listsIpv6(network)) Config.push(ipamConfig(subnet6, gateway6, ipv6));
+  const Options = spec.IPAM?.Options ?? {};
+  return { Driver: 'default', Options: Object.keys(Options).length > 0 ? Options : null, Config };
 }
 
 function ipamConfig(
@@ -178,7 +192,7 @@ export function networkSummary(network: NetworkRecord): NetworkSummary {
     Scope: 'swarm',
     Driver: 'overlay',
     EnableIPv4: true,
-    EnableIPv6: network.subnet6 !== undefined,
+    EnableIPv6: listsIpv6(network),
     IPAM: ipamOf(network),
     Internal: network.spec.Internal ?? false,
     Attachable: network.spec.Attachable ?? false,
@@ -235,20 +249,15 @@ export function withPrefixes(
   const withPrefix = (text: string, subnet: string | undefined): string =>
     subnet === undefined ? text : text + subnet.slice(subnet.indexOf('/'));
   const ipv4 = withPrefix(address, network?.subnet);
-  return address6 === undefined ? [ipv4] : [ipv4, withPrefix(address6, network?.subnet6)];
+  const isListed = address6 !== undefined && (network === undefined || listsIpv6(network));
+  return isListed ? [ipv4, withPrefix(address6, network?.subnet6)] : [ipv4];
 }
 
 /**
  * Returns the driver options of an overlay: the options given at creation, plus the allocated VNI.
  */
 export function driverOptions({ spec, vni }: NetworkRecord): DriverOptions {
-  const encrypted = spec.Options?.[ENCRYPTED_OPTION];
-  const hostReach = spec.Options?.[HOST_REACH_OPTION];
-  return {
-    ...(encrypted === undefined ? {} : { [ENCRYPTED_OPTION]: encrypted }),
-    ...(hostReach === undefined ? {} : { [HOST_REACH_OPTION]: hostReach }),
-    [VNI_OPTION]: String(vni),
-  };
+  return { ...spec.Options, [VNI_OPTION]: String(vni) };
 }
 
 /** Endpoint on a network: a task, or a container that weft did not start. */
@@ -328,6 +337,6 @@ function networkStatus(view: StateView, network: NetworkRecord): NetworkStatus {
   const status = { IPsInUse, DynamicIPsAvailable: Math.max(0, usage.capacity - usage.used) };
   // An endpoint has the same offset in the IPv4 and IPv6 subnets, so both subnets report the same
   // usage.
-  const subnets = [network.subnet, ...(network.subnet6 === undefined ? [] : [network.subnet6])];
+  const subnets = ipamOf(network).Config.flatMap(({ Subnet }) => Subnet ?? []);
   return { IPAM: { Subnets: Object.fromEntries(subnets.map((subnet) => [subnet, status])) } };
 }

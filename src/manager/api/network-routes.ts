@@ -10,16 +10,17 @@ import {
   passesLabels,
   requireValues,
 } from '../http/query-filters.ts';
-import { parseBody } from '../http/request-body.ts';
+import { parseDockerBody } from '../http/request-body.ts';
 import { createNetwork, deleteNetwork, userOf, visibleNetworks } from '../objects/networks.ts';
 import { malformed, notFound } from '../spec/manager-error.ts';
-import { networkCreateSchema } from '../spec/network-spec.ts';
+import { networkCreateSchema, networkWarnings } from '../spec/network-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNetwork } from '../state/lookup.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';
 import { networkObject, networkSummary } from './docker-objects.ts';
+import { predefinedObject } from './predefined-objects.ts';
 import { parseFlag } from './request-query.ts';
 
 const SCOPES = ['swarm', 'global', 'local'];
@@ -41,17 +42,18 @@ export function networkRoutes(app: Hono, context: ApiContext): void {
     const reference = c.req.param('id');
     const scope = c.req.query('scope') ?? '';
     if (scope !== '' && scope !== 'swarm') throw notFound('network', reference);
-    return c.json(networkObject(state, findNetwork(state, reference), verbose));
+    const predefined = predefinedObject(state, reference, scope);
+    return c.json(predefined ?? networkObject(state, findNetwork(state, reference), verbose));
   });
 
   app.post('/networks/create', async (c) => {
-    const spec = parseBody(networkCreateSchema, await c.req.text());
+    const spec = parseDockerBody(networkCreateSchema, await c.req.text(), context.log);
     checkReservedLabels('network', spec.Labels);
     const hostRoutes = (await context.hostRoutes?.()) ?? [];
     const network = await writer.write((draft) =>
       createNetwork(draft, spec, { random, nowMs: clock.epochMs(), hostRoutes }),
     );
-    return c.json({ Id: network.id, Warning: '' }, 201);
+    return c.json({ Id: network.id, Warning: networkWarnings(spec).join('; ') }, 201);
   });
 
   app.post('/networks/prune', async (c) => {

@@ -1,7 +1,13 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
-import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
-import { parseBody } from '../http/request-body.ts';
+import {
+  parseFilters,
+  passes,
+  passesSwarmLabels,
+  requireValues,
+  withKeywords,
+} from '../http/query-filters.ts';
+import { parseDockerBody } from '../http/request-body.ts';
 import { removeNode, updateNode } from '../objects/nodes.ts';
 import { labelsSchema } from '../spec/common-spec.ts';
 import { malformed } from '../spec/manager-error.ts';
@@ -15,7 +21,7 @@ import { checkVersion, isFlagSet } from './request-query.ts';
 
 const nodeSpecSchema = z.strictObject(
   {
-    Name: z.literal('', 'expected no name: a node is named by its hostname').exactOptional(),
+    Name: z.string('expected a string').default(''),
     Labels: labelsSchema.exactOptional(),
     Role: z.string('expected "worker" or "manager"').default(''),
     Availability: z.string('expected "active", "pause" or "drain"').default(''),
@@ -59,10 +65,14 @@ export function nodeRoutes(app: Hono, context: ApiContext): void {
   });
 
   app.post('/nodes/:id/update', async (c) => {
-    const { Labels: labels = {}, ...spec } = parseBody(nodeSpecSchema, await c.req.text());
+    const { Labels: labels = {}, ...spec } = parseDockerBody(
+      nodeSpecSchema,
+      await c.req.text(),
+      context.log,
+    );
     const role = oneOf(ROLES, spec.Role, 'Role');
     const availability = oneOf(AVAILABILITIES, spec.Availability, 'Availability');
-    const change = { availability, labels, role, isShared: local.isStateShared() };
+    const change = { name: spec.Name, availability, labels, role, isShared: local.isStateShared() };
     await writer.write((draft) => {
       const node = find(draft, c.req.param('id'));
       checkVersion(c.req.query('version'), state.revisionOf(recordKey('nodes', node.id)));
@@ -85,7 +95,7 @@ function oneOf<T extends string>(all: readonly T[], value: string, field: string
 }
 
 function selectNodes(nodes: Iterable<NodeRecord>, query: string | undefined): NodeRecord[] {
-  const filters = parseFilters(query, FILTERS);
+  const filters = withKeywords(withKeywords(parseFilters(query, FILTERS), 'role'), 'membership');
   requireValues(filters, 'role', ROLES);
   requireValues(filters, 'membership', MEMBERSHIPS);
   return [...nodes]
@@ -96,9 +106,9 @@ function selectNodes(nodes: Iterable<NodeRecord>, query: string | undefined): No
         passes(filters, 'role', (role) => node.role === role) &&
         // A node with a valid join token is accepted immediately, so no node is ever pending.
         passes(filters, 'membership', (membership) => membership === 'accepted') &&
-        passesLabels(filters, 'label', node.description.labels ?? {}) &&
-        passesLabels(filters, 'engine.label', node.description.labels ?? {}) &&
-        passesLabels(filters, 'node.label', node.labels),
+        passesSwarmLabels(filters, 'label', node.description.labels ?? {}) &&
+        passesSwarmLabels(filters, 'engine.label', node.description.labels ?? {}) &&
+        passesSwarmLabels(filters, 'node.label', node.labels),
     )
     .sort((a, b) => (a.id < b.id ? -1 : 1));
 }

@@ -1,6 +1,7 @@
 import type { Hono } from 'hono';
 import type { NodeRole, Swarm } from '../../core/docker-api.ts';
-import { parseBody } from '../http/request-body.ts';
+import { toBigInt } from '../../core/int64.ts';
+import { parseDockerBody } from '../http/request-body.ts';
 import { authorityOf } from '../objects/cluster-ca.ts';
 import { requestedAuthority } from '../objects/root-rotation.ts';
 import { updateCluster } from '../objects/swarm.ts';
@@ -25,7 +26,7 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
   });
 
   app.post('/swarm/update', async (c) => {
-    const request = parseBody(clusterSpecSchema, await c.req.text());
+    const request = parseDockerBody(clusterSpecSchema, await c.req.text(), context.log);
     const spec = readClusterSpec(request);
     const isRequested = (name: string) => parseFlag(c.req.query(name), name);
     const rotatedTokens: NodeRole[] = [];
@@ -37,7 +38,7 @@ export function swarmRoutes(app: Hono, context: ApiContext): void {
     checkVersion(c.req.query('version'), state.revisionOf(CLUSTER_KEY));
     const caRequest = {
       config: request.CAConfig ?? {},
-      isForced: spec.forceRotate !== (clusterOf(state).forceRotate ?? 0),
+      isForced: toBigInt(spec.forceRotate) !== toBigInt(clusterOf(state).forceRotate ?? 0),
       nowMs: clock.epochMs(),
     };
     const authority = await requestedAuthority(authorityOf(state), caRequest, certificates);

@@ -8,11 +8,14 @@ import type {
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { timestamp } from '../http/docker-json.ts';
 import { authorityOf, issuerOf } from '../objects/cluster-ca.ts';
-import { CLUSTER_NAME, RAFT } from '../spec/cluster-spec.ts';
-import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
+import { CLUSTER_NAME, reportedSettings } from '../spec/cluster-spec.ts';
+import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { ClusterRecord } from '../state/records.ts';
+
+/** Form of the IPv6 address pool that weft generates: a unique local /48 (RFC 4193). */
+const GENERATED_POOL = /^fd[\da-f]{2}:.*\/48$/;
 
 /** Properties of a host that `docker info` and `docker version` show. */
 export interface HostFacts {
@@ -187,10 +190,19 @@ export function clusterObject(state: ClusterState): ClusterInfo {
       CertIssuerPublicKey: publicKey,
     },
     RootRotationInProgress: authority.rotation !== undefined,
-    DefaultAddrPool: [...cluster.addressPools, ...(cluster.addressPools6 ?? [])],
+    DefaultAddrPool: [...cluster.addressPools, ...chosenPools6(cluster)],
     SubnetSize: cluster.subnetPrefix,
     DataPathPort: cluster.dataPathPort,
   };
+}
+
+/** Returns the IPv6 address pools that the operator chose. Docker has no default IPv6 pool. */
+function chosenPools6({ addressPools6 = [], hasChosenPools6 }: ClusterRecord): readonly string[] {
+  const isGenerated =
+    hasChosenPools6 !== true &&
+    addressPools6.length === 1 &&
+    addressPools6.every((pool) => GENERATED_POOL.test(pool));
+  return isGenerated ? [] : addressPools6;
 }
 
 /** Builds the cluster's `SwarmSpec`. A client can send the spec back unchanged in an update. */
@@ -198,14 +210,11 @@ function clusterSpecObject(cluster: ClusterRecord): SwarmSpec {
   return {
     Name: CLUSTER_NAME,
     Labels: cluster.labels ?? {},
-    Orchestration: { TaskHistoryRetentionLimit: cluster.taskHistoryLimit },
-    Raft: RAFT,
-    Dispatcher: { HeartbeatPeriod: heartbeatMsOf(cluster) * NANOSECONDS_PER_MS },
+    ...reportedSettings(cluster),
     CAConfig: {
       NodeCertExpiry: cluster.certificateLifeMs * NANOSECONDS_PER_MS,
       ...(cluster.forceRotate ? { ForceRotate: cluster.forceRotate } : {}),
     },
-    TaskDefaults: {},
     EncryptionConfig: { AutoLockManagers: cluster.autolock === true },
   };
 }

@@ -1,18 +1,27 @@
 import type { Hono } from 'hono';
-import type { Task, TaskNetwork, TaskStatus } from '../../core/docker-api.ts';
+import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../core/docker-api.ts';
+import { engineTaskSpec, withoutZeros } from '../../core/engine-spec.ts';
 import type { PortConfig } from '../../core/service-spec.ts';
 import { timestamp } from '../http/docker-json.ts';
-import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
+import {
+  parseFilters,
+  passes,
+  passesSwarmLabels,
+  requireValues,
+  withKeywords,
+} from '../http/query-filters.ts';
 import { isOutdated } from '../orchestration/slots.ts';
 import { type PortAssignment, TASK_STATES } from '../protocol/session-protocol.ts';
+import { runtimeOf } from '../spec/runtimes.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import { newestFirst } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
-import { driverOptions, objectHeader, withPrefixes } from './docker-objects.ts';
+import { driverOptions, listsIpv6, objectHeader, withPrefixes } from './docker-objects.ts';
 import { JsonCache } from './json-cache.ts';
 import { logsResponse } from './log-requests.ts';
+import { predefinedAttachments } from './predefined-objects.ts';
 
 /**
  * Filters of `GET /tasks`. `_up-to-date` selects tasks with the service's current spec, for the
@@ -30,11 +39,13 @@ const FILTERS = [
 ];
 /** Values of Docker's `runtime` filter that match every weft task. */
 const CONTAINER_RUNTIMES = ['container', ''];
+/** States of a task on which no node has reported yet. Such a task has no `ContainerStatus`. */
+const UNREPORTED_STATES: readonly TaskState[] = ['new', 'pending', 'assigned'];
 
 /** Registers the Docker API routes under `/tasks`. */
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
-  const texts = new JsonCache(state, taskObject);
+  const texts = new JsonCache(state, taskObject, meshNetworkId);
 
   app.get('/tasks', (c) => {
     const tasks = selectTasks(state, c.req.query('filters'));
@@ -53,7 +64,7 @@ export function taskRoutes(app: Hono, context: ApiContext): void {
  *   or node, as in moby
  */
 function selectTasks(state: ClusterState, query: string | undefined): TaskRecord[] {
-  const filters = parseFilters(query, FILTERS);
+  const filters = withKeywords(parseFilters(query, FILTERS), 'desired-state');
   requireValues(filters, 'desired-state', TASK_STATES);
   const idsOf = (key: string, find: (reference: string) => { readonly id: string }): Set<string> =>
     new Set(filters.get(key)?.map((reference) => find(reference).id));
@@ -72,7 +83,7 @@ function selectTasks(state: ClusterState, query: string | undefined): TaskRecord
         passes(filters, 'name', (name) => taskName(task).startsWith(name)) &&
         passes(filters, 'desired-state', (desired) => task.desiredState === desired) &&
         passes(filters, 'runtime', (runtime) => CONTAINER_RUNTIMES.includes(runtime)) &&
-        passesLabels(filters, 'label', task.serviceLabels) &&
+        passesSwarmLabels(filters, 'label', task.serviceLabels) &&
         isUpToDate(task),
     )
     .sort((a, b) => a.slot - b.slot || newestFirst(a, b));
@@ -89,41 +100,59 @@ function upToDate(state: ClusterState): (task: TaskRecord) => boolean {
 /** Builds Docker's `Task` object from a task record. */
 function taskObject(state: ClusterState, task: TaskRecord): Task {
   const { genericResources: resources, jobIteration } = task;
+  const attachments = task.attachments.map((attachment) => ({
+    Network: attachedNetwork(state, attachment.networkId),
+    Addresses: withPrefixes(state.find('networks', attachment.networkId), attachment),
+  }));
+  const meshId = meshNetworkId(state, task);
+  const mesh =
+    meshId === undefined ? [] : [{ Network: attachedNetwork(state, meshId), Addresses: [] }];
+  const networks = [...attachments, ...mesh, ...predefinedAttachments(task.spec)];
   return {
     ...objectHeader(state, 'tasks', task),
     Name: taskName(task),
     Labels: task.serviceLabels,
-    Spec: task.spec,
+    Spec: engineTaskSpec(task.spec),
     ServiceID: task.serviceId,
     ...(task.slot === 0 ? {} : { Slot: task.slot }),
     ...(task.nodeId === undefined ? {} : { NodeID: task.nodeId }),
     Status: taskStatus(task),
     DesiredState: task.desiredState,
-    NetworksAttachments: task.attachments.map((attachment) => ({
-      Network: attachedNetwork(state, attachment.networkId),
-      Addresses: withPrefixes(state.find('networks', attachment.networkId), attachment),
-    })),
+    ...(networks.length === 0 ? {} : { NetworksAttachments: networks }),
     // The Docker API documents `AssignedGenericResources`, but engines and clients use
     // `GenericResources`, so send both fields.
     ...(resources === undefined
       ? {}
       : { AssignedGenericResources: resources, GenericResources: resources }),
-    ...(jobIteration === undefined ? {} : { JobIteration: { Index: jobIteration } }),
+    ...(jobIteration === undefined ? {} : { JobIteration: withoutZeros({ Index: jobIteration }) }),
+    Volumes: null,
   };
+}
+
+/**
+ * Returns the ID of the ingress network if the routing mesh reaches a task through another network.
+ * Docker lists the ingress network for such a task. In weft, the task has no address there.
+ */
+function meshNetworkId(state: ClusterState, task: TaskRecord): string | undefined {
+  if (task.attachments.length === 0) return undefined;
+  return state
+    .find('services', task.serviceId)
+    ?.vips.map(({ networkId }) => networkId)
+    .find((id) => !task.networkIds.includes(id) && state.find('networks', id)?.ingress);
 }
 
 function taskStatus(task: TaskRecord): TaskStatus {
   const { state, message, err, timestampMs, pid, exitCode, containerId, ports = [] } = task.status;
+  // A process has no container, so the task's ID stands in for the container's ID.
+  const ContainerID = containerId ?? (runtimeOf(task.serviceLabels) === 'process' ? task.id : '');
   return {
     Timestamp: timestamp(timestampMs),
     State: state,
     Message: message,
     ...(err === undefined ? {} : { Err: err }),
-    ContainerStatus: {
-      ContainerID: containerId ?? task.id,
-      PID: pid ?? 0,
-      ExitCode: exitCode ?? 0,
-    },
+    ...(UNREPORTED_STATES.includes(state)
+      ? {}
+      : { ContainerStatus: { ContainerID, PID: pid ?? 0, ExitCode: exitCode ?? 0 } }),
     PortStatus: ports.length === 0 ? {} : { Ports: ports.map(hostPortConfig) },
   };
 }
@@ -142,7 +171,7 @@ function attachedNetwork(state: ClusterState, networkId: string): TaskNetwork {
   if (network === undefined) return { ID: networkId };
   const { subnet, gateway, subnet6, gateway6 } = network;
   const Configs = [{ Subnet: subnet, Gateway: gateway }];
-  if (subnet6 !== undefined && gateway6 !== undefined) {
+  if (subnet6 !== undefined && gateway6 !== undefined && listsIpv6(network)) {
     Configs.push({ Subnet: subnet6, Gateway: gateway6 });
   }
   return {

@@ -196,11 +196,11 @@ export function describeIpamError(view: StateView, error: IpamError): string {
         : undefined;
   const network = networkId === undefined ? undefined : view.find('networks', networkId);
   if (network === undefined || networkId === undefined) return error.message;
-  const rest =
-    network.isRemoved === true
-      ? ', which is removed, but has tasks or containers that have not stopped yet'
-      : '';
-  return error.message.replace(networkId, network.name + rest);
+  if (network.isRemoved !== true) return error.message.replace(networkId, network.name);
+  const reason = network.ingress
+    ? 'keeps its subnet and VNI until there is a new ingress network'
+    : 'has tasks or containers that have not stopped yet';
+  return error.message.replace(networkId, `${network.name}, which is removed, but ${reason}`);
 }
 
 function poolOf(draft: Draft, networkId: string): PoolState {

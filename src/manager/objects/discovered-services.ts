@@ -12,6 +12,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { nodeNetworkOf } from './ingress-network.ts';
 import { visibleNetworks } from './networks.ts';
 import { portName, portOwner } from './port-allocation.ts';
 import { createDiscoveredService, deleteService, reshapeService } from './services.ts';
@@ -254,6 +255,7 @@ function portProblem(
   if (known !== undefined) {
     return `${text}: service ${name} already maps it to port ${known.TargetPort}`;
   }
+  if (nodeNetworkOf(draft).isRemoved === true) return `${text}: no ingress network is present`;
   const owner = portOwner(draft, port, service?.id);
   if (owner !== undefined)
     return `${text}: service ${owner.service.spec.Name} already publishes it`;

@@ -136,6 +136,7 @@ function newCluster(options: InitClusterOptions, spec: ClusterSpec, nowMs: numbe
     tokenSecrets: newTokenSecrets(random),
     addressPools: pools.length > 0 ? pools : DEFAULT_ADDRESS_POOLS.map((pool) => pool.base),
     addressPools6: pools6.length > 0 ? pools6 : [uniqueLocalPrefix(random.bytes(GLOBAL_ID_BYTES))],
+    ...(pools6.length > 0 && { hasChosenPools6: true }),
     subnetPrefix: options.subnetPrefix ?? SUBNET_PREFIX,
     dataPathPort: options.dataPathPort ?? DATA_PATH_PORT,
     ...spec,

@@ -29,6 +29,7 @@ export function joinNetwork(
   const network = id === undefined ? undefined : draft.find('networks', id);
   if (network === undefined) {
     if (spec === undefined) throw notFound('network', name);
+    configsOf(spec); // A network driver cannot warn about an unused subnet, so refuse one.
     return createNetwork(draft, spec, context);
   }
   const refusal = attachRefusal(network);

@@ -1,9 +1,14 @@
 import type { Random } from '../../core/capabilities.ts';
-import { MTU_OPTION, VNI_OPTION } from '../../core/network-options.ts';
-import type { HostRoute } from '../../ipam/address-space.ts';
+import type { IpamConfig } from '../../core/docker-api.ts';
+import { type HostRoute, POOL_SUBNET_PREFIX_IPV6 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
-import { ipamConfigsOf, type NetworkCreate } from '../spec/network-spec.ts';
+import {
+  ipamConfigsOf,
+  type NetworkCreate,
+  requestedVni,
+  withoutUnusedSubnets,
+} from '../spec/network-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
@@ -11,7 +16,19 @@ import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
-import { addressPoolsOf, claimNetwork, describeIpamError, releaseNetwork } from './addresses.ts';
+import {
+  addressPoolsOf,
+  type ClusterPools,
+  claimNetwork,
+  describeIpamError,
+  releaseNetwork,
+} from './addresses.ts';
+import {
+  moveNodes,
+  nodeNetworkOf,
+  requireFollowingNodes,
+  requireUnusedIngress,
+} from './ingress-network.ts';
 import { containerOn, hasLeases } from './leases.ts';
 
 /** Network names that every Docker Engine reserves. */
@@ -26,8 +43,10 @@ export interface NetworkContext {
 }
 
 /**
- * Creates a network with its subnets, gateways and VNI.
+ * Creates a network with its subnets, gateways and VNI. A new ingress network takes the place of
+ * the removed one.
  *
+ * @param isFirstIngress - True for the ingress network of a new cluster.
  * @throws {ManagerError} NAME_CONFLICT if the name is taken, FORBIDDEN if Docker reserves the name
  * @throws {ManagerError} INVALID if the subnet, an address or the VNI cannot be allocated
  * @throws {ManagerError} INGRESS_EXISTS for a second ingress network, or NOT_AVAILABLE for an
@@ -35,10 +54,11 @@ export interface NetworkContext {
  */
 export function createNetwork(
   draft: Draft,
-  spec: NetworkCreate,
+  request: NetworkCreate,
   context: NetworkContext,
-  ingress = false,
+  isFirstIngress = false,
 ): NetworkRecord {
+  const spec = withoutUnusedSubnets(request);
   const name = spec.Name;
   refuseKinds(draft, spec);
   if (PREDEFINED_NAMES.includes(name)) {
@@ -53,6 +73,8 @@ export function createNetwork(
       `network with name ${name} already exists`,
     );
   }
+  const replacesIngress = spec.Ingress === true;
+  if (replacesIngress) retireIngress(draft);
   const id = newId(context.random);
   const record: NetworkRecord = {
     id,
@@ -61,28 +83,48 @@ export function createNetwork(
     name,
     spec,
     ...claimOrRefuse(draft, id, spec, context.hostRoutes),
-    ingress,
+    ingress: isFirstIngress || replacesIngress,
   };
   draft.put(nameKey('networks', name), id);
   draft.save('networks', record);
+  if (replacesIngress) moveNodes(draft, context.nowMs);
   return record;
+}
+
+/**
+ * Deletes the removed ingress network, so that its subnets are free for its successor. While tasks
+ * on the network are still stopping, the network stays as an ordinary removed network.
+ */
+function retireIngress(draft: Draft): void {
+  requireFollowingNodes(draft);
+  const old = nodeNetworkOf(draft);
+  if (isAttached(draft, old)) draft.save('networks', { ...old, ingress: false });
+  else dropNetwork(draft, old);
 }
 
 /**
  * Refuses requests for networks that weft does not support.
  *
- * @throws {ManagerError} INVALID, INGRESS_EXISTS or NOT_AVAILABLE if the request is for an ingress
- *   network, a config-only network or a custom MTU
+ * @throws {ManagerError} INVALID, INGRESS_EXISTS, FORBIDDEN or NOT_AVAILABLE if the request is for
+ *   an attachable or second ingress network, or for a network of one host
  */
 export function refuseKinds(view: StateView, spec: NetworkCreate): void {
   if (spec.Ingress === true) {
     if (spec.Attachable === true) {
       throw invalid('ingress network cannot be attachable', 'Attachable');
     }
-    const { id } = ingressNetworkOf(view);
+    const { id, isRemoved } = nodeNetworkOf(view);
+    if (isRemoved !== true) {
+      throw new ManagerError(
+        { code: 'INGRESS_EXISTS' },
+        `ingress network (${id}) is already present`,
+      );
+    }
+  }
+  if (spec.Scope === 'local') {
     throw new ManagerError(
-      { code: 'INGRESS_EXISTS' },
-      `ingress network (${id}) is already present`,
+      { code: 'FORBIDDEN' },
+      'cannot downgrade network scope for overlay networks',
     );
   }
   if (spec.ConfigOnly === true || spec.ConfigFrom?.Network) {
@@ -90,11 +132,6 @@ export function refuseKinds(view: StateView, spec: NetworkCreate): void {
       spec.ConfigOnly === true ? 'ConfigOnly (--config-only)' : 'ConfigFrom (--config-from)';
     throw notAvailable(
       `${field} is for networks of one host: weft creates only cluster-wide networks`,
-    );
-  }
-  if (spec.Options?.[MTU_OPTION] !== undefined) {
-    throw notAvailable(
-      `Options.${MTU_OPTION} cannot be set: the MTU of an overlay follows from the network between the hosts`,
     );
   }
 }
@@ -106,7 +143,8 @@ function claimOrRefuse(
   hostRoutes: readonly HostRoute[],
 ): ReturnType<typeof claimNetwork> {
   const pools = addressPoolsOf(clusterOf(draft));
-  const { ipv4, ipv6 } = configsOrRefuse(spec);
+  const { ipv4, ipv6: requested6 } = configsOrRefuse(spec);
+  const ipv6 = spec.Ingress === true ? ingressConfig6(requested6, pools) : requested6;
   if (ipv6 !== undefined && !ipv6.Subnet && pools.ipv6.length === 0) {
     throw invalid(
       'Invalid IPAM.Config: this cluster has no IPv6 address pool, expected an IPv6 subnet',
@@ -114,12 +152,30 @@ function claimOrRefuse(
     );
   }
   try {
-    const vni = spec.Options?.[VNI_OPTION];
-    return claimNetwork(draft, id, { ipv4, ipv6, vni, pools, hostRoutes });
+    return claimNetwork(draft, id, { ipv4, ipv6, vni: requestedVni(spec), pools, hostRoutes });
   } catch (error) {
     if (!(error instanceof IpamError)) throw error;
     throw invalid(describeIpamError(draft, error), undefined, error);
   }
+}
+
+/**
+ * Returns the IPv6 configuration of an ingress network. IPv6 clients of published ports need an
+ * IPv6 subnet, so the network gets one even if the request asks for none.
+ *
+ * @throws {ManagerError} INVALID if the subnet has no room for the VIPs of host-mode ports
+ */
+function ingressConfig6(
+  requested: IpamConfig | undefined,
+  pools: ClusterPools,
+): IpamConfig | undefined {
+  if (Number(requested?.Subnet?.split('/')[1]) > POOL_SUBNET_PREFIX_IPV6) {
+    throw invalid(
+      `Cannot use ${requested?.Subnet} for the ingress network: expected a prefix length of at most ${POOL_SUBNET_PREFIX_IPV6}`,
+      'IPAM.Config',
+    );
+  }
+  return requested ?? (pools.ipv6.length > 0 ? {} : undefined);
 }
 
 function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> {
@@ -136,23 +192,22 @@ function configsOrRefuse(spec: NetworkCreate): ReturnType<typeof ipamConfigsOf> 
  * `manager/controlapi/network.go`). Neither do addresses that nodes leased for future containers.
  *
  * While such tasks or leases remain, the network is only hidden from users.
- * {@link dropRemovedNetworks} deletes the network later.
+ * {@link dropRemovedNetworks} deletes the network later. The ingress network stays hidden until
+ * another one replaces it.
  *
- * @throws {ManagerError} FORBIDDEN for the ingress network, PRECONDITION if the network is in use
+ * @throws {ManagerError} PRECONDITION if the network is in use
  */
 export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
   if (network.ingress) {
-    throw new ManagerError(
-      { code: 'FORBIDDEN' },
-      `network ${network.name} cannot be removed: the routing mesh is on it`,
-    );
+    requireUnusedIngress(draft, network);
+    requireFollowingNodes(draft);
   }
-  const user = userOf(draft, network);
+  const user = network.ingress ? undefined : userOf(draft, network);
   if (user !== undefined) {
     throw preconditionFailed(`network ${network.name} is in use by ${user}`);
   }
   draft.delete(nameKey('networks', network.name));
-  if (isAttached(draft, network)) draft.save('networks', { ...network, isRemoved: true });
+  if (isNeeded(draft, network)) draft.save('networks', { ...network, isRemoved: true });
   else dropNetwork(draft, network);
 }
 
@@ -162,8 +217,12 @@ export function deleteNetwork(draft: Draft, network: NetworkRecord): void {
  */
 export function dropRemovedNetworks(draft: Draft): void {
   for (const network of [...draft.all('networks')]) {
-    if (network.isRemoved === true && !isAttached(draft, network)) dropNetwork(draft, network);
+    if (network.isRemoved === true && !isNeeded(draft, network)) dropNetwork(draft, network);
   }
+}
+
+function isNeeded(view: StateView, network: NetworkRecord): boolean {
+  return network.ingress || isAttached(view, network);
 }
 
 function dropNetwork(draft: Draft, { id }: NetworkRecord): void {
@@ -204,14 +263,4 @@ export function userOf(view: StateView, network: NetworkRecord): string | undefi
     }
   }
   return containerOn(view, network.id);
-}
-
-/**
- * Returns the ingress network, which carries the routing mesh. Every initialized cluster has one.
- */
-export function ingressNetworkOf(view: StateView): NetworkRecord {
-  for (const network of view.all('networks')) {
-    if (network.ingress) return network;
-  }
-  throw preconditionFailed('the cluster has no ingress network: it has not been initialised');
 }

@@ -1,18 +1,16 @@
 import { isSameFamily } from '../../core/cidr.ts';
 import type { NodeAvailability, NodeRole, NodeState } from '../../core/docker-api.ts';
-import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
-import { IpamError } from '../../ipam/ipam-error.ts';
-import type { AddressPair } from '../../ipam/pool.ts';
+import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/ip.ts';
 import type { JoinRequest } from '../protocol/session-protocol.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
-import { claimAddress, releaseAddresses } from './addresses.ts';
+import { releaseAddresses } from './addresses.ts';
+import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
-import { ingressNetworkOf } from './networks.ts';
 import { orphanTask } from './task-lifecycle.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
@@ -36,16 +34,17 @@ export interface JoinContext {
  *
  * @throws {ManagerError} INVALID if the advertised address is malformed or the ingress network is
  *   full
- * @throws {ManagerError} PRECONDITION if the address family differs from that of the other nodes
+ * @throws {ManagerError} PRECONDITION if the address family differs from that of the other nodes,
+ *   or if the node or a manager advertises a loopback address
  * @throws {ManagerError} UNAUTHENTICATED if another node has the same key, which indicates a
  *   replayed request
  */
 export function admitNode(draft: Draft, request: JoinRequest, context: JoinContext): NodeRecord {
   const advertised = parseAdvertiseAddress(request.advertiseAddress);
+  requireReachable(draft, advertised);
   requireFamily(draft, advertised);
   const { id, certifiedKey, nowMs } = context;
   requireOwnKey(draft, certifiedKey);
-  const { address, address6 } = claimIngressAddress(draft, id);
   const node: NodeRecord = {
     id,
     createdAtMs: nowMs,
@@ -58,8 +57,7 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
     dataPathPort: context.cluster.dataPathPort,
     gossipPort: request.gossipPort,
     managerPort: request.managerPort,
-    ingressAddress: address,
-    ...(address6 === undefined ? {} : { ingressAddress6: address6 }),
+    ...claimNodeAddresses(draft, id, 'join'),
     state: 'unknown',
     message: '',
     stateSinceMs: nowMs,
@@ -81,6 +79,25 @@ function requireOwnKey(draft: Draft, key: string): void {
       { code: 'UNAUTHENTICATED' },
       `this request to join has been made before: its key is that of node ${description.hostname}`,
     );
+  }
+}
+
+/**
+ * Refuses a second node if that node or a manager advertises a loopback address, which other hosts
+ * cannot reach.
+ */
+function requireReachable(draft: Draft, address: Ip): void {
+  for (const { advertiseAddress, description } of managersOf(draft)) {
+    if (isLoopback(address)) {
+      throw preconditionFailed(
+        `Cannot join: this node advertises the loopback address ${formatIp(address)}, expected an address that other hosts can reach: use --advertise-addr`,
+      );
+    }
+    if (isLoopback(parseIp(advertiseAddress))) {
+      throw preconditionFailed(
+        `Cannot join: manager ${description.hostname} advertises the loopback address ${advertiseAddress}, expected an address that other hosts can reach: restart its agent with --advertise-addr`,
+      );
+    }
   }
 }
 
@@ -110,15 +127,6 @@ function parseAdvertiseAddress(text: string): Ip {
       'advertiseAddress',
       error,
     );
-  }
-}
-
-function claimIngressAddress(draft: Draft, nodeId: string): AddressPair {
-  try {
-    return claimAddress(draft, ingressNetworkOf(draft).id, { holder: nodeId, kind: 'node' });
-  } catch (error) {
-    if (!(error instanceof IpamError)) throw error;
-    throw invalid(`Cannot join: the ingress network is full: ${error.message}`, undefined, error);
   }
 }
 
@@ -182,7 +190,7 @@ export function removeNode(
   }
   endTasksOf(draft, node.id, options.nowMs);
   releaseLeases(draft, node.id);
-  releaseAddresses(draft, ingressNetworkOf(draft).id, node.id);
+  releaseAddresses(draft, nodeNetworkOf(draft).id, node.id);
   draft.drop('labelled', node.id);
   draft.drop('nodes', node.id);
 }
@@ -194,8 +202,8 @@ function endTasksOf(draft: Draft, nodeId: string, nowMs: number): void {
 }
 
 /**
- * Updates a node's availability, labels and role. A node learns of a new role from the leader. The
- * node then renews its certificate and starts or stops acting as a manager.
+ * Updates a node's name, availability, labels and role. A node learns of a new role from the leader.
+ * The node then renews its certificate and starts or stops acting as a manager.
  *
  * @param change - `isShared` is true if other hosts can reach the cluster store.
  * @throws {ManagerError} PRECONDITION for demoting the last manager, NOT_AVAILABLE for a promotion
@@ -205,6 +213,7 @@ export function updateNode(
   draft: Draft,
   node: NodeRecord,
   change: {
+    readonly name: string;
     readonly availability: NodeAvailability;
     readonly labels: Readonly<Record<string, string>>;
     readonly role: NodeRole;
@@ -212,7 +221,7 @@ export function updateNode(
   },
   nowMs: number,
 ): void {
-  const { availability, labels, role } = change;
+  const { name, availability, labels, role } = change;
   checkReservedLabels('node', labels, node.labels);
   if (role !== node.role) {
     if (role === 'manager') requireSharedState(change.isShared);
@@ -220,7 +229,7 @@ export function updateNode(
       throw preconditionFailed('attempting to demote the last manager of the swarm');
     }
   }
-  draft.save('nodes', { ...node, availability, labels, role, updatedAtMs: nowMs });
+  draft.save('nodes', { ...node, name, availability, labels, role, updatedAtMs: nowMs });
 }
 
 /**

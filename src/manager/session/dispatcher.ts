@@ -153,7 +153,7 @@ export class Dispatcher {
     }
     this.#sessions.get(nodeId)?.end('superseded');
     const session = new Session({
-      node,
+      node: () => state.find('nodes', nodeId) ?? node,
       clusterId: clusterOf(state).id,
       assignments: () => this.#builder.build(node),
       onEnd: () => {
@@ -328,7 +328,8 @@ export class Dispatcher {
 type Unnumbered<M> = M extends unknown ? Omit<M, 'sequence'> : never;
 
 export interface SessionOptions {
-  readonly node: NodeRecord;
+  /** Returns the node's current record. */
+  readonly node: () => NodeRecord;
   readonly clusterId: string;
   /**
    * Returns the tasks, networks, services and secrets that the node should have. Called for every
@@ -354,17 +355,19 @@ export class Session {
   readonly #encoder = new TextEncoder();
   #controller: ReadableStreamDefaultController<Uint8Array> | undefined;
   #sent: Assignments;
+  /** Record of the node at the time of the last complete set of assignments. */
+  #sentNode: NodeRecord;
   #sequence = 0;
   #isBehind = false;
 
   constructor(options: SessionOptions) {
     this.#options = options;
     this.#sent = options.assignments();
+    this.#sentNode = options.node();
     const source = {
       start: (controller: ReadableStreamDefaultController<Uint8Array>) => {
         this.#controller = controller;
-        const { node, clusterId } = options;
-        this.#send({ kind: 'complete', assignments: completeSet(this.#sent, node, clusterId) });
+        this.#sendComplete();
       },
       pull: () => {
         if (this.#isBehind) this.update();
@@ -391,7 +394,18 @@ export class Session {
     const next = this.#options.assignments();
     const change = changeBetween(this.#sent, next);
     this.#sent = next;
-    if (change !== undefined) this.#send({ kind: 'change', change });
+    const node = this.#options.node();
+    const { ingressAddress, ingressAddress6 } = this.#sentNode;
+    // Only a complete set carries the node's own addresses, which a new ingress network changes.
+    if (node.ingressAddress !== ingressAddress || node.ingressAddress6 !== ingressAddress6) {
+      this.#sentNode = node;
+      this.#sendComplete();
+    } else if (change !== undefined) this.#send({ kind: 'change', change });
+  }
+
+  #sendComplete(): void {
+    const assignments = completeSet(this.#sent, this.#sentNode, this.#options.clusterId);
+    this.#send({ kind: 'complete', assignments });
   }
 
   /**

@@ -1,10 +1,11 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { NETWORK_OPTIONS } from '../../core/network-options.ts';
+import { MTU_OPTION, NETWORK_OPTIONS } from '../../core/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { parseValue } from '../http/request-body.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
 import type { NetworkAssignment, NetworkRequest } from '../protocol/session-protocol.ts';
+import { closedObject } from '../spec/closed-object.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';
 import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import type { StateWriter } from '../state/state-writer.ts';
@@ -48,6 +49,17 @@ export const networkRequestSchema: z.ZodType<NetworkRequest> = z.object({
       labels: texts,
     })
     .exactOptional(),
+});
+
+/**
+ * Schema of the option names in a node's request. A network driver cannot warn its user, so an
+ * unknown option is refused. A mistyped `encrypted` would otherwise go unnoticed.
+ */
+const optionNamesSchema = z.object({
+  Options: closedObject(
+    Object.fromEntries([...NETWORK_OPTIONS, MTU_OPTION].map((name) => [name, text.optional()])),
+    NETWORK_OPTIONS,
+  ),
 });
 
 export interface NetworkRequestsDeps {
@@ -120,6 +132,7 @@ function createRequestOf({ name, create }: NetworkRequest): NetworkCreate | unde
   };
   const ipv6Config = { Subnet: subnet6, Gateway: gateway6, ...auxiliaryAddressesOf(create.apart6) };
   const Config = [ipv4Config, ipv6Config].map(definedOf).filter((config) => !isEmpty(config));
+  parseValue(optionNamesSchema, { Options: options });
   return parseValue(networkCreateSchema, {
     Name: name,
     Driver: 'weft',

@@ -2,6 +2,7 @@ import { type Context, Hono } from 'hono';
 import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import type { TaskState } from '../../core/docker-api.ts';
+import { DEVICES_MAX } from '../../core/host-config-devices.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/node-identity.ts';
@@ -71,6 +72,7 @@ const descriptionSchema = z.object({
   platform: z.object({ architecture: text(64), os: text(64) }),
   resources: z.object({ nanoCpus: count, memoryBytes: count }),
   agentVersion: text(64),
+  followsIngress: z.boolean().exactOptional(),
   publicKey: z
     .string()
     .regex(/^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/, 'expected 32 bytes in base64')
@@ -85,6 +87,11 @@ const descriptionSchema = z.object({
       version: text(128),
       plugins: z.array(z.object({ type: text(64), name: text(256) })).max(256),
     })
+    .exactOptional(),
+  appliesHostOptions: z.boolean().exactOptional(),
+  devices: z
+    .record(z.string(), z.boolean())
+    .refine((all) => Object.keys(all).length <= DEVICES_MAX, `expected ${DEVICES_MAX} at most`)
     .exactOptional(),
   genericResources: z
     .array(

@@ -1,18 +1,22 @@
 import { z } from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
-  countSchema,
   flagSchema,
   integerSchema,
   labelsSchema,
   millisecondsOf,
   nanosecondsSchema,
+  uint64Schema,
 } from './common-spec.ts';
 import { invalid, malformed, notAvailable } from './manager-error.ts';
 
 /** Default number of finished tasks kept per service slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;
+/** Maximum number of finished tasks kept per slot if the limit is negative, which means no limit. */
+const UNLIMITED_HISTORY_MAX = 1_000;
 /**
  * Minimum and maximum heartbeat interval. Shorter intervals make busy hosts look dead, and longer
  * intervals hide dead hosts.
@@ -34,17 +38,23 @@ export const CLUSTER_NAME = 'default';
  */
 export const HOST_REACH_LABEL = 'weft.host-reach';
 
-/**
- * Default Raft settings of Docker Swarm (swarmkit `api/defaults`, `ca/config.go`). weft reports
- * these values but does not use them.
- */
-export const RAFT = {
+/** Default Raft settings of Docker Swarm (swarmkit `api/defaults`, `ca/config.go`). */
+const RAFT = {
   SnapshotInterval: 10_000,
   KeepOldSnapshots: 0,
   LogEntriesForSlowFollowers: 500,
   ElectionTick: 10,
   HeartbeatTick: 1,
 } as const;
+
+/**
+ * Settings that the API returns as a client gave them. `Raft` and `TaskDefaults` have no effect.
+ * The other values take effect within bounds.
+ */
+export type RequestedSettings = Pick<
+  SwarmSpec,
+  'Raft' | 'TaskDefaults' | 'Dispatcher' | 'Orchestration'
+>;
 
 /** Configurable settings of a cluster. */
 export interface ClusterSpec {
@@ -58,12 +68,13 @@ export interface ClusterSpec {
   readonly forceRotate: number;
   /** True if a restarted manager stays locked until it receives the cluster's unlock key. */
   readonly autolock: boolean;
+  readonly requested: RequestedSettings;
 }
 
-/** Fields of `SwarmSpec` that a request can set. An absent field or 0 selects the default. */
-export type ClusterSpecRequest = Omit<SwarmSpec, 'TaskDefaults'>;
+/** `SwarmSpec` of a request. An absent field or 0 selects the default. */
+export type ClusterSpecRequest = SwarmSpec;
 
-const count = countSchema.exactOptional();
+const count = uint64Schema.exactOptional();
 const text = z.string('expected a string').exactOptional();
 
 /** Schema of the `SwarmSpec` in a request that creates or updates the cluster. */
@@ -71,7 +82,9 @@ export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
   {
     Name: text,
     Labels: labelsSchema.exactOptional(),
-    Orchestration: z.strictObject({ TaskHistoryRetentionLimit: count }).exactOptional(),
+    Orchestration: z
+      .strictObject({ TaskHistoryRetentionLimit: integerSchema.exactOptional() })
+      .exactOptional(),
     Raft: z
       .strictObject({
         SnapshotInterval: count,
@@ -93,6 +106,13 @@ export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
         ForceRotate: count,
       })
       .exactOptional(),
+    TaskDefaults: z
+      .strictObject({
+        LogDriver: z
+          .strictObject({ Name: text, Options: labelsSchema.exactOptional() })
+          .exactOptional(),
+      })
+      .exactOptional(),
     EncryptionConfig: z
       .strictObject({ AutoLockManagers: flagSchema.exactOptional() })
       .exactOptional(),
@@ -104,39 +124,91 @@ export const clusterSpecSchema: z.ZodType<ClusterSpecRequest> = z.strictObject(
  * Validates a requested `SwarmSpec` and returns the cluster's settings, with defaults applied.
  *
  * @throws {ManagerError} MALFORMED or INVALID for an invalid value, NOT_AVAILABLE for external CAs
- *   and non-default Raft settings
  */
 export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
   if (request.Name !== undefined && request.Name !== '' && request.Name !== CLUSTER_NAME) {
     throw malformed('swarm spec must be named "default"', 'Name');
   }
-  refuseRaft(request.Raft ?? {});
-  const { Labels = {}, Orchestration, Dispatcher, CAConfig = {}, EncryptionConfig } = request;
+  const { Labels = {}, CAConfig = {}, EncryptionConfig } = request;
+  const { Raft = {}, TaskDefaults = {}, Dispatcher = {}, Orchestration = {} } = request;
   if ((CAConfig.ExternalCAs ?? []).length > 0) {
     throw notAvailable('CAConfig.ExternalCAs cannot be set: weft signs certificates itself');
   }
-  const hostReach = Labels[HOST_REACH_LABEL] ?? 'on';
-  if (hostReach !== 'on' && hostReach !== 'off') {
+  for (const name of [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL]) {
+    const value = Labels[name];
+    if (value === undefined || value === 'on' || value === 'off') continue;
     throw invalid(
-      `Invalid Labels["${HOST_REACH_LABEL}"]: expected "on" or "off"; ${JSON.stringify(hostReach)} was given`,
+      `Invalid Labels["${name}"]: expected "on" or "off"; ${JSON.stringify(value)} was given`,
       'Labels',
-    );
-  }
-  const periodMs = millisecondsOf(Dispatcher?.HeartbeatPeriod ?? 0);
-  if (periodMs !== 0 && (periodMs < HEARTBEAT_MS_MIN || periodMs > HEARTBEAT_MS_MAX)) {
-    throw invalid(
-      `Invalid Dispatcher.HeartbeatPeriod: expected 0, for the default of 5 s, or from 1 s to 1 h in nanoseconds; ${Dispatcher?.HeartbeatPeriod} was given`,
-      'Dispatcher.HeartbeatPeriod',
     );
   }
   return {
     labels: Labels,
-    taskHistoryLimit: Orchestration?.TaskHistoryRetentionLimit ?? TASK_HISTORY_LIMIT,
-    heartbeatMs: periodMs === 0 ? HEARTBEAT_MS : periodMs,
+    taskHistoryLimit: historyLimit(Orchestration.TaskHistoryRetentionLimit),
+    heartbeatMs: boundedHeartbeatMs(Dispatcher.HeartbeatPeriod),
     certificateLifeMs: certificateLife(CAConfig.NodeCertExpiry ?? 0),
     forceRotate: CAConfig.ForceRotate ?? 0,
     autolock: EncryptionConfig?.AutoLockManagers ?? false,
+    requested: { Raft, TaskDefaults, Dispatcher, Orchestration },
   };
+}
+
+/**
+ * Returns the requested settings of a cluster, with defaults applied. An older manager updates only
+ * the effective values, so a requested value counts only while it leads to the effective value.
+ */
+export function reportedSettings(
+  cluster: Pick<ClusterSpec, 'taskHistoryLimit'> & Partial<ClusterSpec>,
+): Required<RequestedSettings> {
+  const { requested = {}, taskHistoryLimit, heartbeatMs = HEARTBEAT_MS } = cluster;
+  const limit = requested.Orchestration?.TaskHistoryRetentionLimit ?? taskHistoryLimit;
+  const periodNs = requested.Dispatcher?.HeartbeatPeriod;
+  return {
+    Orchestration: {
+      TaskHistoryRetentionLimit:
+        historyLimit(limit) === taskHistoryLimit ? limit : taskHistoryLimit,
+    },
+    Raft: { ...RAFT, ...givenFields(requested.Raft) },
+    Dispatcher: {
+      HeartbeatPeriod:
+        periodNs && boundedHeartbeatMs(periodNs) === heartbeatMs
+          ? periodNs
+          : heartbeatMs * NANOSECONDS_PER_MS,
+    },
+    TaskDefaults: requested.TaskDefaults ?? {},
+  };
+}
+
+/**
+ * Applies the settings of a request to a cluster's current spec, as `ForceNewCluster` does (moby
+ * `MergeSwarmSpecToGRPC`). A setting that is absent, 0 or false keeps its current value.
+ */
+export function mergeSpecs(current: SwarmSpec, request: ClusterSpecRequest): SwarmSpec {
+  const { Labels, Raft, Dispatcher, CAConfig, TaskDefaults, EncryptionConfig } = request;
+  return {
+    ...current,
+    Labels: { ...current.Labels, ...Labels },
+    Orchestration: { ...current.Orchestration, ...request.Orchestration },
+    Raft: { ...current.Raft, ...givenFields(Raft) },
+    Dispatcher: { ...current.Dispatcher, ...givenFields(Dispatcher) },
+    CAConfig: { ...current.CAConfig, ...givenFields(CAConfig) },
+    TaskDefaults: { ...current.TaskDefaults, ...TaskDefaults },
+    EncryptionConfig: { ...current.EncryptionConfig, ...givenFields(EncryptionConfig) },
+  };
+}
+
+/** Drops the fields with zero values, which Go clients send in place of absent fields. */
+function givenFields(fields: object = {}): object {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value));
+}
+
+function historyLimit(limit = TASK_HISTORY_LIMIT): number {
+  return limit < 0 ? UNLIMITED_HISTORY_MAX : limit;
+}
+
+function boundedHeartbeatMs(periodNs = 0): number {
+  if (periodNs === 0) return HEARTBEAT_MS;
+  return Math.min(Math.max(millisecondsOf(periodNs), HEARTBEAT_MS_MIN), HEARTBEAT_MS_MAX);
 }
 
 function certificateLife(nanoseconds: number): number {
@@ -144,14 +216,4 @@ function certificateLife(nanoseconds: number): number {
   if (lifeMs === 0) return CERTIFICATE_LIFE_MS;
   if (lifeMs >= CERTIFICATE_LIFE_MIN_MS) return lifeMs;
   throw invalid('minimum certificate expiry time is: 1h0m0s', 'CAConfig.NodeCertExpiry');
-}
-
-function refuseRaft(requested: NonNullable<ClusterSpecRequest['Raft']>): void {
-  for (const [field, defaultValue] of Object.entries(RAFT)) {
-    const value = requested[field as keyof typeof RAFT] ?? 0;
-    if (value === 0 || value === defaultValue) continue;
-    throw notAvailable(
-      `Raft.${field} cannot be set to ${value}: the Raft log of a weft cluster is etcd's`,
-    );
-  }
 }

@@ -1,5 +1,10 @@
 import { z } from 'zod';
-import type { Ipam, IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
+import type {
+  DriverOptions,
+  Ipam,
+  IpamConfig,
+  NetworkCreateRequest,
+} from '../../core/docker-api.ts';
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
@@ -9,23 +14,20 @@ import {
   NETWORK_OPTIONS,
   VNI_OPTION,
 } from '../../core/network-options.ts';
-import { closedObject } from './closed-object.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-spec.ts';
 import { refusedAs } from './engine-messages.ts';
 
 /** Body of `POST /networks/create`, narrowed to the values that weft accepts. */
 export interface NetworkCreate extends NetworkCreateRequest {
   readonly Driver?: 'overlay' | 'weft' | '';
-  readonly Scope?: 'swarm' | '';
+  readonly Scope?: 'swarm' | 'global' | 'local' | '';
   readonly EnableIPv4?: true;
   readonly IPAM?: Ipam & { readonly Driver?: 'default' | '' };
-  readonly Options?: {
-    readonly [VNI_OPTION]?: string;
-    readonly [ENCRYPTED_OPTION]?: '' | 'true';
-    readonly [MTU_OPTION]?: string;
-    readonly [HOST_REACH_OPTION]?: 'true' | 'false';
-  };
+  readonly Options?: DriverOptions;
 }
+
+/** Prefix of weft's own driver options. */
+const OWN_OPTION_PREFIX = 'weft.';
 
 /**
  * Returns a network's IPAM configurations by address family. A configuration without a subnet
@@ -85,12 +87,41 @@ const ipamConfigSchema = z.strictObject({
     .exactOptional(),
 });
 
+/**
+ * Schema of a network's driver options. As in Swarm, a network stores options that it does not know.
+ * An unknown option with weft's own prefix is a mistake, though.
+ */
+const optionsSchema = z
+  .object(
+    {
+      [VNI_OPTION]: z
+        .string('expected a VXLAN network identifier as a string')
+        .regex(/^(?:\d{1,8}(?:,\d{1,8})*)?$/, 'expected a VXLAN network identifier, such as "4100"')
+        .exactOptional(),
+      [ENCRYPTED_OPTION]: z.string('expected a string').exactOptional(),
+      [HOST_REACH_OPTION]: z.enum(HOST_REACH_VALUES, 'expected "true" or "false"').exactOptional(),
+    },
+    'expected a JSON object',
+  )
+  .catchall(z.string('expected a string'))
+  .superRefine((options, context) => {
+    for (const name of Object.keys(options)) {
+      if (name === HOST_REACH_OPTION || !name.toLowerCase().startsWith(OWN_OPTION_PREFIX)) continue;
+      context.addIssue({
+        code: 'custom',
+        path: [name],
+        message: `expected one of ${NETWORK_OPTIONS.join(', ')}`,
+        params: { isUnknownKey: true },
+      });
+    }
+  });
+
 /** Schema of a {@link NetworkCreate} request. */
 export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
   {
     Name: nameSchema,
     Driver: z.enum(['overlay', 'weft', ''], 'expected "overlay"').exactOptional(),
-    Scope: z.enum(['swarm', ''], 'expected "swarm"').exactOptional(),
+    Scope: z.enum(['swarm', 'global', 'local', ''], 'expected "swarm"').exactOptional(),
     CheckDuplicate: flagSchema.exactOptional(), // Docker ignores the CheckDuplicate field too.
     EnableIPv4: z.literal(true, 'expected true: an overlay always carries IPv4').exactOptional(),
     EnableIPv6: flagSchema.exactOptional(),
@@ -102,30 +133,69 @@ export const networkCreateSchema: z.ZodType<NetworkCreate> = z.strictObject(
     IPAM: z
       .strictObject({
         Driver: z.enum(['default', ''], 'expected "default"').exactOptional(),
+        Options: labelsSchema.exactOptional(),
         Config: z
           .array(ipamConfigSchema)
           .max(2, 'expected one subnet of each family at most')
           .exactOptional(),
       })
       .exactOptional(),
-    Options: closedObject(
-      {
-        [VNI_OPTION]: z
-          .string('expected a VXLAN network identifier as a string')
-          .regex(/^\d{1,8}$/, 'expected one VXLAN network identifier, such as "4100"')
-          .exactOptional(),
-        [ENCRYPTED_OPTION]: z.enum(ENCRYPTED_VALUES, 'expected "" or "true"').exactOptional(),
-        [MTU_OPTION]: z.string('expected a string').exactOptional(),
-        [HOST_REACH_OPTION]: z
-          .enum(HOST_REACH_VALUES, 'expected "true" or "false"')
-          .exactOptional(),
-      },
-      NETWORK_OPTIONS,
-    ).exactOptional(),
+    Options: optionsSchema.exactOptional(),
     Labels: labelsSchema.exactOptional(),
   },
   'expected a JSON object',
 );
+
+/** Returns the VNI that a request asks for. Swarm uses the first of a list, and 0 means any VNI. */
+export function requestedVni({ Options }: NetworkCreate): string | undefined {
+  const [first] = Options?.[VNI_OPTION]?.split(',') ?? [];
+  return Number(first) > 0 ? first : undefined;
+}
+
+/** Drops the IPv6 subnets of a request without `EnableIPv6`, which Swarm's nodes ignore. */
+export function withoutUnusedSubnets(spec: NetworkCreate): NetworkCreate {
+  const unused = unusedSubnets(spec);
+  if (unused.length === 0) return spec;
+  const Config = (spec.IPAM?.Config ?? []).filter((config) => !unused.includes(config));
+  return { ...spec, IPAM: { ...spec.IPAM, Config } };
+}
+
+function unusedSubnets({ EnableIPv6, IPAM }: NetworkCreate): readonly IpamConfig[] {
+  if (EnableIPv6 === true) return [];
+  return (IPAM?.Config ?? []).filter(({ Subnet }) => Subnet?.includes(':'));
+}
+
+/** Describes the settings of a request that have no effect, or another effect than users expect. */
+export function networkWarnings(spec: NetworkCreate): string[] {
+  const { Options = {}, IPAM, Ingress, Internal } = spec;
+  const quote = (text: string | undefined): string => JSON.stringify(text);
+  const warnings = [
+    ...Object.keys(Options)
+      .filter((name) => !NETWORK_OPTIONS.includes(name))
+      .map((name) =>
+        name === MTU_OPTION
+          ? `option ${name} has no effect: weft derives the MTU from the network between the hosts`
+          : `option ${quote(name)} has no effect`,
+      ),
+    ...Object.keys(IPAM?.Options ?? {}).map((name) => `IPAM option ${quote(name)} has no effect`),
+    ...unusedSubnets(spec).map(
+      ({ Subnet }) => `subnet ${quote(Subnet)} is not used without EnableIPv6 (--ipv6)`,
+    ),
+  ];
+  const encrypted = Options[ENCRYPTED_OPTION];
+  if (encrypted !== undefined && ENCRYPTED_VALUES.every((value) => value !== encrypted)) {
+    warnings.push(`option encrypted turns encryption on, even with the value ${quote(encrypted)}`);
+  }
+  if (Ingress === true && Internal === true) {
+    warnings.push('Internal (--internal) has no effect on the ingress network');
+  }
+  if (Ingress === true && encrypted !== undefined) {
+    warnings.push(
+      "option encrypted covers only services without a network: other published ports use the service's first network",
+    );
+  }
+  return warnings;
+}
 
 /** Checks whether the network's traffic must be encrypted on the underlay. */
 export function isEncrypted({ Options }: Pick<NetworkCreate, 'Options'>): boolean {

@@ -1,4 +1,5 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
+import { TASK_NETWORK_LABEL } from '../../core/network-options.ts';
 import { NETWORK_OPTION } from '../../docker/address-pools.ts';
 import type { DriverState } from '../../docker/driver-state.ts';
 import { DRIVER_NAME, isOurDriver } from '../../docker/engine-follower.ts';
@@ -54,9 +55,6 @@ export interface EngineTaskNetworksDeps {
   /** Mapping from local Docker networks to the cluster networks that they represent. */
   readonly driverState: Pick<DriverState, 'networks'>;
 }
-
-/** Label that marks the Docker networks that the agent created for tasks and must later remove. */
-const TASK_NETWORK_LABEL = 'weft.made-for-tasks';
 
 /** Creates the runtime that runs this node's tasks as Docker containers. */
 export function dockerRuntime(deps: DockerTasksDeps, options: DockerTasksOptions): DockerRuntime {
@@ -182,11 +180,13 @@ export class EngineTaskNetworks implements TaskNetworks {
 
   /**
    * Returns the name for a new Docker network: the cluster network's name, plus `.tasks` if that
-   * name is taken.
+   * name is taken. In Swarm mode, any name may be taken: a worker lists a network of the Swarm only
+   * while a local task uses that network.
    */
   async #nameForTasks({ name }: NetworkAssignment): Promise<string> {
     const networks = await this.#deps.client.networks(() => true);
-    return networks.some((one) => one.name === name) ? `${name}.tasks` : name;
+    const mayBeTaken = networks.some((one) => one.name === name || one.scope === 'swarm');
+    return mayBeTaken ? `${name}.tasks` : name;
   }
 
   async #engineNetworksOf(clusterId: string): Promise<readonly EngineNetwork[]> {

@@ -1,4 +1,6 @@
 import { z } from 'zod';
+import { TASK_NETWORK_LABEL } from '../../core/network-options.ts';
+import { isOurDriver } from '../../docker/engine-follower.ts';
 import { type Engine, EngineError, type EngineRequest } from '../../io/engine.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
@@ -37,7 +39,13 @@ const OUR_DRIVERS = ['overlay', 'weft'];
 
 const DEFAULT_DRIVER = 'bridge';
 
-const listSchema = z.array(z.looseObject({ Scope: z.string().optional() }));
+const networkSchema = z.looseObject({
+  Name: z.string().optional(),
+  Scope: z.string().optional(),
+  Driver: z.string().optional(),
+  Labels: z.record(z.string(), z.string()).nullish(),
+});
+const listSchema = z.array(networkSchema);
 
 const pruneSchema = z.object({ NetworksDeleted: z.array(z.string()).nullish() });
 
@@ -251,7 +259,8 @@ function engineNetworks(
 
 /**
  * Lists the networks of the cluster and the engine. Omits the engine's swarm-scoped networks,
- * because weft replaces the engine's own swarm.
+ * because weft replaces the engine's own swarm. On a manager, also omits the engine's networks that
+ * only represent a cluster network, so that each network appears once.
  */
 async function list(weft: FetchHandler, forward: Forward, request: Request): Promise<Response> {
   const [ours, theirs] = await Promise.all([
@@ -266,8 +275,31 @@ async function list(weft: FetchHandler, forward: Forward, request: Request): Pro
     return answer;
   }
   const local = listSchema.parse(await theirs.json()).filter(({ Scope }) => Scope !== 'swarm');
-  const cluster = ours.ok ? listSchema.parse(await ours.json()) : [];
-  return Response.json([...cluster, ...local]);
+  if (!ours.ok) return Response.json(local);
+  const cluster = listSchema.parse(await ours.json());
+  const names = new Set(cluster.map(({ Name }) => Name));
+  const others = local.filter(
+    (network) =>
+      !isMadeForTasks(network) && !(isOurDriver(network.Driver ?? '') && names.has(network.Name)),
+  );
+  return Response.json([...cluster, ...others]);
+}
+
+/** Checks whether the agent created an engine network to attach tasks to a cluster network. */
+function isMadeForTasks({ Driver = '', Labels }: z.infer<typeof networkSchema>): boolean {
+  return isOurDriver(Driver) && Labels?.[TASK_NETWORK_LABEL] !== undefined;
+}
+
+/**
+ * Checks whether the engine has found a network for tasks by its name. Such a network outlives its
+ * cluster network while the tasks stop. Containers refer to it by ID, which still finds it.
+ */
+async function isTaskNetworkName(theirs: Response, { method, url }: Request): Promise<boolean> {
+  if (method !== 'GET' || !theirs.ok) return false;
+  const { data } = networkSchema.safeParse(readJson(await theirs.clone().text()));
+  return (
+    data !== undefined && isMadeForTasks(data) && new URL(url).pathname.endsWith(`/${data.Name}`)
+  );
 }
 
 /**
@@ -286,7 +318,7 @@ async function prune(weft: FetchHandler, forward: Forward, request: Request): Pr
   }
   const reports = await Promise.all([ours.json(), theirs.json()]);
   const deleted = reports.flatMap((report) => pruneSchema.parse(report).NetworksDeleted ?? []);
-  return Response.json({ NetworksDeleted: deleted });
+  return Response.json({ NetworksDeleted: [...new Set(deleted)] });
 }
 
 /**
@@ -303,6 +335,10 @@ async function inspectOrDelete(
   if (ours !== undefined && ours.status !== 404 && ours.status !== 503) return ours;
   const theirs = await forward(request);
   if (!(theirs instanceof EngineError)) {
+    if (ours?.status === 404 && (await isTaskNetworkName(theirs, request))) {
+      discard(theirs);
+      return ours;
+    }
     if (ours !== undefined) discard(ours);
     return theirs;
   }

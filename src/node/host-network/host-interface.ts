@@ -19,7 +19,12 @@ import {
   taskPortAddress,
   taskPortAddress6,
 } from '../tables/task-port-address.ts';
-import type { PortConflict, PortHolders, TaskPort } from '../tables/task-ports.ts';
+import {
+  nameOf,
+  type PortConflict,
+  type PortHolders,
+  type TaskPort,
+} from '../tables/task-ports.ts';
 import { hostParts, PortRules } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
@@ -246,9 +251,19 @@ export class HostInterface {
     services: readonly ServiceAssignment[],
     taskPorts: readonly TaskPort[],
   ): Promise<void> {
+    const phases = new Map(services.map(({ id, migration }) => [id, migration?.phase]));
+    // Docker Swarm keeps the ports of a service in standby.
+    const isServed = (serviceId: string) => phases.get(serviceId) !== 'standby';
+    const takesOver = (serviceId: string) => phases.get(serviceId) === 'takeover';
     await this.#rules.apply({
-      ingress: services.flatMap(ingressPorts),
-      ofTasks: taskPorts.map((port) => ({ port: this.#ofTask(port), taskName: port.taskName })),
+      ingress: services.filter(({ id }) => isServed(id)).flatMap(ingressPorts),
+      ofTasks: taskPorts
+        .filter(({ serviceId }) => isServed(serviceId))
+        .map((port) => ({ port: this.#ofTask(port), taskName: port.taskName })),
+      takenOver: [
+        ...services.filter(({ id }) => takesOver(id)).flatMap(({ ports }) => ports),
+        ...taskPorts.filter(({ serviceId }) => takesOver(serviceId)),
+      ].map(nameOf),
       gateways: this.gateways,
     });
   }
@@ -265,6 +280,11 @@ export class HostInterface {
   async remove(): Promise<void> {
     await this.#table.remove();
     await this.#dockerUser.remove();
+    await this.removeInterface();
+  }
+
+  /** Removes the routes and the host interface. The firewall rules keep their connections. */
+  async removeInterface(): Promise<void> {
     await this.#routes.remove();
     // Removing the switch port fails if a packet thread has died. Continue the cleanup anyway.
     await this.#deps.dataPlane.apply([{ kind: 'removePort', id: this.portId }]).catch(() => {});

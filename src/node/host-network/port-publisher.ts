@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
 import type {
   AssignmentSet,
@@ -35,8 +36,11 @@ export interface PortPublisherDeps extends HostInterfaceDeps {
   readonly signal: AbortSignal;
 }
 
+/** Addresses of this node on the ingress network, with that network's subnets. */
+type IngressPlace = Pick<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
+
 /** Options of the host interface, without the addresses that the manager assigns. */
-export type PortPublisherOptions = Omit<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
+export type PortPublisherOptions = Omit<HostInterfaceOptions, keyof IngressPlace>;
 
 /**
  * Interval between attempts to publish ports after a port conflict, a subnet conflict or a failed
@@ -69,6 +73,8 @@ export class PortPublisher implements HostPorts {
    * Host interface. Undefined until a manager assigns this node's address on the ingress network.
    */
   #hostInterface: HostInterface | undefined;
+  /** Addresses with which the host interface was opened. */
+  #place: IngressPlace | undefined;
   readonly #retrying: NodeJS.Timeout;
   /** True if the last update of the published ports failed and must be retried. */
   #hasFailed = false;
@@ -86,6 +92,8 @@ export class PortPublisher implements HostPorts {
       listeningPorts,
       portRange: dynamicPortRange,
       published: () => known.services.flatMap(({ ports }) => ports),
+      isMigrating: (serviceId) =>
+        known.services.some(({ id, migration }) => id === serviceId && migration !== undefined),
     });
     this.#retrying = setInterval(() => this.#retry(), RETRY_INTERVAL_MS);
     signal.addEventListener('abort', () => clearInterval(this.#retrying), { once: true });
@@ -163,15 +171,22 @@ export class PortPublisher implements HostPorts {
   /**
    * Opens the host interface `weft0` once this node has an address on the ingress network. Adds no
    * routes or firewall rules. Routes and rules from before an agent restart still apply.
+   * Recreates the interface if the node's address or the ingress subnet has changed.
    */
   async open(assignments: AssignmentSet): Promise<void> {
     const { networks, ingressAddress: address, ingressAddress6 } = assignments;
     const ingress = networks.find((network) => network.ingress);
-    if (this.#hostInterface !== undefined || ingress === undefined || address === '') return;
+    if (ingress === undefined || address === '') return;
     const { subnet } = ingress;
     const place = { address, subnet, ...ipv6Ingress(ingress, ingressAddress6) };
+    const old = this.#hostInterface;
+    if (old !== undefined && isDeepStrictEqual(place, this.#place)) return;
     try {
+      await this.endWatch();
+      this.#hostInterface = undefined;
+      await old?.removeInterface();
       this.#hostInterface = await HostInterface.open(this.#deps, { ...this.#options, ...place });
+      this.#place = place;
     } catch (error) {
       this.#deps.failed(error, STEP_NAME);
     }

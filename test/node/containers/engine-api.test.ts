@@ -268,3 +268,36 @@ test('weft serves cluster API paths without the Docker engine, and rejects a req
   t.equal(circular.status, 508);
   t.match(await circular.text(), '--engine-socket');
 });
+
+const OVERLAY = { Name: 'mon', Id: 'cluster', Scope: 'swarm', Driver: 'overlay', Labels: {} };
+const FOR_TASKS = {
+  Name: 'mon',
+  Id: 'engine',
+  Scope: 'local',
+  Driver: 'weft',
+  Labels: { 'weft.made-for-tasks': 'true' },
+};
+
+test('a network appears once, although the engine has a network that represents it', async (t) => {
+  const listed = async (ours: readonly object[] | 'worker', theirs: readonly object[]) => {
+    const weft = ours === 'worker' ? ours : { 'GET /networks': Response.json(ours) };
+    const api = make(weft, { 'GET /networks': Response.json(theirs) });
+    return (await api.json('GET', '/networks')).body;
+  };
+  const byUser = { ...FOR_TASKS, Driver: 'weft:latest', Labels: null };
+  const bridge = { ...byUser, Driver: 'bridge' };
+  t.same(await listed([OVERLAY], [FOR_TASKS]), [OVERLAY]);
+  t.same(await listed([OVERLAY], [byUser, { ...FOR_TASKS, Name: 'mon.tasks' }]), [OVERLAY]);
+  t.same(await listed([], [FOR_TASKS]), [], 'a filter that excludes the cluster network');
+  t.same(await listed([], [byUser]), [byUser], "a filter that matches only the user's network");
+  t.same(await listed([OVERLAY], [bridge]), [OVERLAY, bridge], 'another network of that name');
+  t.same(await listed('worker', [FOR_TASKS]), [FOR_TASKS]);
+});
+
+test("a removed network's name is not found while its tasks stop", async (t) => {
+  const found = Response.json(FOR_TASKS);
+  const engine = { 'GET /networks/mon': found, 'GET /networks/engine': found };
+  t.equal((await make({}, engine).json('GET', '/networks/mon')).status, 404);
+  t.same((await make({}, engine).json('GET', '/networks/engine')).body, FOR_TASKS);
+  t.same((await make('worker', engine).json('GET', '/networks/mon')).body, FOR_TASKS);
+});

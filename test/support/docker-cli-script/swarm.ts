@@ -1,5 +1,5 @@
 import type { Chapter } from '../docker-cli.ts';
-import { refused, step } from './step.ts';
+import { step } from './step.ts';
 
 const STATE =
   "info --format '{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}} {{.Swarm.Nodes}} {{.Swarm.Managers}}'";
@@ -42,11 +42,7 @@ export const SWARM: Chapter = {
     step('swarm update --dispatcher-heartbeat soon'),
     step('swarm update'),
     step('swarm update --cert-expiry 48h'),
-    step('swarm update --max-snapshots 2', {
-      weft: refused(
-        "Raft.KeepOldSnapshots cannot be set to 2: the Raft log of a weft cluster is etcd's",
-      ),
-    }),
+    step('swarm update --max-snapshots 2'),
     step('swarm ca'),
     step('swarm ca --cert-expiry 24h'),
     step('swarm unlock-key'),
