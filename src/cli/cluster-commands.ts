@@ -1,9 +1,17 @@
-import { Argument, Option } from 'commander';
+import { Argument, InvalidArgumentError, Option } from 'commander';
 import type { NodeAvailability, SwarmJoinRequest } from '../core/docker-api.ts';
 import { formatHostPort } from '../core/ip.ts';
 import { refused, usageError } from './cli-error.ts';
-import { type ClusterSettings, certExpiry, hostReach, withSettings } from './cluster-settings.ts';
+import {
+  type ClusterSettings,
+  certExpiry,
+  hostReach,
+  privilegedServices,
+  withSettings,
+} from './cluster-settings.ts';
 import type { Cli, WeftCommand } from './command.ts';
+import { parseBoolean } from './flag-words.ts';
+import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 import { addressOrInterface, hostAndPort, nonEmpty, parseHostAndPort } from './values.ts';
 
@@ -14,40 +22,43 @@ interface JoinOptions {
   readonly token: string;
   readonly advertiseAddr?: string;
   readonly listenAddr?: string;
+  readonly dataPathAddr?: string;
   readonly availability?: NodeAvailability;
 }
 
 /** Defines `weft update`. */
 export function fillUpdate(command: WeftCommand, cli: Cli): void {
-  command
+  addSwarmFlags(command)
     .addOption(
       new Option('--autolock [true|false]', 'Require an unlock key when a manager restarts')
         .choices(['true', 'false'])
+        .argParser(trueOrFalse)
         .preset('true'),
     )
     .addOption(certExpiry())
     .addOption(hostReach())
-    .action(({ autolock, ...others }: Omit<ClusterSettings, 'autolock'> & Autolock) =>
-      updateCluster(cli, {
-        ...others,
-        ...(autolock === undefined ? {} : { autolock: autolock === 'true' }),
-      }),
-    );
+    .addOption(privilegedServices())
+    .action((settings: ClusterSettings & SwarmFlags) => updateCluster(cli, settings));
 }
 
-interface Autolock {
-  readonly autolock?: 'true' | 'false';
+function trueOrFalse(text: string): boolean {
+  const value = parseBoolean(text);
+  if (value === undefined) throw new InvalidArgumentError('expected one of true, false');
+  return value;
 }
 
-async function updateCluster(cli: Cli, settings: ClusterSettings): Promise<void> {
+async function updateCluster(cli: Cli, settings: ClusterSettings & SwarmFlags): Promise<void> {
   if (Object.keys(settings).length === 0) {
     throw usageError(
-      'Cannot update the cluster: no flag was given, expected --autolock, --cert-expiry or --host-reach',
+      'Cannot update the cluster: no flag was given, expected --autolock, --cert-expiry or --host-reach, for example',
     );
   }
   const client = cli.client();
   const swarm = await client.swarm();
-  await client.updateSwarm(swarm, withSettings(swarm.Spec ?? {}, settings));
+  await client.updateSwarm(
+    swarm,
+    withSwarmFlags(withSettings(swarm.Spec ?? {}, settings), settings),
+  );
   cli.terminal.write('Cluster updated.\n');
   const wasLocked = swarm.Spec?.EncryptionConfig?.AutoLockManagers === true;
   if (settings.autolock === true && !wasLocked) {
@@ -66,13 +77,8 @@ export function fillJoin(command: WeftCommand, cli: Cli): void {
     )
     .addOption(advertiseAddr())
     .addOption(listenAddr())
-    .addOption(
-      new Option('--availability <mode>', 'Availability of the node').choices([
-        'active',
-        'pause',
-        'drain',
-      ]),
-    )
+    .addOption(dataPathAddr())
+    .addOption(availability())
     .action((address: string, options: JoinOptions) => joinCluster(cli, address, options));
 }
 
@@ -116,7 +122,17 @@ export function listenAddr(): Option {
   return new Option(
     '--listen-addr <host:port>',
     "Address on which this node listens as a manager (default: the agent's --listen-addr)",
-  ).argParser(hostAndPort);
+  ).argParser((text) => {
+    const lacksPort = !text.includes(':') && /\D/.test(text);
+    return lacksPort ? addressOrInterface(text) : hostAndPort(text);
+  });
+}
+
+export function dataPathAddr(): Option {
+  return new Option(
+    '--data-path-addr <ip|interface>',
+    'Address for VXLAN traffic; must be the advertised address',
+  ).argParser(addressOrInterface);
 }
 
 /**
@@ -137,6 +153,7 @@ async function joinCluster(cli: Cli, address: string, options: JoinOptions): Pro
     RemoteAddrs: [address],
     ...(options.listenAddr === undefined ? {} : { ListenAddr: options.listenAddr }),
     ...(options.advertiseAddr === undefined ? {} : { AdvertiseAddr: options.advertiseAddr }),
+    ...(options.dataPathAddr === undefined ? {} : { DataPathAddr: options.dataPathAddr }),
     ...(options.availability === undefined ? {} : { Availability: options.availability }),
   };
   await client.joinSwarm(request);

@@ -1,11 +1,19 @@
 import { type Command, Option } from 'commander';
+import type { NodeAvailability } from '../core/docker-api.ts';
 import type { InitRequest } from './api-types.ts';
 import { usageError } from './cli-error.ts';
-import { advertiseAddr, joinCommand, listenAddr } from './cluster-commands.ts';
-import { type ClusterSettings, certExpiry, hostReach, withSettings } from './cluster-settings.ts';
-import { type Cli, repeatable, type WeftCommand } from './command.ts';
+import { advertiseAddr, dataPathAddr, joinCommand, listenAddr } from './cluster-commands.ts';
+import {
+  type ClusterSettings,
+  certExpiry,
+  hostReach,
+  privilegedServices,
+  withSettings,
+} from './cluster-settings.ts';
+import { type Cli, commaList, type WeftCommand } from './command.ts';
 import { absolutePath, secretOf } from './input-file.ts';
 import { addStateOptions, STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';
+import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 import { gossipKey, gossipLabel, integer, keyRotation, nonEmpty, port, subnet } from './values.ts';
 
@@ -15,9 +23,11 @@ import { gossipKey, gossipLabel, integer, keyRotation, nonEmpty, port, subnet } 
  */
 const SUBNET_PREFIX_MAX = 29;
 
-interface InitOptions extends StateOptions, ClusterSettings {
+interface InitOptions extends StateOptions, ClusterSettings, SwarmFlags {
   readonly advertiseAddr?: string;
   readonly listenAddr?: string;
+  readonly availability?: NodeAvailability;
+  readonly dataPathAddr?: string;
   readonly dataPathPort?: number;
   readonly defaultAddrPool: readonly string[];
   readonly defaultAddrPoolMaskLength?: number;
@@ -37,13 +47,15 @@ export function fillInit(command: WeftCommand, cli: Cli): void {
   command
     .addOption(advertiseAddr())
     .addOption(listenAddr())
+    .addOption(availability())
+    .addOption(dataPathAddr())
     .option(
       '--data-path-port <port>',
       "UDP port for VXLAN traffic (default: the agent's --data-path-port, normally 4789)",
       port,
     )
     .addOption(
-      repeatable(
+      commaList(
         '--default-addr-pool <cidr>',
         'Address pool for the subnets of networks (default: 10.0.0.0/8 and a random prefix in fd00::/8)',
         subnet,
@@ -57,8 +69,10 @@ export function fillInit(command: WeftCommand, cli: Cli): void {
   addGossipOptions(command);
   command
     .addOption(hostReach())
+    .addOption(privilegedServices())
     .option('--autolock', 'Require an unlock key when a manager restarts')
     .addOption(certExpiry());
+  addSwarmFlags(command);
   addStateOptions(command)
     .option('--restore <file>', 'Restore the cluster from this backup', nonEmpty)
     .option('--unlock-key <key>', 'Passphrase or unlock key of the backup; "-" prompts for it')
@@ -122,6 +136,7 @@ async function initCluster(cli: Cli, command: Command, options: InitOptions): Pr
 function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: InitOptions): void {
   const given = command.options
     .filter((option) => command.getOptionValueSource(option.attributeName()) === 'cli')
+    .filter((option) => command.getOptionValue(option.attributeName()) !== false)
     .map(({ long }) => long ?? '');
   const refuseOthers = (flag: string, allowed: readonly string[], owner: string): void => {
     const other = given.find((name) => name !== flag && !allowed.includes(name));
@@ -139,7 +154,7 @@ function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: I
 }
 
 async function initRequest({ terminal }: Cli, options: InitOptions): Promise<InitRequest> {
-  const spec = withSettings({}, options);
+  const spec = withSwarmFlags(withSettings({}, options), options);
   const gossip = gossipRequest(options);
   const state = await stateRequest(terminal, options);
   const { restore, unlockKey } = options;
@@ -148,6 +163,8 @@ async function initRequest({ terminal }: Cli, options: InitOptions): Promise<Ini
   return {
     ...(options.listenAddr === undefined ? {} : { ListenAddr: options.listenAddr }),
     ...(options.advertiseAddr === undefined ? {} : { AdvertiseAddr: options.advertiseAddr }),
+    ...(options.availability === undefined ? {} : { Availability: options.availability }),
+    ...(options.dataPathAddr === undefined ? {} : { DataPathAddr: options.dataPathAddr }),
     ...(options.dataPathPort === undefined ? {} : { DataPathPort: options.dataPathPort }),
     ...(options.defaultAddrPool.length === 0 ? {} : { DefaultAddrPool: options.defaultAddrPool }),
     ...(options.defaultAddrPoolMaskLength === undefined

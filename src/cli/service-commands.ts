@@ -1,12 +1,16 @@
 import type { Command } from 'commander';
-import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import { PREDEFINED_NETWORKS } from '../core/engine-networks.ts';
+import { withGoType } from '../core/go-template/values.ts';
+import { type Cli, forEachTarget, type WeftCommand, withFound } from './command.ts';
 import type { Service, ServiceStatus, Task } from './docker-types.ts';
-import { filter, toFilters } from './filters.ts';
+import { filterOption, toFilters } from './filters.ts';
 import {
-  addInspectOptions,
   addListOptions,
+  addPrettyInspectOptions,
   type Column,
   compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
   inspectEach,
   type ListOptions,
   printList,
@@ -14,13 +18,19 @@ import {
   shortId,
 } from './output.ts';
 import { readClosedPorts } from './port-progress.ts';
+import { prettyService } from './pretty-service.ts';
 import { formatPorts } from './publish-flags.ts';
 import { addCreateCommand } from './service-create.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { isGlobal, isJob, modeOf, replicasOf } from './service-mode.ts';
 import { addUpdateCommands } from './service-update.ts';
-import { imageOf, readNames, TASK_COLUMNS, taskRows } from './task-table.ts';
-import type { Pair } from './values.ts';
+import {
+  addTaskListOptions,
+  imageOf,
+  printTasks,
+  readTasks,
+  type TaskListOptions,
+} from './task-table.ts';
 
 const SERVICE_COLUMNS: readonly Column[] = [
   ['ID', 'ID'],
@@ -31,28 +41,24 @@ const SERVICE_COLUMNS: readonly Column[] = [
   ['PORTS', 'Ports'],
 ];
 
-interface ServiceListOptions extends ListOptions {
-  readonly filter: readonly Pair[];
-  readonly trunc: boolean;
-}
+/** Filter keys of `service ls` and `stack services`. */
+export const SERVICE_FILTERS: readonly string[] = ['id', 'label', 'mode', 'name'];
 
-interface TasksOptions extends ServiceListOptions {
-  readonly resolve: boolean;
+interface ServiceListOptions extends FilteredListOptions {
+  readonly trunc: boolean;
 }
 
 /** Defines `weft service` and its subcommands. */
 export function fillService(service: WeftCommand, cli: Cli): void {
   addCreateCommand(service, cli);
   addListCommands(service, cli);
-  addInspectOptions(
+  addPrettyInspectOptions(
     service
       .command('inspect')
       .description('Display detailed information on one or more services')
       .argument('<service...>', 'Name or ID'),
-  ).action((references: string[], options: { readonly format?: string }) =>
-    inspectEach(cli.terminal, references, options.format, (reference) =>
-      cli.client().service(reference),
-    ),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectServices(cli, references, options),
   );
   addUpdateCommands(service, cli);
   addLogsCommand(service, cli);
@@ -71,31 +77,43 @@ export function fillService(service: WeftCommand, cli: Cli): void {
 
 function addListCommands(service: Command, cli: Cli): void {
   addListOptions(service.command('ls').alias('list').description('List services'))
-    .addOption(
-      repeatable(
-        '-f, --filter <key=value>',
-        'Filter by id, label, mode or name',
-        filter(['id', 'label', 'mode', 'name']),
-      ),
-    )
-    .option('--no-trunc', 'Do not truncate IDs')
+    .addOption(filterOption(SERVICE_FILTERS))
+    .option('--no-trunc', 'Do not truncate IDs and image digests')
     .action((options: ServiceListOptions) => listServices(cli, options));
-  addListOptions(
+  addTaskListOptions(
     service
       .command('ps')
       .description('List the tasks of one or more services')
       .argument('<service...>', 'Name or ID'),
-  )
-    .addOption(
-      repeatable(
-        '-f, --filter <key=value>',
-        'Filter by desired-state, id, name or node',
-        filter(['desired-state', 'id', 'name', 'node']),
-      ),
-    )
-    .option('--no-resolve', 'Do not map IDs to names')
-    .option('--no-trunc', 'Do not truncate IDs')
-    .action((references: string[], options: TasksOptions) => listTasks(cli, references, options));
+  ).action((references: string[], options: TaskListOptions) => listTasks(cli, references, options));
+}
+
+async function inspectServices(
+  { client, terminal }: Cli,
+  references: readonly string[],
+  options: InspectOptions,
+): Promise<void> {
+  await inspectEach(terminal, references, options, {
+    read: async (reference) => withModeStruct(await client().serviceWithDefaults(reference)),
+    toPretty: async (service) => {
+      const names = new Map((await client().networks()).map(({ Id, Name }) => [Id, Name]));
+      for (const { id, name } of PREDEFINED_NETWORKS) names.set(id, name);
+      return prettyService(service, names, terminal.epochMs());
+    },
+  });
+}
+
+/**
+ * Marks the mode of a service as a Go struct. `{{if .Spec.Mode.Global}}` is then true for a global
+ * service, although the JSON object is empty.
+ */
+function withModeStruct(service: Service): Service {
+  if (service.Spec?.Mode === undefined) return service;
+  const modes = Object.entries(service.Spec.Mode).map(([name, fields]) => [
+    name,
+    withGoType(`swarm.${name}`, fields),
+  ]);
+  return { ...service, Spec: { ...service.Spec, Mode: Object.fromEntries(modes) } };
 }
 
 async function listServices(cli: Cli, options: ServiceListOptions): Promise<void> {
@@ -138,7 +156,7 @@ function serviceRow(
   const id = service.ID ?? '';
   return {
     ID: options.trunc ? shortId(id) : id,
-    Image: imageOf(service.Spec?.TaskTemplate),
+    Image: imageOf(service.Spec?.TaskTemplate, options.trunc),
     Mode: modeOf(service.Spec),
     Name: service.Spec?.Name ?? '',
     Ports: formatPorts(service.Endpoint?.Ports ?? [], 'ingress'),
@@ -150,8 +168,9 @@ function formatReplicas(service: Service, status: ServiceStatus): string {
   const max = service.Spec?.TaskTemplate?.Placement?.MaxReplicas ?? 0;
   const count = `${status.RunningTasks ?? 0}/${status.DesiredTasks ?? 0}`;
   if (isJob(service.Spec)) {
-    const total = isGlobal(service.Spec) ? (status.DesiredTasks ?? 0) : replicasOf(service.Spec);
-    return `${count} (${status.CompletedTasks ?? 0}/${total} completed)`;
+    const { DesiredTasks: desired = 0, CompletedTasks: completed = 0 } = status;
+    const total = isGlobal(service.Spec) ? desired + completed : replicasOf(service.Spec);
+    return `${count} (${completed}/${total} completed)`;
   }
   return max > 0 ? `${count} (max ${max} per node)` : count;
 }
@@ -163,24 +182,18 @@ function formatReplicas(service: Service, status: ServiceStatus): string {
 async function listTasks(
   cli: Cli,
   references: readonly string[],
-  options: TasksOptions,
+  options: TaskListOptions,
 ): Promise<void> {
   const client = cli.client();
-  const ids: string[] = [];
-  let failure: unknown;
-  try {
-    await forEachTarget(references, async (reference) => {
-      ids.push((await client.service(reference)).ID ?? reference);
-    });
-  } catch (error) {
-    if (ids.length === 0) throw error;
-    failure = error;
-  }
-  const tasks = await client.tasks({ ...toFilters(options.filter), service: ids });
-  const names = await readNames(client, options.resolve);
-  const closedPorts = await readClosedPorts(client, ids);
-  const nowMs = cli.terminal.epochMs();
-  const rows = taskRows(tasks, names, { ...options, closedPorts, nowMs });
-  printList(cli.terminal, TASK_COLUMNS, rows, options);
-  if (failure !== undefined) throw failure;
+  const find = async (reference: string) => (await client.service(reference)).ID ?? reference;
+  await withFound(references, find, async (ids) => {
+    const tasks = await readTasks(
+      client,
+      toFilters([...options.filter, ...ids.map((id) => ['service', id] as const)]),
+    );
+    const closedPorts = await readClosedPorts(client, ids);
+    // As in Docker, `--quiet` prints whole IDs, which are part of the names of containers.
+    const trunc = options.trunc && options.quiet !== true;
+    await printTasks(cli, tasks, { ...options, trunc, closedPorts });
+  });
 }

@@ -2,6 +2,7 @@
 
 import { toBase64 } from '../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../core/docker-api.ts';
+import { PREDEFINED_NETWORKS } from '../core/engine-networks.ts';
 import { engineSpec } from '../core/engine-spec.ts';
 import type * as Api from '../core/service-spec.ts';
 import {
@@ -41,7 +42,10 @@ export function existingIds({ networks, secrets, configs }: Found): ObjectIds {
   const idsOf = (contents: Found['secrets']): Map<string, string> =>
     new Map(Array.from(contents, ([name, { ID = name }]) => [name, ID]));
   return {
-    networks: new Map(Array.from(networks, ([name, { Id = name }]) => [name, Id])),
+    networks: new Map([
+      ...Array.from(networks, ([name, { Id = name }]) => [name, Id] as const),
+      ...PREDEFINED_NETWORKS.map(({ name, id }) => [name, id] as const),
+    ]),
     secrets: idsOf(secrets),
     configs: idsOf(configs),
   };

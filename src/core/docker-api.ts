@@ -87,13 +87,16 @@ export interface Task extends ObjectHeader {
   readonly NodeID?: string;
   readonly Status: TaskStatus;
   readonly DesiredState: TaskState;
-  readonly NetworksAttachments: readonly {
+  readonly NetworksAttachments?: readonly {
     readonly Network: TaskNetwork;
-    readonly Addresses: readonly string[];
+    /** Addresses of the task. Absent on the networks `host` and `bridge`. */
+    readonly Addresses?: readonly string[];
   }[];
   readonly AssignedGenericResources?: readonly GenericResourceSpec[];
   readonly GenericResources?: readonly GenericResourceSpec[];
   readonly JobIteration?: ObjectVersion;
+  /** Cluster volumes of the task, which weft does not support. */
+  readonly Volumes: null;
 }
 
 export type TaskState =
@@ -118,7 +121,8 @@ export interface TaskStatus {
   readonly State: TaskState;
   readonly Message: string;
   readonly Err?: string;
-  readonly ContainerStatus: {
+  /** Absent until the task's node has reported on the task. */
+  readonly ContainerStatus?: {
     readonly ContainerID: string;
     readonly PID: number;
     readonly ExitCode: number;
@@ -130,8 +134,8 @@ export interface TaskStatus {
 /** Network of a task, in swarmkit's format. A deleted network has only its `ID`. */
 export interface TaskNetwork extends Partial<ObjectHeader> {
   readonly ID: string;
-  readonly Spec?: { readonly Name: string; readonly Labels: Labels; readonly Ingress: boolean };
-  readonly DriverState?: { readonly Name: string; readonly Options: DriverOptions };
+  readonly Spec?: { readonly Name: string; readonly Labels: Labels; readonly Ingress?: boolean };
+  readonly DriverState?: { readonly Name: string; readonly Options?: DriverOptions };
   readonly IPAMOptions?: {
     readonly Driver: { readonly Name: string };
     readonly Configs: readonly IpamConfig[];
@@ -176,6 +180,8 @@ export type NodeState = 'unknown' | 'ready' | 'down';
 
 /** Body of `POST /nodes/{id}/update`. */
 export interface NodeSpec {
+  /** Free text. As in Docker, requests refer to a node by its ID or hostname only. */
+  readonly Name?: string;
   readonly Labels: Labels;
   readonly Role: NodeRole;
   readonly Availability: NodeAvailability;
@@ -234,6 +240,7 @@ export interface NetworkCreateRequest {
 /** Address management of a network. */
 export interface Ipam {
   readonly Driver?: string;
+  readonly Options?: DriverOptions;
   readonly Config?: readonly IpamConfig[];
 }
 
@@ -246,10 +253,11 @@ export interface IpamConfig {
 }
 
 /** Entry in the response of `GET /networks`. */
-export interface NetworkSummary extends Required<Omit<NetworkCreateRequest, 'CheckDuplicate'>> {
+export interface NetworkSummary
+  extends Required<Omit<NetworkCreateRequest, 'CheckDuplicate' | 'IPAM'>> {
   readonly Id: string;
   readonly Created: string;
-  readonly IPAM: Required<Ipam> & { readonly Options: null };
+  readonly IPAM: Required<Omit<Ipam, 'Options'>> & { readonly Options: DriverOptions | null };
 }
 
 /** Response of `GET /networks/{id}` (Docker `NetworkInspect`). */
@@ -312,6 +320,11 @@ export interface ContentSpec {
   readonly Labels: Labels;
   /** Data of the secret or config, in padded base64. */
   readonly Data: string;
+  /** Template driver that renders the data for each task. The only driver is `golang`. */
+  readonly Templating?: {
+    readonly Name?: string;
+    readonly Options?: Readonly<Record<string, string>>;
+  };
 }
 
 /** Response of `GET /secrets/{id}` and `GET /configs/{id}`. A secret has no `Spec.Data`. */
@@ -345,7 +358,7 @@ export interface SwarmInitRequest extends NodeSettings {
   readonly SubnetSize?: number;
   readonly ForceNewCluster?: boolean;
   readonly AutoLockManagers?: boolean;
-  readonly Spec?: Omit<SwarmSpec, 'TaskDefaults'>;
+  readonly Spec?: SwarmSpec;
 }
 
 /** Body of `POST /swarm/join`. The agent's configuration supplies absent fields. */
@@ -386,7 +399,9 @@ export interface SwarmSpec {
     readonly SigningCAKey?: string;
     readonly ForceRotate?: number;
   };
-  readonly TaskDefaults?: Readonly<Record<string, never>>;
+  readonly TaskDefaults?: {
+    readonly LogDriver?: { readonly Name?: string; readonly Options?: DriverOptions };
+  };
   readonly EncryptionConfig?: { readonly AutoLockManagers?: boolean };
 }
 

@@ -126,7 +126,7 @@ function forLabel<Result>(key: Key, convert: () => Result): Result {
     return convert();
   } catch (error) {
     if (!(error instanceof HostConfigError)) throw error;
-    throw new HostConfigError(error.message, HOST_CONFIG_LABELS[key]);
+    throw new HostConfigError(error.message, { label: HOST_CONFIG_LABELS[key], cause: error });
   }
 }
 

@@ -1,5 +1,6 @@
 import type { Ulimit } from './container-spec.ts';
 import { joinCsv, splitCsv } from './csv.ts';
+import { fromBigInt, INT64_MAX } from './int64.ts';
 
 /** Error for an invalid host option of a container, such as a device or a ulimit. */
 export class HostConfigError extends Error {
@@ -7,8 +8,8 @@ export class HostConfigError extends Error {
   readonly label: string | undefined;
 
   /** @param message - The expected and the given value: `expected …, "…" was given`. */
-  constructor(message: string, label?: string) {
-    super(message);
+  constructor(message: string, { label, ...options }: ErrorOptions & { label?: string } = {}) {
+    super(message, options);
     this.name = 'HostConfigError';
     this.label = label;
   }
@@ -163,18 +164,20 @@ const ULIMIT_NAMES =
  * @throws {HostConfigError} if `text` is invalid
  */
 export function parseUlimit(text: string): Ulimit {
-  const [, Name, soft, hard = soft] = /^(\w+)=(-1|\d{1,15})(?::(-1|\d{1,15}))?$/.exec(text) ?? [];
+  const [, Name, soft = '', hard = soft] =
+    /^(\w+)=(-1|\d{1,19})(?::(-1|\d{1,19}))?$/.exec(text) ?? [];
   if (Name === undefined) throw unexpected('NAME=SOFT[:HARD], with -1 for no limit', text);
   if (!ULIMIT_NAMES.includes(Name)) throw unexpected(`one of ${ULIMIT_NAMES.join(', ')}`, Name);
-  const [Soft, Hard] = [Number(soft), Number(hard)];
-  if (Hard !== -1 && (Soft === -1 || Soft > Hard)) {
+  const [Soft, Hard] = [BigInt(soft), BigInt(hard)];
+  if (Soft > INT64_MAX || Hard > INT64_MAX) throw unexpected(`at most ${INT64_MAX}`, text);
+  if (Hard !== -1n && (Soft === -1n || Soft > Hard)) {
     throw unexpected('a soft limit that does not exceed the hard limit', text);
   }
-  return { Name, Soft, Hard };
+  return { Name, Soft: fromBigInt(Soft), Hard: fromBigInt(Hard) };
 }
 
 export function formatUlimit({ Name, Soft, Hard }: Ulimit): string {
-  return Soft === Hard ? `${Name}=${Soft}` : `${Name}=${Soft}:${Hard}`;
+  return String(Soft) === String(Hard) ? `${Name}=${Soft}` : `${Name}=${Soft}:${Hard}`;
 }
 
 /** Checks of the values of security options, by option (moby `parseSecurityOpt`). */

@@ -74,6 +74,9 @@ export class ContainerCreator {
     const request = containerRequest(assignment, container, place);
     const id = await client.create(assignment.name, request);
     task.containerId = id;
+    if (networks.length > 0 && container.hostConfig?.networkMode === 'bridge') {
+      await client.connect(id, 'bridge');
+    }
     if (takesAllNetworks) return;
     for (const { network, request: endpoint } of taskEndpoints(assignment, place).slice(1)) {
       await client.connect(id, network, endpoint);

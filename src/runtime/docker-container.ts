@@ -1,5 +1,6 @@
 import { formatMac, macOfIpv4, parseIpv4 } from '../core/address.ts';
 import type { Privileges } from '../core/container-spec.ts';
+import { fromBigInt, INT64_MAX, toBigInt } from '../core/int64.ts';
 import type {
   ContainerRequest,
   EndpointRequest,
@@ -10,6 +11,7 @@ import type {
   ContainerAssignment,
   TaskAssignment,
 } from '../manager/protocol/session-protocol.ts';
+import { withHostOptions } from './docker-host-config.ts';
 import { qualifiedImage } from './docker-images.ts';
 
 /** Container label that holds the task id. */
@@ -87,7 +89,7 @@ export function containerRequest(
       ? {}
       : { MacAddress: first.request.MacAddress }),
     HostConfig: {
-      ...hostConfigOf(task, container, place),
+      ...withHostOptions(hostConfigOf(task, container, place), container.hostConfig),
       ...dnsOf(container, place),
       ...resourcesOf(task, container),
     },
@@ -183,7 +185,7 @@ function hostConfigOf(
   const { ulimits } = task;
   const { logDriver, mounts = [] } = container;
   return {
-    NetworkMode: place.networks[0]?.name ?? 'default',
+    NetworkMode: place.networks[0]?.name ?? container.hostConfig?.networkMode ?? 'default',
     // The leader replaces a task that exits, so the engine must not restart the container.
     RestartPolicy: { Name: 'no' },
     ReadonlyRootfs: container.readOnly ?? false,
@@ -264,13 +266,15 @@ function resourcesOf(
 }
 
 function atMost(value: number | undefined, bound: number = Infinity): number | undefined {
-  return value === undefined ? undefined : Math.min(value, bound);
+  // Math.min would round a 64-bit integer.
+  return value !== undefined && value > bound ? bound : value;
 }
 
 /** Returns the engine's `MemorySwap` value, which is the sum of the memory and swap limits. */
 function memorySwap(memoryBytes: number, swapBytes: number | undefined): number | undefined {
   if (swapBytes === undefined || swapBytes < 0) return swapBytes;
-  return memoryBytes + swapBytes;
+  const sum = toBigInt(memoryBytes) + toBigInt(swapBytes);
+  return fromBigInt(sum < INT64_MAX ? sum : INT64_MAX);
 }
 
 /**

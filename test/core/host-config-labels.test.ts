@@ -104,6 +104,11 @@ for (const [label, text, message] of [
   });
 }
 
+test('a 64-bit ulimit keeps its digits', () => {
+  const labels = { 'weft.ulimits': 'memlock=9223372036854775807' };
+  assert.deepEqual(formatHostConfig(parseHostConfig(labels)), labels);
+});
+
 test('a device that its label would change is refused', () => {
   const devices = [{ source: '/dev/a', target: 'b0' }];
   assert.throws(() => formatHostConfig({ devices }), { label: 'weft.devices' });

@@ -179,7 +179,7 @@ interface ApiTask {
     readonly Err?: string;
     readonly ContainerStatus?: { readonly PID?: number };
   };
-  readonly NetworksAttachments?: readonly { readonly Addresses: readonly string[] }[];
+  readonly NetworksAttachments?: readonly { readonly Addresses?: readonly string[] }[];
 }
 
 /** Returns a service's placed tasks whose desired state is `running`, sorted by slot. */
@@ -206,8 +206,8 @@ export async function tasksOf(cluster: Cluster, service: string): Promise<readon
           netns: taskNetns(lab, agent, task.ID),
           pid: task.Status.ContainerStatus?.PID ?? 0,
           state: task.Status.State,
-          address: withoutPrefix(task.NetworksAttachments?.[0]?.Addresses[0]),
-          address6: withoutPrefix(task.NetworksAttachments?.[0]?.Addresses[1]),
+          address: withoutPrefix(task.NetworksAttachments?.[0]?.Addresses?.[0]),
+          address6: withoutPrefix(task.NetworksAttachments?.[0]?.Addresses?.[1]),
         },
       ];
     })

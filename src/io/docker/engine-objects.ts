@@ -109,6 +109,8 @@ export interface EngineInfo {
   readonly labels: Readonly<Record<string, string>>;
   /** Built-in and installed network, volume and log plugins. */
   readonly plugins: readonly { readonly type: string; readonly name: string }[];
+  /** Names of the CDI devices that the engine has found. Engines before 28.2 list none. */
+  readonly cdiDevices?: readonly string[];
 }
 
 /** Container or network event from the engine. */
@@ -291,9 +293,11 @@ export const infoSchema: z.ZodType<EngineInfo> = z
     ServerVersion: text,
     Labels: texts,
     Plugins: z.object({ Volume: texts, Network: texts, Log: texts }).nullish(),
+    DiscoveredDevices: z.array(z.object({ ID: text })).nullish(),
   })
-  .transform(({ ServerVersion, Labels, Plugins }) => ({
+  .transform(({ ServerVersion, Labels, DiscoveredDevices, Plugins }) => ({
     version: ServerVersion,
+    ...(DiscoveredDevices ? { cdiDevices: DiscoveredDevices.map(({ ID }) => ID) } : {}),
     labels: Object.fromEntries(
       Labels.map((line) => {
         const at = line.indexOf('=');

@@ -1,6 +1,7 @@
 import type Docker from 'dockerode';
 import { z } from 'zod';
 import { abortable } from '../../core/abortable.ts';
+import { TIMER_MS_MAX } from '../system.ts';
 import { isApiVersion } from './api-version.ts';
 import { EngineRefusal, ignoreStatus, readLines, toEngineError } from './dockerode.ts';
 import type { EngineClient } from './engine-client.ts';
@@ -100,7 +101,7 @@ export class RunClient {
   }
 
   /** Connects a container to another network before the container starts. */
-  async connect(containerId: string, network: string, endpoint: EndpointRequest): Promise<void> {
+  async connect(containerId: string, network: string, endpoint?: EndpointRequest): Promise<void> {
     const request = { Container: containerId, EndpointConfig: endpoint };
     await this.#call(RESPONSE_TIMEOUT_MS, (docker, abortSignal) =>
       docker.getNetwork(network).connect(callOptions(abortSignal, request)),
@@ -129,7 +130,7 @@ export class RunClient {
    * @param graceS - Grace period in whole seconds.
    */
   async stop(id: string, graceS: number): Promise<void> {
-    const timeoutMs = graceS * 1_000 + KILL_TIMEOUT_MS;
+    const timeoutMs = Math.min(graceS * 1_000 + KILL_TIMEOUT_MS, TIMER_MS_MAX);
     await this.#call(timeoutMs, (docker, abortSignal) =>
       docker.getContainer(id).stop(callOptions(abortSignal, {}, { t: graceS })),
     ).catch(ignoreStatus(304, 404));

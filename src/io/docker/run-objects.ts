@@ -38,6 +38,25 @@ export interface ContainerRequest {
   };
 }
 
+/** Device node of the host, and its path and cgroup permissions in a container. */
+export interface DeviceMapping {
+  readonly PathOnHost: string;
+  readonly PathInContainer: string;
+  readonly CgroupPermissions: string;
+}
+
+/** Request to one of the engine's device drivers, for GPUs or CDI devices. */
+export interface DeviceRequest {
+  /** Name of the driver. An empty name selects a driver by the capabilities. */
+  readonly Driver: string;
+  /** Number of devices, or -1 for all. */
+  readonly Count?: number;
+  readonly DeviceIDs?: readonly string[];
+  /** Alternative sets of capabilities. The driver must have all capabilities of one set. */
+  readonly Capabilities?: readonly (readonly string[])[];
+  readonly Options?: Readonly<Record<string, string>>;
+}
+
 /** Fields of Docker's `HostConfig` that tasks use. */
 export interface HostConfigRequest {
   readonly NetworkMode: string;
@@ -52,6 +71,14 @@ export interface HostConfigRequest {
   readonly CapAdd?: readonly string[];
   readonly CapDrop?: readonly string[];
   readonly SecurityOpt?: readonly string[];
+  readonly Privileged?: boolean;
+  readonly Devices?: readonly DeviceMapping[];
+  readonly DeviceRequests?: readonly DeviceRequest[];
+  /** Size of /dev/shm in bytes. */
+  readonly ShmSize?: number;
+  /** Paths in /proc and /sys that the engine hides or protects. Absent for the engine's defaults. */
+  readonly MaskedPaths?: readonly string[];
+  readonly ReadonlyPaths?: readonly string[];
   readonly Ulimits?: readonly {
     readonly Name: string;
     readonly Soft: number;

@@ -1,4 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
+import { findPredefined } from '../../core/engine-networks.ts';
 import {
   isIngressPort,
   isJob,
@@ -9,6 +10,7 @@ import {
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import { invalid, ManagerError, preconditionFailed } from '../spec/manager-error.ts';
+import { overlaysOf } from '../spec/predefined-networks.ts';
 import {
   checkServiceSpec,
   checkServiceUpdate,
@@ -25,11 +27,13 @@ import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
 import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
-import { ingressNetworkOf } from './networks.ts';
+import { admitHostOptions } from './host-config-rules.ts';
+import { ingressNetworkOf } from './ingress-network.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
+import { hasFullTemplates, requireRenderingManagers } from './template-support.ts';
 
 /** The label by which Docker's clients and weft mark the objects of a stack. */
 export const STACK_LABEL = 'com.docker.stack.namespace';
@@ -50,7 +54,10 @@ export interface ServiceContext {
 }
 
 /** Fields of a service record that are derived from its spec. */
-type ServiceParts = Pick<ServiceRecord, 'spec' | 'ports' | 'vips' | 'networkIds'>;
+type ServiceParts = Pick<
+  ServiceRecord,
+  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions'
+>;
 
 /**
  * Creates a service with its VIPs and published ports. The reconciler creates the tasks later.
@@ -266,12 +273,14 @@ function claimParts(
 ): ServiceParts {
   const spec = withNetworkIds(draft, requested);
   checkContents(draft, spec);
+  const grant = admitHostOptions(draft, spec, service);
+  if (hasFullTemplates(spec)) requireRenderingManagers(draft);
   const previous =
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
   const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts });
   const networkIds = networkIdsOf(draft, spec);
   const vips = claimVips(draft, service.id, { spec, ports, previous: service.vips });
-  return { spec, ports, vips, networkIds };
+  return { spec, ports, vips, networkIds, ...grant };
 }
 
 /**
@@ -281,6 +290,8 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
   const networks = spec.TaskTemplate.Networks;
   if (networks === undefined) return spec;
   const Networks = networks.map((attachment) => {
+    const predefined = findPredefined(attachment.Target);
+    if (predefined !== undefined) return { ...attachment, Target: predefined.id };
     const network = findNetwork(draft, attachment.Target);
     if (network.ingress) {
       throw invalid(
@@ -313,7 +324,7 @@ function withNetworkIds(draft: Draft, spec: ServiceSpec): ServiceSpec {
  */
 function networkIdsOf(draft: Draft, spec: ServiceSpec): readonly string[] {
   if (usesIngress(spec)) return [ingressNetworkOf(draft).id];
-  const ids = (spec.TaskTemplate.Networks ?? []).map((attachment) => attachment.Target);
+  const ids = overlaysOf(spec);
   const stack = spec.Labels?.[STACK_LABEL];
   if (stack === undefined) return ids;
   const isForeign = (id: string): boolean =>
@@ -334,7 +345,7 @@ function claimVips(
   },
 ): NetworkAddress[] {
   const { spec, ports, previous } = request;
-  const own = (spec.TaskTemplate.Networks ?? []).map((attachment) => attachment.Target);
+  const own = overlaysOf(spec);
   const ingress = ports.some(isIngressPort) ? [ingressNetworkOf(draft).id] : [];
   const wanted = spec.EndpointSpec?.Mode === 'dnsrr' ? [] : [...own, ...ingress];
   const fresh = wanted.filter((id) => previous.every((vip) => vip.networkId !== id));

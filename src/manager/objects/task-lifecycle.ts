@@ -69,6 +69,7 @@ export function createTask(
     ...(service.registryAuthId === undefined ? {} : { registryAuthId: service.registryAuthId }),
     taskVersion: service.taskVersion,
     hostPorts: service.ports.filter((port) => port.PublishMode === 'host'),
+    ...(service.hasHostOptions === true ? { hasHostOptions: true } : {}),
     networkIds: service.networkIds,
     attachments: [],
     holdsAddresses: false,

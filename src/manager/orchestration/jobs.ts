@@ -2,6 +2,7 @@ import { isGlobal } from '../../core/service-spec.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import { DeviceNodes } from './device-placement.ts';
 import type { Planning } from './reconcile-pass.ts';
 import { type Slot, slotsOf } from './slots.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
@@ -56,8 +57,13 @@ function fillNumbers(
 
 function fillNodes(plan: Planning, service: ServiceRecord, slots: ReadonlyMap<string, Slot>): void {
   const placement = service.spec.TaskTemplate.Placement;
+  const deviceNodes = new DeviceNodes(service, plan.nodes);
   for (const node of plan.nodes.values()) {
-    if (slots.get(node.id)?.holder !== undefined) continue;
+    const holder = slots.get(node.id)?.holder;
+    if (holder?.status.state === 'pending' && deviceNodes.evicts(holder)) {
+      retireTask(plan.draft, holder, 'remove', plan.pass.nowMs);
+    }
+    if (holder !== undefined || !deviceNodes.includes(node)) continue;
     if (node.state !== 'ready' || node.availability !== 'active') continue;
     if (!meetsPlacement(node, placement)) continue;
     if (!plan.pass.takeCreation()) return;

@@ -5,6 +5,7 @@ import { runtimeOf } from '../spec/runtimes.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { Candidate } from './candidates.ts';
+import { appliesHostOptions, describeDevices, hasDevices } from './device-placement.ts';
 import { claimGeneric } from './generic-resources.ts';
 
 /** One requirement that a node must meet to run a task. */
@@ -33,6 +34,14 @@ const FILTERS: readonly NodeFilter[] = [
   {
     fits: ({ node }, task) => meetsPlacement(node, task.spec.Placement),
     explain: (nodes) => `scheduling constraints not satisfied on ${nodes}`,
+  },
+  {
+    fits: ({ node }, task) => appliesHostOptions(node, task),
+    explain: (nodes) => `weft is too old for host options or networks on ${nodes}`,
+  },
+  {
+    fits: ({ node }, task) => hasDevices(node, task),
+    explain: (nodes, task) => `missing ${describeDevices(task)} on ${nodes}`,
   },
   { fits: hasPlatform, explain: (nodes) => `unsupported platform on ${nodes}` },
   {

@@ -2,6 +2,7 @@ import { isGlobal, isJob, replicasOf } from '../../core/service-spec.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import { DeviceNodes } from './device-placement.ts';
 import { planJob } from './jobs.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import type { ReplacementReason } from './restart.ts';
@@ -132,9 +133,10 @@ function keepEligibleNodes(
   service: ServiceRecord,
   slots: ReadonlyMap<string, Slot>,
 ): Slot[] {
+  const deviceNodes = new DeviceNodes(service, plan.nodes);
   return [...slots.values()].filter(({ holder, others }) => {
     if (holder === undefined) return false;
-    if (mayStay(plan, service, holder)) return true;
+    if (mayStay(plan, service, holder) && !deviceNodes.evicts(holder)) return true;
     // A global service's task cannot move to another node. A new task is created when its node is
     // eligible again.
     for (const task of [holder, ...others]) {
@@ -211,8 +213,9 @@ function fillReplicas(plan: Planning, service: ServiceRecord): void {
 }
 
 function fillNodes(plan: Planning, service: ServiceRecord, slots: ReadonlyMap<string, Slot>): void {
+  const deviceNodes = new DeviceNodes(service, plan.nodes);
   for (const node of plan.nodes.values()) {
-    if (slots.get(node.id)?.holder !== undefined) continue;
+    if (slots.get(node.id)?.holder !== undefined || !deviceNodes.includes(node)) continue;
     if (node.state !== 'ready' || node.availability !== 'active') continue;
     if (!meetsPlacement(node, service.spec.TaskTemplate.Placement)) continue;
     if (!plan.pass.takeCreation()) return;

@@ -42,6 +42,8 @@
 
 import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.ts';
 import type { TaskState } from '../../core/docker-api.ts';
+import type { HostConfig } from '../../core/host-config-labels.ts';
+import type { Migration } from '../../core/swarm-migration.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
 
@@ -71,8 +73,12 @@ export interface NodeDescription {
   readonly hostname: string;
   readonly platform: { readonly architecture: string; readonly os: string };
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
+  /** True if the node, as a leader, renders all Go templates. Absent from older agents. */
+  readonly rendersTemplates?: boolean;
   /** Version of weft on the node. */
   readonly agentVersion: string;
+  /** True if the running agent can move to a new ingress network. Older agents cannot. */
+  readonly followsIngress?: boolean;
   /**
    * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
    * leaves the node.
@@ -91,6 +97,10 @@ export interface NodeDescription {
     /** `Log`, `Network` and `Volume` plugins installed in the node's Docker Engine. */
     readonly plugins: readonly { readonly type: string; readonly name: string }[];
   };
+  /** True if the agent applies {@link ContainerAssignment.hostConfig}. Older agents ignore it. */
+  readonly appliesHostOptions?: boolean;
+  /** Presence of the devices in {@link ServiceAssignment.devices} on the node, by name. */
+  readonly devices?: Readonly<Record<string, boolean>>;
   /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
   readonly genericResources?: readonly GenericResource[];
   /** Trusted root and certificate issuer of the node. Absent in a join request. */
@@ -248,6 +258,8 @@ export interface ServiceAssignment {
    * have no IPv6 address on their first network.
    */
   readonly ingressVip6?: string;
+  /** Devices that the service's containers need. Each node reports which of them it has. */
+  readonly devices?: readonly string[];
   /** Ports published in `ingress` mode. */
   readonly ports: readonly PortAssignment[];
   /**
@@ -255,6 +267,8 @@ export interface ServiceAssignment {
    * older managers.
    */
   readonly names?: readonly ServiceNames[];
+  /** Link to the service's predecessor in a Docker Swarm. Absent unless the service migrates. */
+  readonly migration?: Migration;
 }
 
 /** DNS names of a service on one network. */
@@ -426,6 +440,8 @@ export interface ContainerAssignment {
   readonly capabilityAdd?: readonly string[];
   readonly capabilityDrop?: readonly string[];
   readonly privileges?: Privileges;
+  /** Host options that the leader has allowed. The node never reads options from labels. */
+  readonly hostConfig?: HostConfig;
   /** Log driver (Docker `LogConfig`). If absent, the engine uses its default. */
   readonly logDriver?: {
     readonly name: string;

@@ -2,6 +2,7 @@ import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
+import { migrationOf } from '../../core/swarm-migration.ts';
 import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../protocol/gossip-protocol.ts';
@@ -16,7 +17,7 @@ import type {
   ServiceAssignment,
   TaskAssignment,
 } from '../protocol/session-protocol.ts';
-import { CONTENT_TABLES } from '../spec/content-spec.ts';
+import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isReachedByHosts } from '../spec/network-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { filesOf } from '../spec/task-files.ts';
@@ -33,7 +34,9 @@ import type {
   TaskRecord,
 } from '../state/records.ts';
 import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
-import { portAssignment, taskAssignment } from './task-assignment.ts';
+import { wantedDevices } from './host-assignment.ts';
+import { portAssignment } from './task-assignment.ts';
+import { expandedAssignment, type LazyContent, renderedContents } from './template-assignment.ts';
 
 /** Maximum number of gossip seeds sent to a node. One reachable seed is enough to join. */
 const GOSSIP_SEEDS_MAX = 8;
@@ -46,7 +49,7 @@ export interface Assignments {
   readonly networks: ReadonlyMap<string, NetworkAssignment>;
   readonly services: ReadonlyMap<string, ServiceAssignment>;
   readonly tasks: ReadonlyMap<string, TaskAssignment>;
-  readonly contents: ReadonlyMap<string, ContentAssignment>;
+  readonly contents: ReadonlyMap<string, LazyContent>;
   readonly nodes: ReadonlyMap<string, NodeAssignment>;
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
@@ -78,8 +81,6 @@ export class AssignmentBuilder {
   readonly #services = new WeakMap<ServiceRecord, ServiceAssignment>();
   readonly #tasks = new WeakMap<TaskRecord, TaskAssignment>();
   readonly #nodes = new WeakMap<NodeRecord, NodeAssignment>();
-  readonly #contents = new WeakMap<ContentRecord, ContentAssignment>();
-  readonly #auths = new WeakMap<RegistryAuth, ContentAssignment>();
   /**
    * Cached gossip seeds, with the store revision of the node list from which they were computed.
    */
@@ -97,7 +98,7 @@ export class AssignmentBuilder {
     this.#noteHostReach(hostReachOf(cluster));
     const records = [...this.#view.tasksOfNode(node.id)].filter(wasDispatched);
     const tasks = mapOf(records, (record) =>
-      memoise(this.#tasks, record, (task) => taskAssignment(task, node)),
+      memoise(this.#tasks, record, (task) => expandedAssignment(task, node)),
     );
     return {
       networks: this.#table('networks', (networks) =>
@@ -114,7 +115,7 @@ export class AssignmentBuilder {
         );
       }),
       tasks,
-      contents: this.#contentsOf(records),
+      contents: this.#contentsOf(records, node),
       nodes: this.#table('nodes', (nodes) =>
         mapOf([...nodes].filter(hasChannelKey), (record) =>
           memoise(this.#nodes, record, nodeAssignment),
@@ -152,19 +153,21 @@ export class AssignmentBuilder {
 
   /**
    * Collects the secrets, configs and registry credentials of the tasks that may still start or
-   * run. A node receives no other secrets.
+   * run. A node receives no other secrets, and of a template only the results.
    */
-  #contentsOf(tasks: readonly TaskRecord[]): ReadonlyMap<string, ContentAssignment> {
-    const contents = new Map<string, ContentAssignment>();
+  #contentsOf(tasks: readonly TaskRecord[], node: NodeRecord): ReadonlyMap<string, LazyContent> {
+    const contents = new Map<string, LazyContent>();
     for (const task of tasks) {
       if (!isLive(task) || isFinished(task.status.state)) continue;
       for (const { kind, contentId } of filesOf(task.spec.ContainerSpec)) {
         const record = this.#view.find(CONTENT_TABLES[kind], contentId);
-        if (record === undefined) continue;
-        contents.set(contentId, memoise(this.#contents, record, contentAssignment));
+        if (record === undefined || isTemplate(record.spec)) continue;
+        contents.set(contentId, () => contentAssignment(record));
       }
+      for (const [id, content] of renderedContents(this.#view, task, node))
+        contents.set(id, content);
       const auth = this.#authOf(task);
-      if (auth !== undefined) contents.set(auth.id, memoise(this.#auths, auth, authAssignment));
+      if (auth !== undefined) contents.set(auth.id, () => authAssignment(auth));
     }
     return contents;
   }
@@ -238,7 +241,7 @@ export function networkAssignment(
     ingress,
     ...encryption,
     hostReach,
-    ...(spec.Internal === true ? { internal: true } : {}),
+    ...(spec.Internal === true && !ingress ? { internal: true } : {}),
     ...(spec.Attachable === true ? { attachable: true } : {}),
     ...(isRemoved === true ? { removed: true } : {}),
   };
@@ -275,6 +278,7 @@ function serviceAssignment(
   const ingressVip = service.vips.find((vip) => vip.networkId === ingressId);
   const servesIpv6 = view.find('networks', service.networkIds[0] ?? '')?.subnet6 !== undefined;
   const ingressVip6 = servesIpv6 ? ingressVip?.address6 : undefined;
+  const migration = migrationOf(service.spec);
   return {
     id: service.id,
     name: service.spec.Name ?? '',
@@ -282,9 +286,11 @@ function serviceAssignment(
     ...(ingressVip === undefined ? {} : { ingressVip: ingressVip.address }),
     ...(ingressVip6 === undefined ? {} : { ingressVip6 }),
     ports: service.ports.filter(isIngressPort).map(portAssignment),
+    ...wantedDevices(service),
     names: service.networkIds
       .filter((networkId) => networkId !== ingressId)
       .map((networkId) => ({ networkId, aliases: aliasesOf(service, networkId) })),
+    ...(migration === undefined ? {} : { migration }),
   };
 }
 
@@ -332,7 +338,7 @@ export function completeSet(
     networks: [...assignments.networks.values()],
     services: [...assignments.services.values()],
     tasks: [...assignments.tasks.values()],
-    contents: [...assignments.contents.values()],
+    contents: [...assignments.contents.values()].flatMap((content) => content() ?? []),
     nodes: [...assignments.nodes.values()],
     managers: assignments.managers,
     certificate: assignments.certificate,
@@ -364,7 +370,9 @@ export function changeBetween(
   const gossip = isEqual(before.gossip, after.gossip) ? undefined : after.gossip;
   const gossipKeys = isEqual(before.gossipKeys, after.gossipKeys) ? undefined : after.gossipKeys;
   const recovery = isEqual(before.recovery, after.recovery) ? undefined : after.recovery;
-  const contents = [...after.contents.values()].filter(({ id }) => !before.contents.has(id));
+  const contents = [...after.contents].flatMap(([id, content]) =>
+    before.contents.has(id) ? [] : (content() ?? []),
+  );
   const change: AssignmentChange = {
     networks: changed(before.networks, after.networks),
     services: changed(before.services, after.services),

@@ -1,4 +1,4 @@
-import type { ContainerSpec, HealthConfig, Mount } from '../../core/container-spec.ts';
+import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
 import { argvOf, type PortConfig, type TaskSpec } from '../../core/service-spec.ts';
 import type {
   ContainerAssignment,
@@ -12,9 +12,9 @@ import { millisecondsOf } from '../spec/common-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { parseSignal } from '../spec/signals.ts';
 import { filesOf } from '../spec/task-files.ts';
-import { expandTemplate, expandVariable, type TemplateContext } from '../spec/templates.ts';
 import { taskName } from '../state/lookup.ts';
-import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { TaskRecord } from '../state/records.ts';
+import { hostAssignment, resourceVariables } from './host-assignment.ts';
 
 /** Docker's default stop signal and stop grace period. */
 const STOP_SIGNAL = 'SIGTERM';
@@ -32,14 +32,15 @@ const HEALTH_DEFAULTS = {
 const SHELL = ['/bin/sh', '-c'] as const;
 
 /**
- * Builds the description of `task` that the leader sends to the task's node, with Go templates
- * expanded.
+ * Builds the description of `task` that the leader sends to the task's node. The caller has
+ * expanded the Go templates of the task's spec.
  */
-export function taskAssignment(task: TaskRecord, node: NodeRecord): TaskAssignment {
+export function taskAssignment(task: TaskRecord): TaskAssignment {
   const container = task.spec.ContainerSpec;
   const files = filesOf(container);
-  const templates = templateContext(task, node);
   const runtime = runtimeOf(task.serviceLabels);
+  // A container on the host's network opens its ports itself, so the node forwards nothing.
+  const hostPorts = hostAssignment(task)?.networkMode === 'host' ? [] : task.hostPorts;
   const { healthCheck, ...settings } = settingsOf(task.spec);
   const dns = runtime === 'process' ? resolverOf(container) : undefined;
   return {
@@ -51,10 +52,10 @@ export function taskAssignment(task: TaskRecord, node: NodeRecord): TaskAssignme
     desiredState: assignedState(task),
     runtime,
     argv: argvOf(task.spec),
-    env: (container.Env ?? []).map((line) => expandVariable(line, templates)),
+    env: [...(container.Env ?? []), ...resourceVariables(task)],
     ...(container.Dir ? { directory: container.Dir } : {}),
     ...(container.User ? { user: container.User } : {}),
-    ...(container.Hostname ? { hostname: expandTemplate(container.Hostname, templates) } : {}),
+    ...(container.Hostname ? { hostname: container.Hostname } : {}),
     stopSignal: parseSignal(container.StopSignal ?? STOP_SIGNAL) ?? STOP_SIGNAL,
     stopGraceMs:
       container.StopGracePeriod === undefined
@@ -63,21 +64,13 @@ export function taskAssignment(task: TaskRecord, node: NodeRecord): TaskAssignme
     attachments: task.attachments,
     ...settings,
     ...(files.length === 0 ? {} : { files }),
-    ...(task.hostPorts.length === 0 ? {} : { hostPorts: task.hostPorts.map(portAssignment) }),
+    ...(hostPorts.length === 0 ? {} : { hostPorts: hostPorts.map(portAssignment) }),
     ...(runtime === 'docker'
-      ? { container: containerAssignment(task, templates) }
+      ? { container: containerAssignment(task) }
       : {
           ...(healthCheck === undefined ? {} : { healthCheck }),
           ...(dns === undefined ? {} : { dns }),
         }),
-  };
-}
-
-function templateContext(task: TaskRecord, { id, description }: NodeRecord): TemplateContext {
-  return {
-    service: { id: task.serviceId, name: task.serviceName, labels: task.serviceLabels },
-    node: { id, hostname: description.hostname, ...description.platform },
-    task: { id: task.id, name: taskName(task), slot: String(task.slot || id) },
   };
 }
 
@@ -94,11 +87,8 @@ export function portAssignment({
   return { protocol: Protocol, targetPort: TargetPort, publishedPort: PublishedPort };
 }
 
-/**
- * Builds the container settings that the leader sends to a task's node. Expands Go templates in the
- * same fields as swarmkit (`template/expand.go`).
- */
-function containerAssignment(task: TaskRecord, templates: TemplateContext): ContainerAssignment {
+/** Builds the container settings that the leader sends to a task's node. */
+function containerAssignment(task: TaskRecord): ContainerAssignment {
   const { spec, registryAuthId } = task;
   const container = spec.ContainerSpec;
   return {
@@ -114,7 +104,7 @@ function containerAssignment(task: TaskRecord, templates: TemplateContext): Cont
       tty: container.TTY,
       openStdin: container.OpenStdin,
       readOnly: container.ReadOnly,
-      mounts: unlessEmpty(container.Mounts)?.map((mount) => expandMount(mount, templates)),
+      mounts: unlessEmpty(container.Mounts),
       hosts: unlessEmpty(container.Hosts),
       dns: resolverOf(container),
       init: container.Init,
@@ -124,32 +114,11 @@ function containerAssignment(task: TaskRecord, templates: TemplateContext): Cont
       capabilityAdd: unlessEmpty(container.CapabilityAdd),
       capabilityDrop: unlessEmpty(container.CapabilityDrop),
       privileges: container.Privileges,
+      hostConfig: hostAssignment(task),
       logDriver: logDriverOf(spec),
       reservedMemoryBytes: spec.Resources?.Reservations?.MemoryBytes || undefined,
       swapBytes: spec.Resources?.SwapBytes,
       memorySwappiness: spec.Resources?.MemorySwappiness,
-    }),
-  };
-}
-
-function expandMount(mount: Mount, templates: TemplateContext): Mount {
-  const expand = (text: string): string => expandTemplate(text, templates);
-  const { Source, Target, VolumeOptions: volume } = mount;
-  const driver = volume?.DriverConfig;
-  const DriverConfig = driver && {
-    ...driver,
-    ...defined({ Options: mapValues(driver.Options, expand) }),
-  };
-  const VolumeOptions = volume && {
-    ...volume,
-    ...defined({ Labels: mapValues(volume.Labels, expand), DriverConfig }),
-  };
-  return {
-    ...mount,
-    ...defined({
-      Source: Source === undefined ? undefined : expand(Source),
-      Target: Target === undefined ? undefined : expand(Target),
-      VolumeOptions,
     }),
   };
 }
@@ -163,14 +132,6 @@ function logDriverOf({ LogDriver }: TaskSpec): ContainerAssignment['logDriver'] 
 function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   const kept = Object.entries(fields).filter(([, value]) => value !== undefined);
   return Object.fromEntries(kept) as { [K in keyof T]?: Exclude<T[K], undefined> };
-}
-
-function mapValues(
-  texts: Readonly<Record<string, string>> | undefined,
-  map: (text: string) => string,
-): Record<string, string> | undefined {
-  if (texts === undefined) return undefined;
-  return Object.fromEntries(Object.entries(texts).map(([name, text]) => [name, map(text)]));
 }
 
 function unlessEmpty<T>(items: readonly T[] | undefined): readonly T[] | undefined {
@@ -226,13 +187,13 @@ function healthCheckOf(config: HealthConfig): HealthCheckAssignment | undefined 
   };
 }
 
-/** Returns a task's resource limits. In the spec, 0 means no limit. */
+/** Returns a task's resource limits. In the spec, 0 means no limit, and so does -1 for `Pids`. */
 function limitsOf({ Resources }: TaskSpec): LimitsAssignment | undefined {
   const { NanoCPUs = 0, MemoryBytes = 0, Pids = 0 } = Resources?.Limits ?? {};
-  if (NanoCPUs === 0 && MemoryBytes === 0 && Pids === 0) return undefined;
+  if (NanoCPUs === 0 && MemoryBytes === 0 && Pids <= 0) return undefined;
   return {
     ...(NanoCPUs === 0 ? {} : { nanoCpus: NanoCPUs }),
     ...(MemoryBytes === 0 ? {} : { memoryBytes: MemoryBytes }),
-    ...(Pids === 0 ? {} : { pids: Pids }),
+    ...(Pids <= 0 ? {} : { pids: Pids }),
   };
 }

@@ -2,7 +2,6 @@ import type { ContainerSpec } from '../../core/container-spec.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec.ts';
 import { invalid } from './manager-error.ts';
-import { checkTemplates } from './template-rules.ts';
 
 /**
  * Fields of `TaskTemplate.ContainerSpec` that are refused for tasks that run as host processes,
@@ -78,8 +77,6 @@ export function checkProcessSpec(spec: ServiceSpec): void {
       `expected NAME=value; ${JSON.stringify(ContainerSpec.Env?.[at])} was given`,
     );
   }
-  checkTemplates('TaskTemplate.ContainerSpec.Hostname', [ContainerSpec.Hostname ?? '']);
-  checkTemplates('TaskTemplate.ContainerSpec.Env', ContainerSpec.Env ?? []);
   if (!['', 'default'].includes(ContainerSpec.Isolation ?? '')) {
     throw refusal('ContainerSpec.Isolation', 'a Linux process has no isolation mode');
   }

@@ -1,7 +1,14 @@
 import type { Labels } from '../../core/docker-api.ts';
+import {
+  HOST_CONFIG_LABELS,
+  isHostConfigLabel,
+  PRIVILEGED_SERVICES_LABEL,
+} from '../../core/host-config-labels.ts';
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
+import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
+import { checkMigrationLabel } from './migration-rules.ts';
 import { RUNTIME_LABEL } from './runtimes.ts';
 
 /** Label that marks a discovered service, which weft creates from the labels of containers. */
@@ -15,9 +22,15 @@ const RESERVED = /^weft\./i;
 
 /** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
-  cluster: [HOST_REACH_LABEL],
-  container: ['weft.service', 'weft.network', 'weft.port', 'weft.weight'],
-  service: [RUNTIME_LABEL, LABELLED_LABEL],
+  cluster: [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL],
+  container: [
+    'weft.service',
+    'weft.network',
+    'weft.port',
+    'weft.weight',
+    ...Object.values(HOST_CONFIG_LABELS),
+  ],
+  service: [RUNTIME_LABEL, LABELLED_LABEL, MIGRATION_LABEL, MIGRATION_SOURCE_LABEL],
 };
 
 /**
@@ -27,6 +40,7 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
  * @throws {ManagerError} INVALID if this kind of object does not support a new `weft.*` label
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
+  if (kind === 'service') checkMigrationLabel(requested);
   const unknown = Object.keys(requested).find(
     (name) =>
       RESERVED.test(name) && !KNOWN_LABELS[kind]?.includes(name) && !Object.hasOwn(stored, name),
@@ -45,6 +59,9 @@ function expectedFor(kind: Kind, name: string): string {
   }
   if (kind === 'container' && name === RUNTIME_LABEL) {
     return 'a service label of that name (--label, or deploy.labels)';
+  }
+  if (kind === 'service' && isHostConfigLabel(name)) {
+    return 'a container label of that name (--container-label, or labels outside deploy)';
   }
   const other = 'a name that does not begin with "weft."';
   const known = KNOWN_LABELS[kind];

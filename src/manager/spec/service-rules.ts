@@ -1,3 +1,4 @@
+import { engineSpec } from '../../core/engine-spec.ts';
 import {
   isIngressPort,
   isJob,
@@ -7,9 +8,11 @@ import {
 } from '../../core/service-spec.ts';
 import { checkDockerSpec } from './docker-rules.ts';
 import { invalid, ManagerError } from './manager-error.ts';
+import { overlaysOf, usesHostNetwork } from './predefined-networks.ts';
 import { checkProcessSpec } from './process-rules.ts';
 import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';
 import { checkFileTargets } from './task-files.ts';
+import { checkContainerTemplates } from './template-rules.ts';
 
 /**
  * Minimum nonzero CPU and memory limits and reservations (swarmkit `controlapi/service.go`:
@@ -27,6 +30,7 @@ const MEMORY_BYTES_MIN = 4 * 2 ** 20;
 export function checkServiceSpec(spec: ServiceSpec): void {
   checkResources(spec.TaskTemplate.Resources ?? {});
   checkFileTargets(spec);
+  checkContainerTemplates(spec.TaskTemplate.ContainerSpec);
   checkRuntime(spec);
   if (isJob(spec) && spec.UpdateConfig !== undefined) {
     throw invalid('Jobs may not have an update config', 'UpdateConfig');
@@ -98,8 +102,9 @@ export function checkServiceUpdate(
  * networks of its own, and either publishes ports or runs host processes. Other containers without
  * networks use Docker's default bridge (moby `daemon/cluster/executor/container`).
  */
-export function usesIngress({ Labels, TaskTemplate, EndpointSpec }: ServiceSpec): boolean {
-  if ((TaskTemplate.Networks ?? []).length > 0) return false;
+export function usesIngress(spec: ServiceSpec): boolean {
+  const { Labels, TaskTemplate, EndpointSpec } = spec;
+  if (overlaysOf(spec).length > 0 || usesHostNetwork(TaskTemplate)) return false;
   return runtimeOf(Labels) === 'process' || (EndpointSpec?.Ports ?? []).length > 0;
 }
 
@@ -118,14 +123,13 @@ export function needsNewTasks(
  * give equal strings.
  */
 function tasksOf(spec: ServiceSpec): string {
-  const { TaskTemplate, EndpointSpec, Labels } = spec;
-  const { ContainerSpec, Runtime: _, ...rest } = TaskTemplate;
-  const { Isolation = '', ...container } = ContainerSpec;
+  const { TaskTemplate, EndpointSpec, Labels } = engineSpec(spec);
+  const { ContainerSpec, ...rest } = TaskTemplate;
   return JSON.stringify(
     normalise([
       // A change of placement or restart policy does not require new tasks.
       { ...rest, Placement: undefined, RestartPolicy: undefined },
-      { ...container, Isolation: Isolation === 'default' ? '' : Isolation },
+      ContainerSpec,
       // A stop grace period of 0 differs from an unset period, which selects the default.
       { given: ContainerSpec.StopGracePeriod !== undefined },
       (EndpointSpec?.Ports ?? []).filter((port) => !isIngressPort(port)),

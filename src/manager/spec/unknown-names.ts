@@ -12,13 +12,10 @@ const CAPABILITIES: ReadonlySet<string> = new Set(
 );
 
 /**
- * Docker's options for a network attachment (libnetwork `netlabel`). weft ignores these options
- * with a warning.
+ * Pattern of the options that belong to a network: weft's own, and `encrypted`. On an attachment,
+ * such an option would give false safety. weft ignores all other options with a warning.
  */
-const ENDPOINT_OPTIONS: readonly string[] = [
-  'com.docker.network.endpoint.ifname',
-  'com.docker.network.endpoint.sysctls',
-];
+const NETWORK_OPTION = /^(?:weft\.|encrypted$)/i;
 
 /**
  * Validates the names of a service's `weft.*` labels, Linux capabilities and network attachment
@@ -36,9 +33,7 @@ export function refuseUnknownNames(requested: ServiceSpec, stored?: ServiceSpec)
     const field = `TaskTemplate.ContainerSpec.${list}`;
     checkCapabilities(field, container[list], storedContainer?.[list]);
   }
-  const option = newDriverOptions(requested, stored).find(
-    (name) => !ENDPOINT_OPTIONS.includes(name),
-  );
+  const option = newDriverOptions(requested, stored).find((name) => NETWORK_OPTION.test(name));
   if (option === undefined) return;
   const field = requested.TaskTemplate.Networks?.length ? 'TaskTemplate.Networks' : 'Networks';
   throw invalid(

@@ -26,6 +26,7 @@ import type {
   PortAssignment,
   ReportedManagerState,
 } from '../protocol/session-protocol.ts';
+import type { RequestedSettings } from '../spec/cluster-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';
 
 /** Fields common to all stored objects. An object's version is the store revision of its key. */
@@ -43,6 +44,8 @@ export interface ClusterRecord extends ObjectRecord {
   readonly addressPools: readonly string[];
   /** Default IPv6 address pools. Absent if an agent without IPv6 support created the cluster. */
   readonly addressPools6?: readonly string[];
+  /** True if the operator chose the IPv6 address pools. Older agents do not record this. */
+  readonly hasChosenPools6?: true;
   /** Prefix length of the subnets allocated from the default IPv4 address pools. */
   readonly subnetPrefix: number;
   readonly dataPathPort: number;
@@ -52,6 +55,8 @@ export interface ClusterRecord extends ObjectRecord {
   readonly labels?: Readonly<Record<string, string>>;
   /** Maximum interval between a node's status reports. */
   readonly heartbeatMs?: number;
+  /** Settings as the last request gave them. Absent if only older agents wrote this record. */
+  readonly requested?: RequestedSettings;
   /** Gossip settings. Absent if an older agent created the cluster. */
   readonly gossip?: ClusterGossip;
   /** Validity period of node certificates. */
@@ -166,6 +171,8 @@ export interface Rotation {
 
 /** A host that has joined the cluster. */
 export interface NodeRecord extends ObjectRecord {
+  /** `Name` of the node's spec, which has no effect. */
+  readonly name?: string;
   readonly role: NodeRole;
   readonly availability: NodeAvailability;
   readonly labels: Readonly<Record<string, string>>;
@@ -268,7 +275,7 @@ export interface NetworkRecord extends ObjectRecord {
   readonly ingress: boolean;
   /**
    * True if the network is removed and hidden from users. The network keeps its subnet and VNI
-   * until its last address is released.
+   * until its last address is released. An ingress network stays until another one replaces it.
    */
   readonly isRemoved?: boolean;
 }
@@ -330,6 +337,11 @@ export interface ServiceRecord extends ObjectRecord {
    */
   readonly ports: readonly PortConfig[];
   readonly vips: readonly NetworkAddress[];
+  /**
+   * True if the container labels for host options, such as `weft.privileged`, take effect. Older
+   * versions stored such labels without checking the cluster setting.
+   */
+  readonly hasHostOptions?: boolean;
   /** Networks that the service's tasks attach to. The first network is on `eth0`. */
   readonly networkIds: readonly string[];
   /**
@@ -459,6 +471,8 @@ export interface TaskRecord extends ObjectRecord {
   readonly taskVersion: number;
   /** Ports that the task publishes in host mode. */
   readonly hostPorts: readonly PortConfig[];
+  /** Copy of {@link ServiceRecord.hasHostOptions}. */
+  readonly hasHostOptions?: boolean;
   readonly networkIds: readonly string[];
   /**
    * Addresses of the task, in the order of `networkIds`. Empty until allocation, and kept as
@@ -500,4 +514,18 @@ export interface TaskRecord extends ObjectRecord {
    * created it.
    */
   readonly isCountedFailure?: true;
+  /** Outcome of the task's Go templates. Absent before scheduling, and if the task has none. */
+  readonly templates?: TaskTemplates;
+}
+
+/** Outcome of the scheduler's trial of a task's templates. The record holds no rendered data. */
+export interface TaskTemplates {
+  /** Values of the node at that time, so that every later rendering gives the same result. */
+  readonly node: { readonly hostname: string; readonly architecture: string; readonly os: string };
+  /** IDs of the task's secrets and configs that are templates. */
+  readonly contentIds: readonly string[];
+  /** Size of the rendered secrets and configs, in base64. */
+  readonly sizeBytes: number;
+  /** Error of a template. The leader rejects such a task and never sends the task to its node. */
+  readonly error?: string;
 }

@@ -21,6 +21,7 @@ import type { NodeTasks } from '../tasks/node-tasks.ts';
 import { ContainerDiscovery } from './container-discovery.ts';
 import { ContainerNetworks } from './container-networks.ts';
 import { dockerRuntime } from './container-tasks.ts';
+import { DeviceWatch } from './device-watch.ts';
 import type { DiscoveredStatus } from './discovered-endpoints.ts';
 
 /** Callbacks from {@link DockerIntegration} to its node. */
@@ -83,6 +84,7 @@ export class DockerIntegration {
   readonly #deps: DockerIntegrationDeps;
   readonly #options: DockerIntegrationOptions;
   readonly #facts: EngineFacts;
+  readonly #devices: DeviceWatch;
   /**
    * Local Docker networks that represent cluster networks. Like `#discovery`, this field is
    * undefined until the agent has loaded the network driver's saved state.
@@ -95,6 +97,13 @@ export class DockerIntegration {
     this.#deps = deps;
     this.#options = options;
     this.docker = this.#makeDocker();
+    const services = () => deps.known.services;
+    this.#devices = new DeviceWatch({
+      log: deps.log,
+      engine,
+      services,
+      onChanged: events.described,
+    });
     this.#facts = new EngineFacts(engine, {
       onChanged: events.described,
       onConnected: events.connected,
@@ -131,7 +140,7 @@ export class DockerIntegration {
    * is reachable.
    */
   describe(node: NodeDescription): NodeDescription {
-    return this.#facts.describe(node);
+    return this.#devices.describe(this.#facts.describe(node));
   }
 
   /**
@@ -187,6 +196,7 @@ export class DockerIntegration {
 
   /** Starts watching the engine's events. */
   start(): void {
+    this.#devices.update();
     this.#networks?.start();
     this.#discovery?.start();
   }
@@ -196,6 +206,7 @@ export class DockerIntegration {
    * assignments.
    */
   assignmentsChanged(): void {
+    this.#devices.update();
     this.#networks?.networksChanged();
     this.#discovery?.changed();
   }
@@ -231,6 +242,7 @@ export class DockerIntegration {
 
   /** Stops watching the Docker Engine. Containers keep running across an agent restart. */
   async close(): Promise<void> {
+    this.#devices.close();
     await this.#discovery?.close();
     await this.#networks?.close();
     await this.docker.close();

@@ -1,0 +1,47 @@
+import { neededDevices } from '../../core/host-config-devices.ts';
+import { type HostConfig, parseHostConfig } from '../../core/host-config-labels.ts';
+import type { TaskSpec } from '../../core/service-spec.ts';
+import { predefinedNetworksOf } from '../spec/predefined-networks.ts';
+import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+
+/**
+ * Cache of the host options in each task spec's labels. Specs are immutable, and the scheduler
+ * reads the options once per node. The cache is BOUNDED by the specs in the cluster state.
+ */
+const PARSED = new WeakMap<TaskSpec, HostConfig>();
+
+/**
+ * Returns the host options of a task's container. The networks `host` and `bridge` count as a
+ * network mode.
+ */
+export function hostConfigOf({
+  spec,
+  hasHostOptions,
+}: Pick<TaskRecord, 'spec' | 'hasHostOptions'>): HostConfig {
+  const labeled = hasHostOptions === true ? parsed(spec) : {};
+  const [network] = predefinedNetworksOf(spec);
+  return network === undefined ? labeled : { ...labeled, networkMode: network.name };
+}
+
+/** Lists the devices that the tasks of a service's current spec need. */
+export function devicesOf({ spec, hasHostOptions }: ServiceRecord): string[] {
+  return hasHostOptions === true ? neededDevices(parsed(spec.TaskTemplate)) : [];
+}
+
+function parsed(spec: TaskSpec): HostConfig {
+  let config = PARSED.get(spec);
+  if (config === undefined) {
+    config = parseStored(spec);
+    PARSED.set(spec, config);
+  }
+  return config;
+}
+
+/** Parses stored labels. A manager of an older version may have stored invalid labels. */
+function parseStored({ ContainerSpec }: TaskSpec): HostConfig {
+  try {
+    return parseHostConfig(ContainerSpec.Labels);
+  } catch {
+    return {};
+  }
+}

@@ -1,0 +1,20 @@
+import { findPredefined, type PredefinedNetwork } from '../../core/engine-networks.ts';
+import { HOST_CONFIG_LABELS } from '../../core/host-config-labels.ts';
+import type { ServiceSpec, TaskSpec } from '../../core/service-spec.ts';
+
+export function predefinedNetworksOf({ Networks = [] }: TaskSpec): PredefinedNetwork[] {
+  return Networks.flatMap(({ Target }) => findPredefined(Target) ?? []);
+}
+
+/** Returns the targets of a service's network attachments, except for `host` and `bridge`. */
+export function overlaysOf({ TaskTemplate: { Networks = [] } }: ServiceSpec): string[] {
+  return Networks.map(({ Target }) => Target).filter((target) => !findPredefined(target));
+}
+
+/** Checks whether a service's containers share the network namespace of their host. */
+export function usesHostNetwork(task: TaskSpec): boolean {
+  return (
+    task.ContainerSpec.Labels?.[HOST_CONFIG_LABELS.networkMode] === 'host' ||
+    predefinedNetworksOf(task).some(({ name }) => name === 'host')
+  );
+}
