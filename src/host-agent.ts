@@ -17,7 +17,7 @@ import { ClusterLifecycle } from './node/cluster-lifecycle.ts';
 import { isForEngine, type SwarmRole, withEngine } from './node/containers/engine-api.ts';
 import { HostReconciler } from './node/host-network/host-reconciler.ts';
 import { hostFacts } from './node/host-options.ts';
-import { localApi } from './node/local-api.ts';
+import { type LocalAgent, localApi } from './node/local-api.ts';
 import type { ManagerHost } from './node/manager/manager-host.ts';
 import { nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
 
@@ -154,7 +154,7 @@ export class HostAgent {
     const membership = this.#membership;
     const host = hostFacts(this.#options);
     const isLocked = () => membership.manager?.isLocked === true;
-    return localApi({
+    const agent: LocalAgent = {
       weftVersion: packageVersion(),
       apiDocument: readApiDocument,
       managerApi: (path) => managerApiFor(path, membership.manager),
@@ -179,7 +179,8 @@ export class HostAgent {
         ...(await nodeStatus(packageVersion(), this.#options.hostname, membership)),
         failedRepairs: this.#reconciler.failures,
       }),
-    }).fetch;
+    };
+    return localApi(agent, this.#log).fetch;
   }
 
   /**

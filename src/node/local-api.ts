@@ -1,5 +1,6 @@
 import { type Context, Hono } from 'hono';
 import type { z } from 'zod';
+import type { Log } from '../core/capabilities.ts';
 import type { Json } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
 import { BackupError } from '../io/store/backup-error.ts';
@@ -8,7 +9,7 @@ import { answerPing } from '../manager/api/ping.ts';
 import { isFlagSet } from '../manager/api/request-query.ts';
 import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/version-routing.ts';
 import { boundedMessage, engineMessage, limitBody } from '../manager/http/http-errors.ts';
-import { parseBody } from '../manager/http/request-body.ts';
+import { parseBody, parseDockerBody } from '../manager/http/request-body.ts';
 import { httpStatusOf, ManagerError } from '../manager/spec/manager-error.ts';
 import { LocalApiError } from './common/local-api-error.ts';
 import {
@@ -100,7 +101,7 @@ const NOT_A_MANAGER =
  * Builds the API on the agent's Unix socket. Serves requests about this host directly. Passes
  * requests about cluster objects to this host's manager, if there is one.
  */
-export function localApi(agent: LocalAgent): Hono {
+export function localApi(agent: LocalAgent, log: Log): Hono {
   const app = new Hono();
   app.onError((error, context) => {
     if (error instanceof ManagerError) {
@@ -121,11 +122,11 @@ export function localApi(agent: LocalAgent): Hono {
   for (const prefix of ['', `/${VERSION_SEGMENT}`]) {
     app.get(`${prefix}/openapi.json`, async (context) => context.json(await agent.apiDocument()));
     app.post(`${prefix}/swarm/init`, limit, requireJson, async (context) => {
-      const request = await readBody(context, initSchema);
+      const request = parseDockerBody(initSchema, await context.req.text(), log);
       return context.json(await agent.init(request));
     });
     app.post(`${prefix}/swarm/join`, limit, requireJson, async (context) => {
-      await agent.join(await readBody(context, joinSchema));
+      await agent.join(parseDockerBody(joinSchema, await context.req.text(), log));
       return context.body(null, 200);
     });
     app.post(`${prefix}/swarm/leave`, async (context) => {
@@ -133,7 +134,7 @@ export function localApi(agent: LocalAgent): Hono {
       return context.body(null, 200);
     });
     app.post(`${prefix}/swarm/unlock`, limit, requireJson, async (context) => {
-      await agent.unlock((await readBody(context, unlockSchema)).UnlockKey);
+      await agent.unlock(parseDockerBody(unlockSchema, await context.req.text(), log).UnlockKey);
       return context.body(null, 200);
     });
     app.get(`${prefix}/weft/store`, async (context) => context.json(await agent.store()));

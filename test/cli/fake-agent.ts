@@ -8,6 +8,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import type { RunAgent } from '../../src/cli/agent-command.ts';
 import { main } from '../../src/cli/main.ts';
 import type { ProcessTerminal } from '../../src/cli/terminal.ts';
+import { parseExactJson } from '../../src/core/int64.ts';
 
 /** Request that the fake agent received, in the form that tests compare. */
 export interface Recorded {
@@ -94,7 +95,7 @@ async function record(request: IncomingMessage): Promise<Recorded> {
   return {
     request: `${request.method} ${url.pathname}`,
     ...(Object.keys(query).length === 0 ? {} : { query }),
-    ...(text === '' ? {} : { body: JSON.parse(text) }),
+    ...(text === '' ? {} : { body: parseExactJson(text) }),
   };
 }
 
@@ -113,6 +114,8 @@ export interface WeftOptions {
   readonly files?: Readonly<Record<string, string | Uint8Array>>;
   /** Text that the user types at a prompt for a secret. */
   readonly secret?: string;
+  /** Text that the user types at any other prompt. */
+  readonly answer?: string;
   /** Number of the sleep during which the user presses Ctrl-C, counted from 1. */
   readonly interruptAt?: number;
   /** Callback that receives the binary output. */
@@ -162,6 +165,10 @@ export async function weft(
     readSecret: async (prompt) => {
       stderr += prompt;
       return options.secret ?? '';
+    },
+    readLine: async (prompt) => {
+      stderr += prompt;
+      return options.answer ?? '';
     },
     epochMs: () => NOW_MS,
     sleep: async () => {

@@ -38,10 +38,10 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   ['update --autolock=ture', 'ture'],
   [
     DEPLOY,
-    'stack.yml:2: networks.default.driver_opts: encryptd is not',
-    network('driver_opts: {encryptd: ""}'),
+    'stack.yml:2: networks.default.driver_opts: weft.hostreach is not',
+    network('driver_opts: {weft.hostreach: ""}'),
   ],
-  [DEPLOY, 'encrypted is "ture": expected "" or "true"', network('driver_opts: {encrypted: ture}')],
+  [DEPLOY, 'is "ture": expected "true" or', network('driver_opts: {weft.host-reach: ture}')],
   [DEPLOY, 'networks.default.x-weft-encrypted is not an', network('x-weft-encrypted: true')],
   [DEPLOY, 'stack.yml:1: x-weft-runtme is not an', `x-weft-runtme: process\n${WEB}`],
   [DEPLOY, 'web.deploy.x-weft-runtime is not an', service('deploy: {x-weft-runtime: docker}')],

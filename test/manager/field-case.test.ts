@@ -30,8 +30,12 @@ test("JSON fields of API requests get the schema's letter case at every depth, b
   t.end();
 });
 
-test("a JSON field in the schema's exact letter case is not overwritten by a differently cased duplicate", (t) => {
-  t.same(withSchemaCase(schema, { count: 2, Count: 3 }), { count: 2, Count: 3 });
+test('two spellings of one JSON field merge as in Go, and the later value wins', (t) => {
+  t.same(withSchemaCase(schema, { count: 2, Count: 3 }), { Count: 3 });
+  t.same(withSchemaCase(schema, { Count: 3, count: 2 }), { Count: 2 });
+  t.same(withSchemaCase(schema, { Labels: { a: '1', b: '1' }, labels: { b: '2' } }), {
+    Labels: { a: '1', b: '2' },
+  });
   t.end();
 });
 

@@ -51,12 +51,13 @@ test('a replicated job runs MaxConcurrent tasks at a time and TotalCompletions t
   const done = (await lab.get('/tasks')).body;
   t.same(
     done.map((task: Body) => [task.Slot ?? 0, task.JobIteration, task.Name.split('.')[1]]),
-    [0, 1, 2, 3, 4].map((slot) => [slot, { Index: 0 }, String(slot)]),
+    [0, 1, 2, 3, 4].map((slot) => [slot, {}, String(slot)]),
   );
   await lab.time.advance(3_600_000);
   t.equal(await counts(lab), '0 2 5', 'and it stays done');
   const { body } = await lab.get('/services/job');
-  t.match(body.JobStatus, { JobIteration: { Index: 0 }, LastExecution: /Z$/ });
+  t.strictSame(body.JobStatus.JobIteration, {}, 'the engine omits an index of 0');
+  t.match(body.JobStatus.LastExecution, /Z$/);
   t.equal(body.UpdateStatus, undefined);
   t.equal(lab.manager.snapshot().pools[0]?.used, 2, 'completed tasks hold no addresses');
 });

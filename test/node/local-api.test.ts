@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { type Log, SILENT_LOG } from '../../src/core/capabilities.ts';
 import { StoreError } from '../../src/core/store-error.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { BackupError } from '../../src/io/store/backup-error.ts';
@@ -16,7 +17,10 @@ import { clusterInitOptions } from '../../src/node/init-options.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 
 /** Creates a local API on a fake agent that records its calls. */
-function fakeAgent(more: Partial<LocalAgent> = {}): {
+function fakeAgent(
+  more: Partial<LocalAgent> = {},
+  log: Log = SILENT_LOG,
+): {
   readonly call: (
     method: string,
     path: string,
@@ -50,7 +54,7 @@ function fakeAgent(more: Partial<LocalAgent> = {}): {
     ...more,
   };
   // These tests do not use the routes that need the missing fields.
-  const api = localApi(agent as unknown as LocalAgent);
+  const api = localApi(agent as unknown as LocalAgent, log);
   return {
     asked,
     call: async (method, path, body) => {
@@ -125,7 +129,7 @@ for (const [title, fields, status, says] of [
   ['a pool that is a number', { DefaultAddrPool: [10] }, 400, /DefaultAddrPool\[0\]/],
   ['an unknown availability', { Availability: 'lazy' }, 400, /Availability.*"lazy" was given/],
   ['a number for an address', { ListenAddr: 5 }, 400, /ListenAddr: expected a string/],
-  ['an unknown field', { Quorum: 3 }, 400, /Quorum is not supported/],
+  ['an unknown gossip setting', { Gossip: { Quorum: 3 } }, 400, /Gossip.Quorum is not supported/],
   ['a spec that is a list', { Spec: [] }, 400, /Spec/],
 ] as const) {
   test(`POST /swarm/init refuses ${title}`, async (t) => {
@@ -330,4 +334,17 @@ test('listen and advertise addresses are accepted as in Docker: with or without 
   ] as const) {
     await t.rejects(choose(request), { message }, JSON.stringify(request));
   }
+});
+
+test('init, join and unlock ignore unknown fields, and log their paths', async (t) => {
+  const lines: unknown[] = [];
+  const agent = fakeAgent({}, { ...SILENT_LOG, debug: (fields) => lines.push(fields) });
+  for (const [path, body] of Object.entries({
+    init: {},
+    join: { RemoteAddrs: ['192.0.2.1'], JoinToken: 'token' },
+    unlock: { UnlockKey: 'key' },
+  })) {
+    t.equal((await agent.call('POST', `/swarm/${path}`, { ...body, Quorum: 3 })).status, 200, path);
+  }
+  t.same(lines, Array(3).fill({ fields: ['Quorum'], count: 1 }));
 });

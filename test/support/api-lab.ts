@@ -1,3 +1,4 @@
+import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { readApiDocument } from '../../src/io/api-document.ts';
 import { readClusterSpec } from '../../src/manager/spec/cluster-spec.ts';
 import { ManagerError } from '../../src/manager/spec/manager-error.ts';
@@ -134,7 +135,7 @@ export class ApiLab {
     this.document = document;
     this.lab = lab;
     this.nodes = nodes;
-    const api = localApi(localAgent(lab, role));
+    const api = localApi(localAgent(lab, role), SILENT_LOG);
     this.routes = routesOf([...api.routes, ...lab.manager.api.routes]);
     this.#fetch = api.fetch;
   }

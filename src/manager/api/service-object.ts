@@ -4,6 +4,7 @@ import type {
   ServiceStatus,
   UpdateStatus,
 } from '../../core/docker-api.ts';
+import { engineEndpointSpec, engineSpec, withoutZeros } from '../../core/engine-spec.ts';
 import {
   isGlobal,
   isJob,
@@ -19,13 +20,6 @@ import { isLive } from '../state/task-states.ts';
 import { objectHeader, withPrefixes } from './docker-objects.ts';
 
 const NANOSECONDS_PER_S = 1e9;
-const UPDATE_DEFAULTS = {
-  Parallelism: 1,
-  FailureAction: 'pause',
-  Monitor: 5 * NANOSECONDS_PER_S,
-  MaxFailureRatio: 0,
-  Order: 'stop-first',
-} as const;
 
 /** Options that select the optional fields of Docker's `Service` object. */
 export interface ServiceView {
@@ -47,15 +41,15 @@ export function serviceObject(
   const { spec, previous, update, job } = service;
   return {
     ...objectHeader(state, 'services', service),
-    Spec: withDefaults ? withSpecDefaults(spec) : withLabels(spec),
-    ...(previous === undefined ? {} : { PreviousSpec: withLabels(previous.spec) }),
+    Spec: engineSpec(withDefaults ? withSpecDefaults(spec) : spec),
+    ...(previous === undefined ? {} : { PreviousSpec: engineSpec(previous.spec) }),
     Endpoint: endpoint(state, service),
     ...(update === undefined ? {} : { UpdateStatus: updateStatus(update) }),
     ...(job === undefined
       ? {}
       : {
           JobStatus: {
-            JobIteration: { Index: job.iteration },
+            JobIteration: withoutZeros({ Index: job.iteration }),
             LastExecution: timestamp(job.startedAtMs),
           },
         }),
@@ -69,23 +63,21 @@ export function serviceObject(
  * Builds a service's `Endpoint` field, which is empty without ports and VIPs (swarmkit
  * `allocator/network.go`).
  */
-function endpoint(state: ClusterState, { spec, ports, vips }: ServiceRecord): ServiceEndpoint {
+function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint {
+  const { spec, ports, vips, networkIds } = service;
   if (ports.length + vips.length === 0) return { Spec: {} };
-  const Mode = spec.EndpointSpec?.Mode === 'dnsrr' ? 'dnsrr' : 'vip';
-  return {
-    Spec: { Mode, Ports: spec.EndpointSpec?.Ports ?? [] },
+  return withoutZeros({
+    Spec: spec.EndpointSpec === undefined ? {} : engineEndpointSpec(spec.EndpointSpec),
     Ports: ports,
-    VirtualIPs: vips.flatMap((vip) =>
-      withPrefixes(state.find('networks', vip.networkId), vip).map((Addr) => ({
-        NetworkID: vip.networkId,
-        Addr,
-      })),
-    ),
-  };
-}
-
-function withLabels(spec: ServiceSpec): ServiceSpec {
-  return { ...spec, Labels: spec.Labels ?? {} };
+    VirtualIPs: vips.flatMap((vip) => {
+      const network = state.find('networks', vip.networkId);
+      const addresses = withPrefixes(network, vip);
+      // An ingress VIP leads to the tasks' first network, so its IPv6 side needs IPv6 there.
+      const first = network?.ingress ? state.find('networks', networkIds[0] ?? '') : network;
+      const answering = first?.subnet6 === undefined ? addresses.slice(0, 1) : addresses;
+      return answering.map((Addr) => ({ NetworkID: vip.networkId, Addr }));
+    }),
+  });
 }
 
 function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateRecord): UpdateStatus {
@@ -135,50 +127,29 @@ function desiredTasks(spec: ServiceSpec, live: number): number {
 }
 
 /**
- * Fills a service spec's absent fields with their defaults (swarmkit `api/defaults/service.go`,
- * moby `daemon/cluster/convert`). The docker CLI requests this form to display a service.
+ * Fills in the defaults that only `insertDefaults` shows (swarmkit `api/defaults/service.go`). The
+ * docker CLI requests this form to display a service.
  */
 function withSpecDefaults(spec: ServiceSpec): ServiceSpec {
   const { TaskTemplate: task } = spec;
-  const { ContainerSpec, Resources = {}, RestartPolicy = {} } = task;
   return {
     ...spec,
-    Labels: spec.Labels ?? {},
     TaskTemplate: {
+      Resources: {},
+      Placement: {},
       ...task,
       ContainerSpec: {
-        ...ContainerSpec,
-        StopGracePeriod: ContainerSpec.StopGracePeriod ?? 10 * NANOSECONDS_PER_S,
-        DNSConfig: ContainerSpec.DNSConfig ?? {},
-        Isolation: ContainerSpec.Isolation || 'default',
+        StopGracePeriod: 10 * NANOSECONDS_PER_S,
+        DNSConfig: {},
+        ...task.ContainerSpec,
       },
-      Resources: {
-        ...Resources,
-        Limits: Resources.Limits ?? {},
-        Reservations: Resources.Reservations ?? {},
-      },
-      RestartPolicy: {
-        ...RestartPolicy,
-        Condition: RestartPolicy.Condition || 'any',
-        Delay: RestartPolicy.Delay ?? 5 * NANOSECONDS_PER_S,
-        MaxAttempts: RestartPolicy.MaxAttempts ?? 0,
-      },
-      Placement: task.Placement ?? {},
-      ForceUpdate: task.ForceUpdate ?? 0,
-      Runtime: task.Runtime || 'container',
+      RestartPolicy: { Delay: 5 * NANOSECONDS_PER_S, ...task.RestartPolicy },
     },
-    UpdateConfig: withUpdateDefaults(spec.UpdateConfig),
-    RollbackConfig: withUpdateDefaults(spec.RollbackConfig),
-    EndpointSpec: { ...spec.EndpointSpec, Mode: spec.EndpointSpec?.Mode || 'vip' },
+    UpdateConfig: withMonitor(spec.UpdateConfig),
+    RollbackConfig: withMonitor(spec.RollbackConfig),
   };
 }
 
-function withUpdateDefaults(config: UpdateConfig = {}): UpdateConfig {
-  return {
-    ...UPDATE_DEFAULTS,
-    ...config,
-    FailureAction: config.FailureAction || UPDATE_DEFAULTS.FailureAction,
-    Monitor: config.Monitor || UPDATE_DEFAULTS.Monitor,
-    Order: config.Order || UPDATE_DEFAULTS.Order,
-  };
+function withMonitor(config: UpdateConfig = {}): UpdateConfig {
+  return { ...config, Monitor: config.Monitor || 5 * NANOSECONDS_PER_S };
 }

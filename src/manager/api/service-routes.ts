@@ -6,8 +6,8 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { parseFilters, passes, passesLabels, requireValues } from '../http/query-filters.ts';
-import { parseBody } from '../http/request-body.ts';
+import { parseFilters, passes, passesSwarmLabels } from '../http/query-filters.ts';
+import { parseDockerBody } from '../http/request-body.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
@@ -19,7 +19,8 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
-import { invalid, malformed } from '../spec/manager-error.ts';
+import { malformed } from '../spec/manager-error.ts';
+import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions } from '../spec/unknown-names.ts';
@@ -34,7 +35,6 @@ import { logsResponse } from './log-requests.ts';
 import { checkVersion, isFlagSet } from './request-query.ts';
 import { serviceObject } from './service-object.ts';
 
-const MODES = ['replicated', 'global', 'replicated-job', 'global-job'];
 const FILTERS = ['id', 'label', 'mode', 'name', 'runtime'];
 /** Value of Docker's `runtime` filter that matches every weft service. */
 const CONTAINER_RUNTIME = 'container';
@@ -82,7 +82,7 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
   });
 
   app.post('/services/create', async (c) => {
-    const spec = parseBody(serviceSpecSchema, await c.req.text());
+    const spec = parseDockerBody(serviceSpecSchema, await c.req.text(), context.log);
     const registryAuth = readRegistryAuth(c.req.header('x-registry-auth'));
     const serviceContext = { ...(await contextFor(context, spec, undefined)), registryAuth };
     const service = await writer.write((draft) => createService(draft, spec, serviceContext));
@@ -116,7 +116,7 @@ async function handleUpdate(
     c.req.header('x-registry-auth'),
     c.req.query('registryAuthFrom'),
   );
-  const spec = parseBody(serviceSpecSchema, await c.req.text());
+  const spec = parseDockerBody(serviceSpecSchema, await c.req.text(), context.log);
   const reference = c.req.param('id');
   const known = findService(state, reference);
   const goal = isRollback ? (known.previous?.spec ?? spec) : spec;
@@ -174,13 +174,7 @@ async function contextFor(
   previous: ServiceRecord | undefined,
 ): Promise<ServiceContext> {
   const held = await heldPorts(context, spec, previous);
-  const [refused] = held.requested;
-  if (refused !== undefined) {
-    throw invalid(
-      `port '${refused.port}' is already in use on this node by ${refused.holder}`,
-      'EndpointSpec.Ports',
-    );
-  }
+  refuseHeldPorts(spec, held.requested);
   const { random, clock } = context;
   return { random, nowMs: clock.epochMs(), heldPorts: held.automatic };
 }
@@ -190,7 +184,6 @@ function selectServices(
   query: string | undefined,
 ): ServiceRecord[] {
   const filters = parseFilters(query, FILTERS);
-  requireValues(filters, 'mode', MODES);
   return [...services]
     .filter(
       (service) =>
@@ -198,7 +191,7 @@ function selectServices(
         passes(filters, 'name', (name) => (service.spec.Name ?? '').startsWith(name)) &&
         passes(filters, 'mode', (mode) => modeOf(service.spec) === mode) &&
         passes(filters, 'runtime', (runtime) => runtime === CONTAINER_RUNTIME) &&
-        passesLabels(filters, 'label', service.spec.Labels ?? {}),
+        passesSwarmLabels(filters, 'label', service.spec.Labels ?? {}),
     )
     .sort((a, b) => ((a.spec.Name ?? '') < (b.spec.Name ?? '') ? -1 : 1));
 }

@@ -84,17 +84,16 @@ export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
 /**
  * Returns middleware that refuses request bodies larger than `bytesMax`.
  *
- * @param exception - Paths that have a different limit.
+ * @param exceptions - Paths that have a different limit.
  */
 export function limitBody(
   bytesMax: number,
-  exception?: { readonly path: RegExp; readonly bytesMax: number },
+  ...exceptions: readonly { readonly path: RegExp; readonly bytesMax: number }[]
 ): MiddlewareHandler {
   const standard = limitTo(bytesMax);
-  if (exception === undefined) return standard;
-  const special = limitTo(exception.bytesMax);
+  const special = exceptions.map(({ path, bytesMax }) => ({ path, limit: limitTo(bytesMax) }));
   return (context, next) =>
-    exception.path.test(context.req.path) ? special(context, next) : standard(context, next);
+    (special.find(({ path }) => path.test(context.req.path))?.limit ?? standard)(context, next);
 }
 
 function limitTo(bytesMax: number): MiddlewareHandler {

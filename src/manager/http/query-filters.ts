@@ -28,7 +28,7 @@ export function parseFilters(text: string | undefined, allowed: readonly string[
 function parseObject(text: string): Record<string, unknown> {
   let value: unknown;
   try {
-    value = JSON.parse(text);
+    value = JSON.parse(text) ?? {};
   } catch (cause) {
     throw malformed(`invalid filters: ${(cause as Error).message}`, 'filters', cause);
   }
@@ -39,10 +39,10 @@ function parseObject(text: string): Record<string, unknown> {
 }
 
 function valuesOf(key: string, value: unknown): readonly string[] {
+  if (value === null) return [];
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value;
-  if (typeof value === 'object' && value !== null && !Array.isArray(value)) {
-    return Object.entries(value).flatMap(([item, wanted]) => (wanted === false ? [] : [item]));
-  }
+  // The Docker Engine reads only the keys of this form, also those whose value is false.
+  if (typeof value === 'object' && !Array.isArray(value)) return Object.keys(value);
   throw malformed(`invalid filter '${key}': expected a list of strings`, 'filters');
 }
 
@@ -99,6 +99,28 @@ export function passesLabels(
     if (!Object.hasOwn(labels, name)) return false;
     return split < 0 || labels[name] === wanted.slice(split + 1);
   });
+}
+
+/**
+ * Checks labels as {@link passesLabels} does, except that `name=` matches every value. This rule
+ * applies to services, tasks, nodes, secrets and configs (swarmkit `controlapi/common.go`).
+ */
+export function passesSwarmLabels(
+  filters: Filters,
+  key: string,
+  labels: Readonly<Record<string, string>>,
+): boolean {
+  const wanted = (filters.get(key) ?? []).map((text) => text.replace(/^([^=]*)=$/, '$1'));
+  return passesLabels(new Map([[key, wanted]]), key, labels);
+}
+
+/**
+ * Returns `filters` with the values of the filter named `key` in lower case, and without its empty
+ * values. The Docker Engine reads keywords such as task states in this way.
+ */
+export function withKeywords(filters: Filters, key: string): Filters {
+  const keywords = (filters.get(key) ?? []).filter(Boolean).map((text) => text.toLowerCase());
+  return new Map(filters).set(key, keywords);
 }
 
 /**

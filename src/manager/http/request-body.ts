@@ -1,5 +1,7 @@
 import type { z } from 'zod';
-import { isUnknownKey } from '../spec/closed-object.ts';
+import type { Log } from '../../core/capabilities.ts';
+import { isLargeInteger, parseExactJson } from '../../core/int64.ts';
+import { isUnknownKey, isUnsupportedField } from '../spec/closed-object.ts';
 import { engineRefusalOf } from '../spec/engine-messages.ts';
 import { malformed, refusal } from '../spec/manager-error.ts';
 
@@ -12,6 +14,8 @@ const SHOWN_LENGTH_MAX = 80;
  * make a path arbitrarily long.
  */
 const PATH_LENGTH_MAX = 200;
+/** Maximum number of unknown fields that the log lists for one request. */
+const LOGGED_FIELDS_MAX = 20;
 
 /**
  * Formatter that quotes an invalid value for an error message. `joint` is the separator before the
@@ -19,35 +23,43 @@ const PATH_LENGTH_MAX = 200;
  */
 type Show = (joint: string, value: unknown) => string;
 
+/** Location of a field in a request body. */
+type Path = readonly PropertyKey[];
+
 /**
- * Parses a JSON request body and validates it against `schema`. Null fields count as absent, as in
- * Go.
- *
- * Unknown fields with a zero value are ignored, because the docker CLI sends many. Other unknown
- * fields are refused, so that no setting is silently dropped. A `closedObject` schema refuses every
- * unknown field.
+ * Parses the JSON body of a Docker API request as the Docker Engine does. Null fields count as
+ * absent, and names match in any letter case. Unknown fields are ignored, and the debug log lists
+ * their paths. The schema can still refuse a field with `unsupportedField` or `closedObject`.
  *
  * @param text - Request body. An empty body counts as `{}`.
  * @param options - With `isSecret`, error messages quote no value from the body.
  * @throws {ManagerError} MALFORMED if the body is invalid. Where the Docker Engine has its own
  *   error for the fault, that error's message and code are used.
  */
+export function parseDockerBody<S extends z.ZodType>(
+  schema: S,
+  text: string,
+  log: Log,
+  { isSecret = false }: { readonly isSecret?: boolean } = {},
+): z.output<S> {
+  return validate(schema, readJson(text, isSecret), isSecret ? () => '' : wasGiven, (paths) => {
+    const fields = paths.slice(0, LOGGED_FIELDS_MAX).map(formatPath);
+    log.debug({ fields, count: paths.length }, 'ignoring unknown fields of a request');
+  });
+}
+
+/**
+ * Parses the JSON body of a request to one of weft's own routes. Unlike {@link parseDockerBody},
+ * refuses the unknown fields of a `z.strictObject`, unless they have a zero value.
+ *
+ * @throws {ManagerError} MALFORMED if the body is invalid
+ */
 export function parseBody<S extends z.ZodType>(
   schema: S,
   text: string,
-  options: { readonly isSecret?: boolean } = {},
+  { isSecret = false }: { readonly isSecret?: boolean } = {},
 ): z.output<S> {
-  const { isSecret = false } = options;
-  let body: unknown;
-  try {
-    body = text.trim() === '' ? {} : JSON.parse(text);
-  } catch (cause) {
-    // The JSON parser's error quotes the request body. If the body holds a secret, do not return
-    // that error.
-    if (isSecret) throw malformed('Cannot read the request body as JSON');
-    throw malformed(`Cannot read the request body as JSON: ${(cause as Error).message}`);
-  }
-  return parseValue(schema, withoutNulls(body, []), isSecret ? () => '' : wasGiven);
+  return parseValue(schema, readJson(text, isSecret), isSecret ? () => '' : wasGiven);
 }
 
 /**
@@ -61,18 +73,50 @@ export function parseValue<S extends z.ZodType>(
   given: unknown,
   show: Show = wasGiven,
 ): z.output<S> {
+  return validate(schema, given, show, (paths, value) => {
+    const unsupported = paths.find((path) => !isZeroValue(valueAt(value, path)));
+    if (unsupported === undefined) return;
+    const field = formatPath(unsupported);
+    throw malformed(`${field} is not supported${show(': ', valueAt(value, unsupported))}`, field);
+  });
+}
+
+function readJson(text: string, isSecret: boolean): unknown {
+  let body: unknown;
+  try {
+    body = text.trim() === '' ? {} : parseExactJson(text);
+  } catch (cause) {
+    // The JSON parser's error quotes the request body. If the body holds a secret, do not return
+    // that error.
+    if (isSecret) throw malformed('Cannot read the request body as JSON');
+    throw malformed(`Cannot read the request body as JSON: ${(cause as Error).message}`);
+  }
+  return withoutNulls(body, []);
+}
+
+/**
+ * Validates a value without its unknown fields, and without unsupported fields that are unset.
+ *
+ * @param onUnknown - Receives the paths of the unknown fields, if there are any. May throw.
+ */
+function validate<S extends z.ZodType>(
+  schema: S,
+  given: unknown,
+  show: Show,
+  onUnknown: (paths: readonly Path[], value: unknown) => void,
+): z.output<S> {
   const value = withSchemaCase(schema, given);
   const first = schema.safeParse(value);
   if (first.success) return first.data;
-  const unknownFields = first.error.issues.flatMap((issue) =>
+  const { issues } = first.error;
+  const unknown = issues.flatMap((issue) =>
     issue.code === 'unrecognized_keys' ? issue.keys.map((key) => [...issue.path, key]) : [],
   );
-  const unsupported = unknownFields.find((path) => !isZeroValue(valueAt(value, path)));
-  if (unsupported !== undefined) {
-    const field = formatPath(unsupported);
-    throw malformed(`${field} is not supported${show(': ', valueAt(value, unsupported))}`, field);
-  }
-  const second = schema.safeParse(withoutFields(value, unknownFields));
+  if (unknown.length > 0) onUnknown(unknown, value);
+  const unset = issues
+    .filter((issue) => isUnsupportedField(issue) && isZeroValue(valueAt(value, issue.path)))
+    .map((issue) => issue.path);
+  const second = schema.safeParse(withoutFields(value, [...unknown, ...unset]));
   if (second.success) return second.data;
   throw describeIssue(second.error.issues[0], value, show);
 }
@@ -83,7 +127,7 @@ function describeIssue(issue: z.core.$ZodIssue | undefined, value: unknown, show
   const path = deepest === issue ? issue.path : [...issue.path, ...deepest.path];
   const field = path.length === 0 ? 'the request body' : formatPath(path);
   const given = valueAt(value, path);
-  if (isUnknownKey(deepest)) {
+  if (isUnknownKey(deepest) || isUnsupportedField(deepest)) {
     return malformed(`${field} is not supported${show(': ', given)}, ${deepest.message}`, field);
   }
   const shown = given === undefined ? '; nothing was given' : show('; ', given);
@@ -115,7 +159,9 @@ function wasGiven(joint: string, value: unknown): string {
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
+  return (
+    typeof value === 'object' && value !== null && !Array.isArray(value) && !isLargeInteger(value)
+  );
 }
 
 function valueAt(value: unknown, path: readonly PropertyKey[]): unknown {
@@ -159,25 +205,22 @@ function withoutNulls(value: unknown, path: readonly PropertyKey[]): unknown {
 }
 
 /** Returns a copy of `value` without the fields at `paths`. */
-function withoutFields(value: unknown, paths: readonly (readonly PropertyKey[])[]): unknown {
+function withoutFields(value: unknown, paths: readonly Path[]): unknown {
   if (paths.length === 0) return value;
-  const below = (key: PropertyKey, item: unknown): unknown =>
-    withoutFields(
-      item,
-      paths.filter(([head, ...rest]) => head === key && rest.length > 0).map(([, ...rest]) => rest),
-    );
-  if (Array.isArray(value)) return value.map((item, index) => below(index, item));
+  const byHead = Map.groupBy(paths, ([head]) => head);
+  const restOf = (key: PropertyKey): Path[] => (byHead.get(key) ?? []).map((path) => path.slice(1));
+  if (Array.isArray(value)) return value.map((item, index) => withoutFields(item, restOf(index)));
   if (!isObject(value)) return value;
-  const dropped = new Set(paths.filter((path) => path.length === 1).map(([key]) => key));
-  const kept = Object.entries(value).filter(([key]) => !dropped.has(key));
-  return Object.fromEntries(kept.map(([key, item]) => [key, below(key, item)]));
+  const kept = Object.entries(value).filter(([key]) =>
+    restOf(key).every((rest) => rest.length > 0),
+  );
+  return Object.fromEntries(kept.map(([key, item]) => [key, withoutFields(item, restOf(key))]));
 }
 
 /**
  * Renames the fields of `value` to the case that `schema` uses. Go matches JSON fields
- * case-insensitively (`encoding/json`, Unmarshal), and clients rely on that. For example, the
- * docker CLI sends `Healthcheck` for the documented `HealthCheck`. A field keeps its name if it is
- * unknown, or if the schema's exact spelling is also present.
+ * case-insensitively (`encoding/json`, Unmarshal), and clients rely on that. For example, Docker
+ * documents `HealthCheck` but returns `Healthcheck`. An unknown field keeps its name.
  */
 export function withSchemaCase(schema: z.core.$ZodType, value: unknown): unknown {
   const { def } = (schema as z.ZodType)._zod;
@@ -186,20 +229,29 @@ export function withSchemaCase(schema: z.core.$ZodType, value: unknown): unknown
     if (element !== undefined) return value.map((item) => withSchemaCase(element, item));
   }
   if ('innerType' in def) return withSchemaCase(def.innerType as z.core.$ZodType, value);
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
-  if (!('shape' in def)) return value;
+  if ('in' in def) return withSchemaCase(def.in as z.core.$ZodType, value);
+  if (!isObject(value) || !('shape' in def)) return value;
   return renameFields(def.shape as z.core.$ZodShape, value);
 }
 
 function renameFields(shape: z.core.$ZodShape, value: object): unknown {
   const names = new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]));
-  const renamed = Object.entries(value).map(([given, item]) => {
+  const renamed = new Map<string, unknown>(); // BOUNDED by the size of the request body.
+  for (const [given, item] of Object.entries(value)) {
     const known = names.get(given.toLowerCase());
-    if (known === undefined || (known !== given && Object.hasOwn(value, known))) {
-      return [given, item] as const;
-    }
-    const field = shape[known];
-    return [known, field === undefined ? item : withSchemaCase(field, item)] as const;
-  });
+    const field = known === undefined ? undefined : shape[known];
+    if (known === undefined || field === undefined) renamed.set(given, item);
+    else renamed.set(known, merged(renamed.get(known), withSchemaCase(field, item)));
+  }
   return Object.fromEntries(renamed);
+}
+
+/** Combines two spellings of one field as Go does: objects merge, and otherwise the later wins. */
+function merged(earlier: unknown, later: unknown): unknown {
+  if (!isObject(earlier) || !isObject(later)) return later;
+  const entries = Object.entries(later).map(([key, item]) => [
+    key,
+    merged(valueAt(earlier, [key]), item),
+  ]);
+  return { ...earlier, ...Object.fromEntries(entries) };
 }

@@ -6,12 +6,18 @@ import { type Candidate, candidateOf, failureKey, occupy } from './candidates.ts
 import { claimGeneric } from './generic-resources.ts';
 import { Refusals } from './node-filters.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
+import { withCheckedTemplates } from './template-checks.ts';
 
 /**
  * Minimum number of a service's recent task failures on a node that makes the scheduler avoid the
  * node (swarmkit `scheduler.go`: maxFailures).
  */
 const FAILURES_MAX = 5;
+/**
+ * Pattern of the spread descriptors that the scheduler follows. The scheduler ignores all others,
+ * such as `node.id` (swarmkit `scheduler/nodeset.go`).
+ */
+const SPREAD_LABEL = /^(?:node|engine)\.labels\../i;
 
 /**
  * Assigns pending tasks to nodes. Prefers the eligible node with the fewest tasks of the same
@@ -80,11 +86,13 @@ function assign(
   message: string,
   pass: ReconcilePass,
 ): void {
+  const checked = withCheckedTemplates(draft, task, candidate.node, pass);
+  if (checked === undefined) return;
   const reserved = task.spec.Resources?.Reservations?.GenericResources ?? [];
   const claim = reserved.length === 0 ? undefined : claimGeneric(candidate.generic, reserved);
   const status = { state: 'assigned', message } as const;
   const assigned: TaskRecord = {
-    ...withStatus(task, status, pass.nowMs),
+    ...withStatus(checked, status, pass.nowMs),
     nodeId: candidate.node.id,
     ...(claim === undefined ? {} : { genericResources: claim.assigned }),
   };
@@ -117,7 +125,7 @@ function chooseNode(
   let eligible = fitting;
   let counted = preferences.length === 0 ? [] : [...all];
   for (const { Spread } of preferences) {
-    if (Spread === undefined) continue;
+    if (Spread === undefined || !SPREAD_LABEL.test(Spread.SpreadDescriptor)) continue;
     // Nodes that lack the placement preference's label form a group of their own, as in swarmkit's
     // decision tree.
     const labelOf = ({ node }: Candidate): string =>

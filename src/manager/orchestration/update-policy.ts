@@ -49,6 +49,7 @@ export function isRollback({ update }: ServiceRecord): boolean {
 }
 
 function resolve(config: UpdateConfig): UpdatePolicy {
+  // The API stores an absent `Parallelism` as 0. Only a stored spec without the field means 1.
   const { Parallelism = UPDATE_DEFAULTS.parallelism, Delay = 0, Monitor = 0 } = config;
   const delayMs = millisecondsOf(Delay);
   const monitorMs = Monitor === 0 ? UPDATE_DEFAULTS.monitorMs : millisecondsOf(Monitor);

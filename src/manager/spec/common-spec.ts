@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { INT64_MAX, isIntegerIn, UINT64_MAX } from '../../core/int64.ts';
 import { refusedAs } from './engine-messages.ts';
 
 /** Schema of labels and other string-to-string maps. */
@@ -57,6 +58,18 @@ export const cStringSchema: z.ZodString = z
   .string('expected a string')
   .regex(/^[^\0]*$/, 'expected a string without NUL characters');
 
+/**
+ * Wraps the schema of a keyword that the Docker Engine accepts in any letter case.
+ *
+ * @param standard - Keyword that an empty string selects.
+ */
+export function inAnyCase<T extends string>(schema: z.ZodType<T>, standard = ''): z.ZodType<T> {
+  return z.preprocess(
+    (given) => (typeof given === 'string' ? given.toLowerCase() || standard : given),
+    schema,
+  );
+}
+
 /** Schema of a boolean. */
 export const flagSchema: z.ZodBoolean = z.boolean('expected true or false');
 
@@ -71,11 +84,25 @@ export const integerSchema: z.ZodNumber = z
   .number('expected a whole number')
   .int('expected a whole number');
 
+/**
+ * Creates the schema of a Go `int64` of at least `min`. The value stays exact: see core/int64.ts.
+ *
+ * @param noun - Kind of value that the error message expects.
+ */
+export function int64Schema(min: number, noun = 'a whole number'): z.ZodType<number> {
+  return rangeSchema(BigInt(min), INT64_MAX, noun);
+}
+
+/** Schema of a Go `uint64`. The value stays exact: see core/int64.ts. */
+export const uint64Schema: z.ZodType<number> = rangeSchema(0n, UINT64_MAX, 'a whole number');
+
 /** Schema of a non-negative Go duration, in nanoseconds. */
-export const nanosecondsSchema: z.ZodNumber = z
-  .number('expected a duration in nanoseconds')
-  .int('expected a whole number of nanoseconds')
-  .min(0, 'expected a duration of 0 or more nanoseconds');
+export const nanosecondsSchema: z.ZodType<number> = int64Schema(0, 'a duration in nanoseconds');
+
+function rangeSchema(min: bigint, max: bigint, noun: string): z.ZodType<number> {
+  const error = `expected ${noun} from ${min} to ${max}`;
+  return z.custom<number>((value) => isIntegerIn(value, min, max), error);
+}
 
 /**
  * Converts nanoseconds to milliseconds. Rounds up, so that a short duration does not become zero.

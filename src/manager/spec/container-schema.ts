@@ -4,6 +4,8 @@ import {
   countSchema,
   cStringSchema,
   flagSchema,
+  inAnyCase,
+  int64Schema,
   integerSchema,
   labelsSchema,
   nanosecondsSchema,
@@ -44,23 +46,25 @@ const healthCheckSchema = z.strictObject({
   StartInterval: healthDuration,
 });
 
+const mountTypeSchema = oneOf(
+  ['bind', 'volume', 'tmpfs', 'npipe', 'cluster', 'image'],
+  (given) => `invalid MountType: "${given}"`,
+);
+
 const mountSchema = z.strictObject({
-  Type: oneOf(
-    ['bind', 'volume', 'tmpfs', 'npipe', 'cluster', 'image'],
-    (given) => `invalid MountType: "${given}"`,
-  ).exactOptional(),
+  Type: inAnyCase(mountTypeSchema, 'bind').default('bind'),
   Source: optionalString,
   Target: optionalString,
   ReadOnly: optionalFlag,
   Consistency: optionalString,
   BindOptions: z
     .strictObject({
-      Propagation: z
-        .enum(
+      Propagation: inAnyCase(
+        z.enum(
           ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rslave', ''],
           'expected a propagation such as "rprivate"',
-        )
-        .exactOptional(),
+        ),
+      ).exactOptional(),
       NonRecursive: optionalFlag,
       CreateMountpoint: optionalFlag,
       ReadOnlyNonRecursive: optionalFlag,
@@ -80,7 +84,7 @@ const mountSchema = z.strictObject({
   ImageOptions: z.strictObject({ Subpath: optionalString }).exactOptional(),
   TmpfsOptions: z
     .strictObject({
-      SizeBytes: countSchema.exactOptional(),
+      SizeBytes: int64Schema(0).exactOptional(),
       Mode: countSchema.exactOptional(),
       Options: z.array(z.array(cStringSchema).min(1).max(2)).exactOptional(),
     })
@@ -151,8 +155,8 @@ const privilegesSchema = z.strictObject({
 
 const ulimitSchema = z.strictObject({
   Name: z.string('expected a string').regex(/^[a-z]+$/, 'expected a name such as "nofile"'),
-  Soft: integerSchema.min(-1, 'expected -1 or more').default(0),
-  Hard: integerSchema.min(-1, 'expected -1 or more').default(0),
+  Soft: int64Schema(-1).default(0),
+  Hard: int64Schema(-1).default(0),
 });
 
 /**
@@ -199,9 +203,9 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
     .min(-1_000, 'expected -1000 or more')
     .max(1_000, 'expected 1000 at most')
     .exactOptional(),
-  Isolation: z
-    .enum(['default', 'process', 'hyperv', ''], 'expected "default", "process" or "hyperv"')
-    .exactOptional(),
+  Isolation: inAnyCase(
+    z.enum(['default', 'process', 'hyperv', ''], 'expected "default", "process" or "hyperv"'),
+  ).exactOptional(),
   Init: optionalFlag,
   Sysctls: labelsSchema.exactOptional(),
   CapabilityAdd: optionalStrings,

@@ -1,13 +1,17 @@
 import { z } from 'zod';
 import type { ServiceSpec } from '../../core/service-spec.ts';
+import { unsupportedField } from './closed-object.ts';
 import {
   aliasSchema,
   countSchema,
   cStringSchema,
+  inAnyCase,
+  int64Schema,
   integerSchema,
   labelsSchema,
   nameSchema,
   nanosecondsSchema,
+  uint64Schema,
 } from './common-spec.ts';
 import { constraintProblem } from './constraints.ts';
 import { containerSpecSchema } from './container-schema.ts';
@@ -35,13 +39,17 @@ const portSchema = z
 
 const portConfigSchema = z.strictObject({
   Name: z.string('expected a string').exactOptional(),
-  Protocol: z
-    .enum(['tcp', 'udp'], 'expected "tcp" or "udp": the mesh carries no other protocol')
-    .default('tcp'),
+  Protocol: inAnyCase(
+    z.enum(['tcp', 'udp'], 'expected "tcp" or "udp": the mesh carries no other protocol'),
+    'tcp',
+  ).default('tcp'),
   TargetPort: portSchema.min(1, 'expected a port of 1 or more'),
   /** A published port of 0 requests an automatically assigned port number. */
   PublishedPort: portSchema.min(0, 'expected a port of 1 or more, or 0 for any').default(0),
-  PublishMode: z.enum(['ingress', 'host'], 'expected "ingress" or "host"').default('ingress'),
+  PublishMode: inAnyCase(
+    z.enum(['ingress', 'host'], 'expected "ingress" or "host"'),
+    'ingress',
+  ).default('ingress'),
 });
 
 const endpointSpecSchema = z.strictObject({
@@ -83,18 +91,13 @@ const placementSchema = z.strictObject({
   Preferences: z
     .array(
       z.strictObject({
-        Spread: z.strictObject({
-          SpreadDescriptor: z
-            .string('expected a string')
-            .regex(
-              /^(?:node|engine)\.labels\.[^\s=]+$/,
-              'expected node.labels.<name> or engine.labels.<name>',
-            ),
-        }),
+        Spread: z
+          .strictObject({ SpreadDescriptor: z.string('expected a string').default('') })
+          .exactOptional(),
       }),
     )
     .exactOptional(),
-  MaxReplicas: countSchema.exactOptional(),
+  MaxReplicas: uint64Schema.exactOptional(),
   /** The docker CLI reads the image's supported platforms from the registry and sends them here. */
   Platforms: z
     .array(
@@ -116,7 +119,9 @@ const kindSchema = cStringSchema.min(1, 'expected a kind, such as "gpu"');
 
 const genericResourceSchema = z
   .strictObject({
-    DiscreteResourceSpec: z.strictObject({ Kind: kindSchema, Value: countSchema }).exactOptional(),
+    DiscreteResourceSpec: z
+      .strictObject({ Kind: kindSchema, Value: int64Schema(0) })
+      .exactOptional(),
     NamedResourceSpec: z
       .strictObject({ Kind: kindSchema, Value: cStringSchema.min(1, 'expected a name') })
       .exactOptional(),
@@ -129,19 +134,19 @@ const genericResourceSchema = z
 const resourcesSchema = z.strictObject({
   Limits: z
     .strictObject({
-      NanoCPUs: countSchema.exactOptional(),
-      MemoryBytes: countSchema.exactOptional(),
-      Pids: countSchema.exactOptional(),
+      NanoCPUs: int64Schema(0).exactOptional(),
+      MemoryBytes: int64Schema(0).exactOptional(),
+      Pids: int64Schema(-1).exactOptional(),
     })
     .exactOptional(),
   Reservations: z
     .strictObject({
-      NanoCPUs: countSchema.exactOptional(),
-      MemoryBytes: countSchema.exactOptional(),
+      NanoCPUs: int64Schema(0).exactOptional(),
+      MemoryBytes: int64Schema(0).exactOptional(),
       GenericResources: z.array(genericResourceSchema).exactOptional(),
     })
     .exactOptional(),
-  SwapBytes: integerSchema.min(-1, 'expected -1 or more').exactOptional(),
+  SwapBytes: int64Schema(-1).exactOptional(),
   MemorySwappiness: integerSchema
     .min(-1, 'expected -1 or more')
     .max(100, 'expected 100 at most')
@@ -150,6 +155,8 @@ const resourcesSchema = z.strictObject({
 
 const taskSpecSchema = z.strictObject(
   {
+    PluginSpec: unsupportedField('expected a ContainerSpec: services cannot install plugins'),
+    NetworkAttachmentSpec: unsupportedField('expected a ContainerSpec'),
     ContainerSpec: containerSpecSchema,
     Resources: resourcesSchema.exactOptional(),
     RestartPolicy: restartPolicySchema.exactOptional(),
@@ -158,7 +165,7 @@ const taskSpecSchema = z.strictObject(
     LogDriver: z
       .strictObject({ Name: cStringSchema.exactOptional(), Options: labelsSchema.exactOptional() })
       .exactOptional(),
-    ForceUpdate: countSchema.exactOptional(),
+    ForceUpdate: uint64Schema.exactOptional(),
     Runtime: z.enum(['container', ''], 'expected "container"').exactOptional(),
   },
   'expected an object',
@@ -167,8 +174,8 @@ const taskSpecSchema = z.strictObject(
 const failureActionWords = (given: string): string => `unrecognized update failure action ${given}`;
 
 const updateConfigShape = {
-  /** An update parallelism of 0 replaces all tasks at once. */
-  Parallelism: countSchema.exactOptional(),
+  /** An update parallelism of 0 replaces all tasks at once. Docker reads an absent value as 0. */
+  Parallelism: uint64Schema.default(0),
   Delay: nanosecondsSchema.exactOptional(),
   Monitor: nanosecondsSchema.exactOptional(),
   MaxFailureRatio: z

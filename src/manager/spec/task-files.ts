@@ -5,14 +5,13 @@ import type {
   SecretReference,
 } from '../../core/container-spec.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
+import { FILE_MODE } from '../../core/engine-spec.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import type { FileAssignment } from '../protocol/session-protocol.ts';
 import { invalid } from './manager-error.ts';
 
 /** Default directory of a task's secrets (moby `daemon/container/container.go`). */
 const SECRETS_DIRECTORY = '/run/secrets';
-/** Default mode of a secret or config file: read-only, as in the docker CLI. */
-const MODE = 0o444;
 /** Mask of the permission, set-user-ID, set-group-ID and sticky bits. */
 const MODE_MASK = 0o7777;
 
@@ -46,7 +45,7 @@ function placeOf(
     path: file.startsWith('/') ? file : `${directory}/${file}`,
     uid: Number(target.UID || 0),
     gid: Number(target.GID || 0),
-    mode: (target.Mode ?? MODE) & MODE_MASK,
+    mode: (target.Mode ?? FILE_MODE) & MODE_MASK,
   };
 }
 

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import type { CaptureRequest } from '../../../src/node/diagnostics/capture-target.ts';
 import type { Diagnostics } from '../../../src/node/diagnostics/diagnostics.ts';
@@ -95,7 +96,7 @@ test('the API returns the endpoints, their digests and the gossip members', asyn
 /** Creates the whole local API over a stub agent that provides only diagnostics. */
 function localApiOf(diagnostics: Diagnostics | undefined) {
   const agent = { diagnostics: () => diagnostics, hasStarted: async () => true };
-  return localApi(agent as unknown as Parameters<typeof localApi>[0]);
+  return localApi(agent as unknown as Parameters<typeof localApi>[0], SILENT_LOG);
 }
 
 for (const [path, status, message] of [
