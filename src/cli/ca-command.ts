@@ -1,9 +1,12 @@
 import type { SwarmSpec } from '../core/docker-api.ts';
+import { incremented } from '../core/int64.ts';
 import type { AgentClient } from './agent-client.ts';
 import { refused, usageError } from './cli-error.ts';
+import { certExpiry, withSettings } from './cluster-settings.ts';
 import type { Cli, WeftCommand } from './command.ts';
 import type { Node, Swarm } from './docker-types.ts';
 import { readPem } from './input-file.ts';
+import { externalCa } from './swarm-flags.ts';
 import type { Terminal } from './terminal.ts';
 import { nonEmpty } from './values.ts';
 
@@ -14,7 +17,10 @@ interface CaOptions {
   readonly rotate?: boolean;
   readonly caCert?: string;
   readonly caKey?: string;
+  /** Validity of node certificates in nanoseconds. */
+  readonly certExpiry?: number;
   readonly detach?: boolean;
+  readonly quiet?: boolean;
 }
 
 /** Defines `weft ca`. */
@@ -27,6 +33,9 @@ export function fillCa(command: WeftCommand, cli: Cli): void {
       nonEmpty,
     )
     .option('--ca-key <file>', 'PEM file of the new root CA key', nonEmpty)
+    .addOption(certExpiry())
+    .addOption(externalCa())
+    .option('-q, --quiet', 'Suppress progress output')
     .option('-d, --detach', 'Exit immediately instead of waiting for the root rotation to converge')
     .action((options: CaOptions) =>
       options.rotate === true ? rotateRoot(cli, options) : showRoot(cli, options),
@@ -35,8 +44,11 @@ export function fillCa(command: WeftCommand, cli: Cli): void {
 
 async function showRoot({ terminal, client }: Cli, options: CaOptions): Promise<void> {
   const { caCert, caKey, detach } = options;
-  if ((caCert ?? caKey ?? detach) !== undefined) {
+  if ((caCert ?? caKey) !== undefined || detach === true) {
     throw usageError('Cannot use --ca-cert, --ca-key or --detach without --rotate');
+  }
+  if (options.certExpiry !== undefined) {
+    throw usageError('Cannot use --cert-expiry without --rotate: use "weft update --cert-expiry"');
   }
   const agent = client();
   const swarm = await agent.swarm();
@@ -49,10 +61,10 @@ async function rotateRoot({ terminal, client }: Cli, options: CaOptions): Promis
   const root = await givenRoot(terminal, options);
   const agent = client();
   const swarm = await agent.swarm();
-  const config = swarm.Spec?.CAConfig ?? {};
-  const rotation = root ?? { ForceRotate: (config.ForceRotate ?? 0) + 1 };
+  const config = withSettings(swarm.Spec ?? {}, options).CAConfig ?? {};
+  const rotation = root ?? { ForceRotate: incremented(config.ForceRotate ?? 0) };
   await agent.updateSwarm(swarm, { ...swarm.Spec, CAConfig: { ...config, ...rotation } });
-  if (options.detach !== true) await waitForNodes(agent, terminal);
+  if (options.detach !== true) await waitForNodes(agent, terminal, options.quiet === true);
 }
 
 /**
@@ -77,7 +89,7 @@ async function givenRoot(
  * Waits until all nodes use the new root CA, then prints its certificate. Ctrl-C stops waiting; the
  * rotation continues.
  */
-async function waitForNodes(agent: AgentClient, terminal: Terminal): Promise<void> {
+async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boolean): Promise<void> {
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());
   let shown = '';
@@ -85,7 +97,7 @@ async function waitForNodes(agent: AgentClient, terminal: Terminal): Promise<voi
     for (;;) {
       const swarm = await agent.swarm();
       const line = describe(swarm, await agent.nodes());
-      if (line !== shown) terminal.write(line);
+      if (line !== shown && !quiet) terminal.write(line);
       shown = line;
       if (swarm.RootRotationInProgress !== true) {
         terminal.write(rootOf(swarm));

@@ -1,6 +1,6 @@
 import { Command, Help, Option, type ParseOptionsResult } from 'commander';
 import type { AgentClient } from './agent-client.ts';
-import { CliError, isExpected } from './cli-error.ts';
+import { CliError, isExpected, refused } from './cli-error.ts';
 import { isBoolean, parseBoolean, readWords, type Word } from './flag-words.ts';
 import type { Terminal } from './terminal.ts';
 import { collect, type Parse } from './values.ts';
@@ -149,51 +149,25 @@ export function fullName(command: Command): string {
   return parent + command.name();
 }
 
+/** Creates a flag of Docker that weft lacks. The help omits the flag, and its use gives `reason`. */
+export function unsupported(flags: string, reason: string): Option {
+  const option = new Option(flags).hideHelp();
+  return option.argParser(() => {
+    throw refused(`Cannot use ${option.long}: ${reason}`);
+  });
+}
+
+/** Creates a repeatable flag whose value may also be a list with commas. */
+export function commaList<T>(flags: string, description: string, parse: Parse<T>): Option {
+  return repeatable(flags, description, parse).argParser((text, previous: readonly T[]) => [
+    ...previous,
+    ...text.split(',').map((item) => parse(item)),
+  ]);
+}
+
 /** Creates a flag that the user can repeat. The values are collected in a list. */
 export function repeatable<T>(flags: string, description: string, parse: Parse<T>): Option {
   return new Option(flags, `${description} (repeatable)`).argParser(collect(parse)).default([]);
-}
-
-/**
- * Adds a boolean flag that also accepts `=true` and `=false`, as Docker's flags do.
- *
- * @param flags - Short and long name, such as `-t, --tty`.
- */
-export function addSwitch(command: Command, flags: string, description: string): void {
-  command.option(flags, description);
-}
-
-/** Flags of commands that wait for services to converge. */
-export interface WaitFlags {
-  readonly detach?: boolean;
-  readonly quiet?: boolean;
-}
-
-/** Flags of the CLI commands that set a service's image. */
-export interface ImageFlags {
-  readonly withRegistryAuth?: boolean;
-}
-
-/** Adds `--with-registry-auth` and `--no-resolve-image` to a command. */
-export function addImageFlags(command: Command): void {
-  addSwitch(
-    command,
-    '--with-registry-auth',
-    'Send the registry credentials from "docker login" to the nodes',
-  );
-  // `--no-resolve-image` exists only for scripts written for Docker. The flag has no effect,
-  // because weft's nodes resolve images themselves.
-  command.addOption(new Option('--no-resolve-image').hideHelp());
-}
-
-/** Adds `--detach` and `--quiet` to a command. */
-export function addWaitFlags(command: Command): void {
-  addSwitch(
-    command,
-    '-d, --detach',
-    'Exit immediately instead of waiting for the service to converge',
-  );
-  addSwitch(command, '-q, --quiet', 'Suppress progress output');
 }
 
 /**
@@ -220,4 +194,24 @@ export async function forEachTarget(
   if (more.length === 0) throw first;
   const message = failures.map((failure) => failure.message).join('\n');
   throw new CliError({ code: 'TARGETS' }, message, { cause: first });
+}
+
+/**
+ * Looks up each object named on the command line, and calls `act` once if any of them exist.
+ *
+ * @throws {CliError} after `act`, if a lookup failed
+ */
+export async function withFound<T>(
+  targets: readonly string[],
+  find: (target: string) => Promise<T>,
+  act: (found: readonly T[]) => Promise<void>,
+): Promise<void> {
+  const found: T[] = [];
+  try {
+    await forEachTarget(targets, async (target) => {
+      found.push(await find(target));
+    });
+  } finally {
+    if (found.length > 0) await act(found);
+  }
 }

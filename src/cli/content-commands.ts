@@ -1,22 +1,26 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { toBase64 } from '../core/base64.ts';
 import type { ContentKind } from '../core/docker-api.ts';
-import { humanDuration } from '../core/durations.ts';
 import { refused } from './cli-error.ts';
-import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import { type Cli, forEachTarget, repeatable, unsupported, type WeftCommand } from './command.ts';
 import type { Content } from './docker-types.ts';
-import { filter, toFilters } from './filters.ts';
+import { filterOption, toFilters } from './filters.ts';
 import { readInputFile } from './input-file.ts';
 import {
-  addInspectOptions,
   addListOptions,
+  addPrettyInspectOptions,
+  age,
   type Column,
+  capitalize,
   compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
   inspectEach,
-  type ListOptions,
+  labelFields,
   printList,
   type Row,
 } from './output.ts';
+import { prettyContent } from './pretty-objects.ts';
 import { label, nonEmpty, type Pair } from './values.ts';
 
 /**
@@ -42,6 +46,11 @@ const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
   ],
 };
 
+interface CreateOptions {
+  readonly label: readonly Pair[];
+  readonly templateDriver?: string;
+}
+
 /** Defines `weft secret` and its subcommands. */
 export function fillSecret(command: WeftCommand, cli: Cli): void {
   fill('secret', command, cli);
@@ -55,25 +64,18 @@ export function fillConfig(command: WeftCommand, cli: Cli): void {
 function fill(kind: ContentKind, command: Command, cli: Cli): void {
   addCreateCommand(kind, command, cli);
   addListOptions(command.command('ls').alias('list').description(`List ${kind}s`))
-    .addOption(
-      repeatable(
-        '-f, --filter <key=value>',
-        'Filter by id, label or name',
-        filter(['id', 'label', 'name']),
-      ),
-    )
-    .action((options: ListOptions & { readonly filter: readonly Pair[] }) =>
-      listContents(kind, cli, options),
-    );
-  addInspectOptions(
+    .addOption(filterOption(['id', 'label', 'name', 'names']))
+    .action((options: FilteredListOptions) => listContents(kind, cli, options));
+  addPrettyInspectOptions(
     command
       .command('inspect')
       .description(`Display detailed information on one or more ${kind}s`)
       .argument(`<${kind}...>`, 'Name or ID'),
-  ).action((references: string[], options: { readonly format?: string }) =>
-    inspectEach(cli.terminal, references, options.format, (reference) =>
-      cli.client().content(kind, reference),
-    ),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectEach(cli.terminal, references, options, {
+      read: (reference) => cli.client().content(kind, reference),
+      toPretty: (content) => prettyContent(kind, content),
+    }),
   );
   command
     .command('rm')
@@ -89,21 +91,31 @@ function fill(kind: ContentKind, command: Command, cli: Cli): void {
 }
 
 function addCreateCommand(kind: ContentKind, command: Command, cli: Cli): void {
-  command
+  const create = command
     .command('create')
     .description(`Create a ${kind} from a file or standard input`)
     .argument('<name>', `Name of the ${kind}`, nonEmpty)
     .argument('<file>', 'File with the content, or "-" for standard input', nonEmpty)
     .addOption(repeatable('-l, --label <name=value>', `Set a label on the ${kind}`, label))
-    .action(async (name: string, file: string, options: { readonly label: readonly Pair[] }) => {
+    .addOption(
+      new Option(
+        '--template-driver <driver>',
+        `Expand the ${kind} as a template for each task`,
+      ).choices(['golang']),
+    )
+    .action(async (name: string, file: string, options: CreateOptions) => {
       const data = await readContent(cli, file);
       const { ID: id } = await cli.client().createContent(kind, {
         Name: name,
         Labels: Object.fromEntries(options.label),
         Data: toBase64(data),
+        ...(options.templateDriver ? { Templating: { Name: options.templateDriver } } : {}),
       });
       cli.terminal.write(`${id ?? ''}\n`);
     });
+  if (kind === 'secret') {
+    create.addOption(unsupported('-d, --driver <driver>', 'weft has no secret drivers'));
+  }
 }
 
 async function readContent({ terminal }: Cli, file: string): Promise<Uint8Array> {
@@ -115,7 +127,7 @@ async function readContent({ terminal }: Cli, file: string): Promise<Uint8Array>
 async function listContents(
   kind: ContentKind,
   cli: Cli,
-  options: ListOptions & { readonly filter: readonly Pair[] },
+  options: FilteredListOptions,
 ): Promise<void> {
   const contents = await cli.client().contents(kind, toFilters(options.filter));
   const rows = contents
@@ -125,21 +137,12 @@ async function listContents(
 }
 
 function contentRow(kind: ContentKind, content: Content, nowMs: number): Row {
-  const labels = Object.entries(content.Spec?.Labels ?? {});
   return {
-    CreatedAt: age(content.CreatedAt, nowMs),
+    CreatedAt: capitalize(age(content.CreatedAt, nowMs)),
     ...(kind === 'secret' ? { Driver: content.Spec?.Driver?.Name ?? '' } : {}),
     ID: content.ID ?? '',
-    Labels: labels
-      .map(([name, value]) => `${name}=${value}`)
-      .sort()
-      .join(','),
+    ...labelFields(content.Spec?.Labels),
     Name: content.Spec?.Name ?? '',
-    UpdatedAt: age(content.UpdatedAt, nowMs),
+    UpdatedAt: capitalize(age(content.UpdatedAt, nowMs)),
   };
-}
-
-function age(timestamp: string | undefined, nowMs: number): string {
-  const sinceMs = Date.parse(timestamp ?? '');
-  return Number.isNaN(sinceMs) ? '' : `${humanDuration(Math.max(0, nowMs - sinceMs))} ago`;
 }

@@ -1,5 +1,6 @@
-import { InvalidArgumentError } from 'commander';
-import { type Pair, type Parse, pair } from './values.ts';
+import { InvalidArgumentError, type Option } from 'commander';
+import { SuggestingOption } from './flag-words.ts';
+import { collect, type Pair, type Parse, pair } from './values.ts';
 
 /**
  * Filters of a Docker API list request. For every filter key, a listed object must match at least
@@ -8,11 +9,20 @@ import { type Pair, type Parse, pair } from './values.ts';
 export type Filters = Readonly<Record<string, readonly string[]>>;
 
 /**
- * Returns a parser for one `--filter key=value`.
+ * Creates the `--filter` flag of a command.
  *
  * @param keys - Filter keys that the command's API request supports.
  */
-export function filter(keys: readonly string[]): Parse<Pair> {
+export function filterOption(keys: readonly string[], flags = '-f, --filter <key=value>'): Option {
+  const description = `Filter by ${keys.slice(0, -1).join(', ')} or ${keys.at(-1)} (repeatable)`;
+  const starts = keys.map((key) => `${key}=`);
+  return new SuggestingOption(flags, description, starts)
+    .argParser(collect(filter(keys)))
+    .default([]);
+}
+
+/** Returns a parser for one `--filter key=value`. */
+function filter(keys: readonly string[]): Parse<Pair> {
   return (text) => {
     const read = text.includes('=') ? pair(text) : undefined;
     if (read === undefined || !keys.includes(read[0])) {

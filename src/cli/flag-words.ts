@@ -1,4 +1,14 @@
-import type { Command, Option } from 'commander';
+import { type Command, Option } from 'commander';
+
+/** Flag that offers some values in shell completion, but also accepts other values. */
+export class SuggestingOption extends Option {
+  readonly suggestions: readonly string[];
+
+  constructor(flags: string, description: string, suggestions: readonly string[]) {
+    super(flags, description);
+    this.suggestions = suggestions;
+  }
+}
 
 /** One flag or argument of a command line. */
 export type Word =

@@ -1,10 +1,12 @@
-import { InvalidArgumentError, Option } from 'commander';
+import { InvalidArgumentError, type Option } from 'commander';
+import type { Labels } from '../core/docker-api.ts';
 import { DOCKER_FUNCTIONS, type TemplateFunctions } from '../core/go-template/functions.ts';
 import { TemplateError } from '../core/go-template/syntax.ts';
 import { GoTemplate, type TemplateOptions } from '../core/go-template/template.ts';
 import type { Json } from '../core/store.ts';
 import { readApiDocument } from '../io/api-document.ts';
 import { usageError } from './cli-error.ts';
+import { SuggestingOption } from './flag-words.ts';
 import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -15,6 +17,23 @@ import type { Terminal } from './terminal.ts';
 export const SHORT_FORMAT = '-f, --format <format>';
 /** Prefix of a `--format` template that prints a table. */
 const TABLE = /^table(?=\s|\{\{)/;
+
+/** Key of a row's labels. The key is a symbol, so `--format json` does not print the labels twice. */
+export const LABELS: unique symbol = Symbol('labels');
+
+/**
+ * One row of a listing such as `service ls`. Maps Docker's field names to cell texts, as `--format
+ * json` prints them.
+ */
+export type Row = Readonly<Record<string, string | boolean>> & {
+  readonly ID?: string;
+  readonly [LABELS]?: Labels;
+};
+
+/** Checks whether a `--format` value prints a table. Undefined selects the default table. */
+export function isTable(format: string | undefined): boolean {
+  return format === undefined || format === 'table' || TABLE.test(format);
+}
 
 /**
  * Creates the `--format` flag of a command.
@@ -28,7 +47,8 @@ export function formatOption(
   flags = '--format <format>',
 ): Option {
   const expected = `expected ${words.join(', ')}, or a Go template such as '{{.ID}}'`;
-  return new Option(flags, `Output format: ${description}, or a Go template`).argParser((text) => {
+  const help = `Output format: ${description}, or a Go template`;
+  return new SuggestingOption(flags, help, words).argParser((text) => {
     if (words.includes(text)) return text;
     if (!text.includes('{{')) throw new InvalidArgumentError(expected);
     if (TABLE.test(text) && !words.includes('table')) throw new InvalidArgumentError(expected);
@@ -65,7 +85,7 @@ function templateOf(format: string): string {
  */
 export function writeRows(
   terminal: Terminal,
-  rows: readonly Readonly<Record<string, string | boolean>>[],
+  rows: readonly Row[],
   format: string,
   headings: ReadonlyMap<string, string>,
 ): void {
@@ -87,12 +107,9 @@ export function writeRows(
  * Returns the `.Label "name"` method, with which a `--format` template reads one label of a row, as
  * in Docker.
  */
-function methodsOf({ Labels: labels }: Readonly<Record<string, string | boolean>>): object {
-  if (typeof labels !== 'string') return {};
-  const pairs = new Map(
-    labels.split(',').map((text) => [text.split('=', 1)[0], text.replace(/^[^=]*=?/, '')]),
-  );
-  return { Label: (name: unknown) => pairs.get(String(name)) ?? '' };
+function methodsOf({ [LABELS]: labels }: Row): object {
+  if (labels === undefined) return {};
+  return { Label: (name: string) => (Object.hasOwn(labels, name) ? labels[name] : '') };
 }
 
 /**
@@ -165,9 +182,14 @@ function write(terminal: Terminal, { format, lines, headings }: Written): void {
     terminal.write(formatTable(headingOf(format, headings).split('\t'), cells));
     return;
   }
-  const text = lines.map((line) => `${line}\n`).join('');
-  // Escape control characters only if the output is a terminal. Pipes and files get raw values, as
-  // from Docker.
+  writeData(terminal, lines.map((line) => `${line}\n`).join(''));
+}
+
+/**
+ * Prints text that contains users' values. Escapes control characters only if the output is a
+ * terminal. Pipes and files get raw values, as from Docker.
+ */
+export function writeData(terminal: Terminal, text: string): void {
   if (terminal.isInteractive) terminal.write(text);
   else terminal.writeRaw(text);
 }
@@ -179,16 +201,23 @@ function write(terminal: Terminal, { format, lines, headings }: Written): void {
 function headingOf(format: string, headings: ReadonlyMap<string, string>): string {
   const template = new GoTemplate(templateOf(format), {
     functions: HEADING_FUNCTIONS,
-    missingField: (name) =>
-      headings.get(name) ?? name.replace(/(?<=[a-z\d])(?=[A-Z])/g, ' ').toUpperCase(),
+    missingField: (name) => headings.get(name) ?? name.replace(WORD_START, ' ').toUpperCase(),
   });
-  return execute(template, { Label: (name: unknown) => String(name) });
+  // The heading of a label is the last part of its name: `com.example.cost-center` is `cost center`.
+  const Label = (name: unknown) => String(name).replace(/^.*\./s, '').replace(/[-_]/g, ' ');
+  return execute(template, { Label, Self: '' });
 }
 
+/** Pattern of the start of a word inside a field name, as in `CreatedAt` and `TLSStatus`. */
+const WORD_START = /(?<=[a-z\d])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})/g;
+
 /**
- * Go template functions for the heading line of `--format table`. Each function returns its first
- * argument unchanged.
+ * Go template functions for the heading line of `--format table`. Each function except `pad`
+ * returns its first argument unchanged.
  */
-const HEADING_FUNCTIONS: TemplateFunctions = {
-  ...Object.fromEntries(Object.keys(DOCKER_FUNCTIONS).map((name) => [name, (value) => value])),
-};
+const HEADING_FUNCTIONS: TemplateFunctions = Object.fromEntries(
+  Object.entries(DOCKER_FUNCTIONS).map(([name, own]) => [
+    name,
+    name === 'pad' ? own : (value) => value,
+  ]),
+);

@@ -2,17 +2,21 @@ import type { Command } from 'commander';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../core/cidr.ts';
 import type { IpamConfig, NetworkCreateRequest } from '../core/docker-api.ts';
 import { parseIp } from '../core/ip.ts';
-import { usageError } from './cli-error.ts';
-import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import { isNotFound } from './agent-client.ts';
+import { refused, usageError } from './cli-error.ts';
+import { type Cli, commaList, forEachTarget, repeatable, type WeftCommand } from './command.ts';
+import { definedFields } from './defined-fields.ts';
 import type { Network } from './docker-types.ts';
-import { filter, toFilters } from './filters.ts';
+import { filterOption, toFilters } from './filters.ts';
 import {
   addInspectOptions,
   addListOptions,
   type Column,
   compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
   inspectEach,
-  type ListOptions,
+  labelFields,
   printList,
   type Row,
   shortId,
@@ -28,6 +32,12 @@ const NETWORK_COLUMNS: readonly Column[] = [
 
 interface CreateOptions {
   readonly driver: string;
+  readonly scope?: string;
+  readonly ipamDriver: string;
+  readonly ipamOpt: readonly Pair[];
+  readonly configOnly?: boolean;
+  readonly configFrom?: string;
+  readonly ipv4?: boolean;
   readonly ipv6?: boolean;
   readonly subnet: readonly string[];
   readonly gateway: readonly string[];
@@ -40,22 +50,20 @@ interface CreateOptions {
   readonly opt: readonly Pair[];
 }
 
-interface NetworkListOptions extends ListOptions {
-  readonly filter: readonly Pair[];
+interface NetworkListOptions extends FilteredListOptions {
   readonly trunc: boolean;
+}
+
+interface PruneOptions {
+  readonly filter: readonly Pair[];
+  readonly force?: boolean;
 }
 
 /** Defines `weft network` and its subcommands. */
 export function fillNetwork(network: WeftCommand, cli: Cli): void {
   addCreateCommand(network, cli);
   addListOptions(network.command('ls').alias('list').description('List networks'))
-    .addOption(
-      repeatable(
-        '-f, --filter <key=value>',
-        'Filter by driver, id, label, name or scope',
-        filter(['driver', 'id', 'label', 'name', 'scope']),
-      ),
-    )
+    .addOption(filterOption(['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']))
     .option('--no-trunc', 'Do not truncate IDs')
     .action((options: NetworkListOptions) => listNetworks(cli, options));
   addInspectOptions(
@@ -63,47 +71,74 @@ export function fillNetwork(network: WeftCommand, cli: Cli): void {
       .command('inspect')
       .description('Display detailed information on one or more networks')
       .argument('<network...>', 'Name or ID'),
-  ).action((references: string[], options: { readonly format?: string }) =>
-    inspectEach(cli.terminal, references, options.format, (reference) =>
-      cli.client().network(reference),
-    ),
-  );
+  )
+    .option('-v, --verbose', 'Include the services and tasks of the network')
+    .action((references: string[], options: InspectOptions & { readonly verbose?: boolean }) =>
+      inspectEach(cli.terminal, references, options, {
+        read: (reference) => cli.client().network(reference, options.verbose === true),
+      }),
+    );
   network
     .command('rm')
     .alias('remove')
     .description('Remove one or more networks')
     .argument('<network...>', 'Name or ID')
-    .action((references: string[]) =>
+    .option('-f, --force', 'Do not fail if a network does not exist')
+    .action((references: string[], options: { readonly force?: boolean }) =>
       forEachTarget(references, async (reference) => {
-        await cli.client().removeNetwork(reference);
-        cli.terminal.write(`${reference}\n`);
+        try {
+          await cli.client().removeNetwork(reference);
+          cli.terminal.write(`${reference}\n`);
+        } catch (error) {
+          if (options.force !== true || !isNotFound(error)) throw error;
+        }
       }),
     );
+  network
+    .command('prune')
+    .description('Remove all unused networks')
+    .addOption(filterOption(['label', 'label!', 'until'], '--filter <key=value>'))
+    .option('-f, --force', 'Do not prompt for confirmation')
+    .action((options: PruneOptions) => pruneNetworks(cli, options));
+}
+
+async function pruneNetworks({ client, terminal }: Cli, options: PruneOptions): Promise<void> {
+  if (options.force !== true) {
+    const answer = await terminal.readLine(
+      "This removes the unused networks of the cluster and of this host's Docker Engine.\n" +
+        'Are you sure you want to continue? [y/N] ',
+    );
+    if (!/^y(?:es)?$/i.test(answer.trim())) {
+      throw refused('Cannot prune networks without confirmation: expected "y" or --force');
+    }
+  }
+  const names = await client().pruneNetworks(toFilters(options.filter));
+  if (names.length > 0) terminal.write(`Deleted Networks:\n${names.join('\n')}\n\n`);
 }
 
 function addCreateCommand(network: Command, cli: Cli): void {
-  network
+  const create = network
     .command('create')
     .description('Create a network')
     .argument('<name>', 'Name of the network', nonEmpty)
     .option('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay')
     .option('--ipv6', 'Enable IPv6 in addition to IPv4')
     .addOption(
-      repeatable(
+      commaList(
         '--subnet <cidr>',
         'Subnet in CIDR format, one per address family (default: allocated from the address pool)',
         subnet,
       ),
     )
     .addOption(
-      repeatable(
+      commaList(
         '--gateway <ip>',
         'IPv4 or IPv6 gateway for a subnet (default: its first address)',
         ipAddress,
       ),
     )
     .addOption(
-      repeatable('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
+      commaList('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
     )
     .addOption(
       repeatable(
@@ -122,14 +157,29 @@ function addCreateCommand(network: Command, cli: Cli): void {
         'Set a driver-specific option, such as encrypted',
         label,
       ),
-    )
-    .action(async (name: string, options: CreateOptions) => {
-      const { Id: id, Warning: warning } = await cli
-        .client()
-        .createNetwork(toNetworkRequest(name, options));
-      if (warning) cli.terminal.writeError(`Warning: ${warning}\n`);
-      cli.terminal.write(`${id ?? ''}\n`);
-    });
+    );
+  addEngineOptions(create).action(async (name: string, options: CreateOptions) => {
+    const { Id: id, Warning: warning } = await cli
+      .client()
+      .createNetwork(toNetworkRequest(name, options));
+    if (warning) cli.terminal.writeError(`Warning: ${warning}\n`);
+    cli.terminal.write(`${id ?? ''}\n`);
+  });
+}
+
+/**
+ * Adds the flags that matter only for networks of the Docker Engine, such as `--driver bridge`. For
+ * an overlay, the manager accepts only their defaults.
+ */
+function addEngineOptions(create: Command): Command {
+  return create
+    .optionsGroup("Options for networks of this host's Docker Engine:")
+    .option('--ipv4', 'Enable IPv4 (default: true)')
+    .option('--scope <scope>', 'Scope of the network', nonEmpty)
+    .option('--ipam-driver <driver>', 'Driver that manages the addresses', nonEmpty, 'default')
+    .addOption(repeatable('--ipam-opt <name=value>', 'Set an option of the IPAM driver', label))
+    .option('--config-only', 'Create a network that only holds a configuration')
+    .option('--config-from <network>', 'Copy the configuration of this network', nonEmpty);
 }
 
 function auxAddress(text: string): Pair {
@@ -145,7 +195,17 @@ function toNetworkRequest(name: string, options: CreateOptions): NetworkCreateRe
     Internal: options.internal === true,
     Attachable: options.attachable === true,
     Ingress: options.ingress === true,
-    IPAM: { Driver: 'default', Config: toIpamConfigs(options) },
+    ...definedFields<Partial<NetworkCreateRequest>>({
+      Scope: options.scope,
+      EnableIPv4: options.ipv4,
+      ConfigOnly: options.configOnly,
+      ConfigFrom: options.configFrom === undefined ? undefined : { Network: options.configFrom },
+    }),
+    IPAM: {
+      Driver: options.ipamDriver,
+      Config: toIpamConfigs(options),
+      ...(options.ipamOpt.length === 0 ? {} : { Options: Object.fromEntries(options.ipamOpt) }),
+    },
     Options: Object.fromEntries(options.opt),
     Labels: Object.fromEntries(options.label),
   };
@@ -207,14 +267,14 @@ async function listNetworks(cli: Cli, options: NetworkListOptions): Promise<void
 }
 
 function networkRow(network: Network, trunc: boolean): Row {
-  const labels = Object.entries(network.Labels ?? {});
   return {
     CreatedAt: network.Created ?? '',
     Driver: network.Driver ?? '',
+    IPv4: String(network.EnableIPv4 === true),
     IPv6: String(network.EnableIPv6 === true),
     ID: trunc ? shortId(network.Id ?? '') : (network.Id ?? ''),
     Internal: String(network.Internal === true),
-    Labels: labels.map(([name, value]) => `${name}=${value}`).join(','),
+    ...labelFields(network.Labels),
     Name: network.Name ?? '',
     Scope: network.Scope ?? '',
   };

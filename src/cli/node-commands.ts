@@ -1,23 +1,32 @@
 import { type Command, Option } from 'commander';
-import type { NodeAvailability } from '../core/docker-api.ts';
+import type { NodeAvailability, NodeRole, TlsInfo } from '../core/docker-api.ts';
 import { HttpError } from '../io/http-client.ts';
 import type { AgentClient } from './agent-client.ts';
 import { refused } from './cli-error.ts';
-import { type Cli, forEachTarget, repeatable, type WeftCommand } from './command.ts';
-import type { Node, NodeSpec } from './docker-types.ts';
-import { filter, toFilters } from './filters.ts';
+import { type Cli, forEachTarget, repeatable, type WeftCommand, withFound } from './command.ts';
+import type { Node, NodeSpec, SystemInfo } from './docker-types.ts';
+import { filterOption, toFilters } from './filters.ts';
 import {
-  addInspectOptions,
   addListOptions,
+  addPrettyInspectOptions,
   type Column,
   capitalize,
   compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
   inspectEach,
-  type ListOptions,
   printList,
   type Row,
 } from './output.ts';
-import { readNames, TASK_COLUMNS, taskRows } from './task-table.ts';
+import { prettyNode } from './pretty-objects.ts';
+import { availability } from './swarm-flags.ts';
+import {
+  addTaskListOptions,
+  printTasks,
+  readTasks,
+  resolveSelf,
+  type TaskListOptions,
+} from './task-table.ts';
 import { label, nonEmpty, type Pair } from './values.ts';
 import { changeSpec } from './version-conflicts.ts';
 
@@ -33,53 +42,33 @@ const NODE_COLUMNS: readonly Column[] = [
 
 interface UpdateOptions {
   readonly availability?: NodeAvailability;
+  readonly role?: NodeRole;
   readonly labelAdd: readonly Pair[];
   readonly labelRm: readonly string[];
-}
-
-interface TasksOptions extends ListOptions {
-  readonly filter: readonly Pair[];
-  readonly trunc: boolean;
-  readonly resolve: boolean;
 }
 
 /** Defines `weft node` and its subcommands. */
 export function fillNode(node: WeftCommand, cli: Cli): void {
   addListOptions(node.command('ls').alias('list').description('List nodes'))
-    .addOption(
-      repeatable(
-        '-f, --filter <key=value>',
-        'Filter by id, label, name or role',
-        filter(['id', 'label', 'name', 'role']),
-      ),
-    )
-    .action((options: ListOptions & { readonly filter: readonly Pair[] }) =>
-      listNodes(cli, options),
-    );
-  addInspectOptions(
+    .addOption(filterOption(['id', 'label', 'membership', 'name', 'node.label', 'role']))
+    .action((options: FilteredListOptions) => listNodes(cli, options));
+  addPrettyInspectOptions(
     node
       .command('inspect')
       .description('Display detailed information on one or more nodes')
       .argument('<node...>', 'Hostname or ID, or "self" for this node'),
-  ).action((references: string[], options: { readonly format?: string }) =>
-    inspectNodes(cli, references, options.format),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectEach(cli.terminal, references, options, {
+      read: (reference) => readNode(cli.client(), reference),
+      toPretty: prettyNode,
+    }),
   );
-  addListOptions(
+  addTaskListOptions(
     node
       .command('ps')
       .description('List tasks running on one or more nodes')
       .argument('[node...]', 'Hostname or ID (default: this node)'),
-  )
-    .addOption(
-      repeatable(
-        '-f, --filter <key=value>',
-        'Filter by desired-state, id, label, name or service',
-        filter(['desired-state', 'id', 'label', 'name', 'service']),
-      ),
-    )
-    .option('--no-resolve', 'Do not map IDs to names')
-    .option('--no-trunc', 'Do not truncate IDs')
-    .action((references: string[], options: TasksOptions) => listTasks(cli, references, options));
+  ).action((references: string[], options: TaskListOptions) => listTasks(cli, references, options));
   node
     .command('rm')
     .alias('remove')
@@ -134,18 +123,13 @@ function addUpdateCommand(node: Command, cli: Cli): void {
     .command('update')
     .description('Update a node')
     .argument('<node>', 'Hostname or ID, or "self" for this node')
-    .addOption(
-      new Option('--availability <mode>', 'Availability of the node').choices([
-        'active',
-        'pause',
-        'drain',
-      ]),
-    )
+    .addOption(availability())
+    .addOption(new Option('--role <role>', 'Role of the node').choices(['worker', 'manager']))
     .addOption(repeatable('--label-add <name=value>', 'Add or update a node label', label))
     .addOption(repeatable('--label-rm <name>', 'Remove a node label', nonEmpty))
     .action(async (reference: string, options: UpdateOptions) => {
       const client = cli.client();
-      const current = await client.node(await resolveSelf(client, reference));
+      const current = await readNode(client, reference);
       await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
       cli.terminal.write(`${reference}\n`);
     });
@@ -163,32 +147,40 @@ function updateNodeSpec(spec: NodeSpec, options: UpdateOptions): NodeSpec {
     ...spec,
     Labels: Object.fromEntries(labels),
     ...(options.availability === undefined ? {} : { Availability: options.availability }),
+    ...(options.role === undefined ? {} : { Role: options.role }),
   };
 }
 
-async function listNodes(
-  cli: Cli,
-  options: ListOptions & { readonly filter: readonly Pair[] },
-): Promise<void> {
+async function listNodes(cli: Cli, options: FilteredListOptions): Promise<void> {
   const client = cli.client();
   const [nodes, info] = await Promise.all([client.nodes(toFilters(options.filter)), client.info()]);
   const rows = nodes
-    .map((node) => nodeRow(node, info.Swarm?.NodeID))
+    .map((node) => nodeRow(node, info))
     .sort((a, b) => compareNames(String(a.Hostname), String(b.Hostname)));
   printList(cli.terminal, NODE_COLUMNS, rows, options);
   for (const warning of info.Swarm?.Warnings ?? []) cli.terminal.writeError(`${warning}\n`);
 }
 
-function nodeRow(node: Node, selfId: string | undefined): Row {
+function nodeRow(node: Node, { Swarm: swarm }: SystemInfo): Row {
   return {
     Availability: capitalize(node.Spec?.Availability ?? ''),
     EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
     Hostname: node.Description?.Hostname ?? '',
     ID: node.ID ?? '',
     ManagerStatus: managerStatus(node),
-    Self: node.ID !== undefined && node.ID === selfId,
+    Self: node.ID !== undefined && node.ID === swarm?.NodeID,
     Status: nodeState(node),
+    TLSStatus: tlsStatus(node, swarm?.Cluster?.TLSInfo),
   };
+}
+
+/** Returns `Ready` if the node trusts the cluster's root CA and has a certificate from that CA. */
+function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | undefined): string {
+  const own = host?.TLSInfo;
+  if (!own?.CertIssuerPublicKey || !cluster?.CertIssuerPublicKey) return 'Unknown';
+  const isCurrent =
+    own.CertIssuerPublicKey === cluster.CertIssuerPublicKey && own.TrustRoot === cluster.TrustRoot;
+  return isCurrent ? 'Ready' : 'Needs Rotation';
 }
 
 function nodeState({ Status: status }: Node): string {
@@ -201,45 +193,25 @@ function managerStatus({ ManagerStatus: status }: Node): string {
   return status.Leader === true ? 'Leader' : capitalize(status.State ?? status.Reachability ?? '');
 }
 
-async function inspectNodes(
-  cli: Cli,
-  references: readonly string[],
-  format: string | undefined,
-): Promise<void> {
-  const client = cli.client();
-  await inspectEach(cli.terminal, references, format, async (reference) =>
-    client.node(await resolveSelf(client, reference)),
-  );
+async function readNode(client: AgentClient, reference: string): Promise<Node> {
+  return await client.node(await resolveSelf(client, reference));
 }
 
+/** Prints a table of the given nodes' tasks. Reports unknown nodes as errors after the table. */
 async function listTasks(
   cli: Cli,
   references: readonly string[],
-  options: TasksOptions,
+  options: TaskListOptions,
 ): Promise<void> {
   const client = cli.client();
-  const ids: string[] = [];
-  for (const reference of references.length === 0 ? ['self'] : references) {
-    const node = await client.node(await resolveSelf(client, reference));
-    if (node.ID !== undefined) ids.push(node.ID);
-  }
-  const tasks = await client.tasks({ ...toFilters(options.filter), node: ids });
-  const names = await readNames(client, options.resolve);
-  const rows = taskRows(tasks, names, { ...options, nowMs: cli.terminal.epochMs() });
-  printList(cli.terminal, TASK_COLUMNS, rows, options);
-}
-
-/**
- * Resolves `self` to the ID of the agent's node, as Docker does. Returns other references
- * unchanged.
- */
-async function resolveSelf(client: AgentClient, reference: string): Promise<string> {
-  if (reference !== 'self') return reference;
-  const id = (await client.info()).Swarm?.NodeID;
-  if (id === undefined || id === '') {
-    throw refused('Cannot look up this node: it is in no cluster, use "weft init" or "weft join"');
-  }
-  return id;
+  const find = async (reference: string): Promise<Pair> => [
+    'node',
+    (await readNode(client, reference)).ID ?? reference,
+  ];
+  await withFound(references.length === 0 ? ['self'] : references, find, async (nodes) => {
+    const tasks = await readTasks(client, toFilters([...options.filter, ...nodes]));
+    await printTasks(cli, tasks, options);
+  });
 }
 
 /** Changes the spec of a node and preserves concurrent changes to other fields. */

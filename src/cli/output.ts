@@ -1,8 +1,21 @@
 import type { Command, Option } from 'commander';
+import type { Labels } from '../core/docker-api.ts';
+import { humanDuration } from '../core/durations.ts';
+import { sortedEntries } from '../core/go-template/format.ts';
+import { usageError } from './cli-error.ts';
 import { forEachTarget } from './command.ts';
-import { formatOption, SHORT_FORMAT, writeObjects, writeRows } from './format-flag.ts';
+import {
+  formatOption,
+  LABELS,
+  type Row,
+  SHORT_FORMAT,
+  writeData,
+  writeObjects,
+  writeRows,
+} from './format-flag.ts';
 import { formatTable } from './table.ts';
 import type { Terminal } from './terminal.ts';
+import type { Pair } from './values.ts';
 
 /** Output flags of a command that prints a list. */
 export interface ListOptions {
@@ -11,11 +24,19 @@ export interface ListOptions {
   readonly quiet?: boolean;
 }
 
-/**
- * One row of a listing such as `service ls`. Maps Docker's field names to cell texts, as `--format
- * json` prints them.
- */
-export type Row = Readonly<Record<string, string | boolean>> & { readonly ID?: string };
+/** Flags of a command that prints a list and has `--filter`. */
+export interface FilteredListOptions extends ListOptions {
+  readonly filter: readonly Pair[];
+}
+
+/** Output flags of an `inspect` command. */
+export interface InspectOptions {
+  /** Output format: `json`, `pretty` or a Go template. */
+  readonly format?: string;
+  readonly pretty?: boolean;
+}
+
+export type { Row };
 
 /** Table column: a heading, and either a field name or a function that computes the cell. */
 export type Column = readonly [heading: string, cell: string | ((row: Row) => string)];
@@ -67,24 +88,36 @@ export async function printObjects(
   }
 }
 
+/** Functions with which an `inspect` command reads and formats one kind of API object. */
+interface Inspected<T> {
+  readonly read: (reference: string) => Promise<T>;
+  /** Formatter for `--pretty`. */
+  readonly toPretty?: (object: T) => string | Promise<string>;
+}
+
 /**
  * Reads and prints the API objects whose names or IDs the user gave to an `inspect` command.
  *
  * @throws {CliError} after printing, if some objects do not exist
  */
-export async function inspectEach(
+export async function inspectEach<T>(
   terminal: Terminal,
   references: readonly string[],
-  format: string | undefined,
-  read: (reference: string) => Promise<unknown>,
+  { format, pretty }: InspectOptions,
+  { read, toPretty }: Inspected<T>,
 ): Promise<void> {
-  const found: unknown[] = [];
+  const isPretty = pretty === true || format === 'pretty';
+  if (isPretty && (format ?? 'pretty') !== 'pretty') {
+    throw usageError('Cannot use --format with --pretty: expected one of them');
+  }
+  const found: T[] = [];
   try {
     await forEachTarget(references, async (reference) => {
       found.push(await read(reference));
     });
   } finally {
-    await printObjects(terminal, found, format);
+    if (!isPretty || toPretty === undefined) await printObjects(terminal, found, format);
+    else for (const object of found) writeData(terminal, await toPretty(object));
   }
 }
 
@@ -117,6 +150,25 @@ export function listFormat(): Option {
 /** Adds `--format` to an `inspect` command. */
 export function addInspectOptions(command: Command): Command {
   return command.addOption(formatOption(['json'], 'json (one object per line)', SHORT_FORMAT));
+}
+
+/** Adds `--format` and `--pretty` to an `inspect` command. */
+export function addPrettyInspectOptions(command: Command): Command {
+  return command
+    .addOption(formatOption(['json', 'pretty'], 'json (one object per line), pretty', SHORT_FORMAT))
+    .option('--pretty', 'Print the information in a human-friendly format');
+}
+
+/** Returns the fields of a row that `{{.Labels}}` and `{{.Label "name"}}` read. */
+export function labelFields(labels: Labels | undefined): Row {
+  const pairs = sortedEntries(labels ?? {}).map(([name, value]) => `${name}=${value}`);
+  return { Labels: pairs.join(','), [LABELS]: labels ?? {} };
+}
+
+/** Formats the time since `timestamp`, such as `5 seconds ago`. Returns '' without a valid time. */
+export function age(timestamp: string | undefined, nowMs: number): string {
+  const sinceMs = Date.parse(timestamp ?? '');
+  return Number.isNaN(sinceMs) ? '' : `${humanDuration(Math.max(0, nowMs - sinceMs))} ago`;
 }
 
 /** Number of ID characters that tables show (Docker's `stringid.TruncateID`). */

@@ -17,6 +17,7 @@ interface LogsOptions {
   readonly taskIds: boolean;
   readonly resolve: boolean;
   readonly trunc: boolean;
+  readonly details?: boolean;
   readonly raw?: boolean;
 }
 
@@ -38,6 +39,7 @@ export function addLogsCommand(service: Command, cli: Cli): void {
       'Show logs since a timestamp (such as 2026-01-31T12:00:00Z) or a relative time (such as 10m)',
       since,
     )
+    .option('--details', 'Show the attributes of each line, such as labels from the log driver')
     .option('-t, --timestamps', 'Show timestamps')
     .option('--no-task-ids', 'Do not include task IDs in the output')
     .option('--no-resolve', 'Do not map IDs to names')
@@ -51,13 +53,15 @@ function tail(text: string): string {
 }
 
 function since(text: string): string {
-  if (parseDurationNs(text) === undefined && Number.isNaN(Date.parse(text))) {
+  if (Number.isNaN(toEpochSeconds(text, 0))) {
     throw new InvalidArgumentError('expected a time such as 2026-01-31T12:00:00Z, or a duration');
   }
   return text;
 }
 
+/** Parses a Unix time, a duration before `nowMs`, or a date. Returns NaN for other text. */
 function toEpochSeconds(text: string, nowMs: number): number {
+  if (/^\d+(?:\.\d+)?$/.test(text)) return Math.floor(Number(text));
   const ns = parseDurationNs(text);
   const epochMs = ns === undefined ? Date.parse(text) : nowMs - ns / 1e6;
   return Math.floor(epochMs / 1_000);
@@ -128,8 +132,11 @@ class LinePrefixes {
     const line = parseLogLine(text, this.#options.timestamps === true);
     if (line === undefined) return text;
     const timestamp = line.timestamp === '' ? '' : `${line.timestamp} `;
-    if (this.#options.raw === true) return timestamp + line.message;
-    return `${timestamp}${await this.#prefix(line.taskId, line.nodeId)}    | ${line.message}`;
+    const { raw, details } = this.#options;
+    if (raw === true) return details === true ? text : timestamp + line.message;
+    const prefix = await this.#prefix(line.taskId, line.nodeId);
+    const attributes = details === true ? `${escapeControls(line.attributes.join(','))} ` : '';
+    return `${timestamp}${prefix}    | ${attributes}${line.message}`;
   }
 
   async #prefix(taskId: string, nodeId: string): Promise<string> {
@@ -261,6 +268,8 @@ export interface LogLine {
   readonly timestamp: string;
   readonly taskId: string;
   readonly nodeId: string;
+  /** Sorted `name=value` pairs of the line, without the IDs of the task, service and node. */
+  readonly attributes: readonly string[];
   readonly message: string;
 }
 
@@ -285,7 +294,11 @@ export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | und
   const taskId = details.get('com.docker.swarm.task.id');
   if (taskId === undefined) return undefined;
   const nodeId = details.get('com.docker.swarm.node.id') ?? '';
-  return { timestamp, taskId, nodeId, message: rest.slice(split + 1) };
+  const attributes = [...details]
+    .filter(([name]) => !/^com\.docker\.swarm\.(?:task|service|node)\.id$/.test(name))
+    .map(([name, value]) => `${name}=${value}`)
+    .sort();
+  return { timestamp, taskId, nodeId, attributes, message: rest.slice(split + 1) };
 }
 
 /**

@@ -12,12 +12,14 @@ const POLL_MS = 250;
  * Removes all objects of a stack. Removes the networks last, because they are in use until the
  * stack's tasks have exited.
  *
+ * @param detach - False to wait for the tasks even if the stack has no networks.
  * @throws {CliError} if an object cannot be removed, or Ctrl-C interrupts the wait
  */
 export async function removeStack(
   client: AgentClient,
   terminal: Terminal,
   stack: string,
+  detach = true,
 ): Promise<void> {
   const filters = { label: [`${NAMESPACE_LABEL}=${stack}`] };
   const [services, secrets, configs, networks] = await Promise.all([
@@ -45,7 +47,7 @@ export async function removeStack(
     })),
   ];
   await removeEach(terminal, steps);
-  if (networks.length === 0) return;
+  if (networks.length === 0 && detach) return;
   await waitForTasks(client, terminal, stack);
   await removeEach(
     terminal,

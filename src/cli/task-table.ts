@@ -1,12 +1,27 @@
-import { humanDuration } from '../core/durations.ts';
+import type { Command } from 'commander';
 import type { AgentClient } from './agent-client.ts';
+import { refused } from './cli-error.ts';
+import type { Cli } from './command.ts';
 import type { Service, Task } from './docker-types.ts';
-import { type Column, capitalize, compareNames, type Row, shortId } from './output.ts';
+import { type Filters, filterOption } from './filters.ts';
+import { isTable } from './format-flag.ts';
+import { normalizeImage, withoutDigest } from './image-reference.ts';
+import {
+  addListOptions,
+  age,
+  type Column,
+  capitalize,
+  compareNames,
+  type FilteredListOptions,
+  printList,
+  type Row,
+  shortId,
+} from './output.ts';
 import { closedPortsText } from './port-progress.ts';
 import { formatPorts } from './publish-flags.ts';
 
-/** Columns of `service ps` and `node ps`, as in Docker. */
-export const TASK_COLUMNS: readonly Column[] = [
+/** Columns of `service ps`, `node ps` and `stack ps`, as in Docker. */
+const TASK_COLUMNS: readonly Column[] = [
   ['ID', 'ID'],
   ['NAME', 'Name'],
   ['IMAGE', 'Image'],
@@ -17,10 +32,57 @@ export const TASK_COLUMNS: readonly Column[] = [
   ['PORTS', 'Ports'],
 ];
 
-export interface TaskRowOptions {
+const TASK_FILTERS = ['desired-state', 'id', 'label', 'name', 'node', 'service'];
+
+/** Flags of `service ps`, `node ps` and `stack ps`. */
+export interface TaskListOptions extends FilteredListOptions {
   readonly trunc: boolean;
   /** True to show the names of nodes and services, false to show their IDs (`--no-resolve`). */
   readonly resolve: boolean;
+}
+
+/** Adds the flags of {@link TaskListOptions} to a command. */
+export function addTaskListOptions(command: Command): Command {
+  return addListOptions(command)
+    .addOption(filterOption(TASK_FILTERS))
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs and image digests');
+}
+
+/** Lists the tasks that match `filters`. The filter `node=self` selects the agent's node. */
+export async function readTasks(client: AgentClient, filters: Filters): Promise<Task[]> {
+  if (filters.node === undefined) return await client.tasks(filters);
+  const node = await Promise.all(filters.node.map((reference) => resolveSelf(client, reference)));
+  return await client.tasks({ ...filters, node });
+}
+
+/**
+ * Resolves `self` to the ID of the agent's node, as Docker does. Returns other references
+ * unchanged.
+ */
+export async function resolveSelf(client: AgentClient, reference: string): Promise<string> {
+  if (reference !== 'self') return reference;
+  const id = (await client.info()).Swarm?.NodeID;
+  if (id === undefined || id === '') {
+    throw refused('Cannot look up this node: it is in no cluster, use "weft init" or "weft join"');
+  }
+  return id;
+}
+
+/** Prints a list of tasks in the format that `options` select. */
+export async function printTasks(
+  { client, terminal }: Cli,
+  tasks: readonly Task[],
+  options: TaskListOptions & Pick<TaskRowOptions, 'closedPorts'>,
+): Promise<void> {
+  const names = await readNames(client(), options.resolve);
+  const rows = taskRows(tasks, names, { ...options, nowMs: terminal.epochMs() });
+  printList(terminal, TASK_COLUMNS, rows, options);
+}
+
+interface TaskRowOptions {
+  readonly trunc: boolean;
+  readonly format?: string;
   readonly nowMs: number;
   /** Published ports on which a task does not listen, by task ID. */
   readonly closedPorts?: ReadonlyMap<string, readonly string[]>;
@@ -59,10 +121,10 @@ export function taskName(task: Task, names: Names): string {
 }
 
 /**
- * Builds the table rows for tasks in Docker's order: by name, then newest first. Older tasks of a
- * slot are indented below the newest.
+ * Builds the table rows for tasks in Docker's order: by name, then newest first. A table indents
+ * the older tasks of a slot below the newest.
  */
-export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions): Row[] {
+function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions): Row[] {
   const named = tasks
     .map((task) => ({ task, name: taskName(task, names) }))
     .sort(
@@ -75,8 +137,8 @@ export function taskRows(tasks: readonly Task[], names: Names, options: TaskRowO
     const state = capitalize(task.Status?.State ?? 'unknown');
     return {
       ID: options.trunc ? shortId(task.ID ?? '') : (task.ID ?? ''),
-      Name: isPredecessor ? ` \\_ ${name}` : name,
-      Image: imageOf(task.Spec),
+      Name: isPredecessor && isTable(options.format) ? ` \\_ ${name}` : name,
+      Image: imageOf(task.Spec, options.trunc),
       Node: names.node(task.NodeID ?? ''),
       DesiredState: capitalize(task.DesiredState ?? ''),
       CurrentState: `${state} ${age(task.Status?.Timestamp, options.nowMs)}`.trim(),
@@ -96,13 +158,17 @@ function closedPortsOf(task: Task, { closedPorts }: TaskRowOptions): { ClosedPor
   return text === '' ? {} : { ClosedPorts: text };
 }
 
-/** Returns a task's image, or the program of a process task, which has no image. */
-export function imageOf(spec: NonNullable<Service['Spec']>['TaskTemplate']): string {
-  const container = spec?.ContainerSpec;
-  return container?.Image || container?.Command?.[0] || container?.Args?.[0] || '';
-}
-
-function age(timestamp: string | undefined, nowMs: number): string {
-  const sinceMs = Date.parse(timestamp ?? '');
-  return Number.isNaN(sinceMs) ? '' : `${humanDuration(Math.max(0, nowMs - sinceMs))} ago`;
+/**
+ * Returns a task's image, or the program of a process task, which has no image.
+ *
+ * @param trunc - True to omit the default registry and the digest of an image that has a tag.
+ */
+export function imageOf(
+  spec: NonNullable<Service['Spec']>['TaskTemplate'],
+  trunc: boolean,
+): string {
+  const { Image, Command, Args } = spec?.ContainerSpec ?? {};
+  if (!Image) return Command?.[0] || Args?.[0] || '';
+  const hasTag = /:[^/]*$/.test(withoutDigest(Image));
+  return trunc && hasTag ? normalizeImage(withoutDigest(Image)) : Image;
 }

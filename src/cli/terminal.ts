@@ -1,3 +1,4 @@
+import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { escapeControlsInLines } from '../core/control-characters.ts';
 import { readBounded, readBoundedFile } from '../io/bounded-file.ts';
@@ -38,6 +39,8 @@ export interface ProcessTerminal {
    * @returns an empty string if there is no input
    */
   readSecret(prompt: string): Promise<string>;
+  /** Prompts for one line of standard input. Returns an empty string if there is no input. */
+  readLine(prompt: string): Promise<string>;
   /** Returns the wall-clock time in milliseconds since the Unix epoch. */
   epochMs(): number;
   /** Sleeps for `ms`, or until `signal` is aborted. */
@@ -115,6 +118,13 @@ export function processTerminal(
       if (process.stdin.isTTY === true) return await promptSecret(prompt);
       const input = await readBounded(process.stdin, SECRET_BYTES_MAX, 'standard input');
       return /^[^\r\n]*/.exec(new TextDecoder().decode(input))?.[0] ?? '';
+    },
+    readLine: async (prompt) => {
+      stderr.write(prompt);
+      const lines = createInterface({ input: process.stdin });
+      const { value = '' } = await lines[Symbol.asyncIterator]().next();
+      lines.close();
+      return value;
     },
     epochMs: Date.now,
     sleep: (ms, signal) => delay(ms, undefined, { signal }).catch(() => {}),

@@ -256,8 +256,8 @@ test('the CLI’s list commands use Docker’s columns, order and JSON fields', 
     [
       'node ls --format json -f role=manager',
       lines(
-        `{"Availability":"Active","EngineVersion":"0.1.0","Hostname":"host2","ID":"${NODE_ID}","ManagerStatus":"Leader","Self":true,"Status":"Ready"}`,
-        '{"Availability":"Drain","EngineVersion":"0.1.0","Hostname":"host10","ID":"n2n2n2n2n2n2n2n2n2n2n2n2n","ManagerStatus":"","Self":false,"Status":"Down"}',
+        `{"Availability":"Active","EngineVersion":"0.1.0","Hostname":"host2","ID":"${NODE_ID}","ManagerStatus":"Leader","Self":true,"Status":"Ready","TLSStatus":"Unknown"}`,
+        '{"Availability":"Drain","EngineVersion":"0.1.0","Hostname":"host10","ID":"n2n2n2n2n2n2n2n2n2n2n2n2n","ManagerStatus":"","Self":false,"Status":"Down","TLSStatus":"Unknown"}',
       ),
     ],
   ] as const) {
@@ -273,7 +273,7 @@ test('`node ps --no-trunc --no-resolve` prints full IDs instead of names', async
   const { stdout } = await weft(agent, [...argv, '--format', 'json']);
   t.same(JSON.parse(stdout.split('\n')[1] ?? ''), {
     ID: 't1t1t1t1t1t1t1t1t1t1t1t1t',
-    Name: ` \\_ ${SERVICE.ID}.1`,
+    Name: `${SERVICE.ID}.1`,
     Image: 'serve',
     Node: NODE_ID,
     DesiredState: 'Shutdown',
@@ -767,7 +767,7 @@ test('an invalid command line is rejected before any request to the agent', asyn
       'Cannot use --gateway 10.0.0.2: subnet 10.0.0.0/24 already has 10.0.0.1, expected only one',
       'weft network create',
     ],
-    ['network ls -f size=9', 'key of driver, id, label, name, scope', 'weft network ls'],
+    ['network ls -f size=9', 'key of dangling, driver, id, label, name, scope', 'weft network ls'],
     [
       'node update --availability off n',
       'expected one of active, pause, drain',
@@ -776,7 +776,11 @@ test('an invalid command line is rejected before any request to the agent', asyn
     ['service ls --format ID', 'expected table, json, or a Go template', 'weft service ls'],
     ['service ls --format {{.ID', 'the action is not closed in {{.ID', 'weft service ls'],
     ['service ls --format {{x}}', 'there is no function x in {{x}}', 'weft service ls'],
-    ['service inspect --format table{{.ID}} x', 'expected json, or a Go', 'weft service inspect'],
+    [
+      'service inspect --format table{{.ID}} x',
+      'expected json, pretty, or a Go',
+      'weft service inspect',
+    ],
     ['service scale web', 'whole number of at least 0', 'weft service scale'],
     ['service scale web=-1', 'whole number of at least 0', 'weft service scale'],
     ['service logs --tail x web', 'whole number', 'weft service logs'],

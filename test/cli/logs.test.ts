@@ -68,6 +68,18 @@ test('`service logs` prefixes each line with its task and node', async (t) => {
   }
 });
 
+test('`service logs` shows other attributes with --details, and accepts a Unix time', async (t) => {
+  const line = `zone=a+b,${CONTEXT},app=x hi\n`;
+  const agent = await startFakeAgent(t, {
+    ...ROUTES,
+    [`GET /services/${ID}/logs`]: logging(frame(1, line)),
+  });
+  const argv = ['service', 'logs', '--details', '--since', '1700000000.5', 'web'];
+  t.equal((await weft(agent, argv)).stdout, 'web.2.tasktasktask@host1    | app=x,zone=a b hi\n');
+  t.equal((await weft(agent, [...argv, '--raw'])).stdout, line);
+  t.equal(agent.requests.at(-1)?.query?.since, '1700000000');
+});
+
 test('`service logs` keeps a program’s colors but escapes control characters in names', async (t) => {
   const agent = await startFakeAgent(t, {
     ...ROUTES,
@@ -144,6 +156,7 @@ test('parseLogLine() strips Docker’s log attributes, decodes escapes and prese
     timestamp: '',
     taskId: 't',
     nodeId: 'n',
+    attributes: ['a=b=c+d%'],
     message: ' two  spaces ',
   });
   t.match(parseLogLine(`T ${details} m`, true), { timestamp: 'T', message: 'm' });

@@ -5,12 +5,16 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 import { serveHttp } from '../../src/io/http-server.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
-import { ManagerLab } from '../support/manager-lab.ts';
+import { type LabOptions, ManagerLab } from '../support/manager-lab.ts';
 import { type WeftResult, weft } from './fake-agent.ts';
 
 /** Real manager on the node `alpha`, served on a Unix socket. */
 export interface RealManager {
   readonly lab: ManagerLab;
+  /** ID of the node `alpha`. */
+  readonly nodeId: string;
+  /** Path of the Unix socket. */
+  readonly socket: string;
   /** Runs a command line. `stack` is the content of `stack.yml`. */
   readonly run: (line: string, stack?: string) => Promise<WeftResult>;
   /** Runs a command line that must succeed. */
@@ -20,9 +24,9 @@ export interface RealManager {
 }
 
 /** Serves a manager until the test ends. */
-export async function startRealManager(t: Test): Promise<RealManager> {
-  const lab = await ManagerLab.start({ isStateShared: true });
-  await FakeAgent.join(lab, 'alpha', 'manager');
+export async function startRealManager(t: Test, options: LabOptions = {}): Promise<RealManager> {
+  const lab = await ManagerLab.start({ isStateShared: true, ...options });
+  const { id: nodeId } = await FakeAgent.join(lab, 'alpha', 'manager');
   const directory = mkdtempSync(join(tmpdir(), 'weft-cli-'));
   const path = join(directory, 'agent.sock');
   const actions: (() => Promise<unknown>)[] = [];
@@ -45,5 +49,12 @@ export async function startRealManager(t: Test): Promise<RealManager> {
     const { code, stderr } = await run(line, stack);
     t.equal(code, 0, line, { stderr });
   };
-  return { lab, run, must, beforeNextWrite: (action) => void actions.push(action) };
+  return {
+    lab,
+    nodeId,
+    socket: path,
+    run,
+    must,
+    beforeNextWrite: (action) => void actions.push(action),
+  };
 }
