@@ -25,6 +25,8 @@ const PROGRAMS = {
   dig: { package: 'bind9-dnsutils', for: 'tests' },
   openssl: { package: 'openssl', for: 'tests' },
   tshark: { package: 'tshark', for: 'tests' },
+  zsh: { package: 'zsh', for: 'tests' },
+  fish: { package: 'fish', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
   gcc: { package: 'gcc', for: 'tests' },
   'musl-gcc': { package: 'musl-tools', for: 'tests' },

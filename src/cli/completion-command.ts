@@ -1,0 +1,74 @@
+import { HttpClient } from '../io/http-client.ts';
+import { NAMESPACE_LABEL } from '../stack/namespace.ts';
+import { agentAddress } from './agent-client.ts';
+import type { Cli, WeftCommand } from './command.ts';
+import { type CompletionSources, complete, type ObjectKind } from './completion-candidates.ts';
+import { COMPLETION_SCRIPTS } from './completion-scripts.ts';
+import type { Network, Node, Service } from './docker-types.ts';
+import type { Terminal } from './terminal.ts';
+
+/** Timeout of the request for names. The user's shell is blocked until the request ends. */
+const NAMES_TIMEOUT_MS = 1_000;
+
+/**
+ * Pattern of a name that every shell reads as plain text. Hostnames and stack labels can contain
+ * any character, so other names are not offered.
+ */
+const PLAIN_NAME = /^\w[\w.-]*$/;
+
+/**
+ * Returns the function that defines `weft completion`.
+ *
+ * @param load - Function that defines the flags and subcommands of a top-level command.
+ */
+export function completionCommand(
+  program: WeftCommand,
+  load: CompletionSources['load'],
+): (command: WeftCommand, cli: Cli) => void {
+  return (command, { terminal }) => {
+    for (const [shell, script] of Object.entries(COMPLETION_SCRIPTS)) {
+      command
+        .command(shell)
+        .description(`Print the completion script for ${shell}`)
+        .action(() => terminal.write(script));
+    }
+    command
+      .command('words', { hidden: true })
+      .argument('[word...]', 'Words after "weft", up to the cursor')
+      .action(async (words: string[]) => {
+        const found = await complete(program, words, {
+          load,
+          names: (kind, host) => readNames(terminal, kind, host),
+        });
+        const lines =
+          typeof found === 'string' ? [found] : ['words', ...found.map((pair) => pair.join('\t'))];
+        terminal.write(`${lines.join('\n')}\n`);
+      });
+  };
+}
+
+/** Lists the names of one kind of object. Returns no names if the agent does not answer at once. */
+async function readNames(
+  { env }: Terminal,
+  kind: ObjectKind,
+  host: string | undefined,
+): Promise<string[]> {
+  let objects: unknown;
+  try {
+    const http = new HttpClient(agentAddress(host, env), { peerName: 'the weft agent' });
+    const signal = AbortSignal.timeout(NAMES_TIMEOUT_MS);
+    objects = await http.json('GET', kind === 'stack' ? '/services' : `/${kind}s`, { signal });
+  } catch {
+    return []; // An error message would garble the line that the user is typing.
+  }
+  const names = (Array.isArray(objects) ? objects : []).map((object) => nameOf(kind, object) ?? '');
+  return [...new Set(names)].filter((name) => PLAIN_NAME.test(name)).sort();
+}
+
+function nameOf(kind: ObjectKind, object: Service & Node & Network): string | undefined {
+  if (kind === 'stack') return object.Spec?.Labels?.[NAMESPACE_LABEL];
+  if (kind === 'network') return object.Name;
+  if (kind !== 'node') return object.Spec?.Name;
+  const hostname = object.Description?.Hostname ?? '';
+  return PLAIN_NAME.test(hostname) ? hostname : object.ID;
+}
