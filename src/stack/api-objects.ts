@@ -19,7 +19,7 @@ export interface NetworkRequest
     NetworkCreateRequest,
     'Driver' | 'EnableIPv6' | 'Internal' | 'Attachable' | 'Ingress' | 'Options' | 'Labels'
   > {
-  readonly IPAM: Required<Ipam>;
+  readonly IPAM: WithRequired<Ipam, 'Driver' | 'Config'>;
 }
 
 /** Secret or config that a stack creates. */

@@ -1,3 +1,4 @@
+import { findPredefined } from '../core/engine-networks.ts';
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
@@ -20,9 +21,6 @@ import { map, type Place, textOf } from './tree.ts';
  * 06-networks).
  */
 export const DEFAULT_NETWORK = 'default';
-
-/** Networks that every engine has. A stack refers to them as external networks. */
-const ENGINE_NETWORKS: readonly string[] = ['host', 'bridge'];
 
 /** Networks that a Compose file declares at its top level. */
 export interface Networks {
@@ -67,7 +65,8 @@ export function readNetworks(
       const message = 'is used by no service, and is not created';
       warnings.push({ place: own, path: section.path, message });
     } else if (request === undefined) {
-      if (!ENGINE_NETWORKS.includes(name)) external.push({ name, place: own, path: section.path });
+      if (findPredefined(name) === undefined)
+        external.push({ name, place: own, path: section.path });
     } else {
       created.push({ ...request, Options: supportedOptions(section, request.Options) });
     }
@@ -113,34 +112,28 @@ function supportedOptions(
   network: Section,
   options: NetworkRequest['Options'],
 ): NetworkRequest['Options'] {
-  const entries = Object.entries(options).flatMap(([given, value]): [string, string][] => {
+  const supported: Record<string, string> = {};
+  const expected = `expected one of ${NETWORK_OPTIONS.join(', ')}`;
+  for (const [given, value] of Object.entries(options)) {
     const name = given.toLowerCase();
+    const shown = JSON.stringify(value);
     const warn = (message: string) => network.warn(['driver_opts', given], message);
-    if (name === ENCRYPTED_OPTION && !isOneOf(ENCRYPTED_VALUES, value)) {
-      warn(
-        `is ${JSON.stringify(value)}, but any value turns encryption on: remove the option to turn it off`,
-      );
-      return [[given, 'true']];
-    }
-    if (name === HOST_REACH_OPTION && !isOneOf(HOST_REACH_VALUES, value)) {
-      network.fail(
-        'driver_opts',
-        `${given} is ${JSON.stringify(value)}: expected "true" or "false"`,
-      );
-    }
-    const expected = `expected one of ${NETWORK_OPTIONS.join(', ')}`;
-    if (name === MTU_OPTION) warn('is not honoured: weft discovers the MTU of each path');
-    else if (NETWORK_OPTIONS.includes(name)) return [[given, value]];
-    else if (name.startsWith('weft.'))
+    if (name === ENCRYPTED_OPTION && !ENCRYPTED_VALUES.some((each) => each === value)) {
+      warn(`is ${shown}, but any value turns encryption on: remove the option to turn it off`);
+      supported[name] = 'true';
+    } else if (name === HOST_REACH_OPTION && !HOST_REACH_VALUES.some((each) => each === value)) {
+      network.fail('driver_opts', `${given} is ${shown}: expected "true" or "false"`);
+    } else if (NETWORK_OPTIONS.includes(name)) {
+      supported[name] = value;
+    } else if (name.startsWith('weft.')) {
       network.fail('driver_opts', `${given} is not supported: ${expected}`);
-    else warn(`is not honoured: ${expected}`);
-    return [];
-  });
-  return Object.fromEntries(entries);
-}
-
-function isOneOf(values: readonly string[], value: string): boolean {
-  return values.includes(value);
+    } else {
+      warn(
+        `is not honoured: ${name === MTU_OPTION ? 'weft discovers the MTU of each path' : expected}`,
+      );
+    }
+  }
+  return supported;
 }
 
 function skipIf(section: Section, key: string, text: string): void {
@@ -175,7 +168,7 @@ export function convertAttachments(
         section?.failWhole(`there is no network ${key} at the top level`);
         return [];
       }
-      if (ENGINE_NETWORKS.includes(target)) {
+      if (findPredefined(target) !== undefined) {
         if (section?.has('aliases'))
           section.ignore('aliases', `the network ${target} has no names`);
         return [{ Target: target }];

@@ -32,6 +32,11 @@ const ESCAPED: Readonly<Record<string, string>> = {
   $: '$$',
 };
 
+const KEPT_DOLLAR =
+  'has a "$" that names no set variable, and stays as text: ' +
+  'write $$ or use single quotes to avoid this warning';
+
+/** Options for reading an env file. */
 export interface DotenvOptions {
   /**
    * Purpose of the variables: a task's environment (`env_file`), or the interpolation of Compose
@@ -168,11 +173,10 @@ class DotenvReader {
 
   #expand(name: string, value: string): string {
     const lookup: Lookup = (other) => this.#lookup(other) ?? this.#values.get(other);
+    let isKept = false;
     const keep = (written: string) => {
-      this.#warn(
-        `the value of ${name} has a "$" that names no set variable, and stays as text: ` +
-          'write $$ or use single quotes to avoid this warning',
-      );
+      if (!isKept) this.#warn(`the value of ${name} ${KEPT_DOLLAR}`);
+      isKept = true;
       return written;
     };
     const unset = (variable: string, written: string) => {
@@ -181,7 +185,7 @@ class DotenvReader {
       return '';
     };
     try {
-      return interpolate(value, lookup, { unset, malformed: () => keep('${') });
+      return interpolate(value, lookup, { unset, malformed: keep });
     } catch (error) {
       if (!(error instanceof InterpolationError)) throw error;
       throw this.#error(error.message, { cause: error });

@@ -31,8 +31,8 @@ export interface Fallbacks {
    * @param written - Reference as written, such as `$A` or `${A}`.
    */
   readonly unset?: (name: string, written: string) => string;
-  /** Replaces a `${` that begins no valid reference. Without this function, the text is invalid. */
-  readonly malformed?: () => string;
+  /** Replaces a `${…}` that is no valid reference. Without this function, the text is invalid. */
+  readonly malformed?: (written: string) => string;
 }
 
 interface Scope extends Fallbacks {
@@ -57,8 +57,11 @@ function substitute(text: string, scope: Scope): string {
     } else if (next === '{') {
       const end = closingBrace(text, dollar + 1);
       const parts = end === -1 ? null : BRACED.exec(text.slice(dollar + 2, end));
-      result += parts === null ? malformed(text, scope) : braced(parts, scope);
-      position = parts === null ? dollar + 2 : end + 1;
+      position = end === -1 ? text.length : end + 1;
+      result +=
+        parts === null
+          ? malformed(text, text.slice(dollar, position), scope)
+          : braced(parts, scope);
     } else {
       NAME.lastIndex = dollar + 1;
       const [name] = NAME.exec(text) ?? [];
@@ -79,8 +82,8 @@ function closingBrace(text: string, open: number): number {
   return -1;
 }
 
-function malformed(text: string, scope: Scope): string {
-  if (scope.malformed !== undefined) return scope.malformed();
+function malformed(text: string, written: string, scope: Scope): string {
+  if (scope.malformed !== undefined) return scope.malformed(written);
   throw new InterpolationError(
     `cannot interpolate ${JSON.stringify(shorten(text))}: expected \${NAME}, ` +
       `\${NAME:-default}, \${NAME:?message} or \${NAME:+value}, and $$ for a dollar sign`,

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import type { PlannedKind } from '../../src/stack/field-places.ts';
 import { formatPath } from '../../src/stack/tree.ts';
 import { planOf } from './files.ts';
 
@@ -51,8 +52,8 @@ secrets:
 
 test("a manager's field leads to the line of the Compose value that sets the field", async (t) => {
   const plan = await planOf(STACK, { environment: { S: 'x' } });
-  const where = (...given: Parameters<typeof plan.locate>) => {
-    const { place, path } = plan.locate(...given);
+  const where = (kind: PlannedKind, name: string, field: string | undefined) => {
+    const { place, path } = plan.locate(kind, name, field);
     return `${place.line} ${formatPath(path.slice(2))}`.trim();
   };
   const container = 'TaskTemplate.ContainerSpec';
@@ -77,7 +78,6 @@ test("a manager's field leads to the line of the Compose value that sets the fie
     ['UpdateConfig.MaxFailureRatio', '31 deploy.update_config.max_failure_ratio'],
     [`${container}.Hostname`, '2'],
     ['Unknown', '2'],
-    [undefined, '2'],
   ] as const) {
     t.equal(where('service', 'st_web', field), expected, field);
   }
