@@ -99,8 +99,9 @@ export function checkServiceUpdate(
 
 /**
  * Checks whether a service's tasks attach to the ingress network. They do if the service has no
- * networks of its own, and either publishes ports or runs host processes. Other containers without
- * networks use Docker's default bridge (moby `daemon/cluster/executor/container`).
+ * overlay network, and either publishes ports or runs host processes. Containers on the network
+ * `host` never do. Other containers without networks use Docker's default bridge (moby
+ * `daemon/cluster/executor/container`).
  */
 export function usesIngress(spec: ServiceSpec): boolean {
   const { Labels, TaskTemplate, EndpointSpec } = spec;
