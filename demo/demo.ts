@@ -79,13 +79,13 @@ async function taskOn(
   })) as readonly {
     readonly ID: string;
     readonly NodeID: string;
-    readonly NetworksAttachments: readonly { readonly Addresses: readonly string[] }[];
+    readonly NetworksAttachments?: readonly { readonly Addresses: readonly string[] }[];
   }[];
   const nodes = await cluster.manager.list('node', 'ls');
   const nodeId = nodes.find((node) => node.Hostname === agent.host.name)?.ID ?? '';
   const task = tasks.find(({ NodeID }) => NodeID.startsWith(nodeId));
   if (task === undefined) throw new Error(`No task of ${service} runs on ${agent.host.name}`);
-  const [address = ''] = task.NetworksAttachments[0]?.Addresses ?? [];
+  const [address = ''] = task.NetworksAttachments?.[0]?.Addresses ?? [];
   return {
     netns: taskNetns(cluster.lab, agent, task.ID),
     address: address.replace(/\/.*$/, ''),

@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
+import { readApiDocument } from '../../src/io/api-document.ts';
 import type { TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab } from '../support/manager-lab.ts';
@@ -77,7 +77,7 @@ test('every field of a container spec reaches the node', async (t) => {
     CapabilityDrop: ['CAP_CHOWN'],
     Ulimits: [{ Name: 'nofile', Soft: 10, Hard: 20 }],
   };
-  const document = JSON.parse(readFileSync('api/docker-engine.json', 'utf8'));
+  const document = JSON.parse(JSON.stringify(await readApiDocument()));
   const { properties } = document.components.schemas.TaskSpec.properties.ContainerSpec;
   const known = Object.keys(properties).filter((field) => !FILES.includes(field));
   t.same(Object.keys(ContainerSpec).sort(), known.sort(), 'no field of the API is left out here');

@@ -119,14 +119,8 @@ test('64-bit integers stay exact in responses and assignments, also after a rest
     ]);
   }
   t.match(await textOf(lab, '/tasks'), `"ForceUpdate":${UINT64_MAX}`);
-  const [[task], [node]] = [
-    [...lab.manager.state.all('tasks')],
-    [...lab.manager.state.all('nodes')],
-  ];
-  t.equal(
-    fieldsWith(JSON.stringify(taskAssignment(task!, node!)), INT64_MAX),
-    'memoryBytes,soft,hard',
-  );
+  const [task] = lab.manager.state.all('tasks');
+  t.equal(fieldsWith(JSON.stringify(taskAssignment(task!)), INT64_MAX), 'memoryBytes,soft,hard');
 });
 
 test('an integer outside the range of its Go type is refused', async (t) => {

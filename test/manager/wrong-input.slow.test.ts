@@ -6,7 +6,7 @@ import { test } from 'tap';
 import type { ApiRequest, HostRole } from '../support/api-lab.ts';
 import { Campaign } from '../support/campaign.ts';
 import { seededRandom } from '../support/manager-lab.ts';
-import { ApiDocument, type Operation, type Parameter } from '../support/openapi.ts';
+import { ApiDocument, type Operation, type Parameter, type Schema } from '../support/openapi.ts';
 import { BODIES, REQUESTS } from '../support/sound-requests.ts';
 import {
   bodyWith,
@@ -77,7 +77,11 @@ async function tryBody(
     }
     return;
   }
-  const sent = withoutNulls(JSON.parse(text));
+  const whole = withoutNulls(JSON.parse(text));
+  // Docker's operations ignore unknown fields. weft's own operations refuse them.
+  const sent = operation.path.startsWith('/weft/')
+    ? whole
+    : documented(operation.body ?? {}, whole);
   campaign.note(operation, about, acceptanceProblems(operation, withoutZeros(sent, fields)));
   campaign.note(
     operation,
@@ -85,6 +89,16 @@ async function tryBody(
     keepingProblems(sent, await campaign.show(operation, request, answer), fields),
   );
   await campaign.settle(operation, request, answer);
+}
+
+/** Returns `value` without the fields that `schema` does not define. */
+function documented(schema: Schema, value: unknown): unknown {
+  const { properties = {}, additionalProperties, items = {}, type } = document.resolve(schema);
+  if (Array.isArray(value)) return value.map((item) => documented(items, item));
+  if (typeof value !== 'object' || value === null) return value;
+  if (![type].flat().includes('object') || additionalProperties !== undefined) return value;
+  const known = Object.entries(value).filter(([key]) => Object.hasOwn(properties, key));
+  return Object.fromEntries(known.map(([key, item]) => [key, documented(properties[key], item)]));
 }
 
 /**
@@ -134,6 +148,7 @@ function keepingProblems(sent: unknown, shown: unknown, fields: readonly Field[]
     const kept = valueAt(shown, path);
     if (path[0] === 'Data') return []; // Responses omit a secret's data.
     if (path.includes('HeartbeatPeriod')) return []; // The manager rounds to milliseconds.
+    if (path.includes('Consistency')) return []; // The engine also omits it.
     if (path[0] === 'Networks') return []; // As in the engine, `TaskTemplate.Networks` takes precedence.
     if (isKept(requested, kept)) return [];
     return [`accepted, and not kept: ${JSON.stringify(kept)}`];
