@@ -5,6 +5,7 @@ import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.t
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
 import { SERVICE_LABEL } from './container-labels.ts';
 import type { SeenContainer } from './label-placement.ts';
+import { swarmServiceOf } from './swarm-tasks.ts';
 
 /**
  * Timeout for a container to exit after a terminating signal. A container that still runs
@@ -39,7 +40,7 @@ export interface DiscoveredContainersDeps {
    * @returns a function that cancels the task
    */
   readonly schedule: (atMs: number, task: () => void) => () => void;
-  /** Called when a container with a `weft.service` label appears, changes or disappears. */
+  /** Called when a container with a service label appears, changes or disappears. */
   readonly changed: () => void;
 }
 
@@ -50,7 +51,7 @@ export interface DiscoveredContainersDeps {
 export class DiscoveredContainers implements EngineListener {
   readonly #deps: DiscoveredContainersDeps;
   /**
-   * Containers with a `weft.service` label, keyed by container ID. The map is BOUNDED by
+   * Containers with a service label, keyed by container ID. The map is BOUNDED by
    * CONTAINERS_MAX.
    */
   readonly #seen = new Map<string, EngineContainer>();
@@ -72,7 +73,7 @@ export class DiscoveredContainers implements EngineListener {
   }
 
   /**
-   * All containers with a `weft.service` label. Undefined until the Docker Engine has listed its
+   * All containers with a service label. Undefined until the Docker Engine has listed its
    * containers.
    */
   get all(): readonly SeenContainer[] | undefined {
@@ -84,7 +85,7 @@ export class DiscoveredContainers implements EngineListener {
   }
 
   /**
-   * Lists and inspects all containers with a `weft.service` label, after each connection to the
+   * Lists and inspects all containers with a service label, after each connection to the
    * Docker Engine.
    */
   async connected(): Promise<void> {
@@ -181,6 +182,7 @@ export class DiscoveredContainers implements EngineListener {
   }
 }
 
+/** Checks whether a container's labels name a service of weft or of Docker Swarm. */
 function hasServiceLabel(labels: Readonly<Record<string, string>>): boolean {
-  return Object.hasOwn(labels, SERVICE_LABEL);
+  return Object.hasOwn(labels, SERVICE_LABEL) || swarmServiceOf(labels) !== undefined;
 }

@@ -5,6 +5,7 @@ import type {
   ServiceAssignment,
 } from '../manager/protocol/session-protocol.ts';
 import { type DiscoveredMembership, readContainerLabels } from './container-labels.ts';
+import { subnetOverlap, successorOf, TASK_LABEL } from './swarm-tasks.ts';
 
 /**
  * Load-balancing state of a container's endpoint, as announced to other nodes. Only `active`
@@ -45,6 +46,10 @@ export type LabelPlacement =
 export interface DiscoveredPlace {
   readonly serviceId: string;
   readonly networkId: string;
+  /** Further networks of the service. Only a task of Docker Swarm joins several networks. */
+  readonly otherNetworkIds?: readonly string[];
+  /** True if the draining container still gets new flows while its service has no active backend. */
+  readonly reserve?: true;
   readonly weight?: number;
   readonly state: ServingState;
   /**
@@ -60,12 +65,6 @@ export interface DiscoveredPlace {
 }
 
 /**
- * Label that marks the containers of weft tasks. Such a container's service comes from its task,
- * not from a `weft.service` label.
- */
-const TASK_LABEL = 'weft.task';
-
-/**
  * Decides which service and network a container joins.
  *
  * @returns undefined if the container names no service, belongs to a task, or is not running
@@ -78,7 +77,8 @@ export function placeContainer(
   const read = Object.hasOwn(container.labels, TASK_LABEL)
     ? undefined
     : readContainerLabels(container.labels);
-  if (read === undefined || !runs(container)) return undefined;
+  if (!runs(container)) return undefined;
+  if (read === undefined) return placeSwarmTask(seen, surroundings);
   if ('problem' in read) return { kind: 'refused', reason: read.problem };
   const { membership } = read;
   const service = surroundings.services.find(({ name }) => name === membership.service);
@@ -112,6 +112,43 @@ export function placeContainer(
       ({ networkId }) => surroundings.clusterNetworkOf(networkId) !== undefined,
     ),
     report: reportAs(state === 'active'),
+  };
+}
+
+/**
+ * Places a task of Docker Swarm in the service that replaces the task's service, on all networks.
+ *
+ * @returns undefined if no service with a network replaces the task's service
+ */
+function placeSwarmTask(
+  seen: SeenContainer,
+  { services, networks: known }: LabelSurroundings,
+): LabelPlacement | undefined {
+  const { container } = seen;
+  const service = successorOf(container, services);
+  if (service === undefined) return undefined;
+  const networks = networkIdsOf(service).flatMap(
+    (id) => known.find((network) => network.id === id && !network.ingress) ?? [],
+  );
+  const [first, ...others] = networks;
+  if (first === undefined) return undefined;
+  const reason = interfaceObstacle(container) ?? subnetOverlap(container, networks);
+  if (reason !== undefined) return { kind: 'refused', reason };
+  const own = servingState(seen);
+  const isReserve = own === 'active' && service.migration?.phase === 'takeover';
+  const state = isReserve ? 'draining' : own;
+  const { id, name } = container;
+  const serves = state === 'active';
+  return {
+    kind: 'member',
+    serviceId: service.id,
+    networkId: first.id,
+    otherNetworkIds: others.map((network) => network.id),
+    ...(isReserve ? { reserve: true } : {}),
+    state,
+    isOnNetwork: false,
+    hasNames: false,
+    report: { id, name, service: service.name, network: first.name, ports: [], serves },
   };
 }
 

@@ -2,6 +2,7 @@ import { createSocket, type RemoteInfo, type Socket as UdpSocket } from 'node:dg
 import { once } from 'node:events';
 import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { swarmPortAdvice } from '../core/swarm-migration.ts';
 import type {
   AskEffect,
   Effect,
@@ -135,7 +136,9 @@ export class GossipTransport {
     } catch (error) {
       await this.close();
       const cause = error instanceof Error ? error.message : String(error);
-      throw new Error(`Cannot listen for gossip on ${host} port ${port}: ${cause}`, {
+      const isTaken = (error as NodeJS.ErrnoException).code === 'EADDRINUSE';
+      const advice = isTaken ? swarmPortAdvice(port) : '';
+      throw new Error(`Cannot listen for gossip on ${host} port ${port}: ${cause}${advice}`, {
         cause: error,
       });
     }

@@ -11,6 +11,7 @@ import { dirname } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { getRequestListener, type HttpBindings } from '@hono/node-server';
 import { formatHostPort } from '../core/ip.ts';
+import { swarmPortAdvice } from '../core/swarm-migration.ts';
 import type { Peer } from '../pki/node-identity.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
 import { type DockerProxy, dockerProxy } from './docker-proxy.ts';
@@ -179,7 +180,9 @@ function trackConnections(server: Server): ReadonlySet<Socket> {
 async function listen(server: Server, address: ListenAddress): Promise<void> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause: NodeJS.ErrnoException) => {
-      reject(new Error(`Cannot listen on ${describe(address)}: ${reasonOf(cause)}`, { cause }));
+      reject(
+        new Error(`Cannot listen on ${describe(address)}: ${reasonOf(cause, address)}`, { cause }),
+      );
     });
     const done = () => resolve();
     if (address.kind === 'unix') server.listen(address.path, done);
@@ -226,8 +229,9 @@ function describe(address: ListenAddress): string {
   return address.kind === 'unix' ? address.path : formatHostPort(address.host, address.port);
 }
 
-function reasonOf(error: NodeJS.ErrnoException): string {
-  if (error.code === 'EADDRINUSE') return 'another process uses it';
+function reasonOf(error: NodeJS.ErrnoException, address: ListenAddress): string {
+  const advice = address.kind === 'unix' ? '' : swarmPortAdvice(address.port);
+  if (error.code === 'EADDRINUSE') return `another process uses it${advice}`;
   if (error.code === 'EADDRNOTAVAIL') return 'this host does not have that address';
   return error.code ?? error.message;
 }

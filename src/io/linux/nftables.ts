@@ -30,10 +30,10 @@ export interface Uplink {
 }
 
 /**
- * Value of NF_IP_PRI_NAT_DST (linux/netfilter_ipv4.h). Older nft versions accept the name `dstnat`
- * only in prerouting.
+ * Priority of the DNAT chains: just before NF_IP_PRI_NAT_DST (linux/netfilter_ipv4.h), which Docker
+ * uses. The first matching NAT rule wins, so weft can take over a port that Docker Swarm publishes.
  */
-const DSTNAT_PRIORITY = -100;
+const DSTNAT_PRIORITY = -101;
 
 /**
  * Renders the nftables ruleset for published ports. The ruleset replaces table `inet weft` and
@@ -81,7 +81,7 @@ delete table inet weft
 table inet weft {
 ${elementSets(hasIpv6, ports, gateways).map(renderElementSet).join('\n')}
   chain prerouting {
-    type nat hook prerouting priority dstnat; policy accept;
+    type nat hook prerouting priority ${DSTNAT_PRIORITY}; policy accept;
 ${dnat}
   }
   chain output {

@@ -1,4 +1,5 @@
 import { formatIpPort, type Ip, isIpv6, writeIp16 } from '../../core/ip.ts';
+import { swarmPortAdvice } from '../../core/swarm-migration.ts';
 import {
   bind,
   check,
@@ -130,7 +131,8 @@ export function openUdp(
   if (bind(fd, name, name.length) < 0) {
     const reason = errno();
     close(fd);
-    const hint = reason === EADDRINUSE ? ' (another process or a kernel VXLAN device uses it)' : '';
+    const inUse = ` (another process or a kernel VXLAN device uses it${swarmPortAdvice(port)})`;
+    const hint = reason === EADDRINUSE ? inUse : '';
     throw new SyscallError('bind', `use UDP ${formatIpPort(address, port)}${hint}`, reason);
   }
   return fd;

@@ -4,6 +4,7 @@ import { parseIp, parseIpv6 } from '../../core/ip.ts';
 import { portRanges } from '../../core/port-ranges.ts';
 import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
 import type { SeenContainer } from '../../docker/label-placement.ts';
+import { standbyNames } from '../../docker/swarm-tasks.ts';
 import {
   clearContainer,
   type NameRedirect,
@@ -36,7 +37,7 @@ import {
   type AddedInterface,
   type ContainerNamespaceOps,
   DiscoveredInterfaces,
-  LABEL_DEVICE,
+  deviceOf,
   type LabelLease,
   type WantedInterface,
 } from './discovered-interfaces.ts';
@@ -143,6 +144,8 @@ export class ContainerDiscovery {
    * Docker's networks change.
    */
   changed(): void {
+    const { networks, assigned } = this.#deps;
+    networks.resolvers.setSwarmNames(standbyNames(assigned().services));
     this.#endpoints.changed();
   }
 
@@ -255,9 +258,12 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
     return hasEngineResolver && upstreams.isHostAsked ? 'container' : upstreams.servers;
   };
   const addResolver = (made: AddedInterface): void => {
-    const { id: containerId, sandboxKey, address } = made;
+    const { id: containerId, sandboxKey, address, isSwarmTask = false } = made;
     const isQueried = queriesOf(made) === 'container';
-    resolvers.set(parseIpv4(address), isQueried ? { containerId, sandboxKey } : undefined);
+    resolvers.set(
+      parseIpv4(address),
+      isQueried ? { containerId, sandboxKey, isSwarmTask } : undefined,
+    );
   };
   return {
     canHaveIpv6,
@@ -274,7 +280,7 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
         await redirectNames(netnsPath, { queries, device: name, ...addresses });
     },
     remove: async (netnsPath, made) => {
-      await ip.batch(netnsPath, [`link delete ${LABEL_DEVICE}`]);
+      await ip.batch(netnsPath, [`link delete ${deviceOf(made)}`]);
       await clearContainer(netnsPath, addressesOf(made));
       if (made.asksNames !== undefined) await redirectNames(netnsPath, undefined);
     },

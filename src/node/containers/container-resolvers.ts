@@ -9,6 +9,8 @@ export interface ContainerResolver {
   readonly containerId: string;
   /** Path of the container's network namespace, as dockerd sees the path. */
   readonly sandboxKey: string;
+  /** True if the server also knows the services of Docker Swarm. */
+  readonly isSwarmTask?: boolean;
 }
 
 export interface ContainerResolversDeps {
@@ -48,6 +50,8 @@ export class ContainerResolvers {
    * The map is BOUNDED by the number of containers.
    */
   #engineNames: ReadonlyMap<string, readonly string[]>;
+  /** DNS names that Docker resolves for Swarm's tasks. The list is BOUNDED by the services' names. */
+  #swarmNames: readonly string[] = [];
 
   /** @param records - DNS state that the agent saved before its restart. */
   constructor(deps: ContainerResolversDeps, { apiVersion, engineNames = {} }: ResolverRecords) {
@@ -128,14 +132,24 @@ export class ContainerResolvers {
     this.#deps.save();
   }
 
+  /** Replaces the DNS names that Docker's embedded DNS server, not weft, resolves for Swarm's tasks. */
+  setSwarmNames(names: readonly string[]): void {
+    if (names.join() === this.#swarmNames.join()) return;
+    this.#swarmNames = names;
+    for (const resolver of this.#resolvers.values()) {
+      if (resolver.isSwarmTask) this.#register(resolver.address, resolver);
+    }
+  }
+
   get #apiVersion(): string | undefined {
     return this.#deps.apiVersion() ?? this.#lastApiVersion;
   }
 
-  #register(address: Ip, { containerId, sandboxKey }: ContainerResolver): void {
+  #register(address: Ip, { containerId, sandboxKey, isSwarmTask }: ContainerResolver): void {
+    const names = this.#engineNames.get(containerId) ?? [];
     this.#deps.names?.setEngineResolver(address, {
       netnsPath: this.#namespaceOf(sandboxKey),
-      engineNames: this.#engineNames.get(containerId) ?? [],
+      engineNames: isSwarmTask ? [...names, ...this.#swarmNames] : names,
     });
   }
 

@@ -155,7 +155,9 @@ export class EngineTaskNetworks implements TaskNetworks {
     await this.#deps.client.createNetwork({
       name,
       driver: DRIVER_NAME,
-      attachable: true,
+      // `docker swarm leave` disconnects all containers from attachable networks, whatever their
+      // driver. A local network accepts containers without this flag.
+      attachable: false,
       options,
       ipam: { driver: DRIVER_NAME, options, config },
       internal: network.internal ?? false,

@@ -5,6 +5,7 @@ import {
   placeContainer,
   type SeenContainer,
 } from '../../docker/label-placement.ts';
+import { swarmServiceOf } from '../../docker/swarm-tasks.ts';
 import type { EngineContainer } from '../../io/docker/engine-objects.ts';
 import type { DiscoveredContainer, LabelRefusal } from '../../manager/protocol/session-protocol.ts';
 import type { EndpointPorts, Membership } from '../tasks/endpoint-ports.ts';
@@ -29,6 +30,8 @@ export interface DiscoveredRecord {
   readonly listeningPid?: number;
   /** Interface that the agent added to the container. */
   readonly made?: AddedInterface;
+  /** Further added interfaces. */
+  readonly others?: readonly AddedInterface[];
 }
 
 /** Status of a container that joins a service by label, for display to operators. */
@@ -80,7 +83,8 @@ interface DiscoveredEntry {
    */
   seen: SeenContainer | undefined;
   placement: LabelPlacement | undefined;
-  made: AddedInterface | undefined;
+  /** Interfaces that the agent added. The list is BOUNDED by the networks of the service. */
+  made: readonly AddedInterface[];
   isWorking: boolean;
   /** Error message of the last failed attempt to create or remove the container's interface. */
   failure: string | undefined;
@@ -129,20 +133,28 @@ export class DiscoveredEndpoints {
    * that no longer exist.
    */
   async restore(records: readonly DiscoveredRecord[]): Promise<void> {
-    for (const { id, membership, listeningPid, made } of records) {
+    for (const { id, membership, listeningPid, made: first, others = [] } of records) {
+      const made = first === undefined ? [] : [first, ...others];
       const entry = { ...newEntry(), made, listeningPid };
       this.#deps.ports.join(id, membership);
       this.#entries.set(id, entry);
-      if (made === undefined) continue;
-      try {
-        await this.#deps.interfaces.reopen(made);
-      } catch (error) {
-        const fields = { container: made.name, error: String(error) };
-        this.#deps.log.info(fields, 'interface of a discovered container is gone');
-        entry.made = undefined;
-        await this.#deps.interfaces.remove(made);
-      }
+      for (const one of made) await this.#reopen(entry, one);
     }
+  }
+
+  async #reopen(entry: DiscoveredEntry, made: AddedInterface): Promise<void> {
+    try {
+      await this.#deps.interfaces.reopen(made);
+    } catch (error) {
+      const fields = { container: made.name, error: String(error) };
+      this.#deps.log.info(fields, 'interface of a discovered container is gone');
+      await this.#removeInterface(entry, made);
+    }
+  }
+
+  async #removeInterface(entry: DiscoveredEntry, made: AddedInterface): Promise<void> {
+    entry.made = entry.made.filter((one) => one !== made);
+    await this.#deps.interfaces.remove(made);
   }
 
   /**
@@ -204,7 +216,7 @@ export class DiscoveredEndpoints {
           name: seen.container.name,
           service: report?.service,
           network: report?.network,
-          address: made?.address,
+          address: made[0]?.address,
           state: placement.kind === 'member' ? stateOf(entry, placement) : placement.kind,
           problems: this.#problemsOf(id, entry),
         },
@@ -218,7 +230,7 @@ export class DiscoveredEndpoints {
    */
   isUsed(networkId: string, address: string): boolean {
     for (const { made } of this.#entries.values()) {
-      if (made?.networkId === networkId && made.address === address) return true;
+      if (made.some((one) => one.networkId === networkId && one.address === address)) return true;
     }
     return false;
   }
@@ -231,7 +243,7 @@ export class DiscoveredEndpoints {
     this.close();
     for (const [id, { made }] of this.#entries) {
       this.#deps.ports.join(id, undefined);
-      if (made !== undefined) await this.#deps.interfaces.remove(made);
+      for (const one of made) await this.#deps.interfaces.remove(one);
     }
     this.#entries.clear();
     await this.#deps.save([]);
@@ -261,22 +273,22 @@ export class DiscoveredEndpoints {
   }
 
   /**
-   * Removes and creates a container's interface, one step at a time, until it matches the desired
+   * Removes and creates a container's interfaces, one step at a time, until they match the desired
    * state.
    */
   async #reconcileInterface(id: string, entry: DiscoveredEntry): Promise<void> {
     entry.isWorking = true;
     clearTimeout(entry.retry);
     while (!this.#isClosed) {
-      const wanted = desiredInterfaceOf(entry);
-      const { made } = entry;
-      if (isSamePlace(wanted, made)) break;
+      const wanted = desiredInterfacesOf(entry);
+      const surplus = firstNotIn(entry.made, wanted);
+      const missing = firstNotIn(wanted, entry.made);
+      if (surplus === undefined && missing === undefined) break;
       try {
-        if (made !== undefined) {
-          entry.made = undefined;
-          await this.#deps.interfaces.remove(made);
-        } else if (wanted !== undefined) {
-          entry.made = await this.#deps.interfaces.make(wanted);
+        if (surplus !== undefined) await this.#removeInterface(entry, surplus);
+        else if (missing !== undefined) {
+          const made = await this.#deps.interfaces.make(missing);
+          entry.made = [...entry.made, made];
           // The container may have been renamed while its interface was being created.
           this.#rename(entry);
         }
@@ -284,7 +296,7 @@ export class DiscoveredEndpoints {
       } catch (error) {
         entry.failure = error instanceof Error ? error.message : String(error);
         this.#logProblems(id, entry);
-        if (isSamePlace(wanted, desiredInterfaceOf(entry))) {
+        if (wanted.map(placeOf).join() === desiredInterfacesOf(entry).map(placeOf).join()) {
           entry.retry = setTimeout(() => this.#reconcile(id, entry), RETRY_DELAY_MS);
           break;
         }
@@ -292,7 +304,7 @@ export class DiscoveredEndpoints {
       this.#reportAndSave();
     }
     entry.isWorking = false;
-    if (entry.made === undefined && entry.placement === undefined) this.#forget(id, entry);
+    if (entry.made.length === 0 && entry.placement === undefined) this.#forget(id, entry);
   }
 
   #forget(id: string, entry: DiscoveredEntry): void {
@@ -336,10 +348,10 @@ export class DiscoveredEndpoints {
 
   #rename(entry: DiscoveredEntry): void {
     const { made, seen } = entry;
-    if (made === undefined || seen === undefined || made.name === seen.container.name) return;
+    if (seen === undefined || made.every(({ name }) => name === seen.container.name)) return;
     const { container } = seen;
-    entry.made = { ...made, name: container.name, names: namesOf(container) };
-    this.#deps.ports.describe(ownerOf(entry.made));
+    entry.made = made.map((one) => ({ ...one, name: container.name, names: namesOf(container) }));
+    for (const one of entry.made) this.#deps.ports.describe(ownerOf(one));
   }
 
   #problemsOf(id: string, { placement, failure }: DiscoveredEntry): readonly string[] {
@@ -387,12 +399,14 @@ export class DiscoveredEndpoints {
 
   #records(): readonly DiscoveredRecord[] {
     return [...this.#entries].flatMap(([id, entry]): DiscoveredRecord[] => {
-      const { made, placement, listeningPid } = entry;
+      const { placement, listeningPid } = entry;
+      const [made, ...others] = entry.made;
       if (made === undefined && placement?.kind !== 'member') return [];
       return [
         {
           id,
           ...(made === undefined ? {} : { made }),
+          ...(others.length === 0 ? {} : { others }),
           ...(listeningPid === undefined ? {} : { listeningPid }),
           ...(placement?.kind === 'member' ? { membership: membershipOf(entry, placement) } : {}),
         },
@@ -406,7 +420,7 @@ function newEntry(): DiscoveredEntry {
   return {
     seen: undefined,
     placement: undefined,
-    made: undefined,
+    made: [],
     isWorking: false,
     failure: undefined,
     retry: undefined,
@@ -416,34 +430,37 @@ function newEntry(): DiscoveredEntry {
   };
 }
 
-/**
- * Returns the interface that the agent should add to a container, or undefined if the container
- * needs none.
- */
-function desiredInterfaceOf({ seen, placement }: DiscoveredEntry): WantedInterface | undefined {
-  if (seen === undefined || placement?.kind !== 'member' || placement.isOnNetwork) return undefined;
-  const { id, name, sandboxKey, dns } = seen.container;
-  const { networkId, report } = placement;
+/** Returns the interfaces that the agent should add to a container. The first one carries DNS. */
+function desiredInterfacesOf({ seen, placement }: DiscoveredEntry): readonly WantedInterface[] {
+  if (seen === undefined || placement?.kind !== 'member' || placement.isOnNetwork) return [];
+  const { id, name, sandboxKey, dns, labels } = seen.container;
+  const { networkId, otherNetworkIds = [], report, hasNames } = placement;
   const names = namesOf(seen.container);
   // Docker's default bridge network has no embedded DNS server.
   const hasEngineResolver = seen.container.endpoints.some((one) => one.networkName !== 'bridge');
-  return {
-    id,
-    name,
-    names,
-    sandboxKey,
-    networkId,
-    service: report.service,
-    ...(placement.hasNames ? {} : { asksNames: dns, hasEngineResolver }),
-  };
+  const common = { id, name, names, sandboxKey, service: report.service };
+  return [
+    {
+      ...common,
+      networkId,
+      ...(hasNames ? {} : { asksNames: dns, hasEngineResolver }),
+      ...(swarmServiceOf(labels) === undefined ? {} : { isSwarmTask: true }),
+    },
+    ...otherNetworkIds.map((other, at) => ({ ...common, networkId: other, position: at + 1 })),
+  ];
 }
 
-/**
- * Checks whether two container interfaces are in the same network namespace and on the same overlay
- * network. Also returns true if both are undefined.
- */
-function isSamePlace(a: WantedInterface | undefined, b: WantedInterface | undefined): boolean {
-  return a?.sandboxKey === b?.sandboxKey && a?.networkId === b?.networkId;
+/** Returns a text that identifies an interface by its namespace, its position and its network. */
+function placeOf({ sandboxKey, position = 0, networkId }: WantedInterface): string {
+  return `${sandboxKey} ${position} ${networkId}`;
+}
+
+/** Returns the first of `interfaces` whose place none of `others` has. */
+function firstNotIn<Interface extends WantedInterface>(
+  interfaces: readonly Interface[],
+  others: readonly WantedInterface[],
+): Interface | undefined {
+  return interfaces.find((one) => others.every((other) => placeOf(other) !== placeOf(one)));
 }
 
 /** Returns the DNS names of a container on its network, excluding the service's name. */
@@ -456,9 +473,16 @@ function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
  * joins a service by label.
  */
 function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {
-  const { serviceId, networkId, weight } = placement;
+  const { serviceId, networkId, otherNetworkIds = [], reserve, weight } = placement;
   const state = stateOf(entry, placement);
-  return { serviceId, networkId, state, ...(weight === undefined ? {} : { weight }) };
+  return {
+    serviceId,
+    networkId,
+    state,
+    ...(otherNetworkIds.length === 0 ? {} : { otherNetworkIds }),
+    ...(reserve === undefined ? {} : { reserve }),
+    ...(weight === undefined ? {} : { weight }),
+  };
 }
 
 /**

@@ -8,11 +8,16 @@ import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointOwner, EndpointPlace, EndpointPorts } from '../tasks/endpoint-ports.ts';
 
 /**
- * Name of the overlay interface that the agent adds to a container. The number in the name also
- * selects the interface's routing table. The number is high because Docker numbers its own
+ * Number in the name of the first overlay interface that the agent adds to a container. The number
+ * also selects the interface's routing table. The number is high because Docker numbers its own
  * interfaces from `eth0`.
  */
-export const LABEL_DEVICE = 'weft100';
+const FIRST_DEVICE_NUMBER = 100;
+
+/** Returns the name of an added interface in its container, such as `weft100`. */
+export function deviceOf({ position = 0 }: WantedInterface): string {
+  return `weft${FIRST_DEVICE_NUMBER + position}`;
+}
 
 /** Overlay addresses leased to a container that joins a service by label. */
 export interface LabelLease {
@@ -34,6 +39,10 @@ export interface WantedInterface {
    */
   readonly sandboxKey: string;
   readonly networkId: string;
+  /** Position among the container's added interfaces. Absent for the first interface. */
+  readonly position?: number;
+  /** True if the container is a task of Docker Swarm. */
+  readonly isSwarmTask?: true;
   /** Name of the container's service. */
   readonly service: string;
   /**
@@ -163,6 +172,7 @@ export class DiscoveredInterfaces {
     const canHaveIpv6 = await this.#deps.inside.canHaveIpv6(mtuBytes);
     const ipv6 = canHaveIpv6 ? ipv6Of(network, made) : undefined;
     const mac = macOfIpv4(address);
+    const device = deviceOf(made);
     return {
       network,
       place: {
@@ -170,11 +180,11 @@ export class DiscoveredInterfaces {
         address,
         ...(ipv6 && { address6: ipv6.address }),
         mac,
-        device: LABEL_DEVICE,
-        keptAs: `label ${made.sandboxKey}`,
+        device,
+        keptAs: `label ${made.sandboxKey}${made.position === undefined ? '' : ` ${device}`}`,
       },
       config: {
-        name: LABEL_DEVICE,
+        name: device,
         address,
         prefix: parseCidr(network.subnet).prefix,
         mac,

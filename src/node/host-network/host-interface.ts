@@ -243,7 +243,8 @@ export class HostInterface {
 
   /**
    * Publishes exactly the ports of `services` and `taskPorts`. Skips ports that a local process
-   * uses. Also skips ingress ports that a local task publishes in host mode.
+   * uses. Also skips ingress ports that a local task publishes in host mode, and the ports of
+   * services in standby.
    *
    * @throws {Error} if `nft` rejects the ruleset. The old rules then stay in place.
    */

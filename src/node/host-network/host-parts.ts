@@ -1,4 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
+import type { PortName } from '../../core/service-spec.ts';
+import { isEngineProcess } from '../../core/swarm-migration.ts';
 import type { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
 import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
 import type { PublishedPortTable } from '../../io/linux/published-port-table.ts';
@@ -60,6 +62,8 @@ export interface WantedPorts {
   readonly ingress: readonly PublishedPort[];
   /** Host-mode ports, each with the name of the local task that receives its traffic. */
   readonly ofTasks: readonly { readonly port: PublishedPort; readonly taskName: string }[];
+  /** Ports to publish even if the Docker Engine listens on them for a Swarm service. */
+  readonly takenOver?: readonly PortName[];
   /** Gateway addresses of the overlay networks that are assigned to the host interface. */
   readonly gateways: readonly string[];
 }
@@ -162,6 +166,11 @@ function nextHopsPart(state: HostNetworkState): HostPart {
 export class PortRules {
   readonly #deps: PortRulesDeps;
   #conflicts: readonly PortConflict[] = [];
+  /**
+   * Published ports on which the Docker Engine still listens. A port stays taken over after its
+   * migration, because Swarm releases ports late. The set is BOUNDED by the published ports.
+   */
+  #takenOver: ReadonlySet<PortName> = new Set();
   /** Published ports and gateway addresses of the last successful nftables update, as JSON. */
   #applied: string | undefined;
   /** Tail of the promise queue that serializes nftables updates, so that the latest update wins. */
@@ -188,14 +197,18 @@ export class PortRules {
     return done;
   }
 
-  async #apply({ ingress, ofTasks, gateways }: WantedPorts): Promise<void> {
+  async #apply({ ingress, ofTasks, takenOver = [], gateways }: WantedPorts): Promise<void> {
     const wanted = [...ingress, ...ofTasks.map(({ port }) => port)];
-    const key = JSON.stringify([wanted, gateways]);
+    const key = JSON.stringify([wanted, takenOver, gateways]);
     // Recheck while port conflicts exist: a busy port may have become free although the desired
     // ports are unchanged.
     if (key === this.#applied && this.#conflicts.length === 0) return;
     const tasks = new Map(ofTasks.map(({ port, taskName }) => [nameOf(port), taskName]));
-    const held = await this.#deps.portHolders(wanted.map(nameOf));
+    const held = new Map(await this.#deps.portHolders(wanted.map(nameOf)));
+    this.#takenOver = new Set(
+      [...takenOver, ...this.#takenOver].filter((name) => isEngineProcess(held.get(name) ?? '')),
+    );
+    for (const name of this.#takenOver) held.delete(name);
     const holders = wanted.map((port, index) => {
       const task = index < ingress.length ? tasks.get(nameOf(port)) : undefined;
       return task === undefined ? held.get(nameOf(port)) : `task ${task}`;

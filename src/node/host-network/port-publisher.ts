@@ -75,6 +75,8 @@ export class PortPublisher implements HostPorts {
   #hostInterface: HostInterface | undefined;
   /** Addresses with which the host interface was opened. */
   #place: IngressPlace | undefined;
+  /** Last attempt to open the host interface. Never rejects. */
+  #opened: Promise<void> = Promise.resolve();
   readonly #retrying: NodeJS.Timeout;
   /** True if the last update of the published ports failed and must be retried. */
   #hasFailed = false;
@@ -179,8 +181,13 @@ export class PortPublisher implements HostPorts {
     if (ingress === undefined || address === '') return;
     const { subnet } = ingress;
     const place = { address, subnet, ...ipv6Ingress(ingress, ingressAddress6) };
+    if (this.#hostInterface !== undefined && isDeepStrictEqual(place, this.#place)) return;
+    this.#opened = this.#openAt(place);
+    await this.#opened;
+  }
+
+  async #openAt(place: IngressPlace): Promise<void> {
     const old = this.#hostInterface;
-    if (old !== undefined && isDeepStrictEqual(place, this.#place)) return;
     try {
       await this.endWatch();
       this.#hostInterface = undefined;
@@ -262,10 +269,11 @@ export class PortPublisher implements HostPorts {
    * @throws {Error} if this host cannot publish ports
    */
   async #publishTaskPorts(): Promise<void> {
+    await this.#deps.tables.define();
+    await this.#opened;
     if (this.#hostInterface === undefined) {
       throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
-    await this.#deps.tables.define();
     await this.#hostInterface.publish(this.#deps.known.services, this.#taskPorts.all);
   }
 }

@@ -1,4 +1,5 @@
 import type { PortName } from '../../core/service-spec.ts';
+import { isEngineProcess } from '../../core/swarm-migration.ts';
 import type { PortAssignment, TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskPortName } from './task-port-address.ts';
 
@@ -45,6 +46,8 @@ export interface TaskPortsDeps {
   readonly portRange: () => Promise<{ readonly first: number; readonly last: number }>;
   /** Returns the ingress-mode ports, which are reserved on every node. */
   readonly published: () => readonly PortAssignment[];
+  /** Checks whether a service migrates from Docker Swarm, and may claim the engine's ports. */
+  readonly isMigrating?: (serviceId: string) => boolean;
 }
 
 /**
@@ -159,7 +162,10 @@ export class TaskPorts {
     const taken = this.#take(task, requested);
     const { protocol, publishedPort: port } = requested;
     const holder = host.holders.get(nameOf(requested));
-    if (holder === undefined) {
+    if (
+      holder === undefined ||
+      (isEngineProcess(holder) && this.#deps.isMigrating?.(task.serviceId))
+    ) {
       this.#refused.delete(nameOf(requested));
       return taken;
     }

@@ -50,12 +50,16 @@ export interface EndpointOwner {
 }
 
 /**
- * Membership of a container in a service on one network, regardless of who created the container's
- * endpoint.
+ * Membership of a container in a service, regardless of who created the container's endpoints.
  */
 export interface Membership {
   readonly serviceId: string;
+  /** Network that carries the traffic of published ports. */
   readonly networkId: string;
+  /** Further networks on which the container is a backend. */
+  readonly otherNetworkIds?: readonly string[];
+  /** See {@link EndpointRecord.reserve}. */
+  readonly reserve?: true;
   readonly weight?: number;
   /**
    * Load-balancing state to announce for the container's endpoint in this service. Applies only
@@ -275,8 +279,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Makes a container a backend of a service on one network, or ends the membership if `membership`
-   * is undefined. The membership also applies to endpoints opened later on that network. The
+   * Makes a container a backend of a service, or ends the membership if `membership` is undefined.
+   * The membership also applies to endpoints opened later on its networks. The
    * container's other announced data stays unchanged.
    */
   join(ownerId: string, membership: Membership | undefined): void {
@@ -341,7 +345,9 @@ export class EndpointPorts {
     const joined = this.#memberships.get(owner.named.id);
     const primaryId = joined?.networkId ?? owner.primaryNetworkId ?? ports[0]?.network.id;
     for (const { network, address, address6, mac, names: more } of ports) {
-      const membership = joined?.networkId === network.id ? joined : undefined;
+      const isJoined =
+        joined?.networkId === network.id || joined?.otherNetworkIds?.includes(network.id);
+      const membership = isJoined ? joined : undefined;
       const weight = membership === undefined ? owner.weight : membership.weight;
       const names = [...new Set([...owner.names, ...more])];
       const record: EndpointRecord = {
@@ -353,7 +359,7 @@ export class EndpointPorts {
         taskId: owner.named.id,
         state: state === 'active' ? (membership?.state ?? state) : state,
         primary: network.id === primaryId,
-        ...(reserve ? { reserve } : {}),
+        ...(reserve || membership?.reserve ? { reserve: true } : {}),
         ...(names.length === 0 ? {} : { names }),
         ...(weight === undefined ? {} : { weight }),
         ...(closedPorts.length === 0 ? {} : { closedPorts }),

@@ -426,3 +426,24 @@ test('containers’ interfaces and service memberships converge to the desired s
     { numRuns: 200 },
   );
 });
+
+test('a task of Docker Swarm has an interface on each network, also after an agent restart', async (t) => {
+  const world = startWorld(t);
+  const migration = { phase: 'standby', swarmService: 'old' } as const;
+  world.services = [{ ...service('web', 'a', 'b'), migration }];
+  const labels = { 'com.docker.swarm.service.name': 'old' };
+  const container = engineContainer({ id: 'c1', labels, sandboxKey: 'ns' });
+  world.containers?.set('c1', { container, isLeaving: false });
+  world.endpoints.changed();
+  await settle();
+  t.same(world.made, ['c1 a ns', 'c1 b ns']);
+  t.match(world.memberships.get('c1'), { networkId: 'a', otherNetworkIds: ['b'], state: 'active' });
+  world.endpoints.close();
+  world.endpoints = world.newAgent();
+  await world.endpoints.restore(world.saved);
+  t.ok(world.endpoints.isUsed('b', '10.0.1.3'));
+  world.services = [service('web', 'a', 'b')];
+  world.endpoints.changed();
+  await settle();
+  t.same(world.made, [], 'the end of the migration removes the interfaces');
+});

@@ -162,3 +162,11 @@ test('the failed creation of a Docker network for tasks is retried on the next r
   Object.assign(client, { createNetwork: async () => 'id' });
   t.equal(await failing.ensure(NET), 'net');
 });
+
+test("on an engine in Swarm mode, a task network leaves its name to the Swarm's network", async (t) => {
+  const world = new World();
+  world.made('ingress', {}, 'other');
+  Object.assign(world.networks[0] ?? {}, { driver: 'overlay', scope: 'swarm' });
+  t.equal(await world.forTasks.ensure(NET), 'net.tasks');
+  t.equal(world.requests[0]?.attachable, false, 'or "docker swarm leave" disconnects the tasks');
+});

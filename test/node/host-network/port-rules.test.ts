@@ -73,3 +73,18 @@ test('after nftables rejects a ruleset, the next update of published ports rewri
   delete kernel.error;
   t.match(await apply([port(80)]), { changes: 1, published: [80] });
 });
+
+test('a takeover publishes a port of the Docker Engine, but no port of another process', async (t) => {
+  const { rules, holders, kernel } = countedRules();
+  holders.set('tcp/80', 'dockerd (pid 7)').set('tcp/81', 'nginx (pid 8)');
+  holders.set('tcp/82', 'docker-proxy (pid 9)');
+  const ingress = [port(80), port(81), port(82)];
+  await rules.apply({ ingress, ofTasks: [], gateways: [], takenOver: ['tcp/80', 'tcp/81'] });
+  t.same(kernel.ports, [port(80)]);
+  t.same(
+    rules.conflicts.map((conflict) => conflict.port),
+    [81, 82],
+  );
+  await rules.apply({ ingress, ofTasks: [], gateways: [] });
+  t.same(kernel.ports, [port(80)], 'the migration may end before Swarm releases the port');
+});

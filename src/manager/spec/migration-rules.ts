@@ -1,0 +1,46 @@
+import type { Labels } from '../../core/docker-api.ts';
+import type { ServiceSpec } from '../../core/service-spec.ts';
+import {
+  isEngineProcess,
+  MIGRATION_LABEL,
+  MIGRATION_PHASES,
+  migrationOf,
+} from '../../core/swarm-migration.ts';
+import { invalid } from './manager-error.ts';
+
+/**
+ * Validates the migration label of a service.
+ *
+ * @throws {ManagerError} INVALID if the label names no phase
+ */
+export function checkMigrationLabel(labels: Labels): void {
+  const value = labels[MIGRATION_LABEL];
+  if (value === undefined || migrationOf({ Labels: labels }) !== undefined) return;
+  throw invalid(
+    `Invalid Labels["${MIGRATION_LABEL}"] ${JSON.stringify(value)}: expected ${MIGRATION_PHASES.join(' or ')}`,
+    'Labels',
+  );
+}
+
+/**
+ * Refuses the published ports on which processes of this host listen. A service that migrates from
+ * Docker Swarm may publish the ports of the Docker Engine.
+ *
+ * @throws {ManagerError} INVALID for the first such port
+ */
+export function refuseHeldPorts(
+  spec: ServiceSpec,
+  held: readonly { readonly port: number; readonly holder: string }[],
+): void {
+  const isMigrating = migrationOf(spec) !== undefined;
+  const refused = held.find(({ holder }) => !(isMigrating && isEngineProcess(holder)));
+  if (refused === undefined) return;
+  const { port, holder } = refused;
+  const remedy = isEngineProcess(holder)
+    ? `; to take the port over from a Docker Swarm service, see "weft import swarm --help"`
+    : '';
+  throw invalid(
+    `port '${port}' is already in use on this node by ${holder}${remedy}`,
+    'EndpointSpec.Ports',
+  );
+}
