@@ -12,6 +12,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   gossip: { may: 'core', node: false },
   noise: { may: 'core', node: false },
   stack: { may: 'core', node: false },
+  'swarm-import': { may: 'core stack', node: false },
   dns: { may: 'core', node: false },
   pki: { may: 'core', node: false },
   io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki manager', node: true },
@@ -26,7 +27,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   'host-agent.ts': { may: 'core io docker dataplane node agent-options.ts', node: true },
   'agent.ts': { may: 'io dataplane agent-options.ts host-agent.ts', node: true },
   'agent-options.ts': { may: 'core', node: false },
-  cli: { may: 'core stack io agent.ts agent-options.ts', node: true },
+  cli: { may: 'core stack swarm-import io agent.ts agent-options.ts', node: true },
 };
 
 /** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */

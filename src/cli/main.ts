@@ -98,12 +98,10 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
       writeErr: (text) => terminal.writeError(text),
     });
   const families = new Map<unknown, Family>(); // The map is BOUNDED by the CLI's commands.
-  for (const family of listFamilies(runAgent)) {
-    families.set(program.command(family.name).description(family.description), family);
-  }
-  program.hook('preSubcommand', async (_, command) => {
+  const load = async (command: WeftCommand): Promise<void> => {
     const family = families.get(command);
     if (family === undefined) return;
+    families.delete(command); // Shell completion may ask for a command that is already defined.
     const [fill, { connect }] = await Promise.all([family.load(), import('./agent-client.ts')]);
     const { host } = program.opts<{ readonly host?: string }>();
     let isWaiting = false;
@@ -111,8 +109,17 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
       if (!isWaiting) terminal.writeError('weft: the agent is starting, waiting for it\n');
       isWaiting = true;
     };
-    fill(command as WeftCommand, { terminal, client: () => connect(host, terminal.env, onWait) });
-  });
+    fill(command, { terminal, client: () => connect(host, terminal.env, onWait) });
+  };
+  const completion: Family = {
+    name: 'completion',
+    description: 'Print a shell completion script for bash, zsh or fish',
+    load: async () => (await import('./completion-command.ts')).completionCommand(program, load),
+  };
+  for (const family of [...listFamilies(runAgent), completion]) {
+    families.set(program.command(family.name).description(family.description), family);
+  }
+  program.hook('preSubcommand', (_, command) => load(command as WeftCommand));
   return program;
 }
 
@@ -175,6 +182,11 @@ const CLUSTER_FAMILIES: readonly Family[] = [
     name: 'store',
     description: 'Inspect, migrate or back up the cluster store',
     load: async () => (await import('./store-commands.ts')).fillStore,
+  },
+  {
+    name: 'import',
+    description: 'Import the services of another cluster',
+    load: async () => (await import('./import-command.ts')).fillImport,
   },
 ];
 
