@@ -1,9 +1,9 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { usageError } from './cli-error.ts';
-import { addSwitch, repeatable } from './command.ts';
+import { repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
 import type { ContainerSpec, TaskSpec } from './docker-types.ts';
-import { duration, label, nonEmpty, type Pair, type Parse } from './values.ts';
+import { duration, label, nonEmpty, type Pair } from './values.ts';
 import { splitWords } from './words.ts';
 
 /** Parsed container flags that `service create` and `service update` share. */
@@ -26,35 +26,32 @@ export interface ContainerFlags {
 }
 
 /**
- * Adds the container flags that `service create` and `service update` share.
- *
- * @param text - Parser for string flags. In `service update`, an empty string restores the
- *   setting's default.
+ * Adds the container flags that `service create` and `service update` share. An empty string
+ * selects a setting's default.
  */
-export function addContainerFlags(command: Command, text: Parse<string>): void {
+export function addContainerFlags(command: Command): void {
   command
-    .option('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])', text)
-    .option('-w, --workdir <directory>', 'Working directory of the tasks', text)
-    .option('--hostname <name>', 'Hostname of the tasks', text)
+    .option('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])')
+    .option('-w, --workdir <directory>', 'Working directory of the tasks')
+    .option('--hostname <name>', 'Hostname of the tasks')
     .option(
       '--entrypoint <command line>',
       'Overwrite the default ENTRYPOINT of the image',
       splitWords,
     )
-    .option('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)', text)
+    .option('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)')
     .option(
       '--stop-grace-period <duration>',
       'Time between the stop signal and SIGKILL (default: 10s)',
       duration,
-    );
-  addSwitch(command, '--init', 'Run an init process that forwards signals and reaps processes');
-  addSwitch(command, '--read-only', "Mount the container's root filesystem as read only");
-  addSwitch(command, '-t, --tty', 'Allocate a pseudo-TTY');
-  command
+    )
+    .option('--init', 'Run an init process that forwards signals and reaps processes')
+    .option('--read-only', "Mount the container's root filesystem as read only")
+    .option('-t, --tty', 'Allocate a pseudo-TTY')
     .option('--oom-score-adj <n>', "Tune the container's OOM preferences (-1000 to 1000)", oomScore)
     .addOption(repeatable('--cap-add <capability>', 'Add a Linux capability', nonEmpty))
     .addOption(repeatable('--cap-drop <capability>', 'Drop a Linux capability', nonEmpty))
-    .option('--log-driver <driver>', 'Logging driver for the service', nonEmpty)
+    .option('--log-driver <driver>', 'Logging driver for the service')
     .addOption(repeatable('--log-opt <name=value>', 'Logging driver option', label))
     .addOption(windowsOnly('--isolation <mode>'))
     .addOption(windowsOnly('--credential-spec <spec>'));
@@ -110,7 +107,7 @@ export function withContainerFlags(container: ContainerSpec, flags: ContainerFla
  */
 export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSpec {
   const { logDriver: name, logOpt: options = [] } = flags;
-  if (name === undefined) {
+  if (!name) {
     if (options.length === 0) return template;
     throw usageError('Cannot use --log-opt alone: expected --log-driver, too');
   }

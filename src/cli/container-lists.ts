@@ -1,9 +1,11 @@
 import { resolve } from 'node:path';
 import { type Command, InvalidArgumentError } from 'commander';
 import type { Mount, Ulimit } from '../core/container-spec.ts';
+import { parseUlimit } from '../core/host-config-values.ts';
 import { repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
 import type { ContainerSpec } from './docker-types.ts';
+import { hostValue } from './host-flags.ts';
 import { mountFlag } from './mount-flag.ts';
 import { ipAddress, label, nonEmpty, type Pair, type Parse, pair } from './values.ts';
 
@@ -109,7 +111,7 @@ const LIST_FLAGS: { readonly [Name in ListName]: ListFlag<Lists[Name]> } = {
     key: 'name',
     noun: 'ulimit option',
     example: 'nofile=1024:2048',
-    parse: ulimit,
+    parse: hostValue(parseUlimit),
   },
 };
 
@@ -148,27 +150,6 @@ function hostEntry(text: string): string {
   }
   const address = given.replace(/^\[(.*)\]$/, '$1');
   return `${address === 'host-gateway' ? address : ipAddress(address)} ${name}`;
-}
-
-/** Names of the setrlimit(2) limits that Docker supports (go-units `ulimit.go`). */
-const LIMITS: readonly string[] = [
-  ...['core', 'cpu', 'data', 'fsize', 'locks', 'memlock', 'msgqueue', 'nice', 'nofile', 'nproc'],
-  ...['rss', 'rtprio', 'rttime', 'sigpending', 'stack'],
-];
-
-function ulimit(text: string): Ulimit {
-  const [, name = '', soft, hard = soft] =
-    /^(\w+)=(-1|\d{1,15})(?::(-1|\d{1,15}))?$/.exec(text) ?? [];
-  const limit = { Name: name, Soft: Number(soft), Hard: Number(hard) };
-  if (soft === undefined || !LIMITS.includes(name)) {
-    throw new InvalidArgumentError(
-      `expected name=soft[:hard] with a name of ${LIMITS.join(', ')}; -1 is no limit`,
-    );
-  }
-  if (limit.Hard !== -1 && (limit.Soft === -1 || limit.Soft > limit.Hard)) {
-    throw new InvalidArgumentError('expected a soft limit that does not exceed the hard limit');
-  }
-  return limit;
 }
 
 /**
@@ -233,7 +214,8 @@ function changed<Name extends ListName>(
   if (added.length + removed.length === 0) return undefined;
   // The map is BOUNDED by the container spec's current list plus the items that flags add.
   const items = new Map((current ?? []).map((item) => [keyOf(item), item]));
-  for (const key of removed) items.delete(key);
+  const isPair = name === 'sysctl' || name === 'ulimit';
+  for (const key of removed) items.delete(isPair ? key.replace(/=.*/s, '') : key);
   for (const item of added) items.set(keyOf(item), item);
   return [...items.values()];
 }

@@ -1,7 +1,7 @@
-import { isDeepStrictEqual } from 'node:util';
 import type { Service, Task } from './docker-types.ts';
 import { compareNames } from './output.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
+import { isSameSpec } from './stack-checks.ts';
 
 /** Convergence progress of one slot of a replicated service, or of one node of a global service. */
 export interface SlotProgress {
@@ -13,6 +13,8 @@ export interface SlotProgress {
    * none.
    */
   readonly error: string;
+  /** True if the slot's task has the service's current spec. */
+  readonly isUpToDate: boolean;
   readonly isDone: boolean;
   /**
    * True if the task in this service slot failed and has no replacement. This is briefly true after
@@ -44,14 +46,21 @@ const ENDED_STATES: ReadonlySet<string> = new Set([...FAILED_STATES, 'complete']
  * task runs, or has completed and was not replaced. In a job, only completed tasks count.
  *
  * @param tasks - All tasks of the service, including the task history.
+ * @param upToDate - Tasks that the manager considers up to date. By default, the specs decide.
  */
-export function assessConvergence(service: Service, tasks: readonly Task[]): Convergence {
+export function assessConvergence(
+  service: Service,
+  tasks: readonly Task[],
+  upToDate: readonly Task[] = tasks.filter((task) => hasSpecOf(service, task)),
+): Convergence {
+  const upToDateIds = new Set(upToDate.map(({ ID }) => ID));
+  const isUpToDate = ({ ID }: Task): boolean => upToDateIds.has(ID);
   const isGlobalMode = isGlobal(service.Spec);
   const current = isJob(service.Spec) ? tasks.filter((task) => isOfThisRun(service, task)) : tasks;
   const groups = [...groupBySlot(current)].map(([name, history]) => ({
     name,
     isActive: history.some(isActive),
-    progress: slotProgress(service, name, history),
+    progress: slotProgress(service, name, history, isUpToDate),
   }));
   const active = groups.filter((group) => group.isActive);
   // Include slots whose task failed permanently, so that the progress output shows the failure.
@@ -81,10 +90,7 @@ function isOfThisRun(service: Service, task: Task): boolean {
 /** Groups tasks by slot, or by node for a global service. Each group has the newest task first. */
 function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   const groups = new Map<string, Task[]>(); // The map is BOUNDED by the tasks of one service.
-  const newestFirst = tasks.toSorted((a, b) =>
-    (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''),
-  );
-  for (const task of newestFirst) {
+  for (const task of newestFirst(tasks)) {
     const name = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
     const group = groups.get(name);
     if (group === undefined) groups.set(name, [task]);
@@ -93,21 +99,37 @@ function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
   return groups;
 }
 
+function newestFirst(tasks: readonly Task[]): Task[] {
+  return tasks.toSorted((a, b) => (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''));
+}
+
+/** Returns the error of the newest task that failed or was rejected. */
+export function latestFailure(tasks: readonly Task[]): string | undefined {
+  return newestFirst(tasks).find(({ Status }) => FAILED_STATES.has(Status?.State ?? ''))?.Status
+    ?.Err;
+}
+
 function isActive(task: Task): boolean {
   return ACTIVE_STATES.has(task.DesiredState ?? '');
 }
 
-function slotProgress(service: Service, name: string, history: readonly Task[]): SlotProgress {
+function slotProgress(
+  service: Service,
+  name: string,
+  history: readonly Task[],
+  isUpToDate: (task: Task) => boolean,
+): SlotProgress {
   const current = history.find(isActive) ?? history[0];
   const state = current?.Status?.State ?? 'new';
-  const ofThisSpec = history.filter((task) => isUpToDate(service, task));
-  const isCurrent = current !== undefined && isUpToDate(service, current);
+  const ofThisSpec = history.filter(isUpToDate);
+  const isCurrent = current !== undefined && isUpToDate(current);
   const isRunning =
     state === 'running' && current?.DesiredState === 'running' && !isJob(service.Spec);
   return {
     name,
     state,
     error: current?.Status?.Err || ofThisSpec.find((task) => task.Status?.Err)?.Status?.Err || '',
+    isUpToDate: isCurrent,
     isDone: isCurrent && (isRunning || state === 'complete'),
     isLost: isCurrent && FAILED_STATES.has(state),
     ended: ofThisSpec
@@ -120,11 +142,12 @@ function slotProgress(service: Service, name: string, history: readonly Task[]):
  * Checks whether a task has the service's current spec. A running task with an older spec still
  * awaits replacement.
  */
-function isUpToDate(service: Service, task: Task): boolean {
-  const desired = service.Spec?.TaskTemplate;
+function hasSpecOf(service: Service, task: Task): boolean {
   if (task.Spec === undefined) return true;
-  return (
-    isDeepStrictEqual(task.Spec.ContainerSpec, desired?.ContainerSpec) &&
-    (task.Spec.ForceUpdate ?? 0) === (desired?.ForceUpdate ?? 0)
-  );
+  const [actual, desired] = [task.Spec, service.Spec?.TaskTemplate].map((spec) => ({
+    // Linux has only one kind of isolation, so the manager ignores a change of this field.
+    ContainerSpec: { ...spec?.ContainerSpec, Isolation: '' },
+    ForceUpdate: String(spec?.ForceUpdate ?? 0),
+  }));
+  return isSameSpec(actual, desired);
 }

@@ -2,6 +2,7 @@ import { usageError } from './cli-error.ts';
 import { type ContainerFlags, withContainerFlags, withLogDriver } from './container-flags.ts';
 import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
 import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './docker-types.ts';
+import { changeEnvironment } from './environment-flags.ts';
 import { type HealthFlags, withHealth } from './health-flags.ts';
 import { type ResourceFlags, withResources } from './resource-flags.ts';
 import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
@@ -70,7 +71,7 @@ export function toServiceSpec(flags: CreateFlags, context: SpecContext): Service
   const labels = new Map(flags.label);
   if (flags.runtime === 'process') labels.set(RUNTIME_LABEL, 'process');
   const spec = {
-    ...(flags.name === undefined ? {} : { Name: flags.name }),
+    ...(flags.name ? { Name: flags.name } : {}),
     Labels: Object.fromEntries(labels),
     TaskTemplate: toTaskSpec(flags, context),
     Mode: toMode(flags),
@@ -112,9 +113,10 @@ function toPlacement(flags: CreateFlags): NonNullable<TaskSpec['Placement']> {
 function toContainerSpec(flags: CreateFlags, context: SpecContext): ContainerSpec {
   const { entrypoint = [] } = flags;
   const [image = '', ...args] = context.argv;
-  const env = toEnvironment(flags.env, context.environment);
+  const isProcess = isProcessRuntime(flags);
+  const env = changeEnvironment([], { add: flags.env, isProcess }, context.environment);
   const container: ContainerSpec = {
-    ...(isProcessRuntime(flags)
+    ...(isProcess
       ? { Command: [...entrypoint, ...context.argv] }
       : {
           Image: image,
@@ -125,21 +127,4 @@ function toContainerSpec(flags: CreateFlags, context: SpecContext): ContainerSpe
   };
   const whole = withContainerFlags(container, flags);
   return withHealth(withContainerLists(whole, flags, context.directory), flags);
-}
-
-/**
- * Converts `--env` values to `NAME=value` entries. A bare `NAME` takes its value from
- * `environment`, and is omitted if unset there. The last value for a name wins.
- */
-export function toEnvironment(
-  given: readonly string[],
-  environment: Readonly<Record<string, string | undefined>>,
-): string[] {
-  const lines = new Map<string, string>();
-  for (const text of given) {
-    const [name = ''] = text.split('=', 1);
-    const value = text.includes('=') ? text.slice(name.length + 1) : environment[name];
-    if (value !== undefined) lines.set(name, `${name}=${value}`);
-  }
-  return [...lines.values()];
 }

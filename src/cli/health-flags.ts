@@ -36,7 +36,7 @@ export function addHealthFlags(command: Command): void {
     .option(
       '--health-retries <n>',
       'Consecutive failures after which a task is unhealthy (default: 3)',
-      integer(1),
+      integer(0),
     )
     .option(
       '--health-start-period <duration>',

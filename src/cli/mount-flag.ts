@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 import type { Mount } from '../core/container-spec.ts';
 import { csvFields, keyAndValue } from './csv-fields.ts';
-import { bytes, pair } from './values.ts';
+import { bytes, label } from './values.ts';
 
 const EXPECTED =
   'expected fields such as type=volume,source=data,target=/data (type is bind, volume, tmpfs or image)';
@@ -80,9 +80,11 @@ export function mountFlag(text: string): Mount {
   let mount: Mount = { Type: 'volume' };
   for (const field of csvFields(text)) {
     const [given, value] = keyAndValue(field);
-    const key = ALIASES[given] ?? given;
+    const name = given.toLowerCase();
+    const key = (Object.hasOwn(ALIASES, name) && ALIASES[name]) || name;
     const apply = Object.hasOwn(FIELDS, key) ? FIELDS[key] : undefined;
-    const isComplete = value === undefined ? SWITCHES.includes(key) : value !== '';
+    const isComplete =
+      value === undefined ? SWITCHES.includes(key) : value !== '' || key === 'source';
     if (apply === undefined || !isComplete) {
       throw new InvalidArgumentError(
         `${JSON.stringify(field)} is not a field of a mount: ${EXPECTED}`,
@@ -128,11 +130,11 @@ const TYPES = {
 } as const;
 
 function toType(value: string): NonNullable<Mount['Type']> {
-  return oneOf(TYPES, value);
+  return oneOf(TYPES, value.toLowerCase());
 }
 
 function toBoolean(value: string): boolean {
-  return oneOf({ true: true, false: false, 1: true, 0: false }, value);
+  return oneOf({ true: true, false: false, 1: true, 0: false }, value.toLowerCase());
 }
 
 function oneOf<T>(values: Readonly<Record<string, T>>, given: string): T {
@@ -143,7 +145,7 @@ function oneOf<T>(values: Readonly<Record<string, T>>, given: string): T {
 }
 
 function toRecord(value: string): Readonly<Record<string, string>> {
-  return Object.fromEntries([pair(value)]);
+  return Object.fromEntries([label(value)]);
 }
 
 function octal(value: string): number {

@@ -51,9 +51,9 @@ export async function withNetworks(
   if (add.length + remove.length === 0) return template;
   // The map is BOUNDED by the service's current networks plus the networks that flags add.
   const networks = new Map((template.Networks ?? []).map((each) => [each.Target, each]));
-  for (const name of remove) networks.delete((await client.network(name)).Id);
+  for (const name of remove) networks.delete(await idOf(client, name));
   for (const { target, aliases, driverOptions } of add) {
-    const { Id: id = target } = await client.network(target);
+    const id = await idOf(client, target);
     if (networks.has(id)) throw refused(`service is already attached to network ${target}`);
     networks.set(id, {
       Target: id,
@@ -62,4 +62,13 @@ export async function withNetworks(
     });
   }
   return { ...template, Networks: [...networks.values()] };
+}
+
+async function idOf(client: AgentClient, reference: string): Promise<string> {
+  // Each engine has its own `host` and `bridge`. A service needs the IDs that all nodes share.
+  const isPredefined = reference === 'host' || reference === 'bridge';
+  const network = await (isPredefined
+    ? client.serviceNetwork(reference)
+    : client.network(reference));
+  return network.Id ?? reference;
 }

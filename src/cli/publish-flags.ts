@@ -15,7 +15,7 @@ const EXPECTED =
  * @throws {InvalidArgumentError} if the value is invalid
  */
 export function publishedPorts(text: string): PortConfig[] {
-  return text.includes('target=') || text.includes(',') ? [longForm(text)] : shortForm(text);
+  return /target=/i.test(text) || text.includes(',') ? [longForm(text)] : shortForm(text);
 }
 
 function shortForm(text: string): PortConfig[] {
@@ -50,7 +50,8 @@ function shortForm(text: string): PortConfig[] {
 function longForm(text: string): PortConfig {
   const fields = new Map<string, string>(); // The map is BOUNDED by the four field names.
   for (const field of text.split(',')) {
-    const [, key, value] = /^(target|published|protocol|mode)=(.*)$/.exec(field) ?? [];
+    const [, key, value] =
+      /^(target|published|protocol|mode)=(.*)$/.exec(field.toLowerCase()) ?? [];
     if (key === undefined || value === undefined || fields.has(key)) {
       throw new InvalidArgumentError(
         `${JSON.stringify(field)} is not a field of a port: ${EXPECTED}`,
@@ -61,7 +62,7 @@ function longForm(text: string): PortConfig {
   const target = fields.get('target');
   if (target === undefined) throw new InvalidArgumentError(`target is missing: ${EXPECTED}`);
   const published = fields.get('published');
-  const mode = (fields.get('mode') ?? 'ingress').toLowerCase();
+  const mode = fields.get('mode') ?? 'ingress';
   if (mode !== 'ingress' && mode !== 'host') {
     throw new InvalidArgumentError(
       `${JSON.stringify(mode)} is not a mode: expected ingress or host`,
@@ -70,7 +71,7 @@ function longForm(text: string): PortConfig {
   return {
     Protocol: toProtocol(fields.get('protocol') ?? 'tcp'),
     TargetPort: toPort(target),
-    PublishedPort: published === undefined ? 0 : toPort(published),
+    PublishedPort: published === undefined || published === '0' ? 0 : toPort(published),
     PublishMode: mode,
   };
 }
@@ -140,7 +141,13 @@ export function changePorts(
         (other.PublishedPort !== 0 || isSameTarget(other, port)),
     );
   const gone = new Set(removed.flatMap((removal) => findRemoved(current, removal)));
-  return [...current.filter((port) => !gone.has(port) && !isReplaced(port)), ...added];
+  const isSame = (a: PortConfig, b: PortConfig): boolean =>
+    isSameTarget(a, b) && (a.PublishedPort ?? 0) === (b.PublishedPort ?? 0);
+  // A port that is added again keeps its position. Another order would replace host-mode tasks.
+  const kept = current.filter(
+    (port) => added.some((other) => isSame(other, port)) || !(gone.has(port) || isReplaced(port)),
+  );
+  return [...kept, ...added.filter((port) => !kept.some((other) => isSame(other, port)))];
 }
 
 function findRemoved(current: readonly PortConfig[], removal: PortRemoval): PortConfig[] {

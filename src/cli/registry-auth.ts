@@ -1,12 +1,13 @@
 import { parseBase64, toBase64 } from '../core/base64.ts';
+import { askCredentialHelper } from '../io/credential-helper.ts';
 import { refused } from './cli-error.ts';
+import { DEFAULT_INDEX, DEFAULT_REGISTRY, registryOf } from './image-reference.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Maximum size of Docker's `config.json`. The file that `docker login` writes is much smaller. */
 const CONFIG_BYTES_MAX = 1024 * 1024;
-const DOCKER_HUB = 'docker.io';
-/** Registry name under which `docker login` saves the credentials for Docker Hub. */
-const DOCKER_HUB_KEY = 'index.docker.io';
+/** User name with which a credential helper marks its secret as an identity token. */
+const TOKEN_USER = '<token>';
 
 /** Fields of Docker's `config.json` that concern registry credentials. */
 interface DockerConfig {
@@ -21,12 +22,21 @@ interface Login {
   readonly identitytoken?: string;
 }
 
+/** Registry credentials, with the field names of the `X-Registry-Auth` header. */
+interface Credentials {
+  readonly username: string;
+  readonly password: string;
+  readonly identitytoken?: string;
+}
+
 /**
- * Reads the credentials that `docker login` saved for an image's registry.
+ * Reads the credentials that `docker login` saved for an image's registry. A credential helper
+ * takes precedence over the credentials in `config.json`.
  *
  * @returns the value for the `X-Registry-Auth` header, with empty fields if there are no
  *   credentials
- * @throws {CliError} if a credential helper stores the credentials
+ * @throws {CliError} if `config.json` is invalid, or if a helper fails and the file has no
+ *   credentials
  */
 export async function readRegistryAuth(terminal: Terminal, image: string): Promise<string> {
   const { env } = terminal;
@@ -34,26 +44,45 @@ export async function readRegistryAuth(terminal: Terminal, image: string): Promi
   const file = `${directory}/config.json`;
   const config = parseConfig(file, await terminal.readFile(file, CONFIG_BYTES_MAX));
   const registry = registryOf(image);
-  const key = registry === DOCKER_HUB ? DOCKER_HUB_KEY : registry;
-  const logins = Object.entries(config.auths ?? {});
-  const login = logins.find(([name]) => hostOf(name) === key)?.[1] ?? {};
-  const helper = config.credHelpers?.[key] ?? config.credsStore;
-  if (login.auth === undefined && login.identitytoken === undefined && helper !== undefined) {
-    throw refused(
-      `Cannot use --with-registry-auth: docker-credential-${helper} keeps the login for ${registry}, ` +
-        `expected it in ${file}; Docker's client can pass it on: docker -H unix:///run/weft/weft.sock service …`,
-    );
-  }
-  const text = new TextDecoder().decode(parseBase64(login.auth ?? ''));
-  const split = text.indexOf(':');
-  const fields = {
-    username: text.slice(0, Math.max(0, split)),
-    password: text.slice(split + 1),
-    serveraddress: registry,
-    ...(login.identitytoken === undefined ? {} : { identitytoken: login.identitytoken }),
-  };
+  const key = registry === DEFAULT_REGISTRY ? `https://${DEFAULT_INDEX}/v1/` : registry;
+  const forRegistry = <T>(entries: Readonly<Record<string, T>> | undefined): T | undefined =>
+    Object.entries(entries ?? {}).find(([name]) => hostOf(name) === hostOf(key))?.[1];
+  const saved = fromLogin(forRegistry(config.auths) ?? {});
+  const helper = forRegistry(config.credHelpers) ?? config.credsStore;
+  const credentials = helper ? await fromHelper(terminal, helper, key, saved) : saved;
+  const fields = { username: '', password: '', ...credentials, serveraddress: registry };
   const json = new TextEncoder().encode(JSON.stringify(fields));
   return toBase64(json).replaceAll('+', '-').replaceAll('/', '_');
+}
+
+function fromLogin({ auth, identitytoken }: Login): Credentials | undefined {
+  if (!auth && !identitytoken) return undefined;
+  const text = new TextDecoder().decode(parseBase64(auth ?? ''));
+  const split = text.indexOf(':');
+  return {
+    username: text.slice(0, Math.max(0, split)),
+    password: text.slice(split + 1),
+    ...(identitytoken === undefined ? {} : { identitytoken }),
+  };
+}
+
+/** @param saved - Credentials from `config.json`, which apply if the helper returns none. */
+async function fromHelper(
+  { env }: Terminal,
+  helper: string,
+  registry: string,
+  saved: Credentials | undefined,
+): Promise<Credentials | undefined> {
+  const program = `docker-credential-${helper}`;
+  const answer = await askCredentialHelper(program, registry, env);
+  if (answer.kind === 'found') {
+    const { username, secret } = answer;
+    return username === TOKEN_USER
+      ? { username: '', password: '', identitytoken: secret }
+      : { username, password: secret };
+  }
+  if (answer.kind === 'missing' || saved !== undefined) return saved;
+  throw refused(`Cannot get the credentials for ${registry} from ${program}: ${answer.reason}`);
 }
 
 function parseConfig(file: string, data: Uint8Array | undefined): DockerConfig {
@@ -66,16 +95,6 @@ function parseConfig(file: string, data: Uint8Array | undefined): DockerConfig {
     // password.
   }
   throw refused(`Cannot read ${file}: expected a JSON object`);
-}
-
-/**
- * Returns an image's registry. The first path component is a registry if it has a dot or port, or
- * is `localhost`.
- */
-function registryOf(image: string): string {
-  const [first = '', ...rest] = image.split('/');
-  const isRegistry = rest.length > 0 && (/[.:]/.test(first) || first === 'localhost');
-  return isRegistry ? first : DOCKER_HUB;
 }
 
 /**

@@ -3,7 +3,7 @@ import { refused } from './cli-error.ts';
 import { repeatable } from './command.ts';
 import { definedFields } from './defined-fields.ts';
 import type { GenericResourceSpec, ResourceRequirements, TaskSpec } from './docker-types.ts';
-import { bytes, cpus, integer, nonEmpty, type Parse } from './values.ts';
+import { bytes, cpus, integer, nonEmpty } from './values.ts';
 
 type Limits = Required<NonNullable<ResourceRequirements['Limits']>>;
 type Reservations = Required<NonNullable<ResourceRequirements['Reservations']>>;
@@ -28,12 +28,8 @@ export interface ResourceFlags {
   readonly genericResourceRm?: readonly string[];
 }
 
-/**
- * Adds the flags for resource limits and reservations to a command.
- *
- * @param processors - Parser for a number of CPUs.
- */
-export function addResourceFlags(command: Command, processors: Parse<number> = cpus): void {
+/** Adds the flags for resource limits and reservations to a command. A value of 0 means none. */
+export function addResourceFlags(command: Command): void {
   command
     .option('--limit-cpu <number>', 'CPU limit of a task, such as 0.5', processors)
     .option('--limit-memory <bytes>', 'Memory limit of a task, such as 512m', bytes)
@@ -52,9 +48,9 @@ export function addResourceFlags(command: Command, processors: Parse<number> = c
     );
 }
 
-/** Adds the resource flags to `service update`, where a value of 0 removes a limit. */
+/** Adds the resource flags to `service update`. */
 export function addResourceChangeFlags(command: Command): void {
-  addResourceFlags(command, (text) => (/^0+$/.test(text) ? 0 : cpus(text)));
+  addResourceFlags(command);
   command
     .addOption(
       repeatable(
@@ -66,6 +62,10 @@ export function addResourceChangeFlags(command: Command): void {
     .addOption(
       repeatable('--generic-resource-rm <kind>', 'Remove a generic resource reservation', nonEmpty),
     );
+}
+
+function processors(text: string): number {
+  return /^0+(\.0*)?$/.test(text) ? 0 : cpus(text);
 }
 
 function swapBytes(text: string): number {

@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { incremented } from '../core/int64.ts';
 import { refused } from './cli-error.ts';
 import { repeatable } from './command.ts';
 import {
@@ -12,9 +13,10 @@ import {
   type ContainerListFlags,
   withContainerLists,
 } from './container-lists.ts';
-import { type SpecContext, toEnvironment } from './create-spec.ts';
+import { RUNTIME_LABEL, type SpecContext } from './create-spec.ts';
 import { definedFields } from './defined-fields.ts';
 import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from './docker-types.ts';
+import { changeEnvironment } from './environment-flags.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
 import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './publish-flags.ts';
 import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
@@ -95,7 +97,7 @@ export function addChangeFlags(update: Command): void {
     .addOption(
       repeatable(
         '--publish-rm <target port>',
-        'Remove a published port by its target port, such as 80 or 53/udp',
+        'Remove a published port by its target port, such as 80, 53/udp or 8080:80',
         removedPorts,
       ),
     )
@@ -105,13 +107,17 @@ export function addChangeFlags(update: Command): void {
         'Resolve the service name to a virtual IP, or to the tasks if the mode is "dnsrr"',
       ).choices(['vip', 'dnsrr']),
     );
-  addContainerFlags(update, (text) => text);
+  addContainerFlags(update);
   addListChangeFlags(update);
   addRestartFlags(update);
   addResourceChangeFlags(update);
   addHealthFlags(update);
   addRolloutFlags(update);
   update.option('--force', 'Replace the tasks even if no changes require it');
+  // An omitted flag keeps the service's value, so the defaults of `service create` do not apply.
+  for (const option of update.options) {
+    option.description = option.description.replace(/ \(default: [^)]*\)/, '');
+  }
 }
 
 /**
@@ -125,12 +131,11 @@ export function changeServiceSpec(
   flags: ChangeFlags,
   context: Omit<SpecContext, 'argv'>,
 ): ServiceSpec {
-  const template = spec.TaskTemplate ?? {};
   const scaled = flags.replicas === undefined ? spec : withReplicas(spec, flags.replicas);
   const changed = {
     ...withConcurrency(scaled, flags.maxConcurrent),
     Labels: withLabels(spec.Labels ?? {}, flags),
-    TaskTemplate: changeTaskSpec(template, flags, context),
+    TaskTemplate: changeTaskSpec(spec, flags, context),
     ...withEndpoint(spec.EndpointSpec, flags),
   };
   return withRollout(changed, flags);
@@ -148,17 +153,21 @@ function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): 
 }
 
 function changeTaskSpec(
-  template: TaskSpec,
+  { TaskTemplate: template = {}, Labels }: ServiceSpec,
   flags: ChangeFlags,
   { environment, directory }: Omit<SpecContext, 'argv'>,
 ): TaskSpec {
-  const container = template.ContainerSpec ?? {};
+  const { ContainerSpec: container = {}, ForceUpdate = 0 } = template;
+  const { envAdd: add, envRm: remove } = flags;
+  const isProcess = Labels?.[RUNTIME_LABEL] === 'process';
   const changed = withContainerFlags(
     {
       ...container,
       ...definedFields({ Image: flags.image }),
       ...withCommand(container, flags),
-      ...withEnvironment(container.Env, flags, environment),
+      ...(add.length + remove.length === 0
+        ? {}
+        : { Env: changeEnvironment(container.Env ?? [], { add, remove, isProcess }, environment) }),
     },
     flags,
   );
@@ -166,7 +175,7 @@ function changeTaskSpec(
     ...template,
     ContainerSpec: withHealth(withContainerLists(changed, flags, directory), flags),
     ...withPlacement(template.Placement, flags),
-    ForceUpdate: (template.ForceUpdate ?? 0) + (flags.force === true ? 1 : 0),
+    ForceUpdate: flags.force === true ? incremented(ForceUpdate) : ForceUpdate,
   };
   return withLogDriver(withResources(withRestart(task, flags), flags), flags);
 }
@@ -191,16 +200,6 @@ function withCommand(
   return container.Image || program === undefined
     ? { ...definedFields({ Args: args, Command: entrypoint }) }
     : { Command: [...(entrypoint ?? [program]), ...(args ?? rest)] };
-}
-
-function withEnvironment(
-  current: readonly string[] | undefined,
-  flags: ChangeFlags,
-  environment: Readonly<Record<string, string | undefined>>,
-) {
-  if (flags.envAdd.length === 0 && flags.envRm.length === 0) return {};
-  const kept = (current ?? []).filter((line) => !flags.envRm.includes(line.split('=', 1)[0] ?? ''));
-  return { Env: toEnvironment([...kept, ...flags.envAdd], environment) };
 }
 
 function withPlacement(placement: TaskSpec['Placement'], flags: ChangeFlags) {

@@ -1,30 +1,24 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
-import { refused, usageError } from './cli-error.ts';
-import {
-  addImageFlags,
-  addWaitFlags,
-  type Cli,
-  type ImageFlags,
-  repeatable,
-  type WaitFlags,
-} from './command.ts';
+import { type Command, Option } from 'commander';
+import { usageError } from './cli-error.ts';
+import { type Cli, repeatable } from './command.ts';
 import { addContainerFlags } from './container-flags.ts';
 import { addListFlags } from './container-lists.ts';
 import { type CreateFlags, isProcessRuntime, toServiceSpec } from './create-spec.ts';
+import { environmentVariable, readEnvironmentFiles } from './environment-flags.ts';
 import { type FileFlag, fileFlag, withFiles } from './file-flags.ts';
 import { addHealthFlags } from './health-flags.ts';
-import { readInputFile } from './input-file.ts';
+import { addHostFlags, type HostFlags, withHostOptions } from './host-flags.ts';
+import { addImageFlags, type ImageFlags, ImageResolver, toImageOptions } from './image-resolver.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from './network-flags.ts';
 import { publishedPorts } from './publish-flags.ts';
-import { readRegistryAuth } from './registry-auth.ts';
 import { addGenericResourceFlag, addResourceFlags } from './resource-flags.ts';
 import { addRestartFlags, addRolloutFlags } from './rollout-flags.ts';
 import { SERVICE_MODES } from './service-mode.ts';
 import { waitForService } from './service-progress.ts';
-import type { Terminal } from './terminal.ts';
 import { constraint, integer, label, nonEmpty, spread } from './values.ts';
+import { addWaitFlags, type WaitFlags } from './wait-flags.ts';
 
-interface CreateOptions extends CreateFlags, ImageFlags, WaitFlags {
+interface CreateOptions extends CreateFlags, HostFlags, ImageFlags, WaitFlags {
   readonly network: readonly NetworkFlag[];
   readonly envFile: readonly string[];
   readonly secret: readonly FileFlag[];
@@ -48,12 +42,13 @@ export function addCreateCommand(service: Command, cli: Cli): void {
   addGenericResourceFlag(create);
   addHealthFlags(create);
   addRolloutFlags(create);
+  addHostFlags(create);
   create.action((argv: string[], options: CreateOptions) => createService(cli, argv, options));
 }
 
 function addServiceFlags(create: Command): void {
   create
-    .option('--name <name>', 'Service name (default: a random name)', nonEmpty)
+    .option('--name <name>', 'Service name (default: a random name)')
     .option('--replicas <n>', 'Number of tasks (default: 1)', integer(0))
     .addOption(
       new Option('--mode <mode>', 'Service mode; the global modes run one task on every node')
@@ -121,18 +116,9 @@ function addTaskFlags(create: Command): void {
     .addOption(repeatable('--env-file <file>', 'Read in a file of environment variables', nonEmpty))
     .addOption(repeatable('--secret <secret>', 'Expose a secret to the tasks as a file', fileFlag))
     .addOption(repeatable('--config <config>', 'Expose a config to the tasks as a file', fileFlag));
-  addContainerFlags(create, nonEmpty);
+  addContainerFlags(create);
   addListFlags(create);
   addRestartFlags(create);
-}
-
-const ENVIRONMENT_VARIABLE = /^[^=\s]+(=|$)/;
-
-function environmentVariable(text: string): string {
-  if (!ENVIRONMENT_VARIABLE.test(text)) {
-    throw new InvalidArgumentError('expected NAME=value, or NAME');
-  }
-  return text;
 }
 
 async function createService(
@@ -154,43 +140,19 @@ async function createService(
   const spec = toServiceSpec({ ...options, env }, { argv, environment, directory });
   const { secret, config } = options;
   const template = await withNetworks(client, spec.TaskTemplate ?? {}, options.network);
-  const container = await withFiles(client, template.ContainerSpec ?? {}, {
+  const withOptions = await withHostOptions(cli, template.ContainerSpec ?? {}, options);
+  const container = await withFiles(client, withOptions, {
     add: { secret, config },
     remove: { secret: [], config: [] },
   });
-  const whole = { ...spec, TaskTemplate: { ...template, ContainerSpec: container } };
-  const auth = options.withRegistryAuth
-    ? await readRegistryAuth(cli.terminal, container.Image ?? '')
-    : undefined;
+  const images = new ImageResolver(client, cli.terminal, toImageOptions(options));
+  const whole = await images.resolve({
+    ...spec,
+    TaskTemplate: { ...template, ContainerSpec: container },
+  });
+  const auth = await images.registryAuth(whole);
   const { ID: id = '', Warnings: warnings } = await client.createService(whole, auth);
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
   cli.terminal.write(`${id}\n`);
-  if (options.detach !== true) {
-    await waitForService(client, cli.terminal, id, { quiet: options.quiet === true });
-  }
-}
-
-/** Maximum size of an `--env-file`. Linux limits a program's environment to less. */
-const ENVIRONMENT_BYTES_MAX = 8 * 1024 * 1024;
-
-/** Reads files of `NAME=value` lines. Skips empty lines and lines that begin with `#`. */
-async function readEnvironmentFiles(
-  terminal: Terminal,
-  files: readonly string[],
-): Promise<string[]> {
-  const variables: string[] = []; // The list is BOUNDED by the size of the env files.
-  for (const file of files) {
-    const data = await readInputFile(terminal, file, ENVIRONMENT_BYTES_MAX);
-    const lines = new TextDecoder().decode(data).split(/\r?\n/);
-    for (const [index, line] of lines.entries()) {
-      const text = line.trimStart();
-      if (text === '' || text.startsWith('#')) continue;
-      if (!ENVIRONMENT_VARIABLE.test(text)) {
-        const expected = 'expected NAME=value, or NAME';
-        throw refused(`Cannot use line ${index + 1} of ${file}: ${expected}`);
-      }
-      variables.push(text);
-    }
-  }
-  return variables;
+  await waitForService(client, cli.terminal, id, options);
 }

@@ -1,10 +1,13 @@
 import type { AgentClient } from './agent-client.ts';
 import { refused } from './cli-error.ts';
-import { assessConvergence, type Convergence, type SlotProgress } from './convergence.ts';
-import type { Service } from './docker-types.ts';
+import { forEachTarget } from './command.ts';
+import { assessConvergence, type Convergence, latestFailure } from './convergence.ts';
+import type { Service, Task } from './docker-types.ts';
 import { waitForPorts } from './port-progress.ts';
-import { isJob } from './service-mode.ts';
+import { ProgressDisplay } from './progress-display.ts';
+import { STALL_TIMEOUT_MS, StallDetector } from './stall-detector.ts';
 import type { Terminal } from './terminal.ts';
+import type { WaitFlags } from './wait-flags.ts';
 
 /** Interval between polls of a service's tasks. */
 const POLL_MS = 250;
@@ -15,222 +18,217 @@ const POLL_MS = 250;
 const STABLE_POLLS = 4;
 /** Maximum number of polls (2 s) to wait for the replacement of a failed task. */
 const LOST_POLLS = 8;
+/** Default period in which a task's failure fails an update (swarmkit `api/defaults/service.go`). */
+const MONITOR_MS = 5_000;
 /**
- * Maximum number of per-task progress lines. Larger services show only the total (Docker's
- * `maxProgressBars`).
+ * Timeout for a service to show progress after an earlier service of the same command has stalled.
+ * The later service has had the same time to converge.
  */
-const TASK_LINES_MAX = 20;
+const AFTER_STALL_MS = 30_000;
+const NS_PER_MS = 1e6;
 
-/** Output options for the wait until a service converges. */
-export interface WaitOptions {
-  readonly quiet: boolean;
+/** Scheduling error of a container task if no node has an engine. */
+const NO_ENGINE = /no suitable node \(runtime "docker" not available on \d+ nodes?\)/;
+
+/** Service to wait for. */
+export interface WaitTarget {
+  readonly id: string;
+  /** Heading of the service's progress output. */
+  readonly name?: string;
 }
 
 /**
- * Waits until a service's tasks match its spec and its published ports accept connections, and
- * shows the progress. Ctrl-C stops waiting and leaves the service running.
+ * Waits until the tasks of each service match its spec and its published ports accept connections,
+ * and shows the progress. Returns at once with `--detach`. Ctrl-C stops waiting and leaves the
+ * services running.
  *
- * @param id - ID of the service.
- * @throws {CliError} if a task failed and is not restarted, or keeps exiting
+ * @throws {CliError} after the last service, if a service has not converged
  */
-export async function waitForService(
+export async function waitForServices(
   client: AgentClient,
   terminal: Terminal,
-  id: string,
-  options: WaitOptions,
+  targets: readonly WaitTarget[],
+  flags: WaitFlags,
 ): Promise<void> {
-  const display = new ProgressDisplay(terminal, options.quiet);
+  if (flags.detach === true) return;
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());
-  const loops = new RestartLoops();
+  const wait = new ServiceWait(client, terminal, flags, interrupt.signal);
+  const names = new Map(targets.map(({ id, name }) => [id, name]));
   try {
-    let stablePolls = 0;
-    let lostPolls = 0;
-    let service: Service = {};
-    while (stablePolls < STABLE_POLLS) {
-      const [now, tasks] = await Promise.all([client.service(id), client.tasks({ service: [id] })]);
-      service = now;
-      const progress = assessConvergence(service, tasks);
-      display.noteRollback(service);
-      display.show(progress);
-      refuseIfStopped(service);
-      const lost = progress.slots.find((slot) => slot.isLost);
-      lostPolls = lost === undefined ? 0 : lostPolls + 1;
-      if (lost !== undefined && lostPolls >= LOST_POLLS) {
-        throw notConverged(service, lost, `${lost.state}: ${lost.error || 'no reason given'}`);
-      }
-      const looping = loops.record(progress.slots, isJob(service.Spec));
-      if (looping !== undefined) {
-        const reason = looping.error === '' ? '' : `: ${looping.error}`;
-        throw notConverged(service, looping, `exits after every start${reason}`);
-      }
-      stablePolls = progress.isConverged ? stablePolls + 1 : 0;
-      if (stablePolls < STABLE_POLLS) await terminal.sleep(POLL_MS, interrupt.signal);
-      if (interrupt.signal.aborted) {
-        display.note(
-          `Operation continuing in background.\nUse \`weft service ps ${id}\` to check progress.`,
-        );
-        return;
-      }
-    }
-    const pause = async (ms: number) => {
-      await terminal.sleep(ms, interrupt.signal);
-      return !interrupt.signal.aborted;
-    };
-    for (const late of await waitForPorts(client, service, pause)) display.note(late);
-    display.note('verify: Service converged');
+    await forEachTarget([...names.keys()], (id) => wait.run(id, names.get(id)));
   } finally {
     restore();
   }
 }
 
-function notConverged({ ID, Spec }: Service, slot: SlotProgress, what: string): Error {
-  return refused(
-    `Service did not converge: task ${Spec?.Name ?? ID}.${slot.name} ${what}\n` +
-      `See 'weft service ps --no-trunc ${ID}' and 'weft service logs ${ID}'`,
-  );
+/** Waits for one service, as {@link waitForServices} does. */
+export function waitForService(
+  client: AgentClient,
+  terminal: Terminal,
+  id: string,
+  flags: WaitFlags,
+): Promise<void> {
+  return waitForServices(client, terminal, [{ id }], flags);
+}
+
+/** State of a service at one poll. */
+interface Poll {
+  readonly service: Service;
+  readonly tasks: readonly Task[];
+  readonly progress: Convergence;
+}
+
+/** Wait of one command. All services of the command share its `--wait-timeout`. */
+class ServiceWait {
+  readonly #client: AgentClient;
+  readonly #terminal: Terminal;
+  readonly #flags: WaitFlags;
+  readonly #interrupt: AbortSignal;
+  readonly #startMs: number;
+  #lastPauseAtMs: number;
+  #elapsedMs = 0;
+  #hasStalled = false;
+
+  constructor(client: AgentClient, terminal: Terminal, flags: WaitFlags, interrupt: AbortSignal) {
+    this.#client = client;
+    this.#terminal = terminal;
+    this.#flags = flags;
+    this.#interrupt = interrupt;
+    this.#startMs = terminal.epochMs();
+    this.#lastPauseAtMs = this.#startMs;
+  }
+
+  async run(id: string, heading: string | undefined): Promise<void> {
+    if (this.#interrupt.aborted) return;
+    const display = new ProgressDisplay(this.#terminal, this.#flags.quiet === true);
+    if (heading !== undefined) display.note(`${heading}:`);
+    const last = await this.#converge(id, display);
+    if (last === undefined) {
+      display.note(
+        `Operation continuing in background.\nUse \`weft service ps ${id}\` to check progress.`,
+      );
+      return;
+    }
+    const { service, tasks } = last;
+    const pause = (ms: number) => this.#pause(ms);
+    for (const late of await waitForPorts(this.#client, service, pause)) display.note(late);
+    if (!this.#wasRolledBack(service)) {
+      display.note('verify: Service converged');
+      return;
+    }
+    const failure = latestFailure(tasks);
+    display.note('verify: Service rolled back to its previous spec');
+    this.#terminal.writeError(
+      `Warning: the update of service ${service.Spec?.Name} failed and was rolled back${failure ? `: ${failure}` : ''}\n`,
+    );
+  }
+
+  /** Polls a service until it has converged. Returns the last poll, or undefined after Ctrl-C. */
+  async #converge(id: string, display: ProgressDisplay): Promise<Poll | undefined> {
+    const stalls = new StallDetector(this.#hasStalled ? STALL_TIMEOUT_MS - AFTER_STALL_MS : 0);
+    let stablePolls = 0;
+    let lostPolls = 0;
+    let passedMs = 0;
+    for (;;) {
+      const poll = await this.#poll(id);
+      const { service, progress } = poll;
+      const { Spec: spec = {} } = service;
+      display.noteRollback(service);
+      display.show(progress);
+      refuseIfPaused(poll);
+      const lost = progress.slots.find((slot) => slot.isLost);
+      lostPolls = lost === undefined ? 0 : lostPolls + 1;
+      if (lost !== undefined && lostPolls >= LOST_POLLS) {
+        const reason = `${lost.state}: ${lost.error || 'no reason given'}`;
+        throw notConverged(id, `task ${spec.Name}.${lost.name} ${reason}`);
+      }
+      const timeout = this.#timeout(stalls.record(spec, progress, passedMs));
+      if (timeout !== undefined && !progress.isConverged) {
+        this.#hasStalled = true;
+        throw notConverged(id, stalls.explain(spec, progress), timeout);
+      }
+      stablePolls = progress.isConverged ? stablePolls + 1 : 0;
+      const isMonitored = timeout === undefined && stablePolls * POLL_MS <= monitorMsOf(service);
+      if (stablePolls >= STABLE_POLLS && !isMonitored) return poll;
+      const beforeMs = this.#elapsedMs;
+      if (!(await this.#pause(POLL_MS))) return undefined;
+      passedMs = this.#elapsedMs - beforeMs;
+    }
+  }
+
+  async #poll(id: string): Promise<Poll> {
+    const client = this.#client;
+    const [service, tasks] = await Promise.all([
+      client.service(id),
+      client.tasks({ service: [id] }),
+    ]);
+    // Only the manager knows every reason to replace a task, such as a changed host-mode port.
+    const upToDate =
+      service.UpdateStatus === undefined
+        ? undefined
+        : await client.tasks({ service: [id], '_up-to-date': ['true'] });
+    return { service, tasks, progress: assessConvergence(service, tasks, upToDate) };
+  }
+
+  /** Sleeps for `ms`. Returns false if the user has interrupted the wait. */
+  async #pause(ms: number): Promise<boolean> {
+    await this.#terminal.sleep(ms, this.#interrupt);
+    const nowMs = this.#terminal.epochMs();
+    // The wall clock also counts the time of the requests, but may be set back.
+    this.#elapsedMs += Math.max(ms, nowMs - this.#lastPauseAtMs);
+    this.#lastPauseAtMs = nowMs;
+    return !this.#interrupt.aborted;
+  }
+
+  /** Names the time limit that the wait has reached. Returns undefined if the wait may continue. */
+  #timeout(isStalled: boolean): string | undefined {
+    const { waitTimeout: ns } = this.#flags;
+    if (ns === undefined) {
+      return isStalled ? 'for lack of progress (see --wait-timeout)' : undefined;
+    }
+    return ns > 0 && this.#elapsedMs >= ns / NS_PER_MS ? `after ${ns / 1e9}s` : undefined;
+  }
+
+  /**
+   * Checks whether the manager rolled back a failed update, and had not finished before the wait
+   * began. Unlike a requested rollback, such a rollback leaves no previous spec.
+   */
+  #wasRolledBack({ UpdateStatus, PreviousSpec }: Service): boolean {
+    const { State = '', CompletedAt = '' } = UpdateStatus ?? {};
+    const isOld = Date.parse(CompletedAt) < this.#startMs;
+    return State.startsWith('rollback_') && PreviousSpec === undefined && !isOld;
+  }
+}
+
+/** Returns the period in which a task's failure can still pause or roll back a running update. */
+function monitorMsOf({ UpdateStatus, Spec }: Service): number {
+  const { State } = UpdateStatus ?? {};
+  if (State !== 'updating' && State !== 'rollback_started') return 0;
+  const policy = State === 'updating' ? Spec?.UpdateConfig : Spec?.RollbackConfig;
+  return (policy?.Monitor ?? 0) / NS_PER_MS || MONITOR_MS;
+}
+
+function notConverged(id: string, reason: string, timeout?: string): Error {
+  const lines = [`Service did not converge: ${reason}`];
+  if (NO_ENGINE.test(reason)) {
+    lines.push("No node has Docker; 'weft service create --runtime process' needs none");
+  }
+  if (timeout !== undefined) lines.push(`Stopped waiting ${timeout}; the cluster keeps trying`);
+  lines.push(`See 'weft service ps --no-trunc ${id}' and 'weft service logs ${id}'`);
+  return refused(lines.join('\n'));
 }
 
 /**
- * Stops the CLI's wait for convergence if the service's update or rollback is paused (docker/cli
- * `progress.go`).
+ * Stops the wait if the service's update or rollback is paused (docker/cli `progress.go`).
  *
  * @throws {CliError} if the update or rollback is paused
  */
-function refuseIfStopped(service: Service): void {
-  const { State: state = '', Message: message = '' } = service.UpdateStatus ?? {};
-  if (state === 'paused') throw refused(`Service update paused: ${message}`);
-  if (state === 'rollback_paused') throw refused(`Service rollback paused: ${message}`);
-}
-
-/**
- * Display of a service's convergence progress. Redraws in place on a terminal, and otherwise prints
- * one line per change.
- */
-class ProgressDisplay {
-  readonly #terminal: Terminal;
-  readonly #isQuiet: boolean;
-  #shown = '';
-  #errors: ReadonlySet<string> = new Set();
-  #rollback = '';
-
-  constructor(terminal: Terminal, isQuiet: boolean) {
-    this.#terminal = terminal;
-    this.#isQuiet = isQuiet;
-  }
-
-  show(progress: Convergence): void {
-    if (this.#isQuiet) return;
-    if (this.#terminal.isInteractive) this.#redraw(progress);
-    else this.#append(progress);
-  }
-
-  /**
-   * Reports that a failed update is being rolled back, with the wording of Docker's client
-   * (`progress.go`).
-   */
-  noteRollback({ UpdateStatus }: Service): void {
-    const { State = '', Message = '' } = UpdateStatus ?? {};
-    const message = State.startsWith('rollback_')
-      ? `rollback: ${Message || 'update rolled back'}`
-      : '';
-    if (message !== '' && message !== this.#rollback) {
-      this.note(message);
-      this.#shown = '';
-    }
-    this.#rollback = message;
-  }
-
-  note(text: string): void {
-    if (!this.#isQuiet) this.#terminal.write(`${text}\n`);
-  }
-
-  #overall({ done, desired }: Convergence): string {
-    const action = this.#rollback === '' ? '' : 'rolling back update: ';
-    return `overall progress: ${action}${done} out of ${desired} tasks`;
-  }
-
-  #redraw(progress: Convergence): void {
-    const text = [this.#overall(progress), ...taskLines(progress)]
-      .map((line) => `${line}\n`)
-      .join('');
-    if (text === this.#shown) return;
-    const linesBefore = this.#shown.split('\n').length - 1;
-    if (linesBefore > 0) this.#terminal.writeRaw(`\x1b[${linesBefore}A\x1b[J`);
-    this.#terminal.write(text);
-    this.#shown = text;
-  }
-
-  #append(progress: Convergence): void {
-    const text = this.#overall(progress);
-    if (text !== this.#shown) this.#terminal.write(`${text}\n`);
-    this.#shown = text;
-    const errors = progress.slots
-      .filter((slot) => slot.error !== '' && !slot.isDone)
-      .map((slot) => `${slot.name}: ${slot.error}`);
-    for (const error of errors) {
-      if (!this.#errors.has(error)) this.#terminal.write(`${error}\n`);
-    }
-    this.#errors = new Set(errors);
-  }
-}
-
-function taskLines(progress: Convergence): string[] {
-  if (progress.slots.length > TASK_LINES_MAX) return [];
-  return progress.slots.map(
-    ({ name, state, error, isDone }) => `${name}: ${isDone || error === '' ? state : error}`,
+function refuseIfPaused({ service, tasks }: Poll): void {
+  const { State: state, Message: message = '' } = service.UpdateStatus ?? {};
+  if (state !== 'paused' && state !== 'rollback_paused') return;
+  const failure = latestFailure(tasks);
+  throw refused(
+    `Service ${state === 'paused' ? 'update' : 'rollback'} paused: ${message}${failure ? `: ${failure}` : ''}`,
   );
-}
-
-/**
- * Minimum number of task polls (five minutes in total) before the CLI reports a restart loop. Tasks
- * that depend on a slow database need this time.
- */
-const POLLS_MIN = 1_200;
-/**
- * Minimum number of task exits in one service slot that the waiting CLI reports as a restart loop.
- */
-const ENDED_MIN = 3;
-/**
- * Minimum number of task exits per five minutes that counts as a restart loop for a job. A job may
- * need several long attempts.
- */
-const ENDED_MIN_OF_JOB = 15;
-
-/**
- * Detector of service slots whose tasks exit after every start. The restart policy may replace such
- * tasks forever.
- */
-export class RestartLoops {
-  #polls = 0;
-  /** IDs of the tasks that had exited before the CLI began to wait for convergence. */
-  #earlier: ReadonlySet<string> | undefined;
-  /**
-   * IDs of the tasks that exited while the CLI waited for convergence, by slot. The manager's task
-   * history is too short to count restarts. The map is BOUNDED by the tasks of one service during
-   * one wait.
-   */
-  readonly #ended = new Map<string, Set<string>>();
-
-  /**
-   * Counts the task exits that one poll of a service's tasks found.
-   *
-   * @param isJob - True for a job, where only failures in quick succession count.
-   * @returns a service slot that is in a restart loop, after five minutes of polling at the
-   *   earliest
-   */
-  record(slots: readonly SlotProgress[], isJob: boolean): SlotProgress | undefined {
-    this.#polls += 1;
-    this.#earlier ??= new Set(slots.flatMap(({ ended }) => ended));
-    for (const { name, ended } of slots) {
-      const known = this.#ended.get(name) ?? new Set();
-      for (const id of ended) if (!this.#earlier.has(id)) known.add(id);
-      this.#ended.set(name, known);
-    }
-    if (this.#polls < POLLS_MIN) return undefined;
-    const endedMin = isJob ? (ENDED_MIN_OF_JOB * this.#polls) / POLLS_MIN : ENDED_MIN;
-    return slots.find(
-      ({ name, isDone }) => !isDone && (this.#ended.get(name)?.size ?? 0) >= endedMin,
-    );
-  }
 }

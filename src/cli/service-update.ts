@@ -1,23 +1,17 @@
 import type { Command } from 'commander';
 import { usageError } from './cli-error.ts';
-import {
-  addImageFlags,
-  addWaitFlags,
-  type Cli,
-  forEachTarget,
-  type ImageFlags,
-  repeatable,
-  type WaitFlags,
-} from './command.ts';
+import { type Cli, forEachTarget, repeatable } from './command.ts';
 import type { ServiceSpec } from './docker-types.ts';
 import { type FileFlag, fileFlag, withFiles } from './file-flags.ts';
+import { addHostChangeFlags, type HostFlags, withHostOptions } from './host-flags.ts';
+import { addImageFlags, type ImageFlags, ImageResolver, toImageOptions } from './image-resolver.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from './network-flags.ts';
-import { readRegistryAuth } from './registry-auth.ts';
 import { addChangeFlags, type ChangeFlags, changeServiceSpec } from './service-changes.ts';
 import { withReplicas } from './service-mode.ts';
-import { waitForService } from './service-progress.ts';
+import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
 import { integer, nonEmpty } from './values.ts';
 import { changeSpec } from './version-conflicts.ts';
+import { addWaitFlags, type WaitFlags } from './wait-flags.ts';
 
 /** Parsed flags of `service update` that refer to networks, secrets and configs. */
 interface ReferenceFlags {
@@ -29,7 +23,7 @@ interface ReferenceFlags {
   readonly configRm: readonly string[];
 }
 
-interface UpdateOptions extends ChangeFlags, ReferenceFlags, ImageFlags, WaitFlags {
+interface UpdateOptions extends ChangeFlags, ReferenceFlags, HostFlags, ImageFlags, WaitFlags {
   readonly rollback?: boolean;
 }
 
@@ -64,11 +58,12 @@ function addUpdateCommand(service: Command, cli: Cli): void {
     )
     .addOption(repeatable('--network-rm <network>', 'Detach the service from a network', nonEmpty))
     .addOption(repeatable('--secret-add <secret>', 'Add a secret to the tasks', fileFlag))
-    .addOption(repeatable('--secret-rm <name>', 'Remove a secret from the tasks', nonEmpty))
+    .addOption(repeatable('--secret-rm <secret>', 'Remove a secret from the tasks', nonEmpty))
     .addOption(repeatable('--config-add <config>', 'Add a config to the tasks', fileFlag))
-    .addOption(repeatable('--config-rm <name>', 'Remove a config from the tasks', nonEmpty))
+    .addOption(repeatable('--config-rm <config>', 'Remove a config from the tasks', nonEmpty))
     .option('--rollback', 'Revert the service to its previous spec');
   addChangeFlags(update);
+  addHostChangeFlags(update);
   addImageFlags(update);
   addWaitFlags(update);
   update.action(async (reference: string, options: UpdateOptions) => {
@@ -77,27 +72,38 @@ function addUpdateCommand(service: Command, cli: Cli): void {
       await rollBack(cli, reference, options);
       return;
     }
-    const change = (spec: ServiceSpec) =>
-      withReferences(cli, changeServiceSpec(spec, options, contextOf(cli)), options);
-    const id = await changeService(cli, reference, change, options);
-    cli.terminal.write(`${reference}\n`);
-    await waitUnlessDetached(cli, id, options);
+    await updateService(cli, reference, options);
   });
+}
+
+async function updateService(cli: Cli, reference: string, options: UpdateOptions): Promise<void> {
+  const { terminal } = cli;
+  const images = new ImageResolver(cli.client(), terminal, toImageOptions(options));
+  const context = { environment: terminal.env, directory: terminal.directory };
+  const change = async (stored: ServiceSpec): Promise<ServiceSpec> => {
+    const spec = await withReferences(cli, changeServiceSpec(stored, options, context), options);
+    if (options.image === undefined) return spec;
+    const { TaskTemplate = {} } = stored;
+    // An unchanged image normally stays as it is, so that the tasks keep running. `--force` replaces
+    // the tasks in any case, and `--no-resolve-image` removes a digest.
+    const isUnpinning =
+      options.resolveImage === false && TaskTemplate.ContainerSpec?.Image?.includes('@');
+    return await images.resolve(spec, options.force || isUnpinning ? undefined : { TaskTemplate });
+  };
+  const id = await changeService(cli, reference, change, images);
+  terminal.write(`${reference}\n`);
+  await waitForService(cli.client(), terminal, id, options);
 }
 
 function refuseOtherFlags(update: Command): void {
   const other = update.options.find(
     (option) =>
-      !['rollback', 'detach', 'quiet'].includes(option.attributeName()) &&
+      !['rollback', 'detach', 'quiet', 'waitTimeout'].includes(option.attributeName()) &&
       update.getOptionValueSource(option.attributeName()) === 'cli',
   );
   if (other !== undefined) {
     throw usageError(`Cannot use ${other.long} with --rollback: expected one or the other`);
   }
-}
-
-function contextOf({ terminal }: Cli) {
-  return { environment: terminal.env, directory: terminal.directory };
 }
 
 interface Scale {
@@ -121,14 +127,17 @@ async function scaleServices(
   options: WaitFlags,
 ): Promise<void> {
   const replicas = new Map(scales.map((scale) => [scale.reference, scale.replicas]));
-  const ids: string[] = [];
-  const changing = forEachTarget([...replicas.keys()], async (reference) => {
-    const count = replicas.get(reference) ?? 0;
-    ids.push(await changeService(cli, reference, (spec) => withReplicas(spec, count)));
-    cli.terminal.write(`${reference} scaled to ${count}\n`);
-  });
-  await changing;
-  for (const id of ids) await waitUnlessDetached(cli, id, options);
+  const targets: WaitTarget[] = [];
+  const scale = () =>
+    forEachTarget([...replicas.keys()], async (reference) => {
+      const count = replicas.get(reference) ?? 0;
+      const id = await changeService(cli, reference, (spec) => withReplicas(spec, count));
+      targets.push({ id, ...(replicas.size > 1 ? { name: reference } : {}) });
+      cli.terminal.write(`${reference} scaled to ${count}\n`);
+    });
+  const wait = () => waitForServices(cli.client(), cli.terminal, targets, options);
+  // A service that cannot be scaled does not prevent the wait for the other services.
+  await forEachTarget(['scale', 'wait'], (step) => (step === 'scale' ? scale() : wait()));
 }
 
 /** Reads a service, changes its spec and writes the spec back. Returns the service's ID. */
@@ -136,7 +145,7 @@ async function changeService(
   cli: Cli,
   reference: string,
   change: (spec: ServiceSpec) => ServiceSpec | Promise<ServiceSpec>,
-  { withRegistryAuth = false }: ImageFlags = {},
+  images?: ImageResolver,
 ): Promise<string> {
   const client = cli.client();
   const service = await client.service(reference);
@@ -144,21 +153,18 @@ async function changeService(
   const { Warnings: warnings } = await changeSpec(service, {
     read: () => client.service(id),
     apply: (current) => change(current.Spec ?? {}),
-    write: async (current, spec: ServiceSpec) => {
-      const image = spec.TaskTemplate?.ContainerSpec?.Image ?? '';
-      const auth = withRegistryAuth ? await readRegistryAuth(cli.terminal, image) : undefined;
-      return await client.updateService(current, spec, auth);
-    },
+    write: async (current, spec: ServiceSpec) =>
+      await client.updateService(current, spec, await images?.registryAuth(spec)),
   });
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
   return id;
 }
 
-/** Returns a service spec with the network, secret and config flags applied. */
+/** Returns a service spec with the flags for networks, secrets, configs and host options applied. */
 async function withReferences(
   cli: Cli,
   spec: ServiceSpec,
-  flags: ReferenceFlags,
+  flags: ReferenceFlags & HostFlags,
 ): Promise<ServiceSpec> {
   const client = cli.client();
   const template = await withNetworks(
@@ -167,7 +173,8 @@ async function withReferences(
     flags.networkAdd,
     flags.networkRm,
   );
-  const container = await withFiles(client, template.ContainerSpec ?? {}, {
+  const withOptions = await withHostOptions(cli, template.ContainerSpec ?? {}, flags);
+  const container = await withFiles(client, withOptions, {
     add: { secret: flags.secretAdd, config: flags.configAdd },
     remove: { secret: flags.secretRm, config: flags.configRm },
   });
@@ -180,10 +187,5 @@ async function rollBack(cli: Cli, reference: string, options: WaitFlags): Promis
   const { Warnings: warnings } = await client.rollBackService(service);
   for (const warning of warnings ?? []) cli.terminal.writeError(`Warning: ${warning}\n`);
   cli.terminal.write(`${reference}\n`);
-  await waitUnlessDetached(cli, service.ID ?? reference, options);
-}
-
-async function waitUnlessDetached(cli: Cli, id: string, options: WaitFlags): Promise<void> {
-  if (options.detach === true) return;
-  await waitForService(cli.client(), cli.terminal, id, { quiet: options.quiet === true });
+  await waitForService(client, cli.terminal, service.ID ?? reference, options);
 }

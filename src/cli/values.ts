@@ -83,7 +83,7 @@ export function ratio(text: string): number {
  * over.
  */
 export function spread(text: string): string {
-  const [, descriptor] = /^spread=((?:node|engine)\.labels\.[^\s=]+)$/.exec(text) ?? [];
+  const [, descriptor] = /^spread=([^\s=]+)$/.exec(text) ?? [];
   if (descriptor === undefined) {
     throw new InvalidArgumentError('expected spread=<label>, such as spread=node.labels.zone');
   }

@@ -99,7 +99,6 @@ test('`service create` supports the job modes', async (t) => {
 test('`service create` with invalid flags sends no request', async (t) => {
   const agent = await startFakeAgent(t, {});
   for (const [flags, message] of [
-    [['--limit-cpu', '0'], 'expected a number of processors'],
     [['--limit-cpu', '-1'], 'expected a number of processors'],
     [['--limit-memory', '12x'], 'expected an amount of memory'],
     [['--update-max-failure-ratio', '1.1'], 'expected a number from 0 to 1'],
@@ -110,7 +109,7 @@ test('`service create` with invalid flags sends no request', async (t) => {
     [['--max-concurrent', '2'], 'Cannot use --max-concurrent 2 with --mode replicated'],
     [['--mode', 'global-job', '--replicas', '2'], 'Cannot use --replicas 2 with --mode global-job'],
     [['--health-cmd', 'x', '--no-healthcheck'], 'Cannot use --health-… with --no-healthcheck'],
-    [['--health-retries', '0'], 'expected a whole number of at least 1'],
+    [['--health-retries', '-1'], 'expected a whole number of at least 0'],
     [['--mount', 'source=data'], 'target is missing'],
     [['--mount', 'target=/x,size=1'], '"size=1" is not a field of a mount'],
     [['--mount', 'type=disk,target=/x'], '"disk" was given, expected one of bind, volume'],
@@ -119,7 +118,7 @@ test('`service create` with invalid flags sends no request', async (t) => {
     [['--host', 'db'], 'expected name:address'],
     [['--host', 'db:here'], 'expected'],
     [['--ulimit', 'nofile=9:1'], 'expected a soft limit that does not exceed the hard limit'],
-    [['--ulimit', 'files=9'], 'expected name=soft[:hard] with a name of core'],
+    [['--ulimit', 'files=9'], 'expected one of core, cpu'],
     [['--sysctl', 'x'], 'expected name=value'],
     [['--log-opt', 'a=b'], 'Cannot use --log-opt alone'],
     [['--credential-spec', 'file://x'], 'this flag is for Windows containers'],

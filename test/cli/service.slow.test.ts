@@ -74,7 +74,7 @@ test('`service create` sends only the given flags to the agent', async (t) => {
     request: 'POST /services/create',
     body: {
       Labels: {},
-      TaskTemplate: { ContainerSpec: { Image: 'nginx' }, ForceUpdate: 0 },
+      TaskTemplate: { ContainerSpec: { Image: 'nginx:latest' }, ForceUpdate: 0 },
       Mode: { Replicated: { Replicas: 1 } },
       EndpointSpec: { Mode: 'vip', Ports: [] },
     },
@@ -138,7 +138,7 @@ test('`service create` sends only the given flags to the agent', async (t) => {
   });
   t.match(await sent('--endpoint-mode', 'dnsrr', 'nginx', '-g', 'daemon off;'), {
     body: {
-      TaskTemplate: { ContainerSpec: { Image: 'nginx', Args: ['-g', 'daemon off;'] } },
+      TaskTemplate: { ContainerSpec: { Image: 'nginx:latest', Args: ['-g', 'daemon off;'] } },
       EndpointSpec: { Mode: 'dnsrr' },
     },
   });
@@ -447,7 +447,15 @@ test('`service scale` updates all named services, then waits for each to converg
   });
   const result = await weft(agent, ['service', 'scale', 'web=3', 'gone=2']);
   t.equal(result.code, 1);
-  t.equal(result.stdout, 'web scaled to 3\n');
+  t.equal(
+    result.stdout,
+    lines(
+      'web scaled to 3',
+      'web:',
+      'overall progress: 3 out of 3 tasks',
+      'verify: Service converged',
+    ),
+  );
   t.equal(result.stderr, 'Warning: slow down\nweft: GET /services/gone not found\n');
   t.same(agent.requests[1], {
     request: `POST /services/${ID}/update`,
