@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { PREDEFINED_NETWORKS } from '../core/engine-networks.ts';
-import { withGoType } from '../core/go-template/values.ts';
+import { withGoType } from '../core/go-template/go-types.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from './command.ts';
 import type { Service, ServiceStatus, Task } from './docker-types.ts';
 import { filterOption, toFilters } from './filters.ts';
