@@ -46,6 +46,11 @@ export type LabelPlacement =
 export interface DiscoveredPlace {
   readonly serviceId: string;
   readonly networkId: string;
+  /**
+   * True if the container is a task of Docker Swarm. The agent does not report such a container,
+   * because the leader would recreate a removed service for it.
+   */
+  readonly isSwarmTask?: true;
   /** Further networks of the service. Only a task of Docker Swarm joins several networks. */
   readonly otherNetworkIds?: readonly string[];
   /** True if the draining container still gets new flows while its service has no active backend. */
@@ -143,6 +148,7 @@ function placeSwarmTask(
     kind: 'member',
     serviceId: service.id,
     networkId: first.id,
+    isSwarmTask: true,
     otherNetworkIds: others.map((network) => network.id),
     ...(isReserve ? { reserve: true } : {}),
     state,

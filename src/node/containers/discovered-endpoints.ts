@@ -5,7 +5,6 @@ import {
   placeContainer,
   type SeenContainer,
 } from '../../docker/label-placement.ts';
-import { swarmServiceOf } from '../../docker/swarm-tasks.ts';
 import type { EngineContainer } from '../../io/docker/engine-objects.ts';
 import type { DiscoveredContainer, LabelRefusal } from '../../manager/protocol/session-protocol.ts';
 import type { EndpointPorts, Membership } from '../tasks/endpoint-ports.ts';
@@ -199,6 +198,7 @@ export class DiscoveredEndpoints {
     return [...this.#entries].flatMap(([id, entry]): DiscoveredContainer[] => {
       const { placement } = entry;
       if (placement === undefined || placement.kind === 'refused') return [];
+      if (placement.kind === 'member' && placement.isSwarmTask) return [];
       const { report } = placement;
       return [{ ...report, serves: report.serves && this.#isServing(id, entry) }];
     });
@@ -433,8 +433,8 @@ function newEntry(): DiscoveredEntry {
 /** Returns the interfaces that the agent should add to a container. The first one carries DNS. */
 function desiredInterfacesOf({ seen, placement }: DiscoveredEntry): readonly WantedInterface[] {
   if (seen === undefined || placement?.kind !== 'member' || placement.isOnNetwork) return [];
-  const { id, name, sandboxKey, dns, labels } = seen.container;
-  const { networkId, otherNetworkIds = [], report, hasNames } = placement;
+  const { id, name, sandboxKey, dns } = seen.container;
+  const { networkId, otherNetworkIds = [], report, hasNames, isSwarmTask } = placement;
   const names = namesOf(seen.container);
   // Docker's default bridge network has no embedded DNS server.
   const hasEngineResolver = seen.container.endpoints.some((one) => one.networkName !== 'bridge');
@@ -444,7 +444,7 @@ function desiredInterfacesOf({ seen, placement }: DiscoveredEntry): readonly Wan
       ...common,
       networkId,
       ...(hasNames ? {} : { asksNames: dns, hasEngineResolver }),
-      ...(swarmServiceOf(labels) === undefined ? {} : { isSwarmTask: true }),
+      ...(isSwarmTask === undefined ? {} : { isSwarmTask }),
     },
     ...otherNetworkIds.map((other, at) => ({ ...common, networkId: other, position: at + 1 })),
   ];

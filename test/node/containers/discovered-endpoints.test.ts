@@ -437,6 +437,7 @@ test('a task of Docker Swarm has an interface on each network, also after an age
   world.endpoints.changed();
   await settle();
   t.same(world.made, ['c1 a ns', 'c1 b ns']);
+  t.same(world.endpoints.reports, [], 'the leader creates no discovered service for the task');
   t.match(world.memberships.get('c1'), { networkId: 'a', otherNetworkIds: ['b'], state: 'active' });
   world.endpoints.close();
   world.endpoints = world.newAgent();
