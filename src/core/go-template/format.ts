@@ -1,12 +1,26 @@
+import { isLargeInteger, toBigInt } from '../int64.ts';
+import { hexOf, isStrayByte, toBytes } from './byte-strings.ts';
+import { goType, isComposite, isStruct } from './go-types.ts';
 import { TemplateError } from './syntax.ts';
 
 /**
- * Pattern of a printf directive, `%[flags][width][.precision]verb`. A `*` takes the width or
- * precision from the arguments.
+ * Pattern of a printf directive, `%[flags][width][.precision][[argument]]verb`. A `*` takes the
+ * width or precision from the arguments.
  */
-const VERB = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?([a-zA-Z%])/gs;
+const VERB = /%([-+# 0]*)([1-9]\d*|\*)?(?:\.(\d+|\*)?)?(?:\[(\d+)\])?([a-zA-Z%])/gs;
 /** Maximum width or precision in a printf directive. Go's `fmt` has the same limit. */
 const WIDTH_MAX = 1_000_000;
+/** Maximum length of a text that a function builds from repeated arguments, in characters. */
+const TEXT_MAX = 2 * 1024 * 1024;
+
+/**
+ * Checks the length of a text that a template is about to build.
+ *
+ * @throws {TemplateError} if the text would be too long
+ */
+export function checkLength(length: number, max: number = TEXT_MAX): void {
+  if (length > max) throw new TemplateError(`the result has more than ${max} characters`);
+}
 
 /**
  * Formats a value as Go's `fmt.Print` does: `[a b]`, `map[a:1 b:2]`. Undefined becomes an empty
@@ -17,7 +31,8 @@ export function toText(value: unknown): string {
   if (value === null) return '<nil>';
   if (typeof value === 'number') return numberText(value);
   if (Array.isArray(value)) return `[${value.map(toText).join(' ')}]`;
-  if (typeof value !== 'object') return String(value);
+  if (!isComposite(value)) return String(value);
+  if (isStruct(value)) return `{${Object.values(value).map(toText).join(' ')}}`;
   const fields = sortedEntries(value).map(([key, inner]) => `${key}:${toText(inner)}`);
   return `map[${fields.join(' ')}]`;
 }
@@ -45,22 +60,34 @@ function exponent(text: string): string {
 
 /** Implements Go's `fmt.Sprintf` for JSON values. */
 export function sprintf(format: string, values: readonly unknown[]): string {
-  const rest = [...values];
+  let next = 0;
+  let length = 0;
+  let isReordered = false;
   const number = (given: string | undefined): number | undefined => {
     if (given === undefined) return undefined;
-    const value = given === '*' ? Number(rest.shift()) : Number(given);
+    const value = given === '*' ? Number(values[next++]) : Number(given);
     if (Math.abs(value) <= WIDTH_MAX) return value;
-    throw new TemplateError(`printf: ${value} is too wide`);
+    throw new TemplateError(`printf: ${value} is too wide`, { go: 'the width is too large' });
   };
-  const text = format.replace(VERB, (_, flags: string, wide, precise, verb: string) => {
+  const text = format.replace(VERB, (_, flags: string, wide, precise, index, verb: string) => {
     if (verb === '%') return '%';
     const width = number(wide);
     const precision = number(precise);
-    if (rest.length === 0) return `%!${verb}(MISSING)`;
-    const written = write(rest.shift(), { flags, verb, precision });
-    return pad(written, width ?? 0, flags);
+    if (index !== undefined) {
+      isReordered = true;
+      if (index < 1 || index > values.length) return `%!${verb}(BADINDEX)`;
+      next = index - 1;
+    }
+    if (next >= values.length) return `%!${verb}(MISSING)`;
+    const value = values[next++];
+    const written = pad(write(value, { flags, verb, precision }), width ?? 0, flags);
+    // A precision shortens the result, but not the work on the argument.
+    length += Math.max(written.length, toText(value).length);
+    checkLength(length);
+    return written;
   });
-  if (rest.length === 0) return text;
+  const rest = values.slice(next);
+  if (rest.length === 0 || isReordered) return text;
   return `${text}%!(EXTRA ${rest.map((value) => `${goType(value)}=${toText(value)}`).join(', ')})`;
 }
 
@@ -76,10 +103,15 @@ function write(value: unknown, { flags, verb, precision }: Verb): string {
   if (verb === 'v') return sign + toText(value);
   if (verb === 'T') return goType(value);
   if (verb === 't' && typeof value === 'boolean') return String(value);
-  if (verb === 's' && typeof value !== 'number' && typeof value !== 'boolean') {
-    return [...toText(value)].slice(0, precision).join('');
+  if (verb === 's' && !['int', 'float64', 'bool'].includes(goType(value))) {
+    return precision === undefined
+      ? toText(value)
+      : [...toText(value)].slice(0, precision).join('');
   }
-  if (verb === 'q' && typeof value === 'string') return JSON.stringify(value);
+  if (verb === 'q' && typeof value === 'string') return quoted(value);
+  if (isLargeInteger(value) && (verb === 'd' || radix !== undefined)) {
+    return cased(toBigInt(value).toString(radix), verb);
+  }
   if (typeof value === 'number' && Number.isInteger(value)) {
     if (verb === 'd') return sign + String(value);
     if (verb === 'c') return String.fromCodePoint(value);
@@ -89,10 +121,26 @@ function write(value: unknown, { flags, verb, precision }: Verb): string {
     return cased(sign + float(value, verb.toLowerCase(), precision), verb);
   }
   if (typeof value === 'string' && 'xX'.includes(verb)) {
-    const bytes = [...new TextEncoder().encode(value)];
-    return cased(bytes.map((byte) => byte.toString(16).padStart(2, '0')).join(''), verb);
+    return cased(Array.from(toBytes(value), (byte) => hexOf(byte, 2)).join(''), verb);
   }
   return `%!${verb}(${goType(value)}=${toText(value)})`;
+}
+
+/** Pattern of a quote, a backslash, or a character that Go does not consider printable. */
+const ESCAPED = /["\\]|[^\p{L}\p{M}\p{N}\p{P}\p{S} ]/gu;
+/** Letters that follow the backslash for the control characters U+0007 to U+000D. */
+const CONTROL_LETTERS = 'abtnvfr';
+
+/** Quotes a string as Go's `%q` does. */
+export function quoted(text: string): string {
+  const escaped = text.replace(ESCAPED, (character) => {
+    const code = character.codePointAt(0) ?? 0;
+    const letter = '"\\'.includes(character) ? character : CONTROL_LETTERS[code - 7];
+    if (letter !== undefined) return `\\${letter}`;
+    if (code < 0x80 || isStrayByte(character)) return `\\x${hexOf(toBytes(character), 2)}`;
+    return code > 0xffff ? `\\U${hexOf(character, 8)}` : `\\u${hexOf(character, 4)}`;
+  });
+  return `"${escaped}"`;
 }
 
 function float(value: number, verb: string, precision: number | undefined): string {
@@ -106,18 +154,11 @@ function cased(text: string, verb: string): string {
 }
 
 function pad(text: string, width: number, flags: string): string {
+  if (width === 0) return text;
   const missing = Math.abs(width) - [...text].length;
   if (missing <= 0) return text;
   if (flags.includes('-') || width < 0) return text + ' '.repeat(missing);
   if (!flags.includes('0')) return ' '.repeat(missing) + text;
   const [, sign = '', digits = ''] = /^([+-]?)([\s\S]*)$/.exec(text) ?? [];
   return sign + '0'.repeat(missing) + digits;
-}
-
-function goType(value: unknown): string {
-  if (value === null || value === undefined) return '<nil>';
-  if (typeof value === 'number') return Number.isInteger(value) ? 'int' : 'float64';
-  if (typeof value === 'boolean') return 'bool';
-  if (typeof value === 'string') return 'string';
-  return Array.isArray(value) ? '[]interface {}' : 'map[string]interface {}';
 }

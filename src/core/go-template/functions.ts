@@ -1,4 +1,7 @@
+import { isLargeInteger, toBigInt } from '../int64.ts';
+import { fromBytes, hexOf, toBytes } from './byte-strings.ts';
 import { sprintf, toText } from './format.ts';
+import { goType, isComposite, isStruct } from './go-types.ts';
 import { TemplateError } from './syntax.ts';
 
 /** Function that a template can call. The function may throw {@link TemplateError}. */
@@ -6,9 +9,17 @@ export type TemplateFunction = (...values: readonly unknown[]) => unknown;
 /** Template functions by name. */
 export type TemplateFunctions = Readonly<Record<string, TemplateFunction>>;
 
-/** Checks whether a Go template treats `value` as true. Zero and empty values are false. */
+/**
+ * Marks a function whose parameters are strings in Go. The interpreter then checks the types of the
+ * arguments, and their number unless the function has only a rest parameter.
+ */
+export function stringFunction(callee: (...texts: string[]) => string): TemplateFunction {
+  return Object.assign(callee as TemplateFunction, { takesStrings: true });
+}
+
+/** Checks whether a Go template treats `value` as true. Zero and empty values are false, except structs. */
 export function isTrue(value: unknown): boolean {
-  if (typeof value === 'object' && value !== null) return Object.keys(value).length > 0;
+  if (isComposite(value)) return isStruct(value) || Object.keys(value).length > 0;
   return Boolean(value);
 }
 
@@ -21,8 +32,8 @@ export const GO_FUNCTIONS: TemplateFunctions = {
   print: (...values) => printed(values),
   println: (...values) => `${values.map(toText).join(' ')}\n`,
   printf: (format, ...values) => sprintf(toText(format), values),
-  html: (...values) => replaceAll(printed(values), HTML),
-  js: (...values) => replaceAll(printed(values), SCRIPT),
+  html: (...values) => printed(values).replace(/[&<>"'\0]/g, (character) => HTML[character] ?? ''),
+  js: (...values) => scriptEscape(printed(values)),
   urlquery: (...values) => queryEscape(printed(values)),
   eq: (first, ...others) => others.some((other) => compare(first, other) === 0),
   ne: (a, b) => compare(a, b) !== 0,
@@ -56,42 +67,58 @@ function count(value: unknown): number {
 
 function lengthOf(value: unknown): number {
   if (value === undefined) return 0;
-  if (typeof value === 'string') return new TextEncoder().encode(value).length;
-  if (typeof value === 'object' && value !== null) return Object.keys(value).length;
-  throw new TemplateError(`len of ${toText(value)}: expected a string, list or map`);
+  if (typeof value === 'string') return toBytes(value).length;
+  if (isComposite(value) && !isStruct(value)) return Object.keys(value).length;
+  throw new TemplateError(`len of ${toText(value)}: expected a string, list or map`, {
+    go: `len of type ${goType(value)}`,
+  });
 }
 
 function itemsOf(value: unknown, name: string): readonly unknown[] {
   if (value === undefined || value === null) return [];
   if (Array.isArray(value)) return value;
-  throw new TemplateError(`${name}: expected a list, not ${toText(value)}`);
+  throw new TemplateError(`${name}: expected a list, not ${toText(value)}`, {
+    go: `can't ${name} item of type ${goType(value)}`,
+  });
 }
 
 function indexed(value: unknown, key: unknown): unknown {
   if (value === undefined) return undefined;
-  if (typeof value === 'object' && value !== null && !Array.isArray(value)) {
+  if (isComposite(value) && !Array.isArray(value) && !isStruct(value)) {
     const map = value as Readonly<Record<string, unknown>>;
     const name = toText(key);
-    return Object.hasOwn(map, name) ? map[name] : undefined;
+    if (Object.hasOwn(map, name)) return map[name];
+    return goType(map) === 'map[string]string' ? '' : undefined;
   }
   if (!Array.isArray(value) && typeof value !== 'string') {
-    throw new TemplateError(`index of ${toText(value)}: expected a list or map`);
+    throw new TemplateError(`index of ${toText(value)}: expected a list or map`, {
+      go: `can't index item of type ${goType(value)}`,
+    });
   }
-  const items = typeof value === 'string' ? new TextEncoder().encode(value) : value;
+  const items = typeof value === 'string' ? toBytes(value) : value;
   if (typeof key !== 'number' || !Number.isInteger(key) || key < 0 || key >= items.length) {
-    throw new TemplateError(`index out of range: ${toText(key)}`);
+    throw new TemplateError(`index out of range: ${toText(key)}`, { go: badIndex(key) });
   }
-  return items[key];
+  return typeof items === 'string' ? items.charCodeAt(key) : items[key];
+}
+
+/** Returns Go's error for an index that is out of range or not an integer. */
+function badIndex(index: unknown): string {
+  const type = goType(index);
+  return type === 'int'
+    ? `index out of range: ${index}`
+    : `cannot index slice/array with type ${type}`;
 }
 
 function sliced(value: unknown, from: unknown, to: unknown): unknown {
   const length = lengthOf(value);
   const isRange = typeof from === 'number' && typeof to === 'number';
   if (!isRange || from < 0 || from > to || to > length) {
-    throw new TemplateError(`slice out of range: ${toText(from)}:${toText(to)}`);
+    const go = badIndex(typeof from === 'number' && from >= 0 && from <= length ? to : from);
+    throw new TemplateError(`slice out of range: ${toText(from)}:${toText(to)}`, { go });
   }
   if (typeof value !== 'string') return itemsOf(value, 'slice').slice(from, to);
-  return new TextDecoder().decode(new TextEncoder().encode(value).subarray(from, to));
+  return fromBytes(toBytes(value).slice(from, to));
 }
 
 /** Implements Go's `fmt.Sprint`, which puts a space between two values if neither is a string. */
@@ -112,12 +139,17 @@ function printed(values: readonly unknown[]): string {
 function compare(a: unknown, b: unknown): number {
   if (a === undefined) return isTrue(b) ? -1 : 0;
   if (b === undefined) return isTrue(a) ? 1 : 0;
+  if ([a, b].some(isLargeInteger) && goType(a) === 'int' && goType(b) === 'int') {
+    return Number(toBigInt(a as number) - toBigInt(b as number));
+  }
   if (
     typeof a !== typeof b ||
     (typeof a === 'object' && a !== null) ||
     (a === null) !== (b === null)
   ) {
-    throw new TemplateError(`cannot compare ${toText(a)} with ${toText(b)}`);
+    throw new TemplateError(`cannot compare ${toText(a)} with ${toText(b)}`, {
+      go: `incompatible types for comparison: ${goType(a)} and ${goType(b)}`,
+    });
   }
   if (a === b) return 0;
   return (a as string) < (b as string) ? -1 : 1;
@@ -131,25 +163,18 @@ const HTML: Readonly<Record<string, string>> = {
   "'": '&#39;',
   '\0': '\ufffd',
 };
-const SCRIPT: Readonly<Record<string, string>> = {
-  '\\': '\\\\',
-  "'": "\\'",
-  '"': '\\"',
-  '<': '\\u003C',
-  '>': '\\u003E',
-  '&': '\\u0026',
-  '=': '\\u003D',
-  '\n': '\\u000A',
-  '\r': '\\u000D',
-  '\t': '\\u0009',
-};
 
-function replaceAll(text: string, replacements: Readonly<Record<string, string>>): string {
-  return Array.from(text, (character) => replacements[character] ?? character).join('');
+/** Pattern of the characters that Go's `js` escapes. Bytes outside valid UTF-8 stay unchanged. */
+const SCRIPT_ESCAPED = /[\\'"<>&=]|[^\p{L}\p{M}\p{N}\p{P}\p{S}\p{Cs} \x7f]/gu;
+
+function scriptEscape(text: string): string {
+  return text.replace(SCRIPT_ESCAPED, (character) =>
+    `\\'"`.includes(character) ? `\\${character}` : `\\u${hexOf(character, 4).toUpperCase()}`,
+  );
 }
 
 function queryEscape(text: string): string {
-  return encodeURIComponent(text)
-    .replace(/[!'()*]/g, (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`)
-    .replaceAll('%20', '+');
+  return toBytes(text).replace(/[^\w.~-]/g, (byte) =>
+    byte === ' ' ? '+' : `%${hexOf(byte, 2).toUpperCase()}`,
+  );
 }

@@ -1,9 +1,18 @@
+import type { TemplateBudget } from './budget.ts';
+import { fromBytes, toBytes } from './byte-strings.ts';
 import { TemplateError } from './syntax.ts';
 
 /** Part of a template: literal text, or the tokens of one `{{…}}` action. */
-export type Part =
-  | { readonly kind: 'text'; readonly text: string }
-  | { readonly kind: 'action'; readonly tokens: readonly Token[]; readonly source: string };
+export type Part = { readonly kind: 'text'; readonly text: string } | ActionPart;
+
+/** One `{{…}}` action of a template. */
+export interface ActionPart {
+  readonly kind: 'action';
+  readonly tokens: readonly Token[];
+  readonly source: string;
+  /** Offset of the action in the template's text. */
+  readonly offset: number;
+}
 
 /** Token inside a template's `{{…}}` action. */
 export interface Token {
@@ -15,11 +24,18 @@ export interface Token {
   readonly text: string;
   /** True if white space precedes the template token. `a .B` is two operands, but `a.B` is one. */
   readonly isSpaced: boolean;
+  /** Offsets of the token's start and end in the template's text. */
+  readonly offset: number;
+  readonly end: number;
 }
 
 const SPACE = /\s+/y;
+/** Characters that a trim marker removes. Other white space, such as U+00A0, stays. */
+const TRIMMED = new Set(' \t\r\n');
 const TOKENS: readonly (readonly [Token['kind'], RegExp])[] = [
   ['field', /\.([\p{L}_][\p{L}\p{N}_]*)/uy],
+  // Unlike in Go, a key after a field may begin with a digit, as in `.Labels.2fa`.
+  ['field', /(?<=\p{L})\.(\p{N}[\p{L}\p{N}_]*)/uy],
   ['variable', /(\$[\p{L}\p{N}_]*)/uy],
   ['string', /("(?:[^"\\\n]|\\.)*"|`[^`]*`)/y],
   [
@@ -34,29 +50,41 @@ const TOKENS: readonly (readonly [Token['kind'], RegExp])[] = [
 /**
  * Splits a template into text and actions. Applies trim markers (`{{-`, `-}}`) and drops comments.
  */
-export function splitTemplate(text: string): Part[] {
+export function splitTemplate(text: string, budget?: TemplateBudget): Part[] {
   const parts: Part[] = []; // The list of parts is BOUNDED by the template's length.
   let at = 0;
   let trimsStart = false;
   for (;;) {
     const open = text.indexOf('{{', at);
     let plain = text.slice(at, open < 0 ? undefined : open);
-    if (trimsStart) plain = plain.trimStart();
+    if (trimsStart) plain = trimmedStart(plain);
     if (open < 0) {
       parts.push({ kind: 'text', text: plain });
       return parts;
     }
     const trimsBefore = /^-\s/.test(text.slice(open + 2, open + 4));
-    if (trimsBefore) plain = plain.trimEnd();
+    if (trimsBefore) plain = trimmedEnd(plain);
     if (plain !== '') parts.push({ kind: 'text', text: plain });
-    const action = readAction(text, open, trimsBefore ? open + 3 : open + 2);
+    const action = readAction(text, open, trimsBefore ? open + 3 : open + 2, budget);
     if (action.tokens !== undefined) {
       const source = text.slice(open, action.end);
-      parts.push({ kind: 'action', tokens: action.tokens, source });
+      parts.push({ kind: 'action', tokens: action.tokens, source, offset: open });
     }
     at = action.end;
     trimsStart = action.trimsAfter;
   }
+}
+
+function trimmedStart(text: string): string {
+  let start = 0;
+  while (TRIMMED.has(text.charAt(start))) start += 1;
+  return text.slice(start);
+}
+
+function trimmedEnd(text: string): string {
+  let end = text.length;
+  while (TRIMMED.has(text.charAt(end - 1))) end -= 1;
+  return text.slice(0, end);
 }
 
 interface ReadAction {
@@ -69,7 +97,13 @@ interface ReadAction {
 const END = /\s*(\s-)?\}\}/y;
 
 /** Reads one `{{…}}` action of a Go template. The action's tokens begin at offset `start`. */
-function readAction(text: string, open: number, start: number): ReadAction {
+function readAction(
+  text: string,
+  open: number,
+  start: number,
+  budget?: TemplateBudget,
+): ReadAction {
+  budget?.spend();
   const comment = match(/\s*\/\*[\s\S]*?\*\/(\s-)?\}\}/y, text, start);
   if (comment !== undefined) {
     return {
@@ -88,32 +122,39 @@ function readAction(text: string, open: number, start: number): ReadAction {
     const space = match(SPACE, text, at)?.[0].length ?? 0;
     at += space;
     const token = readToken(text, at, space > 0);
-    if (token === undefined) {
-      const rest = text.slice(open, open + 60);
-      const isOpen = !text.slice(at).includes('}}');
-      const problem = isOpen
-        ? 'the action is not closed'
-        : `unexpected ${JSON.stringify(text[at])}`;
-      throw new TemplateError(`${problem} in ${rest}`);
-    }
-    tokens.push(token.token);
-    at += token.length;
+    if (token === undefined) throw unreadable(text, open, at);
+    budget?.spend();
+    tokens.push(token);
+    at = token.end;
   }
 }
 
-function readToken(
-  text: string,
-  at: number,
-  isSpaced: boolean,
-): { readonly token: Token; readonly length: number } | undefined {
+/** Go's errors for an action whose next token is unreadable, by the token's first character. */
+const UNREADABLE: Readonly<Record<string, string>> = {
+  '': 'unclosed action',
+  '"': 'unterminated quoted string',
+  '`': 'unterminated raw quoted string',
+  "'": 'unterminated character constant',
+};
+
+/** Creates the error for the text at offset `at`, in the action that begins at offset `open`. */
+function unreadable(text: string, open: number, at: number): TemplateError {
+  const unexpected = `unexpected ${JSON.stringify(text.charAt(at))}`;
+  const problem = text.includes('}}', at) ? unexpected : 'the action is not closed';
+  const go = text.startsWith('/*', at) ? 'unclosed comment' : UNREADABLE[text.charAt(at)];
+  return new TemplateError(`${problem} in ${text.slice(open, open + 60)}`, {
+    go: go ?? `${unexpected} in command`,
+    place: { offset: at },
+  });
+}
+
+function readToken(text: string, at: number, isSpaced: boolean): Token | undefined {
   for (const [kind, pattern] of TOKENS) {
     const found = match(pattern, text, at);
     if (found === undefined) continue;
     const [whole, word = ''] = found;
-    return {
-      token: { kind, text: kind === 'string' ? unquote(word) : word, isSpaced },
-      length: whole.length,
-    };
+    const value = kind === 'string' ? unquote(word, at) : word;
+    return { kind, text: value, isSpaced, offset: at, end: at + whole.length };
   }
   return undefined;
 }
@@ -138,15 +179,28 @@ const ESCAPES: Readonly<Record<string, string>> = {
 const ESCAPE =
   /\\(?:([abfnrtv\\'"])|x([\da-fA-F]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|([0-7]{3})|(.?))/gs;
 
-/** Returns the value of a quoted Go string or character literal. */
-export function unquote(quoted: string): string {
+/**
+ * Returns the value of a quoted Go string or character literal. In a string, `\xff` and `\377` are
+ * bytes.
+ *
+ * @param offset - Offset of the literal in the template's text.
+ */
+export function unquote(quoted: string, offset: number): string {
   const inner = quoted.slice(1, -1);
-  if (quoted.startsWith('`')) return inner;
-  return inner.replace(ESCAPE, (whole, short, hex, u4, u8, octal) => {
-    if (short !== undefined) return ESCAPES[short] ?? '';
-    const digits: string | undefined = hex ?? u4 ?? u8;
-    const code = digits === undefined ? Number.parseInt(octal, 8) : Number.parseInt(digits, 16);
-    if (!(code <= 0x10_ffff)) throw new TemplateError(`unknown escape ${whole} in ${quoted}`);
-    return String.fromCodePoint(code);
-  });
+  if (quoted.startsWith('`')) return inner.replaceAll('\r', '');
+  const bytes = toBytes(inner.toWellFormed()).replace(
+    ESCAPE,
+    (whole, short, hex, u4, u8, octal) => {
+      if (short !== undefined) return ESCAPES[short] ?? '';
+      const digits: string | undefined = hex ?? u4 ?? u8;
+      const code = digits === undefined ? Number.parseInt(octal, 8) : Number.parseInt(digits, 16);
+      if (!(code <= (octal === undefined ? 0x10_ffff : 0xff))) {
+        const options = { go: 'invalid syntax', place: { offset } };
+        throw new TemplateError(`unknown escape ${whole} in ${quoted}`, options);
+      }
+      const isByte = quoted.startsWith('"') && (hex ?? octal) !== undefined;
+      return isByte ? String.fromCharCode(code) : toBytes(String.fromCodePoint(code));
+    },
+  );
+  return fromBytes(bytes);
 }

@@ -1,9 +1,11 @@
-import { type Part, splitTemplate, type Token, unquote } from './lexer.ts';
+import type { TemplateBudget } from './budget.ts';
+import { type ActionPart, type Part, splitTemplate, type Token, unquote } from './lexer.ts';
 import {
   type Branch,
   type Node,
   type Operand,
   type Pipe,
+  type Place,
   TemplateError,
   type Value,
 } from './syntax.ts';
@@ -16,6 +18,8 @@ export interface ParsedTemplate {
 
 /** Maximum nesting depth of blocks (`if`, `with`, `range`) and parentheses in a Go template. */
 const DEPTH_MAX = 100;
+/** Maximum number of template variables in scope. The limit bounds the time of a lookup. */
+const VARIABLES_MAX = 500;
 const BRANCHES: readonly string[] = ['if', 'with', 'range'];
 const CONSTANTS: Readonly<Record<string, boolean | null>> = { true: true, false: false, nil: null };
 
@@ -25,13 +29,18 @@ const CONSTANTS: Readonly<Record<string, boolean | null>> = { true: true, false:
  * @param functions - Names of the functions that the template may call.
  * @throws {TemplateError} if `text` is not a valid template
  */
-export function parseTemplate(text: string, functions: ReadonlySet<string>): ParsedTemplate {
-  return new Parser(splitTemplate(text), functions).parse();
+export function parseTemplate(
+  text: string,
+  functions: ReadonlySet<string>,
+  budget?: TemplateBudget,
+): ParsedTemplate {
+  return new Parser(splitTemplate(text, budget), functions, text.length).parse();
 }
 
 class Parser {
   readonly #parts: readonly Part[];
   readonly #functions: ReadonlySet<string>;
+  readonly #textLength: number;
   // Sub-templates from `{{define}}` and `{{block}}`, by name. Their number is BOUNDED by the
   // template's length.
   readonly #definitions = new Map<string, readonly Node[]>();
@@ -41,7 +50,8 @@ class Parser {
   /** Names of the template variables in scope, in order of declaration. */
   #variables: string[] = ['$'];
 
-  constructor(parts: readonly Part[], functions: ReadonlySet<string>) {
+  constructor(parts: readonly Part[], functions: ReadonlySet<string>, textLength: number) {
+    this.#textLength = textLength;
     this.#parts = parts;
     this.#functions = functions;
   }
@@ -64,7 +74,7 @@ class Parser {
         nodes.push(part);
         continue;
       }
-      const action = new Action(part.tokens, part.source);
+      const action = new Action(part);
       if (action.keyword === 'else' || action.keyword === 'end') return { nodes, end: action };
       nodes.push(...this.#action(action));
     }
@@ -80,8 +90,9 @@ class Parser {
     if (keyword === 'define' || keyword === 'block') return this.#define(keyword, action);
     if (keyword === 'template') {
       action.next();
+      const place = action.place;
       const name = action.string();
-      return [{ kind: 'template', name, pipe: this.#optionalPipe(action) }];
+      return [{ kind: 'template', name, pipe: this.#optionalPipe(action), place }];
     }
     if (keyword === 'break' || keyword === 'continue') {
       action.next();
@@ -111,7 +122,7 @@ class Parser {
    * that part is absent.
    */
   #otherwise(kind: Branch['kind'], start: Action, end: Action | undefined): readonly Node[] {
-    if (end === undefined) throw fault(start, `{{${kind}}} has no {{end}}`);
+    if (end === undefined) throw this.#unended(kind, start);
     const [word, next] = end.ahead;
     end.next();
     if (word?.text === 'end') {
@@ -124,22 +135,33 @@ class Parser {
     }
     end.finish();
     const { nodes, end: last } = this.#list();
-    if (last?.keyword !== 'end') throw fault(start, `{{${kind}}} has no {{end}}`);
+    if (last?.keyword !== 'end') throw this.#unended(kind, start);
     return nodes;
+  }
+
+  #unended(kind: string, { source }: Action): TemplateError {
+    return fault(
+      { source, offset: this.#textLength },
+      `{{${kind}}} has no {{end}}`,
+      'unexpected EOF',
+    );
   }
 
   #define(kind: 'define' | 'block', action: Action): readonly Node[] {
     action.next();
+    const place = action.place;
     const name = action.string();
     const pipe = kind === 'block' ? this.#optionalPipe(action) : undefined;
     action.finish();
+    const scope = this.#enter(action);
     const variables = this.#variables;
     this.#variables = ['$'];
     const { nodes, end } = this.#list();
     this.#variables = variables;
-    if (end?.keyword !== 'end') throw fault(action, `{{${kind}}} has no {{end}}`);
+    this.#leave(scope);
+    if (end?.keyword !== 'end') throw this.#unended(kind, action);
     this.#definitions.set(name, nodes);
-    return kind === 'block' ? [{ kind: 'template', name, pipe }] : [];
+    return kind === 'block' ? [{ kind: 'template', name, pipe, place }] : [];
   }
 
   #optionalPipe(action: Action): Pipe | undefined {
@@ -158,6 +180,8 @@ class Parser {
     } while (action.takes('|'));
     // A new template variable becomes visible only after the pipeline that declares the variable.
     if (!isAssignment) this.#variables.push(...variables);
+    if (this.#variables.length > VARIABLES_MAX)
+      throw fault(action, `more than ${VARIABLES_MAX} variables`);
     return { variables, isAssignment, commands, source: action.source };
   }
 
@@ -183,34 +207,38 @@ class Parser {
         break;
       operands.push(this.#operand(action));
     }
-    if (operands.length === 0) throw fault(action, 'a value is missing');
+    if (operands.length === 0)
+      throw fault(action, 'a value is missing', 'missing value for command');
     const [first, ...more] = operands;
     if (first?.value.kind === 'literal' && first.value.value === null) {
-      throw fault(action, 'cannot print nil');
+      throw fault(action, 'cannot print nil', 'nil is not a command');
     }
     const isCalled = first?.value.kind === 'function' || (first?.fields.length ?? 0) > 0;
-    if (more.length > 0 && !isCalled) throw fault(action, 'only functions take arguments');
+    if (more.length > 0 && !isCalled)
+      throw fault(action, 'only functions take arguments', "can't give argument to non-function");
     return operands;
   }
 
   #operand(action: Action): Operand {
+    const [first, second] = action.ahead;
+    const start = first?.offset ?? action.offset;
     const value = this.#value(action);
     const fields: string[] = []; // The field chain is BOUNDED by the template's length.
-    for (let token = action.peek; token?.kind === 'field' && !token.isSpaced; token = action.peek) {
+    for (let token = action.peek; token?.kind === 'field'; token = action.peek) {
+      if (token.isSpaced && token !== first) break;
       fields.push(token.text);
       action.next();
     }
-    return { value, fields };
+    // Go locates a chain such as `.A.B` at its second token.
+    const offset = second?.kind === 'field' && !second.isSpaced ? second.offset : start;
+    return { value, fields, offset, source: action.textFrom(start) };
   }
 
   #value(action: Action): Value {
     const token = action.peek;
     // `.Name` reads a field of the template's current value (Go's "dot"). Leave the `.Name` token
     // for the caller to parse.
-    if (token?.kind === 'field') {
-      action.unspace();
-      return { kind: 'dot' };
-    }
+    if (token?.kind === 'field') return { kind: 'dot' };
     action.next();
     if (token?.kind === 'string') return { kind: 'literal', value: token.text };
     if (token?.kind === 'number') return { kind: 'literal', value: toNumber(token.text, action) };
@@ -223,7 +251,8 @@ class Parser {
     if (token?.text !== '(') throw fault(action, `unexpected ${JSON.stringify(token?.text ?? '')}`);
     const scope = this.#enter(action);
     const pipe = this.#pipe(action, false);
-    if (!action.takes(')')) throw fault(action, 'a parenthesis is not closed');
+    if (!action.takes(')'))
+      throw fault(action, 'a parenthesis is not closed', 'unclosed left paren');
     this.#leave(scope);
     return { kind: 'pipe', pipe };
   }
@@ -232,12 +261,12 @@ class Parser {
     const constant = Object.hasOwn(CONSTANTS, name) ? CONSTANTS[name] : undefined;
     if (constant !== undefined) return { kind: 'literal', value: constant };
     if (this.#functions.has(name)) return { kind: 'function', name };
-    throw fault(action, `there is no function ${name}`);
+    throw fault(action, `there is no function ${name}`, `function "${name}" not defined`);
   }
 
   #find(variable: string, action: Action): void {
     if (!this.#variables.includes(variable))
-      throw fault(action, `there is no variable ${variable}`);
+      throw fault(action, `there is no variable ${variable}`, `undefined variable "${variable}"`);
   }
 
   #enter(action: Action): number {
@@ -255,19 +284,28 @@ class Parser {
 /** Cursor over the tokens of one `{{…}}` action in a Go template. */
 class Action {
   readonly source: string;
-  #tokens: readonly Token[];
+  readonly offset: number;
+  readonly #tokens: readonly Token[];
+  #at = 0;
 
-  constructor(tokens: readonly Token[], source: string) {
+  constructor({ tokens, source, offset }: ActionPart) {
     this.#tokens = tokens;
     this.source = source;
+    this.offset = offset;
   }
 
+  /** Next four tokens, which suffice to recognize `$key, $item :=`. */
   get ahead(): readonly Token[] {
-    return this.#tokens;
+    return this.#tokens.slice(this.#at, this.#at + 4);
   }
 
   get peek(): Token | undefined {
-    return this.#tokens[0];
+    return this.#tokens[this.#at];
+  }
+
+  /** Offset of the next token, with the text of the whole action. */
+  get place(): Place {
+    return { offset: this.peek?.offset ?? this.offset, source: this.source };
   }
 
   /**
@@ -279,16 +317,13 @@ class Action {
   }
 
   next(): void {
-    this.#tokens = this.#tokens.slice(1);
+    this.#at += 1;
   }
 
-  /**
-   * Marks the next template token as not preceded by a space. A `.Name` token then parses as a
-   * field access instead of a separate operand.
-   */
-  unspace(): void {
-    const [first, ...rest] = this.#tokens;
-    if (first !== undefined) this.#tokens = [{ ...first, isSpaced: false }, ...rest];
+  /** Returns the template's text from offset `start` to the end of the last token read. */
+  textFrom(start: number): string {
+    const end = this.#tokens[this.#at - 1]?.end ?? start;
+    return this.source.slice(start - this.offset, end - this.offset);
   }
 
   takes(symbol: string): boolean {
@@ -313,7 +348,7 @@ class Action {
 
 function toNumber(text: string, action: Action): number {
   if (text.startsWith("'")) {
-    const character = unquote(text);
+    const character = unquote(text, action.offset);
     if ([...character].length === 1) return character.codePointAt(0) ?? 0;
     throw fault(action, `${text} is not one character`);
   }
@@ -324,6 +359,11 @@ function toNumber(text: string, action: Action): number {
   return sign === '-' ? -value : value;
 }
 
-function fault({ source }: Pick<Action, 'source'>, message: string): TemplateError {
-  return new TemplateError(`${message} in ${source}`);
+/** Creates a syntax error. `go` is Go's wording of `problem`. */
+function fault(
+  { source, offset }: Pick<Action, 'source' | 'offset'>,
+  problem: string,
+  go = problem,
+): TemplateError {
+  return new TemplateError(`${problem} in ${source}`, { go, place: { offset } });
 }

@@ -1,7 +1,30 @@
+/** Part of a template's text. */
+export interface Place {
+  /** Offset in the template's text, in characters. */
+  readonly offset: number;
+  /** Text of the operand or command. Only an error in execution has such a text. */
+  readonly source?: string;
+}
+
+export interface TemplateErrorOptions extends ErrorOptions {
+  /** Go's wording of the problem. Defaults to the message. */
+  readonly go?: string;
+  readonly place?: Place | undefined;
+}
+
 /** Error in parsing or executing a Go template. */
 export class TemplateError extends Error {
   override readonly name = 'TemplateError';
   readonly detail = { code: 'TEMPLATE' } as const;
+  /** Go's wording of the problem. Unlike the message, this text quotes no string of the data. */
+  readonly go: string;
+  readonly place: Place | undefined;
+
+  constructor(message: string, options: TemplateErrorOptions = {}) {
+    super(message, options);
+    this.go = options.go ?? message;
+    this.place = options.place;
+  }
 }
 
 /** Element of a Go template's syntax tree. */
@@ -9,9 +32,17 @@ export type Node =
   | { readonly kind: 'text'; readonly text: string }
   | { readonly kind: 'print'; readonly pipe: Pipe }
   | Branch
-  | { readonly kind: 'template'; readonly name: string; readonly pipe: Pipe | undefined }
+  | TemplateCall
   | { readonly kind: 'break' }
   | { readonly kind: 'continue' };
+
+/** `template` or `block` action, which renders a named template. */
+export interface TemplateCall {
+  readonly kind: 'template';
+  readonly name: string;
+  readonly pipe: Pipe | undefined;
+  readonly place: Place;
+}
 
 /** `if`, `with` or `range` block of a Go template, including the block's `else` part. */
 export interface Branch {
@@ -43,7 +74,7 @@ export interface Pipe {
 }
 
 /** Operand in a Go template: a value followed by any field accesses, such as `$x.Spec.Name`. */
-export interface Operand {
+export interface Operand extends Required<Place> {
   readonly value: Value;
   readonly fields: readonly string[];
 }

@@ -1,12 +1,22 @@
-import { sortedEntries, toText } from './format.ts';
+import type { TemplateBudget } from './budget.ts';
+import { checkLength, quoted, sortedEntries, toText } from './format.ts';
 import {
   GO_FUNCTIONS,
   isTrue,
   type TemplateFunction,
   type TemplateFunctions,
 } from './functions.ts';
+import { goType, isComposite, isStruct } from './go-types.ts';
 import { type ParsedTemplate, parseTemplate } from './parser.ts';
-import { type Branch, type Node, type Operand, type Pipe, TemplateError } from './syntax.ts';
+import {
+  type Branch,
+  type Node,
+  type Operand,
+  type Pipe,
+  type Place,
+  type TemplateCall,
+  TemplateError,
+} from './syntax.ts';
 
 /**
  * Maximum number of evaluation steps for rendering a template once. The limit stops runaway
@@ -31,6 +41,8 @@ export interface TemplateOptions {
    * @throws {TemplateError} if the field is unknown
    */
   readonly missingField?: MissingField;
+  /** Budget that parsing and every execution spend. Untrusted templates need a budget. */
+  readonly budget?: TemplateBudget;
 }
 
 /**
@@ -39,18 +51,18 @@ export interface TemplateOptions {
  */
 export class GoTemplate {
   readonly #parsed: ParsedTemplate;
-  readonly #functions: TemplateFunctions;
-  readonly #missingField: MissingField;
+  readonly #options: TemplateOptions;
 
   /**
    * Parses the text of a Go template.
    *
    * @throws {TemplateError} if `text` is not a valid template
    */
-  constructor(text: string, { functions = {}, missingField = refuseField }: TemplateOptions = {}) {
-    this.#functions = { ...GO_FUNCTIONS, ...functions };
-    this.#missingField = missingField;
-    this.#parsed = parseTemplate(text, new Set(['and', 'or', ...Object.keys(this.#functions)]));
+  constructor(text: string, options: TemplateOptions = {}) {
+    const functions = { ...GO_FUNCTIONS, ...options.functions };
+    this.#options = { ...options, functions };
+    const names = new Set(['and', 'or', ...Object.keys(functions)]);
+    this.#parsed = withinLimits(() => parseTemplate(text, names, options.budget));
   }
 
   /**
@@ -59,18 +71,79 @@ export class GoTemplate {
    * @throws {TemplateError} if the data does not fit the template
    */
   execute(data: unknown): string {
-    const run = new Execution(this.#parsed, this.#functions, this.#missingField);
-    return run.start(data);
+    return withinLimits(() => new Execution(this.#parsed, this.#options).start(data));
   }
 }
 
-function refuseField(name: string): never {
-  throw new TemplateError(`there is no field ${name}`);
+/** Reports a template that exceeds a limit of JavaScript, such as the stack's size, as invalid. */
+function withinLimits<T>(work: () => T): T {
+  try {
+    return work();
+  } catch (cause) {
+    if (!(cause instanceof RangeError)) throw cause;
+    throw new TemplateError('a number or the depth of nesting is out of range', { cause });
+  }
 }
 
-function called(callee: TemplateFunction, values: readonly unknown[]): unknown {
-  if (values.length >= callee.length) return callee(...values);
-  throw new TemplateError(`expected ${callee.length} arguments, not ${values.length}`);
+/** Throws the error for a field that a map or struct lacks. */
+export function refuseField(name: string, fields: object): never {
+  const go = isStruct(fields)
+    ? unknownField(name, fields)
+    : `map has no entry for key ${quoted(name)}`;
+  throw new TemplateError(`there is no field ${name}`, { go });
+}
+
+function unknownField(name: string, value: unknown): string {
+  return `can't evaluate field ${name} in type ${goType(value)}`;
+}
+
+/**
+ * Runs `act`, and locates its template error at `place` unless the error has a place already.
+ *
+ * @param prefix - Start of Go's wording of such an error.
+ */
+function located<T>(place: () => Place, act: () => T, prefix = ''): T {
+  try {
+    return act();
+  } catch (cause) {
+    if (!(cause instanceof TemplateError) || cause.place !== undefined) throw cause;
+    throw new TemplateError(cause.message, { go: prefix + cause.go, place: place(), cause });
+  }
+}
+
+function placeOf(command: readonly Operand[]): Place {
+  return { offset: command[0]?.offset ?? 0, source: command.map(({ source }) => source).join(' ') };
+}
+
+/** Calls the function that is the first operand of `command`. */
+function called(
+  callee: TemplateFunction,
+  command: readonly Operand[],
+  values: readonly unknown[],
+): unknown {
+  const name = command[0]?.source;
+  const takesStrings = 'takesStrings' in callee;
+  const hasExtra = takesStrings && callee.length > 0 && values.length > callee.length;
+  if (values.length < callee.length || hasExtra) {
+    throw new TemplateError(`expected ${callee.length} arguments, not ${values.length}`, {
+      go: `wrong number of args for ${name}: want ${callee.length} got ${values.length}`,
+      place: command[0],
+    });
+  }
+  const at = takesStrings ? values.findIndex((value) => typeof value !== 'string') : -1;
+  if (at >= 0) {
+    const operand = command[at + 1]; // A value from the pipeline has no operand.
+    const problem =
+      operand?.value.kind === 'literal'
+        ? `expected string; found ${operand.source}`
+        : `wrong type for value; expected string; got ${goType(values[at])}`;
+    throw new TemplateError(problem, { place: operand ?? command.at(-1) });
+  }
+  return located(
+    () => placeOf(command),
+    () => callee(...values),
+    `error calling ${name}: `,
+  );
 }
 
 /** Reason why a template block ended: normal completion, `{{break}}` or `{{continue}}`. */
@@ -80,12 +153,17 @@ class Execution {
   readonly #parsed: ParsedTemplate;
   readonly #functions: TemplateFunctions;
   readonly #missingField: MissingField;
+  readonly #budget: TemplateBudget | undefined;
   #variables: { readonly name: string; value: unknown }[] = [];
   #output = '';
   #steps = 0;
   #calls = 0;
 
-  constructor(parsed: ParsedTemplate, functions: TemplateFunctions, missingField: MissingField) {
+  constructor(
+    parsed: ParsedTemplate,
+    { functions = {}, missingField = refuseField, budget }: TemplateOptions,
+  ) {
+    this.#budget = budget;
     this.#parsed = parsed;
     this.#functions = functions;
     this.#missingField = missingField;
@@ -112,7 +190,7 @@ class Execution {
       if (node.kind === 'break' || node.kind === 'continue') return node.kind;
       if (node.kind === 'text') this.#write(node.text);
       else if (node.kind === 'print') this.#print(node.pipe, dot);
-      else if (node.kind === 'template') this.#template(node.name, node.pipe, dot);
+      else if (node.kind === 'template') this.#template(node, dot);
       else {
         const scope = this.#variables.length;
         const ending = node.kind === 'range' ? this.#range(node, dot) : this.#branch(node, dot);
@@ -128,10 +206,12 @@ class Execution {
     if (pipe.variables.length === 0) this.#write(value === null ? '<no value>' : toText(value));
   }
 
-  #template(name: string, pipe: Pipe | undefined, dot: unknown): void {
+  #template({ name, pipe, place }: TemplateCall, dot: unknown): void {
     const nodes = this.#parsed.definitions.get(name);
-    if (nodes === undefined)
-      throw new TemplateError(`there is no template ${JSON.stringify(name)}`);
+    if (nodes === undefined) {
+      const go = `template ${quoted(name)} not defined`;
+      throw new TemplateError(`there is no template ${quoted(name)}`, { go, place });
+    }
     this.#call(nodes, pipe === undefined ? null : this.#pipe(pipe, dot));
   }
 
@@ -159,13 +239,16 @@ class Execution {
     return isEmpty ? this.#list(otherwise, dot) : 'done';
   }
 
-  *#items(value: unknown, { source }: Pipe): Generator<readonly [unknown, unknown]> {
+  *#items(value: unknown, { source, commands }: Pipe): Generator<readonly [unknown, unknown]> {
     if (typeof value === 'number' && Number.isInteger(value)) {
       for (let index = 0; index < value; index += 1) yield [index, index];
     } else if (Array.isArray(value)) yield* value.entries();
-    else if (typeof value === 'object' && value !== null) yield* sortedEntries(value);
+    else if (isComposite(value) && !isStruct(value)) yield* sortedEntries(value);
     else if (value !== undefined && value !== null) {
-      throw new TemplateError(`cannot iterate over ${toText(value)} in ${source}`);
+      throw new TemplateError(`cannot iterate over ${toText(value)} in ${source}`, {
+        go: `range can't iterate over type ${goType(value)}`,
+        place: placeOf(commands.at(-1) ?? []),
+      });
     }
   }
 
@@ -175,6 +258,7 @@ class Execution {
       this.#step();
       const piped = index === 0 ? [] : [value];
       value = this.#named(pipe, () => this.#command(command, dot, piped));
+      this.#budget?.spend(value);
     }
     this.#set(pipe, [value]);
     return value;
@@ -199,19 +283,24 @@ class Execution {
       return act();
     } catch (error) {
       if (!(error instanceof TemplateError) || error.message.includes(' in {{')) throw error;
-      throw new TemplateError(`${error.message} in ${source}`, { cause: error });
+      const { message, go, place } = error;
+      throw new TemplateError(`${message} in ${source}`, { go, place, cause: error });
     }
   }
 
-  #command([first, ...more]: readonly Operand[], dot: unknown, piped: readonly unknown[]): unknown {
+  #command(command: readonly Operand[], dot: unknown, piped: readonly unknown[]): unknown {
+    const [first, ...more] = command;
     if (first === undefined) return undefined;
     const name = first.value.kind === 'function' ? first.value.name : undefined;
     if (name === 'and' || name === 'or') return this.#logic(name, more, dot, piped);
     const callee = this.#operand(first, dot);
     const values = [...more.map((operand) => this.#called(operand, dot)), ...piped];
-    if (typeof callee === 'function') return called(callee as TemplateFunction, values);
+    if (typeof callee === 'function') return called(callee as TemplateFunction, command, values);
     if (values.length === 0) return callee;
-    throw new TemplateError(`${toText(callee)} is not a function, but has arguments`);
+    throw new TemplateError(`${toText(callee)} is not a function, but has arguments`, {
+      go: `${first.fields.at(-1) ?? first.source} has arguments but cannot be invoked as function`,
+      place: first,
+    });
   }
 
   /**
@@ -239,13 +328,20 @@ class Execution {
    */
   #called(operand: Operand, dot: unknown): unknown {
     const value = this.#operand(operand, dot);
-    return typeof value === 'function' ? called(value as TemplateFunction, []) : value;
+    const result =
+      typeof value === 'function' ? called(value as TemplateFunction, [operand], []) : value;
+    this.#budget?.spend(result);
+    return result;
   }
 
-  #operand({ value, fields }: Operand, dot: unknown): unknown {
-    let result = this.#value(value, dot);
-    for (const name of fields) {
-      result = this.#field(typeof result === 'function' ? result() : result, name);
+  #operand(operand: Operand, dot: unknown): unknown {
+    let result = this.#value(operand.value, dot);
+    for (const name of operand.fields) {
+      const owner = typeof result === 'function' ? result() : result;
+      result = located(
+        () => operand,
+        () => this.#field(owner, name),
+      );
     }
     return result;
   }
@@ -260,21 +356,23 @@ class Execution {
 
   #field(value: unknown, name: string): unknown {
     if (value === undefined) return undefined;
-    if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-      throw new TemplateError(`cannot read field ${name} of ${toText(value)}`);
+    if (!isComposite(value) || Array.isArray(value)) {
+      throw new TemplateError(`cannot read field ${name} of ${toText(value)}`, {
+        go: unknownField(name, value),
+      });
     }
     const fields = value as Readonly<Record<string, unknown>>;
     return Object.hasOwn(fields, name) ? fields[name] : this.#missingField(name, fields);
   }
 
   #write(text: string): void {
+    this.#budget?.spend(text);
+    checkLength(this.#output.length + text.length, OUTPUT_MAX);
     this.#output += text;
-    if (this.#output.length > OUTPUT_MAX) {
-      throw new TemplateError(`the result has more than ${OUTPUT_MAX} characters`);
-    }
   }
 
   #step(): void {
+    this.#budget?.spend();
     this.#steps += 1;
     if (this.#steps > STEPS_MAX) throw new TemplateError(`more than ${STEPS_MAX} steps`);
   }
