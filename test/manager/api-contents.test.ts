@@ -97,12 +97,15 @@ for (const { kind, table, sizeBytes } of KINDS) {
       [{ Name: 'b' }, sizes],
       [{ Name: 'b', Data: '' }, sizes],
       [{ Name: 'b', Data: base64(new Uint8Array(sizeBytes)) }, sizes],
-      [{ Name: 'b', Data: 'QUF=' }, 'Invalid Data: expected base64 with padding'],
+      [{ Name: 'b', Data: 'QUF' }, 'Invalid Data: expected base64 with padding'],
       [{ Name: 'b', Data: 17 }, 'Invalid Data: expected base64 with padding'],
       [{ ...fine, Name: 'b', Labels: { a: 1 } }, 'Invalid Labels.a: expected a string'],
-      [{ Name: 'b', Driver: { Name: 'vault' } }, 'Driver'],
-      [{ ...fine, Name: 'b', Templating: { Name: 'golang' } }, 'Templating'],
-      [{ ...fine, Name: 'b', data: 'eA==' }, 'data is not supported'],
+      [{ Name: 'b', Data: [256] }, 'Invalid Data: expected base64 with padding'],
+      [{ Name: 'b', Driver: { Name: 'vault' } }, kind === 'secret' ? 'Driver' : sizes],
+      [
+        { ...fine, Name: 'b', Templating: { Name: 1 } },
+        'Invalid Templating.Name: expected a string',
+      ],
     ] as const) {
       const answer = await lab.post(`/${table}/create`, body);
       t.equal(answer.status, 400, message);
@@ -125,6 +128,42 @@ for (const { kind, table, sizeBytes } of KINDS) {
     if (kind === 'config') {
       t.equal((await lab.get(`/configs/${Name}`)).body.Spec.Data, base64(bytes));
       t.equal((await lab.get('/configs/lines')).body.Spec.Data, base64(bytes.subarray(0, 90)));
+    }
+  });
+
+  test(`the template driver of a ${kind} is shown as in Docker and never changes`, async (t) => {
+    const lab = await startLab(t);
+    const full = { Name: 'other', Options: { a: 'b' } };
+    for (const [Name, given, shown] of [
+      ['none', null, undefined],
+      ['empty', { Name: '' }, {}],
+      ['golang', { name: 'golang', Options: {} }, { Name: 'golang' }],
+      ['unknown', full, full],
+    ] as const) {
+      await lab.post(`/${table}/create`, { Name, Data: base64('x'), Templating: given });
+      const { Version } = (await lab.get(`/${table}/${Name}`)).body;
+      const change = { Name, Labels: { a: 'b' }, Templating: { Name: 'changed' } };
+      await lab.post(`/${table}/${Name}/update?version=${Version.Index}`, change);
+      const { Spec } = (await lab.get(`/${table}/${Name}`)).body;
+      t.strictSame([Spec.Labels, Spec.Templating], [{ a: 'b' }, shown], Name);
+    }
+  });
+
+  test(`the data of a ${kind} may have every form that Go decodes`, async (t) => {
+    const lab = await startLab(t);
+    await lab.post(`/${table}/create`, { Name: 'a', Data: [120] });
+    for (const [Data, status] of [
+      ['eA==', 200],
+      ['eB==', 200],
+      [[120], 200],
+      [[121], 400],
+    ] as const) {
+      const { Version } = (await lab.get(`/${table}/a`)).body;
+      const answer = await lab.post(`/${table}/a/update?version=${Version.Index}`, {
+        Name: 'a',
+        Data,
+      });
+      t.equal(answer.status, status, String(Data));
     }
   });
 

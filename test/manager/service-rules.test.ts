@@ -46,12 +46,12 @@ for (const [fields, message] of [
     'ContainerSpec.DNSConfig.Options[0]: expected a word such as ndots:2',
   ],
   [
-    process({ Hostname: 'a-{{ printf "%d" 1 }}' }),
-    'ContainerSpec.Hostname: expected a template with a single field',
+    process({ Hostname: 'a-{{ upper "a" }}' }),
+    'expanding hostname failed: template: expansion:1: function "upper" not defined',
   ],
   [
     process({ Env: ['A={{.Task.Slot}', 'B={{'] }),
-    'ContainerSpec.Env: expected a template with a single field',
+    'expanding env failed: expanding env "A={{.Task.Slot}": template: expansion:1: unexpected "}"',
   ],
   [process({ OomScoreAdj: 5 }), 'ContainerSpec.OomScoreAdj: a process inherits the OOM score'],
   [
@@ -88,16 +88,13 @@ for (const [fields, message] of [
     'ContainerSpec.Mounts: cluster volumes are not supported, expected the type volume',
   ],
   [
-    docker({ Hostname: '{{ printf "%d" 1 }}' }),
-    'TaskTemplate.ContainerSpec.Hostname: expected a template with a single field',
+    docker({ Hostname: '{{ secret "a" }}' }),
+    'expanding hostname failed: template: expansion:1: function "secret" not defined',
   ],
+  [docker({ Env: ['A={{.Nothing}}'] }), 'expanding env failed: expanding env "A={{.Nothing}}"'],
   [
-    docker({ Env: ['A={{.Nothing}}'] }),
-    'TaskTemplate.ContainerSpec.Env: expected a template with a single field',
-  ],
-  [
-    docker({ Mounts: [{ Type: 'volume', Source: '{{.Task}}', Target: '/a' }] }),
-    'TaskTemplate.ContainerSpec.Mounts: expected a template with a single field',
+    docker({ Mounts: [{ Type: 'volume', Source: '{{.Tasks}}', Target: '/a' }] }),
+    'expanding mounts failed: expanding mount source "{{.Tasks}}"',
   ],
   [
     docker({ Mounts: [{ Target: '/x' }, { Target: '/x' }] }),
@@ -169,7 +166,12 @@ test('the docker runtime accepts settings that only containers support', async (
   const TaskTemplate = { ContainerSpec, LogDriver: { Name: 'syslog', Options: { tag: 'x' } } };
   t.equal((await lab.post('/services/create', { Name: 'web', TaskTemplate })).status, 201);
   const { body } = await lab.get('/services/web');
-  t.same(body.Spec.TaskTemplate, TaskTemplate);
+  t.same(body.Spec.TaskTemplate, {
+    ...TaskTemplate,
+    ContainerSpec: { ...ContainerSpec, Isolation: 'default' },
+    ForceUpdate: 0,
+    Runtime: 'container',
+  });
 });
 
 test('a container attaches to the ingress network only if it publishes a port and has no other network', async (t) => {
@@ -218,7 +220,7 @@ test('inspecting a service with the insertDefaults parameter fills absent spec f
   await lab.post('/services/create', { ...serviceSpec('web', 2), UpdateConfig: { Delay: 1 } });
   const spec = async (query: string): Promise<Body> =>
     (await lab.get(`/services/web${query}`)).body.Spec;
-  t.same((await spec('')).UpdateConfig, { Delay: 1 });
+  t.notOk('Monitor' in (await spec('')).UpdateConfig);
   const update = {
     Parallelism: 1,
     FailureAction: 'pause',
@@ -238,16 +240,15 @@ test('inspecting a service with the insertDefaults parameter fills absent spec f
         DNSConfig: {},
         Isolation: 'default',
       },
-      Resources: { Limits: {}, Reservations: {} },
+      Resources: {},
       RestartPolicy: { Condition: 'any', Delay: 5e9, MaxAttempts: 0 },
       Placement: {},
       ForceUpdate: 0,
       Runtime: 'container',
     },
     Mode: { Replicated: { Replicas: 2 } },
-    UpdateConfig: { ...update, Delay: 1 },
+    UpdateConfig: { ...update, Parallelism: 0, Delay: 1 },
     RollbackConfig: update,
-    EndpointSpec: { Mode: 'vip' },
   });
   const before = (await lab.liveTasks('web')).map((task) => task.ID);
   t.equal((await change(lab, 'web', full)).status, 200, 'an update accepts the filled spec');

@@ -86,7 +86,7 @@ async function tryBody(
   campaign.note(
     operation,
     about,
-    keepingProblems(sent, await campaign.show(operation, request, answer), fields),
+    keepingProblems(operation, sent, await campaign.show(operation, request, answer), fields),
   );
   await campaign.settle(operation, request, answer);
 }
@@ -124,11 +124,17 @@ function withoutZeros(sent: unknown, fields: readonly Field[]): unknown {
   }, sent);
 }
 
+/** Violation of the OpenAPI schema that the engine accepts too, for secrets and configs. */
+const TEMPLATING_WITHOUT_NAME = "Templating must have required property 'Name'";
+
 /** Lists the violations of the OpenAPI schema in a body that the API accepted. */
 function acceptanceProblems({ body = {} }: Operation, sent: unknown): string[] {
+  const hasByteList = Array.isArray(valueAt(sent, ['Data'])); // Go also decodes a list of bytes.
   return document
     .problems(body, sent)
     .filter((problem) => !problem.endsWith('is not documented'))
+    .filter((problem) => problem !== TEMPLATING_WITHOUT_NAME)
+    .filter((problem) => !(hasByteList && problem === 'Data must be string'))
     .concat(document.undocumented(body, sent, isZero))
     .map((problem) => `accepted, and ${problem}`);
 }
@@ -141,12 +147,19 @@ function isKept(requested: unknown, kept: unknown): boolean {
 }
 
 /** Lists the accepted fields that are missing from the stored object. */
-function keepingProblems(sent: unknown, shown: unknown, fields: readonly Field[]): string[] {
+function keepingProblems(
+  { id }: Operation,
+  sent: unknown,
+  shown: unknown,
+  fields: readonly Field[],
+): string[] {
   if (shown === undefined) return [];
   return fields.flatMap(({ path }) => {
     const requested = valueAt(sent, path);
     const kept = valueAt(shown, path);
     if (path[0] === 'Data') return []; // Responses omit a secret's data.
+    // As in the engine, an update of a secret or config changes only its labels.
+    if (path[0] === 'Templating' && id.endsWith('Update')) return [];
     if (path.includes('HeartbeatPeriod')) return []; // The manager rounds to milliseconds.
     if (path.includes('Consistency')) return []; // The engine also omits it.
     if (path[0] === 'Networks') return []; // As in the engine, `TaskTemplate.Networks` takes precedence.

@@ -1,9 +1,9 @@
 import type { Hono } from 'hono';
 import type { Content, ContentKind } from '../../core/docker-api.ts';
-import { type Filters, parseFilters, passesAny, passesLabels } from '../http/query-filters.ts';
-import { parseBody } from '../http/request-body.ts';
+import { type Filters, parseFilters, passesAny, passesSwarmLabels } from '../http/query-filters.ts';
+import { parseDockerBody } from '../http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
-import { CONTENT_TABLES, contentRequestSchema } from '../spec/content-spec.ts';
+import { CONTENT_SCHEMAS, CONTENT_TABLES } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findContent } from '../state/lookup.ts';
@@ -22,7 +22,8 @@ const FILTERS = ['id', 'label', 'name', 'names'];
 export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind): void {
   const { state, writer, clock, random } = context;
   const table = CONTENT_TABLES[kind];
-  const read = (body: string) => parseBody(contentRequestSchema, body, { isSecret: true });
+  const read = (body: string) =>
+    parseDockerBody(CONTENT_SCHEMAS[kind], body, context.log, { isSecret: true });
 
   app.get(`/${table}`, (c) => {
     const filters = parseFilters(c.req.query('filters'), FILTERS);
@@ -50,9 +51,10 @@ export function contentRoutes(app: Hono, context: ApiContext, kind: ContentKind)
     const request = read(await c.req.text());
     await writer.write((draft) => {
       const content = findContent(draft, kind, c.req.param('id'));
-      checkVersion(c.req.query('version'), state.revisionOf(recordKey(table, content.id)));
       checkReservedLabels(kind, request.Labels, content.spec.Labels);
       updateContent(draft, kind, content, { request, nowMs: clock.epochMs() });
+      // As in Docker, a forbidden change is reported before an outdated version.
+      checkVersion(c.req.query('version'), state.revisionOf(recordKey(table, content.id)));
     });
     return c.body(null, 200);
   });
@@ -77,16 +79,21 @@ function selectContents(contents: Iterable<ContentRecord>, filters: Filters): Co
           id: (prefix) => id.startsWith(prefix),
           name: (prefix) => spec.Name.startsWith(prefix),
           names: (name) => spec.Name === name,
-        }) && passesLabels(filters, 'label', spec.Labels),
+        }) && passesSwarmLabels(filters, 'label', spec.Labels),
     )
     .sort((a, b) => (a.spec.Name < b.spec.Name ? -1 : 1));
 }
 
 /** Builds Docker's `Secret` or `Config` object. Omits the data of a secret. */
 function contentObject(state: ClusterState, kind: ContentKind, content: ContentRecord): Content {
-  const { Name, Labels, Data } = content.spec;
+  const { Name, Labels, Data, Templating } = content.spec;
   return {
     ...objectHeader(state, CONTENT_TABLES[kind], content),
-    Spec: { Name, Labels, ...(kind === 'config' ? { Data } : {}) },
+    Spec: {
+      Name,
+      Labels,
+      ...(kind === 'config' ? { Data } : {}),
+      ...(Templating && { Templating }),
+    },
   };
 }

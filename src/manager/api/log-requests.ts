@@ -34,8 +34,11 @@ export async function logsResponse(
   c.req.raw.signal.addEventListener('abort', () => abort.abort());
   const { tail, follow } = request;
   const options = { follow, ...(tail === undefined ? {} : { tail }), signal: abort.signal };
+  // A node never receives a task whose templates have failed.
   const logs = tasks.flatMap((task) =>
-    task.nodeId === undefined ? [] : [{ task, records: openLog(api, task, task.nodeId, options) }],
+    task.nodeId === undefined || task.templates?.error !== undefined
+      ? []
+      : [{ task, records: openLog(api, task, task.nodeId, options) }],
   );
   if (logs.length > 0) await requireOne(logs);
   const headers = { 'content-type': CONTENT_TYPE };

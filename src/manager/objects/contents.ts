@@ -3,6 +3,7 @@ import type { ContentKind } from '../../core/docker-api.ts';
 import {
   CONTENT_TABLES,
   type ContentRequest,
+  isTemplate,
   readContentSpec,
   readData,
 } from '../spec/content-spec.ts';
@@ -11,6 +12,7 @@ import { newId } from '../state/ids.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { requireRenderingManagers } from './template-support.ts';
 
 export interface ContentContext {
   readonly random: Random;
@@ -21,7 +23,8 @@ export interface ContentContext {
 /**
  * Creates a secret or config.
  *
- * @throws {ManagerError} INVALID if the name or data is invalid, NAME_CONFLICT if the name is taken
+ * @throws {ManagerError} INVALID if the name or data is invalid, NAME_CONFLICT if the name is taken,
+ *   PRECONDITION if a manager cannot render the template
  */
 export function createContent(
   draft: Draft,
@@ -30,6 +33,7 @@ export function createContent(
   { random, nowMs }: ContentContext,
 ): ContentRecord {
   const spec = readContentSpec(kind, request);
+  if (isTemplate(spec)) requireRenderingManagers(draft);
   const name = spec.Name;
   const table = CONTENT_TABLES[kind];
   if (draft.get(nameKey(table, name)) !== undefined) {
@@ -43,7 +47,7 @@ export function createContent(
 
 /**
  * Updates the labels of a secret or config. Name and data are immutable, because tasks may already
- * use them.
+ * use them. As in Docker, the request's template driver has no effect.
  *
  * @param content - Current record in `draft`.
  * @throws {ManagerError} INVALID if the request changes the name or the data

@@ -4,6 +4,11 @@ import type { Draft } from '../state/state-writer.ts';
 
 /** Maximum number of tasks created in one reconciliation pass. The next pass creates the rest. */
 const CREATIONS_PER_PASS_MAX = 200;
+/**
+ * Number of template steps after which a reconciliation pass renders no further task. Costly
+ * templates then delay their own tasks, but not heartbeats and API requests.
+ */
+const TEMPLATE_STEPS_PER_PASS = 250_000;
 
 /**
  * Runs a callback once, at `atMs` or soon after, and never synchronously. Lets callers inject
@@ -41,6 +46,7 @@ export class ReconcilePass {
   readonly historyLimit: number;
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
+  #templateSteps = 0;
 
   constructor(options: {
     readonly nowMs: number;
@@ -89,6 +95,18 @@ export class ReconcilePass {
     }
     this.wakeAt(this.nowMs);
     return false;
+  }
+
+  /** Checks whether this pass may render another task's templates. If not, requests a new pass. */
+  mayRender(): boolean {
+    if (this.#templateSteps < TEMPLATE_STEPS_PER_PASS) return true;
+    this.wakeAt(this.nowMs);
+    return false;
+  }
+
+  /** Counts the steps that the templates of one task have taken. */
+  countRendering(steps: number): void {
+    this.#templateSteps += steps;
   }
 }
 

@@ -22,6 +22,7 @@ import {
   type Schedule,
 } from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
+import { rejectFailedTemplates } from './template-checks.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */
@@ -192,6 +193,7 @@ export function reconcile(draft: Draft, pass: ReconcilePass, unchanged: Unchange
   openStartGates(draft, nodes, pass);
   allocateTasks(draft, pass);
   scheduleTasks(draft, nodes, pass);
+  rejectFailedTemplates(draft, pass);
 }
 
 /**

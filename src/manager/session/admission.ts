@@ -8,6 +8,7 @@ import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
+import { requireRenderingNode } from '../objects/template-support.ts';
 import type {
   CertificateRequest,
   CertificateResponse,
@@ -194,8 +195,11 @@ export class Admission {
     nodeId: string,
   ): Promise<CertificateResponse & { readonly nodeId: string; readonly role: NodeRole }> {
     const { state, writer, clock } = this.#deps;
-    if (role === 'manager')
-      requireSharedState(managersOf(state).length === 0 || this.#deps.isStateShared());
+    // The first manager is this host, which creates or restores the cluster.
+    if (role === 'manager' && managersOf(state).length > 0) {
+      requireSharedState(this.#deps.isStateShared());
+      requireRenderingNode(state, request.description);
+    }
     const cluster = clusterOf(state);
     const identity = { clusterId: cluster.id, nodeId, role };
     const { certifiedKey, ...certificate } = await this.#certify(identity, request);

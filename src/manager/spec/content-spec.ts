@@ -1,8 +1,9 @@
 import { z } from 'zod';
-import { base64Bytes } from '../../core/base64.ts';
+import { base64Bytes, toBase64 } from '../../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
+import { unsupportedField } from './closed-object.ts';
 import { labelsSchema } from './common-spec.ts';
-import { invalid } from './manager-error.ts';
+import { invalid, malformed } from './manager-error.ts';
 
 /** Names of the cluster store tables that hold secrets and configs. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;
@@ -17,32 +18,52 @@ const SIZE_BYTES: Readonly<Record<ContentKind, number>> = {
 };
 const NAME_LENGTH_MAX = 64;
 const NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?$/;
+const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 
 /** Request to create or update a secret or config, before validation of its name and data. */
 export interface ContentRequest extends Partial<Omit<ContentSpec, 'Data'>> {
   readonly Data?: unknown;
 }
 
-const refusedDriver = (feature: string) =>
-  z
-    .undefined(`not supported: ${feature}, expected the content itself in Data`)
-    .or(z.strictObject({ Name: z.literal('').exactOptional() }))
-    .exactOptional();
+const contentFields = {
+  Name: z.string('expected a string').exactOptional(),
+  Labels: labelsSchema.exactOptional(),
+  Data: z.unknown().optional(),
+  Templating: z
+    .strictObject(
+      {
+        Name: z.string('expected a string').exactOptional(),
+        Options: z
+          .record(z.string(), z.string('expected a string'), 'expected a JSON object')
+          .exactOptional(),
+      },
+      'expected a JSON object',
+    )
+    .exactOptional(),
+};
 
 /**
- * Schema of a request to create or update a secret or config. Does not validate `Data`, because the
- * schema's error messages could quote a secret.
+ * Schemas of a request to create or update a secret or config. They do not validate `Data`, because
+ * a schema's error messages could quote a secret.
  */
-export const contentRequestSchema: z.ZodType<ContentRequest> = z.strictObject(
-  {
-    Name: z.string('expected a string').exactOptional(),
-    Labels: labelsSchema.exactOptional(),
-    Data: z.unknown().optional(),
-    Driver: refusedDriver('there are no secret drivers here'),
-    Templating: refusedDriver('there are no templates here'),
-  },
-  'expected a JSON object',
-);
+export const CONTENT_SCHEMAS: Readonly<Record<ContentKind, z.ZodType<ContentRequest>>> = {
+  secret: z.strictObject(
+    {
+      ...contentFields,
+      Driver: unsupportedField('weft has no secret drivers, expected the secret itself in Data'),
+    },
+    'expected a JSON object',
+  ),
+  config: z.strictObject(contentFields, 'expected a JSON object'),
+};
+
+/**
+ * Checks whether a secret or config names a template driver. As in Docker, an unknown driver fails
+ * only when a task needs the data.
+ */
+export function isTemplate({ Templating }: Pick<ContentSpec, 'Templating'>): boolean {
+  return Boolean(Templating?.Name);
+}
 
 /**
  * Validates a new secret or config and returns its spec (swarmkit `manager/controlapi/common.go`).
@@ -64,21 +85,34 @@ export function readContentSpec(kind: ContentKind, request: ContentRequest): Con
     const expected = `must be larger than 0 and less than ${SIZE_BYTES[kind]} bytes`;
     throw invalid(`${kind} data ${expected}`, 'Data');
   }
-  return { Name, Labels, Data };
+  if (request.Templating === undefined) return { Name, Labels, Data };
+  // The engine omits an empty name and empty options.
+  const { Name: driver, Options = {} } = request.Templating;
+  const Templating = {
+    ...(driver && { Name: driver }),
+    ...(Object.keys(Options).length > 0 && { Options }),
+  };
+  return { Name, Labels, Data, Templating };
 }
 
 /**
- * Validates the base64 data of a secret or config, and removes line breaks.
+ * Converts the data of a secret or config to canonical base64. Like Go's JSON decoder, accepts
+ * line breaks, stray padding bits and a list of bytes.
  *
  * @returns undefined if the data is absent or empty
- * @throws {ManagerError} INVALID if the data is not base64. The message does not quote the data.
+ * @throws {ManagerError} MALFORMED if the data is not base64. The message does not quote the data.
  */
 export function readData(data: unknown): string | undefined {
-  if (data === undefined || data === '') return undefined;
-  // Remove line breaks, which the Docker Engine's base64 decoder also skips.
-  const text = typeof data === 'string' ? data.replaceAll(/[\r\n]/g, '') : undefined;
-  if (text === undefined || base64Bytes(text) === undefined) {
-    throw invalid('Invalid Data: expected base64 with padding', 'Data');
+  if (data === undefined) return undefined;
+  if (
+    Array.isArray(data) &&
+    data.every((byte) => Number.isInteger(byte) && byte >= 0 && byte <= 0xff)
+  ) {
+    return toBase64(Uint8Array.from(data)) || undefined;
   }
-  return text;
+  const text = typeof data === 'string' ? data.replaceAll(/[\r\n]/g, '') : undefined;
+  if (text === undefined || text.length % 4 !== 0 || !BASE64.test(text)) {
+    throw malformed('Invalid Data: expected base64 with padding', 'Data');
+  }
+  return btoa(atob(text)) || undefined;
 }

@@ -2,7 +2,6 @@ import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
 import { isImageReference } from '../../core/image-syntax.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import { invalid } from './manager-error.ts';
-import { checkTemplates } from './template-rules.ts';
 
 const PATH = 'TaskTemplate.ContainerSpec';
 const WINDOWS = 'only Windows containers support it, and nodes are Linux hosts';
@@ -53,9 +52,6 @@ const REFUSED: readonly {
 export function checkDockerSpec({ TaskTemplate }: ServiceSpec): void {
   const container = TaskTemplate.ContainerSpec;
   const { Image = '', Mounts = [] } = container;
-  checkTemplates(`${PATH}.Hostname`, [container.Hostname ?? '']);
-  checkTemplates(`${PATH}.Env`, container.Env ?? []);
-  checkTemplates(`${PATH}.Mounts`, Mounts.flatMap(templatesOf));
   if (Image === '') {
     throw invalid('ContainerSpec: image reference must be provided', `${PATH}.Image`);
   }
@@ -67,13 +63,6 @@ export function checkDockerSpec({ TaskTemplate }: ServiceSpec): void {
     if (!isUsed(container)) continue;
     throw invalid(`Invalid ${PATH}.${field}: ${reason}`, `${PATH}.${field}`);
   }
-}
-
-/** Returns the fields of a mount that may contain Go templates, such as `{{.Task.Slot}}`. */
-function templatesOf({ Source = '', Target = '', VolumeOptions }: Mount): readonly string[] {
-  const { Labels = {}, DriverConfig } = VolumeOptions ?? {};
-  const options = Object.values(DriverConfig?.Options ?? {});
-  return [Source, Target, ...Object.values(Labels), ...options];
 }
 
 function checkTargets(mounts: readonly Mount[]): void {

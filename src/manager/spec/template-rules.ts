@@ -1,20 +1,33 @@
+import type { ContainerSpec } from '../../core/container-spec.ts';
+import { TemplateError } from '../../core/go-template/syntax.ts';
 import { invalid } from './manager-error.ts';
-import { templateFault } from './templates.ts';
+import { type TemplateContext, TemplateExpander } from './template-expander.ts';
+import { expandField, TEMPLATE_FIELDS } from './templates.ts';
 
 /**
- * Checks that weft can expand the Go templates in a service spec's strings, such as
- * `{{.Task.Slot}}`.
- *
- * @param field - Path of the field that holds `texts`, such as `TaskTemplate.ContainerSpec.Env`.
- * @throws {ManagerError} INVALID if a template is unsupported
+ * Values with which Docker tries the templates of a new spec (swarmkit `controlapi/service.go`:
+ * validateContainerSpec). With the same values, weft accepts every template that Docker accepts.
  */
-export function checkTemplates(field: string, texts: readonly string[]): void {
-  for (const text of texts) {
-    const fault = templateFault(text);
-    if (fault === undefined) continue;
-    throw invalid(
-      `Invalid ${field}: expected a template with a single field such as {{.Service.Name}}, {{.Node.Hostname}} or {{.Task.Slot}}; ${JSON.stringify(fault)} was given`,
-      field,
-    );
+const TRIAL: TemplateContext = {
+  service: { id: 'serviceid', name: 'servicename', labels: {} },
+  node: { id: 'nodeid', hostname: 'nodeHostname', architecture: 'architecture', os: 'os' },
+  task: { id: '', name: 'taskname', slot: '1' },
+};
+
+/**
+ * Tries the Go templates of a container spec, such as `{{.Task.Slot}}`. A template that passes can
+ * still fail with the values of a real task.
+ *
+ * @throws {ManagerError} INVALID if a template fails
+ */
+export function checkContainerTemplates(container: ContainerSpec): void {
+  const expander = new TemplateExpander(TRIAL);
+  for (const field of TEMPLATE_FIELDS) {
+    try {
+      expandField(container, field, expander);
+    } catch (error) {
+      if (!(error instanceof TemplateError)) throw error;
+      throw invalid(error.message, `TaskTemplate.ContainerSpec.${field}`, error);
+    }
   }
 }

@@ -1,67 +1,124 @@
-/** Values that templates in a task's spec can reference (swarmkit `template/context.go`). */
-export interface TemplateContext {
-  readonly service: {
-    readonly id: string;
-    readonly name: string;
-    readonly labels: Readonly<Record<string, string>>;
-  };
-  readonly node: {
-    readonly id: string;
-    readonly hostname: string;
-    readonly architecture: string;
-    readonly os: string;
-  };
-  readonly task: { readonly id: string; readonly name: string; readonly slot: string };
-}
-
-const ACTION = /\{\{(.*?)\}\}/gs;
-const LABEL = /^(?:\.Service\.Labels\.(\w+)|index\s+\.Service\.Labels\s+"([^"\\]*)")$/;
-const FIELDS: Readonly<Record<string, (context: TemplateContext) => string>> = {
-  '.Service.ID': ({ service }) => service.id,
-  '.Service.Name': ({ service }) => service.name,
-  '.Node.ID': ({ node }) => node.id,
-  '.Node.Hostname': ({ node }) => node.hostname,
-  '.Node.Platform.Architecture': ({ node }) => node.architecture,
-  '.Node.Platform.OS': ({ node }) => node.os,
-  '.Task.ID': ({ task }) => task.id,
-  '.Task.Name': ({ task }) => task.name,
-  '.Task.Slot': ({ task }) => task.slot,
-};
+import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
+import { quoted } from '../../core/go-template/format.ts';
+import { TemplateError } from '../../core/go-template/syntax.ts';
+import { explained, type TemplateExpander } from './template-expander.ts';
 
 /**
- * Returns the first unsupported Go template placeholder (`{{…}}`) in `text`, or undefined if there
- * is none. weft supports only plain fields, `.Service.Labels.NAME` and `index .Service.Labels
- * "NAME"`.
+ * Maximum number of characters that templates may add to one field of a container spec. Linux has
+ * the same limit for one environment variable (`MAX_ARG_STRLEN`).
  */
-export function templateFault(text: string): string | undefined {
-  for (const [whole, action = ''] of text.matchAll(ACTION)) {
-    if (readAction(action) === undefined) return whole;
+const GROWTH_MAX = 128 * 1024;
+
+/** Fields of a container spec that may hold Go templates, in the order in which Docker reads them. */
+export const TEMPLATE_FIELDS = ['Env', 'Mounts', 'Hostname'] as const;
+export type TemplateField = (typeof TEMPLATE_FIELDS)[number];
+
+type Expand = (text: string) => string;
+
+/**
+ * Expands the Go templates of a container spec (swarmkit `template/expand.go`).
+ *
+ * @throws {TemplateError} with Docker's message if a template fails
+ */
+export function expandContainer(
+  container: ContainerSpec,
+  expander: TemplateExpander,
+): ContainerSpec {
+  return TEMPLATE_FIELDS.reduce((spec, field) => expandField(spec, field, expander), container);
+}
+
+/**
+ * Expands the Go templates in one field of a container spec.
+ *
+ * @throws {TemplateError} with Docker's message if a template fails
+ */
+export function expandField(
+  container: ContainerSpec,
+  field: TemplateField,
+  expander: TemplateExpander,
+): ContainerSpec {
+  let growth = 0;
+  const expand: Expand = (text) => {
+    const result = expander.field(text);
+    growth += result.length - text.length;
+    if (growth <= GROWTH_MAX) return result;
+    throw new TemplateError(`the templates add more than ${GROWTH_MAX} characters`);
+  };
+  return explained(
+    () => `expanding ${field.toLowerCase()} failed`,
+    () => mapField(container, field, expand),
+  );
+}
+
+/** Lists the texts of a container spec that hold a Go template. */
+export function templatesOf(container: ContainerSpec): string[] {
+  const texts: string[] = []; // The list is BOUNDED by the size of the spec.
+  for (const field of TEMPLATE_FIELDS) {
+    mapField(container, field, (text) => {
+      if (text.includes('{{')) texts.push(text);
+      return text;
+    });
   }
-  const rest = text.replaceAll(ACTION, '');
-  return rest.includes('{{') ? rest.slice(rest.indexOf('{{')) : undefined;
+  return texts;
 }
 
-/**
- * Expands the Go template placeholders (`{{…}}`) in `text`. Unsupported placeholders stay
- * unchanged, and a missing service label becomes an empty string.
- */
-export function expandTemplate(text: string, context: TemplateContext): string {
-  return text.replaceAll(ACTION, (whole, action: string) => readAction(action)?.(context) ?? whole);
+function mapField(container: ContainerSpec, field: TemplateField, expand: Expand): ContainerSpec {
+  const { Env, Mounts, Hostname } = container;
+  if (field === 'Env' && Env) {
+    return { ...container, Env: Env.map((line) => mapVariable(line, expand)) };
+  }
+  if (field === 'Mounts' && Mounts) {
+    return { ...container, Mounts: Mounts.map((mount) => mapMount(mount, expand)) };
+  }
+  return field === 'Hostname' && Hostname
+    ? { ...container, Hostname: expand(Hostname) }
+    : container;
 }
 
-/**
- * Expands Go templates in the value of an environment variable, given as `NAME=value` (swarmkit
- * `template/expand.go`).
- */
-export function expandVariable(line: string, context: TemplateContext): string {
+/** Expands the value of an environment variable, given as `NAME=value`. */
+function mapVariable(line: string, expand: Expand): string {
   const at = line.indexOf('=') + 1;
-  return line.slice(0, at) + expandTemplate(line.slice(at), context);
+  return (
+    line.slice(0, at) +
+    explained(
+      () => `expanding env ${quoted(line)}`,
+      () => expand(line.slice(at)),
+    )
+  );
 }
 
-function readAction(action: string): ((context: TemplateContext) => string) | undefined {
-  const text = action.trim();
-  const [label, field, quoted] = LABEL.exec(text) ?? [];
-  if (label === undefined) return Object.hasOwn(FIELDS, text) ? FIELDS[text] : undefined;
-  const name = field ?? quoted ?? '';
-  return ({ service: { labels } }) => (Object.hasOwn(labels, name) ? (labels[name] ?? '') : '');
+function mapMount(mount: Mount, expand: Expand): Mount {
+  const path = (name: string, text: string): string =>
+    explained(
+      () => `expanding mount ${name} ${quoted(text)}`,
+      () => expand(text),
+    );
+  const { Source, Target, VolumeOptions } = mount;
+  return {
+    ...mount,
+    ...(Source && { Source: path('source', Source) }),
+    ...(Target && { Target: path('target', Target) }),
+    ...(VolumeOptions && { VolumeOptions: mapVolume(VolumeOptions, expand) }),
+  };
+}
+
+type VolumeOptions = NonNullable<Mount['VolumeOptions']>;
+
+function mapVolume(volume: VolumeOptions, expand: Expand): VolumeOptions {
+  const values = (name: string, texts: Readonly<Record<string, string>>) =>
+    Object.fromEntries(
+      Object.entries(texts).map(([key, text]) => {
+        const describe = () =>
+          `expanding volume ${name}: expanding map entry ${quoted(key)}=${quoted(text)}`;
+        return [key, explained(describe, () => expand(text))];
+      }),
+    );
+  const { Labels, DriverConfig: driver } = volume;
+  return {
+    ...volume,
+    ...(Labels && { Labels: values('labels', Labels) }),
+    ...(driver?.Options && {
+      DriverConfig: { ...driver, Options: values('driver config', driver.Options) },
+    }),
+  };
 }

@@ -49,12 +49,13 @@ export function occupiesNode(task: TaskRecord): boolean {
 
 /**
  * Checks whether the leader may have sent `task` to a node. The leader does not send tasks that are
- * unscheduled or must not start yet.
+ * unscheduled, must not start yet, or have a failing template.
  */
 export function wasDispatched(task: TaskRecord): boolean {
   return (
     task.nodeId !== undefined &&
     task.desiredState !== 'ready' &&
+    task.templates?.error === undefined &&
     stateOrder(task.status.state) >= stateOrder('assigned')
   );
 }

@@ -1,5 +1,5 @@
 import type { Chapter, Step } from '../docker-cli.ts';
-import { refused, step } from './step.ts';
+import { step } from './step.ts';
 
 /** Returns the steps for secrets or for configs, which have the same commands. */
 function stepsOf(kind: 'secret' | 'config'): readonly Step[] {
@@ -27,17 +27,8 @@ function stepsOf(kind: 'secret' | 'config'): readonly Step[] {
     step(`${kind} rm second`),
     step(`${kind} create --template-driver golang third -`, {
       input: '{{.Service.Name}}\n',
-      weft: refused(
-        'Invalid Templating: not supported: there are no templates here, expected the content itself in Data',
-      ),
     }),
-    step(`${kind} rm third`, {
-      // The wording of this error differs between CLI versions.
-      masks: {
-        patterns: [[/^.*(?:\w+ third not found|No such \w+: third)$/gm, 'not found']],
-      },
-      weft: { reason: 'weft refused to create the object', exitCode: 1, stderr: 'not found' },
-    }),
+    step(`${kind} rm third`),
     step(`${kind} ls`),
   ];
 }

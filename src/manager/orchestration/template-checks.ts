@@ -1,0 +1,76 @@
+import { TemplateError } from '../../core/go-template/syntax.ts';
+import { boundedMessage } from '../http/http-errors.ts';
+import { finishTask } from '../objects/task-lifecycle.ts';
+import {
+  expanderOf,
+  renderTask,
+  templatedContents,
+  templateNodeOf,
+} from '../objects/task-templates.ts';
+import { templatesOf } from '../spec/templates.ts';
+import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { Draft } from '../state/state-writer.ts';
+import { isFinished, occupiesNode, withStatus } from '../state/task-states.ts';
+import type { ReconcilePass } from './reconcile-pass.ts';
+
+/**
+ * Maximum size of the rendered secrets and configs of one node's tasks, in base64. One message of a
+ * session carries all of them, and a node refuses a message above 64 MiB.
+ */
+const NODE_BYTES_MAX = 32 * 1024 * 1024;
+
+/**
+ * Tries the templates of a task that the scheduler is about to assign to `node`.
+ *
+ * @returns the task with the outcome in `templates`; undefined if the task must wait for the next
+ *   reconciliation pass
+ */
+export function withCheckedTemplates(
+  draft: Draft,
+  task: TaskRecord,
+  node: NodeRecord,
+  pass: ReconcilePass,
+): TaskRecord | undefined {
+  const contentIds = Array.from(templatedContents(draft, task).keys(), ({ id }) => id);
+  if (contentIds.length === 0 && templatesOf(task.spec.ContainerSpec).length === 0) return task;
+  if (!pass.mayRender()) return undefined;
+  const templates = { node: templateNodeOf(node), contentIds, sizeBytes: 0 };
+  const expander = expanderOf(task, node);
+  try {
+    const results = [...renderTask(draft, task, expander).values()];
+    const sizeBytes = results.reduce((sum, data) => sum + data.length, 0);
+    if (sizeBytes > 0) requireRoom(draft, node, sizeBytes);
+    return { ...task, templates: { ...templates, sizeBytes } };
+  } catch (error) {
+    if (!(error instanceof TemplateError)) throw error;
+    return { ...task, templates: { ...templates, error: boundedMessage(error.message) } };
+  } finally {
+    pass.countRendering(expander.budget.steps);
+  }
+}
+
+function requireRoom(draft: Draft, node: NodeRecord, sizeBytes: number): void {
+  const totalBytes = [...draft.tasksOfNode(node.id)]
+    .filter(occupiesNode)
+    .reduce((sum, { templates }) => sum + (templates?.sizeBytes ?? 0), sizeBytes);
+  if (totalBytes <= NODE_BYTES_MAX) return;
+  throw new TemplateError(
+    `Cannot send the templated secrets and configs to node ${node.description.hostname}: its tasks would have ${totalBytes} bytes in base64, expected ${NODE_BYTES_MAX} at most`,
+  );
+}
+
+/**
+ * Rejects the tasks whose templates have failed. A task first waits for its start time, so that the
+ * restart delay also slows a loop of rejections.
+ */
+export function rejectFailedTemplates(draft: Draft, pass: ReconcilePass): void {
+  for (const task of [...draft.all('tasks')]) {
+    const err = task.templates?.error;
+    if (err === undefined || task.desiredState === 'ready' || isFinished(task.status.state))
+      continue;
+    finishTask(
+      draft,
+      withStatus(task, { state: 'rejected', message: 'preparing', err }, pass.nowMs),
+    );
+  }
+}
