@@ -6,6 +6,7 @@ import { bundleWeft } from './bundle.mjs';
 import { CURRENT_ENGINE, installCurrentEngine } from './current-engine.mjs';
 import {
   environment,
+  installDebianPackages,
   installPackages,
   installPrograms,
   PINNED_NODE,
@@ -24,6 +25,8 @@ import {
 const BIN = 'node_modules/.bin';
 /** Flag of `npm test` that repeats tests with a second Docker engine and a second kernel. */
 const MATRIX_FLAG = '--matrix';
+/** Timeout of the comparison with Ansible, including the installation of Ansible. */
+const ANSIBLE_TIMEOUT_SECONDS = 1_800;
 
 const TASKS = {
   demo: (args) => {
@@ -52,6 +55,15 @@ const TASKS = {
     process.env.KERNELS = series.length > 0 ? series.join(' ') : '6.1 6.12';
     process.env.PACKET_SHARE ??= '1';
     return runTests(planPools([KERNELS_TEST]));
+  },
+  ansible: async () => {
+    if (!installPrograms() || !hasCurrentEngine()) return 1;
+    if (spawnSync('python3', ['-c', 'import ensurepip']).status !== 0) {
+      installDebianPackages(['python3-venv']);
+    }
+    const job = { files: ['test/clients/ansible.ts'], timeoutSeconds: ANSIBLE_TIMEOUT_SECONDS };
+    const jobs = [job, { ...job, env: { WEFT_TEST_DOCKERD: CURRENT_ENGINE } }];
+    return await runTests([{ concurrency: 1, jobs }]);
   },
   check: () => check('tsconfig.json'),
   ok: async () => {
