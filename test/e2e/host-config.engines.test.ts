@@ -229,12 +229,14 @@ test('host options of containers', {
   const all = new World(cluster, client);
   const { engine } = cluster.hosts[1]!;
   const version = await engine.docker(['version', '-f', '{{.Server.APIVersion}}']);
+  // An engine lists its CDI devices since Docker 28.2.
   const listsCdi = Number(version.stdout.split('.')[1]) >= 50;
   // Docker 20.10 cannot start a privileged container if the machine itself lacks a capability.
+  // The current engine always can.
   const probe = ['run', '--rm', '--privileged', '--network', 'none', BUSYBOX_IMAGE, 'true'];
-  const cannotGrant = await engine.docker(probe).then(
+  const grantsAll = await engine.docker(probe).then(
+    () => true,
     () => false,
-    () => 'the engine lacks capabilities',
   );
 
   await t.test('the networks host and bridge need no setting', (t) => checkNetworks(t, all));
@@ -243,12 +245,10 @@ test('host options of containers', {
     await cluster.manager.weft('update', '--privileged-services', 'on');
   });
   await t.test('each label takes effect in the container', (t) => checkLabels(t, all));
-  await t.test('a privileged container has all capabilities', { skip: cannotGrant }, (t) =>
-    checkPrivileged(t, all),
-  );
+  if (grantsAll || listsCdi) {
+    await t.test('a privileged container has all capabilities', (t) => checkPrivileged(t, all));
+  }
   await t.test('tasks start on the node where their device appears', (t) => checkDevice(t, all));
-  await t.test('a CDI name selects its node', { skip: !listsCdi && 'needs Docker 28.2' }, (t) =>
-    checkCdi(t, all),
-  );
+  if (listsCdi) await t.test('a CDI name selects its node', (t) => checkCdi(t, all));
   await t.test('stacks use host options and the external network host', (t) => checkStacks(t, all));
 });
