@@ -35,3 +35,9 @@ export type PortConfig = DeepPartial<Spec.PortConfig>;
 export type ResourceRequirements = DeepPartial<Spec.ResourceRequirements>;
 export type ServiceSpec = DeepPartial<Spec.ServiceSpec>;
 export type TaskSpec = DeepPartial<Spec.TaskSpec>;
+
+/** Digest and platforms of an image in a registry. */
+export interface DistributionInspect {
+  readonly Descriptor?: { readonly digest?: string };
+  readonly Platforms?: readonly { readonly os?: string; readonly architecture?: string }[] | null;
+}
