@@ -41,15 +41,17 @@ async function playOnSwarm(t: Test): Promise<string[]> {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const engine = await DockerEngine.start(lab, lab.addHost('host1'));
-  return await play(lab, engine.host, engine.socket).finally(() => engine.stop());
+  t.teardown(() => engine.stop());
+  return await play(lab, engine.host, engine.socket);
 }
 
 async function playOnWeft(t: Test): Promise<string[]> {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const hosts = await startEngineHosts(lab, 1);
+  t.teardown(() => stopEngines(hosts));
   const plays = hosts.map(({ host, agent }) => play(lab, host, agent.socket));
-  return (await Promise.all(plays).finally(() => stopEngines(hosts))).flat();
+  return (await Promise.all(plays)).flat();
 }
 
 test('Ansible reports a change on weft exactly when it does on Docker Swarm', async (t) => {
