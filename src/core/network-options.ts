@@ -27,3 +27,11 @@ export const HOST_REACH_VALUES = ['true', 'false'] as const;
 
 /** Label that marks the Docker networks that the agent created for tasks and must later remove. */
 export const TASK_NETWORK_LABEL = 'weft.made-for-tasks';
+
+/**
+ * Checks whether a network option is an unknown option of weft, or a misspelling of `encrypted`.
+ * Such an option is refused, because a warning would leave the network open or in plaintext.
+ */
+export function isMistypedOption(name: string): boolean {
+  return !NETWORK_OPTIONS.includes(name) && /^weft\.|^encr|cry?pt/i.test(name);
+}

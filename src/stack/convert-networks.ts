@@ -4,6 +4,7 @@ import {
   ENCRYPTED_VALUES,
   HOST_REACH_OPTION,
   HOST_REACH_VALUES,
+  isMistypedOption,
   MTU_OPTION,
   NETWORK_OPTIONS,
 } from '../core/network-options.ts';
@@ -125,7 +126,7 @@ function supportedOptions(
       network.fail('driver_opts', `${given} is ${shown}: expected "true" or "false"`);
     } else if (NETWORK_OPTIONS.includes(name)) {
       supported[name] = value;
-    } else if (name.startsWith('weft.')) {
+    } else if (isMistypedOption(name)) {
       network.fail('driver_opts', `${given} is not supported: ${expected}`);
     } else {
       warn(

@@ -104,7 +104,7 @@ test('a loopback address suits only a cluster of one node', async (t) => {
 
 test('a network stores options without effect, and the response warns about each', async (t) => {
   const lab = await startLab(t);
-  const Options = { [MTU_OPTION]: '1200', encrypt: '', encrypted: 'false' };
+  const Options = { [MTU_OPTION]: '1200', other: '', encrypted: 'false' };
   const IPAM = {
     Options: { a: 'b' },
     Config: [{ Subnet: '10.8.0.0/24' }, { Subnet: 'fd08::/64' }],
@@ -117,7 +117,7 @@ test('a network stores options without effect, and the response warns about each
   });
   t.same(body.Warning.split('; '), [
     `option ${MTU_OPTION} has no effect: weft derives the MTU from the network between the hosts`,
-    'option "encrypt" has no effect',
+    'option "other" has no effect',
     'IPAM option "a" has no effect',
     'subnet "fd08::/64" is not used without EnableIPv6 (--ipv6)',
     'option encrypted turns encryption on, even with the value "false"',

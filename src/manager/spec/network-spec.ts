@@ -10,6 +10,7 @@ import {
   ENCRYPTED_VALUES,
   HOST_REACH_OPTION,
   HOST_REACH_VALUES,
+  isMistypedOption,
   MTU_OPTION,
   NETWORK_OPTIONS,
   VNI_OPTION,
@@ -25,9 +26,6 @@ export interface NetworkCreate extends NetworkCreateRequest {
   readonly IPAM?: Ipam & { readonly Driver?: 'default' | '' };
   readonly Options?: DriverOptions;
 }
-
-/** Prefix of weft's own driver options. */
-const OWN_OPTION_PREFIX = 'weft.';
 
 /**
  * Returns a network's IPAM configurations by address family. A configuration without a subnet
@@ -88,8 +86,8 @@ const ipamConfigSchema = z.strictObject({
 });
 
 /**
- * Schema of a network's driver options. As in Swarm, a network stores options that it does not know.
- * An unknown option with weft's own prefix is a mistake, though.
+ * Schema of a network's driver options. As in Swarm, a network also stores unknown options.
+ * Only a mistyped option of weft is refused.
  */
 const optionsSchema = z
   .object(
@@ -105,8 +103,7 @@ const optionsSchema = z
   )
   .catchall(z.string('expected a string'))
   .superRefine((options, context) => {
-    for (const name of Object.keys(options)) {
-      if (name === HOST_REACH_OPTION || !name.toLowerCase().startsWith(OWN_OPTION_PREFIX)) continue;
+    for (const name of Object.keys(options).filter(isMistypedOption)) {
       context.addIssue({
         code: 'custom',
         path: [name],
