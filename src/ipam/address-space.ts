@@ -16,7 +16,7 @@ import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import { parseSubnet, type Refuse } from './subnet.ts';
 
-/** Minimum VNI of a network that requests none (moby `drivers/overlay/ovmanager`, `vxlanIDStart`). */
+/** Minimum automatic VNI, as in Swarm (moby `drivers/overlay/ovmanager`, `vxlanIDStart`). */
 export const VNI_MIN = 4_096;
 /** Minimum VNI that a network can request. The data plane reserves 0 for the host interface. */
 const REQUESTED_VNI_MIN = 1;

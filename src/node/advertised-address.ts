@@ -199,7 +199,7 @@ function requireFamily(address: string, before: string): void {
 }
 
 /**
- * Checks that a node does not move to a loopback address, unless the node has advertised one before.
+ * Checks that a node does not move from a reachable address to a loopback address.
  *
  * @throws {Error} if the other nodes could not reach the new address
  */

@@ -82,6 +82,7 @@ export function describeHost(
   return {
     ...machineFacts(),
     hostname,
+    rendersTemplates: true,
     agentVersion: packageVersion(),
     followsIngress: true,
     publicKey: Buffer.from(publicKey).toString('base64'),

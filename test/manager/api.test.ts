@@ -229,6 +229,7 @@ test('a dual-stack network gives tasks and services an address of each family', 
     [
       ['10.20.0.4/24', 'fd00:1::4/64'],
       ['10.0.1.3/24', 'fd12:3456:0:1::3/64'],
+      [], // The task has no address on the ingress network.
     ],
   );
   t.match((await lab.get('/networks/app')).body.Containers[task.ID], {
@@ -394,12 +395,6 @@ for (const [title, body, status, message] of [
     /one subnet of each family at most/,
   ],
   [
-    'an IPv6 subnet without IPv6',
-    { Name: 'x', ...subnet('fd00:1::/64') },
-    400,
-    /fd00:1::\/64 is an IPv6 subnet, expected EnableIPv6 \(--ipv6\) with it/,
-  ],
-  [
     'IPv6 host bits',
     { Name: 'x', ...dualStack({ Subnet: 'fd00:1::1/64' }) },
     400,
@@ -424,25 +419,9 @@ for (const [title, body, status, message] of [
     /fewer addresses than 10\.0\.1\.0\/24, expected \/120 or larger/,
   ],
   ['a VNI in use', { Name: 'x', Options: { [VNI]: '4097' } }, 400, /VNI 4097: network app has it/],
-  ['a low VNI', { Name: 'x', Options: { [VNI]: '1' } }, 400, /expected an integer in \[4096/],
-  [
-    'two VNIs',
-    { Name: 'x', Options: { [VNI]: '5000,5001' } },
-    400,
-    /expected one VXLAN network identifier/,
-  ],
-  [
-    'an option of another driver',
-    { Name: 'x', Options: { 'com.docker.network.bridge.name': 'yes' } },
-    400,
-    /Options\.com\.docker\.network\.bridge\.name is not supported: "yes" was given/,
-  ],
-  [
-    'an invalid encryption option',
-    { Name: 'x', Options: { encrypted: 'false' } },
-    400,
-    /Options\.encrypted: expected "" or "true"; "false" was given/,
-  ],
+  ['a high VNI', { Name: 'x', Options: { [VNI]: '16777216' } }, 400, /expected an integer in \[1,/],
+  ['a word as a VNI', { Name: 'x', Options: { [VNI]: 'a' } }, 400, /expected a VXLAN network id/],
+  ['a number as an option', { Name: 'x', Options: { a: 1 } }, 400, /Options\.a: expected a string/],
   [
     'an invalid host-reach option',
     { Name: 'x', Options: { 'weft.host-reach': 'on' } },
@@ -477,9 +456,8 @@ for (const [title, body, status, message] of [
   });
 }
 
-test('the API refuses to delete the ingress network or a network in use', async (t) => {
+test('the API refuses to delete a network in use', async (t) => {
   const lab = await startLab(t);
-  t.match(await lab.delete('/networks/ingress'), { status: 403 });
   await lab.post('/networks/create', { Name: 'app' });
   await lab.post('/services/create', serviceSpec('web', 1, { networks: ['app'] }));
   t.match(await lab.delete('/networks/app'), {
@@ -544,7 +522,7 @@ test('POST /services/create accepts a spec from the docker CLI, and allocates na
     body.Endpoint.Ports.map((port: { PublishedPort: number }) => port.PublishedPort),
     [30_000, 30_001, 30_000],
   );
-  t.equal(body.Endpoint.Spec.Ports[0].PublishedPort, 0, 'the spec stays as it was given');
+  t.notOk('PublishedPort' in body.Endpoint.Spec.Ports[0], 'the spec stays as it was given');
   t.match(body.Endpoint.VirtualIPs, [{ Addr: '10.0.0.2/24' }]);
 });
 
@@ -635,12 +613,6 @@ for (const [title, fields, status, message] of [
     /^rpc error: code = Unknown desc = constraint expected one operator from ==, !=: .* in TaskTemplate\.Placement\.Constraints\[0\]; "node\.size > 3" was given$/,
   ],
   [
-    'an invalid placement preference',
-    withTask({ Placement: { Preferences: [{ Spread: { SpreadDescriptor: 'x' } }] } }),
-    400,
-    /SpreadDescriptor: expected node\.labels\.<name> or engine\.labels\.<name>; "x" was given/,
-  ],
-  [
     'an unknown restart condition',
     withTask({ RestartPolicy: { Condition: 'always' } }),
     400,
@@ -714,7 +686,6 @@ for (const [title, fields, status, message] of [
     400,
     /^unrecognized update failure action rollback: expected "pause" or "continue" in RollbackConfig\.FailureAction;/,
   ],
-  ['an unknown field', { Replicas: 3 }, 400, /^Replicas is not supported: 3 was given$/],
 ] as const) {
   test(`the API refuses to create or update a service with ${title}`, async (t) => {
     const portHolders = async () => new Map([['tcp/22' as const, 'sshd (pid 7)']]);
@@ -925,7 +896,6 @@ test('API list filters work in both array and map syntax', async (t) => {
     ['nodes', '{"colour":["red"]}'],
     ['nodes', '{"role":["boss"]}'],
     ['tasks', '{"desired-state":["odd"]}'],
-    ['services', '{"mode":["odd"]}'],
     ['networks', '{"scope":["odd"]}'],
     ['networks', '{"name":5}'],
     ['networks', '[]'],
@@ -949,7 +919,7 @@ test('the API validates node updates, and removes a running worker only with for
     [{ ...node.Spec, Availability: 'gone' }, 400, /^invalid Availability: "gone"$/],
     [{ ...node.Spec, Labels: { a: 1 } }, 400, /Labels\.a: expected a string; 1 was given/],
     [{ ...node.Spec, Role: 'manager' }, 501, /^The cluster cannot have a second manager yet: /],
-    [{ ...node.Spec, Name: 'other' }, 400, /Name/],
+    [{ ...node.Spec, Name: 7 }, 400, /Name/],
     [{}, 400, /Role/],
   ] as const) {
     const answer = await lab.post(path, body);

@@ -265,7 +265,8 @@ function merge<T extends { readonly id: string }>(
 let nextHost = 10;
 let nextRequest = 0;
 
-function describeHost(hostname: string): NodeDescription {
+/** Returns the description that a simulated agent reports by default. */
+export function describeHost(hostname: string): NodeDescription {
   return {
     hostname,
     platform: { architecture: 'x86_64', os: 'linux' },

@@ -15,7 +15,7 @@ import { type PortAssignment, TASK_STATES } from '../protocol/session-protocol.t
 import { runtimeOf } from '../spec/runtimes.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
-import type { TaskRecord } from '../state/records.ts';
+import type { NetworkRecord, TaskRecord } from '../state/records.ts';
 import { newestFirst } from '../state/task-states.ts';
 import type { ApiContext } from './api-context.ts';
 import { driverOptions, listsIpv6, objectHeader, withPrefixes } from './docker-objects.ts';
@@ -176,8 +176,31 @@ function attachedNetwork(state: ClusterState, networkId: string): TaskNetwork {
   }
   return {
     ...objectHeader(state, 'networks', network),
-    Spec: { Name: network.name, Labels: network.spec.Labels ?? {}, Ingress: network.ingress },
+    Spec: attachedNetworkSpec(network),
     DriverState: { Name: 'overlay', Options: driverOptions(network) },
     IPAMOptions: { Driver: { Name: 'default' }, Configs },
+  };
+}
+
+/** Builds a network's spec in swarmkit's form, which holds only the requested settings. */
+function attachedNetworkSpec(network: NetworkRecord): NonNullable<TaskNetwork['Spec']> {
+  const { Labels = {}, Options = {}, IPAM, Internal = false, Attachable = false } = network.spec;
+  const Configs = (IPAM?.Config ?? []).map(({ Subnet = '', IPRange = '', Gateway = '' }) => ({
+    Subnet,
+    Range: IPRange,
+    Gateway,
+  }));
+  return {
+    Name: network.name,
+    Labels,
+    ...withoutZeros({
+      DriverConfiguration: { Name: 'overlay', Options },
+      IPv6Enabled: listsIpv6(network),
+      Internal,
+      Attachable,
+      Ingress: network.ingress,
+      ...(IPAM && { IPAMOptions: { Driver: { Name: 'default' }, Configs } }),
+    }),
+    Scope: 'swarm',
   };
 }

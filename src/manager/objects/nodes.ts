@@ -12,6 +12,7 @@ import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
 import { orphanTask } from './task-lifecycle.ts';
+import { requireRenderingNode } from './template-support.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
 export const HEARTBEAT_FAILURE = 'heartbeat failure';
@@ -202,7 +203,7 @@ function endTasksOf(draft: Draft, nodeId: string, nowMs: number): void {
 }
 
 /**
- * Updates a node's name, availability, labels and role. A node learns of a new role from the leader.
+ * Updates a node's spec, such as its labels and role. A node learns of a new role from the leader.
  * The node then renews its certificate and starts or stops acting as a manager.
  *
  * @param change - `isShared` is true if other hosts can reach the cluster store.
@@ -224,8 +225,10 @@ export function updateNode(
   const { name, availability, labels, role } = change;
   checkReservedLabels('node', labels, node.labels);
   if (role !== node.role) {
-    if (role === 'manager') requireSharedState(change.isShared);
-    else if (managersOf(draft).every(({ id }) => id === node.id)) {
+    if (role === 'manager') {
+      requireSharedState(change.isShared);
+      requireRenderingNode(draft, node.description);
+    } else if (managersOf(draft).every(({ id }) => id === node.id)) {
       throw preconditionFailed('attempting to demote the last manager of the swarm');
     }
   }

@@ -71,6 +71,7 @@ const descriptionSchema = z.object({
   hostname: text(255).min(1, 'expected a host name'),
   platform: z.object({ architecture: text(64), os: text(64) }),
   resources: z.object({ nanoCpus: count, memoryBytes: count }),
+  rendersTemplates: z.boolean().exactOptional(),
   agentVersion: text(64),
   followsIngress: z.boolean().exactOptional(),
   publicKey: z

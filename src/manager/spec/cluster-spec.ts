@@ -15,7 +15,7 @@ import { invalid, malformed, notAvailable } from './manager-error.ts';
 
 /** Default number of finished tasks kept per service slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;
-/** Maximum number of finished tasks kept per slot if the limit is negative, which means no limit. */
+/** Maximum number of finished tasks kept per slot if a negative limit asks for all of them. */
 const UNLIMITED_HISTORY_MAX = 1_000;
 /**
  * Minimum and maximum heartbeat interval. Shorter intervals make busy hosts look dead, and longer
