@@ -93,7 +93,7 @@ test('a malformed task log upload fails with a reason, and the manager asks the 
 test('the manager queues only a limited number of task log requests for one node', async (t) => {
   let ends = 0;
   const session = new Session({
-    node: () => { id: 'n1', ingressAddress: '' } as NodeRecord,
+    node: () => ({ id: 'n1', ingressAddress: '' }) as NodeRecord,
     clusterId: 'c',
     assignments: () => ({
       networks: new Map(),
