@@ -134,7 +134,17 @@ export interface TaskStatus {
 /** Network of a task, in swarmkit's format. A deleted network has only its `ID`. */
 export interface TaskNetwork extends Partial<ObjectHeader> {
   readonly ID: string;
-  readonly Spec?: { readonly Name: string; readonly Labels: Labels; readonly Ingress?: boolean };
+  readonly Spec?: {
+    readonly Name: string;
+    readonly Labels: Labels;
+    readonly DriverConfiguration?: TaskNetwork['DriverState'];
+    readonly IPv6Enabled?: boolean;
+    readonly Internal?: boolean;
+    readonly Attachable?: boolean;
+    readonly Ingress?: boolean;
+    readonly IPAMOptions?: Partial<TaskNetwork['IPAMOptions']>;
+    readonly Scope?: string;
+  };
   readonly DriverState?: { readonly Name: string; readonly Options?: DriverOptions };
   readonly IPAMOptions?: {
     readonly Driver: { readonly Name: string };
@@ -151,7 +161,7 @@ export interface Node extends ObjectHeader {
     readonly Resources: NodeResources;
     readonly Engine: {
       readonly EngineVersion: string;
-      readonly Labels: Labels;
+      readonly Labels?: Labels;
       readonly Plugins: readonly EnginePlugin[];
     };
     readonly TLSInfo: Partial<TlsInfo>;

@@ -31,7 +31,7 @@ test('the API inspects and lists nodes in the format of Docker', async (t) => {
       Hostname: 'alpha',
       Platform: { Architecture: 'x86_64', OS: 'linux' },
       Resources: { NanoCPUs: 2e9, MemoryBytes: 2 ** 32 },
-      Engine: { EngineVersion: '0.1.0', Labels: {} },
+      Engine: { EngineVersion: '0.1.0' },
       TLSInfo: {},
     },
     Status: { State: 'ready', Addr: /^192\.0\.2\.\d+$/ },

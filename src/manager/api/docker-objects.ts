@@ -16,6 +16,7 @@ import type {
   ObjectHeader,
   TlsInfo,
 } from '../../core/docker-api.ts';
+import { withoutZeros } from '../../core/engine-spec.ts';
 import { VNI_OPTION } from '../../core/network-options.ts';
 import { timestamp } from '../http/docker-json.ts';
 import { poolUsage } from '../objects/addresses.ts';
@@ -78,7 +79,7 @@ export function nodeObject(
       },
       Engine: {
         EngineVersion: description.engine?.version ?? description.agentVersion,
-        Labels: description.labels ?? {},
+        ...withoutZeros({ Labels: description.labels ?? {} }),
         Plugins: [
           ...enginePlugins(description),
           // weft also lists the node's task runtimes as plugins, which Docker does not do.

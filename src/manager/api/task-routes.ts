@@ -182,13 +182,13 @@ function attachedNetwork(state: ClusterState, networkId: string): TaskNetwork {
   };
 }
 
-/** Builds a network's spec in swarmkit's form, which holds only the requested settings. */
+/** Builds a network's spec in swarmkit's form, which lists only the requested subnets. */
 function attachedNetworkSpec(network: NetworkRecord): NonNullable<TaskNetwork['Spec']> {
   const { Labels = {}, Options = {}, IPAM, Internal = false, Attachable = false } = network.spec;
-  const Configs = (IPAM?.Config ?? []).map(({ Subnet = '', IPRange = '', Gateway = '' }) => ({
+  const Configs = (IPAM?.Config ?? []).map(({ Subnet = '', IPRange = '' }) => ({
     Subnet,
     Range: IPRange,
-    Gateway,
+    Gateway: (Subnet.includes(':') ? network.gateway6 : network.gateway) ?? '',
   }));
   return {
     Name: network.name,
