@@ -1,5 +1,6 @@
 import { Argument, InvalidArgumentError, Option } from 'commander';
 import type { NodeAvailability, SwarmJoinRequest } from '../core/docker-api.ts';
+import { parseBoolean } from '../core/host-config-values.ts';
 import { formatHostPort } from '../core/ip.ts';
 import { refused, usageError } from './cli-error.ts';
 import {
@@ -10,7 +11,6 @@ import {
   withSettings,
 } from './cluster-settings.ts';
 import type { Cli, WeftCommand } from './command.ts';
-import { parseBoolean } from './flag-words.ts';
 import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 import { addressOrInterface, hostAndPort, nonEmpty, parseHostAndPort } from './values.ts';

@@ -1,7 +1,8 @@
 import { Command, Help, Option, type ParseOptionsResult } from 'commander';
+import { parseBoolean } from '../core/host-config-values.ts';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected, refused } from './cli-error.ts';
-import { isBoolean, parseBoolean, readWords, type Word } from './flag-words.ts';
+import { isBoolean, readWords, type Word } from './flag-words.ts';
 import type { Terminal } from './terminal.ts';
 import { collect, type Parse } from './values.ts';
 

@@ -73,9 +73,3 @@ function shortFlags(command: Command, text: string): Attached[] | undefined {
 export function isBoolean(option: Option): boolean {
   return !option.required && !option.optional;
 }
-
-/** Parses a boolean as Go's `strconv.ParseBool` does. Returns undefined for any other text. */
-export function parseBoolean(text: string): boolean | undefined {
-  if (/^(?:1|t|T|true|True|TRUE)$/.test(text)) return true;
-  return /^(?:0|f|F|false|False|FALSE)$/.test(text) ? false : undefined;
-}

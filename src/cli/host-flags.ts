@@ -14,6 +14,8 @@ import {
   parseGpus,
   parseJson,
   parseSecurityOption,
+  seccompFileOf,
+  seccompOption,
 } from '../core/host-config-values.ts';
 import { refused } from './cli-error.ts';
 import { type Cli, repeatable } from './command.ts';
@@ -39,8 +41,6 @@ export interface HostFlags {
 
 /** Maximum size of a seccomp profile. Docker's default profile has 14 kB. */
 const PROFILE_BYTES_MAX = 1024 * 1024;
-/** Pattern of a security option that names the file of a seccomp profile. */
-const PROFILE_FILE = /^seccomp[=:](?!unconfined$|builtin$|\s*\{)(.+)$/s;
 
 /** Adds the flags for host options to `service create`. */
 export function addHostFlags(create: Command): void {
@@ -86,7 +86,7 @@ export function hostValue<T>(parse: Parse<T>): Parse<T> {
 const device = hostValue(parseDevice);
 const gpus = hostValue((text) => (text === 'none' ? [] : [parseGpus(text)]));
 const securityOption = hostValue((text) =>
-  PROFILE_FILE.test(text) ? text : parseSecurityOption(text),
+  seccompFileOf(text) === undefined ? parseSecurityOption(text) : text,
 );
 
 /**
@@ -173,14 +173,13 @@ function merged<T>(
 
 /** Replaces the file name of a seccomp profile with the file's content, which nodes cannot read. */
 async function withProfile(terminal: Terminal, option: string): Promise<string> {
-  const [, file] = PROFILE_FILE.exec(option) ?? [];
+  const file = seccompFileOf(option);
   if (file === undefined) return option;
   const text = new TextDecoder().decode(await readInputFile(terminal, file, PROFILE_BYTES_MAX));
   if (!text.trimStart().startsWith('{') || parseJson(text) === undefined) {
     throw refused(`Cannot use ${file} as a seccomp profile: expected a JSON object`);
   }
-  // Remove only the white space between tokens. JSON.parse would round 64-bit arguments.
-  return `seccomp=${text.replaceAll(/("(?:[^"\\]|\\.)*")|\s+/g, '$1')}`;
+  return seccompOption(text);
 }
 
 function addsOption(flags: HostFlags): boolean {

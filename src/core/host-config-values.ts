@@ -214,6 +214,19 @@ export function parseSecurityOption(text: string): string {
   return `${name}=${value}`;
 }
 
+/** Returns the path in a security option that names the file of a seccomp profile. */
+export function seccompFileOf(option: string): string | undefined {
+  return /^seccomp[=:](?!unconfined$|builtin$|\s*\{)(.+)$/s.exec(option)?.[1];
+}
+
+/**
+ * Returns the security option that contains a seccomp profile. Removes only the white space between
+ * JSON tokens, because parsing would round the profile's 64-bit numbers.
+ */
+export function seccompOption(profile: string): string {
+  return `seccomp=${profile.replaceAll(/("(?:[^"\\]|\\.)*")|\s+/g, '$1')}`;
+}
+
 function isSelinuxLabel(value: string): boolean {
   return /^(disable|nested|(user|role|type|level|filetype):.+)$/.test(value);
 }

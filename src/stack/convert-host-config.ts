@@ -10,6 +10,8 @@ import {
   parseDevice,
   parseGpus,
   parseSecurityOption,
+  seccompFileOf,
+  seccompOption,
 } from '../core/host-config-values.ts';
 import { resolvePath } from './file-path.ts';
 import { pairs } from './forms.ts';
@@ -25,8 +27,6 @@ const KEYS = ['privileged', 'devices', 'gpus', 'shm_size', 'network_mode', 'secu
  * would only cut a service off from its stack.
  */
 const NETWORK_MODES = ['host', 'none'] as const;
-/** Pattern of a security option that names the file of a seccomp profile. */
-const SECCOMP_FILE = /^seccomp[=:](?!unconfined$|builtin$|\s*\{)(.+)$/;
 
 /** Warns about each host option of a Compose service, and marks the option as handled. */
 export function ignoreHostConfig(service: Section, reason: string): void {
@@ -130,19 +130,14 @@ async function readSecurityOptions(
   const options: string[] = [];
   for (const [index, item] of service.items('security_opt').entries()) {
     let text = textOf(item) ?? '';
-    const [, file] = SECCOMP_FILE.exec(text) ?? [];
+    const file = seccompFileOf(text);
     if (file !== undefined) {
       const path = resolvePath(directory, file);
       const referrer = { place: item.place, path: [...service.path, 'security_opt', index] };
-      text = `seccomp=${compact(files.text(await files.bytes(path, referrer), path))}`;
+      text = seccompOption(files.text(await files.bytes(path, referrer), path));
     }
     const fail = (message: string) => service.failItem('security_opt', index, message);
     options.push(...attempt(() => parseSecurityOption(text), fail));
   }
   return options;
-}
-
-/** Removes the whitespace between JSON tokens. Parsing would round the 64-bit numbers of a profile. */
-function compact(json: string): string {
-  return json.replaceAll(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
 }

@@ -35,7 +35,7 @@ function encodingOf([first, second]: Uint8Array): string {
 }
 
 /** Returns the number of the line that holds an offset, starting at 1. */
-export function lineAt(text: string, offset: number): number {
+function lineAt(text: string, offset: number): number {
   return text.slice(0, Math.max(0, offset)).split('\n').length;
 }
 
