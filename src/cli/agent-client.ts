@@ -37,6 +37,7 @@ import type {
   Task,
 } from './docker-types.ts';
 import type { Filters } from './filters.ts';
+import { respell } from './older-spelling.ts';
 import { parseHostAndPort } from './values.ts';
 import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
 
@@ -47,6 +48,8 @@ const START_TIMEOUT_MS = 60_000;
  * so the user sees the agent's error.
  */
 const INIT_JOIN_TIMEOUT_MS = 240_000;
+/** Timeout of a dry run. A busy manager needs a minute for some thousand services. */
+const DRY_RUN_TIMEOUT_MS = 600_000;
 
 /** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
@@ -400,7 +403,10 @@ export class AgentClient {
 
   /** Tries changes in the given order without storing them. Returns the manager's refusals. */
   async dryRun(changes: readonly DryRunChange[]): Promise<readonly DryRunRefusal[]> {
-    const answer = await this.#http.json('POST', '/weft/dry-run', { body: { Changes: changes } });
+    const answer = await this.#http.json('POST', '/weft/dry-run', {
+      body: { Changes: changes },
+      timeoutMs: DRY_RUN_TIMEOUT_MS,
+    });
     return asObject<{ readonly Refusals?: readonly DryRunRefusal[] }>(answer).Refusals ?? [];
   }
 
@@ -460,7 +466,7 @@ export class AgentClient {
     url: string,
     query: HttpRequestOptions['query'] = {},
   ): Promise<T> {
-    return asObject<T>(await this.#http.json('GET', url, { query }));
+    return respell(asObject<T>(await this.#http.json('GET', url, { query })));
   }
 
   async #list<T>(
@@ -474,7 +480,7 @@ export class AgentClient {
         filters: Object.keys(filters).length === 0 ? undefined : JSON.stringify(filters),
       },
     });
-    return Array.isArray(answer) ? answer : [];
+    return Array.isArray(answer) ? answer.map(respell) : [];
   }
 }
 
