@@ -145,8 +145,12 @@ function slotProgress(
 function hasSpecOf(service: Service, task: Task): boolean {
   if (task.Spec === undefined) return true;
   const [actual, desired] = [task.Spec, service.Spec?.TaskTemplate].map((spec) => ({
-    // Linux has only one kind of isolation, so the manager ignores a change of this field.
-    ContainerSpec: { ...spec?.ContainerSpec, Isolation: '' },
+    // The manager replaces no task for another `Isolation`, or for `Init: false` in place of none.
+    ContainerSpec: {
+      ...spec?.ContainerSpec,
+      Isolation: '',
+      Init: spec?.ContainerSpec?.Init === true,
+    },
     ForceUpdate: String(spec?.ForceUpdate ?? 0),
   }));
   return isSameSpec(actual, desired);

@@ -71,6 +71,11 @@ export class ImageResolver {
   readonly #lookups = new Map<string, Promise<Image | undefined>>();
   /** Credentials by registry. The map is BOUNDED by the services of one command. */
   readonly #auths = new Map<string, Promise<string>>();
+  /**
+   * Registries that did not respond in time. The resolver skips their other images. The set is
+   * BOUNDED by the services of one command.
+   */
+  readonly #silent = new Set<string>();
 
   constructor(client: AgentClient, terminal: Terminal, options: ImageOptions) {
     this.#client = client;
@@ -138,20 +143,25 @@ export class ImageResolver {
     const isRequested = this.#options.resolveImage !== undefined;
     const timeoutMs = isRequested ? REQUESTED_TIMEOUT_MS : DEFAULT_TIMEOUT_MS;
     const auth = await this.#auth(reference);
-    let reason = 'the response has no digest';
+    const registry = registryOf(reference);
+    if (this.#silent.has(registry)) return this.#warn(reference, `${registry} does not respond`);
     try {
       const { Descriptor, Platforms } = await this.#client.distribution(reference, auth, timeoutMs);
-      if (Descriptor?.digest !== undefined) {
-        const pinned = reference.includes('@') ? reference : `${reference}@${Descriptor.digest}`;
-        return { reference: pinned, platforms: toPlatforms(Platforms ?? []) };
-      }
+      const digest = Descriptor?.digest;
+      if (digest === undefined) return this.#warn(reference, 'the response has no digest');
+      const pinned = reference.includes('@') ? reference : `${reference}@${digest}`;
+      return { reference: pinned, platforms: toPlatforms(Platforms ?? []) };
     } catch (error) {
-      if (!(error instanceof HttpError)) throw error;
-      if (error.detail.code === 'UNREACHABLE') throw error;
+      if (!(error instanceof HttpError) || error.detail.code === 'UNREACHABLE') throw error;
       if (!isRequested && hasNoEngine(error)) return undefined;
-      const isLate = error.detail.code === 'TIMED_OUT';
-      reason = isLate ? `no response within ${timeoutMs / 1_000}s` : error.message;
+      if (error.detail.code !== 'TIMED_OUT') return this.#warn(reference, error.message);
+      this.#silent.add(registry);
+      return this.#warn(reference, `no response within ${timeoutMs / 1_000}s`);
     }
+  }
+
+  /** Prints the reason for a failed lookup. */
+  #warn(reference: string, reason: string): undefined {
     this.#terminal.writeError(
       `Warning: image ${reference} could not be accessed on a registry to record its digest: ${reason}\n`,
     );

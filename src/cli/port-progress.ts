@@ -1,5 +1,6 @@
 import { type AgentClient, isNotFound, isUnavailable } from './agent-client.ts';
 import type { Endpoint } from './api-types.ts';
+import { mapInBatches } from './batches.ts';
 import type { Service } from './docker-types.ts';
 import { isGlobal, isJob, replicasOf } from './service-mode.ts';
 
@@ -36,7 +37,7 @@ export async function readClosedPorts(
   client: AgentClient,
   services: readonly string[],
 ): Promise<ReadonlyMap<string, readonly string[]>> {
-  const endpoints = await Promise.all(services.map((service) => readEndpoints(client, service)));
+  const endpoints = await mapInBatches(services, (service) => readEndpoints(client, service));
   return new Map(
     endpoints
       .flatMap((those) => those ?? [])

@@ -30,6 +30,8 @@ export interface Adoption {
 const CREATES_PATHS =
   'a missing host path is still created on a node, until the tasks change for another reason: ' +
   'expected bind.create_host_path, as true to keep this or as false to end it';
+const KEEPS_VARIABLES =
+  "a variable without a value keeps the image's value, until the tasks change for another reason";
 const NO_TEMPLATE =
   'it exists without a template driver, which cannot change: expected another name';
 
@@ -42,12 +44,12 @@ export function adoptExisting(plan: StackPlan, found: Found): Adoption {
     const stored = found.services.get(Name)?.Spec as ServiceSpec | undefined;
     if (stored?.TaskTemplate?.ContainerSpec === undefined) return service;
     const spec = withStoredSpelling(service.spec, stored, ids);
-    const lenient = withStoredMountpoints(spec, stored, ids);
-    if (lenient !== undefined) {
-      const field = 'TaskTemplate.ContainerSpec.Mounts';
-      warnings.push({ ...plan.locate('service', Name, field), message: CREATES_PATHS });
+    const older = withOlderDefaults(spec, stored, ids);
+    for (const { field, message } of older?.kept ?? []) {
+      const place = plan.locate('service', Name, `TaskTemplate.ContainerSpec.${field}`);
+      warnings.push({ ...place, message });
     }
-    return { ...service, spec: lenient ?? spec };
+    return { ...service, spec: older?.spec ?? spec };
   });
   const contents = (kind: 'secret' | 'config'): DataSpec[] =>
     plan[`${kind}s`].map((spec) => {
@@ -168,32 +170,48 @@ function mountsOf(mounts: readonly Mount[]): Mount[] {
   return normalized.sort((a, b) => compareTexts(a.Target, b.Target));
 }
 
+/** Fields that older versions of weft derived differently from the same Compose file. */
+const OLDER_DEFAULTS = [
+  { field: 'Mounts', message: CREATES_PATHS, isOlder: addsCreateMountpoint },
+  { field: 'Env', message: KEEPS_VARIABLES, isOlder: omitsBareVariables },
+] as const;
+
 /**
- * Keeps `CreateMountpoint` of stored bind mounts for which the files do not set `create_host_path`.
- * Older versions of weft set the flag for the short syntax.
+ * Keeps the stored values of {@link OLDER_DEFAULTS}.
  *
- * @returns undefined unless this flag is the only reason to replace the tasks
+ * @returns undefined unless these values are the only reason to replace the tasks
  */
-function withStoredMountpoints(
-  spec: ServiceSpec,
-  stored: ServiceSpec,
-  ids: ObjectIds,
-): ServiceSpec | undefined {
-  const { ContainerSpec: container } = spec.TaskTemplate;
-  const { Mounts = [] } = stored.TaskTemplate.ContainerSpec;
-  const before = mountsOf(Mounts);
+function withOlderDefaults(spec: ServiceSpec, stored: ServiceSpec, ids: ObjectIds) {
+  const { ContainerSpec: planned } = spec.TaskTemplate;
+  const { ContainerSpec: before } = stored.TaskTemplate;
+  const kept = OLDER_DEFAULTS.filter(({ isOlder }) => isOlder(planned, before));
+  if (kept.length === 0) return undefined;
+  const values = Object.fromEntries(kept.map(({ field }) => [field, before[field] ?? []]));
+  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...planned, ...values } };
+  const older = { ...spec, TaskTemplate };
+  const keepsTasks = isSameSpec(tasksOf(bindReferences(older, ids)), tasksOf(stored));
+  return keepsTasks ? { spec: older, kept } : undefined;
+}
+
+/**
+ * Checks whether the stored mounts differ only by `CreateMountpoint`, in mounts for which the files
+ * do not set `create_host_path`.
+ */
+function addsCreateMountpoint({ Mounts = [] }: ContainerSpec, stored: ContainerSpec): boolean {
+  const before = mountsOf(stored.Mounts ?? []);
   const creating = before.filter((mount) => mount.BindOptions?.CreateMountpoint);
-  const planned = container.Mounts ?? [];
-  const lenient = planned.map((mount) =>
+  const lenient = Mounts.map((mount) =>
     creating.some(({ Target }) => Target === normalizePath(mount.Target ?? ''))
       ? { ...mount, BindOptions: { CreateMountpoint: true, ...mount.BindOptions } }
       : mount,
   );
-  if (isSameSpec(mountsOf(planned), before) || !isSameSpec(mountsOf(lenient), before))
-    return undefined;
-  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...container, Mounts } };
-  const kept = { ...spec, TaskTemplate };
-  return isSameSpec(tasksOf(bindReferences(kept, ids)), tasksOf(stored)) ? kept : undefined;
+  return !isSameSpec(mountsOf(Mounts), before) && isSameSpec(mountsOf(lenient), before);
+}
+
+/** Checks whether the stored environment differs only by its lack of variables without a value. */
+function omitsBareVariables({ Env = [] }: ContainerSpec, stored: ContainerSpec): boolean {
+  const valued = Env.filter((line) => line.includes('='));
+  return valued.length < Env.length && isSameSpec(valued, stored.Env);
 }
 
 /** Returns the parts of a spec whose change replaces the tasks. */
@@ -202,5 +220,5 @@ function tasksOf({ TaskTemplate, EndpointSpec }: ServiceSpec): unknown {
     TaskTemplate as TaskSpec,
   );
   const hostPorts = EndpointSpec?.Ports?.filter(({ PublishMode }) => PublishMode === 'host');
-  return [ContainerSpec, Networks, Resources, LogDriver, hostPorts];
+  return { ContainerSpec, Networks, Resources, LogDriver, hostPorts };
 }

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { withoutZeros } from '../core/engine-spec.ts';
 import type { External } from '../stack/convert-data.ts';
 import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { compareTexts, type Problem, StackError } from '../stack/stack-error.ts';
@@ -43,7 +44,7 @@ export function hasStack(stack: string, found: Found): boolean {
   return labels.some((each) => ownerOf(each) === stack);
 }
 
-/** Returns the stack's existing services that the Compose files no longer define. */
+/** Returns the stack's existing services that the Compose files do not define. */
 export function outdatedServices(plan: StackPlan, found: Found): Service[] {
   const desired = new Set(plan.services.map(({ spec }) => spec.Name));
   return [...found.services.values()]
@@ -132,44 +133,22 @@ function ownerOf(labels: Readonly<Record<string, string>> | null | undefined): s
 }
 
 /**
- * Service spec fields in which 0 differs from an omitted value, because Docker's Go types use
- * pointers for them.
- */
-const MEANINGFUL_ZEROS: ReadonlySet<string> = new Set([
-  'Replicas',
-  'MaxConcurrent',
-  'TotalCompletions',
-  'Parallelism',
-]);
-
-/**
- * Spec fields that are string maps, such as labels. Spec comparison keeps the entries of these maps
- * even if their value is empty.
- */
-const MAPS: ReadonlySet<string> = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls']);
-
-/**
- * Checks whether two specs are equivalent. Zeros and empty strings, lists and objects count as
- * omitted, as in the API (Go's `omitempty`).
+ * Checks whether two specs are equivalent. Empty objects count as omitted, and so do the zero values
+ * that the API omits.
  */
 export function isSameSpec(a: unknown, b: unknown): boolean {
-  return isDeepStrictEqual(omitEmpty('', a), omitEmpty('', b));
+  const reduced = (spec: unknown) => withoutEmptyObjects('', withoutZeros({ spec }));
+  return isDeepStrictEqual(reduced(a), reduced(b));
 }
 
-/** Removes empty values from a spec recursively. Returns undefined if nothing remains. */
-function omitEmpty(key: string, value: unknown): unknown {
-  if (Array.isArray(value)) {
-    return value.length === 0 ? undefined : value.map((item) => omitEmpty('', item));
-  }
-  if (typeof value === 'object' && value !== null) {
-    const entries = Object.entries(value)
-      .map(([name, inner]) => [name, MAPS.has(key) ? inner : omitEmpty(name, inner)] as const)
-      .filter(([, inner]) => inner !== undefined);
-    // Keep empty objects that select a service mode, such as {"Global": {}}.
-    return entries.length === 0 && !key.startsWith('Global')
-      ? undefined
-      : Object.fromEntries(entries);
-  }
-  if (MEANINGFUL_ZEROS.has(key)) return value ?? undefined;
-  return value || undefined;
+/** Removes empty objects from a spec recursively. Returns undefined if nothing remains. */
+function withoutEmptyObjects(key: string, value: unknown): unknown {
+  if (Array.isArray(value)) return value.map((item) => withoutEmptyObjects('', item));
+  if (typeof value !== 'object' || value === null) return value ?? undefined;
+  const entries = Object.entries(value)
+    .map(([name, inner]) => [name, withoutEmptyObjects(name, inner)] as const)
+    .filter(([, inner]) => inner !== undefined);
+  // Keep empty objects that select a service mode, such as {"Global": {}}.
+  const isEmpty = entries.length === 0 && !key.startsWith('Global');
+  return isEmpty ? undefined : Object.fromEntries(entries);
 }

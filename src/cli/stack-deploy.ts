@@ -2,6 +2,7 @@ import { bindReferences, type ServiceSpec } from '../stack/api-objects.ts';
 import type { ServicePlan } from '../stack/convert-service.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
 import { type AgentClient, isNameTaken } from './agent-client.ts';
+import { mapInBatches } from './batches.ts';
 import { isExpected, refused } from './cli-error.ts';
 import type { ImageResolver } from './image-resolver.ts';
 import { adoptExisting } from './stack-adoption.ts';
@@ -50,7 +51,7 @@ export class StackDeployment {
   /**
    * Creates or updates the stack's networks, secrets, configs and services.
    *
-   * @param prune - True to remove the stack's services that the Compose files no longer define.
+   * @param prune - True to remove the stack's services that the Compose files do not define.
    * @throws {StackError} before any change, if the stack conflicts with the cluster's objects or
    *   the manager would refuse a part of it
    */
@@ -86,7 +87,7 @@ export class StackDeployment {
       const stored = found.services.get(service.spec.Name)?.Spec;
       return { ...service, spec: await this.#images.resolve(service.spec, stored) };
     };
-    const services = await Promise.all(this.#plan.services.map(resolve));
+    const services = await mapInBatches(this.#plan.services, resolve);
     return { ...this.#plan, services };
   }
 

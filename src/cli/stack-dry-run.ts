@@ -1,6 +1,10 @@
 /** Dry run of a stack's deployment on the manager, with the refusals as errors of Compose files. */
 
-import type { DryRunChange, DryRunRefusal } from '../core/dry-run-types.ts';
+import {
+  DRY_RUN_CHANGES_MAX,
+  type DryRunChange,
+  type DryRunRefusal,
+} from '../core/dry-run-types.ts';
 import { bindReferences } from '../stack/api-objects.ts';
 import { type Problem, StackError } from '../stack/stack-error.ts';
 import type { StackPlan } from '../stack/stack-plan.ts';
@@ -10,6 +14,7 @@ import type { ObjectIds, StackChange } from './stack-changes.ts';
 
 /** Start of Docker's error message for changed data of a secret or config. */
 const IMMUTABLE = 'only updates to Labels';
+const TOO_LARGE = 'the stack is too large for one request';
 
 /**
  * Asks the manager whether it would accept all changes of a deployment.
@@ -26,12 +31,13 @@ export async function tryChanges(
 ): Promise<string | undefined> {
   const writes = changes.filter(({ action }) => action !== 'keep');
   if (writes.length === 0) return undefined;
+  if (writes.length > DRY_RUN_CHANGES_MAX) return TOO_LARGE;
   let refusals: readonly DryRunRefusal[];
   try {
     refusals = await client.dryRun(writes.map((change, index) => requestOf(change, index, ids)));
   } catch (error) {
     if (isNotFound(error)) return 'the leader runs an older version of weft';
-    if (isTooLarge(error)) return 'the stack is too large for one request';
+    if (isTooLarge(error)) return TOO_LARGE;
     throw error;
   }
   const problems = refusals.flatMap((refusal) => {

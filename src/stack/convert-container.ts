@@ -1,5 +1,5 @@
 import type { HealthConfig } from '../core/container-spec.ts';
-import { fromBigInt, INT64_MAX } from '../core/int64.ts';
+import { fromBigInt, INT64_MAX, toBigInt } from '../core/int64.ts';
 import type { ContainerSpec, TaskSpec } from './api-objects.ts';
 import { present, presentOrNone } from './present.ts';
 import type { Section } from './section.ts';
@@ -119,7 +119,7 @@ function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
     }
     const soft = limitOf(section.text('soft'), (message) => section.fail('soft', message));
     const hard = limitOf(section.text('hard'), (message) => section.fail('hard', message));
-    if (hard !== -1 && (soft === -1 || soft > hard)) {
+    if (hard !== -1 && (soft === -1 || toBigInt(soft) > toBigInt(hard))) {
       section.fail('soft', `${soft} is more than hard, ${hard}`);
     }
     return { Name: name, Soft: soft, Hard: hard };

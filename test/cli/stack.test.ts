@@ -545,7 +545,7 @@ test('comparing specs treats an empty field as absent, except for values such as
   t.ok(isSameSpec({ a: 0, b: '', c: [], d: {}, e: { f: null } }, {}));
   t.ok(isSameSpec({ a: [{ b: 1, c: false }] }, { a: [{ b: 1 }] }));
   t.notOk(isSameSpec({ a: [{}, { b: 1 }] }, { a: [{ b: 1 }] }));
-  t.notOk(isSameSpec({ Replicas: 0 }, {}));
+  t.notOk(isSameSpec({ Replicated: { Replicas: 0 } }, { Replicated: {} }));
   t.notOk(isSameSpec({ Mode: { Global: {} } }, { Mode: { GlobalJob: {} } }));
   t.notOk(isSameSpec({ a: 1 }, { a: '1' }));
   t.end();

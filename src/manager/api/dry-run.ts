@@ -8,6 +8,7 @@ import { Hono } from 'hono';
 import { z } from 'zod';
 import {
   DRY_RUN_ACTIONS,
+  DRY_RUN_CHANGES_MAX,
   DRY_RUN_KINDS,
   type DryRunChange,
   type DryRunRefusal,
@@ -23,8 +24,6 @@ import { contentRoutes } from './content-routes.ts';
 import { networkRoutes } from './network-routes.ts';
 import { serviceRoutes } from './service-routes.ts';
 
-/** Maximum number of changes in one dry run. */
-const CHANGES_MAX = 10_000;
 /** Maximum number of attempts at an update whose object the leader changes at the same time. */
 const ATTEMPTS_MAX = 5;
 /** Maximum time that a dry run keeps the manager from serving other requests. */
@@ -43,7 +42,8 @@ const changeSchema = closedObject({
 const requestSchema = closedObject({
   Changes: z
     .array(changeSchema, 'expected a list')
-    .max(CHANGES_MAX, `expected ${CHANGES_MAX} changes at most`),
+    .max(DRY_RUN_CHANGES_MAX, `expected ${DRY_RUN_CHANGES_MAX} changes at most`)
+    .default([]),
 });
 
 /** Registers `POST /weft/dry-run`. */
@@ -76,7 +76,7 @@ class DryRun {
   readonly #routes = new Hono();
   /**
    * IDs of new objects, by the text that the client chose. A refused object has no ID. The map is
-   * BOUNDED by CHANGES_MAX.
+   * BOUNDED by DRY_RUN_CHANGES_MAX.
    */
   readonly #ids = new Map<string, string | undefined>();
 
