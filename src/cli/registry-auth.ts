@@ -8,6 +8,8 @@ import type { Terminal } from './terminal.ts';
 const CONFIG_BYTES_MAX = 1024 * 1024;
 /** User name with which a credential helper marks its secret as an identity token. */
 const TOKEN_USER = '<token>';
+/** Pattern of a credential helper's name. A slash would select a program outside of `PATH`. */
+const HELPER_NAME = /^[^/\0]+$/;
 
 /** Fields of Docker's `config.json` that concern registry credentials. */
 interface DockerConfig {
@@ -47,8 +49,17 @@ export async function readRegistryAuth(terminal: Terminal, image: string): Promi
   const key = registry === DEFAULT_REGISTRY ? `https://${DEFAULT_INDEX}/v1/` : registry;
   const forRegistry = <T>(entries: Readonly<Record<string, T>> | undefined): T | undefined =>
     Object.entries(entries ?? {}).find(([name]) => hostOf(name) === hostOf(key))?.[1];
-  const saved = fromLogin(forRegistry(config.auths) ?? {});
+  const login = forRegistry(config.auths) ?? {};
+  if (![login.auth, login.identitytoken].every((text) => typeof (text ?? '') === 'string')) {
+    throw refused(`Cannot read the login for ${registry} in ${file}: expected strings`);
+  }
+  const saved = fromLogin(login);
   const helper = forRegistry(config.credHelpers) ?? config.credsStore;
+  if (helper && (typeof helper !== 'string' || !HELPER_NAME.test(helper))) {
+    throw refused(
+      `Cannot use the credential helper ${JSON.stringify(helper)} of ${file}: expected a name such as pass`,
+    );
+  }
   const credentials = helper ? await fromHelper(terminal, helper, key, saved) : saved;
   const fields = { username: '', password: '', ...credentials, serveraddress: registry };
   const json = new TextEncoder().encode(JSON.stringify(fields));
@@ -66,7 +77,11 @@ function fromLogin({ auth, identitytoken }: Login): Credentials | undefined {
   };
 }
 
-/** @param saved - Credentials from `config.json`, which apply if the helper returns none. */
+/**
+ * Asks a credential helper for the credentials of a registry.
+ *
+ * @param saved - Credentials from `config.json`, which apply if the helper returns none.
+ */
 async function fromHelper(
   { env }: Terminal,
   helper: string,

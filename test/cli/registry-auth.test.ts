@@ -110,3 +110,20 @@ test('--with-registry-auth asks the credential helpers', async (t) => {
   }
   t.equal(agent.requests.length, requests, 'a failed helper creates nothing');
 });
+
+test('--with-registry-auth refuses a malformed login and a path as a credential helper', async (t) => {
+  const agent = await startFakeAgent(t, {});
+  for (const [config, stderr] of [
+    [{ credsStore: 'x/../tool' }, /credential helper "x\/..\/tool" of .*: expected a name/],
+    [{ credsStore: 'a\0b' }, /credential helper "a\\u0000b" of .*: expected a name/],
+    [{ auths: { 'example.com': { auth: 1234 } } }, /login for example.com in .*: expected strings/],
+  ] as const) {
+    const argv = ['service', 'create', '-d', '--with-registry-auth', 'example.com/app'];
+    const files = { '/config/config.json': JSON.stringify(config) };
+    t.match(await weft(agent, argv, { files, env: { DOCKER_CONFIG: '/config' } }), {
+      code: 1,
+      stderr,
+    });
+  }
+  t.strictSame(agent.requests, []);
+});
