@@ -29,6 +29,7 @@ const NETWORK_COLUMNS: readonly Column[] = [
   ['DRIVER', 'Driver'],
   ['SCOPE', 'Scope'],
 ];
+const RAW_FIELDS = { network_id: 'ID', name: 'Name', driver: 'Driver', scope: 'Scope' };
 
 interface CreateOptions {
   readonly driver: string;
@@ -62,7 +63,7 @@ interface PruneOptions {
 /** Defines `weft network` and its subcommands. */
 export function fillNetwork(network: WeftCommand, cli: Cli): void {
   addCreateCommand(network, cli);
-  addListOptions(network.command('ls').alias('list').description('List networks'))
+  addListOptions(network.command('ls').alias('list').description('List networks'), RAW_FIELDS)
     .addOption(filterOption(['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']))
     .option('--no-trunc', 'Do not truncate IDs')
     .action((options: NetworkListOptions) => listNetworks(cli, options));

@@ -39,6 +39,13 @@ const NODE_COLUMNS: readonly Column[] = [
   ['MANAGER STATUS', 'ManagerStatus'],
   ['ENGINE VERSION', 'EngineVersion'],
 ];
+const RAW_FIELDS = {
+  node_id: 'ID',
+  hostname: 'Hostname',
+  status: 'Status',
+  availability: 'Availability',
+  manager_status: 'ManagerStatus',
+};
 
 interface UpdateOptions {
   readonly availability?: NodeAvailability;
@@ -49,7 +56,7 @@ interface UpdateOptions {
 
 /** Defines `weft node` and its subcommands. */
 export function fillNode(node: WeftCommand, cli: Cli): void {
-  addListOptions(node.command('ls').alias('list').description('List nodes'))
+  addListOptions(node.command('ls').alias('list').description('List nodes'), RAW_FIELDS)
     .addOption(filterOption(['id', 'label', 'membership', 'name', 'node.label', 'role']))
     .action((options: FilteredListOptions) => listNodes(cli, options));
   addPrettyInspectOptions(

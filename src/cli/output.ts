@@ -137,14 +137,22 @@ export async function printRecords<T>(
   else await printObjects(terminal, records, format);
 }
 
+/** Labels of the lines of `--format raw`, and the row fields that the lines show. */
+export type RawFields = Readonly<Record<string, string>>;
+
 /** Adds `--quiet` and `--format` to a command that prints a list. */
-export function addListOptions(command: Command): Command {
-  return command.option('-q, --quiet', 'Only display IDs').addOption(listFormat());
+export function addListOptions(command: Command, raw?: RawFields): Command {
+  return command.option('-q, --quiet', 'Only display IDs').addOption(listFormat(raw));
 }
 
-/** Creates the `--format` flag of a command that prints a list. */
-export function listFormat(): Option {
-  return formatOption(['table', 'json'], 'table, json (one object per line)');
+/** Creates the `--format` flag of a command that prints a list. `raw` becomes a Go template. */
+export function listFormat(raw?: RawFields): Option {
+  const description = 'table, json (one object per line)';
+  if (raw === undefined) return formatOption(['table', 'json'], description);
+  const option = formatOption(['table', 'json', 'raw'], `${description}, raw (one field per line)`);
+  const { parseArg } = option;
+  const lines = Object.entries(raw).map(([label, field]) => `${label}: {{.${field}}}\\n`);
+  return option.argParser((text) => parseArg?.(text === 'raw' ? lines.join('') : text, ''));
 }
 
 /** Adds `--format` to an `inspect` command. */

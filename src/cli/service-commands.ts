@@ -14,6 +14,7 @@ import {
   inspectEach,
   type ListOptions,
   printList,
+  type RawFields,
   type Row,
   shortId,
 } from './output.ts';
@@ -40,6 +41,15 @@ const SERVICE_COLUMNS: readonly Column[] = [
   ['IMAGE', 'Image'],
   ['PORTS', 'Ports'],
 ];
+/** Lines of a service in `--format raw`. */
+export const SERVICE_RAW_FIELDS: RawFields = {
+  id: 'ID',
+  name: 'Name',
+  mode: 'Mode',
+  replicas: 'Replicas',
+  image: 'Image',
+  ports: 'Ports',
+};
 
 /** Filter keys of `service ls` and `stack services`. */
 export const SERVICE_FILTERS: readonly string[] = ['id', 'label', 'mode', 'name'];
@@ -76,7 +86,10 @@ export function fillService(service: WeftCommand, cli: Cli): void {
 }
 
 function addListCommands(service: Command, cli: Cli): void {
-  addListOptions(service.command('ls').alias('list').description('List services'))
+  addListOptions(
+    service.command('ls').alias('list').description('List services'),
+    SERVICE_RAW_FIELDS,
+  )
     .addOption(filterOption(SERVICE_FILTERS))
     .option('--no-trunc', 'Do not truncate IDs and image digests')
     .action((options: ServiceListOptions) => listServices(cli, options));

@@ -12,7 +12,7 @@ import {
   listFormat,
   printList,
 } from './output.ts';
-import { SERVICE_FILTERS, showServices } from './service-commands.ts';
+import { SERVICE_FILTERS, SERVICE_RAW_FIELDS, showServices } from './service-commands.ts';
 import { addTaskListOptions, printTasks, readTasks, type TaskListOptions } from './task-table.ts';
 import type { Pair, Parse } from './values.ts';
 
@@ -41,6 +41,7 @@ export function addStackLists(stack: Command, cli: Cli, stackName: Parse<string>
       .command('services')
       .description('List the services in the stack')
       .argument('<stack>', 'Name of the stack', stackName),
+    SERVICE_RAW_FIELDS,
   )
     .addOption(filterOption(SERVICE_FILTERS))
     .action((name: string, options: FilteredListOptions) => listServices(cli, name, options));

@@ -31,6 +31,16 @@ const TASK_COLUMNS: readonly Column[] = [
   ['ERROR', (row) => String(row.Error || row.ClosedPorts || '')],
   ['PORTS', 'Ports'],
 ];
+const RAW_FIELDS = {
+  id: 'ID',
+  name: 'Name',
+  image: 'Image',
+  node: 'Node',
+  desired_state: 'DesiredState',
+  current_state: 'CurrentState',
+  error: 'Error',
+  ports: 'Ports',
+};
 
 const TASK_FILTERS = ['desired-state', 'id', 'label', 'name', 'node', 'service'];
 
@@ -43,7 +53,7 @@ export interface TaskListOptions extends FilteredListOptions {
 
 /** Adds the flags of {@link TaskListOptions} to a command. */
 export function addTaskListOptions(command: Command): Command {
-  return addListOptions(command)
+  return addListOptions(command, RAW_FIELDS)
     .addOption(filterOption(TASK_FILTERS))
     .option('--no-resolve', 'Do not map IDs to names')
     .option('--no-trunc', 'Do not truncate IDs and image digests');

@@ -773,7 +773,7 @@ test('an invalid command line is rejected before any request to the agent', asyn
       'expected one of active, pause, drain',
       'weft node update',
     ],
-    ['service ls --format ID', 'expected table, json, or a Go template', 'weft service ls'],
+    ['service ls --format ID', 'expected table, json, raw, or a Go template', 'weft service ls'],
     ['service ls --format {{.ID', 'the action is not closed in {{.ID', 'weft service ls'],
     ['service ls --format {{x}}', 'there is no function x in {{x}}', 'weft service ls'],
     [

@@ -1,10 +1,10 @@
 // Tests that run the docker CLI and weft's CLI against one manager and compare what they print.
-import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { DEBIAN_DOCKER, docker } from '../support/docker-command.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
+import { majorVersionOf } from './docker-version.ts';
 import { weft } from './fake-agent.ts';
 import { type RealManager, startRealManager } from './real-manager.ts';
 
@@ -94,8 +94,7 @@ async function startCluster(t: Test): Promise<RealManager> {
     agentVersion: '0.1.0',
     labels: { disk: 'ssd' },
     runtimes: ['docker' as const],
-    rendersTemplates: true,
-    appliesHostOptions: true,
+    features: ['host-options', 'templates'],
     engine: {
       version: '28.0.0',
       plugins: [
@@ -162,6 +161,10 @@ const COMPARED: readonly (readonly [line: string, format?: string])[] = [
   ['service ps --no-trunc --no-resolve shop_web'],
   ['service ps -f=node=self -f node=beta each', TASK_FIELDS],
   ['service ps each', `table ${TASK_FIELDS}`],
+  ['node ls', 'raw'],
+  ['network ls', 'raw'],
+  ['service ps each', 'raw'],
+  ['stack services shop', 'raw'],
   ['stack ls'],
   ['stack ls', 'json'],
   ['stack services shop'],
@@ -181,7 +184,7 @@ function comparable(text: string, argv: readonly string[]): unknown {
 }
 
 /** Major version of the docker CLI on the PATH. Older versions lack some of the compared fields. */
-const major = Number(/\d+/.exec(spawnSync('docker', ['--version'], { encoding: 'utf8' }).stdout));
+const major = await majorVersionOf('docker');
 const current = { skip: !(major >= 28) && 'needs docker CLI 28' };
 
 test('lists and inspections print the same text as the docker CLI', current, async (t) => {

@@ -81,7 +81,7 @@ test('a host option that is invalid or not allowed creates nothing', async (t) =
     ['--shm-size big', "'big' is invalid: expected an amount of memory"],
     ['--security-opt x=1', "'x=1' is invalid: expected NAME=VALUE for one of apparmor"],
     ['--security-opt seccomp=notes.txt', 'Cannot use notes.txt as a seccomp profile'],
-  ]) {
+  ] as const) {
     t.match(await run(`service create -d ${flags} app`), { code: 1, stderr: message }, flags);
   }
   t.equal((await run('service ls -q')).stdout, '');

@@ -1,17 +1,16 @@
 // Sends the same command lines through Docker's CLI and weft's CLI to one manager, and compares the
 // stored specs.
-import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { type Test, test } from 'tap';
 import { splitWords } from '../../src/cli/words.ts';
 import { DEBIAN_DOCKER, docker } from '../support/docker-command.ts';
+import { majorVersionOf } from './docker-version.ts';
 import { weft } from './fake-agent.ts';
 import { startRealManager } from './real-manager.ts';
 
-const CLIENTS = ['docker', DEBIAN_DOCKER].filter(
-  (cli) => spawnSync(cli, ['--version']).status === 0,
-);
+const CLIENTS: string[] = [];
+for (const cli of ['docker', DEBIAN_DOCKER]) if ((await majorVersionOf(cli)) > 0) CLIENTS.push(cli);
 const skip = CLIENTS.length === 0 && 'needs the docker CLI';
 const ENV = { FROM_SHELL: 'x y' };
 const ENV_FILE = '# comment\nIN_FILE=1\nFROM_SHELL\nUNSET_IN_FILE\n\nA=from file\n';
@@ -162,7 +161,11 @@ async function startComparison(t: Test, cli: string) {
   const unknown = LATER_FLAGS.filter((flag) => !help.includes(flag));
   return async (...lines: readonly string[]) => {
     if (unknown.some((flag) => lines.join(' ').includes(flag))) return;
-    t.strictSame(await specAfter(runWeft, lines), await specAfter(runDocker, lines), lines.at(-1));
+    t.strictSame(
+      await specAfter(runWeft, lines),
+      await specAfter(runDocker, lines),
+      lines.at(-1) ?? '',
+    );
   };
 }
 
