@@ -1,5 +1,4 @@
-// Tests the agent as a managed plugin. An engine in Swarm mode accepts only a managed plugin, not a
-// plain plugin socket.
+// Tests the agent as a managed plugin of an engine in Swarm mode.
 import { test } from 'tap';
 import { BUSYBOX_IMAGE } from '../support/docker-images.ts';
 import { startEngineCluster, stopEngines } from '../support/engine-hosts.ts';

@@ -37,9 +37,8 @@ export interface PluginConfig {
 }
 
 /**
- * Returns the configuration of weft's managed plugin. Docker's Swarm mode accepts only managed
- * plugins. The plugin just links the expected socket path to the agent's socket, so the engine
- * connects to the agent directly.
+ * Returns the configuration of weft's managed plugin. The plugin just links the expected socket
+ * path to the agent's socket, so the engine connects to the agent directly.
  *
  * @param socketPath - Path of the agent's plugin socket, as the engine sees the path.
  */
