@@ -41,7 +41,7 @@ test('completions follow the commands, flags and placeholders of the command tre
     ['service logs api ', 'words'],
     ['service scale a', 'words api='],
     ['service ls -f ', 'words id= label= mode= name='],
-    ['service ls --format ', 'words table json'],
+    ['service ls --format ', 'words table json raw'],
     ['service ls --quiet=', 'words --quiet=true --quiet=false'],
     ['service create --network ', 'words back ingress'],
     ['service create --secret=', 'words --secret=key'],
