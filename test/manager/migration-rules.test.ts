@@ -1,6 +1,8 @@
 import { test } from 'tap';
 import { refuseHeldPorts } from '../../src/manager/spec/migration-rules.ts';
 import { checkReservedLabels } from '../../src/manager/spec/reserved-labels.ts';
+import { describeHost, FakeAgent } from '../support/manager-agent.ts';
+import { ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
 test('the migration label accepts only the two phases', (t) => {
   checkReservedLabels('service', { 'weft.migration': 'takeover', 'weft.migration.from': 'db' });
@@ -20,4 +22,17 @@ test("only a migrating service may publish a port in use, and only the Docker En
     message: /^port '81' is already in use on this node by nginx \(pid 8\)$/,
   });
   t.end();
+});
+
+test('a migration cannot start while a node would ignore it', async (t) => {
+  const lab = await ManagerLab.start();
+  t.teardown(() => lab.stop());
+  const description = { ...describeHost('old'), features: [] };
+  await FakeAgent.join(lab, 'old', 'worker', { description });
+  const spec = serviceSpec('web', 0);
+  const Labels = { ...spec.Labels, 'weft.migration': 'standby' };
+  t.match(await lab.post('/services/create', { ...spec, Labels }), {
+    status: 400,
+    body: { message: 'Cannot use the label weft.migration: node old runs an older weft' },
+  });
 });
