@@ -2,6 +2,7 @@ import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
+import { fromBigInt, INT64_MAX } from '../../src/core/int64.ts';
 import { ControlGroups } from '../../src/io/linux/control-groups.ts';
 
 /** Creates a directory that mimics a cgroup v2 hierarchy with an existing cgroup `one`. */
@@ -53,6 +54,22 @@ test('ControlGroups uses the hierarchy of each controller on a hybrid cgroup hos
     join(root, 'weft', 'one', 'cgroup.procs'),
     join(first, 'weft', 'one', 'cgroup.procs'),
   ]);
+});
+
+test('ControlGroups sets no cgroup v1 swap limit that would exceed 64 bits', async (t) => {
+  const root = await unified(t);
+  const file = (name: string) => join(root, 'weft', 'one', `memory.${name}`);
+  const groups = new ControlGroups(mountinfo(root, 'cgroup', 'rw,memory'), () => '');
+  for (const [bytes, withSwap] of [
+    [1_000_000n, '2000000'],
+    [INT64_MAX, '-1'],
+  ] as const) {
+    await writeFile(file('limit_in_bytes'), '');
+    await writeFile(file('memsw.limit_in_bytes'), '');
+    await groups.create('one', { memoryBytes: fromBigInt(bytes) });
+    t.equal(await readFile(file('limit_in_bytes'), 'utf8'), String(bytes));
+    t.equal(await readFile(file('memsw.limit_in_bytes'), 'utf8'), withSwap);
+  }
 });
 
 test('ControlGroups rejects a resource limit that cannot be set, and explains why', async (t) => {

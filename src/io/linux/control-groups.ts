@@ -291,5 +291,7 @@ async function setMemoryLimit(
   // The memory+swap limit may never be below the memory limit, so lift the memory+swap limit first.
   await put('memory.memsw.limit_in_bytes', '-1').catch(ifThere);
   await put('memory.limit_in_bytes', String(bytes));
+  // The kernel reads 64 bits, so a larger sum would wrap around to a tiny limit.
+  if (bytes >= 2 ** 62) return;
   await put('memory.memsw.limit_in_bytes', String(2 * bytes)).catch(ifThere);
 }
