@@ -4,10 +4,11 @@ import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
 import { packageVersion } from '../io/package-version.ts';
 import { newCertificateRequest } from '../io/pki/node-key.ts';
 import type { HostFacts } from '../manager/api/system-objects.ts';
-import type {
-  GenericResource,
-  JoinRequest,
-  NodeDescription,
+import {
+  type GenericResource,
+  type JoinRequest,
+  NODE_FEATURES,
+  type NodeDescription,
 } from '../manager/protocol/session-protocol.ts';
 import type { ChosenAddresses } from './common/swarm-addresses.ts';
 import type { NamesOptions } from './names/names.ts';
@@ -82,13 +83,11 @@ export function describeHost(
   return {
     ...machineFacts(),
     hostname,
-    rendersTemplates: true,
     agentVersion: packageVersion(),
-    followsIngress: true,
+    features: NODE_FEATURES,
     publicKey: Buffer.from(publicKey).toString('base64'),
     labels,
     runtimes: ['process'],
-    appliesHostOptions: true,
     genericResources,
   };
 }

@@ -8,7 +8,7 @@ type Labels = Record<string, string>;
 
 const GLOBAL = { Mode: { Global: {} } };
 const KVM = { 'weft.devices': '/dev/kvm' };
-const OLDER = { appliesHostOptions: undefined };
+const OLDER = { features: undefined };
 
 function described(hostname: string, rest: object = {}) {
   const description = {
@@ -17,7 +17,7 @@ function described(hostname: string, rest: object = {}) {
     resources: { nanoCpus: 2e9, memoryBytes: 2 ** 32 },
     agentVersion: '0.1.0',
     runtimes: ['process', 'docker' as const] as const,
-    appliesHostOptions: true,
+    features: ['host-options'],
     ...rest,
   };
   return { description };
@@ -117,6 +117,17 @@ test('labels that an older version stored grant nothing, and do not block update
   );
   await lab.time.advance(1_000);
   t.same(agents[0]!.running[0]?.container, { image: 'app', labels: plain });
+
+  // An empty label replaces no task, so it must not count as a request for the other labels.
+  const withEmpty = { ...plain, 'weft.gpus': '' };
+  await change(lab, 'app', template(withEmpty, { ForceUpdate: 1 }));
+  await change(lab, 'app', template({ ...withEmpty, 'weft.devices': '' }, { ForceUpdate: 1 }));
+  await change(lab, 'app', replicas(2));
+  await lab.time.advance(30_000);
+  t.same(
+    agents[0]!.running.map(({ container }) => container?.hostConfig),
+    [undefined, undefined],
+  );
 });
 
 test('misplaced and invalid options are refused with the reason', async (t) => {
@@ -201,8 +212,22 @@ test('host options are refused while an older manager could become the leader', 
   await FakeAgent.join(lab, 'old', 'manager', described('old', OLDER));
   t.match(
     (await create(lab, template({}, networks('host')))).body.message,
-    /manager old runs an older/,
+    /node old runs an older weft/,
   );
+});
+
+test('an older node cannot become a manager of a cluster with host options', async (t) => {
+  for (const spec of [template({ 'weft.shm-size': '1g' }), template({}, networks('host'))]) {
+    const lab = await ManagerLab.start({ isStateShared: true });
+    t.teardown(() => lab.stop());
+    await FakeAgent.join(lab, 'new', 'manager', described('new'));
+    await allow(lab, 'on');
+    await create(lab, spec);
+    await t.rejects(
+      FakeAgent.join(lab, 'old', 'manager', described('old', OLDER)),
+      /with service app: node old runs an older weft/,
+    );
+  }
 });
 
 test('a request for GPUs needs a node with that many', async (t) => {

@@ -171,20 +171,30 @@ test('a node gets no more rendered data than its session can carry', async (t) =
   ]);
 });
 
+test('a node gets no more costly templates than the leader can render at once', async (t) => {
+  const agent = await start(t);
+  await deploy(agent.lab, 'web', '{{range 240000}}{{end}}', 11);
+  t.equal(agent.running.length, 10);
+  t.match(await rejected(agent.lab), [
+    { Status: { Err: /node alpha: .* steps, expected 2500000 at most/ } },
+  ]);
+});
+
 test('a cluster never has both templates and a manager of an older weft', async (t) => {
   const worker = await start(t, { isStateShared: true });
   const { lab } = worker;
-  const current = (name: string) => ({
-    description: { ...describeHost(name), rendersTemplates: true },
+  const withoutFeatures = (name: string) => ({
+    description: { ...describeHost(name), features: [] },
   });
-  await FakeAgent.join(lab, 'first', 'manager', current('first'));
-  const older = await FakeAgent.join(lab, 'older', 'manager');
+  await worker.report([], withoutFeatures('alpha'));
+  await FakeAgent.join(lab, 'first', 'manager');
+  const older = await FakeAgent.join(lab, 'older', 'manager', withoutFeatures('older'));
   const create = (Name: string, Hostname: string) =>
     lab.post(
       '/services/create',
       serviceSpec(Name, 1, { task: { ContainerSpec: { Command: ['x'], Hostname } } }),
     );
-  const refusal = { status: 400, body: { message: 'manager older runs an older weft' } };
+  const refusal = { status: 400, body: { message: 'node older runs an older weft' } };
   t.match(
     await lab.post('/configs/create', { Name: 'a', Data: 'eA==', Templating: GOLANG }),
     refusal,
@@ -192,13 +202,16 @@ test('a cluster never has both templates and a manager of an older weft', async 
   t.match(await create('full', '{{print .Task.Slot}}'), refusal);
   t.equal((await create('plain', '{{ .Task.Slot }}{{index .Service.Labels "a"}}')).status, 201);
 
-  await older.report([], current('older'));
+  await older.report([], { description: describeHost('older') });
   t.equal((await create('full', '{{print .Task.Slot}}')).status, 201);
   const { Version, Spec } = (await lab.get(`/nodes/${worker.id}`)).body;
   const promoted = await lab.post(`/nodes/${worker.id}/update?version=${Version.Index}`, {
     ...Spec,
     Role: 'manager',
   });
-  t.match(promoted.body.message, 'Cannot make alpha a manager');
-  await t.rejects(FakeAgent.join(lab, 'late', 'manager'), /Cannot make late a manager/);
+  t.match(promoted.body.message, /Cannot add a manager .* service full: node alpha runs an older/);
+  await t.rejects(
+    FakeAgent.join(lab, 'late', 'manager', withoutFeatures('late')),
+    /node late runs an older weft/,
+  );
 });

@@ -1,15 +1,16 @@
 import type { TaskState } from '../../src/core/docker-api.ts';
 import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
-import type {
-  AssignmentSet,
-  CertificateResponse,
-  JoinResponse,
-  NodeDescription,
-  PortAssignment,
-  SessionMessage,
-  StatusReport,
-  TaskAssignment,
-  TaskStatusReport,
+import {
+  type AssignmentSet,
+  type CertificateResponse,
+  type JoinResponse,
+  NODE_FEATURES,
+  type NodeDescription,
+  type PortAssignment,
+  type SessionMessage,
+  type StatusReport,
+  type TaskAssignment,
+  type TaskStatusReport,
 } from '../../src/manager/protocol/session-protocol.ts';
 import type { Peer } from '../../src/pki/node-identity.ts';
 import { fakeChain } from './fake-certificates.ts';
@@ -272,7 +273,7 @@ export function describeHost(hostname: string): NodeDescription {
     platform: { architecture: 'x86_64', os: 'linux' },
     resources: { nanoCpus: 2e9, memoryBytes: 2 ** 32 },
     agentVersion: '0.1.0',
-    followsIngress: true,
+    features: NODE_FEATURES,
   };
 }
 

@@ -12,7 +12,7 @@ import { newId } from '../state/ids.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { requireRenderingManagers } from './template-support.ts';
+import { requireManagerFeature } from './node-features.ts';
 
 export interface ContentContext {
   readonly random: Random;
@@ -33,7 +33,7 @@ export function createContent(
   { random, nowMs }: ContentContext,
 ): ContentRecord {
   const spec = readContentSpec(kind, request);
-  if (isTemplate(spec)) requireRenderingManagers(draft);
+  if (isTemplate(spec)) requireManagerFeature(draft, 'templates', 'use this template');
   const name = spec.Name;
   const table = CONTENT_TABLES[kind];
   if (draft.get(nameKey(table, name)) !== undefined) {

@@ -4,6 +4,8 @@ import type { TaskSpec } from '../../core/service-spec.ts';
 import { predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 
+type GrantedSpec = Pick<TaskRecord, 'spec' | 'hasHostOptions'>;
+
 /**
  * Cache of the host options in each task spec's labels. Specs are immutable, and the scheduler
  * reads the options once per node. The cache is BOUNDED by the specs in the cluster state.
@@ -14,13 +16,15 @@ const PARSED = new WeakMap<TaskSpec, HostConfig>();
  * Returns the host options of a task's container. The networks `host` and `bridge` count as a
  * network mode.
  */
-export function hostConfigOf({
-  spec,
-  hasHostOptions,
-}: Pick<TaskRecord, 'spec' | 'hasHostOptions'>): HostConfig {
+export function hostConfigOf({ spec, hasHostOptions }: GrantedSpec): HostConfig {
   const labeled = hasHostOptions === true ? parsed(spec) : {};
   const [network] = predefinedNetworksOf(spec);
   return network === undefined ? labeled : { ...labeled, networkMode: network.name };
+}
+
+/** Checks whether a task has a host option, or uses the network `host` or `bridge`. */
+export function hasHostConfig(task: GrantedSpec): boolean {
+  return Object.keys(hostConfigOf(task)).length > 0;
 }
 
 /** Lists the devices that the tasks of a service's current spec need. */

@@ -6,13 +6,14 @@ import {
 } from '../../core/host-config-labels.ts';
 import { HostConfigError } from '../../core/host-config-values.ts';
 import { isIngressPort, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError, preconditionFailed } from '../spec/manager-error.ts';
+import { invalid, type ManagerError } from '../spec/manager-error.ts';
 import { overlaysOf, predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { needsNewTasks } from '../spec/service-rules.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
+import { requireManagerFeature } from './node-features.ts';
 
 const LABELS = 'TaskTemplate.ContainerSpec.Labels';
 const NETWORKS = 'TaskTemplate.Networks';
@@ -48,20 +49,22 @@ export function admitHostOptions(view: StateView, spec: ServiceSpec, stored: Sto
   }
   checkNetworks(spec, config);
   const usesOptions = label !== undefined || predefinedNetworksOf(spec.TaskTemplate).length > 0;
-  if (usesOptions && changesTasks) checkManagers(view);
+  if (usesOptions && changesTasks) {
+    requireManagerFeature(view, 'host-options', 'run this service');
+  }
   return label === undefined ? {} : { hasHostOptions: true };
 }
 
 /**
  * Checks whether a spec only keeps labels that an older version stored as plain labels. An upgrade
- * must not give such labels an effect.
+ * must not give such labels an effect. An empty label counts as absent.
  */
 function hasPlainLabels(spec: ServiceSpec, stored: Stored): boolean {
   if (stored.spec === undefined || stored.hasHostOptions === true) return false;
   const before = stored.spec.TaskTemplate.ContainerSpec.Labels ?? {};
   const after = spec.TaskTemplate.ContainerSpec.Labels ?? {};
   return Object.values(HOST_CONFIG_LABELS).every(
-    (name) => after[name] === undefined || after[name] === before[name],
+    (name) => !after[name] || after[name] === before[name],
   );
 }
 
@@ -105,15 +108,4 @@ function checkNetworks(spec: ServiceSpec, { networkMode }: HostConfig): void {
       'a container on the network host listens on the ports of its host, expected no published port, or mode=host',
     );
   }
-}
-
-/** Checks that no manager would start tasks without their host options after it became the leader. */
-function checkManagers(view: StateView): void {
-  const managers = [...view.all('nodes')].filter(({ role }) => role === 'manager');
-  const older = managers.find(({ description }) => description.appliesHostOptions !== true);
-  // A single manager is the one that runs this check.
-  if (older === undefined || managers.length === 1) return;
-  throw preconditionFailed(
-    `Cannot use host options or the networks host and bridge: manager ${older.description.hostname} runs an older version of weft, upgrade it first`,
-  );
 }

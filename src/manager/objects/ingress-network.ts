@@ -4,6 +4,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress } from './addresses.ts';
+import { requireFeature } from './node-features.ts';
 
 /**
  * Returns the network on which the nodes have their own addresses: the ingress network, even if a
@@ -52,12 +53,7 @@ export function requireUnusedIngress(view: StateView, { id }: NetworkRecord): vo
  * @throws {ManagerError} PRECONDITION if a node runs an older agent
  */
 export function requireFollowingNodes(view: StateView): void {
-  for (const { description, hasLeft } of view.all('nodes')) {
-    if (description.followsIngress === true || hasLeft === true) continue;
-    throw preconditionFailed(
-      `Cannot replace the ingress network: node ${description.hostname} runs an older weft, expected an upgrade of that node first`,
-    );
-  }
+  requireFeature(view.all('nodes'), 'ingress-replacement', 'change the ingress network');
 }
 
 /**

@@ -11,8 +11,8 @@ import { releaseAddresses } from './addresses.ts';
 import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
+import { requireAbleToLead } from './node-features.ts';
 import { orphanTask } from './task-lifecycle.ts';
-import { requireRenderingNode } from './template-support.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
 export const HEARTBEAT_FAILURE = 'heartbeat failure';
@@ -227,7 +227,7 @@ export function updateNode(
   if (role !== node.role) {
     if (role === 'manager') {
       requireSharedState(change.isShared);
-      requireRenderingNode(draft, node.description);
+      requireAbleToLead(draft, node.description);
     } else if (managersOf(draft).every(({ id }) => id === node.id)) {
       throw preconditionFailed('attempting to demote the last manager of the swarm');
     }

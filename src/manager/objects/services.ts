@@ -7,6 +7,7 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
+import { MIGRATION_LABEL, migrationOf } from '../../core/swarm-migration.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
 import { invalid, ManagerError, preconditionFailed } from '../spec/manager-error.ts';
@@ -18,6 +19,7 @@ import {
   usesIngress,
 } from '../spec/service-rules.ts';
 import { storedSpec } from '../spec/stored-spec.ts';
+import { hasFullTemplates } from '../spec/templates.ts';
 import { refuseUnknownNames } from '../spec/unknown-names.ts';
 import { newId } from '../state/ids.ts';
 import { findNetwork } from '../state/lookup.ts';
@@ -29,11 +31,11 @@ import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
 import { admitHostOptions } from './host-config-rules.ts';
 import { ingressNetworkOf } from './ingress-network.ts';
+import { requireFeature, requireManagerFeature } from './node-features.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
-import { hasFullTemplates, requireRenderingManagers } from './template-support.ts';
 
 /** The label by which Docker's clients and weft mark the objects of a stack. */
 export const STACK_LABEL = 'com.docker.stack.namespace';
@@ -274,7 +276,12 @@ function claimParts(
   const spec = withNetworkIds(draft, requested);
   checkContents(draft, spec);
   const grant = admitHostOptions(draft, spec, service);
-  if (hasFullTemplates(spec)) requireRenderingManagers(draft);
+  if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) {
+    requireManagerFeature(draft, 'templates', 'use this template');
+  }
+  if (migrationOf(spec) !== undefined && migrationOf(service.spec ?? {}) === undefined) {
+    requireFeature(draft.all('nodes'), 'swarm-migration', `use the label ${MIGRATION_LABEL}`);
+  }
   const previous =
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
   const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts });

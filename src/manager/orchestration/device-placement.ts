@@ -1,16 +1,12 @@
 import { gpuIdOf, hasGpu, isGpuKind, neededDevices } from '../../core/host-config-devices.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
+import { hasFeature } from '../objects/node-features.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 
 /** State of devices on a node. A node reports a device shortly after a service first names it. */
 type Presence = 'present' | 'missing' | 'unknown';
-
-/** Checks whether a node applies a task's host options. Nodes of older versions ignore them. */
-export function appliesHostOptions({ description }: NodeRecord, task: TaskRecord): boolean {
-  return description.appliesHostOptions === true || Object.keys(hostConfigOf(task)).length === 0;
-}
 
 export function hasDevices(node: NodeRecord, task: TaskRecord): boolean {
   return presenceOf(node, neededDevices(hostConfigOf(task))) === 'present';
@@ -67,8 +63,9 @@ export class DeviceNodes {
 
 function presenceOf(node: NodeRecord, devices: readonly string[]): Presence {
   if (devices.length === 0) return 'present';
-  const { appliesHostOptions: isCurrent, devices: reported = {} } = node.description;
-  if (isCurrent !== true || !hasRuntime(node, 'docker')) return 'missing';
+  const { devices: reported = {} } = node.description;
+  if (!hasFeature(node.description, 'host-options') || !hasRuntime(node, 'docker'))
+    return 'missing';
   const states = devices.map((name) => isDeclaredGpu(node, name) || reported[name]);
   if (states.includes(false)) return 'missing';
   return states.includes(undefined) ? 'unknown' : 'present';

@@ -1,15 +1,19 @@
 import type { Placement } from '../../core/service-spec.ts';
+import { hasHostConfig } from '../objects/granted-options.ts';
+import { hasFeature } from '../objects/node-features.ts';
 import { portName } from '../objects/port-allocation.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { Candidate } from './candidates.ts';
-import { appliesHostOptions, describeDevices, hasDevices } from './device-placement.ts';
+import { describeDevices, hasDevices } from './device-placement.ts';
 import { claimGeneric } from './generic-resources.ts';
 
 /** One requirement that a node must meet to run a task. */
 interface NodeFilter {
+  /** Selects the tasks that have this requirement. Without the function, all tasks have it. */
+  readonly appliesTo?: (task: TaskRecord) => boolean;
   readonly fits: (candidate: Candidate, task: TaskRecord) => boolean;
   /**
    * Explains why this scheduling filter rejected nodes, in swarmkit's wording. `nodes` is text such
@@ -36,10 +40,12 @@ const FILTERS: readonly NodeFilter[] = [
     explain: (nodes) => `scheduling constraints not satisfied on ${nodes}`,
   },
   {
-    fits: ({ node }, task) => appliesHostOptions(node, task),
+    appliesTo: hasHostConfig,
+    fits: ({ node }) => hasFeature(node.description, 'host-options'),
     explain: (nodes) => `weft is too old for host options or networks on ${nodes}`,
   },
   {
+    appliesTo: hasHostConfig,
     fits: ({ node }, task) => hasDevices(node, task),
     explain: (nodes, task) => `missing ${describeDevices(task)} on ${nodes}`,
   },
@@ -89,10 +95,13 @@ function hasRoomForReplica({ tasksByService }: Candidate, task: TaskRecord): boo
 /** Runs the scheduling filters for one task, and counts the nodes that each filter rejects. */
 export class Refusals {
   readonly #task: TaskRecord;
-  readonly #counts: number[] = FILTERS.map(() => 0);
+  readonly #filters: readonly NodeFilter[];
+  readonly #counts: number[];
 
   constructor(task: TaskRecord) {
     this.#task = task;
+    this.#filters = FILTERS.filter(({ appliesTo }) => appliesTo?.(task) ?? true);
+    this.#counts = this.#filters.map(() => 0);
   }
 
   /**
@@ -100,7 +109,7 @@ export class Refusals {
    * filter that rejects it.
    */
   accepts(candidate: Candidate): boolean {
-    const at = FILTERS.findIndex((filter) => !filter.fits(candidate, this.#task));
+    const at = this.#filters.findIndex((filter) => !filter.fits(candidate, this.#task));
     if (at < 0) return true;
     this.#counts[at] = (this.#counts[at] ?? 0) + 1;
     return false;
@@ -110,7 +119,8 @@ export class Refusals {
    * Returns the task's error message, `no suitable node (…)`, with the most common reason first.
    */
   explain(): string {
-    const reasons = FILTERS.map((filter, at) => ({ filter, nodes: this.#counts[at] ?? 0 }))
+    const reasons = this.#filters
+      .map((filter, at) => ({ filter, nodes: this.#counts[at] ?? 0 }))
       .filter(({ nodes }) => nodes > 0)
       .sort((a, b) => b.nodes - a.nodes)
       .map(({ filter, nodes }) =>

@@ -8,7 +8,7 @@ import {
   templateNodeOf,
 } from '../objects/task-templates.ts';
 import { templatesOf } from '../spec/templates.ts';
-import type { NodeRecord, TaskRecord } from '../state/records.ts';
+import type { NodeRecord, TaskRecord, TaskTemplates } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, occupiesNode, withStatus } from '../state/task-states.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
@@ -18,6 +18,11 @@ import type { ReconcilePass } from './reconcile-pass.ts';
  * session carries all of them, and a node refuses a message above 64 MiB.
  */
 const NODE_BYTES_MAX = 32 * 1024 * 1024;
+/**
+ * Maximum number of template steps of one node's tasks. The leader renders all of them without a
+ * pause when the node opens a session.
+ */
+const NODE_STEPS_MAX = 2_500_000;
 
 /**
  * Tries the templates of a task that the scheduler is about to assign to `node`.
@@ -34,13 +39,14 @@ export function withCheckedTemplates(
   const contentIds = Array.from(templatedContents(draft, task).keys(), ({ id }) => id);
   if (contentIds.length === 0 && templatesOf(task.spec.ContainerSpec).length === 0) return task;
   if (!pass.mayRender()) return undefined;
-  const templates = { node: templateNodeOf(node), contentIds, sizeBytes: 0 };
+  const templates = { node: templateNodeOf(node), contentIds, sizeBytes: 0, steps: 0 };
   const expander = expanderOf(task, node);
   try {
     const results = [...renderTask(draft, task, expander).values()];
     const sizeBytes = results.reduce((sum, data) => sum + data.length, 0);
-    if (sizeBytes > 0) requireRoom(draft, node, sizeBytes);
-    return { ...task, templates: { ...templates, sizeBytes } };
+    const rendered = { ...templates, sizeBytes, steps: Math.ceil(expander.budget.steps) };
+    requireRoom(draft, node, rendered);
+    return { ...task, templates: rendered };
   } catch (error) {
     if (!(error instanceof TemplateError)) throw error;
     return { ...task, templates: { ...templates, error: boundedMessage(error.message) } };
@@ -49,14 +55,25 @@ export function withCheckedTemplates(
   }
 }
 
-function requireRoom(draft: Draft, node: NodeRecord, sizeBytes: number): void {
-  const totalBytes = [...draft.tasksOfNode(node.id)]
-    .filter(occupiesNode)
-    .reduce((sum, { templates }) => sum + (templates?.sizeBytes ?? 0), sizeBytes);
-  if (totalBytes <= NODE_BYTES_MAX) return;
-  throw new TemplateError(
-    `Cannot send the templated secrets and configs to node ${node.description.hostname}: its tasks would have ${totalBytes} bytes in base64, expected ${NODE_BYTES_MAX} at most`,
-  );
+/** Checks that the leader can render and send the templates of a node with one more task. */
+function requireRoom(draft: Draft, node: NodeRecord, added: TaskTemplates): void {
+  let { sizeBytes, steps } = added;
+  for (const task of draft.tasksOfNode(node.id)) {
+    if (task.templates === undefined || !occupiesNode(task)) continue;
+    sizeBytes += task.templates.sizeBytes;
+    steps += task.templates.steps;
+  }
+  const { hostname } = node.description;
+  if (sizeBytes > NODE_BYTES_MAX) {
+    throw new TemplateError(
+      `Cannot send the templated secrets and configs to node ${hostname}: its tasks would have ${sizeBytes} bytes in base64, expected ${NODE_BYTES_MAX} at most`,
+    );
+  }
+  if (steps > NODE_STEPS_MAX) {
+    throw new TemplateError(
+      `Cannot render the templates for node ${hostname}: its tasks would need ${steps} steps, expected ${NODE_STEPS_MAX} at most`,
+    );
+  }
 }
 
 /**

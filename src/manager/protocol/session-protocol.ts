@@ -68,17 +68,31 @@ export const TASK_STATES = [
   'orphaned',
 ] as const;
 
+/**
+ * Features that older versions of weft lack. Each node reports its features to the managers.
+ *
+ * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
+ * - `ingress-replacement`: the running agent can move to a new ingress network.
+ * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
+ * - `templates`: as a leader, the node renders all Go templates.
+ */
+export const NODE_FEATURES = [
+  'host-options',
+  'ingress-replacement',
+  'swarm-migration',
+  'templates',
+] as const;
+export type NodeFeature = (typeof NODE_FEATURES)[number];
+
 /** Hostname, platform, resources and capabilities that a node reports about itself. */
 export interface NodeDescription {
   readonly hostname: string;
   readonly platform: { readonly architecture: string; readonly os: string };
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
-  /** True if the node, as a leader, renders all Go templates. Absent from older agents. */
-  readonly rendersTemplates?: boolean;
   /** Version of weft on the node. */
   readonly agentVersion: string;
-  /** True if the running agent can move to a new ingress network. Older agents cannot. */
-  readonly followsIngress?: boolean;
+  /** {@link NODE_FEATURES} of that version. A newer agent may list names that are unknown here. */
+  readonly features?: readonly string[];
   /**
    * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
    * leaves the node.
@@ -97,8 +111,6 @@ export interface NodeDescription {
     /** `Log`, `Network` and `Volume` plugins installed in the node's Docker Engine. */
     readonly plugins: readonly { readonly type: string; readonly name: string }[];
   };
-  /** True if the agent applies {@link ContainerAssignment.hostConfig}. Older agents ignore it. */
-  readonly appliesHostOptions?: boolean;
   /** Presence of the devices in {@link ServiceAssignment.devices} on the node, by name. */
   readonly devices?: Readonly<Record<string, boolean>>;
   /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */

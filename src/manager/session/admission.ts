@@ -7,8 +7,8 @@ import { authorityOf, certify } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
+import { requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
-import { requireRenderingNode } from '../objects/template-support.ts';
 import type {
   CertificateRequest,
   CertificateResponse,
@@ -198,7 +198,7 @@ export class Admission {
     // The first manager is this host, which creates or restores the cluster.
     if (role === 'manager' && managersOf(state).length > 0) {
       requireSharedState(this.#deps.isStateShared());
-      requireRenderingNode(state, request.description);
+      requireAbleToLead(state, request.description);
     }
     const cluster = clusterOf(state);
     const identity = { clusterId: cluster.id, nodeId, role };

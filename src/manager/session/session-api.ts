@@ -71,9 +71,8 @@ const descriptionSchema = z.object({
   hostname: text(255).min(1, 'expected a host name'),
   platform: z.object({ architecture: text(64), os: text(64) }),
   resources: z.object({ nanoCpus: count, memoryBytes: count }),
-  rendersTemplates: z.boolean().exactOptional(),
   agentVersion: text(64),
-  followsIngress: z.boolean().exactOptional(),
+  features: z.array(text(64)).max(256).exactOptional(),
   publicKey: z
     .string()
     .regex(/^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/, 'expected 32 bytes in base64')
@@ -89,7 +88,6 @@ const descriptionSchema = z.object({
       plugins: z.array(z.object({ type: text(64), name: text(256) })).max(256),
     })
     .exactOptional(),
-  appliesHostOptions: z.boolean().exactOptional(),
   devices: z
     .record(z.string(), z.boolean())
     .refine((all) => Object.keys(all).length <= DEVICES_MAX, `expected ${DEVICES_MAX} at most`)

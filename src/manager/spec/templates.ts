@@ -13,6 +13,10 @@ const GROWTH_MAX = 128 * 1024;
 export const TEMPLATE_FIELDS = ['Env', 'Mounts', 'Hostname'] as const;
 export type TemplateField = (typeof TEMPLATE_FIELDS)[number];
 
+/** Pattern of the actions that managers of every version expand: one field, or one label. */
+const PLAIN_ACTION =
+  /\{\{\s*(?:\.(?:Service\.(?:ID|Name|Labels\.\w+)|Node\.(?:ID|Hostname|Platform\.(?:Architecture|OS))|Task\.(?:ID|Name|Slot))|index\s+\.Service\.Labels\s+"[^"\\}]*")\s*\}\}/g;
+
 type Expand = (text: string) => string;
 
 /**
@@ -60,6 +64,11 @@ export function templatesOf(container: ContainerSpec): string[] {
     });
   }
   return texts;
+}
+
+/** Checks whether a container spec has templates that a manager of an older weft cannot expand. */
+export function hasFullTemplates(container: ContainerSpec): boolean {
+  return templatesOf(container).some((text) => text.replace(PLAIN_ACTION, ' ').includes('{{'));
 }
 
 function mapField(container: ContainerSpec, field: TemplateField, expand: Expand): ContainerSpec {

@@ -526,6 +526,8 @@ export interface TaskTemplates {
   readonly contentIds: readonly string[];
   /** Size of the rendered secrets and configs, in base64. */
   readonly sizeBytes: number;
+  /** Number of steps that one rendering takes. */
+  readonly steps: number;
   /** Error of a template. The leader rejects such a task and never sends the task to its node. */
   readonly error?: string;
 }
