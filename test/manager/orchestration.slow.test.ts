@@ -69,7 +69,8 @@ test('scaling down prefers tasks that do not run', async (t) => {
 test('a node that falls silent is down after 15 s, and its tasks run elsewhere', async (t) => {
   const world = await cluster(t, 3);
   const { lab, agents } = world;
-  await lab.post('/services/create', serviceSpec('web', 6));
+  await lab.post('/networks/create', { Name: 'dual', EnableIPv6: true });
+  await lab.post('/services/create', serviceSpec('web', 6, { networks: ['dual'] }));
   await lab.time.advance(1_000);
   agents[0]!.kill();
   await lab.time.advance(14_000);
@@ -283,7 +284,7 @@ test('changes of placement, restart policy or scale do not replace tasks', async
     after.map((task) => task.ID),
     before,
   );
-  t.same(after[0].Spec.RestartPolicy, { Condition: 'none' });
+  t.same(after[0].Spec.RestartPolicy, { Condition: 'none', MaxAttempts: 0 });
 });
 
 test('a node chooses and reports the host-mode ports whose numbers the service spec omits', async (t) => {

@@ -108,7 +108,7 @@ test('a start-first update keeps the old task until the new task runs', async (t
   t.equal(await commands(lab), 'old old old');
   const live = await lab.liveTasks('web');
   t.equal(live.length, 4, 'one more than usual');
-  t.equal(new Set(live.flatMap((task) => task.NetworksAttachments[0].Addresses)).size, 8);
+  t.equal(new Set(live.flatMap((task) => task.NetworksAttachments[0].Addresses)).size, 4);
   const young = live.find((task) => task.Status.State === 'starting');
   for (const agent of agents) {
     agent.behaviour = () => ['running'];

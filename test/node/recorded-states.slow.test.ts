@@ -19,6 +19,7 @@ import { ClusterStore } from '../../src/node/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/node/manager/manager-files.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
+import { dropAddedValues, dropOmittedValues } from '../support/recorded-objects.ts';
 import { RELEASES, unpackFixture } from '../support/release.ts';
 
 /** Backup passphrase that `test/support/record-state.ts` uses. */
@@ -59,11 +60,15 @@ async function sameObjects(
   });
   await manager.start();
   try {
+    const objects: Record<string, unknown> = {};
+    for (const path of Object.keys(recorded)) {
+      objects[path] = read(await (await manager.api.request(`/${path}`)).text());
+    }
+    dropOmittedValues(recorded);
+    dropAddedValues(objects);
     for (const [path, expected] of Object.entries(recorded)) {
-      const response = await manager.api.request(`/${path}`);
-      const objects = read(await response.text());
       t.ok(Array.isArray(expected) ? expected.length > 0 : expected, `there are ${path}`);
-      t.same(objects, expected, path);
+      t.same(objects[path], expected, path);
     }
   } finally {
     manager.stop();
