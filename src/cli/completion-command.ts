@@ -8,7 +8,7 @@ import type { Network, Node, Service } from './docker-types.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Timeout of the request for names. The user's shell is blocked until the request ends. */
-const NAMES_TIMEOUT_MS = 1_000;
+const NAMES_TIMEOUT_MS = 3_000;
 
 /**
  * Pattern of a name that every shell reads as plain text. Hostnames and stack labels can contain

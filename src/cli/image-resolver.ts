@@ -16,7 +16,7 @@ export type ResolveMode = (typeof RESOLVE_MODES)[number];
  * Timeout of a registry lookup that the user did not ask for. The timeout is short, because a
  * firewall may silently drop the requests of a cluster without internet access.
  */
-const DEFAULT_TIMEOUT_MS = 4_000;
+const DEFAULT_TIMEOUT_MS = 10_000;
 /** Timeout of a registry lookup with `--resolve-image`. */
 const REQUESTED_TIMEOUT_MS = 60_000;
 
