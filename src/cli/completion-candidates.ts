@@ -1,6 +1,6 @@
 import type { Argument, Option } from 'commander';
-import type { WeftCommand } from './command.ts';
-import { isBoolean, SuggestingOption, type Word } from './flag-words.ts';
+import type { WeftCommand } from './common/command.ts';
+import { isBoolean, SuggestingOption, type Word } from './common/flag-words.ts';
 
 /** Kinds of objects whose names the agent knows. */
 const OBJECT_KINDS = ['service', 'node', 'network', 'stack', 'secret', 'config'] as const;

@@ -1,11 +1,11 @@
 import { HttpClient } from '../io/http-client.ts';
 import { NAMESPACE_LABEL } from '../stack/namespace.ts';
-import { agentAddress } from './agent-client.ts';
-import type { Cli, WeftCommand } from './command.ts';
+import { agentAddress } from './common/agent-client.ts';
+import type { Cli, WeftCommand } from './common/command.ts';
+import type { Network, Node, Service } from './common/docker-types.ts';
+import type { Terminal } from './common/terminal.ts';
 import { type CompletionSources, complete, type ObjectKind } from './completion-candidates.ts';
 import { COMPLETION_SCRIPTS } from './completion-scripts.ts';
-import type { Network, Node, Service } from './docker-types.ts';
-import type { Terminal } from './terminal.ts';
 
 /** Timeout of the request for names. The user's shell is blocked until the request ends. */
 const NAMES_TIMEOUT_MS = 3_000;

@@ -1,15 +1,15 @@
 import { hostname } from 'node:os';
 import { CommanderError, Option } from 'commander';
 import { packageVersion } from '../io/package-version.ts';
-import type { RunAgent } from './agent-command.ts';
-import { describeFailure, isExpected } from './cli-error.ts';
-import { type Cli, fullName, WeftCommand } from './command.ts';
+import { describeFailure, isExpected } from './common/cli-error.ts';
+import { type Cli, fullName, WeftCommand } from './common/command.ts';
 import {
   escapingTerminal,
   type ProcessTerminal,
   processTerminal,
   type Terminal,
-} from './terminal.ts';
+} from './common/terminal.ts';
+import type { RunAgent } from './host/agent-command.ts';
 
 /** Function that defines a CLI command's flags, subcommands and action. */
 type Fill = (command: WeftCommand, cli: Cli) => void;
@@ -102,7 +102,10 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
     const family = families.get(command);
     if (family === undefined) return;
     families.delete(command); // Shell completion may ask for a command that is already defined.
-    const [fill, { connect }] = await Promise.all([family.load(), import('./agent-client.ts')]);
+    const [fill, { connect }] = await Promise.all([
+      family.load(),
+      import('./common/agent-client.ts'),
+    ]);
     const { host } = program.opts<{ readonly host?: string }>();
     let isWaiting = false;
     const onWait = (): void => {
@@ -127,21 +130,21 @@ function listFamilies(runAgent: RunAgent): readonly Family[] {
   const agent: Family = {
     name: 'agent',
     description: 'Run the weft agent in the foreground',
-    load: async () => (await import('./agent-command.ts')).agentCommand(runAgent),
+    load: async () => (await import('./host/agent-command.ts')).agentCommand(runAgent),
   };
   return [agent, ...CLUSTER_FAMILIES, ...HOST_FAMILIES, ...OBJECT_FAMILIES];
 }
 
-const cluster = () => import('./cluster-commands.ts');
-const unlock = () => import('./unlock-commands.ts');
-const status = () => import('./status-commands.ts');
+const cluster = () => import('./cluster/cluster-commands.ts');
+const unlock = () => import('./cluster/unlock-commands.ts');
+const status = () => import('./host/status-commands.ts');
 
 /** CLI commands that create, join and configure a cluster. */
 const CLUSTER_FAMILIES: readonly Family[] = [
   {
     name: 'init',
     description: 'Initialize a cluster with this node as its first manager',
-    load: async () => (await import('./init-command.ts')).fillInit,
+    load: async () => (await import('./cluster/init-command.ts')).fillInit,
   },
   {
     name: 'join',
@@ -176,17 +179,17 @@ const CLUSTER_FAMILIES: readonly Family[] = [
   {
     name: 'ca',
     description: 'Display or rotate the root CA',
-    load: async () => (await import('./ca-command.ts')).fillCa,
+    load: async () => (await import('./cluster/ca-command.ts')).fillCa,
   },
   {
     name: 'store',
     description: 'Inspect, migrate or back up the cluster store',
-    load: async () => (await import('./store-commands.ts')).fillStore,
+    load: async () => (await import('./cluster/store-commands.ts')).fillStore,
   },
   {
     name: 'import',
     description: 'Import the services of another cluster',
-    load: async () => (await import('./import-command.ts')).fillImport,
+    load: async () => (await import('./stack/import-command.ts')).fillImport,
   },
 ];
 
@@ -200,32 +203,32 @@ const HOST_FAMILIES: readonly Family[] = [
   {
     name: 'capture',
     description: "Capture a network's traffic on this host as pcapng",
-    load: async () => (await import('./capture-command.ts')).fillCapture,
+    load: async () => (await import('./host/capture-command.ts')).fillCapture,
   },
   {
     name: 'flows',
     description: 'List the load-balanced connections on this host',
-    load: async () => (await import('./flows-command.ts')).fillFlows,
+    load: async () => (await import('./host/flows-command.ts')).fillFlows,
   },
   {
     name: 'endpoints',
     description: 'List the network endpoints that this node knows',
-    load: async () => (await import('./endpoints-command.ts')).fillEndpoints,
+    load: async () => (await import('./host/endpoints-command.ts')).fillEndpoints,
   },
   {
     name: 'dns',
     description: 'Look up a name, or show how to set up DNS on this host',
-    load: async () => (await import('./dns-command.ts')).fillDns,
+    load: async () => (await import('./host/dns-command.ts')).fillDns,
   },
   {
     name: 'gossip',
     description: 'List gossip members and manage gossip keys',
-    load: async () => (await import('./gossip-commands.ts')).fillGossip,
+    load: async () => (await import('./cluster/gossip-commands.ts')).fillGossip,
   },
   {
     name: 'docker-plugin',
     description: 'Register weft as a managed Docker plugin on this host',
-    load: async () => (await import('./docker-plugin-commands.ts')).fillDockerPlugin,
+    load: async () => (await import('./host/docker-plugin-commands.ts')).fillDockerPlugin,
   },
   {
     name: 'version',
@@ -239,31 +242,31 @@ const OBJECT_FAMILIES: readonly Family[] = [
   {
     name: 'node',
     description: 'Manage nodes',
-    load: async () => (await import('./node-commands.ts')).fillNode,
+    load: async () => (await import('./cluster/node-commands.ts')).fillNode,
   },
   {
     name: 'network',
     description: 'Manage networks',
-    load: async () => (await import('./network-commands.ts')).fillNetwork,
+    load: async () => (await import('./cluster/network-commands.ts')).fillNetwork,
   },
   {
     name: 'service',
     description: 'Manage services',
-    load: async () => (await import('./service-commands.ts')).fillService,
+    load: async () => (await import('./service/service-commands.ts')).fillService,
   },
   {
     name: 'stack',
     description: 'Manage stacks deployed from Compose files',
-    load: async () => (await import('./stack-commands.ts')).fillStack,
+    load: async () => (await import('./stack/stack-commands.ts')).fillStack,
   },
   {
     name: 'secret',
     description: 'Manage secrets',
-    load: async () => (await import('./content-commands.ts')).fillSecret,
+    load: async () => (await import('./cluster/content-commands.ts')).fillSecret,
   },
   {
     name: 'config',
     description: 'Manage configs',
-    load: async () => (await import('./content-commands.ts')).fillConfig,
+    load: async () => (await import('./cluster/content-commands.ts')).fillConfig,
   },
 ];

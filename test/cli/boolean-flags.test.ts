@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { WeftCommand } from '../../src/cli/command.ts';
+import { WeftCommand } from '../../src/cli/common/command.ts';
 
 function parse(line: string): Record<string, unknown> {
   const command = new WeftCommand('run')

@@ -1,6 +1,6 @@
 // Tests of `weft dns`: lookups, and the instructions for setting up DNS on a host.
 import { test } from 'tap';
-import { dnsGuide } from '../../src/cli/dns-command.ts';
+import { dnsGuide } from '../../src/cli/host/dns-command.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
 
 const ANSWER = {

@@ -5,9 +5,9 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { RunAgent } from '../../src/cli/agent-command.ts';
+import type { ProcessTerminal } from '../../src/cli/common/terminal.ts';
+import type { RunAgent } from '../../src/cli/host/agent-command.ts';
 import { main } from '../../src/cli/main.ts';
-import type { ProcessTerminal } from '../../src/cli/terminal.ts';
 import { parseExactJson } from '../../src/core/int64.ts';
 
 /** Request that the fake agent received, in the form that tests compare. */

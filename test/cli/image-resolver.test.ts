@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { normalizeImage } from '../../src/cli/image-reference.ts';
+import { normalizeImage } from '../../src/cli/common/image-reference.ts';
 import { Refusal, startFakeAgent, weft } from './fake-agent.ts';
 
 const [OLD, NEW] = ['a', 'b'].map((digit) => `sha256:${digit.repeat(64)}`);

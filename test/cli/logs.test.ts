@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { LogDemultiplexer, parseLogLine } from '../../src/cli/service-logs.ts';
+import { LogDemultiplexer, parseLogLine } from '../../src/cli/service/service-logs.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
 
 const ID = 'svcsvcsvcsvcsvcsvcsvcsvcs';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { binarySize, goDuration, goTime } from '../../src/cli/go-values.ts';
-import { imageOf } from '../../src/cli/task-table.ts';
+import { binarySize, goDuration, goTime } from '../../src/cli/output/go-values.ts';
+import { imageOf } from '../../src/cli/service/task-table.ts';
 import { lines, type Routes, startFakeAgent, weft } from './fake-agent.ts';
 
 const SWARM = {

@@ -3,7 +3,7 @@
 import { writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { type Test, test } from 'tap';
-import { splitWords } from '../../src/cli/words.ts';
+import { splitWords } from '../../src/cli/common/words.ts';
 import { DEBIAN_DOCKER, docker } from '../support/docker-command.ts';
 import { majorVersionOf } from './docker-version.ts';
 import { weft } from './fake-agent.ts';

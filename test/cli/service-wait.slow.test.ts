@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import type { Service, ServiceSpec, Task } from '../../src/cli/docker-types.ts';
+import type { Service, ServiceSpec, Task } from '../../src/cli/common/docker-types.ts';
 import type { TaskState } from '../../src/core/docker-api.ts';
 import { type FakeAgent, lines, secondsAgo, startFakeAgent, weft } from './fake-agent.ts';
 

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import type { Service, Task } from '../../src/cli/docker-types.ts';
+import type { Service, Task } from '../../src/cli/common/docker-types.ts';
 import type { TaskState } from '../../src/core/docker-api.ts';
 import { lines, Refusal, startFakeAgent, weft } from './fake-agent.ts';
 

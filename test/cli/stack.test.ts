@@ -1,6 +1,6 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: the texts are those of Compose files
 import { test } from 'tap';
-import { isSameSpec } from '../../src/cli/stack-checks.ts';
+import { isSameSpec } from '../../src/cli/common/same-spec.ts';
 import {
   type FakeAgent,
   lines,

@@ -1,7 +1,7 @@
 import { test } from 'tap';
-import type { SlotProgress } from '../../src/cli/convergence.ts';
-import type { ServiceSpec } from '../../src/cli/docker-types.ts';
-import { StallDetector } from '../../src/cli/stall-detector.ts';
+import type { ServiceSpec } from '../../src/cli/common/docker-types.ts';
+import type { SlotProgress } from '../../src/cli/service/convergence.ts';
+import { StallDetector } from '../../src/cli/service/stall-detector.ts';
 
 const MINUTE_NS = 60e9;
 const JOB: ServiceSpec = { Mode: { ReplicatedJob: {} } };

@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { publishedPorts } from '../../src/cli/publish-flags.ts';
-import { formatPairs, formatTable } from '../../src/cli/table.ts';
-import { parseHostAndPort } from '../../src/cli/values.ts';
-import { splitWords } from '../../src/cli/words.ts';
+import { parseHostAndPort } from '../../src/cli/common/values.ts';
+import { splitWords } from '../../src/cli/common/words.ts';
+import { formatPairs, formatTable } from '../../src/cli/output/table.ts';
+import { publishedPorts } from '../../src/cli/spec/publish-flags.ts';
 import { humanDuration } from '../../src/core/durations.ts';
 import { parseDurationNs } from '../../src/core/units.ts';
 

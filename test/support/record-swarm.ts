@@ -5,7 +5,7 @@
 // Writes test/swarm-import/recorded/MAJOR.json, named after the engine's major version.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { readSwarm } from '../../src/cli/swarm-reader.ts';
+import { readSwarm } from '../../src/cli/stack/swarm-reader.ts';
 import { DEBIAN_DOCKER } from './docker-command.ts';
 import { DockerEngine } from './docker-engine.ts';
 import { Lab } from './lab.ts';

@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { AgentStatus } from '../../src/cli/api-types.ts';
+import type { AgentStatus } from '../../src/cli/common/api-types.ts';
 import type { Random } from '../../src/core/capabilities.ts';
 import { eventually, LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';

@@ -4,8 +4,8 @@ import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
+import { processTerminal } from '../../src/cli/common/terminal.ts';
 import { main } from '../../src/cli/main.ts';
-import { processTerminal } from '../../src/cli/terminal.ts';
 
 const SWARM = JSON.parse(readFileSync(new URL('recorded/20.json', import.meta.url), 'utf8'));
 

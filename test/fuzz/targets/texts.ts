@@ -1,8 +1,12 @@
 // Fuzz targets for text input: flag values, API request bodies, task logs and process files.
 
-import { publishedPorts } from '../../../src/cli/publish-flags.ts';
-import { LogDemultiplexer, LogFrameError, parseLogLine } from '../../../src/cli/service-logs.ts';
-import * as values from '../../../src/cli/values.ts';
+import * as values from '../../../src/cli/common/values.ts';
+import {
+  LogDemultiplexer,
+  LogFrameError,
+  parseLogLine,
+} from '../../../src/cli/service/service-logs.ts';
+import { publishedPorts } from '../../../src/cli/spec/publish-flags.ts';
 import { parseCidr, parseIpv4, parseMac } from '../../../src/core/address.ts';
 import { formatIp, parseIp } from '../../../src/core/ip.ts';
 import { parseDurationNs } from '../../../src/core/units.ts';

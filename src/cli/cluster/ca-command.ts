@@ -1,0 +1,135 @@
+import type { SwarmSpec } from '../../core/docker-api.ts';
+import { incremented } from '../../core/int64.ts';
+import type { AgentClient } from '../common/agent-client.ts';
+import { refused, usageError } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import type { Node, Swarm } from '../common/docker-types.ts';
+import { readPem } from '../common/input-file.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { nonEmpty } from '../common/values.ts';
+import { certExpiry, withSettings } from './cluster-settings.ts';
+import { externalCa } from './swarm-flags.ts';
+
+/** Interval between polls of the nodes during a root CA rotation. */
+const POLL_MS = 250;
+
+interface CaOptions {
+  readonly rotate?: boolean;
+  readonly caCert?: string;
+  readonly caKey?: string;
+  /** Validity of node certificates in nanoseconds. */
+  readonly certExpiry?: number;
+  readonly detach?: boolean;
+  readonly quiet?: boolean;
+}
+
+/** Defines `weft ca`. */
+export function fillCa(command: WeftCommand, cli: Cli): void {
+  command
+    .option('--rotate', 'Rotate the root CA and reissue the certificates of all nodes')
+    .option(
+      '--ca-cert <file>',
+      'PEM file of the new root CA certificate (default: generate one)',
+      nonEmpty,
+    )
+    .option('--ca-key <file>', 'PEM file of the new root CA key', nonEmpty)
+    .addOption(certExpiry())
+    .addOption(externalCa())
+    .option('-q, --quiet', 'Suppress progress output')
+    .option('-d, --detach', 'Exit immediately instead of waiting for the root rotation to converge')
+    .action((options: CaOptions) =>
+      options.rotate === true ? rotateRoot(cli, options) : showRoot(cli, options),
+    );
+}
+
+async function showRoot({ terminal, client }: Cli, options: CaOptions): Promise<void> {
+  const { caCert, caKey, detach } = options;
+  if ((caCert ?? caKey) !== undefined || detach === true) {
+    throw usageError('Cannot use --ca-cert, --ca-key or --detach without --rotate');
+  }
+  if (options.certExpiry !== undefined) {
+    throw usageError('Cannot use --cert-expiry without --rotate: use "weft update --cert-expiry"');
+  }
+  const agent = client();
+  const swarm = await agent.swarm();
+  terminal.write(rootOf(swarm));
+  if (swarm.RootRotationInProgress !== true) return;
+  terminal.writeError(`Root CA rotation in progress: ${describe(swarm, await agent.nodes())}`);
+}
+
+async function rotateRoot({ terminal, client }: Cli, options: CaOptions): Promise<void> {
+  const root = await givenRoot(terminal, options);
+  const agent = client();
+  const swarm = await agent.swarm();
+  const config = withSettings(swarm.Spec ?? {}, options).CAConfig ?? {};
+  const rotation = root ?? { ForceRotate: incremented(config.ForceRotate ?? 0) };
+  await agent.updateSwarm(swarm, { ...swarm.Spec, CAConfig: { ...config, ...rotation } });
+  if (options.detach !== true) await waitForNodes(agent, terminal, options.quiet === true);
+}
+
+/**
+ * Reads the root CA from `--ca-cert` and `--ca-key`. Returns undefined if the user gave neither
+ * flag.
+ */
+async function givenRoot(
+  terminal: Terminal,
+  { caCert, caKey }: CaOptions,
+): Promise<SwarmSpec['CAConfig']> {
+  if (caCert === undefined && caKey === undefined) return undefined;
+  if (caCert !== undefined && caKey !== undefined) {
+    return {
+      SigningCACert: await readPem(terminal, caCert),
+      SigningCAKey: await readPem(terminal, caKey),
+    };
+  }
+  throw usageError('Cannot use only one of --ca-cert and --ca-key: expected both, or none');
+}
+
+/**
+ * Waits until all nodes use the new root CA, then prints its certificate. Ctrl-C stops waiting; the
+ * rotation continues.
+ */
+async function waitForNodes(agent: AgentClient, terminal: Terminal, quiet: boolean): Promise<void> {
+  const interrupt = new AbortController();
+  const restore = terminal.onInterrupt(() => interrupt.abort());
+  let shown = '';
+  try {
+    for (;;) {
+      const swarm = await agent.swarm();
+      const line = describe(swarm, await agent.nodes());
+      if (line !== shown && !quiet) terminal.write(line);
+      shown = line;
+      if (swarm.RootRotationInProgress !== true) {
+        terminal.write(rootOf(swarm));
+        return;
+      }
+      await terminal.sleep(POLL_MS, interrupt.signal);
+      if (interrupt.signal.aborted) {
+        terminal.write('Operation continuing in background.\nUse `weft ca` to check progress.\n');
+        return;
+      }
+    }
+  } finally {
+    restore();
+  }
+}
+
+/**
+ * Formats a progress line: the number of nodes with a certificate from the new root CA. The total
+ * includes nodes that are down.
+ */
+function describe({ TLSInfo: desired }: Swarm, nodes: readonly Node[]): string {
+  const others = nodes.filter(
+    ({ Description: node }) => node?.TLSInfo?.CertIssuerPublicKey !== desired?.CertIssuerPublicKey,
+  );
+  const down = others.filter(({ Status: status }) => status?.State === 'down');
+  const names = down.map((node) => node.Description?.Hostname ?? node.ID ?? '').join(', ');
+  const progress = `rotated TLS certificates: ${nodes.length - others.length} out of ${nodes.length} nodes`;
+  return names === '' ? `${progress}\n` : `${progress}, down: ${names}\n`;
+}
+
+function rootOf({ TLSInfo: tls }: Swarm): string {
+  const root = tls?.TrustRoot?.trim() ?? '';
+  if (root !== '') return `${root}\n`;
+  throw refused('Cannot show the root certificate: the agent returned none');
+}

@@ -1,0 +1,206 @@
+import { Argument, InvalidArgumentError, Option } from 'commander';
+import type { NodeAvailability, SwarmJoinRequest } from '../../core/docker-api.ts';
+import { parseBoolean } from '../../core/host-config-values.ts';
+import { formatHostPort } from '../../core/ip.ts';
+import { refused, usageError } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { addressOrInterface, hostAndPort, nonEmpty, parseHostAndPort } from '../common/values.ts';
+import {
+  type ClusterSettings,
+  certExpiry,
+  hostReach,
+  privilegedServices,
+  withSettings,
+} from './cluster-settings.ts';
+import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
+import { unlockAdvice } from './unlock-commands.ts';
+
+/** Default port of managers, the same as in Docker Swarm. */
+const MANAGER_PORT = 2_377;
+
+interface JoinOptions {
+  readonly token: string;
+  readonly advertiseAddr?: string;
+  readonly listenAddr?: string;
+  readonly dataPathAddr?: string;
+  readonly availability?: NodeAvailability;
+}
+
+/** Defines `weft update`. */
+export function fillUpdate(command: WeftCommand, cli: Cli): void {
+  addSwarmFlags(command)
+    .addOption(
+      new Option('--autolock [true|false]', 'Require an unlock key when a manager restarts')
+        .choices(['true', 'false'])
+        .argParser(trueOrFalse)
+        .preset('true'),
+    )
+    .addOption(certExpiry())
+    .addOption(hostReach())
+    .addOption(privilegedServices())
+    .action((settings: ClusterSettings & SwarmFlags) => updateCluster(cli, settings));
+}
+
+function trueOrFalse(text: string): boolean {
+  const value = parseBoolean(text);
+  if (value === undefined) throw new InvalidArgumentError('expected one of true, false');
+  return value;
+}
+
+async function updateCluster(cli: Cli, settings: ClusterSettings & SwarmFlags): Promise<void> {
+  if (Object.keys(settings).length === 0) {
+    throw usageError(
+      'Cannot update the cluster: no flag was given, expected --autolock, --cert-expiry or --host-reach, for example',
+    );
+  }
+  const client = cli.client();
+  const swarm = await client.swarm();
+  await client.updateSwarm(
+    swarm,
+    withSwarmFlags(withSettings(swarm.Spec ?? {}, settings), settings),
+  );
+  cli.terminal.write('Cluster updated.\n');
+  const wasLocked = swarm.Spec?.EncryptionConfig?.AutoLockManagers === true;
+  if (settings.autolock === true && !wasLocked) {
+    cli.terminal.write(`\n${unlockAdvice(await client.unlockKey())}`);
+  }
+}
+
+/** Defines `weft join`. */
+export function fillJoin(command: WeftCommand, cli: Cli): void {
+  command
+    .argument('<host:port>', `Address of a manager (default port: ${MANAGER_PORT})`, managerAddress)
+    .requiredOption(
+      '--token <token>',
+      'Join token of the cluster, from "weft join-token"',
+      nonEmpty,
+    )
+    .addOption(advertiseAddr())
+    .addOption(listenAddr())
+    .addOption(dataPathAddr())
+    .addOption(availability())
+    .action((address: string, options: JoinOptions) => joinCluster(cli, address, options));
+}
+
+/** Defines `weft leave`. */
+export function fillLeave(command: WeftCommand, cli: Cli): void {
+  command
+    .option(
+      '-f, --force',
+      'Leave even if this node is a manager. If it is the last manager, the cluster is deleted',
+    )
+    .action(async (options: { readonly force?: boolean }) => {
+      await cli.client().leaveSwarm(options.force === true);
+      cli.terminal.write('Node left the cluster.\n');
+    });
+}
+
+interface TokenOptions {
+  readonly rotate?: boolean;
+  readonly quiet?: boolean;
+}
+
+/** Defines `weft join-token`. */
+export function fillJoinToken(command: WeftCommand, cli: Cli): void {
+  command
+    .addArgument(new Argument('<role>', 'Role of the new node').choices(['worker', 'manager']))
+    .option('--rotate', 'Replace the join token. Nodes in the cluster are not affected')
+    .option('-q, --quiet', 'Only display the token')
+    .action((role: 'worker' | 'manager', options: TokenOptions) =>
+      showJoinToken(cli, role, options),
+    );
+}
+
+export function advertiseAddr(): Option {
+  return new Option(
+    '--advertise-addr <ip|interface>',
+    "Address advertised to other nodes (default: the agent's --advertise-addr)",
+  ).argParser(addressOrInterface);
+}
+
+export function listenAddr(): Option {
+  return new Option(
+    '--listen-addr <host:port>',
+    "Address on which this node listens as a manager (default: the agent's --listen-addr)",
+  ).argParser((text) => {
+    const lacksPort = !text.includes(':') && /\D/.test(text);
+    return lacksPort ? addressOrInterface(text) : hostAndPort(text);
+  });
+}
+
+export function dataPathAddr(): Option {
+  return new Option(
+    '--data-path-addr <ip|interface>',
+    'Address for VXLAN traffic; must be the advertised address',
+  ).argParser(addressOrInterface);
+}
+
+/**
+ * Parses a manager's address and adds the default port if needed. An IPv6 address without a port
+ * needs no brackets.
+ */
+function managerAddress(text: string): string {
+  if (parseHostAndPort(text) !== undefined) return text;
+  const host = /^\[[^\]]*\]$/.test(text) ? text.slice(1, -1) : text;
+  const isIpv6 = host.indexOf(':') !== host.lastIndexOf(':');
+  return hostAndPort(isIpv6 ? formatHostPort(host, MANAGER_PORT) : `${text}:${MANAGER_PORT}`);
+}
+
+async function joinCluster(cli: Cli, address: string, options: JoinOptions): Promise<void> {
+  const client = cli.client();
+  const request: SwarmJoinRequest = {
+    JoinToken: options.token,
+    RemoteAddrs: [address],
+    ...(options.listenAddr === undefined ? {} : { ListenAddr: options.listenAddr }),
+    ...(options.advertiseAddr === undefined ? {} : { AdvertiseAddr: options.advertiseAddr }),
+    ...(options.dataPathAddr === undefined ? {} : { DataPathAddr: options.dataPathAddr }),
+    ...(options.availability === undefined ? {} : { Availability: options.availability }),
+  };
+  await client.joinSwarm(request);
+  // Read this node's role from the agent's status, because a worker does not serve Docker's /info.
+  const { node } = await client.status();
+  cli.terminal.write(`This node joined a cluster as a ${node?.role ?? 'worker'}.\n`);
+}
+
+async function showJoinToken(
+  cli: Cli,
+  role: 'worker' | 'manager',
+  { rotate, quiet }: TokenOptions,
+): Promise<void> {
+  const { terminal } = cli;
+  if (rotate === true) {
+    const client = cli.client();
+    const swarm = await client.swarm();
+    const token = role === 'worker' ? 'WorkerToken' : 'ManagerToken';
+    await client.updateSwarm(swarm, swarm.Spec ?? {}, token);
+    if (quiet !== true) terminal.write(`Successfully rotated ${role} join token.\n\n`);
+  }
+  if (quiet === true) {
+    terminal.write(`${await joinToken(cli, role)}\n`);
+    return;
+  }
+  const join = await joinCommand(cli, role);
+  terminal.write(`To add a ${role} to this cluster, run the following command:\n\n    ${join}\n\n`);
+}
+
+/**
+ * Builds the `weft join` command line that joins another host to the cluster through this manager.
+ */
+export async function joinCommand(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
+  const token = await joinToken(cli, role);
+  const { Swarm: swarm } = await cli.client().info();
+  const self = swarm?.RemoteManagers?.find((manager) => manager.NodeID === swarm.NodeID);
+  const address = self?.Addr ?? formatHostPort(swarm?.NodeAddr || 'MANAGER-ADDRESS', MANAGER_PORT);
+  return `weft join --token ${token} ${address}`;
+}
+
+async function joinToken(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
+  const { JoinTokens: tokens } = await cli.client().swarm();
+  const token = role === 'worker' ? tokens?.Worker : tokens?.Manager;
+  if (token === undefined) {
+    throw refused(
+      `Cannot show a ${role} token: the agent returned none, run this command on a manager`,
+    );
+  }
+  return token;
+}

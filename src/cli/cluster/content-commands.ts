@@ -1,0 +1,154 @@
+import { type Command, Option } from 'commander';
+import { toBase64 } from '../../core/base64.ts';
+import type { ContentKind } from '../../core/docker-api.ts';
+import { refused } from '../common/cli-error.ts';
+import {
+  type Cli,
+  forEachTarget,
+  repeatable,
+  unsupported,
+  type WeftCommand,
+} from '../common/command.ts';
+import type { Content } from '../common/docker-types.ts';
+import { filterOption, toFilters } from '../common/filters.ts';
+import { readInputFile } from '../common/input-file.ts';
+import { label, nonEmpty, type Pair } from '../common/values.ts';
+import {
+  addListOptions,
+  addPrettyInspectOptions,
+  age,
+  type Column,
+  capitalize,
+  compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
+  inspectEach,
+  labelFields,
+  printList,
+  type Row,
+} from '../output/output.ts';
+import { prettyContent } from '../output/pretty-objects.ts';
+
+/**
+ * Maximum size of the input file for a secret or config (docker/cli `secret/create.go`). This limit
+ * exceeds the agent's limit, so the user normally sees the agent's error.
+ */
+const BYTES_MAX = 2 * 1_000 * 1_024;
+
+/** Columns of `secret ls` and `config ls`, as in Docker. IDs are not truncated. */
+const COLUMNS: Readonly<Record<ContentKind, readonly Column[]>> = {
+  secret: [
+    ['ID', 'ID'],
+    ['NAME', 'Name'],
+    ['DRIVER', 'Driver'],
+    ['CREATED', 'CreatedAt'],
+    ['UPDATED', 'UpdatedAt'],
+  ],
+  config: [
+    ['ID', 'ID'],
+    ['NAME', 'Name'],
+    ['CREATED', 'CreatedAt'],
+    ['UPDATED', 'UpdatedAt'],
+  ],
+};
+
+interface CreateOptions {
+  readonly label: readonly Pair[];
+  readonly templateDriver?: string;
+}
+
+/** Defines `weft secret` and its subcommands. */
+export function fillSecret(command: WeftCommand, cli: Cli): void {
+  fill('secret', command, cli);
+}
+
+/** Defines `weft config` and its subcommands. */
+export function fillConfig(command: WeftCommand, cli: Cli): void {
+  fill('config', command, cli);
+}
+
+function fill(kind: ContentKind, command: Command, cli: Cli): void {
+  addCreateCommand(kind, command, cli);
+  addListOptions(command.command('ls').alias('list').description(`List ${kind}s`))
+    .addOption(filterOption(['id', 'label', 'name', 'names']))
+    .action((options: FilteredListOptions) => listContents(kind, cli, options));
+  addPrettyInspectOptions(
+    command
+      .command('inspect')
+      .description(`Display detailed information on one or more ${kind}s`)
+      .argument(`<${kind}...>`, 'Name or ID'),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectEach(cli.terminal, references, options, {
+      read: (reference) => cli.client().content(kind, reference),
+      toPretty: (content) => prettyContent(kind, content),
+    }),
+  );
+  command
+    .command('rm')
+    .alias('remove')
+    .description(`Remove one or more ${kind}s`)
+    .argument(`<${kind}...>`, 'Name or ID')
+    .action((references: string[]) =>
+      forEachTarget(references, async (reference) => {
+        await cli.client().removeContent(kind, reference);
+        cli.terminal.write(`${reference}\n`);
+      }),
+    );
+}
+
+function addCreateCommand(kind: ContentKind, command: Command, cli: Cli): void {
+  const create = command
+    .command('create')
+    .description(`Create a ${kind} from a file or standard input`)
+    .argument('<name>', `Name of the ${kind}`, nonEmpty)
+    .argument('<file>', 'File with the content, or "-" for standard input', nonEmpty)
+    .addOption(repeatable('-l, --label <name=value>', `Set a label on the ${kind}`, label))
+    .addOption(
+      new Option(
+        '--template-driver <driver>',
+        `Expand the ${kind} as a template for each task`,
+      ).choices(['golang']),
+    )
+    .action(async (name: string, file: string, options: CreateOptions) => {
+      const data = await readContent(cli, file);
+      const { ID: id } = await cli.client().createContent(kind, {
+        Name: name,
+        Labels: Object.fromEntries(options.label),
+        Data: toBase64(data),
+        ...(options.templateDriver ? { Templating: { Name: options.templateDriver } } : {}),
+      });
+      cli.terminal.write(`${id ?? ''}\n`);
+    });
+  if (kind === 'secret') {
+    create.addOption(unsupported('-d, --driver <driver>', 'weft has no secret drivers'));
+  }
+}
+
+async function readContent({ terminal }: Cli, file: string): Promise<Uint8Array> {
+  const data = await readInputFile(terminal, file, BYTES_MAX);
+  if (data.length > 0) return data;
+  throw refused(`Cannot use ${file === '-' ? 'standard input' : file}: it is empty`);
+}
+
+async function listContents(
+  kind: ContentKind,
+  cli: Cli,
+  options: FilteredListOptions,
+): Promise<void> {
+  const contents = await cli.client().contents(kind, toFilters(options.filter));
+  const rows = contents
+    .map((content) => contentRow(kind, content, cli.terminal.epochMs()))
+    .sort((a, b) => compareNames(String(a.Name), String(b.Name)));
+  printList(cli.terminal, COLUMNS[kind], rows, options);
+}
+
+function contentRow(kind: ContentKind, content: Content, nowMs: number): Row {
+  return {
+    CreatedAt: capitalize(age(content.CreatedAt, nowMs)),
+    ...(kind === 'secret' ? { Driver: content.Spec?.Driver?.Name ?? '' } : {}),
+    ID: content.ID ?? '',
+    ...labelFields(content.Spec?.Labels),
+    Name: content.Spec?.Name ?? '',
+    UpdatedAt: capitalize(age(content.UpdatedAt, nowMs)),
+  };
+}

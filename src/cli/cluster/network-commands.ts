@@ -1,0 +1,288 @@
+import type { Command } from 'commander';
+import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/cidr.ts';
+import type { IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
+import { parseIp } from '../../core/ip.ts';
+import { isNotFound } from '../common/agent-client.ts';
+import { refused, usageError } from '../common/cli-error.ts';
+import {
+  type Cli,
+  commaList,
+  forEachTarget,
+  repeatable,
+  type WeftCommand,
+} from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
+import type { Network } from '../common/docker-types.ts';
+import { filterOption, toFilters } from '../common/filters.ts';
+import { ipAddress, label, nonEmpty, type Pair, pair, subnet } from '../common/values.ts';
+import {
+  addInspectOptions,
+  addListOptions,
+  type Column,
+  compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
+  inspectEach,
+  labelFields,
+  printList,
+  type Row,
+  shortId,
+} from '../output/output.ts';
+
+const NETWORK_COLUMNS: readonly Column[] = [
+  ['NETWORK ID', 'ID'],
+  ['NAME', 'Name'],
+  ['DRIVER', 'Driver'],
+  ['SCOPE', 'Scope'],
+];
+const RAW_FIELDS = { network_id: 'ID', name: 'Name', driver: 'Driver', scope: 'Scope' };
+
+interface CreateOptions {
+  readonly driver: string;
+  readonly scope?: string;
+  readonly ipamDriver: string;
+  readonly ipamOpt: readonly Pair[];
+  readonly configOnly?: boolean;
+  readonly configFrom?: string;
+  readonly ipv4?: boolean;
+  readonly ipv6?: boolean;
+  readonly subnet: readonly string[];
+  readonly gateway: readonly string[];
+  readonly ipRange: readonly string[];
+  readonly auxAddress: readonly Pair[];
+  readonly attachable?: boolean;
+  readonly internal?: boolean;
+  readonly ingress?: boolean;
+  readonly label: readonly Pair[];
+  readonly opt: readonly Pair[];
+}
+
+interface NetworkListOptions extends FilteredListOptions {
+  readonly trunc: boolean;
+}
+
+interface PruneOptions {
+  readonly filter: readonly Pair[];
+  readonly force?: boolean;
+}
+
+/** Defines `weft network` and its subcommands. */
+export function fillNetwork(network: WeftCommand, cli: Cli): void {
+  addCreateCommand(network, cli);
+  addListOptions(network.command('ls').alias('list').description('List networks'), RAW_FIELDS)
+    .addOption(filterOption(['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']))
+    .option('--no-trunc', 'Do not truncate IDs')
+    .action((options: NetworkListOptions) => listNetworks(cli, options));
+  addInspectOptions(
+    network
+      .command('inspect')
+      .description('Display detailed information on one or more networks')
+      .argument('<network...>', 'Name or ID'),
+  )
+    .option('-v, --verbose', 'Include the services and tasks of the network')
+    .action((references: string[], options: InspectOptions & { readonly verbose?: boolean }) =>
+      inspectEach(cli.terminal, references, options, {
+        read: (reference) => cli.client().network(reference, options.verbose === true),
+      }),
+    );
+  network
+    .command('rm')
+    .alias('remove')
+    .description('Remove one or more networks')
+    .argument('<network...>', 'Name or ID')
+    .option('-f, --force', 'Do not fail if a network does not exist')
+    .action((references: string[], options: { readonly force?: boolean }) =>
+      forEachTarget(references, async (reference) => {
+        try {
+          await cli.client().removeNetwork(reference);
+          cli.terminal.write(`${reference}\n`);
+        } catch (error) {
+          if (options.force !== true || !isNotFound(error)) throw error;
+        }
+      }),
+    );
+  network
+    .command('prune')
+    .description('Remove all unused networks')
+    .addOption(filterOption(['label', 'label!', 'until'], '--filter <key=value>'))
+    .option('-f, --force', 'Do not prompt for confirmation')
+    .action((options: PruneOptions) => pruneNetworks(cli, options));
+}
+
+async function pruneNetworks({ client, terminal }: Cli, options: PruneOptions): Promise<void> {
+  if (options.force !== true) {
+    const answer = await terminal.readLine(
+      "This removes the unused networks of the cluster and of this host's Docker Engine.\n" +
+        'Are you sure you want to continue? [y/N] ',
+    );
+    if (!/^y(?:es)?$/i.test(answer.trim())) {
+      throw refused('Cannot prune networks without confirmation: expected "y" or --force');
+    }
+  }
+  const names = await client().pruneNetworks(toFilters(options.filter));
+  if (names.length > 0) terminal.write(`Deleted Networks:\n${names.join('\n')}\n\n`);
+}
+
+function addCreateCommand(network: Command, cli: Cli): void {
+  const create = network
+    .command('create')
+    .description('Create a network')
+    .argument('<name>', 'Name of the network', nonEmpty)
+    .option('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay')
+    .option('--ipv6', 'Enable IPv6 in addition to IPv4')
+    .addOption(
+      commaList(
+        '--subnet <cidr>',
+        'Subnet in CIDR format, one per address family (default: allocated from the address pool)',
+        subnet,
+      ),
+    )
+    .addOption(
+      commaList(
+        '--gateway <ip>',
+        'IPv4 or IPv6 gateway for a subnet (default: its first address)',
+        ipAddress,
+      ),
+    )
+    .addOption(
+      commaList('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
+    )
+    .addOption(
+      repeatable(
+        '--aux-address <name=ip>',
+        'Reserved address that weft does not assign',
+        auxAddress,
+      ),
+    )
+    .option('--attachable', 'Allow standalone containers to attach')
+    .option('--internal', 'Restrict external access to the network')
+    .option('--ingress', 'Create the routing-mesh network')
+    .addOption(repeatable('--label <name=value>', 'Set a label on the network', label))
+    .addOption(
+      repeatable(
+        '-o, --opt <name=value>',
+        'Set a driver-specific option, such as encrypted',
+        label,
+      ),
+    );
+  addEngineOptions(create).action(async (name: string, options: CreateOptions) => {
+    const { Id: id, Warning: warning } = await cli
+      .client()
+      .createNetwork(toNetworkRequest(name, options));
+    if (warning) cli.terminal.writeError(`Warning: ${warning}\n`);
+    cli.terminal.write(`${id ?? ''}\n`);
+  });
+}
+
+/**
+ * Adds the flags that matter only for networks of the Docker Engine, such as `--driver bridge`. For
+ * an overlay, the manager accepts only their defaults.
+ */
+function addEngineOptions(create: Command): Command {
+  return create
+    .optionsGroup("Options for networks of this host's Docker Engine:")
+    .option('--ipv4', 'Enable IPv4 (default: true)')
+    .option('--scope <scope>', 'Scope of the network', nonEmpty)
+    .option('--ipam-driver <driver>', 'Driver that manages the addresses', nonEmpty, 'default')
+    .addOption(repeatable('--ipam-opt <name=value>', 'Set an option of the IPAM driver', label))
+    .option('--config-only', 'Create a network that only holds a configuration')
+    .option('--config-from <network>', 'Copy the configuration of this network', nonEmpty);
+}
+
+function auxAddress(text: string): Pair {
+  const [name, address] = pair(text);
+  return [name, ipAddress(address)];
+}
+
+function toNetworkRequest(name: string, options: CreateOptions): NetworkCreateRequest {
+  return {
+    Name: name,
+    Driver: options.driver,
+    EnableIPv6: options.ipv6 === true,
+    Internal: options.internal === true,
+    Attachable: options.attachable === true,
+    Ingress: options.ingress === true,
+    ...definedFields<Partial<NetworkCreateRequest>>({
+      Scope: options.scope,
+      EnableIPv4: options.ipv4,
+      ConfigOnly: options.configOnly,
+      ConfigFrom: options.configFrom === undefined ? undefined : { Network: options.configFrom },
+    }),
+    IPAM: {
+      Driver: options.ipamDriver,
+      Config: toIpamConfigs(options),
+      ...(options.ipamOpt.length === 0 ? {} : { Options: Object.fromEntries(options.ipamOpt) }),
+    },
+    Options: Object.fromEntries(options.opt),
+    Labels: Object.fromEntries(options.label),
+  };
+}
+
+/**
+ * Builds one IPAM config per subnet. Assigns each gateway, range and auxiliary address to the
+ * subnet that contains it.
+ */
+function toIpamConfigs(options: CreateOptions): IpamConfig[] {
+  const configs: IpamConfig[] = options.subnet.map((text) => ({ Subnet: text }));
+  const subnet6 = options.subnet.find((text) => isIpv6Cidr(parseIpCidr(text)));
+  if (subnet6 !== undefined && options.ipv6 !== true) {
+    throw usageError(`Cannot use --subnet ${subnet6}: expected --ipv6 with an IPv6 subnet`);
+  }
+  const place = (flag: string, given: string, address: string): number => {
+    const value = parseIp(address);
+    const index = options.subnet.findIndex((text) => ipCidrContains(parseIpCidr(text), value));
+    if (index >= 0) return index;
+    const expected =
+      options.subnet.length === 0
+        ? 'expected a --subnet that contains it'
+        : `expected an address of ${options.subnet.join(' or ')}`;
+    throw usageError(`Cannot use ${flag} ${given}: ${expected}`);
+  };
+  const assign = (index: number, field: 'Gateway' | 'IPRange', given: string, flag: string) => {
+    const config = configs[index];
+    if (config?.[field] !== undefined) {
+      throw usageError(
+        `Cannot use ${flag} ${given}: subnet ${config.Subnet} already has ${config[field]}, expected only one`,
+      );
+    }
+    configs[index] = { ...config, [field]: given };
+  };
+  for (const gateway of options.gateway) {
+    assign(place('--gateway', gateway, gateway), 'Gateway', gateway, '--gateway');
+  }
+  for (const range of options.ipRange) {
+    const index = place('--ip-range', range, range.slice(0, range.indexOf('/')));
+    assign(index, 'IPRange', range, '--ip-range');
+  }
+  for (const [name, address] of options.auxAddress) {
+    const index = place('--aux-address', `${name}=${address}`, address);
+    const config = configs[index];
+    configs[index] = {
+      ...config,
+      AuxiliaryAddresses: { ...config?.AuxiliaryAddresses, [name]: address },
+    };
+  }
+  return configs;
+}
+
+async function listNetworks(cli: Cli, options: NetworkListOptions): Promise<void> {
+  const networks = await cli.client().networks(toFilters(options.filter));
+  const rows = networks
+    .map((network) => networkRow(network, options.trunc))
+    .sort((a, b) => compareNames(String(a.Name), String(b.Name)));
+  printList(cli.terminal, NETWORK_COLUMNS, rows, options);
+}
+
+function networkRow(network: Network, trunc: boolean): Row {
+  return {
+    CreatedAt: network.Created ?? '',
+    Driver: network.Driver ?? '',
+    IPv4: String(network.EnableIPv4 === true),
+    IPv6: String(network.EnableIPv6 === true),
+    ID: trunc ? shortId(network.Id ?? '') : (network.Id ?? ''),
+    Internal: String(network.Internal === true),
+    ...labelFields(network.Labels),
+    Name: network.Name ?? '',
+    Scope: network.Scope ?? '',
+  };
+}

@@ -1,0 +1,290 @@
+import { type Command, Option } from 'commander';
+import type { NodeAvailability, NodeRole, TlsInfo } from '../../core/docker-api.ts';
+import { HttpError } from '../../io/http-client.ts';
+import type { AgentClient } from '../common/agent-client.ts';
+import { refused } from '../common/cli-error.ts';
+import {
+  type Cli,
+  forEachTarget,
+  repeatable,
+  type WeftCommand,
+  withFound,
+} from '../common/command.ts';
+import type { Node, NodeSpec, SystemInfo } from '../common/docker-types.ts';
+import { filterOption, toFilters } from '../common/filters.ts';
+import { label, nonEmpty, type Pair } from '../common/values.ts';
+import { changeSpec } from '../common/version-conflicts.ts';
+import {
+  addListOptions,
+  addPrettyInspectOptions,
+  type Column,
+  capitalize,
+  compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
+  inspectEach,
+  printList,
+  type Row,
+} from '../output/output.ts';
+import { prettyNode } from '../output/pretty-objects.ts';
+import {
+  addTaskListOptions,
+  printTasks,
+  readTasks,
+  resolveSelf,
+  type TaskListOptions,
+} from '../service/task-table.ts';
+import { availability } from './swarm-flags.ts';
+
+const NODE_COLUMNS: readonly Column[] = [
+  // In `node ls`, an asterisk follows this node's ID. The other IDs are padded to the same width.
+  ['ID', (row) => `${row.ID}${row.Self === true ? ' *' : '  '}`],
+  ['HOSTNAME', 'Hostname'],
+  ['STATUS', 'Status'],
+  ['AVAILABILITY', 'Availability'],
+  ['MANAGER STATUS', 'ManagerStatus'],
+  ['ENGINE VERSION', 'EngineVersion'],
+];
+const RAW_FIELDS = {
+  node_id: 'ID',
+  hostname: 'Hostname',
+  status: 'Status',
+  availability: 'Availability',
+  manager_status: 'ManagerStatus',
+};
+
+interface UpdateOptions {
+  readonly availability?: NodeAvailability;
+  readonly role?: NodeRole;
+  readonly labelAdd: readonly Pair[];
+  readonly labelRm: readonly string[];
+}
+
+/** Defines `weft node` and its subcommands. */
+export function fillNode(node: WeftCommand, cli: Cli): void {
+  addListOptions(node.command('ls').alias('list').description('List nodes'), RAW_FIELDS)
+    .addOption(filterOption(['id', 'label', 'membership', 'name', 'node.label', 'role']))
+    .action((options: FilteredListOptions) => listNodes(cli, options));
+  addPrettyInspectOptions(
+    node
+      .command('inspect')
+      .description('Display detailed information on one or more nodes')
+      .argument('<node...>', 'Hostname or ID, or "self" for this node'),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectEach(cli.terminal, references, options, {
+      read: (reference) => readNode(cli.client(), reference),
+      toPretty: prettyNode,
+    }),
+  );
+  addTaskListOptions(
+    node
+      .command('ps')
+      .description('List tasks running on one or more nodes')
+      .argument('[node...]', 'Hostname or ID (default: this node)'),
+  ).action((references: string[], options: TaskListOptions) => listTasks(cli, references, options));
+  node
+    .command('rm')
+    .alias('remove')
+    .description('Remove one or more nodes from the cluster')
+    .argument('<node...>', 'Hostname or ID')
+    .option('-f, --force', 'Remove the node even if it is not down')
+    .action((references: string[], options: { readonly force?: boolean }) =>
+      forEachTarget(references, async (reference) => {
+        const client = cli.client();
+        const target = await resolveSelf(client, reference);
+        await client.removeNode(target, options.force === true).catch((error: unknown) => {
+          throw explainRemoval(error, reference);
+        });
+        cli.terminal.write(`${reference}\n`);
+      }),
+    );
+  addUpdateCommand(node, cli);
+  addRoleCommand(node, cli, 'promote', 'manager');
+  addRoleCommand(node, cli, 'demote', 'worker');
+}
+
+function addRoleCommand(
+  node: Command,
+  cli: Cli,
+  name: 'promote' | 'demote',
+  role: 'manager' | 'worker',
+): void {
+  node
+    .command(name)
+    .description(`${capitalize(name)} one or more nodes to ${role}`)
+    .argument('<node...>', 'Hostname or ID, or "self" for this node')
+    .action((references: string[]) =>
+      forEachTarget(references, async (reference) => {
+        const client = cli.client();
+        const current = await findNodeForRole(client, await resolveSelf(client, reference), role);
+        if (current.Spec?.Role === role) {
+          cli.terminal.write(`Node ${reference} is already a ${role}.\n`);
+          return;
+        }
+        await changeNode(client, current, (spec) => ({ ...spec, Role: role }));
+        cli.terminal.write(
+          role === 'manager'
+            ? `Node ${reference} promoted to a manager in the cluster.\n`
+            : `Manager ${reference} demoted in the cluster.\n`,
+        );
+      }),
+    );
+}
+
+function addUpdateCommand(node: Command, cli: Cli): void {
+  node
+    .command('update')
+    .description('Update a node')
+    .argument('<node>', 'Hostname or ID, or "self" for this node')
+    .addOption(availability())
+    .addOption(new Option('--role <role>', 'Role of the node').choices(['worker', 'manager']))
+    .addOption(repeatable('--label-add <name=value>', 'Add or update a node label', label))
+    .addOption(repeatable('--label-rm <name>', 'Remove a node label', nonEmpty))
+    .action(async (reference: string, options: UpdateOptions) => {
+      const client = cli.client();
+      const current = await readNode(client, reference);
+      await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
+      cli.terminal.write(`${reference}\n`);
+    });
+}
+
+function updateNodeSpec(spec: NodeSpec, options: UpdateOptions): NodeSpec {
+  const labels = new Map(Object.entries(spec.Labels ?? {}));
+  for (const name of options.labelRm) {
+    if (!labels.delete(name)) {
+      throw refused(`Cannot remove label ${name}: the node does not have it`);
+    }
+  }
+  for (const [name, value] of options.labelAdd) labels.set(name, value);
+  return {
+    ...spec,
+    Labels: Object.fromEntries(labels),
+    ...(options.availability === undefined ? {} : { Availability: options.availability }),
+    ...(options.role === undefined ? {} : { Role: options.role }),
+  };
+}
+
+async function listNodes(cli: Cli, options: FilteredListOptions): Promise<void> {
+  const client = cli.client();
+  const [nodes, info] = await Promise.all([client.nodes(toFilters(options.filter)), client.info()]);
+  const rows = nodes
+    .map((node) => nodeRow(node, info))
+    .sort((a, b) => compareNames(String(a.Hostname), String(b.Hostname)));
+  printList(cli.terminal, NODE_COLUMNS, rows, options);
+  for (const warning of info.Swarm?.Warnings ?? []) cli.terminal.writeError(`${warning}\n`);
+}
+
+function nodeRow(node: Node, { Swarm: swarm }: SystemInfo): Row {
+  return {
+    Availability: capitalize(node.Spec?.Availability ?? ''),
+    EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
+    Hostname: node.Description?.Hostname ?? '',
+    ID: node.ID ?? '',
+    ManagerStatus: managerStatus(node),
+    Self: node.ID !== undefined && node.ID === swarm?.NodeID,
+    Status: nodeState(node),
+    TLSStatus: tlsStatus(node, swarm?.Cluster?.TLSInfo),
+  };
+}
+
+/** Returns `Ready` if the node trusts the cluster's root CA and has a certificate from that CA. */
+function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | undefined): string {
+  const own = host?.TLSInfo;
+  if (!own?.CertIssuerPublicKey || !cluster?.CertIssuerPublicKey) return 'Unknown';
+  const isCurrent =
+    own.CertIssuerPublicKey === cluster.CertIssuerPublicKey && own.TrustRoot === cluster.TrustRoot;
+  return isCurrent ? 'Ready' : 'Needs Rotation';
+}
+
+function nodeState({ Status: status }: Node): string {
+  const state = capitalize(status?.State ?? 'unknown');
+  return status?.AddrMissing === true ? `${state}, lacks ${status.Addr}` : state;
+}
+
+function managerStatus({ ManagerStatus: status }: Node): string {
+  if (status === undefined || status === null) return '';
+  return status.Leader === true ? 'Leader' : capitalize(status.State ?? status.Reachability ?? '');
+}
+
+async function readNode(client: AgentClient, reference: string): Promise<Node> {
+  return await client.node(await resolveSelf(client, reference));
+}
+
+/** Prints a table of the given nodes' tasks. Reports unknown nodes as errors after the table. */
+async function listTasks(
+  cli: Cli,
+  references: readonly string[],
+  options: TaskListOptions,
+): Promise<void> {
+  const client = cli.client();
+  const find = async (reference: string): Promise<Pair> => [
+    'node',
+    (await readNode(client, reference)).ID ?? reference,
+  ];
+  await withFound(references.length === 0 ? ['self'] : references, find, async (nodes) => {
+    const tasks = await readTasks(client, toFilters([...options.filter, ...nodes]));
+    await printTasks(cli, tasks, options);
+  });
+}
+
+/** Changes the spec of a node and preserves concurrent changes to other fields. */
+export async function changeNode(
+  client: AgentClient,
+  node: Node,
+  change: (spec: NodeSpec) => NodeSpec,
+): Promise<void> {
+  await changeSpec(node, {
+    read: () => client.node(node.ID ?? ''),
+    apply: (current) => change(current.Spec ?? {}),
+    write: (current, spec) => client.updateNode(current, spec),
+  });
+}
+
+/**
+ * Finds the node to promote or demote to `role`. After a host is replaced, two nodes have the same
+ * hostname. A demotion then selects the manager that is down, and a promotion selects the worker
+ * that is ready.
+ *
+ * @throws {HttpError} if the reference matches no node or remains ambiguous
+ */
+export async function findNodeForRole(
+  client: AgentClient,
+  reference: string,
+  role: 'manager' | 'worker',
+): Promise<Node> {
+  try {
+    return await client.node(reference);
+  } catch (error) {
+    if (!hasWords(error, ' is ambiguous (')) throw error;
+    const named = (await client.nodes()).filter((node) => node.Description?.Hostname === reference);
+    const changeable = named.filter((node) => node.Spec?.Role !== role);
+    // If all nodes with this hostname already have the requested role, return the first. The
+    // promotion or demotion then changes nothing.
+    if (changeable.length === 0 && named[0] !== undefined) return named[0];
+    const state = role === 'manager' ? 'ready' : 'down';
+    const [only, other] = changeable.filter((node) => node.Status?.State === state);
+    if (only === undefined || other !== undefined) throw error;
+    return only;
+  }
+}
+
+/**
+ * Rewrites the API's refusal to remove a node. The new message uses the name that the user typed
+ * and suggests a command.
+ */
+export function explainRemoval(error: unknown, name: string): unknown {
+  const wait = 'if its host is lost, wait until "weft node ls" shows Down';
+  const force = `weft node rm --force ${name}`;
+  const refusal = (reason: string, command: string): Error =>
+    refused(`Cannot remove node ${name}: ${reason}; ${wait}, or use "${command}"`, {
+      cause: error,
+    });
+  if (hasWords(error, "is not down and can't be removed")) return refusal('it is not down', force);
+  if (!hasWords(error, 'must be demoted to worker before removal')) return error;
+  return refusal('it is a manager and is not down', `weft node demote ${name} && ${force}`);
+}
+
+/** Checks whether an API error contains `words`. The Docker API has no error codes to compare. */
+function hasWords(error: unknown, words: string): boolean {
+  return error instanceof HttpError && error.message.includes(words);
+}

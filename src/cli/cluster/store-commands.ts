@@ -1,0 +1,82 @@
+import { Option } from 'commander';
+import type { StoreStatus } from '../common/api-types.ts';
+import { usageError } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { absolutePath, secretOf } from '../common/input-file.ts';
+import { nonEmpty } from '../common/values.ts';
+import { capitalize, printObjects } from '../output/output.ts';
+import { formatPairs, formatTable } from '../output/table.ts';
+import { addStateOptions, type StateOptions, stateRequest } from './state-flags.ts';
+
+/** Description of each kind of cluster store, keyed by the kind's name in the API. */
+const KINDS: Readonly<Record<string, string>> = {
+  file: 'local file (single manager)',
+  members: 'etcd that weft runs on the managers',
+  etcd: 'external etcd',
+};
+
+/** Defines `weft store` and its subcommands. */
+export function fillStore(store: WeftCommand, cli: Cli): void {
+  store
+    .command('status')
+    .description('Show where the cluster state is stored, and list the managers')
+    .addOption(new Option('--format <format>', 'Output format').choices(['json']))
+    .action(async ({ format }: { readonly format?: 'json' }) => {
+      const status = await cli.client().store();
+      if (format === 'json') await printObjects(cli.terminal, [status], 'json');
+      else cli.terminal.write(formatStore(status));
+    });
+  addStateOptions(
+    store
+      .command('migrate')
+      .description('Move the cluster state to etcd while the cluster keeps running'),
+  ).action(async (options: StateOptions) => {
+    const state = await stateRequest(cli.terminal, options);
+    if (state === undefined) {
+      throw usageError('Cannot move the state: no destination was given, expected --ha or --etcd');
+    }
+    await cli.client().migrateStore(state);
+    cli.terminal.write(
+      "The cluster's state was moved.\n\n" +
+        'To add a manager to this cluster, run "weft join-token manager" and follow the instructions.\n',
+    );
+  });
+  store
+    .command('backup')
+    .description("Back up the cluster state to a file on the agent's host")
+    .argument('<file>', 'Path of the new backup file', nonEmpty)
+    .option(
+      '--passphrase <text>',
+      'Passphrase for the backup; "-" prompts for it (default: the unlock key, if set)',
+    )
+    .action(async (file: string, { passphrase }: { readonly passphrase?: string }) => {
+      const { terminal } = cli;
+      const secret =
+        passphrase === undefined ? undefined : await secretOf(terminal, passphrase, 'passphrase');
+      const path = absolutePath(terminal, file);
+      await cli.client().backUpStore(path, secret);
+      terminal.write(`${path}\n`);
+    });
+}
+
+function formatStore(status: StoreStatus): string {
+  const { kind = '', endpoints = [], prefix, manager, managers = [] } = status;
+  const reason = manager?.reason === undefined ? '' : `: ${manager.reason}`;
+  const pairs = [
+    ['State', KINDS[kind] ?? kind],
+    ['Endpoints', endpoints.join(', ')],
+    ['Prefix', prefix ?? ''],
+    ['This manager', `${manager?.state ?? 'unknown'}${reason}`],
+  ] as const;
+  const rows = managers.map(({ id = '', hostname = '', address = '', ...other }) => [
+    ...[id, hostname, address],
+    other.isLeader === true ? 'Leader' : capitalize(other.state ?? other.reachability ?? ''),
+  ]);
+  const table = formatTable(['ID', 'HOSTNAME', 'ADDRESS', 'MANAGER STATUS'], rows);
+  return (
+    formatPairs(
+      pairs.filter(([, value]) => value !== ''),
+      '',
+    ) + (rows.length > 0 ? `\n${table}` : '')
+  );
+}

@@ -1,0 +1,584 @@
+import type {
+  ContentKind,
+  ContentSpec,
+  NetworkCreateRequest,
+  SwarmJoinRequest,
+  SwarmSpec,
+} from '../../core/docker-api.ts';
+import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
+import type { HttpRequestOptions } from '../../io/http-client.ts';
+import { HttpClient, HttpError } from '../../io/http-client.ts';
+import type { HttpAddress } from '../../io/http-request.ts';
+import type {
+  AgentStatus,
+  Endpoint,
+  EndpointDigest,
+  FlowPage,
+  GossipKeys,
+  GossipMember,
+  InitRequest,
+  NameAnswer,
+  NamesReport,
+  StateRequest,
+  StoreStatus,
+} from './api-types.ts';
+import { refused, usageError } from './cli-error.ts';
+import type {
+  Content,
+  DistributionInspect,
+  Network,
+  Node,
+  NodeSpec,
+  Service,
+  ServiceSpec,
+  Swarm,
+  SystemInfo,
+  SystemVersion,
+  Task,
+} from './docker-types.ts';
+import type { Filters } from './filters.ts';
+import { respell } from './older-spelling.ts';
+import { parseHostAndPort } from './values.ts';
+import { type Updatable, writeIfSameSpec } from './version-conflicts.ts';
+
+/** Timeout for waiting until a starting agent serves its API. */
+const START_TIMEOUT_MS = 60_000;
+/**
+ * Timeout of the API requests of `weft init` and `weft join`. The agent's own timeouts are shorter,
+ * so the user sees the agent's error.
+ */
+const INIT_JOIN_TIMEOUT_MS = 240_000;
+/** Timeout of a dry run. A busy manager needs a minute for some thousand services. */
+const DRY_RUN_TIMEOUT_MS = 600_000;
+
+/** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
+export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
+
+/** Parameters of a request for the logs of a service or task. */
+export interface LogsQuery {
+  readonly follow: boolean;
+  readonly timestamps: boolean;
+  /** Number of lines to return from the end of each log, or `all`. */
+  readonly tail: string;
+  /** Time of the oldest line to return, in seconds since the Unix epoch. */
+  readonly since?: number;
+}
+
+/** Filters and limits of a packet capture. */
+export interface CaptureQuery {
+  readonly network: string;
+  readonly peer: string | undefined;
+  readonly task: string | undefined;
+  readonly snaplen: number | undefined;
+  readonly count: number | undefined;
+  readonly durationMs: number | undefined;
+}
+
+/** Filters and paging parameters of an API request that lists the flow table. */
+export interface FlowsQuery {
+  readonly network: string | undefined;
+  readonly task: string | undefined;
+  readonly service: string | undefined;
+  readonly limit: number;
+  /** Paging cursor: the `next` field of the previous page of flows, or 0 for the first page. */
+  readonly cursor: number;
+}
+
+/** Filters of an API request that lists network endpoints. */
+export interface EndpointsQuery {
+  readonly network: string | undefined;
+  readonly service: string | undefined;
+  readonly node: string | undefined;
+}
+
+/**
+ * Client of the agent's HTTP API. The client trusts the agent and does not validate responses, so
+ * every response field is optional.
+ *
+ * All methods throw {@link HttpError} if the agent is unreachable or refuses the request.
+ */
+export class AgentClient {
+  readonly #http: HttpClient;
+
+  /** @param onWait - Called while a request waits for an agent that is starting. */
+  constructor(address: HttpAddress, onWait: () => void) {
+    this.#http = new HttpClient(address, {
+      peerName: 'the weft agent',
+      retryTimeoutMs: START_TIMEOUT_MS,
+      isStarting: () => isStarting(address),
+      onWait,
+    });
+  }
+
+  status(): Promise<AgentStatus> {
+    return this.#object('/weft/status');
+  }
+
+  /**
+   * Captures the Ethernet frames of an overlay network and streams them as pcapng until the capture
+   * ends.
+   *
+   * @param id - ID that identifies the capture in {@link endCapture}.
+   */
+  capture(id: string, query: CaptureQuery): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', '/weft/capture', { query: { id, ...query } });
+  }
+
+  /**
+   * Ends a packet capture gracefully. The agent still sends the frames that it has captured so far.
+   */
+  async endCapture(id: string): Promise<void> {
+    await this.#http.json('POST', `/weft/capture/${id}/end`);
+  }
+
+  flows(query: FlowsQuery): Promise<FlowPage> {
+    return this.#object('/weft/flows', { ...query });
+  }
+
+  /** Lists the network endpoints that the agent knows. The filters accept names or IDs. */
+  endpoints(query: EndpointsQuery): Promise<{ readonly endpoints?: readonly Endpoint[] }> {
+    return this.#object('/weft/endpoints', { ...query });
+  }
+
+  /**
+   * Waits until all nodes load-balance to the current endpoints of a service, for a few seconds at
+   * most.
+   *
+   * @returns the nodes that have not confirmed the endpoints
+   */
+  async confirmEndpoints(service: string): Promise<{ readonly missing?: readonly string[] }> {
+    return asObject(
+      await this.#http.json('POST', '/weft/endpoints/confirm', { query: { service } }),
+    );
+  }
+
+  endpointDigests(): Promise<{ readonly digests?: readonly EndpointDigest[] }> {
+    return this.#object('/weft/endpoints/digest');
+  }
+
+  names(): Promise<NamesReport> {
+    return this.#object('/weft/names');
+  }
+
+  /** Resolves a name through the agent's DNS server. `query.network` is a network name or ID. */
+  lookUp(query: {
+    readonly name: string;
+    readonly network?: string | undefined;
+    readonly type?: string | undefined;
+  }): Promise<{ readonly answers?: readonly NameAnswer[] }> {
+    return this.#object('/weft/names/lookup', { ...query });
+  }
+
+  gossipMembers(): Promise<{ readonly members?: readonly GossipMember[] }> {
+    return this.#object('/weft/gossip/members');
+  }
+
+  /**
+   * Lists the gossip keys. The response includes the key material only if `withSecrets` is true.
+   */
+  gossipKeys(withSecrets: boolean): Promise<GossipKeys> {
+    return this.#object('/weft/gossip/keys', { secret: flag(withSecrets) });
+  }
+
+  /** Replaces the primary gossip key and returns the ID of the new key. */
+  async rotateGossipKey(): Promise<{ readonly id?: string }> {
+    return asObject(await this.#http.json('POST', '/weft/gossip/keys/rotate'));
+  }
+
+  async installGossipKey(key: string): Promise<{ readonly id?: string }> {
+    return asObject(await this.#http.json('POST', '/weft/gossip/keys', { body: { Key: key } }));
+  }
+
+  async useGossipKey(id: string): Promise<{ readonly id?: string }> {
+    return asObject(await this.#http.json('POST', `${path('weft/gossip/keys', id)}/use`));
+  }
+
+  async removeGossipKey(id: string): Promise<{ readonly id?: string }> {
+    return asObject(await this.#http.json('DELETE', path('weft/gossip/keys', id)));
+  }
+
+  info(): Promise<SystemInfo> {
+    return this.#object('/info');
+  }
+
+  version(): Promise<SystemVersion> {
+    return this.#object('/version');
+  }
+
+  swarm(): Promise<Swarm> {
+    return this.#object('/swarm');
+  }
+
+  /** Initializes a cluster and returns the ID of this node. */
+  async initSwarm(request: InitRequest): Promise<string> {
+    return String(
+      await this.#http.json('POST', '/swarm/init', {
+        body: request,
+        timeoutMs: INIT_JOIN_TIMEOUT_MS,
+      }),
+    );
+  }
+
+  /** Replaces the cluster's spec. Also rotates the join token or unlock key given in `rotated`. */
+  async updateSwarm(swarm: Swarm, spec: SwarmSpec, rotated?: RotatedSecret): Promise<void> {
+    const query = rotated === undefined ? {} : { [`rotate${rotated}`]: 1 };
+    await this.#update('the cluster', '/swarm', swarm, { query, body: spec });
+  }
+
+  /** Returns the unlock key, or an empty string if autolock is off. */
+  async unlockKey(): Promise<string> {
+    const { UnlockKey: key = '' } = await this.#object<{ readonly UnlockKey?: string }>(
+      '/swarm/unlockkey',
+    );
+    return key;
+  }
+
+  async unlockSwarm(key: string): Promise<void> {
+    await this.#http.json('POST', '/swarm/unlock', { body: { UnlockKey: key } });
+  }
+
+  store(): Promise<StoreStatus> {
+    return this.#object('/weft/store');
+  }
+
+  async migrateStore(state: StateRequest): Promise<void> {
+    await this.#http.json('POST', '/weft/store/migrate', { body: state });
+  }
+
+  /**
+   * Writes a backup of the cluster state to a file on the agent's host.
+   *
+   * @param secret - Passphrase that encrypts the backup. The default is the unlock key, if set.
+   */
+  async backUpStore(file: string, secret: string | undefined): Promise<void> {
+    const body = { Path: file, ...(secret === undefined ? {} : { Secret: secret }) };
+    await this.#http.json('POST', '/weft/store/backup', { body });
+  }
+
+  async joinSwarm(request: SwarmJoinRequest): Promise<void> {
+    await this.#http.json('POST', '/swarm/join', {
+      body: request,
+      timeoutMs: INIT_JOIN_TIMEOUT_MS,
+    });
+  }
+
+  async leaveSwarm(force: boolean): Promise<void> {
+    await this.#http.json('POST', '/swarm/leave', { query: { force: flag(force) } });
+  }
+
+  nodes(filters: Filters = {}): Promise<Node[]> {
+    return this.#list('/nodes', filters);
+  }
+
+  node(reference: string): Promise<Node> {
+    return this.#object(path('nodes', reference));
+  }
+
+  async updateNode(node: Node, spec: NodeSpec): Promise<void> {
+    const subject = `node ${node.Description?.Hostname}`;
+    await this.#update(subject, path('nodes', node.ID ?? ''), node, { body: spec });
+  }
+
+  async removeNode(reference: string, force: boolean): Promise<void> {
+    await this.#http.json('DELETE', path('nodes', reference), { query: { force: flag(force) } });
+  }
+
+  networks(filters: Filters = {}): Promise<Network[]> {
+    return this.#list('/networks', filters);
+  }
+
+  /** Reads a network. With `verbose`, the response includes the network's services and tasks. */
+  network(reference: string, verbose = false): Promise<Network> {
+    return this.#object(path('networks', reference), { verbose: verbose ? 'true' : undefined });
+  }
+
+  /** Removes the unused networks that match `filters`, and returns their names. */
+  async pruneNetworks(filters: Filters): Promise<readonly string[]> {
+    const query = { filters: JSON.stringify(filters) };
+    const answer = await this.#http.json('POST', '/networks/prune', { query });
+    return asObject<{ readonly NetworksDeleted?: string[] | null }>(answer).NetworksDeleted ?? [];
+  }
+
+  /** Inspects a network as services see it, although the engine has a network of that name. */
+  serviceNetwork(reference: string): Promise<Network> {
+    return this.#object(path('networks', reference), { scope: 'swarm' });
+  }
+
+  /** Creates a network. Returns the network's ID and a warning, which may be empty. */
+  async createNetwork(
+    request: NetworkCreateRequest,
+  ): Promise<{ readonly Id?: string; readonly Warning?: string }> {
+    return asObject(await this.#http.json('POST', '/networks/create', { body: request }));
+  }
+
+  async removeNetwork(reference: string): Promise<void> {
+    await this.#http.json('DELETE', path('networks', reference));
+  }
+
+  services(filters: Filters = {}): Promise<Service[]> {
+    return this.#list('/services', filters, { status: 1 });
+  }
+
+  service(reference: string): Promise<Service> {
+    return this.#object(path('services', reference));
+  }
+
+  /** Asks the host's engine for the digest and the platforms of an image in its registry. */
+  async distribution(
+    image: string,
+    registryAuth: string | undefined,
+    timeoutMs: number,
+  ): Promise<DistributionInspect> {
+    const url = `${path('distribution', image).replaceAll('%2F', '/')}/json`;
+    return asObject(await this.#http.json('GET', url, { timeoutMs, ...authHeader(registryAuth) }));
+  }
+
+  /** Reads a service, with the default values of the fields that its spec omits. */
+  serviceWithDefaults(reference: string): Promise<Service> {
+    return this.#object(path('services', reference), { insertDefaults: 'true' });
+  }
+
+  /**
+   * Creates a service. Returns the service's ID and any warnings.
+   *
+   * @param registryAuth - Registry credentials, encoded for the `X-Registry-Auth` header.
+   */
+  async createService(
+    spec: ServiceSpec,
+    registryAuth?: string,
+  ): Promise<{ readonly ID?: string; readonly Warnings?: readonly string[] | null }> {
+    const options = { body: spec, ...authHeader(registryAuth) };
+    return asObject(await this.#http.json('POST', '/services/create', options));
+  }
+
+  /**
+   * Replaces the spec of a service, unless another writer has changed the spec since `service` was
+   * read.
+   */
+  async updateService(
+    service: Service,
+    spec: ServiceSpec,
+    registryAuth?: string,
+  ): Promise<{ readonly Warnings?: readonly string[] | null }> {
+    const url = path('services', service.ID ?? '');
+    const options = { body: spec, ...authHeader(registryAuth) };
+    return asObject(await this.#update(`service ${service.Spec?.Name}`, url, service, options));
+  }
+
+  /** Reverts a service to the spec that it had before its last update. */
+  async rollBackService(
+    service: Service,
+  ): Promise<{ readonly Warnings?: readonly string[] | null }> {
+    const url = path('services', service.ID ?? '');
+    const options = { query: { rollback: 'previous' }, body: service.Spec ?? {} };
+    return asObject(await this.#update(`service ${service.Spec?.Name}`, url, service, options));
+  }
+
+  async removeService(reference: string): Promise<void> {
+    await this.#http.json('DELETE', path('services', reference));
+  }
+
+  contents(kind: ContentKind, filters: Filters = {}): Promise<Content[]> {
+    return this.#list(`/${kind}s`, filters);
+  }
+
+  content(kind: ContentKind, reference: string): Promise<Content> {
+    return this.#object(path(`${kind}s`, reference));
+  }
+
+  /** Creates a secret or config and returns its ID. */
+  async createContent(kind: ContentKind, spec: ContentSpec): Promise<{ readonly ID?: string }> {
+    return asObject(await this.#http.json('POST', `/${kind}s/create`, { body: spec }));
+  }
+
+  /** Replaces the labels of a secret or config. The agent refuses changes to the data. */
+  async updateContent(kind: ContentKind, content: Content, spec: ContentSpec): Promise<void> {
+    const url = path(`${kind}s`, content.ID ?? '');
+    await this.#update(`${kind} ${content.Spec?.Name}`, url, content, { body: spec });
+  }
+
+  async removeContent(kind: ContentKind, reference: string): Promise<void> {
+    await this.#http.json('DELETE', path(`${kind}s`, reference));
+  }
+
+  /** Tries changes in the given order without storing them. Returns the manager's refusals. */
+  async dryRun(changes: readonly DryRunChange[]): Promise<readonly DryRunRefusal[]> {
+    const answer = await this.#http.json('POST', '/weft/dry-run', {
+      body: { Changes: changes },
+      timeoutMs: DRY_RUN_TIMEOUT_MS,
+    });
+    return asObject<{ readonly Refusals?: readonly DryRunRefusal[] }>(answer).Refusals ?? [];
+  }
+
+  tasks(filters: Filters = {}): Promise<Task[]> {
+    return this.#list('/tasks', filters);
+  }
+
+  task(reference: string): Promise<Task> {
+    return this.#object(path('tasks', reference));
+  }
+
+  /**
+   * Streams the multiplexed log of a service or task. Each line includes the IDs of its task and
+   * node.
+   */
+  logs(
+    kind: 'services' | 'tasks',
+    id: string,
+    query: LogsQuery,
+  ): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', `${path(kind, id)}/logs`, {
+      query: {
+        follow: flag(query.follow),
+        timestamps: flag(query.timestamps),
+        tail: query.tail,
+        since: query.since,
+        stdout: 1,
+        stderr: 1,
+        details: 1,
+      },
+    });
+  }
+
+  /**
+   * Sends an update of the API object at `url`.
+   *
+   * @param seen - Object as the caller last read it.
+   * @throws {CliError} CONFLICT if another client has changed the object's spec since then
+   */
+  #update(
+    subject: string,
+    url: string,
+    seen: Updatable,
+    options: HttpRequestOptions,
+  ): Promise<unknown> {
+    return writeIfSameSpec(seen, {
+      subject,
+      read: () => this.#object<Updatable>(url),
+      write: ({ Version }) => {
+        const query = { version: Version?.Index, ...options.query };
+        return this.#http.json('POST', `${url}/update`, { ...options, query });
+      },
+    });
+  }
+
+  async #object<T extends object>(
+    url: string,
+    query: HttpRequestOptions['query'] = {},
+  ): Promise<T> {
+    return respell(asObject<T>(await this.#http.json('GET', url, { query })));
+  }
+
+  async #list<T>(
+    url: string,
+    filters: Filters,
+    query: HttpRequestOptions['query'] = {},
+  ): Promise<T[]> {
+    const answer = await this.#http.json('GET', url, {
+      query: {
+        ...query,
+        filters: Object.keys(filters).length === 0 ? undefined : JSON.stringify(filters),
+      },
+    });
+    return Array.isArray(answer) ? answer.map(respell) : [];
+  }
+}
+
+/** Default address of the agent's API. */
+const HOST_DEFAULT = 'unix:///run/weft/weft.sock';
+
+/**
+ * Creates a client for the agent at `--host`, or else at `WEFT_HOST`, or else at the default
+ * socket.
+ *
+ * @throws {CliError} if the address is invalid
+ */
+export function connect(
+  host: string | undefined,
+  env: Readonly<Record<string, string | undefined>>,
+  onWait: () => void,
+): AgentClient {
+  return new AgentClient(agentAddress(host, env), onWait);
+}
+
+/**
+ * Returns the address that {@link connect} uses.
+ *
+ * @throws {CliError} if the address is invalid
+ */
+export function agentAddress(
+  host: string | undefined,
+  env: Readonly<Record<string, string | undefined>>,
+): HttpAddress {
+  const [origin, text] =
+    host === undefined ? ['WEFT_HOST', env.WEFT_HOST || HOST_DEFAULT] : ['--host', host];
+  const address = parseAgentHost(text);
+  if (address !== undefined) return address;
+  throw usageError(
+    `Cannot use ${origin} ${JSON.stringify(text)}: ` +
+      'expected unix:///path/to/socket or tcp://host:port',
+  );
+}
+
+async function isStarting(address: HttpAddress): Promise<boolean> {
+  if (address.kind !== 'unix') return false;
+  const { isAgentStarting } = await import('../../io/starting-agent.ts');
+  return await isAgentStarting(address.path, `unix://${address.path}` === HOST_DEFAULT);
+}
+
+function parseAgentHost(text: string): HttpAddress | undefined {
+  const [, scheme, rest = ''] = /^(unix|tcp):\/\/(.+)$/.exec(text) ?? [];
+  if (scheme === 'unix') return rest.startsWith('/') ? { kind: 'unix', path: rest } : undefined;
+  const tcp = scheme === 'tcp' ? parseHostAndPort(rest.replace(/\/$/, '')) : undefined;
+  return tcp === undefined ? undefined : { kind: 'tcp', ...tcp };
+}
+
+/** Checks whether the agent responded that the object does not exist. */
+export function isNotFound(error: unknown): boolean {
+  return hasStatus(error, 404);
+}
+
+/** Checks whether the agent responded with status 503, as a node that is not a manager does. */
+export function isUnavailable(error: unknown): boolean {
+  return hasStatus(error, 503);
+}
+
+/** Checks whether the agent responded that an object with that name already exists. */
+export function isNameTaken(error: unknown): boolean {
+  return hasStatus(error, 409);
+}
+
+/** Checks whether the agent responded that the request body is too large. */
+export function isTooLarge(error: unknown): boolean {
+  return hasStatus(error, 413);
+}
+
+function hasStatus(error: unknown, status: number): boolean {
+  return (
+    error instanceof HttpError && error.detail.code === 'STATUS' && error.detail.status === status
+  );
+}
+
+function path(family: string, reference: string): string {
+  // With an empty name or ID, the URL would list all objects instead of selecting one.
+  if (reference === '')
+    throw refused(`Cannot look up ${family} by an empty name: expected a name or an ID`);
+  return `/${family}/${encodeURIComponent(reference)}`;
+}
+
+/** Encodes a boolean query parameter as Docker's client does: 1 for true, omitted for false. */
+function flag(value: boolean): 1 | undefined {
+  return value ? 1 : undefined;
+}
+
+function authHeader(registryAuth: string | undefined) {
+  return registryAuth === undefined ? {} : { headers: { 'x-registry-auth': registryAuth } };
+}
+
+/**
+ * Casts the JSON body of an API response to `T`. Non-object values become `{}`, which is valid
+ * because all fields of `T` are optional.
+ */
+function asObject<T extends object>(answer: unknown): T {
+  return (typeof answer === 'object' && answer !== null ? answer : {}) as T;
+}

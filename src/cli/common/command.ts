@@ -1,0 +1,218 @@
+import { Command, Help, Option, type ParseOptionsResult } from 'commander';
+import { parseBoolean } from '../../core/host-config-values.ts';
+import type { AgentClient } from './agent-client.ts';
+import { CliError, isExpected, refused } from './cli-error.ts';
+import { isBoolean, readWords, type Word } from './flag-words.ts';
+import type { Terminal } from './terminal.ts';
+import { collect, type Parse } from './values.ts';
+
+/** Context that every CLI command receives: the terminal and access to the agent's API. */
+export interface Cli {
+  readonly terminal: Terminal;
+  /**
+   * Returns a client for the agent at `--host` or `WEFT_HOST`.
+   *
+   * @throws {CliError} if the address is invalid
+   */
+  client(): AgentClient;
+}
+
+/**
+ * Equivalent weft commands to suggest when the user types a command known from Docker, Swarm or
+ * systemd.
+ */
+const SUGGESTIONS: Readonly<Record<string, string>> = {
+  backup: 'store backup',
+  demote: 'node demote',
+  deploy: 'stack deploy',
+  info: 'status',
+  inspect: 'service inspect',
+  list: 'service ls',
+  logs: 'service logs',
+  ls: 'service ls',
+  nodes: 'node ls',
+  promote: 'node promote',
+  ps: 'service ps',
+  restore: 'init --restore',
+  rm: 'service rm',
+  rollback: 'service rollback',
+  run: 'service create',
+  scale: 'service scale',
+  services: 'service ls',
+  start: 'agent',
+  swarm: 'init',
+  tasks: 'service ps',
+  token: 'join-token',
+  top: 'status',
+};
+
+/**
+ * CLI command (commander library) that throws a {@link CliError} for an invalid command line
+ * instead of exiting.
+ */
+export class WeftCommand extends Command {
+  #isPassingThrough = false;
+
+  override createCommand(name?: string): WeftCommand {
+    return new WeftCommand(name).helpOption('-h, --help', 'Show this help').helpCommand(false);
+  }
+
+  override passThroughOptions(isOn = true): this {
+    this.#isPassingThrough = isOn;
+    return super.passThroughOptions(isOn);
+  }
+
+  /** Splits the words after the command's name into flags and arguments. */
+  readWords(texts: readonly string[]): Word[] {
+    return readWords(this, texts, this.#isPassingThrough || this.commands.length > 0);
+  }
+
+  /**
+   * Parses the flags as Docker does: every boolean flag accepts `=true` and `=false`, and a short
+   * flag accepts `=`. The last value of a repeated boolean flag applies.
+   */
+  override parseOptions(texts: string[]): ParseOptionsResult {
+    const booleans = new Map<Option, boolean>(); // The map is BOUNDED by the command's flags.
+    const plain = this.readWords(texts).flatMap((word) => {
+      if (word.kind !== 'flag') return [word.text];
+      const { option, value } = word;
+      const name = option.long ?? option.short ?? '';
+      if (!isBoolean(option)) return [value === undefined ? name : `${name}=${value}`];
+      const isOn = parseBoolean(value ?? 'true');
+      if (isOn === undefined) this.error(`Cannot use ${name}=${value}: expected true or false`);
+      booleans.set(option, isOn);
+      return isOn ? [name] : [];
+    });
+    const result = super.parseOptions(plain);
+    for (const [option, isOn] of booleans) {
+      if (!isOn) this.setOptionValueWithSource(option.attributeName(), option.negate, 'cli');
+    }
+    return result;
+  }
+
+  override createHelp(): Help {
+    return Object.assign(new WeftHelp(), this.configureHelp());
+  }
+
+  /**
+   * Reports an invalid command line. Rewords the flag parser's message in weft's style, and may
+   * suggest a flag or command.
+   *
+   * @throws {CliError} on every call
+   */
+  override error(message: string): never {
+    const sentence = message
+      .replace(/^error: /, '')
+      .replace(/\. Allowed choices are (.*)\.$/, ': expected one of $1')
+      .replace(/( is invalid(?: for argument '\S+')?)\. /, '$1: ')
+      .replace(/\n\(Did you mean (.*)\?\)/s, ', did you mean $1?')
+      .replace(
+        /^(unknown option '(--[\w-]+)(?:=.*)?').*$/s,
+        (whole, start: string, flag: string) =>
+          this.options.some(({ long }) => long === `${flag}-add`)
+            ? `${start}, did you mean ${flag}-add?`
+            : whole,
+      )
+      .replace(/^(unknown command '(\S+)').*$/s, (whole, start: string, name: string) =>
+        this.parent === null && Object.hasOwn(SUGGESTIONS, name)
+          ? `${start}, did you mean ${SUGGESTIONS[name]}?`
+          : whole,
+      );
+    throw new CliError(
+      { code: 'USAGE', command: fullName(this) },
+      sentence.charAt(0).toUpperCase() + sentence.slice(1),
+    );
+  }
+}
+
+/**
+ * Help formatter that lists subcommands by name only and omits the empty default of repeatable
+ * flags.
+ */
+class WeftHelp extends Help {
+  override subcommandTerm(command: Command): string {
+    return command.name();
+  }
+
+  override optionDescription(option: Option): string {
+    const { defaultValue } = option;
+    const isEmptyList = Array.isArray(defaultValue) && defaultValue.length === 0;
+    const text = isEmptyList ? option.description : super.optionDescription(option);
+    // Merge adjacent notes in a flag's help into one pair of parentheses: (default: vip; choices:
+    // …).
+    return text.replaceAll(/\) \((?=choices|repeatable)/g, '; ');
+  }
+}
+
+/** Returns the name of a command with its parents, such as `weft service create`. */
+export function fullName(command: Command): string {
+  const parent = command.parent === null ? '' : `${fullName(command.parent)} `;
+  return parent + command.name();
+}
+
+/** Creates a flag of Docker that weft lacks. The help omits the flag, and its use gives `reason`. */
+export function unsupported(flags: string, reason: string): Option {
+  const option = new Option(flags).hideHelp();
+  return option.argParser(() => {
+    throw refused(`Cannot use ${option.long}: ${reason}`);
+  });
+}
+
+/** Creates a repeatable flag whose value may also be a list with commas. */
+export function commaList<T>(flags: string, description: string, parse: Parse<T>): Option {
+  return repeatable(flags, description, parse).argParser((text, previous: readonly T[]) => [
+    ...previous,
+    ...text.split(',').map((item) => parse(item)),
+  ]);
+}
+
+/** Creates a flag that the user can repeat. The values are collected in a list. */
+export function repeatable<T>(flags: string, description: string, parse: Parse<T>): Option {
+  return new Option(flags, `${description} (repeatable)`).argParser(collect(parse)).default([]);
+}
+
+/**
+ * Calls `act` for each object named on the command line, in order, and continues after a failure.
+ *
+ * @throws {CliError} if any call failed; the error lists all failures
+ */
+export async function forEachTarget(
+  targets: readonly string[],
+  act: (target: string) => Promise<void>,
+): Promise<void> {
+  const failures: Error[] = [];
+  for (const target of targets) {
+    try {
+      await act(target);
+    } catch (error) {
+      if (!isExpected(error)) throw error;
+      failures.push(error);
+      if (error.detail.code === 'UNREACHABLE') break; // The other objects need the agent too.
+    }
+  }
+  const [first, ...more] = failures;
+  if (first === undefined) return;
+  if (more.length === 0) throw first;
+  const message = failures.map((failure) => failure.message).join('\n');
+  throw new CliError({ code: 'TARGETS' }, message, { cause: first });
+}
+
+/**
+ * Looks up each object named on the command line, and calls `act` once if any of them exist.
+ *
+ * @throws {CliError} after `act`, if a lookup failed
+ */
+export async function withFound<T>(
+  targets: readonly string[],
+  find: (target: string) => Promise<T>,
+  act: (found: readonly T[]) => Promise<void>,
+): Promise<void> {
+  const found: T[] = [];
+  try {
+    await forEachTarget(targets, async (target) => {
+      found.push(await find(target));
+    });
+  } finally {
+    if (found.length > 0) await act(found);
+  }
+}

@@ -1,0 +1,136 @@
+import { createInterface } from 'node:readline';
+import { setTimeout as delay } from 'node:timers/promises';
+import { escapeControlsInLines } from '../../core/control-characters.ts';
+import { readBounded, readBoundedFile } from '../../io/bounded-file.ts';
+import { promptSecret } from '../../io/secret-prompt.ts';
+
+/**
+ * Input, output, environment and clock of the CLI process. CLI commands receive this interface as
+ * an argument, so tests can replace it.
+ */
+export interface ProcessTerminal {
+  /** Writes `text` to standard output unchanged. */
+  write(text: string): void;
+  /** Writes `bytes` to standard output unchanged. */
+  writeBytes(bytes: Uint8Array): void;
+  /** Writes `text` to standard error unchanged. */
+  writeError(text: string): void;
+  /** Waits until standard output has drained, so that long output does not accumulate in memory. */
+  drained(): Promise<void>;
+  /** True if standard output is a terminal, where lines can be redrawn. */
+  readonly isInteractive: boolean;
+  readonly env: Readonly<Record<string, string | undefined>>;
+  /** Hostname of the host on which the CLI runs. */
+  readonly hostname: string;
+  /** Absolute path of the working directory. */
+  readonly directory: string;
+  /**
+   * Reads a file of at most `bytesMax` bytes, or all of standard input for `-`.
+   *
+   * @param path - Absolute path, or `-`.
+   * @returns undefined if the file does not exist
+   * @throws {Error} if the file is unreadable or too large
+   */
+  readFile(path: string, bytesMax: number): Promise<Uint8Array | undefined>;
+  /**
+   * Prompts for a secret without echoing it. If standard input is not a terminal, reads the first
+   * line of standard input instead.
+   *
+   * @returns an empty string if there is no input
+   */
+  readSecret(prompt: string): Promise<string>;
+  /** Prompts for one line of standard input. Returns an empty string if there is no input. */
+  readLine(prompt: string): Promise<string>;
+  /** Returns the wall-clock time in milliseconds since the Unix epoch. */
+  epochMs(): number;
+  /** Sleeps for `ms`, or until `signal` is aborted. */
+  sleep(ms: number, signal: AbortSignal): Promise<void>;
+  /**
+   * Makes Ctrl-C call `listener` instead of ending the process. Returns a function that removes the
+   * listener.
+   */
+  onInterrupt(listener: () => void): () => void;
+}
+
+/**
+ * Terminal that escapes control characters by default, so that text from the cluster cannot inject
+ * escape sequences.
+ */
+export interface Terminal extends ProcessTerminal {
+  /** Writes `text` to standard output, with control characters escaped. */
+  write(text: string): void;
+  /** Writes `text` to standard error, with control characters escaped. */
+  writeError(text: string): void;
+  /** Writes `text` to standard output without escaping. */
+  writeRaw(text: string): void;
+  /** Writes `text` to standard error without escaping. */
+  writeRawError(text: string): void;
+}
+
+/** Wraps `terminal` so that `write` and `writeError` escape control characters. */
+export function escapingTerminal(terminal: ProcessTerminal): Terminal {
+  return {
+    ...terminal,
+    write: (text) => terminal.write(escapeControlsInLines(text)),
+    writeError: (text) => terminal.writeError(escapeControlsInLines(text)),
+    writeRaw: terminal.write,
+    writeRawError: terminal.writeError,
+  };
+}
+
+/** Maximum size of a secret on standard input. Real keys and passphrases are much shorter. */
+const SECRET_BYTES_MAX = 64 * 1024;
+
+/**
+ * Creates the {@link ProcessTerminal} that uses the real standard streams, files and clock of this
+ * process.
+ *
+ * @param env - Environment variables of the process.
+ * @param hostname - Hostname of this host.
+ */
+export function processTerminal(
+  env: Readonly<Record<string, string | undefined>>,
+  hostname: string,
+): ProcessTerminal {
+  const { stdout, stderr } = process;
+  // A closed pipe, as in `weft service ls | head -1`, is not an error. Exit quietly.
+  stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code !== 'EPIPE') throw error;
+    process.exit(0);
+  });
+  return {
+    write: (text) => void stdout.write(text),
+    writeBytes: (bytes) => void stdout.write(bytes),
+    writeError: (text) => void stderr.write(text),
+    drained: () =>
+      stdout.writableNeedDrain
+        ? new Promise((fulfil) => stdout.once('drain', fulfil))
+        : Promise.resolve(),
+    isInteractive: stdout.isTTY === true,
+    env,
+    hostname,
+    directory: process.cwd(),
+    readFile: (path, bytesMax) =>
+      path === '-'
+        ? readBounded(process.stdin, bytesMax, 'standard input')
+        : readBoundedFile(path, bytesMax),
+    readSecret: async (prompt) => {
+      if (process.stdin.isTTY === true) return await promptSecret(prompt);
+      const input = await readBounded(process.stdin, SECRET_BYTES_MAX, 'standard input');
+      return /^[^\r\n]*/.exec(new TextDecoder().decode(input))?.[0] ?? '';
+    },
+    readLine: async (prompt) => {
+      stderr.write(prompt);
+      const lines = createInterface({ input: process.stdin });
+      const { value = '' } = await lines[Symbol.asyncIterator]().next();
+      lines.close();
+      return value;
+    },
+    epochMs: Date.now,
+    sleep: (ms, signal) => delay(ms, undefined, { signal }).catch(() => {}),
+    onInterrupt: (listener) => {
+      process.on('SIGINT', listener);
+      return () => process.off('SIGINT', listener);
+    },
+  };
+}

@@ -1,0 +1,14 @@
+import { InvalidArgumentError } from 'commander';
+import { shellWords } from '../../stack/shell-words.ts';
+
+/**
+ * Splits a command line into words, with a shell's rules for quotes and backslashes. Performs no
+ * expansion.
+ *
+ * @throws {InvalidArgumentError} if a quote is not closed
+ */
+export function splitWords(text: string): string[] {
+  const words = shellWords(text);
+  if (words === undefined) throw new InvalidArgumentError('expected every quote to be closed');
+  return words;
+}

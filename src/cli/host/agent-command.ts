@@ -1,0 +1,117 @@
+import type { AgentOptions } from '../../agent-options.ts';
+import { refused } from '../common/cli-error.ts';
+import { type Cli, repeatable, type WeftCommand } from '../common/command.ts';
+import { pair } from '../common/values.ts';
+
+/** Function that runs an agent until the agent is stopped. */
+export type RunAgent = (options: AgentOptions) => Promise<void>;
+
+/**
+ * Returns the function that defines the `weft agent` command. The flag validation module loads only
+ * when the command runs, which keeps `--help` fast.
+ *
+ * @param runAgent - Function that runs the agent with the validated options.
+ */
+export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cli) => void {
+  return (command, cli) => fillAgent(command, cli, runAgent);
+}
+
+function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
+  command
+    .option('--state-dir <path>', 'Directory for persistent state', '/var/lib/weft')
+    .option('--run-dir <path>', 'Directory for runtime state', '/run/weft')
+    .option('--socket <path>', 'Unix socket of the API (default: weft.sock in --run-dir)')
+    .option(
+      '--engine-socket <path>',
+      'Socket of the Docker Engine; "auto" uses /var/run/docker.sock, and "none" disables Docker support',
+      'auto',
+    )
+    .option(
+      '--docker-plugin-socket <path>',
+      'Socket of the network plugin for Docker; "none" disables the plugin',
+      '/run/docker/plugins/weft.sock',
+    );
+  addNetworkFlags(command);
+  command
+    .option(
+      '--log-level <level>',
+      'Logging level: trace, debug, info, warn, error, fatal or silent',
+      'info',
+    )
+    .option('--hostname <name>', 'Hostname of this node in the cluster', cli.terminal.hostname)
+    .addOption(
+      repeatable(
+        '--label <name=value>',
+        'Set a label that engine.labels constraints can match',
+        pair,
+      ),
+    )
+    .addOption(
+      repeatable(
+        '--generic-resource <kind=value>',
+        'Advertise a resource that tasks can reserve, such as gpu=2 or gpu=UUID1',
+        pair,
+      ),
+    )
+    .option('--netns-prefix <prefix>', "Name prefix of the tasks' network namespaces", 'weft-')
+    .action(async (flags: Readonly<Record<string, unknown>>) => {
+      const { toAgentOptions } = await import('./agent-flags.ts');
+      await runAgent(toAgentOptions(flags)).catch(rethrow);
+    });
+}
+
+function addNetworkFlags(command: WeftCommand): void {
+  command
+    .option(
+      '--advertise-addr <ip|interface>',
+      'Address advertised to other nodes (default: source address of the default route)',
+    )
+    .option(
+      '--listen-addr <host:port>',
+      'Address on which a manager listens for nodes',
+      '0.0.0.0:2377',
+    )
+    .option('--gossip-port <port>', 'UDP and TCP port for gossip', '7946')
+    .option(
+      '--data-path-port <port>',
+      'UDP port for VXLAN traffic, if this node initializes the cluster',
+      '4789',
+    )
+    .option(
+      '--packet-threads <number>',
+      'Number of packet threads (default: depends on the number of CPU cores)',
+    )
+    .option(
+      '--udp-segmentation <auto|off>',
+      'UDP segmentation offload; "off" sends one datagram at a time',
+      'auto',
+    )
+    .option(
+      '--metrics-addr <host:port>',
+      'Address of the Prometheus metrics endpoint; "none" disables it',
+      '127.0.0.1:9477',
+    )
+    .option('--dns <on|off>', 'Enable or disable the embedded DNS server', 'on')
+    .option(
+      '--dns-stub <ip[:port]>',
+      'Address of the DNS server for programs on this host; "none" disables it',
+      '127.0.0.89',
+    )
+    .addOption(
+      repeatable(
+        '--dns-upstream <ip[:port]>',
+        "Upstream resolver for names outside the cluster (default: the host's resolvers)",
+        String,
+      ),
+    );
+}
+
+/**
+ * Rethrows an error from the running agent. A plain `Error` whose message starts with "Cannot " is
+ * an expected failure and becomes a {@link CliError}. Other errors stay unchanged.
+ */
+function rethrow(error: unknown): never {
+  const isRefusal =
+    error instanceof Error && error.name === 'Error' && error.message.startsWith('Cannot ');
+  throw isRefusal ? refused(error.message, { cause: error }) : error;
+}

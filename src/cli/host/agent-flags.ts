@@ -1,0 +1,247 @@
+import { z } from 'zod';
+import {
+  type AgentOptions,
+  type DnsOptions,
+  type ListenAddress,
+  LOG_LEVELS,
+  type NodeResource,
+} from '../../agent-options.ts';
+import { parseIp } from '../../core/ip.ts';
+import { usageError } from '../common/cli-error.ts';
+import { type Pair, PORT_MAX, parseHostAndPort } from '../common/values.ts';
+
+/** Default file name of the API socket in the run directory. */
+const SOCKET_NAME = 'weft.sock';
+/** Maximum length of a socket path: `sun_path` of unix(7) without the terminating zero. */
+const SOCKET_PATH_BYTES_MAX = 107;
+/** Default socket of the Docker Engine. */
+const ENGINE_SOCKET_PATH = '/var/run/docker.sock';
+/** Pattern of one hostname label: letters, digits and hyphens (RFC 1123, section 2.1). */
+const HOSTNAME_LABEL = '[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?';
+const HOSTNAME = new RegExp(`^(?=.{1,253}$)${HOSTNAME_LABEL}(\\.${HOSTNAME_LABEL})*$`);
+/** Pattern of an IPv4 or IPv6 address, or of an interface name (at most 15 bytes, IFNAMSIZ). */
+const IP_OR_INTERFACE = /^([0-9a-fA-F:.]{2,39}|[^\s/:]{1,15})$/;
+/**
+ * Maximum number of packet threads. Each peer spreads its flows over four UDP source ports, so more
+ * than four threads help only hosts with many peers.
+ */
+const PACKET_THREADS_MAX = 8;
+/**
+ * Pattern of valid `--netns-prefix` values. weft manages only network namespaces whose names have
+ * this prefix. The length limit keeps the names readable.
+ */
+const NETNS_PREFIX = /^weft-[a-z0-9-]{0,20}$/;
+
+/** Pattern of the kind or name of a generic resource, such as NVIDIA-GPU or GPU-4be8. */
+const RESOURCE_WORD = /^[A-Za-z0-9][A-Za-z0-9_.:-]{0,127}$/;
+/**
+ * Maximum number of `--label` flags, and of `--generic-resource` flags. The limit keeps small the
+ * node description that the agent sends to the manager.
+ */
+const LABELS_MAX = 256;
+
+const pair: z.ZodType<Pair> = z.tuple([z.string(), z.string()]);
+const absolutePath = z
+  .string()
+  .refine((text) => text.startsWith('/'), { error: 'an absolute path' });
+const socketPath = absolutePath.refine(
+  (text) => new TextEncoder().encode(text).length <= SOCKET_PATH_BYTES_MAX,
+  { error: `a path of at most ${SOCKET_PATH_BYTES_MAX} bytes` },
+);
+const portNumber = z
+  .string()
+  .refine((text) => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= PORT_MAX, {
+    error: `a port from 1 to ${PORT_MAX}`,
+  })
+  .transform(Number);
+const listenAddress = z.string().transform((text, context): ListenAddress => {
+  const address = parseHostAndPort(text);
+  if (address !== undefined) return address;
+  context.addIssue({ code: 'custom', message: 'host:port, such as 0.0.0.0:2377' });
+  return z.NEVER;
+});
+
+/** Default DNS port (RFC 1035, section 4.2). */
+const DNS_PORT = 53;
+/** Maximum number of upstream resolvers. For comparison, glibc uses at most three. */
+const UPSTREAMS_MAX = 8;
+
+const dnsAddress = z.string().transform((text, context): ListenAddress => {
+  const address = parseDnsAddress(text);
+  if (address !== undefined) return address;
+  context.addIssue({ code: 'custom', message: 'an IP address, or ip:port, such as 192.0.2.53:53' });
+  return z.NEVER;
+});
+
+const agentFlags = z.object({
+  stateDir: absolutePath,
+  runDir: absolutePath,
+  socket: socketPath,
+  engineSocket: z
+    .string()
+    .refine((text) => ['auto', 'none'].includes(text) || socketPath.safeParse(text).success, {
+      error: `auto, none, or an absolute path of at most ${SOCKET_PATH_BYTES_MAX} bytes`,
+    })
+    .transform((text) => (text === 'auto' ? ENGINE_SOCKET_PATH : text)),
+  dockerPluginSocket: z
+    .string()
+    .refine((text) => text === 'none' || socketPath.safeParse(text).success, {
+      error: `none, or an absolute path of at most ${SOCKET_PATH_BYTES_MAX} bytes`,
+    }),
+  advertiseAddr: z
+    .string()
+    .regex(IP_OR_INTERFACE, { error: 'an IP address or the name of an interface' })
+    .optional(),
+  listenAddr: listenAddress,
+  gossipPort: portNumber,
+  dataPathPort: portNumber,
+  packetThreads: z
+    .string()
+    .refine(
+      (text) => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= PACKET_THREADS_MAX,
+      {
+        error: `a number from 1 to ${PACKET_THREADS_MAX}`,
+      },
+    )
+    .transform(Number)
+    .optional(),
+  udpSegmentation: z.enum(['auto', 'off'], { error: 'auto or off' }),
+  metricsAddr: z.union([z.literal('none').transform(() => undefined), listenAddress], {
+    error: 'host:port, or none',
+  }),
+  dns: z.enum(['on', 'off'], { error: 'on or off' }),
+  dnsStub: z.union([z.literal('none').transform(() => undefined), dnsAddress], {
+    error: 'an IP address, ip:port, or none',
+  }),
+  dnsUpstream: z
+    .array(dnsAddress)
+    .max(UPSTREAMS_MAX, { error: `${UPSTREAMS_MAX} at most` })
+    .default([]),
+  logLevel: z.enum(LOG_LEVELS, { error: `one of ${LOG_LEVELS.join(', ')}` }),
+  hostname: z.string().regex(HOSTNAME, { error: 'a host name of letters, digits, - and .' }),
+  netnsPrefix: z
+    .string()
+    .regex(NETNS_PREFIX, { error: '"weft-", then up to 20 letters, digits and -' }),
+  label: z
+    .array(pair)
+    .max(LABELS_MAX, { error: `${LABELS_MAX} at most` })
+    .default([]),
+  genericResource: z
+    .array(
+      pair.refine(([kind, value]) => RESOURCE_WORD.test(kind) && isResource(value), {
+        error: 'kind=number or kind=name, such as gpu=2',
+      }),
+    )
+    .max(LABELS_MAX, { error: `${LABELS_MAX} at most` })
+    .transform((pairs, context) => {
+      const resources = toResources(pairs);
+      if (resources !== undefined) return resources;
+      context.addIssue({
+        code: 'custom',
+        message: 'either one number or distinct names for each kind',
+      });
+      return z.NEVER;
+    })
+    .default([]),
+});
+
+function parseDnsAddress(text: string): ListenAddress | undefined {
+  const isBare = isIp(text);
+  const address = isBare ? { host: text, port: DNS_PORT } : parseHostAndPort(text);
+  return address !== undefined && isIp(address.host) ? address : undefined;
+}
+
+function isIp(text: string): boolean {
+  try {
+    parseIp(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function isResource(value: string): boolean {
+  return /^\d+$/.test(value) ? Number.isSafeInteger(Number(value)) : RESOURCE_WORD.test(value);
+}
+
+/**
+ * Validates the flags of `weft agent` and converts them to the agent's options.
+ *
+ * @param flags - Flag values by camel-case flag name, with defaults applied.
+ * @throws {CliError} with one line per invalid flag, which names the given and the expected value
+ */
+export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentOptions {
+  const socket = flags.socket ?? `${String(flags.runDir).replace(/\/+$/, '')}/${SOCKET_NAME}`;
+  const given: Readonly<Record<string, unknown>> = { ...flags, socket };
+  const checked = agentFlags.safeParse(given);
+  if (!checked.success) {
+    const lines = checked.error.issues.map(({ path: [name], message }) => {
+      const value = JSON.stringify(asGiven(given[String(name)]));
+      return `Cannot use ${flagOf(String(name))} ${value}: expected ${message}`;
+    });
+    throw usageError(lines.join('\n'));
+  }
+  const { data } = checked;
+  if (flags.engineSocket === data.socket) {
+    throw usageError(
+      `Cannot use --engine-socket ${JSON.stringify(data.socket)}: expected a socket other than the agent's own`,
+    );
+  }
+  return {
+    stateDirectory: data.stateDir,
+    runDirectory: data.runDir,
+    socketPath: data.socket,
+    ...(data.engineSocket === 'none' ? {} : { engineSocketPath: data.engineSocket }),
+    ...(data.dockerPluginSocket === 'none'
+      ? {}
+      : { dockerPluginSocketPath: data.dockerPluginSocket }),
+    ...(data.advertiseAddr === undefined ? {} : { advertiseAddress: data.advertiseAddr }),
+    listenAddress: data.listenAddr,
+    gossipPort: data.gossipPort,
+    dataPathPort: data.dataPathPort,
+    ...(data.packetThreads === undefined ? {} : { packetThreads: data.packetThreads }),
+    udpSegmentation: data.udpSegmentation === 'auto',
+    ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
+    ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
+    logLevel: data.logLevel,
+    hostname: data.hostname,
+    netnsPrefix: data.netnsPrefix,
+    labels: Object.fromEntries(data.label),
+    genericResources: data.genericResource,
+  };
+}
+
+function dnsOptions(flags: {
+  readonly dnsStub?: ListenAddress | undefined;
+  readonly dnsUpstream: readonly ListenAddress[];
+}): DnsOptions {
+  const { dnsStub: stub, dnsUpstream: upstreams } = flags;
+  return { ...(stub === undefined ? {} : { stub }), upstreams };
+}
+
+/**
+ * Parses generic resources like dockerd's `node-generic-resources` (swarmkit
+ * `api/genericresource/parse.go`). A resource kind is given either once with a count (`GPU=2`), or
+ * once per named device (`GPU=uuid`).
+ *
+ * @returns undefined if a kind has both forms, two counts, or a duplicate name
+ */
+function toResources(pairs: readonly Pair[]): readonly NodeResource[] | undefined {
+  const resources = pairs.map(([kind, value]): NodeResource => {
+    return /^\d+$/.test(value) ? { kind, count: Number(value) } : { kind, name: value };
+  });
+  const counted = resources.filter((resource) => 'count' in resource);
+  const isAmbiguous = counted.some(({ kind }) => pairs.filter(([one]) => one === kind).length > 1);
+  const distinct = new Set(pairs.map(([kind, value]) => `${kind}=${value}`));
+  return isAmbiguous || distinct.size < pairs.length ? undefined : resources;
+}
+
+/** Formats a flag's value as the user typed it on the command line. */
+function asGiven(value: unknown): unknown {
+  if (!Array.isArray(value)) return value ?? '';
+  return value.map((one) => (Array.isArray(one) ? one.join('=') : one)).join(' ');
+}
+
+function flagOf(name: string): string {
+  return `--${name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+}

@@ -1,0 +1,69 @@
+import type { Endpoint, EndpointDigest } from '../common/api-types.ts';
+import { usageError } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { nonEmpty } from '../common/values.ts';
+import { listFormat, printRecords, shortId } from '../output/output.ts';
+import { formatTable } from '../output/table.ts';
+
+interface EndpointsOptions {
+  readonly network?: string;
+  readonly service?: string;
+  readonly node?: string;
+  readonly digest?: boolean;
+  readonly format?: string;
+}
+
+/** Text in the NETWORK column of `weft endpoints --digest` for the row that covers all networks. */
+const ALL = '(all)';
+
+/** Defines `weft endpoints`. */
+export function fillEndpoints(command: WeftCommand, cli: Cli): void {
+  command
+    .option('--network <network>', 'Show only endpoints on this network', nonEmpty)
+    .option('--service <service>', 'Show only endpoints of this service', nonEmpty)
+    .option('--node <node>', 'Show only endpoints on this node', nonEmpty)
+    .option(
+      '--digest',
+      'Show one digest per network; nodes that know the same endpoints show the same digests',
+    )
+    .addOption(listFormat())
+    .action((options: EndpointsOptions) => showEndpoints(cli, options));
+}
+
+async function showEndpoints(cli: Cli, options: EndpointsOptions): Promise<void> {
+  const { network, service, node, digest = false, format } = options;
+  if (digest && (network ?? service ?? node) !== undefined) {
+    throw usageError(
+      'Cannot use --digest with --network, --service or --node: digests cover all endpoints',
+    );
+  }
+  const client = cli.client();
+  if (digest) {
+    const { digests = [] } = await client.endpointDigests();
+    await printRecords(cli.terminal, digests, format, formatDigests);
+  } else {
+    const { endpoints = [] } = await client.endpoints({ network, service, node });
+    await printRecords(cli.terminal, endpoints, format, formatEndpoints);
+  }
+}
+
+function formatDigests(digests: readonly EndpointDigest[]): string {
+  const rows = digests.map(({ network = ALL, endpoints = 0, digest = '' }) => [
+    network,
+    String(endpoints),
+    digest,
+  ]);
+  return formatTable(['NETWORK', 'ENDPOINTS', 'DIGEST'], rows);
+}
+
+function formatEndpoints(endpoints: readonly Endpoint[]): string {
+  const rows = endpoints.map((endpoint) => [
+    endpoint.network ?? '',
+    [endpoint.address, endpoint.address6].filter(Boolean).join(', '),
+    endpoint.node ?? '',
+    endpoint.service ?? '',
+    endpoint.task === endpoint.taskId ? shortId(endpoint.taskId ?? '') : (endpoint.task ?? ''),
+    endpoint.state ?? '',
+  ]);
+  return formatTable(['NETWORK', 'ADDRESS', 'NODE', 'SERVICE', 'TASK', 'STATE'], rows);
+}

@@ -1,0 +1,79 @@
+import { shortDuration } from '../../core/durations.ts';
+import type { Flow } from '../common/api-types.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { integer, nonEmpty } from '../common/values.ts';
+import { listFormat, printRecords, shortId } from '../output/output.ts';
+import { formatTable } from '../output/table.ts';
+
+/** Default number of flows that `weft flows` shows (`--limit`). */
+const LIMIT_DEFAULT = 1_000;
+/** Maximum number of flows in one response of the agent. */
+const PAGE_MAX = 1_000;
+
+interface FlowsOptions {
+  readonly network?: string;
+  readonly task?: string;
+  readonly service?: string;
+  readonly limit: number;
+  readonly format?: string;
+  readonly json?: boolean;
+}
+
+/** Defines `weft flows`. */
+export function fillFlows(command: WeftCommand, cli: Cli): void {
+  command
+    .option('--network <network>', 'Show only flows on this network', nonEmpty)
+    .option('--task <task>', 'Show only flows from or to this task', nonEmpty)
+    .option('--service <service>', 'Show only flows to this service', nonEmpty)
+    .option('-n, --limit <n>', 'Maximum number of flows to show', integer(1), LIMIT_DEFAULT)
+    .addOption(listFormat())
+    .option('--json', 'Same as --format json')
+    .action((options: FlowsOptions) => showFlows(cli, options));
+}
+
+async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
+  const { terminal } = cli;
+  const { limit } = options;
+  const flows = await readFlows(cli, options);
+  const shown = flows.slice(0, limit);
+  const format = options.json === true ? 'json' : options.format;
+  await printRecords(terminal, shown, format, formatFlows);
+  if (flows.length > limit) {
+    terminal.writeError(`There are more than ${limit} flows: raise --limit, or add a filter\n`);
+  }
+}
+
+/**
+ * Reads the agent's flow table page by page. Reads one flow more than `--limit`, so the caller can
+ * detect truncation.
+ */
+async function readFlows(cli: Cli, options: FlowsOptions): Promise<Flow[]> {
+  const { network, task, service, limit } = options;
+  const client = cli.client();
+  const flows: Flow[] = [];
+  for (let cursor: number | undefined = 0; cursor !== undefined && flows.length <= limit; ) {
+    const pageLimit = Math.min(PAGE_MAX, limit + 1 - flows.length);
+    const page = await client.flows({ network, task, service, limit: pageLimit, cursor });
+    flows.push(...(page.flows ?? []));
+    cursor = page.next;
+  }
+  return flows;
+}
+
+function formatFlows(flows: readonly Flow[]): string {
+  const headers = ['PROTOCOL', 'CLIENT', 'VIP', 'BACKEND', 'STATE', 'AGE', 'IDLE', 'NETWORK'];
+  const rows = flows.map((flow) => [
+    flow.protocol ?? '',
+    flow.client ?? '',
+    flow.vip ?? '',
+    flow.backend ?? '',
+    `${flow.state ?? ''}${flow.gone === true ? ' (gone)' : ''}`,
+    shortDuration(flow.ageMs ?? 0),
+    shortDuration(flow.idleMs ?? 0),
+    flow.network ?? '',
+    flow.service ?? '',
+    flow.task ?? shortId(flow.taskId ?? ''),
+    flow.via === undefined ? (flow.way ?? '') : `${flow.way ?? ''} via ${flow.via}`,
+  ]);
+  return formatTable([...headers, 'SERVICE', 'TASK', 'WAY'], rows);
+}

@@ -1,0 +1,352 @@
+import { packageVersion } from '../../io/package-version.ts';
+import { isUnavailable } from '../common/agent-client.ts';
+import type { AgentStatus, ManagerCondition } from '../common/api-types.ts';
+import { isExpected } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import type { SystemVersion } from '../common/docker-types.ts';
+import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
+import { printObjects, shortId } from '../output/output.ts';
+import { formatPairs, formatTable } from '../output/table.ts';
+import { closedPortsText } from '../service/port-progress.ts';
+
+interface FormatOptions {
+  /** Output format: `json` or a Go template. */
+  readonly format?: string;
+}
+
+/** Defines `weft status`. */
+export function fillStatus(command: WeftCommand, cli: Cli): void {
+  command
+    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .action(async (options: FormatOptions) => {
+      const status = await cli.client().status();
+      if (options.format !== undefined) await printObjects(cli.terminal, [status], options.format);
+      else cli.terminal.write(formatStatus(status, cli.terminal.epochMs()));
+    });
+}
+
+/** Defines `weft version`. */
+export function fillVersion(command: WeftCommand, cli: Cli): void {
+  command
+    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .action((options: FormatOptions) => showVersion(cli, options.format));
+}
+
+/** Formats the agent's status as sections with headings. Omits sections without data. */
+export function formatStatus(status: AgentStatus, nowMs: number): string {
+  return [
+    nodeSection(status),
+    problemsSection(status),
+    certificateSection(status, nowMs),
+    clusterSection(status),
+    recoverySection(status),
+    dataPlaneSection(status),
+    pathsSection(status),
+    sessionsSection(status),
+    membersSection(status),
+    peersSection(status),
+    tasksSection(status),
+    discoveredSection(status),
+    conflictsSection(status),
+    networksSection(status),
+    repairsSection(status),
+    namesSection(status),
+  ]
+    .filter((section) => section !== '')
+    .join('\n');
+}
+
+function nodeSection({ node, version }: AgentStatus): string {
+  return section('Node', [
+    ['Version', version],
+    ['ID', node?.id],
+    ['Hostname', node?.hostname],
+    ['Role', node?.role],
+    [
+      'Advertise address',
+      node?.isAddressMissing === true
+        ? `${node.advertiseAddress}, which no interface has: other nodes cannot reach this one`
+        : node?.advertiseAddress,
+    ],
+  ]);
+}
+
+function problemsSection({ problems = [] }: AgentStatus): string {
+  return problems.length === 0 ? '' : `Problems\n${problems.map((text) => ` ${text}\n`).join('')}`;
+}
+
+function certificateSection({ certificate }: AgentStatus, nowMs: number): string {
+  const isOver = Date.parse(certificate?.notAfter ?? '') < nowMs;
+  const advice = isOver ? ', expired: "weft join" with a token brings this node back' : '';
+  return section('Certificate', [
+    ['Role', certificate?.role],
+    ['Expires', certificate?.notAfter && certificate.notAfter + advice],
+    ['Issuer', certificate?.issuer],
+  ]);
+}
+
+function clusterSection({ cluster, manager, problems = [] }: AgentStatus): string {
+  if (cluster === undefined || cluster === null) {
+    if (problems.length > 0)
+      return 'Cluster\n This node is in no cluster. See the problems above\n';
+    return 'Cluster\n This node is in no cluster. Run "weft init" or "weft join"\n';
+  }
+  return section('Cluster', [
+    ['ID', cluster.id],
+    ['Managers', cluster.managers?.join(', ')],
+    ['This manager', manager && formatManagerState(manager)],
+    ['Session', cluster.connected === undefined ? undefined : connection(cluster.connected)],
+    ['Reason', cluster.reason],
+  ]);
+}
+
+function recoverySection({ recovery }: AgentStatus): string {
+  return section('Recovery', [
+    ['Cluster', recovery?.description],
+    ['Ended tasks', recovery?.tasks?.join(', ')],
+    ['Lost changes', recovery?.changes?.join('; ')],
+    ['Earlier state', recovery?.backup],
+    ['To return to it', recovery?.advice],
+  ]);
+}
+
+function formatManagerState({ state, reason }: ManagerCondition): string {
+  if (state === 'locked') return 'locked: "weft unlock" opens the cluster\'s state';
+  return reason === undefined ? (state ?? 'unknown') : `${state}: ${reason}`;
+}
+
+function connection(isConnected: boolean): string {
+  return isConnected ? 'connected' : 'disconnected: tasks and networks keep running unchanged';
+}
+
+function dataPlaneSection({ dataPlane }: AgentStatus): string {
+  return section('Data plane', [
+    ['Packet threads', dataPlane?.threads],
+    ['Ports', dataPlane?.ports],
+    ['VTEPs', dataPlane?.vteps],
+    ['Networks', dataPlane?.networks],
+    ['Endpoints', dataPlane?.endpoints],
+    ['Services', dataPlane?.services],
+    ['MTU', dataPlane?.mtuBytes],
+    ['Encryption', dataPlane?.aead],
+    ...offloadRows(dataPlane?.offloads),
+    ['Flows', formatCounts(dataPlane?.flows)],
+    ['Packets', formatCounts(dataPlane?.packets)],
+    ['Drops', formatCounts(dataPlane?.drops)],
+  ]);
+}
+
+/**
+ * Returns the `weft status` rows for kernel offloads: one for all enabled offloads, and one per
+ * disabled offload.
+ */
+function offloadRows(
+  offloads: NonNullable<AgentStatus['dataPlane']>['offloads'] = [],
+): [label: string, value: string | undefined][] {
+  if (offloads.length === 0) return [];
+  const enabled = offloads.filter((one) => one.enabled === true).map((one) => one.offload);
+  const others = offloads.filter((one) => one.enabled !== true);
+  return [
+    ['Offloads', enabled.join(', ') || 'none'],
+    ...others.map(({ offload = '', reason = 'off' }): [string, string] => [
+      'Not offloaded',
+      `${offload}: ${reason}`,
+    ]),
+  ];
+}
+
+function pathsSection({ paths = [] }: AgentStatus): string {
+  if (paths.length === 0) return '';
+  const rows = paths.map((path) => [
+    path.node ?? '',
+    path.address ?? '',
+    path.state ?? '',
+    path.mtuBytes === undefined ? '' : String(path.mtuBytes),
+    formatMs(path.rttMs),
+    formatMs(path.rttMinMs),
+    path.lossRatio === undefined ? '' : `${Math.round(path.lossRatio * 100)} %`,
+  ]);
+  const heads = ['NODE', 'ADDRESS', 'STATE', 'MTU', 'RTT', 'BEST RTT', 'LOSS'];
+  return `Paths\n${formatTable(heads, rows)}`;
+}
+
+/**
+ * Formats the `weft status` table of encrypted channels to other nodes. Omits idle channels,
+ * because most peers need none.
+ */
+function sessionsSection({ sessions = [] }: AgentStatus): string {
+  const rows = sessions
+    .filter(({ state }) => state !== 'idle')
+    .map(({ node = '', address = '', state = '', ageSeconds }) => [
+      node,
+      address,
+      state,
+      ageSeconds === undefined ? '' : `${ageSeconds} s`,
+    ]);
+  if (rows.length === 0) return '';
+  return `Encrypted channels\n${formatTable(['NODE', 'ADDRESS', 'STATE', 'SESSION AGE'], rows)}`;
+}
+
+function formatMs(ms: number | undefined): string {
+  return ms === undefined ? '' : `${ms.toFixed(ms < 10 ? 2 : 0)} ms`;
+}
+
+function membersSection({ gossip }: AgentStatus): string {
+  const members = gossip?.members ?? [];
+  if (members.length === 0) return '';
+  const rows = members.map(({ name = '', address = '', state = '' }) => [name, address, state]);
+  return `Members\n${formatTable(['NAME', 'ADDRESS', 'STATE'], rows)}`;
+}
+
+function peersSection({ peers = [] }: AgentStatus): string {
+  if (peers.length === 0) return '';
+  const rows = peers.map(({ name = '', address = '', datagrams, bytes, drops }) => [
+    ...[name, address],
+    ...[datagrams?.in, bytes?.in, datagrams?.out, bytes?.out].map((count = 0) => String(count)),
+    String((drops?.in ?? 0) + (drops?.out ?? 0)),
+  ]);
+  const headers = ['NAME', 'VTEP', 'DATAGRAMS IN', 'BYTES IN', 'DATAGRAMS OUT', 'BYTES OUT'];
+  return `Peers\n${formatTable([...headers, 'DROPS'], rows)}`;
+}
+
+function tasksSection({ tasks = [] }: AgentStatus): string {
+  if (tasks.length === 0) return '';
+  const rows = tasks.map(({ id = '', name = '', state = '', pid, error, closedPorts }) => [
+    shortId(id),
+    name,
+    state,
+    pid === undefined ? '' : String(pid),
+    error || closedPortsText(closedPorts),
+  ]);
+  return `Tasks\n${formatTable(['ID', 'NAME', 'STATE', 'PID', 'ERROR'], rows)}`;
+}
+
+/**
+ * Formats the containers that have `weft.*` labels, with any problems that keep them from joining
+ * their services.
+ */
+function discoveredSection({ labelled = [] }: AgentStatus): string {
+  if (labelled.length === 0) return '';
+  const rows = labelled.map(({ id = '', name = '', problems = [], ...where }) => [
+    shortId(id),
+    name,
+    where.service ?? '',
+    where.network ?? '',
+    where.state ?? '',
+    problems.join('; '),
+  ]);
+  const heads = ['ID', 'NAME', 'SERVICE', 'NETWORK', 'STATE', 'PROBLEM'];
+  return `Containers with labels\n${formatTable(heads, rows)}`;
+}
+
+function conflictsSection({ portConflicts = [] }: AgentStatus): string {
+  if (portConflicts.length === 0) return '';
+  const rows = portConflicts.map(({ protocol = '', port = 0, holder = '' }) => [
+    `${port}/${protocol}`,
+    holder,
+  ]);
+  return `Published ports that this node cannot serve\n${formatTable(['PORT', 'HELD BY'], rows)}`;
+}
+
+function networksSection({ networkConflicts = [] }: AgentStatus): string {
+  if (networkConflicts.length === 0) return '';
+  const rows = networkConflicts.map(({ network = '', subnet = '', holder = '', hasNames }) => [
+    network,
+    subnet,
+    holder,
+    hasNames === true ? 'host access' : 'DNS, host access',
+  ]);
+  const heading = "Networks whose subnets conflict with this host's addresses or routes";
+  return `${heading}\n${formatTable(['NETWORK', 'SUBNET', 'HELD BY', 'WITHOUT'], rows)}`;
+}
+
+function repairsSection({ failedRepairs = [] }: AgentStatus): string {
+  if (failedRepairs.length === 0) return '';
+  const rows = failedRepairs.map(({ part = '', attempts = 0, error = '' }) => [
+    part,
+    String(attempts),
+    error,
+  ]);
+  const heading = 'Network state of this host that cannot be restored';
+  return `${heading}\n${formatTable(['PART', 'ATTEMPTS', 'ERROR'], rows)}`;
+}
+
+/**
+ * Formats the addresses on which the DNS server cannot listen, for example because another process
+ * uses them.
+ */
+function namesSection({ names = [] }: AgentStatus): string {
+  const rows = names.flatMap(({ address = '', network = '(this host)', failure }) =>
+    failure === undefined ? [] : [[address, network, failure]],
+  );
+  if (rows.length === 0) return '';
+  return `Addresses on which this node cannot serve DNS\n${formatTable(['ADDRESS', 'NETWORK', 'REASON'], rows)}`;
+}
+
+function section(
+  heading: string,
+  pairs: readonly (readonly [name: string, value: string | number | undefined])[],
+): string {
+  const known = pairs.flatMap(([name, value]) =>
+    value === undefined || value === '' ? [] : [[name, String(value)] as const],
+  );
+  return known.length === 0 ? '' : `${heading}\n${formatPairs(known)}`;
+}
+
+/**
+ * Formats the data plane's nonzero counters for `weft status`. There are too many counters to show
+ * them all.
+ */
+function formatCounts(counts: Readonly<Record<string, number>> | undefined): string | undefined {
+  if (counts === undefined) return undefined;
+  const parts = Object.entries(counts)
+    .filter(([, count]) => count > 0)
+    .map(([name, count]) => `${name} ${count}`);
+  return parts.length === 0 ? 'none' : parts.join(', ');
+}
+
+/**
+ * Prints the versions of the client and the agent. If the agent is unreachable, prints the client's
+ * version and then throws.
+ */
+async function showVersion(cli: Cli, format: string | undefined): Promise<void> {
+  const client = { Version: packageVersion() };
+  try {
+    const server = await serverVersion(cli);
+    if (format !== undefined)
+      await printObjects(cli.terminal, [{ Client: client, Server: server }], format);
+    else cli.terminal.write(formatVersions(client.Version, server));
+  } catch (error) {
+    if (!isExpected(error)) throw error;
+    if (format !== undefined) await printObjects(cli.terminal, [{ Client: client }], format);
+    else cli.terminal.write(formatVersions(client.Version, undefined));
+    throw error;
+  }
+}
+
+/**
+ * Reads the agent's version. Only managers serve `/version`, so workers fall back to
+ * `/weft/status`.
+ */
+async function serverVersion(cli: Cli): Promise<SystemVersion> {
+  try {
+    return await cli.client().version();
+  } catch (error) {
+    if (!isUnavailable(error)) throw error;
+    const { version } = await cli.client().status();
+    return version === undefined ? {} : { Version: version };
+  }
+}
+
+function formatVersions(clientVersion: string, server: SystemVersion | undefined): string {
+  const client = section('Client', [['Version', clientVersion]]);
+  if (server === undefined) return client;
+  const platform = [server.Os, server.Arch].filter((part) => part !== undefined).join('/');
+  const agent = section('Agent', [
+    ['Version', server.Version],
+    ['API version', server.ApiVersion],
+    ['OS/Arch', platform],
+    ['Kernel', server.KernelVersion],
+  ]);
+  return `${client}\n${agent}`;
+}

@@ -1,0 +1,199 @@
+import type { Command, Option } from 'commander';
+import type { Labels } from '../../core/docker-api.ts';
+import { humanDuration } from '../../core/durations.ts';
+import { sortedEntries } from '../../core/go-template/format.ts';
+import { usageError } from '../common/cli-error.ts';
+import { forEachTarget } from '../common/command.ts';
+import type { Terminal } from '../common/terminal.ts';
+import type { Pair } from '../common/values.ts';
+import {
+  formatOption,
+  LABELS,
+  type Row,
+  SHORT_FORMAT,
+  writeData,
+  writeObjects,
+  writeRows,
+} from './format-flag.ts';
+import { formatTable } from './table.ts';
+
+/** Output flags of a command that prints a list. */
+export interface ListOptions {
+  /** Output format: `table`, `json` or a Go template. */
+  readonly format?: string;
+  readonly quiet?: boolean;
+}
+
+/** Flags of a command that prints a list and has `--filter`. */
+export interface FilteredListOptions extends ListOptions {
+  readonly filter: readonly Pair[];
+}
+
+/** Output flags of an `inspect` command. */
+export interface InspectOptions {
+  /** Output format: `json`, `pretty` or a Go template. */
+  readonly format?: string;
+  readonly pretty?: boolean;
+}
+
+export type { Row };
+
+/** Table column: a heading, and either a field name or a function that computes the cell. */
+export type Column = readonly [heading: string, cell: string | ((row: Row) => string)];
+
+/** Prints a listing as a table, as one JSON object per line, with a Go template, or as IDs only. */
+export function printList(
+  terminal: Terminal,
+  columns: readonly Column[],
+  rows: readonly Row[],
+  options: ListOptions,
+): void {
+  if (options.quiet === true) {
+    terminal.write(rows.map((row) => `${row.ID ?? ''}\n`).join(''));
+  } else if (options.format === 'json') {
+    terminal.write(rows.map((row) => `${JSON.stringify(row)}\n`).join(''));
+  } else if (options.format !== undefined && options.format !== 'table') {
+    const headings = columns.flatMap(([heading, cell]) =>
+      typeof cell === 'string' ? [[cell, heading] as const] : [],
+    );
+    writeRows(terminal, rows, options.format, new Map(headings));
+  } else {
+    const cells = rows.map((row) =>
+      columns.map(([, cell]) => (typeof cell === 'string' ? String(row[cell] ?? '') : cell(row))),
+    );
+    terminal.write(
+      formatTable(
+        columns.map(([heading]) => heading),
+        cells,
+      ),
+    );
+  }
+}
+
+/**
+ * Prints API objects as an indented JSON array (like `docker inspect`), as JSON lines, or with a Go
+ * template.
+ */
+export async function printObjects(
+  terminal: Terminal,
+  objects: readonly unknown[],
+  format: string | undefined,
+): Promise<void> {
+  if (format !== undefined && format !== 'json') {
+    await writeObjects(terminal, objects, format);
+  } else if (format === 'json') {
+    terminal.write(objects.map((object) => `${JSON.stringify(object)}\n`).join(''));
+  } else {
+    terminal.write(`${JSON.stringify(objects, undefined, 4)}\n`);
+  }
+}
+
+/** Functions with which an `inspect` command reads and formats one kind of API object. */
+interface Inspected<T> {
+  readonly read: (reference: string) => Promise<T>;
+  /** Formatter for `--pretty`. */
+  readonly toPretty?: (object: T) => string | Promise<string>;
+}
+
+/**
+ * Reads and prints the API objects whose names or IDs the user gave to an `inspect` command.
+ *
+ * @throws {CliError} after printing, if some objects do not exist
+ */
+export async function inspectEach<T>(
+  terminal: Terminal,
+  references: readonly string[],
+  { format, pretty }: InspectOptions,
+  { read, toPretty }: Inspected<T>,
+): Promise<void> {
+  const isPretty = pretty === true || format === 'pretty';
+  if (isPretty && (format ?? 'pretty') !== 'pretty') {
+    throw usageError('Cannot use --format with --pretty: expected one of them');
+  }
+  const found: T[] = [];
+  try {
+    await forEachTarget(references, async (reference) => {
+      found.push(await read(reference));
+    });
+  } finally {
+    if (!isPretty || toPretty === undefined) await printObjects(terminal, found, format);
+    else for (const object of found) writeData(terminal, await toPretty(object));
+  }
+}
+
+/**
+ * Prints flows, endpoints or similar items from the agent as JSON lines, with a Go template, or as
+ * a table.
+ *
+ * @param format - Output format: `table`, `json` or a Go template.
+ */
+export async function printRecords<T>(
+  terminal: Terminal,
+  records: readonly T[],
+  format: string | undefined,
+  toTable: (records: readonly T[]) => string,
+): Promise<void> {
+  if (format === undefined || format === 'table') terminal.write(toTable(records));
+  else await printObjects(terminal, records, format);
+}
+
+/** Labels of the lines of `--format raw`, and the row fields that the lines show. */
+export type RawFields = Readonly<Record<string, string>>;
+
+/** Adds `--quiet` and `--format` to a command that prints a list. */
+export function addListOptions(command: Command, raw?: RawFields): Command {
+  return command.option('-q, --quiet', 'Only display IDs').addOption(listFormat(raw));
+}
+
+/** Creates the `--format` flag of a command that prints a list. `raw` becomes a Go template. */
+export function listFormat(raw?: RawFields): Option {
+  const description = 'table, json (one object per line)';
+  if (raw === undefined) return formatOption(['table', 'json'], description);
+  const option = formatOption(['table', 'json', 'raw'], `${description}, raw (one field per line)`);
+  const { parseArg } = option;
+  const lines = Object.entries(raw).map(([label, field]) => `${label}: {{.${field}}}\\n`);
+  return option.argParser((text) => parseArg?.(text === 'raw' ? lines.join('') : text, ''));
+}
+
+/** Adds `--format` to an `inspect` command. */
+export function addInspectOptions(command: Command): Command {
+  return command.addOption(formatOption(['json'], 'json (one object per line)', SHORT_FORMAT));
+}
+
+/** Adds `--format` and `--pretty` to an `inspect` command. */
+export function addPrettyInspectOptions(command: Command): Command {
+  return command
+    .addOption(formatOption(['json', 'pretty'], 'json (one object per line), pretty', SHORT_FORMAT))
+    .option('--pretty', 'Print the information in a human-friendly format');
+}
+
+/** Returns the fields of a row that `{{.Labels}}` and `{{.Label "name"}}` read. */
+export function labelFields(labels: Labels | undefined): Row {
+  const pairs = sortedEntries(labels ?? {}).map(([name, value]) => `${name}=${value}`);
+  return { Labels: pairs.join(','), [LABELS]: labels ?? {} };
+}
+
+/** Formats the time since `timestamp`, such as `5 seconds ago`. Returns '' without a valid time. */
+export function age(timestamp: string | undefined, nowMs: number): string {
+  const sinceMs = Date.parse(timestamp ?? '');
+  return Number.isNaN(sinceMs) ? '' : `${humanDuration(Math.max(0, nowMs - sinceMs))} ago`;
+}
+
+/** Number of ID characters that tables show (Docker's `stringid.TruncateID`). */
+const SHORT_ID_LENGTH = 12;
+
+/** Truncates an ID to a prefix that is long enough to identify the object in a cluster. */
+export function shortId(id: string): string {
+  return id.slice(0, SHORT_ID_LENGTH);
+}
+
+/** Converts the first letter to upper case. */
+export function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** Compares names in natural order, so `web.2` sorts before `web.10`. */
+export function compareNames(a: string, b: string): number {
+  return NAME_ORDER.compare(a, b);
+}
+const NAME_ORDER = new Intl.Collator('en', { numeric: true });

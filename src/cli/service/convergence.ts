@@ -1,0 +1,157 @@
+import type { Service, Task } from '../common/docker-types.ts';
+import { isSameSpec } from '../common/same-spec.ts';
+import { compareNames } from '../output/output.ts';
+import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
+
+/** Convergence progress of one slot of a replicated service, or of one node of a global service. */
+export interface SlotProgress {
+  /** Task slot number, or node ID for a global service. */
+  readonly name: string;
+  readonly state: string;
+  /**
+   * Error message of the latest failed or blocked task in this service slot. Empty if there is
+   * none.
+   */
+  readonly error: string;
+  /** True if the slot's task has the service's current spec. */
+  readonly isUpToDate: boolean;
+  readonly isDone: boolean;
+  /**
+   * True if the task in this service slot failed and has no replacement. This is briefly true after
+   * every task failure.
+   */
+  readonly isLost: boolean;
+  /**
+   * IDs of this slot's failed, rejected or completed tasks. Tasks with an older service spec are
+   * excluded.
+   */
+  readonly ended: readonly string[];
+}
+
+/** Progress of a service's tasks toward its desired state. */
+export interface Convergence {
+  readonly desired: number;
+  readonly done: number;
+  readonly isConverged: boolean;
+  readonly slots: readonly SlotProgress[];
+}
+
+/** Values of a task's `DesiredState` that mean the task should run now or soon. */
+const ACTIVE_STATES: ReadonlySet<string> = new Set(['ready', 'running']);
+const FAILED_STATES: ReadonlySet<string> = new Set(['failed', 'rejected']);
+const ENDED_STATES: ReadonlySet<string> = new Set([...FAILED_STATES, 'complete']);
+
+/**
+ * Computes how far a service's tasks have converged to its spec. A task slot has converged when its
+ * task runs, or has completed and was not replaced. In a job, only completed tasks count.
+ *
+ * @param tasks - All tasks of the service, including the task history.
+ * @param upToDate - Tasks that the manager considers up to date. By default, the specs decide.
+ */
+export function assessConvergence(
+  service: Service,
+  tasks: readonly Task[],
+  upToDate: readonly Task[] = tasks.filter((task) => hasSpecOf(service, task)),
+): Convergence {
+  const upToDateIds = new Set(upToDate.map(({ ID }) => ID));
+  const isUpToDate = ({ ID }: Task): boolean => upToDateIds.has(ID);
+  const isGlobalMode = isGlobal(service.Spec);
+  const current = isJob(service.Spec) ? tasks.filter((task) => isOfThisRun(service, task)) : tasks;
+  const groups = [...groupBySlot(current)].map(([name, history]) => ({
+    name,
+    isActive: history.some(isActive),
+    progress: slotProgress(service, name, history, isUpToDate),
+  }));
+  const active = groups.filter((group) => group.isActive);
+  // Include slots whose task failed permanently, so that the progress output shows the failure.
+  const chosen =
+    isGlobalMode && !isJob(service.Spec)
+      ? active
+      : [...active, ...groups.filter((group) => !group.isActive)].slice(
+          0,
+          isGlobalMode ? groups.length : replicasOf(service.Spec),
+        );
+  const slots = chosen.map((group) => group.progress).sort((a, b) => compareNames(a.name, b.name));
+  const done = slots.filter((slot) => slot.isDone).length;
+  const desired = isGlobalMode ? slots.length : replicasOf(service.Spec);
+  // A global service without tasks has not converged: the orchestrator has not processed it yet.
+  return { desired, done, isConverged: done === desired && (desired > 0 || !isGlobalMode), slots };
+}
+
+/**
+ * Checks whether a task belongs to the job's current iteration. An update starts a new iteration,
+ * so earlier completions do not count.
+ */
+function isOfThisRun(service: Service, task: Task): boolean {
+  const desired = service.JobStatus?.JobIteration?.Index ?? 0;
+  return (task.JobIteration?.Index ?? 0) === desired;
+}
+
+/** Groups tasks by slot, or by node for a global service. Each group has the newest task first. */
+function groupBySlot(tasks: readonly Task[]): Map<string, Task[]> {
+  const groups = new Map<string, Task[]>(); // The map is BOUNDED by the tasks of one service.
+  for (const task of newestFirst(tasks)) {
+    const name = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
+    const group = groups.get(name);
+    if (group === undefined) groups.set(name, [task]);
+    else group.push(task);
+  }
+  return groups;
+}
+
+function newestFirst(tasks: readonly Task[]): Task[] {
+  return tasks.toSorted((a, b) => (b.CreatedAt ?? '').localeCompare(a.CreatedAt ?? ''));
+}
+
+/** Returns the error of the newest task that failed or was rejected. */
+export function latestFailure(tasks: readonly Task[]): string | undefined {
+  return newestFirst(tasks).find(({ Status }) => FAILED_STATES.has(Status?.State ?? ''))?.Status
+    ?.Err;
+}
+
+function isActive(task: Task): boolean {
+  return ACTIVE_STATES.has(task.DesiredState ?? '');
+}
+
+function slotProgress(
+  service: Service,
+  name: string,
+  history: readonly Task[],
+  isUpToDate: (task: Task) => boolean,
+): SlotProgress {
+  const current = history.find(isActive) ?? history[0];
+  const state = current?.Status?.State ?? 'new';
+  const ofThisSpec = history.filter(isUpToDate);
+  const isCurrent = current !== undefined && isUpToDate(current);
+  const isRunning =
+    state === 'running' && current?.DesiredState === 'running' && !isJob(service.Spec);
+  return {
+    name,
+    state,
+    error: current?.Status?.Err || ofThisSpec.find((task) => task.Status?.Err)?.Status?.Err || '',
+    isUpToDate: isCurrent,
+    isDone: isCurrent && (isRunning || state === 'complete'),
+    isLost: isCurrent && FAILED_STATES.has(state),
+    ended: ofThisSpec
+      .filter((task) => ENDED_STATES.has(task.Status?.State ?? ''))
+      .map(({ ID = '' }) => ID),
+  };
+}
+
+/**
+ * Checks whether a task has the service's current spec. A running task with an older spec still
+ * awaits replacement.
+ */
+function hasSpecOf(service: Service, task: Task): boolean {
+  if (task.Spec === undefined) return true;
+  const [actual, desired] = [task.Spec, service.Spec?.TaskTemplate].map((spec) => ({
+    // The manager replaces no task for another `Isolation`, or for `Init: false` in place of none.
+    ContainerSpec: {
+      ...spec?.ContainerSpec,
+      Isolation: '',
+      Init: spec?.ContainerSpec?.Init === true,
+    },
+    ForceUpdate: String(spec?.ForceUpdate ?? 0),
+  }));
+  return isSameSpec(actual, desired);
+}

@@ -1,0 +1,110 @@
+import { type AgentClient, isNotFound, isUnavailable } from '../common/agent-client.ts';
+import type { Endpoint } from '../common/api-types.ts';
+import { mapInBatches } from '../common/batches.ts';
+import type { Service } from '../common/docker-types.ts';
+import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
+
+/**
+ * Interval between polls while the CLI waits for a service's tasks to listen on the published
+ * ports.
+ */
+const POLL_MS = 250;
+/**
+ * Maximum number of polls (15 s in total) to wait for a service's tasks to listen on the published
+ * ports.
+ */
+const FIRST_POLLS = 60;
+/**
+ * Maximum number of polls (3 s in total) to wait for a service's other published ports once one
+ * accepts connections.
+ */
+const REST_POLLS = 12;
+
+/**
+ * Describes the published ports on which a task does not listen. Returns an empty string if there
+ * are none.
+ */
+export function closedPortsText(ports: readonly string[] = []): string {
+  if (ports.length === 0) return '';
+  return `no listener on port ${ports.join(', ')}/tcp`;
+}
+
+/**
+ * Returns, by task ID, the published ports on which each task of the given services does not
+ * listen.
+ */
+export async function readClosedPorts(
+  client: AgentClient,
+  services: readonly string[],
+): Promise<ReadonlyMap<string, readonly string[]>> {
+  const endpoints = await mapInBatches(services, (service) => readEndpoints(client, service));
+  return new Map(
+    endpoints
+      .flatMap((those) => those ?? [])
+      .map(({ taskId = '', closedPorts = [] }) => [taskId, closedPorts]),
+  );
+}
+
+/**
+ * Waits until every node serves the published ports of a running service. The wait is bounded, so a
+ * port without a listener delays the command only briefly.
+ *
+ * @param pause - Function that sleeps for `ms`. Resolves to false if the user has interrupted the
+ *   wait.
+ * @returns one message for each port and node that is not ready
+ */
+export async function waitForPorts(
+  client: AgentClient,
+  service: Service,
+  pause: (ms: number) => Promise<boolean>,
+): Promise<readonly string[]> {
+  const { ID: id = '', Endpoint: { Ports: ports = [] } = {}, Spec: spec } = service;
+  const hasTasks = isGlobal(spec) || replicasOf(spec) > 0;
+  if (ports === null || ports.length === 0 || isJob(spec) || !hasTasks) return [];
+  const targets = ports.flatMap(({ Protocol, TargetPort = 0 }) =>
+    (Protocol ?? 'tcp') === 'tcp' ? [TargetPort] : [],
+  );
+  let closed: readonly number[] = targets;
+  for (let polls = 0, restPolls = 0; ; polls += 1) {
+    const endpoints = await readEndpoints(client, id);
+    if (endpoints === undefined) return []; // This agent cannot list endpoints, so skip the wait.
+    const active = endpoints.filter(({ state }) => state === 'active');
+    closed = targets.filter((port) => active.every((endpoint) => isClosed(endpoint, port)));
+    if (active.length > 0 && closed.length === 0) break;
+    if (closed.length < targets.length) restPolls += 1;
+    if (polls >= FIRST_POLLS || restPolls >= REST_POLLS) break;
+    if (!(await pause(POLL_MS))) return [];
+  }
+  const late = closed.map((port) => `port ${port}/tcp: no task listens on it yet`);
+  const { missing = [] } = (await client.confirmEndpoints(id).catch(ignoreAbsence)) ?? {};
+  return [...late, ...missing.map((node) => `node ${node}: it has not confirmed the ports yet`)];
+}
+
+function isClosed({ closedPorts = [] }: Endpoint, port: number): boolean {
+  return closedPorts.some((text) => {
+    const [first = 0, last = first] = text.split('-').map(Number);
+    return port >= first && port <= last;
+  });
+}
+
+/**
+ * Reads the network endpoints of a service's tasks. Returns undefined if the agent cannot report
+ * them.
+ */
+async function readEndpoints(
+  client: AgentClient,
+  service: string,
+): Promise<readonly Endpoint[] | undefined> {
+  const query = { service, network: undefined, node: undefined };
+  const answer = await client.endpoints(query).catch(ignoreAbsence);
+  return answer?.endpoints;
+}
+
+/**
+ * Ignores HTTP status 404 and 503 from the agent, and rethrows other errors. An older agent may
+ * lack the endpoints API, and any agent may not know the service yet.
+ */
+function ignoreAbsence(error: unknown): undefined {
+  if (isNotFound(error) || isUnavailable(error)) return undefined;
+  throw error;
+}

@@ -1,0 +1,212 @@
+import type { Command } from 'commander';
+import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
+import { withGoType } from '../../core/go-template/go-types.ts';
+import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
+import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
+import { filterOption, toFilters } from '../common/filters.ts';
+import {
+  addListOptions,
+  addPrettyInspectOptions,
+  type Column,
+  compareNames,
+  type FilteredListOptions,
+  type InspectOptions,
+  inspectEach,
+  type ListOptions,
+  printList,
+  type RawFields,
+  type Row,
+  shortId,
+} from '../output/output.ts';
+import { prettyService } from '../output/pretty-service.ts';
+import { formatPorts } from '../spec/publish-flags.ts';
+import { isGlobal, isJob, modeOf, replicasOf } from '../spec/service-mode.ts';
+import { readClosedPorts } from './port-progress.ts';
+import { addCreateCommand } from './service-create.ts';
+import { addLogsCommand } from './service-logs.ts';
+import { addUpdateCommands } from './service-update.ts';
+import {
+  addTaskListOptions,
+  imageOf,
+  printTasks,
+  readTasks,
+  type TaskListOptions,
+} from './task-table.ts';
+
+const SERVICE_COLUMNS: readonly Column[] = [
+  ['ID', 'ID'],
+  ['NAME', 'Name'],
+  ['MODE', 'Mode'],
+  ['REPLICAS', 'Replicas'],
+  ['IMAGE', 'Image'],
+  ['PORTS', 'Ports'],
+];
+/** Lines of a service in `--format raw`. */
+export const SERVICE_RAW_FIELDS: RawFields = {
+  id: 'ID',
+  name: 'Name',
+  mode: 'Mode',
+  replicas: 'Replicas',
+  image: 'Image',
+  ports: 'Ports',
+};
+
+/** Filter keys of `service ls` and `stack services`. */
+export const SERVICE_FILTERS: readonly string[] = ['id', 'label', 'mode', 'name'];
+
+interface ServiceListOptions extends FilteredListOptions {
+  readonly trunc: boolean;
+}
+
+/** Defines `weft service` and its subcommands. */
+export function fillService(service: WeftCommand, cli: Cli): void {
+  addCreateCommand(service, cli);
+  addListCommands(service, cli);
+  addPrettyInspectOptions(
+    service
+      .command('inspect')
+      .description('Display detailed information on one or more services')
+      .argument('<service...>', 'Name or ID'),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectServices(cli, references, options),
+  );
+  addUpdateCommands(service, cli);
+  addLogsCommand(service, cli);
+  service
+    .command('rm')
+    .alias('remove')
+    .description('Remove one or more services')
+    .argument('<service...>', 'Name or ID')
+    .action((references: string[]) =>
+      forEachTarget(references, async (reference) => {
+        await cli.client().removeService(reference);
+        cli.terminal.write(`${reference}\n`);
+      }),
+    );
+}
+
+function addListCommands(service: Command, cli: Cli): void {
+  addListOptions(
+    service.command('ls').alias('list').description('List services'),
+    SERVICE_RAW_FIELDS,
+  )
+    .addOption(filterOption(SERVICE_FILTERS))
+    .option('--no-trunc', 'Do not truncate IDs and image digests')
+    .action((options: ServiceListOptions) => listServices(cli, options));
+  addTaskListOptions(
+    service
+      .command('ps')
+      .description('List the tasks of one or more services')
+      .argument('<service...>', 'Name or ID'),
+  ).action((references: string[], options: TaskListOptions) => listTasks(cli, references, options));
+}
+
+async function inspectServices(
+  { client, terminal }: Cli,
+  references: readonly string[],
+  options: InspectOptions,
+): Promise<void> {
+  await inspectEach(terminal, references, options, {
+    read: async (reference) => withModeStruct(await client().serviceWithDefaults(reference)),
+    toPretty: async (service) => {
+      const names = new Map((await client().networks()).map(({ Id, Name }) => [Id, Name]));
+      for (const { id, name } of PREDEFINED_NETWORKS) names.set(id, name);
+      return prettyService(service, names, terminal.epochMs());
+    },
+  });
+}
+
+/**
+ * Marks the mode of a service as a Go struct. `{{if .Spec.Mode.Global}}` is then true for a global
+ * service, although the JSON object is empty.
+ */
+function withModeStruct(service: Service): Service {
+  if (service.Spec?.Mode === undefined) return service;
+  const modes = Object.entries(service.Spec.Mode).map(([name, fields]) => [
+    name,
+    withGoType(`swarm.${name}`, fields),
+  ]);
+  return { ...service, Spec: { ...service.Spec, Mode: Object.fromEntries(modes) } };
+}
+
+async function listServices(cli: Cli, options: ServiceListOptions): Promise<void> {
+  const services = await cli.client().services(toFilters(options.filter));
+  await showServices(cli, services, options);
+}
+
+/** Prints a list of services with their numbers of running and desired tasks, as Docker does. */
+export async function showServices(
+  cli: Cli,
+  services: readonly Service[],
+  options: ListOptions & { readonly trunc: boolean },
+): Promise<void> {
+  const client = cli.client();
+  // Before Engine API 1.41, managers report no task counts, so the CLI counts each service's tasks
+  // itself.
+  const isCounted = services.every((service) => service.ServiceStatus !== undefined);
+  const tasks = isCounted ? [] : await client.tasks({ 'desired-state': ['running'] });
+  const rows = services
+    .map((service) =>
+      serviceRow(service, service.ServiceStatus ?? countTasks(service, tasks), options),
+    )
+    .sort((a, b) => compareNames(String(a.Name), String(b.Name)));
+  printList(cli.terminal, SERVICE_COLUMNS, rows, options);
+}
+
+function countTasks(service: Service, tasks: readonly Task[]): ServiceStatus {
+  const own = tasks.filter((task) => task.ServiceID === service.ID);
+  return {
+    RunningTasks: own.filter((task) => task.Status?.State === 'running').length,
+    DesiredTasks: isGlobal(service.Spec) ? own.length : replicasOf(service.Spec),
+  };
+}
+
+function serviceRow(
+  service: Service,
+  status: ServiceStatus,
+  options: { readonly trunc: boolean },
+): Row {
+  const id = service.ID ?? '';
+  return {
+    ID: options.trunc ? shortId(id) : id,
+    Image: imageOf(service.Spec?.TaskTemplate, options.trunc),
+    Mode: modeOf(service.Spec),
+    Name: service.Spec?.Name ?? '',
+    Ports: formatPorts(service.Endpoint?.Ports ?? [], 'ingress'),
+    Replicas: formatReplicas(service, status),
+  };
+}
+
+function formatReplicas(service: Service, status: ServiceStatus): string {
+  const max = service.Spec?.TaskTemplate?.Placement?.MaxReplicas ?? 0;
+  const count = `${status.RunningTasks ?? 0}/${status.DesiredTasks ?? 0}`;
+  if (isJob(service.Spec)) {
+    const { DesiredTasks: desired = 0, CompletedTasks: completed = 0 } = status;
+    const total = isGlobal(service.Spec) ? desired + completed : replicasOf(service.Spec);
+    return `${count} (${completed}/${total} completed)`;
+  }
+  return max > 0 ? `${count} (max ${max} per node)` : count;
+}
+
+/**
+ * Prints a table of the given services' tasks. Reports unknown service names as errors after the
+ * table.
+ */
+async function listTasks(
+  cli: Cli,
+  references: readonly string[],
+  options: TaskListOptions,
+): Promise<void> {
+  const client = cli.client();
+  const find = async (reference: string) => (await client.service(reference)).ID ?? reference;
+  await withFound(references, find, async (ids) => {
+    const tasks = await readTasks(
+      client,
+      toFilters([...options.filter, ...ids.map((id) => ['service', id] as const)]),
+    );
+    const closedPorts = await readClosedPorts(client, ids);
+    // As in Docker, `--quiet` prints whole IDs, which are part of the names of containers.
+    const trunc = options.trunc && options.quiet !== true;
+    await printTasks(cli, tasks, { ...options, trunc, closedPorts });
+  });
+}

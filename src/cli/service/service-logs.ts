@@ -1,0 +1,314 @@
+import { type Command, InvalidArgumentError } from 'commander';
+import { escapeControls } from '../../core/control-characters.ts';
+import { parseDurationNs } from '../../core/units.ts';
+import { type AgentClient, isNotFound } from '../common/agent-client.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli } from '../common/command.ts';
+import type { Task } from '../common/docker-types.ts';
+import { integer } from '../common/values.ts';
+import { shortId } from '../output/output.ts';
+import { type Names, readNames, taskName } from './task-table.ts';
+
+interface LogsOptions {
+  readonly follow?: boolean;
+  readonly tail: string;
+  readonly since?: string;
+  readonly timestamps?: boolean;
+  readonly taskIds: boolean;
+  readonly resolve: boolean;
+  readonly trunc: boolean;
+  readonly details?: boolean;
+  readonly raw?: boolean;
+}
+
+/** Defines `weft service logs`. */
+export function addLogsCommand(service: Command, cli: Cli): void {
+  service
+    .command('logs')
+    .description('Fetch the logs of a service or task')
+    .argument('<service|task>', 'Name or ID')
+    .option('-f, --follow', 'Follow the log output')
+    .option(
+      '-n, --tail <n>',
+      "Number of lines to show from the end of each task's log",
+      tail,
+      'all',
+    )
+    .option(
+      '--since <time>',
+      'Show logs since a timestamp (such as 2026-01-31T12:00:00Z) or a relative time (such as 10m)',
+      since,
+    )
+    .option('--details', 'Show the attributes of each line, such as labels from the log driver')
+    .option('-t, --timestamps', 'Show timestamps')
+    .option('--no-task-ids', 'Do not include task IDs in the output')
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs')
+    .option('--raw', 'Do not prefix lines with the task and node')
+    .action((reference: string, options: LogsOptions) => showLogs(cli, reference, options));
+}
+
+function tail(text: string): string {
+  return text === 'all' ? text : String(integer(0)(text));
+}
+
+function since(text: string): string {
+  if (Number.isNaN(toEpochSeconds(text, 0))) {
+    throw new InvalidArgumentError('expected a time such as 2026-01-31T12:00:00Z, or a duration');
+  }
+  return text;
+}
+
+/** Parses a Unix time, a duration before `nowMs`, or a date. Returns NaN for other text. */
+function toEpochSeconds(text: string, nowMs: number): number {
+  if (/^\d+(?:\.\d+)?$/.test(text)) return Math.floor(Number(text));
+  const ns = parseDurationNs(text);
+  const epochMs = ns === undefined ? Date.parse(text) : nowMs - ns / 1e6;
+  return Math.floor(epochMs / 1_000);
+}
+
+async function showLogs(cli: Cli, reference: string, options: LogsOptions): Promise<void> {
+  const client = cli.client();
+  const source = await findSource(client, reference);
+  const prefixes = new LinePrefixes(client, await readNames(client, options.resolve), options);
+  const chunks = await client.logs(source.kind, source.id, {
+    follow: options.follow === true,
+    timestamps: options.timestamps === true,
+    tail: options.tail,
+    ...(options.since === undefined
+      ? {}
+      : { since: toEpochSeconds(options.since, cli.terminal.epochMs()) }),
+  });
+  const demultiplexer = new LogDemultiplexer();
+  for await (const chunk of chunks) {
+    for (const frame of demultiplexer.push(chunk)) {
+      const text = await prefixes.format(frame);
+      // Like `docker logs`, pass a program's colors and cursor movements through unescaped.
+      if (frame.stream === 'stdout') cli.terminal.writeRaw(text);
+      else cli.terminal.writeRawError(text);
+    }
+    await cli.terminal.drained();
+  }
+  demultiplexer.end();
+}
+
+async function findSource(
+  client: AgentClient,
+  reference: string,
+): Promise<{ readonly kind: 'services' | 'tasks'; readonly id: string }> {
+  try {
+    return { kind: 'services', id: (await client.service(reference)).ID ?? reference };
+  } catch (error) {
+    if (!isNotFound(error)) throw error;
+  }
+  try {
+    return { kind: 'tasks', id: (await client.task(reference)).ID ?? reference };
+  } catch (error) {
+    if (!isNotFound(error)) throw error;
+    throw refused(`Cannot show the logs of ${reference}: there is no such service or task`);
+  }
+}
+
+/** Formatter that prefixes each log line with `name.slot.id@node    | `, as Docker does. */
+class LinePrefixes {
+  readonly #client: AgentClient;
+  readonly #names: Names;
+  readonly #options: LogsOptions;
+  /**
+   * Cache of log line prefixes by task ID. The cache is BOUNDED by the tasks that appear in the
+   * log.
+   */
+  readonly #prefixes = new Map<string, string>();
+
+  constructor(client: AgentClient, names: Names, options: LogsOptions) {
+    this.#client = client;
+    this.#names = names;
+    this.#options = options;
+  }
+
+  /** Formats one line of a task's log for output, including the prefix and the newline. */
+  async format(frame: LogFrame): Promise<string> {
+    const text = frame.text.endsWith('\n') ? frame.text : `${frame.text}\n`;
+    const line = parseLogLine(text, this.#options.timestamps === true);
+    if (line === undefined) return text;
+    const timestamp = line.timestamp === '' ? '' : `${line.timestamp} `;
+    const { raw, details } = this.#options;
+    if (raw === true) return details === true ? text : timestamp + line.message;
+    const prefix = await this.#prefix(line.taskId, line.nodeId);
+    const attributes = details === true ? `${escapeControls(line.attributes.join(','))} ` : '';
+    return `${timestamp}${prefix}    | ${attributes}${line.message}`;
+  }
+
+  async #prefix(taskId: string, nodeId: string): Promise<string> {
+    const known = this.#prefixes.get(taskId);
+    if (known !== undefined) return known;
+    const task = await this.#task(taskId);
+    const id = this.#options.trunc ? shortId(taskId) : taskId;
+    const name = task === undefined ? id : this.#taskName(task, id);
+    const node = this.#names.node(nodeId || (task?.NodeID ?? ''));
+    const prefix = escapeControls(`${name}@${node}`);
+    this.#prefixes.set(taskId, prefix);
+    return prefix;
+  }
+
+  #taskName(task: Task, id: string): string {
+    const name = taskName(task, this.#names);
+    return this.#options.taskIds ? `${name}.${id}` : name;
+  }
+
+  /**
+   * Reads a task from the API. Returns undefined if the task no longer exists, so that its log
+   * lines are still shown.
+   */
+  async #task(taskId: string): Promise<Task | undefined> {
+    try {
+      return await this.#client.task(taskId);
+    } catch (error) {
+      if (isNotFound(error)) return undefined;
+      throw error;
+    }
+  }
+}
+
+/**
+ * Size of a frame header in Docker's multiplexed log stream (Engine API, "attach"). The header
+ * holds the stream type, three zero bytes, and the big-endian payload length.
+ */
+const FRAME_HEADER_BYTES = 8;
+/**
+ * Maximum payload of a frame in Docker's multiplexed log stream. Docker sends at most 16 KiB per
+ * frame, so a far larger length indicates another format.
+ */
+const FRAME_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024;
+const STREAMS: ReadonlyMap<number, LogStream> = new Map([
+  [0, 'stdout'],
+  [1, 'stdout'],
+  [2, 'stderr'],
+]);
+
+export type LogStream = 'stdout' | 'stderr';
+
+/**
+ * One frame of Docker's multiplexed log stream, with text that a task wrote to stdout or stderr.
+ */
+export interface LogFrame {
+  readonly stream: LogStream;
+  readonly text: string;
+}
+
+/** Error for a log stream that is not in Docker's multiplexed format. */
+export class LogFrameError extends Error {
+  override readonly name = 'LogFrameError';
+  readonly detail: { readonly code: 'BAD_LOG_FRAME' } = { code: 'BAD_LOG_FRAME' };
+}
+
+/**
+ * Parser that extracts frames from Docker's multiplexed log stream, regardless of chunk boundaries.
+ */
+export class LogDemultiplexer {
+  /**
+   * Buffer for the incomplete last log frame. The buffer is BOUNDED by one frame plus one chunk.
+   */
+  #pending: Uint8Array = new Uint8Array();
+  readonly #decoder = new TextDecoder();
+
+  /**
+   * Appends the next chunk of Docker's multiplexed log stream.
+   *
+   * @returns the log frames that the chunk completes, in order
+   * @throws {LogFrameError} if a frame header is invalid
+   */
+  push(chunk: Uint8Array): LogFrame[] {
+    const bytes = concat(this.#pending, chunk);
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    const frames: LogFrame[] = [];
+    let offset = 0;
+    while (bytes.length - offset >= FRAME_HEADER_BYTES) {
+      const stream = STREAMS.get(view.getUint8(offset));
+      const length = view.getUint32(offset + 4);
+      if (stream === undefined || length > FRAME_PAYLOAD_BYTES_MAX) {
+        throw new LogFrameError(
+          `Cannot read the log: expected a frame of stream 0 to 2 and up to ${FRAME_PAYLOAD_BYTES_MAX} ` +
+            `bytes, received stream ${view.getUint8(offset)} and ${length} bytes`,
+        );
+      }
+      const end = offset + FRAME_HEADER_BYTES + length;
+      if (end > bytes.length) break;
+      const payload = bytes.subarray(offset + FRAME_HEADER_BYTES, end);
+      frames.push({ stream, text: this.#decoder.decode(payload) });
+      offset = end;
+    }
+    this.#pending = bytes.slice(offset);
+    return frames;
+  }
+
+  /**
+   * Checks that the log stream ended on a frame boundary.
+   *
+   * @throws {LogFrameError} if the stream ended in the middle of a frame
+   */
+  end(): void {
+    if (this.#pending.length > 0) {
+      throw new LogFrameError('Cannot read the log: it ended in the middle of a frame');
+    }
+  }
+}
+
+function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
+  if (first.length === 0) return second;
+  const bytes = new Uint8Array(first.length + second.length);
+  bytes.set(first);
+  bytes.set(second, first.length);
+  return bytes;
+}
+
+/** Parsed line of a service's log. */
+export interface LogLine {
+  /** Timestamp of the log line in RFC 3339 format. Empty without `--timestamps`. */
+  readonly timestamp: string;
+  readonly taskId: string;
+  readonly nodeId: string;
+  /** Sorted `name=value` pairs of the line, without the IDs of the task, service and node. */
+  readonly attributes: readonly string[];
+  readonly message: string;
+}
+
+/**
+ * Parses a log line in the format of Docker's `details` option: `[timestamp ]key=value,key=value
+ * message`.
+ *
+ * @returns undefined if the line has no task ID
+ */
+export function parseLogLine(text: string, hasTimestamp: boolean): LogLine | undefined {
+  const timestampLength = hasTimestamp ? text.indexOf(' ') : 0;
+  const timestamp = text.slice(0, Math.max(0, timestampLength));
+  const rest = hasTimestamp ? text.slice(timestampLength + 1) : text;
+  const split = rest.indexOf(' ');
+  const details = new Map(
+    rest
+      .slice(0, Math.max(0, split))
+      .split(',')
+      .map((field) => field.split('=', 2).map(decode))
+      .map(([key = '', value = '']) => [key, value] as const),
+  );
+  const taskId = details.get('com.docker.swarm.task.id');
+  if (taskId === undefined) return undefined;
+  const nodeId = details.get('com.docker.swarm.node.id') ?? '';
+  const attributes = [...details]
+    .filter(([name]) => !/^com\.docker\.swarm\.(?:task|service|node)\.id$/.test(name))
+    .map(([name, value]) => `${name}=${value}`)
+    .sort();
+  return { timestamp, taskId, nodeId, attributes, message: rest.slice(split + 1) };
+}
+
+/**
+ * Decodes a URL-escaped key or value from a log line's details, as Docker's client does
+ * (`ParseLogDetails`).
+ */
+function decode(text: string): string {
+  try {
+    return decodeURIComponent(text.replaceAll('+', ' '));
+  } catch {
+    return text; // Text with invalid percent-encoding stays unchanged.
+  }
+}

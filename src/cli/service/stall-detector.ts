@@ -1,0 +1,125 @@
+import type { ServiceSpec } from '../common/docker-types.ts';
+import { isGlobal, isJob } from '../spec/service-mode.ts';
+import type { Convergence, SlotProgress } from './convergence.ts';
+
+/**
+ * Timeout for a service that makes no progress. Tasks that exit until a slow database is ready need
+ * this time.
+ */
+export const STALL_TIMEOUT_MS = 300_000;
+/**
+ * Timeout for a slot's first task to pull its image or to pass its health check. The API does not
+ * show the progress of either step.
+ */
+const START_TIMEOUT_MS = 1_800_000;
+/** Maximum number of attempts in one slot of a job that count as progress. */
+const JOB_ATTEMPTS_MAX = 15;
+/** Minimum number of task exits in one slot that the CLI reports as a restart loop. */
+const LOOP_EXITS_MIN = 2;
+const NS_PER_MS = 1e6;
+
+/** States that a task passes through, in order. */
+const STEPS: readonly string[] = [
+  ...['new', 'allocated', 'pending', 'assigned', 'accepted', 'preparing', 'ready', 'starting'],
+  ...['running', 'complete'],
+];
+
+/** History of one slot during a wait. */
+interface SlotHistory {
+  /** Index in {@link STEPS} of the furthest state that a task of the slot has reached. */
+  step: number;
+  /**
+   * IDs of the tasks that exited during the wait. The manager's task history is too short to count
+   * restarts. The set is BOUNDED by the restarts during one wait.
+   */
+  readonly exits: Set<string>;
+}
+
+/**
+ * Detector of a service that makes no progress. Progress means that a slot gets further than
+ * before, so a task that restarts again and again makes none.
+ */
+export class StallDetector {
+  #idleMs: number;
+  /** IDs of the tasks that had exited before the wait began. */
+  #earlier: ReadonlySet<string> | undefined;
+  /** Histories by slot name. The map is BOUNDED by the slots of one service. */
+  readonly #slots = new Map<string, SlotHistory>();
+
+  /** @param idleMs - Time without progress that has already passed. */
+  constructor(idleMs: number) {
+    this.#idleMs = idleMs;
+  }
+
+  /**
+   * Records one poll of a service's tasks.
+   *
+   * @param passedMs - Time since the previous poll.
+   * @returns true if the service has made no progress for longer than its spec explains
+   */
+  record(spec: ServiceSpec, { slots }: Convergence, passedMs: number): boolean {
+    const isFirst = this.#earlier === undefined;
+    this.#earlier ??= new Set(slots.flatMap(({ ended }) => ended));
+    const advanced = slots.filter((slot) => this.#advance(slot, isJob(spec)));
+    this.#idleMs = advanced.length > 0 && !isFirst ? 0 : this.#idleMs + passedMs;
+    const isStarting = slots.some(
+      ({ state, isUpToDate, ended }) =>
+        isUpToDate && ended.length === 0 && (state === 'preparing' || state === 'starting'),
+    );
+    return this.#idleMs >= (isStarting ? START_TIMEOUT_MS : STALL_TIMEOUT_MS) + pausesMs(spec);
+  }
+
+  /** Describes why a service has not converged, such as `task web.1 is pending: …`. */
+  explain(spec: ServiceSpec, { slots }: Convergence): string {
+    const open = slots.filter(({ isDone }) => !isDone);
+    const looping = open.find((slot) => this.#history(slot).exits.size >= LOOP_EXITS_MIN);
+    const slot =
+      looping ??
+      open.find(({ error }) => error !== '') ??
+      open.find(({ isUpToDate }) => isUpToDate) ??
+      open[0];
+    if (slot === undefined) {
+      return isGlobal(spec)
+        ? 'no active node meets its placement constraints'
+        : 'the manager has not created all of its tasks';
+    }
+    const what = slot === looping ? 'exits after every start' : describeState(slot);
+    return `task ${spec.Name}.${slot.name} ${what}${slot.error === '' ? '' : `: ${slot.error}`}`;
+  }
+
+  /** Updates a slot's history. Returns true if the slot has made progress. */
+  #advance(slot: SlotProgress, isOfJob: boolean): boolean {
+    const history = this.#history(slot);
+    const exitsBefore = history.exits.size;
+    for (const id of slot.ended) if (!this.#earlier?.has(id)) history.exits.add(id);
+    const stepBefore = history.step;
+    // A rollback makes a slot outdated, and the slot then begins again.
+    history.step = slot.isUpToDate ? Math.max(stepBefore, STEPS.indexOf(slot.state)) : -1;
+    // A job's task may run for hours, and may need several attempts.
+    const isWorking = slot.state === 'running' || history.exits.size > exitsBefore;
+    const mayRetry = isOfJob && history.exits.size < JOB_ATTEMPTS_MAX;
+    return history.step !== stepBefore || (mayRetry && isWorking);
+  }
+
+  #history({ name }: SlotProgress): SlotHistory {
+    const history = this.#slots.get(name) ?? { step: -1, exits: new Set() };
+    this.#slots.set(name, history);
+    return history;
+  }
+}
+
+function describeState({ state, isUpToDate, ended }: SlotProgress): string {
+  if (!isUpToDate) return 'still has the previous spec';
+  if (ended.length > 0 && state !== 'pending') return 'has exited';
+  if (state === 'preparing') return 'is preparing, such as by pulling its image';
+  return state === 'starting' ? 'is starting, and is not healthy yet' : `is ${state}`;
+}
+
+/** Returns the time for which a service's own settings may halt its progress. */
+function pausesMs({ UpdateConfig, RollbackConfig, TaskTemplate }: ServiceSpec): number {
+  const { StopGracePeriod = 0, Healthcheck } = TaskTemplate?.ContainerSpec ?? {};
+  const delay = Math.max(UpdateConfig?.Delay ?? 0, RollbackConfig?.Delay ?? 0);
+  const restartDelay = TaskTemplate?.RestartPolicy?.Delay ?? 0;
+  const firstCheck = (Healthcheck?.StartPeriod ?? 0) + (Healthcheck?.Interval ?? 0);
+  return (delay + StopGracePeriod + restartDelay + firstCheck) / NS_PER_MS;
+}

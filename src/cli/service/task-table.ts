@@ -1,0 +1,184 @@
+import type { Command } from 'commander';
+import type { AgentClient } from '../common/agent-client.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli } from '../common/command.ts';
+import type { Service, Task } from '../common/docker-types.ts';
+import { type Filters, filterOption } from '../common/filters.ts';
+import { normalizeImage, withoutDigest } from '../common/image-reference.ts';
+import { isTable } from '../output/format-flag.ts';
+import {
+  addListOptions,
+  age,
+  type Column,
+  capitalize,
+  compareNames,
+  type FilteredListOptions,
+  printList,
+  type Row,
+  shortId,
+} from '../output/output.ts';
+import { formatPorts } from '../spec/publish-flags.ts';
+import { closedPortsText } from './port-progress.ts';
+
+/** Columns of `service ps`, `node ps` and `stack ps`, as in Docker. */
+const TASK_COLUMNS: readonly Column[] = [
+  ['ID', 'ID'],
+  ['NAME', 'Name'],
+  ['IMAGE', 'Image'],
+  ['NODE', 'Node'],
+  ['DESIRED STATE', 'DesiredState'],
+  ['CURRENT STATE', 'CurrentState'],
+  ['ERROR', (row) => String(row.Error || row.ClosedPorts || '')],
+  ['PORTS', 'Ports'],
+];
+const RAW_FIELDS = {
+  id: 'ID',
+  name: 'Name',
+  image: 'Image',
+  node: 'Node',
+  desired_state: 'DesiredState',
+  current_state: 'CurrentState',
+  error: 'Error',
+  ports: 'Ports',
+};
+
+const TASK_FILTERS = ['desired-state', 'id', 'label', 'name', 'node', 'service'];
+
+/** Flags of `service ps`, `node ps` and `stack ps`. */
+export interface TaskListOptions extends FilteredListOptions {
+  readonly trunc: boolean;
+  /** True to show the names of nodes and services, false to show their IDs (`--no-resolve`). */
+  readonly resolve: boolean;
+}
+
+/** Adds the flags of {@link TaskListOptions} to a command. */
+export function addTaskListOptions(command: Command): Command {
+  return addListOptions(command, RAW_FIELDS)
+    .addOption(filterOption(TASK_FILTERS))
+    .option('--no-resolve', 'Do not map IDs to names')
+    .option('--no-trunc', 'Do not truncate IDs and image digests');
+}
+
+/** Lists the tasks that match `filters`. The filter `node=self` selects the agent's node. */
+export async function readTasks(client: AgentClient, filters: Filters): Promise<Task[]> {
+  if (filters.node === undefined) return await client.tasks(filters);
+  const node = await Promise.all(filters.node.map((reference) => resolveSelf(client, reference)));
+  return await client.tasks({ ...filters, node });
+}
+
+/**
+ * Resolves `self` to the ID of the agent's node, as Docker does. Returns other references
+ * unchanged.
+ */
+export async function resolveSelf(client: AgentClient, reference: string): Promise<string> {
+  if (reference !== 'self') return reference;
+  const id = (await client.info()).Swarm?.NodeID;
+  if (id === undefined || id === '') {
+    throw refused('Cannot look up this node: it is in no cluster, use "weft init" or "weft join"');
+  }
+  return id;
+}
+
+/** Prints a list of tasks in the format that `options` select. */
+export async function printTasks(
+  { client, terminal }: Cli,
+  tasks: readonly Task[],
+  options: TaskListOptions & Pick<TaskRowOptions, 'closedPorts'>,
+): Promise<void> {
+  const names = await readNames(client(), options.resolve);
+  const rows = taskRows(tasks, names, { ...options, nowMs: terminal.epochMs() });
+  printList(terminal, TASK_COLUMNS, rows, options);
+}
+
+interface TaskRowOptions {
+  readonly trunc: boolean;
+  readonly format?: string;
+  readonly nowMs: number;
+  /** Published ports on which a task does not listen, by task ID. */
+  readonly closedPorts?: ReadonlyMap<string, readonly string[]>;
+}
+
+/**
+ * Lookup of node and service names by ID. Falls back to the ID for a removed object or with
+ * `--no-resolve`.
+ */
+export interface Names {
+  node(id: string): string;
+  service(id: string): string;
+}
+
+/**
+ * Reads the names of all nodes and services for a task listing, with one API request for each kind.
+ */
+export async function readNames(client: AgentClient, resolve: boolean): Promise<Names> {
+  if (!resolve) return { node: (id) => id, service: (id) => id };
+  const [nodes, services] = await Promise.all([client.nodes(), client.services()]);
+  const nodeNames = new Map(nodes.map((node) => [node.ID, node.Description?.Hostname]));
+  const serviceNames = new Map(services.map((service) => [service.ID, service.Spec?.Name]));
+  return {
+    node: (id) => nodeNames.get(id) ?? id,
+    service: (id) => serviceNames.get(id) ?? id,
+  };
+}
+
+/**
+ * Returns a task's name, such as `web.3`. A task of a global service has the node ID instead of the
+ * slot.
+ */
+export function taskName(task: Task, names: Names): string {
+  const place = (task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? '');
+  return `${names.service(task.ServiceID ?? '')}.${place}`;
+}
+
+/**
+ * Builds the table rows for tasks in Docker's order: by name, then newest first. A table indents
+ * the older tasks of a slot below the newest.
+ */
+function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions): Row[] {
+  const named = tasks
+    .map((task) => ({ task, name: taskName(task, names) }))
+    .sort(
+      (a, b) =>
+        compareNames(a.name, b.name) ||
+        (b.task.CreatedAt ?? '').localeCompare(a.task.CreatedAt ?? ''),
+    );
+  return named.map(({ task, name }, index) => {
+    const isPredecessor = named[index - 1]?.name === name;
+    const state = capitalize(task.Status?.State ?? 'unknown');
+    return {
+      ID: options.trunc ? shortId(task.ID ?? '') : (task.ID ?? ''),
+      Name: isPredecessor && isTable(options.format) ? ` \\_ ${name}` : name,
+      Image: imageOf(task.Spec, options.trunc),
+      Node: names.node(task.NodeID ?? ''),
+      DesiredState: capitalize(task.DesiredState ?? ''),
+      CurrentState: `${state} ${age(task.Status?.Timestamp, options.nowMs)}`.trim(),
+      Error: task.Status?.Err ? `"${task.Status.Err}"` : '',
+      Ports: formatPorts(task.Status?.PortStatus?.Ports ?? [], 'host'),
+      ...closedPortsOf(task, options),
+    };
+  });
+}
+
+/**
+ * Returns the `ClosedPorts` field of a task's table row. Omits the field if the task listens on all
+ * its published ports.
+ */
+function closedPortsOf(task: Task, { closedPorts }: TaskRowOptions): { ClosedPorts?: string } {
+  const text = closedPortsText(closedPorts?.get(task.ID ?? ''));
+  return text === '' ? {} : { ClosedPorts: text };
+}
+
+/**
+ * Returns a task's image, or the program of a process task, which has no image.
+ *
+ * @param trunc - True to omit the default registry and the digest of an image that has a tag.
+ */
+export function imageOf(
+  spec: NonNullable<Service['Spec']>['TaskTemplate'],
+  trunc: boolean,
+): string {
+  const { Image, Command, Args } = spec?.ContainerSpec ?? {};
+  if (!Image) return Command?.[0] || Args?.[0] || '';
+  const hasTag = /:[^/]*$/.test(withoutDigest(Image));
+  return trunc && hasTag ? normalizeImage(withoutDigest(Image)) : Image;
+}

@@ -1,0 +1,154 @@
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import { usageError } from '../common/cli-error.ts';
+import { repeatable } from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
+import type { ContainerSpec, TaskSpec } from '../common/docker-types.ts';
+import { duration, label, nonEmpty, type Pair } from '../common/values.ts';
+import { splitWords } from '../common/words.ts';
+
+/** Parsed container flags that `service create` and `service update` share. */
+export interface ContainerFlags {
+  readonly user?: string;
+  readonly workdir?: string;
+  readonly hostname?: string;
+  readonly entrypoint?: readonly string[];
+  readonly stopSignal?: string;
+  /** Time between the stop signal and SIGKILL, in nanoseconds. */
+  readonly stopGracePeriod?: number;
+  readonly init?: boolean;
+  readonly readOnly?: boolean;
+  readonly tty?: boolean;
+  readonly oomScoreAdj?: number;
+  readonly capAdd?: readonly string[];
+  readonly capDrop?: readonly string[];
+  readonly logDriver?: string;
+  readonly logOpt?: readonly Pair[];
+}
+
+/**
+ * Adds the container flags that `service create` and `service update` share. An empty string
+ * selects a setting's default.
+ */
+export function addContainerFlags(command: Command): void {
+  command
+    .option('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])')
+    .option('-w, --workdir <directory>', 'Working directory of the tasks')
+    .option('--hostname <name>', 'Hostname of the tasks')
+    .option(
+      '--entrypoint <command line>',
+      'Overwrite the default ENTRYPOINT of the image',
+      splitWords,
+    )
+    .option('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)')
+    .option(
+      '--stop-grace-period <duration>',
+      'Time between the stop signal and SIGKILL (default: 10s)',
+      duration,
+    )
+    .option('--init', 'Run an init process that forwards signals and reaps processes')
+    .option('--read-only', "Mount the container's root filesystem as read only")
+    .option('-t, --tty', 'Allocate a pseudo-TTY')
+    .option('--oom-score-adj <n>', "Tune the container's OOM preferences (-1000 to 1000)", oomScore)
+    .addOption(repeatable('--cap-add <capability>', 'Add a Linux capability', nonEmpty))
+    .addOption(repeatable('--cap-drop <capability>', 'Drop a Linux capability', nonEmpty))
+    .option('--log-driver <driver>', 'Logging driver for the service')
+    .addOption(repeatable('--log-opt <name=value>', 'Logging driver option', label))
+    .addOption(windowsOnly('--isolation <mode>'))
+    .addOption(windowsOnly('--credential-spec <spec>'));
+}
+
+function oomScore(text: string): number {
+  const score = /^-?\d{1,4}$/.test(text) ? Number(text) : Number.NaN;
+  if (Math.abs(score) <= 1_000) return score;
+  throw new InvalidArgumentError('expected a whole number from -1000 to 1000');
+}
+
+/**
+ * Creates a hidden flag for a Windows-only Docker option. The flag accepts only `default` or an
+ * empty value.
+ */
+function windowsOnly(flags: string): Option {
+  return new Option(flags).hideHelp().argParser((text) => {
+    if (text === '' || text === 'default') return text;
+    throw new InvalidArgumentError(
+      'this flag is for Windows containers, and weft runs only on Linux',
+    );
+  });
+}
+
+/**
+ * Returns a container spec with flags such as `--user` and `--cap-add` applied. The caller applies
+ * `--entrypoint`.
+ */
+export function withContainerFlags(container: ContainerSpec, flags: ContainerFlags): ContainerSpec {
+  const { capAdd = [], capDrop = [] } = flags;
+  return {
+    ...container,
+    ...definedFields({
+      User: flags.user,
+      Dir: flags.workdir,
+      Hostname: flags.hostname,
+      StopSignal: flags.stopSignal,
+      StopGracePeriod: flags.stopGracePeriod,
+      Init: flags.init,
+      ReadOnly: flags.readOnly,
+      TTY: flags.tty,
+      OomScoreAdj: flags.oomScoreAdj,
+    }),
+    ...(capAdd.length + capDrop.length === 0 ? {} : changeCapabilities(container, capAdd, capDrop)),
+  };
+}
+
+/**
+ * Returns a task spec with `--log-driver` applied. The `--log-opt` values replace all previous
+ * options.
+ *
+ * @throws {CliError} if `--log-opt` is given without `--log-driver`
+ */
+export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSpec {
+  const { logDriver: name, logOpt: options = [] } = flags;
+  if (!name) {
+    if (options.length === 0) return template;
+    throw usageError('Cannot use --log-opt alone: expected --log-driver, too');
+  }
+  return { ...template, LogDriver: { Name: name, Options: Object.fromEntries(options) } };
+}
+
+const ALL = 'ALL';
+/**
+ * Special value of `--cap-add` or `--cap-drop` that clears the service's list of added or dropped
+ * capabilities, respectively.
+ */
+const RESET = 'RESET';
+
+/**
+ * Applies `--cap-add` and `--cap-drop` to a service as Docker does. Adding a previously dropped
+ * capability only cancels the drop, and vice versa. If one command adds and drops the same
+ * capability, adding wins.
+ */
+export function changeCapabilities(
+  { CapabilityAdd, CapabilityDrop }: ContainerSpec,
+  added: readonly string[],
+  dropped: readonly string[],
+): Pick<ContainerSpec, 'CapabilityAdd' | 'CapabilityDrop'> {
+  const toAdd = new Set(added.map(normalize));
+  const toDrop = new Set(dropped.map(normalize));
+  const adds = new Set(toAdd.delete(RESET) ? [] : (CapabilityAdd ?? []).map(normalize));
+  const drops = new Set(toDrop.delete(RESET) ? [] : (CapabilityDrop ?? []).map(normalize));
+  for (const name of toDrop) {
+    if (!toAdd.has(name) && !adds.delete(name)) drops.add(name);
+  }
+  for (const name of toAdd) {
+    if (!drops.delete(name)) adds.add(name);
+  }
+  return { CapabilityAdd: toList(adds), CapabilityDrop: toList(drops) };
+}
+
+function normalize(name: string): string {
+  const upper = name.trim().toUpperCase();
+  return upper === ALL || upper === RESET || upper.startsWith('CAP_') ? upper : `CAP_${upper}`;
+}
+
+function toList(names: ReadonlySet<string>): string[] {
+  return names.has(ALL) ? [ALL] : [...names].sort();
+}

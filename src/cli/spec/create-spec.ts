@@ -1,0 +1,130 @@
+import { usageError } from '../common/cli-error.ts';
+import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import type { Pair } from '../common/values.ts';
+import { type ContainerFlags, withContainerFlags, withLogDriver } from './container-flags.ts';
+import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
+import { changeEnvironment } from './environment-flags.ts';
+import { type HealthFlags, withHealth } from './health-flags.ts';
+import { type ResourceFlags, withResources } from './resource-flags.ts';
+import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
+import { type ModeFlags, toMode } from './service-mode.ts';
+
+/** Service label that selects how tasks run, such as `process` instead of the default `docker`. */
+export const RUNTIME_LABEL = 'weft.runtime';
+
+/** Parsed flags of `service create`. Durations are in nanoseconds. */
+export interface CreateFlags
+  extends ModeFlags,
+    ResourceFlags,
+    ContainerFlags,
+    ContainerListFlags,
+    HealthFlags,
+    RestartFlags,
+    RolloutFlags {
+  readonly name?: string;
+  /**
+   * Published ports, with one inner list per `--publish` flag. A port range yields several ports.
+   */
+  readonly publish: readonly (readonly PortConfig[])[];
+  readonly env: readonly string[];
+  readonly label: readonly Pair[];
+  readonly constraint: readonly string[];
+  /**
+   * Node or engine labels from `--placement-pref`. The scheduler spreads the tasks over the values
+   * of these labels.
+   */
+  readonly placementPref: readonly string[];
+  readonly runtime?: 'process' | 'docker';
+  readonly endpointMode?: 'vip' | 'dnsrr';
+}
+
+/** Inputs other than flags that the CLI needs to build a service spec. */
+export interface SpecContext {
+  /**
+   * Positional arguments: `IMAGE [COMMAND] [ARG...]`, or only the command line with `--runtime
+   * process`.
+   */
+  readonly argv: readonly string[];
+  /** Environment that supplies the value for `--env NAME` without a value. */
+  readonly environment: Readonly<Record<string, string | undefined>>;
+  /** Absolute base directory for relative bind mount sources. */
+  readonly directory: string;
+}
+
+/**
+ * Checks whether a new service runs plain processes instead of containers. Such a service has no
+ * image, and the positional arguments are its command.
+ */
+export function isProcessRuntime(flags: Pick<CreateFlags, 'runtime' | 'label'>): boolean {
+  if (flags.runtime !== undefined) return flags.runtime === 'process';
+  return flags.label.some(([name, value]) => name === RUNTIME_LABEL && value === 'process');
+}
+
+/**
+ * Builds the spec of a new service. The spec omits what the user did not set, so the cluster's
+ * defaults apply.
+ *
+ * @throws {CliError} if flags contradict each other
+ */
+export function toServiceSpec(flags: CreateFlags, context: SpecContext): ServiceSpec {
+  checkFlags(flags);
+  const labels = new Map(flags.label);
+  if (flags.runtime === 'process') labels.set(RUNTIME_LABEL, 'process');
+  const spec = {
+    ...(flags.name ? { Name: flags.name } : {}),
+    Labels: Object.fromEntries(labels),
+    TaskTemplate: toTaskSpec(flags, context),
+    Mode: toMode(flags),
+    EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports: flags.publish.flat() },
+  };
+  return withRollout(spec, flags);
+}
+
+function checkFlags(flags: CreateFlags): void {
+  const isMesh = flags.publish.flat().some((port) => port.PublishMode === 'ingress');
+  if (flags.endpointMode === 'dnsrr' && isMesh) {
+    throw usageError(
+      'Cannot publish an ingress port with --endpoint-mode dnsrr: ' +
+        'expected --endpoint-mode vip, or mode=host in --publish',
+    );
+  }
+}
+
+function toTaskSpec(flags: CreateFlags, context: SpecContext): TaskSpec {
+  const placement = toPlacement(flags);
+  const template: TaskSpec = {
+    ContainerSpec: toContainerSpec(flags, context),
+    ...(Object.keys(placement).length === 0 ? {} : { Placement: placement }),
+    ForceUpdate: 0,
+  };
+  return withLogDriver(withResources(withRestart(template, flags), flags), flags);
+}
+
+function toPlacement(flags: CreateFlags): NonNullable<TaskSpec['Placement']> {
+  const { replicasMaxPerNode, constraint, placementPref } = flags;
+  const preferences = placementPref.map((label) => ({ Spread: { SpreadDescriptor: label } }));
+  return {
+    ...(constraint.length === 0 ? {} : { Constraints: constraint }),
+    ...(preferences.length === 0 ? {} : { Preferences: preferences }),
+    ...(replicasMaxPerNode === undefined ? {} : { MaxReplicas: replicasMaxPerNode }),
+  };
+}
+
+function toContainerSpec(flags: CreateFlags, context: SpecContext): ContainerSpec {
+  const { entrypoint = [] } = flags;
+  const [image = '', ...args] = context.argv;
+  const isProcess = isProcessRuntime(flags);
+  const env = changeEnvironment([], { add: flags.env, isProcess }, context.environment);
+  const container: ContainerSpec = {
+    ...(isProcess
+      ? { Command: [...entrypoint, ...context.argv] }
+      : {
+          Image: image,
+          ...(entrypoint.length === 0 ? {} : { Command: entrypoint }),
+          ...(args.length === 0 ? {} : { Args: args }),
+        }),
+    ...(env.length === 0 ? {} : { Env: env }),
+  };
+  const whole = withContainerFlags(container, flags);
+  return withHealth(withContainerLists(whole, flags, context.directory), flags);
+}

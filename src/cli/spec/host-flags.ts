@@ -1,0 +1,199 @@
+import { type Command, InvalidArgumentError } from 'commander';
+import {
+  formatHostConfig,
+  HOST_CONFIG_LABELS,
+  type HostConfig,
+  PRIVILEGED_SERVICES_LABEL,
+  parseHostConfig,
+} from '../../core/host-config-labels.ts';
+import {
+  type Device,
+  type GpuRequest,
+  HostConfigError,
+  parseDevice,
+  parseGpus,
+  parseJson,
+  parseSecurityOption,
+  seccompFileOf,
+  seccompOption,
+} from '../../core/host-config-values.ts';
+import { refused } from '../common/cli-error.ts';
+import { type Cli, repeatable } from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
+import type { ContainerSpec } from '../common/docker-types.ts';
+import { readInputFile } from '../common/input-file.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { bytes, nonEmpty, type Parse } from '../common/values.ts';
+
+/** Parsed flags for the host options of containers, which a service stores as container labels. */
+export interface HostFlags {
+  readonly privileged?: boolean;
+  readonly shmSize?: number;
+  /** Requests of each `--gpus` flag. The value `none` has no request. */
+  readonly gpus: readonly (readonly GpuRequest[])[];
+  readonly device?: readonly Device[];
+  readonly deviceAdd?: readonly Device[];
+  readonly deviceRm?: readonly Device[];
+  readonly securityOpt?: readonly string[];
+  readonly securityOptAdd?: readonly string[];
+  readonly securityOptRm?: readonly string[];
+}
+
+/** Maximum size of a seccomp profile. Docker's default profile has 14 kB. */
+const PROFILE_BYTES_MAX = 1024 * 1024;
+
+/** Adds the flags for host options to `service create`. */
+export function addHostFlags(create: Command): void {
+  addCommonFlags(create);
+  create
+    .addOption(repeatable('--device <device>', 'Add a host device, such as /dev/fuse', device))
+    .addOption(repeatable('--security-opt <option>', 'Set a security option', securityOption));
+}
+
+/** Adds the flags for host options to `service update`. */
+export function addHostChangeFlags(update: Command): void {
+  addCommonFlags(update);
+  update
+    .addOption(repeatable('--device-add <device>', 'Add or update a host device', device))
+    .addOption(repeatable('--device-rm <device>', 'Remove a host device by its path', device))
+    .addOption(
+      repeatable('--security-opt-add <option>', 'Add or update a security option', securityOption),
+    )
+    .addOption(
+      repeatable('--security-opt-rm <name[=value]>', 'Remove a security option', nonEmpty),
+    );
+}
+
+function addCommonFlags(command: Command): void {
+  command
+    .option('--privileged', 'Give the containers all capabilities and all devices of the host')
+    .option('--shm-size <bytes>', "Size of /dev/shm, such as 1g (0 for the engine's size)", bytes)
+    .addOption(repeatable('--gpus <request>', 'GPUs of a task: all, 2, device=0 or none', gpus));
+}
+
+/** Converts a parser of host options to a parser of flags. */
+export function hostValue<T>(parse: Parse<T>): Parse<T> {
+  return (text) => {
+    try {
+      return parse(text);
+    } catch (error) {
+      if (!(error instanceof HostConfigError)) throw error;
+      throw Object.assign(new InvalidArgumentError(error.message), { cause: error });
+    }
+  };
+}
+
+const device = hostValue(parseDevice);
+const gpus = hostValue((text) => (text === 'none' ? [] : [parseGpus(text)]));
+const securityOption = hostValue((text) =>
+  seccompFileOf(text) === undefined ? parseSecurityOption(text) : text,
+);
+
+/**
+ * Returns a container spec with the flags for host options applied. The labels of other host
+ * options keep their text.
+ *
+ * @throws {CliError} if the cluster does not allow host options, or if a label or a seccomp profile
+ *   is invalid
+ */
+export async function withHostOptions(
+  cli: Cli,
+  container: ContainerSpec,
+  flags: HostFlags,
+): Promise<ContainerSpec> {
+  const { Labels: current = {} } = container;
+  try {
+    const changes = await changedOptions(cli.terminal, current, flags);
+    if (changes === undefined) return container;
+    const labels = new Map(Object.entries(current));
+    const [before, after] = [formatHostConfig(parseHostConfig(current)), formatHostConfig(changes)];
+    for (const key of Object.keys(changes) as (keyof HostConfig)[]) {
+      const name = HOST_CONFIG_LABELS[key];
+      const text = after[name];
+      if (text === before[name]) continue; // Another spelling of a value would replace the tasks.
+      if (text === undefined) labels.delete(name);
+      else labels.set(name, text);
+    }
+    if (addsOption(flags)) await checkAllowed(cli);
+    return { ...container, Labels: Object.fromEntries(labels) };
+  } catch (error) {
+    if (!(error instanceof HostConfigError)) throw error;
+    throw refused(`Cannot use the container label ${error.label}: ${error.message}`, {
+      cause: error,
+    });
+  }
+}
+
+/** Returns the new values of the host options that the flags name, or undefined if there are none. */
+async function changedOptions(
+  terminal: Terminal,
+  labels: Readonly<Record<string, string>>,
+  flags: HostFlags,
+): Promise<HostConfig | undefined> {
+  const { deviceRm = [], securityOptRm = [] } = flags;
+  const devices = flags.device ?? flags.deviceAdd ?? [];
+  const given = flags.securityOpt ?? flags.securityOptAdd ?? [];
+  const options = await Promise.all(given.map((option) => withProfile(terminal, option)));
+  const isRemoved = ({ source, target }: Device): boolean =>
+    deviceRm.some((gone) => gone.source === source || gone.source === target);
+  const isDropped = (option: string): boolean =>
+    securityOptRm.some((gone) => option === gone || option.startsWith(`${gone}=`));
+  return definedFields<Required<Omit<HostConfig, 'networkMode' | 'ulimits'>>>({
+    privileged: flags.privileged,
+    shmSizeBytes: flags.shmSize,
+    gpus: flags.gpus.length === 0 ? undefined : flags.gpus.flat(),
+    devices:
+      devices.length + deviceRm.length === 0
+        ? undefined
+        : merged(
+            parseHostConfig(labels).devices?.filter((each) => !isRemoved(each)),
+            devices,
+            ({ source, target = source }) => target,
+          ),
+    securityOpt:
+      options.length + securityOptRm.length === 0
+        ? undefined
+        : merged(
+            parseHostConfig(labels).securityOpt?.filter((each) => !isDropped(each)),
+            options,
+            // Each part of an SELinux label, such as `label=type:…`, is a setting of its own.
+            (option) => /^label=\w+|^[^=]+/.exec(option)?.[0] ?? option,
+          ),
+  });
+}
+
+/** Appends items to a list. An added item replaces an item with the same key. */
+function merged<T>(
+  kept: readonly T[] | undefined,
+  added: readonly T[],
+  keyOf: (item: T) => string,
+): T[] {
+  return [...new Map([...(kept ?? []), ...added].map((item) => [keyOf(item), item])).values()];
+}
+
+/** Replaces the file name of a seccomp profile with the file's content, which nodes cannot read. */
+async function withProfile(terminal: Terminal, option: string): Promise<string> {
+  const file = seccompFileOf(option);
+  if (file === undefined) return option;
+  const text = new TextDecoder().decode(await readInputFile(terminal, file, PROFILE_BYTES_MAX));
+  if (!text.trimStart().startsWith('{') || parseJson(text) === undefined) {
+    throw refused(`Cannot use ${file} as a seccomp profile: expected a JSON object`);
+  }
+  return seccompOption(text);
+}
+
+function addsOption(flags: HostFlags): boolean {
+  const { device, deviceAdd, securityOpt, securityOptAdd } = flags;
+  const lists = [flags.gpus.flat(), device, deviceAdd, securityOpt, securityOptAdd];
+  return Boolean(flags.privileged || flags.shmSize) || lists.some((list) => list?.length);
+}
+
+/** Checks the cluster's setting, because a manager without host options would ignore their labels. */
+async function checkAllowed(cli: Cli): Promise<void> {
+  const { Spec } = await cli.client().swarm();
+  if (Spec?.Labels?.[PRIVILEGED_SERVICES_LABEL] === 'on') return;
+  throw refused(
+    'Cannot use --privileged, --device, --gpus, --shm-size or --security-opt: ' +
+      "the cluster does not allow them, see 'weft update --privileged-services on'",
+  );
+}

@@ -1,0 +1,217 @@
+import type { Command } from 'commander';
+import { HttpError } from '../../io/http-client.ts';
+import { IMAGE_LABEL } from '../../stack/namespace.ts';
+import type { AgentClient } from '../common/agent-client.ts';
+import type { DistributionInspect, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import { isImageId, normalizeImage, registryOf, withoutDigest } from '../common/image-reference.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { RUNTIME_LABEL } from './create-spec.ts';
+import { readRegistryAuth } from './registry-auth.ts';
+
+/** Values of `--resolve-image`. */
+export const RESOLVE_MODES = ['always', 'changed', 'never'] as const;
+export type ResolveMode = (typeof RESOLVE_MODES)[number];
+
+/**
+ * Timeout of a registry lookup that the user did not ask for. The timeout is short, because a
+ * firewall may silently drop the requests of a cluster without internet access.
+ */
+const DEFAULT_TIMEOUT_MS = 10_000;
+/** Timeout of a registry lookup with `--resolve-image`. */
+const REQUESTED_TIMEOUT_MS = 60_000;
+
+export interface ImageOptions {
+  readonly withRegistryAuth?: boolean | undefined;
+  /**
+   * Images to look up in their registries. The default is like `always`, except that an unchanged
+   * image without a digest gets none. A new digest would replace the service's tasks.
+   */
+  readonly resolveImage?: ResolveMode | undefined;
+}
+
+/** Flags of the commands that set the image of one service. */
+export interface ImageFlags {
+  readonly withRegistryAuth?: boolean;
+  /** False with `--no-resolve-image`. */
+  readonly resolveImage?: boolean;
+}
+
+/** Adds `--with-registry-auth` and `--no-resolve-image` to a command. */
+export function addImageFlags(command: Command): void {
+  command
+    .option(
+      '--with-registry-auth',
+      'Send the registry credentials from "docker login" to the nodes',
+    )
+    .option('--no-resolve-image', "Do not ask the registry for the image's digest and platforms");
+}
+
+/** Converts the flags of {@link addImageFlags} to the options of an {@link ImageResolver}. */
+export function toImageOptions({ withRegistryAuth, resolveImage }: ImageFlags): ImageOptions {
+  return { withRegistryAuth, resolveImage: resolveImage === false ? 'never' : undefined };
+}
+
+type Platforms = NonNullable<NonNullable<TaskSpec['Placement']>['Platforms']>;
+
+/** Image reference of a service, and the platforms that the image supports, if known. */
+interface Image {
+  readonly reference: string;
+  readonly platforms?: Platforms | undefined;
+}
+
+/**
+ * Resolver that pins the images of services to digests, so that all nodes run the same image. The
+ * engine of the agent's host asks the registry.
+ */
+export class ImageResolver {
+  readonly #client: AgentClient;
+  readonly #terminal: Terminal;
+  readonly #options: ImageOptions;
+  /** Lookups by image reference. The map is BOUNDED by the services of one command. */
+  readonly #lookups = new Map<string, Promise<Image | undefined>>();
+  /** Credentials by registry. The map is BOUNDED by the services of one command. */
+  readonly #auths = new Map<string, Promise<string>>();
+  /**
+   * Registries that did not respond in time. The resolver skips their other images. The set is
+   * BOUNDED by the services of one command.
+   */
+  readonly #silent = new Set<string>();
+
+  constructor(client: AgentClient, terminal: Terminal, options: ImageOptions) {
+    this.#client = client;
+    this.#terminal = terminal;
+    this.#options = options;
+  }
+
+  /**
+   * Returns the `X-Registry-Auth` header for a service. Returns undefined without
+   * `--with-registry-auth`, and for a service of processes.
+   *
+   * @throws {CliError} if the credentials are unreadable
+   */
+  async registryAuth(spec: ServiceSpec): Promise<string | undefined> {
+    const image = imageOf(spec);
+    return image === undefined ? undefined : await this.#auth(image.reference);
+  }
+
+  /**
+   * Returns a service spec with the digest and the platforms of its image. After a failed lookup,
+   * prints a warning and keeps the digest of an unchanged image.
+   *
+   * @param stored - Current spec of the service, if the service exists.
+   * @throws {CliError} if the credentials are unreadable
+   */
+  async resolve<Spec extends ServiceSpec>(spec: Spec, stored?: ServiceSpec): Promise<Spec> {
+    const given = imageOf(spec)?.reference;
+    if (given === undefined) return spec;
+    const { resolveImage: mode } = this.#options;
+    const reference = normalizeImage(given);
+    const current = imageOf(stored);
+    const kept = current !== undefined && isSameImage(reference, current) ? current : undefined;
+    if (current !== undefined && (mode === 'changed' || mode === 'never')) {
+      // A stack keeps the image from `service update --image` until its Compose file changes.
+      const isSameInFile = given === stored?.Labels?.[IMAGE_LABEL];
+      if (isSameInFile || kept !== undefined) return withImage(spec, current);
+    }
+    const staysUnpinned = mode === undefined && kept?.reference.includes('@') === false;
+    const isSkipped = mode === 'never' || staysUnpinned || isImageId(reference);
+    if (isSkipped) return withImage(spec, kept ?? { reference });
+    const found = await this.#lookUp(reference);
+    if (found === undefined && kept?.reference.includes('@') && !reference.includes('@')) {
+      this.#terminal.writeError(
+        `Warning: service ${spec.Name} keeps its image ${kept.reference}\n`,
+      );
+    }
+    return withImage(spec, found ?? kept ?? { reference });
+  }
+
+  #auth(reference: string): Promise<string> | undefined {
+    if (this.#options.withRegistryAuth !== true) return undefined;
+    const registry = registryOf(reference);
+    const auth = this.#auths.get(registry) ?? readRegistryAuth(this.#terminal, reference);
+    this.#auths.set(registry, auth);
+    return auth;
+  }
+
+  #lookUp(reference: string): Promise<Image | undefined> {
+    const lookup = this.#lookups.get(reference) ?? this.#askRegistry(reference);
+    this.#lookups.set(reference, lookup);
+    return lookup;
+  }
+
+  async #askRegistry(reference: string): Promise<Image | undefined> {
+    const isRequested = this.#options.resolveImage !== undefined;
+    const timeoutMs = isRequested ? REQUESTED_TIMEOUT_MS : DEFAULT_TIMEOUT_MS;
+    const auth = await this.#auth(reference);
+    const registry = registryOf(reference);
+    if (this.#silent.has(registry)) return this.#warn(reference, `${registry} does not respond`);
+    try {
+      const { Descriptor, Platforms } = await this.#client.distribution(reference, auth, timeoutMs);
+      const digest = Descriptor?.digest;
+      if (digest === undefined) return this.#warn(reference, 'the response has no digest');
+      const pinned = reference.includes('@') ? reference : `${reference}@${digest}`;
+      return { reference: pinned, platforms: toPlatforms(Platforms ?? []) };
+    } catch (error) {
+      if (!(error instanceof HttpError) || error.detail.code === 'UNREACHABLE') throw error;
+      if (!isRequested && hasNoEngine(error)) return undefined;
+      if (error.detail.code !== 'TIMED_OUT') return this.#warn(reference, error.message);
+      this.#silent.add(registry);
+      return this.#warn(reference, `no response within ${timeoutMs / 1_000}s`);
+    }
+  }
+
+  /** Prints the reason for a failed lookup. */
+  #warn(reference: string, reason: string): undefined {
+    this.#terminal.writeError(
+      `Warning: image ${reference} could not be accessed on a registry to record its digest: ${reason}\n`,
+    );
+    return undefined;
+  }
+}
+
+/** Returns the image of a service of containers. A service of processes has at most a placeholder. */
+function imageOf(spec: ServiceSpec | undefined): Image | undefined {
+  const { ContainerSpec, Placement } = spec?.TaskTemplate ?? {};
+  if (!ContainerSpec?.Image || spec?.Labels?.[RUNTIME_LABEL] === 'process') return undefined;
+  return { reference: ContainerSpec.Image, platforms: Placement?.Platforms };
+}
+
+function isSameImage(reference: string, current: Image): boolean {
+  const stored = normalizeImage(current.reference);
+  return reference === stored || reference === withoutDigest(stored);
+}
+
+function withImage<Spec extends ServiceSpec>(spec: Spec, { reference, platforms }: Image): Spec {
+  const { TaskTemplate: template } = spec;
+  return {
+    ...spec,
+    TaskTemplate: {
+      ...template,
+      ContainerSpec: { ...template?.ContainerSpec, Image: reference },
+      ...(platforms?.length ? { Placement: { ...template?.Placement, Platforms: platforms } } : {}),
+    },
+  };
+}
+
+/** Converts the platforms of an image index as Docker's client does (moby `client/service_create.go`). */
+function toPlatforms(listed: NonNullable<DistributionInspect['Platforms']>): Platforms {
+  const platforms = listed
+    // An index lists its attestations under the platform `unknown`.
+    .filter(({ os, architecture }) => os !== 'unknown' && architecture !== 'unknown')
+    // Nodes report 32-bit ARM with a variant, such as `armv7l`, which would not match `arm`.
+    .map(({ os = '', architecture = '' }) => ({
+      ...(/^(arm)?$/i.test(architecture) ? {} : { Architecture: architecture }),
+      ...(os === '' ? {} : { OS: os }),
+    }));
+  return [...new Map(platforms.map((platform) => [JSON.stringify(platform), platform])).values()];
+}
+
+/**
+ * Checks whether the agent has no engine that could ask a registry. A 404 is then about the route,
+ * and not about the image.
+ */
+function hasNoEngine({ detail, message }: HttpError): boolean {
+  if (detail.code !== 'STATUS') return false;
+  const isAboutRoute = /page not found|\/distribution\//.test(message);
+  return detail.status === 501 || (detail.status === 404 && isAboutRoute);
+}

@@ -1,0 +1,151 @@
+import { type Command, InvalidArgumentError } from 'commander';
+import { refused } from '../common/cli-error.ts';
+import { repeatable } from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
+import type {
+  GenericResourceSpec,
+  ResourceRequirements,
+  TaskSpec,
+} from '../common/docker-types.ts';
+import { bytes, cpus, integer, nonEmpty } from '../common/values.ts';
+
+type Limits = Required<NonNullable<ResourceRequirements['Limits']>>;
+type Reservations = Required<NonNullable<ResourceRequirements['Reservations']>>;
+
+/** Parsed flags for the resource limits and reservations of tasks. */
+export interface ResourceFlags {
+  /** CPU limit in billionths of a CPU. */
+  readonly limitCpu?: number;
+  readonly limitMemory?: number;
+  readonly limitPids?: number;
+  readonly reserveCpu?: number;
+  readonly reserveMemory?: number;
+  /** Swap limit in bytes, or -1 for no limit. */
+  readonly memorySwap?: number;
+  /** Swappiness from 0 to 100, or -1 for the host's setting. */
+  readonly memorySwappiness?: number;
+  /** Generic resources that `service create` reserves. */
+  readonly genericResource?: readonly GenericResourceSpec[];
+  /** Generic resources that `service update` adds. */
+  readonly genericResourceAdd?: readonly GenericResourceSpec[];
+  /** Kinds of the generic resources that `service update` removes. */
+  readonly genericResourceRm?: readonly string[];
+}
+
+/** Adds the flags for resource limits and reservations to a command. A value of 0 means none. */
+export function addResourceFlags(command: Command): void {
+  command
+    .option('--limit-cpu <number>', 'CPU limit of a task, such as 0.5', processors)
+    .option('--limit-memory <bytes>', 'Memory limit of a task, such as 512m', bytes)
+    .option(
+      '--limit-pids <n>',
+      'Maximum number of processes in a task (0 for unlimited)',
+      integer(0),
+    )
+    .option('--reserve-cpu <number>', 'CPU reservation of a task', processors)
+    .option('--reserve-memory <bytes>', 'Memory reservation of a task', bytes)
+    .option('--memory-swap <bytes>', 'Swap limit of a task (-1 for unlimited)', swapBytes)
+    .option(
+      '--memory-swappiness <n>',
+      "Tune memory swappiness (0 to 100, or -1 for the host's setting)",
+      swappiness,
+    );
+}
+
+/** Adds the resource flags to `service update`. */
+export function addResourceChangeFlags(command: Command): void {
+  addResourceFlags(command);
+  command
+    .addOption(
+      repeatable(
+        '--generic-resource-add <kind=n>',
+        'Add or update a generic resource reservation',
+        genericResource,
+      ),
+    )
+    .addOption(
+      repeatable('--generic-resource-rm <kind>', 'Remove a generic resource reservation', nonEmpty),
+    );
+}
+
+function processors(text: string): number {
+  return /^0+(\.0*)?$/.test(text) ? 0 : cpus(text);
+}
+
+function swapBytes(text: string): number {
+  return text === '-1' ? -1 : bytes(text);
+}
+
+function swappiness(text: string): number {
+  return text === '-1' ? -1 : integer(0, 100)(text);
+}
+
+/** Adds `--generic-resource` to `service create`. */
+export function addGenericResourceFlag(command: Command): void {
+  command.addOption(
+    repeatable(
+      '--generic-resource <kind=n>',
+      'Generic resources reserved for a task, such as gpu=2',
+      genericResource,
+    ),
+  );
+}
+
+function genericResource(text: string): GenericResourceSpec {
+  const [, kind, count] = /^([^=,\s]+)=(\d{1,9})$/.exec(text) ?? [];
+  if (kind === undefined) throw new InvalidArgumentError('expected kind=n, such as gpu=2');
+  return { DiscreteResourceSpec: { Kind: kind, Value: Number(count) } };
+}
+
+/**
+ * Returns a task spec with the resource flags applied.
+ *
+ * @throws {CliError} if the service does not reserve a generic resource that the flags remove
+ */
+export function withResources(template: TaskSpec, flags: ResourceFlags): TaskSpec {
+  const { Resources: current = {} } = template;
+  const limits = definedFields<Limits>({
+    NanoCPUs: flags.limitCpu,
+    MemoryBytes: flags.limitMemory,
+    Pids: flags.limitPids,
+  });
+  const reservations = definedFields<Reservations>({
+    NanoCPUs: flags.reserveCpu,
+    MemoryBytes: flags.reserveMemory,
+    GenericResources: changedKinds(current.Reservations?.GenericResources, flags),
+  });
+  const changes = definedFields<Required<ResourceRequirements>>({
+    Limits: limits && { ...current.Limits, ...limits },
+    Reservations: reservations && { ...current.Reservations, ...reservations },
+    SwapBytes: flags.memorySwap,
+    MemorySwappiness: flags.memorySwappiness,
+  });
+  return changes === undefined ? template : { ...template, Resources: { ...current, ...changes } };
+}
+
+/**
+ * Applies the `--generic-resource` flags to a service's resource reservations. Returns undefined if
+ * no such flag is set.
+ */
+function changedKinds(
+  current: readonly GenericResourceSpec[] | undefined,
+  flags: ResourceFlags,
+): GenericResourceSpec[] | undefined {
+  const { genericResourceRm: removed = [] } = flags;
+  const added = [...(flags.genericResource ?? []), ...(flags.genericResourceAdd ?? [])];
+  if (added.length + removed.length === 0) return undefined;
+  // The map is BOUNDED by the service's current generic resources plus the resources that flags
+  // add.
+  const kinds = new Map((current ?? []).map((resource) => [kindOf(resource), resource]));
+  for (const kind of removed) {
+    if (!kinds.delete(kind)) {
+      throw refused(`Cannot remove generic resource ${kind}: the service does not reserve it`);
+    }
+  }
+  for (const resource of added) kinds.set(kindOf(resource), resource);
+  return [...kinds.values()];
+}
+
+function kindOf({ DiscreteResourceSpec, NamedResourceSpec }: GenericResourceSpec): string {
+  return (DiscreteResourceSpec ?? NamedResourceSpec)?.Kind ?? '';
+}

@@ -1,0 +1,160 @@
+import { type Command, Option } from 'commander';
+import type { RestartPolicy, UpdateConfig } from '../../core/service-spec.ts';
+import { definedFields, type Undefinable } from '../common/defined-fields.ts';
+import type { ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import { duration, integer, ratio } from '../common/values.ts';
+
+/**
+ * Name of a service's update or rollback policy. The name is also the prefix of flags such as
+ * `--update-delay`.
+ */
+type RolloutKind = 'update' | 'rollback';
+
+/** Parsed update and rollback flags, such as `updateParallelism`. Durations are in nanoseconds. */
+export type RolloutFlags = {
+  readonly [Name in `${RolloutKind}${'Parallelism' | 'Delay' | 'Monitor' | 'MaxFailureRatio'}`]?: number;
+} & {
+  readonly [Name in
+    | 'Order'
+    | 'FailureAction' as `${RolloutKind}${Name}`]?: Required<UpdateConfig>[Name];
+};
+
+/**
+ * Default update and rollback policy (swarmkit `api/defaults/service.go`). The CLI sends all
+ * fields, because the API reads an omitted field as 0.
+ */
+const DEFAULTS: UpdateConfig = {
+  Parallelism: 1,
+  Delay: 0,
+  FailureAction: 'pause',
+  Monitor: 5e9,
+  MaxFailureRatio: 0,
+  Order: 'stop-first',
+};
+
+/** Adds the flags of the update policy and the rollback policy to a command. */
+export function addRolloutFlags(command: Command): void {
+  addPolicyFlags(command, 'update', 'an update', ['pause', 'continue', 'rollback']);
+  addPolicyFlags(command, 'rollback', 'a rollback', ['pause', 'continue']);
+}
+
+function addPolicyFlags(
+  command: Command,
+  kind: RolloutKind,
+  noun: string,
+  actions: readonly string[],
+): void {
+  command
+    .option(
+      `--${kind}-parallelism <n>`,
+      `Maximum number of tasks that ${noun} replaces simultaneously; 0 for all (default: 1)`,
+      integer(0),
+    )
+    .option(`--${kind}-delay <duration>`, `Delay between task ${kind}s (default: 0s)`, duration)
+    .option(
+      `--${kind}-monitor <duration>`,
+      `Duration after each task ${kind} to monitor for failure (default: 5s)`,
+      duration,
+    )
+    .option(
+      `--${kind}-max-failure-ratio <ratio>`,
+      `Failure rate to tolerate during ${noun}, from 0 to 1 (default: 0)`,
+      ratio,
+    )
+    .addOption(
+      new Option(
+        `--${kind}-failure-action <action>`,
+        `Action on ${kind} failure (default: pause)`,
+      ).choices(actions),
+    )
+    .addOption(
+      new Option(
+        `--${kind}-order <order>`,
+        `Order in which ${noun} stops the old task and starts the new task (default: stop-first)`,
+      ).choices(['stop-first', 'start-first']),
+    );
+}
+
+/** Returns a service spec with the update and rollback flags applied. */
+export function withRollout(spec: ServiceSpec, flags: RolloutFlags): ServiceSpec {
+  const update = policyOf(spec.UpdateConfig, {
+    Parallelism: flags.updateParallelism,
+    Delay: flags.updateDelay,
+    Monitor: flags.updateMonitor,
+    MaxFailureRatio: flags.updateMaxFailureRatio,
+    FailureAction: flags.updateFailureAction,
+    Order: flags.updateOrder,
+  });
+  const rollback = policyOf(spec.RollbackConfig, {
+    Parallelism: flags.rollbackParallelism,
+    Delay: flags.rollbackDelay,
+    Monitor: flags.rollbackMonitor,
+    MaxFailureRatio: flags.rollbackMaxFailureRatio,
+    FailureAction: flags.rollbackFailureAction,
+    Order: flags.rollbackOrder,
+  });
+  return {
+    ...spec,
+    ...(update === undefined ? {} : { UpdateConfig: update }),
+    ...(rollback === undefined ? {} : { RollbackConfig: rollback }),
+  };
+}
+
+function policyOf(
+  current: UpdateConfig | undefined,
+  requested: Undefinable<Required<UpdateConfig>>,
+): UpdateConfig | undefined {
+  const given = definedFields(requested);
+  return given && { ...(current ?? DEFAULTS), ...given };
+}
+
+/** Parsed flags of the restart policy. Durations are in nanoseconds. */
+export interface RestartFlags {
+  readonly restartCondition?: Required<RestartPolicy>['Condition'];
+  readonly restartDelay?: number;
+  readonly restartMaxAttempts?: number;
+  readonly restartWindow?: number;
+}
+
+/**
+ * Default restart policy, which supplies the fields that the flags leave unset (swarmkit
+ * `api/defaults/service.go`).
+ */
+const RESTART_DEFAULTS: RestartPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 };
+
+/** Adds the flags of the restart policy. */
+export function addRestartFlags(command: Command): void {
+  command
+    .addOption(
+      new Option(
+        '--restart-condition <condition>',
+        'Restart a task when this condition is met (default: any)',
+      ).choices(['none', 'on-failure', 'any']),
+    )
+    .option('--restart-delay <duration>', 'Delay between restart attempts (default: 5s)', duration)
+    .option(
+      '--restart-max-attempts <n>',
+      'Maximum number of restarts before giving up (default: unlimited)',
+      integer(0),
+    )
+    .option(
+      '--restart-window <duration>',
+      'Window in which restarts count toward --restart-max-attempts',
+      duration,
+    );
+}
+
+/** Returns a task spec with the restart flags applied. */
+export function withRestart(template: TaskSpec, flags: RestartFlags): TaskSpec {
+  const changes = definedFields<Required<RestartPolicy>>({
+    Condition: flags.restartCondition,
+    Delay: flags.restartDelay,
+    MaxAttempts: flags.restartMaxAttempts,
+    Window: flags.restartWindow,
+  });
+  if (changes === undefined) return template;
+  return {
+    ...template,
+    RestartPolicy: { ...(template.RestartPolicy ?? RESTART_DEFAULTS), ...changes },
+  };
+}

@@ -1,0 +1,246 @@
+import { type Command, Option } from 'commander';
+import { incremented } from '../../core/int64.ts';
+import { refused } from '../common/cli-error.ts';
+import { repeatable } from '../common/command.ts';
+import { definedFields } from '../common/defined-fields.ts';
+import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import { constraint, integer, label, nonEmpty, type Pair, spread } from '../common/values.ts';
+import { splitWords } from '../common/words.ts';
+import {
+  addContainerFlags,
+  type ContainerFlags,
+  withContainerFlags,
+  withLogDriver,
+} from './container-flags.ts';
+import {
+  addListChangeFlags,
+  type ContainerListFlags,
+  withContainerLists,
+} from './container-lists.ts';
+import { RUNTIME_LABEL, type SpecContext } from './create-spec.ts';
+import { changeEnvironment } from './environment-flags.ts';
+import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
+import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './publish-flags.ts';
+import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
+import {
+  addRestartFlags,
+  addRolloutFlags,
+  type RestartFlags,
+  type RolloutFlags,
+  withRestart,
+  withRollout,
+} from './rollout-flags.ts';
+import { withReplicas } from './service-mode.ts';
+
+/** Parsed flags of `service update`, except the flags that name networks, secrets or configs. */
+export interface ChangeFlags
+  extends ContainerFlags,
+    ContainerListFlags,
+    ResourceFlags,
+    HealthFlags,
+    RestartFlags,
+    RolloutFlags {
+  readonly replicas?: number;
+  readonly maxConcurrent?: number;
+  readonly image?: string;
+  readonly args?: readonly string[];
+  readonly envAdd: readonly string[];
+  readonly envRm: readonly string[];
+  readonly labelAdd: readonly Pair[];
+  readonly labelRm: readonly string[];
+  readonly constraintAdd: readonly string[];
+  readonly constraintRm: readonly string[];
+  readonly placementPrefAdd: readonly string[];
+  readonly placementPrefRm: readonly string[];
+  readonly replicasMaxPerNode?: number;
+  readonly endpointMode?: 'vip' | 'dnsrr';
+  readonly publishAdd: readonly (readonly PortConfig[])[];
+  readonly publishRm: readonly PortRemoval[];
+  readonly force?: boolean;
+}
+
+/** Adds the flags of `service update`, except the flags that name networks, secrets or configs. */
+export function addChangeFlags(update: Command): void {
+  update
+    .option('--replicas <n>', 'Number of tasks', integer(0))
+    .option('--max-concurrent <n>', 'Number of job tasks to run concurrently', integer(1))
+    .option('--image <image>', 'Service image tag', nonEmpty)
+    .option(
+      '--args <command line>',
+      "Replace the command's arguments, such as '-m http.server 80'",
+      splitWords,
+    )
+    .addOption(
+      repeatable('--env-add <name=value>', 'Add or update an environment variable', nonEmpty),
+    )
+    .addOption(repeatable('--env-rm <name>', 'Remove an environment variable', nonEmpty))
+    .addOption(repeatable('--label-add <name=value>', 'Add or update a service label', label))
+    .addOption(repeatable('--label-rm <name>', 'Remove a service label', nonEmpty))
+    .addOption(
+      repeatable('--constraint-add <expression>', 'Add a placement constraint', constraint),
+    )
+    .addOption(
+      repeatable('--constraint-rm <expression>', 'Remove a placement constraint', nonEmpty),
+    )
+    .addOption(
+      repeatable('--placement-pref-add <preference>', 'Add a placement preference', spread),
+    )
+    .addOption(
+      repeatable('--placement-pref-rm <preference>', 'Remove a placement preference', spread),
+    )
+    .option(
+      '--replicas-max-per-node <n>',
+      'Maximum number of tasks per node (0 for unlimited)',
+      integer(0),
+    )
+    .addOption(repeatable('--publish-add <port>', 'Add or update a published port', publishedPorts))
+    .addOption(
+      repeatable(
+        '--publish-rm <target port>',
+        'Remove a published port by its target port, such as 80, 53/udp or 8080:80',
+        removedPorts,
+      ),
+    )
+    .addOption(
+      new Option(
+        '--endpoint-mode <mode>',
+        'Resolve the service name to a virtual IP, or to the tasks if the mode is "dnsrr"',
+      ).choices(['vip', 'dnsrr']),
+    );
+  addContainerFlags(update);
+  addListChangeFlags(update);
+  addRestartFlags(update);
+  addResourceChangeFlags(update);
+  addHealthFlags(update);
+  addRolloutFlags(update);
+  update.option('--force', 'Replace the tasks even if no changes require it');
+  // An omitted flag keeps the service's value, so the defaults of `service create` do not apply.
+  for (const option of update.options) {
+    option.description = option.description.replace(/ \(default: [^)]*\)/, '');
+  }
+}
+
+/**
+ * Returns a service spec with the flags of `service update` applied. Fields that no flag sets keep
+ * their value.
+ *
+ * @throws {CliError} if a flag does not apply to this service
+ */
+export function changeServiceSpec(
+  spec: ServiceSpec,
+  flags: ChangeFlags,
+  context: Omit<SpecContext, 'argv'>,
+): ServiceSpec {
+  const scaled = flags.replicas === undefined ? spec : withReplicas(spec, flags.replicas);
+  const changed = {
+    ...withConcurrency(scaled, flags.maxConcurrent),
+    Labels: withLabels(spec.Labels ?? {}, flags),
+    TaskTemplate: changeTaskSpec(spec, flags, context),
+    ...withEndpoint(spec.EndpointSpec, flags),
+  };
+  return withRollout(changed, flags);
+}
+
+function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): ServiceSpec {
+  if (maxConcurrent === undefined) return spec;
+  const job = spec.Mode?.ReplicatedJob;
+  if (job === undefined) {
+    throw refused(
+      `Cannot use --max-concurrent ${maxConcurrent} for service ${spec.Name}: expected a service in replicated-job mode`,
+    );
+  }
+  return { ...spec, Mode: { ReplicatedJob: { ...job, MaxConcurrent: maxConcurrent } } };
+}
+
+function changeTaskSpec(
+  { TaskTemplate: template = {}, Labels }: ServiceSpec,
+  flags: ChangeFlags,
+  { environment, directory }: Omit<SpecContext, 'argv'>,
+): TaskSpec {
+  const { ContainerSpec: container = {}, ForceUpdate = 0 } = template;
+  const { envAdd: add, envRm: remove } = flags;
+  const isProcess = Labels?.[RUNTIME_LABEL] === 'process';
+  const changed = withContainerFlags(
+    {
+      ...container,
+      ...definedFields({ Image: flags.image }),
+      ...withCommand(container, flags),
+      ...(add.length + remove.length === 0
+        ? {}
+        : { Env: changeEnvironment(container.Env ?? [], { add, remove, isProcess }, environment) }),
+    },
+    flags,
+  );
+  const task = {
+    ...template,
+    ContainerSpec: withHealth(withContainerLists(changed, flags, directory), flags),
+    ...withPlacement(template.Placement, flags),
+    ForceUpdate: flags.force === true ? incremented(ForceUpdate) : ForceUpdate,
+  };
+  return withLogDriver(withResources(withRestart(task, flags), flags), flags);
+}
+
+function withLabels(labels: Readonly<Record<string, string>>, flags: ChangeFlags) {
+  const result = new Map(Object.entries(labels));
+  for (const name of flags.labelRm) result.delete(name);
+  for (const [name, value] of flags.labelAdd) result.set(name, value);
+  return Object.fromEntries(result);
+}
+
+/**
+ * Applies `--entrypoint` and `--args` to a container spec. With `--runtime process`, the spec
+ * stores the program and all arguments in `Command`.
+ */
+function withCommand(
+  container: ContainerSpec,
+  { args, entrypoint }: ChangeFlags,
+): Pick<ContainerSpec, 'Command' | 'Args'> {
+  if (args === undefined && entrypoint === undefined) return {};
+  const [program, ...rest] = container.Command ?? [];
+  return container.Image || program === undefined
+    ? { ...definedFields({ Args: args, Command: entrypoint }) }
+    : { Command: [...(entrypoint ?? [program]), ...(args ?? rest)] };
+}
+
+function withPlacement(placement: TaskSpec['Placement'], flags: ChangeFlags) {
+  const { constraintAdd, constraintRm, placementPrefAdd, placementPrefRm } = flags;
+  const { replicasMaxPerNode: MaxReplicas } = flags;
+  const changes = [constraintAdd, constraintRm, placementPrefAdd, placementPrefRm];
+  if (changes.every((list) => list.length === 0) && MaxReplicas === undefined) return {};
+  const removed = new Set(constraintRm.map(normalize));
+  const constraints = (placement?.Constraints ?? []).filter(
+    (text) => !removed.has(normalize(text)),
+  );
+  const { Preferences: known = [], ...rest } = placement ?? {};
+  const preferences = known.filter(
+    ({ Spread }) => !placementPrefRm.includes(Spread?.SpreadDescriptor ?? ''),
+  );
+  const added = placementPrefAdd.map((name) => ({ Spread: { SpreadDescriptor: name } }));
+  return {
+    Placement: {
+      ...rest,
+      Constraints: [...constraints, ...constraintAdd],
+      ...(preferences.length + added.length === 0
+        ? {}
+        : { Preferences: [...preferences, ...added] }),
+      ...(MaxReplicas === undefined ? {} : { MaxReplicas }),
+    },
+  };
+}
+
+/** Removes whitespace from a constraint, so `node.role == worker` equals `node.role==worker`. */
+function normalize(expression: string): string {
+  return expression.replaceAll(/\s+/g, '');
+}
+
+function withEndpoint(endpoint: ServiceSpec['EndpointSpec'], flags: ChangeFlags) {
+  const { publishAdd, publishRm, endpointMode: Mode } = flags;
+  if (publishAdd.length + publishRm.length === 0 && Mode === undefined) return {};
+  return {
+    EndpointSpec: {
+      ...endpoint,
+      ...definedFields({ Mode }),
+      Ports: changePorts(endpoint?.Ports ?? [], publishAdd.flat(), publishRm),
+    },
+  };
+}

@@ -1,0 +1,90 @@
+import { refused, usageError } from '../common/cli-error.ts';
+import type { ServiceSpec } from '../common/docker-types.ts';
+
+/** Service modes, by their names in flags and tables. */
+export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
+export type ServiceMode = (typeof SERVICE_MODES)[number];
+
+/** Parsed flags of `service create` that determine the service's mode. */
+export interface ModeFlags {
+  readonly mode: ServiceMode;
+  readonly replicas?: number;
+  readonly maxConcurrent?: number;
+  readonly replicasMaxPerNode?: number;
+}
+
+/** Returns the mode of a service. The default is `replicated`. */
+export function modeOf(spec: ServiceSpec | undefined): ServiceMode {
+  const { Global, GlobalJob, ReplicatedJob } = spec?.Mode ?? {};
+  if (GlobalJob !== undefined) return 'global-job';
+  if (ReplicatedJob !== undefined) return 'replicated-job';
+  return Global === undefined ? 'replicated' : 'global';
+}
+
+/** Checks whether a service runs one task on every node. */
+export function isGlobal(spec: ServiceSpec | undefined): boolean {
+  return modeOf(spec).startsWith('global');
+}
+
+/** Checks whether a service is a job, whose tasks run to completion. */
+export function isJob(spec: ServiceSpec | undefined): boolean {
+  return modeOf(spec).endsWith('-job');
+}
+
+/**
+ * Returns the desired number of tasks of a replicated service, or the total completions of a
+ * replicated job.
+ */
+export function replicasOf(spec: ServiceSpec | undefined): number {
+  const job = spec?.Mode?.ReplicatedJob;
+  if (job !== undefined) return job.TotalCompletions ?? job.MaxConcurrent ?? 1;
+  return spec?.Mode?.Replicated?.Replicas ?? 1;
+}
+
+/**
+ * Builds the `Mode` field of a service spec from the flags.
+ *
+ * @throws {CliError} if the flags contradict each other
+ */
+export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
+  const { mode, replicas, maxConcurrent } = flags;
+  if (mode.startsWith('global')) {
+    for (const [flag, value] of [
+      ['--replicas', replicas],
+      ['--replicas-max-per-node', flags.replicasMaxPerNode],
+    ] as const) {
+      if (value === undefined) continue;
+      throw usageError(
+        `Cannot use ${flag} ${value} with --mode ${mode}: expected --mode replicated`,
+      );
+    }
+  }
+  if (maxConcurrent !== undefined && mode !== 'replicated-job') {
+    throw usageError(
+      `Cannot use --max-concurrent ${maxConcurrent} with --mode ${mode}: ` +
+        'expected --mode replicated-job',
+    );
+  }
+  if (mode === 'global') return { Global: {} };
+  if (mode === 'global-job') return { GlobalJob: {} };
+  const count = replicas ?? 1;
+  if (mode === 'replicated') return { Replicated: { Replicas: count } };
+  return { ReplicatedJob: { MaxConcurrent: maxConcurrent ?? count, TotalCompletions: count } };
+}
+
+/**
+ * Returns a service spec with the given number of replicas.
+ *
+ * @throws {CliError} if the service is global
+ */
+export function withReplicas(spec: ServiceSpec, replicas: number): ServiceSpec {
+  if (isGlobal(spec)) {
+    throw refused(
+      `Cannot set the replicas of service ${spec.Name}: it is global, expected a replicated one`,
+    );
+  }
+  const job = spec.Mode?.ReplicatedJob;
+  return job === undefined
+    ? { ...spec, Mode: { Replicated: { ...spec.Mode?.Replicated, Replicas: replicas } } }
+    : { ...spec, Mode: { ReplicatedJob: { ...job, TotalCompletions: replicas } } };
+}

@@ -1,0 +1,225 @@
+/**
+ * Adapts a stack's plan to objects that another client or an older weft stored. These clients spell
+ * some settings differently, and a manager replaces the tasks after any change of spelling.
+ */
+
+import type { FileTarget, Mount } from '../../core/container-spec.ts';
+import { engineTaskSpec } from '../../core/engine-spec.ts';
+import type { TaskSpec } from '../../core/service-spec.ts';
+import {
+  bindReferences,
+  type ContainerSpec,
+  type DataSpec,
+  type ServiceSpec,
+} from '../../stack/api-objects.ts';
+import { comparePorts } from '../../stack/convert-ports.ts';
+import { normalizePath } from '../../stack/file-path.ts';
+import { present } from '../../stack/present.ts';
+import { compareTexts, type Problem } from '../../stack/stack-error.ts';
+import type { StackPlan } from '../../stack/stack-plan.ts';
+import { isSameSpec } from '../common/same-spec.ts';
+import { existingIds, type ObjectIds } from './stack-changes.ts';
+import type { Found } from './stack-checks.ts';
+
+/** Plan that keeps the equivalent settings of existing objects. */
+export interface Adoption {
+  readonly plan: StackPlan;
+  /** Warnings about stored settings that stay although they differ from the Compose files. */
+  readonly warnings: readonly Problem[];
+}
+
+const CREATES_PATHS =
+  'a missing host path is still created on a node, until the tasks change for another reason: ' +
+  'expected bind.create_host_path, as true to keep this or as false to end it';
+const KEEPS_VARIABLES =
+  "a variable without a value keeps the image's value, until the tasks change for another reason";
+const NO_TEMPLATE =
+  'it exists without a template driver, which cannot change: expected another name';
+
+/** Replaces each planned setting with the stored one, if both have the same effect. */
+export function adoptExisting(plan: StackPlan, found: Found): Adoption {
+  const ids = existingIds(found);
+  const warnings: Problem[] = [];
+  const services = plan.services.map((service) => {
+    const { Name } = service.spec;
+    const stored = found.services.get(Name)?.Spec as ServiceSpec | undefined;
+    if (stored?.TaskTemplate?.ContainerSpec === undefined) return service;
+    const spec = withStoredSpelling(service.spec, stored, ids);
+    const older = withOlderDefaults(spec, stored, ids);
+    for (const { field, message } of older?.kept ?? []) {
+      const place = plan.locate('service', Name, `TaskTemplate.ContainerSpec.${field}`);
+      warnings.push({ ...place, message });
+    }
+    return { ...service, spec: older?.spec ?? spec };
+  });
+  const contents = (kind: 'secret' | 'config'): DataSpec[] =>
+    plan[`${kind}s`].map((spec) => {
+      const { Templating, ...plain } = spec;
+      const stored = found[`${kind}s`].get(spec.Name)?.Spec;
+      if (Templating === undefined || stored === undefined || stored.Templating?.Name) return spec;
+      const message = `is not honoured: ${NO_TEMPLATE}`;
+      warnings.push({ ...plan.locate(kind, spec.Name, 'Templating'), message });
+      return plain;
+    });
+  const adopted = { ...plan, services, secrets: contents('secret'), configs: contents('config') };
+  return { plan: adopted, warnings };
+}
+
+/**
+ * Returns the stored list if it is equivalent to the planned list, and otherwise the planned list.
+ *
+ * @param meaning - Reduces a list to what affects a task.
+ */
+function prefer<T>(
+  planned: readonly T[] = [],
+  stored: readonly T[] | undefined,
+  meaning: (items: readonly T[]) => unknown,
+): readonly T[] {
+  return stored && isSameSpec(meaning(planned), meaning(stored)) ? stored : planned;
+}
+
+function sortedBy<T>(key: (item: T) => string): (items: readonly T[]) => T[] {
+  return (items) => items.toSorted((a, b) => compareTexts(key(a), key(b)));
+}
+
+const unique = (items: readonly string[]): string[] => [...new Set(items)];
+const asSet = (items: readonly string[]): string[] => unique(items).sort();
+
+function withStoredSpelling(spec: ServiceSpec, stored: ServiceSpec, ids: ObjectIds): ServiceSpec {
+  const { TaskTemplate: template, EndpointSpec: endpoint } = spec;
+  const Networks = template.Networks.map((network) => {
+    const id = ids.networks.get(network.Target);
+    const before = stored.TaskTemplate.Networks?.find(({ Target }) => Target === id);
+    return { ...network, ...present({ Aliases: prefer(network.Aliases, before?.Aliases, asSet) }) };
+  });
+  const ContainerSpec = containerSpelling(
+    template.ContainerSpec,
+    stored.TaskTemplate.ContainerSpec,
+  );
+  const Ports = prefer(endpoint.Ports, stored.EndpointSpec?.Ports, (ports) =>
+    ports.toSorted(comparePorts),
+  );
+  return {
+    ...spec,
+    TaskTemplate: { ...template, ContainerSpec, Networks },
+    EndpointSpec: { ...endpoint, Ports },
+  };
+}
+
+function containerSpelling(planned: ContainerSpec, stored: ContainerSpec): ContainerSpec {
+  const { DNSConfig: dns } = planned;
+  const hasSameCapabilities = isSameSpec(capabilitiesOf(planned), capabilitiesOf(stored));
+  const { CapabilityAdd, CapabilityDrop } = hasSameCapabilities ? stored : planned;
+  const { CapabilityAdd: _add, CapabilityDrop: _drop, ...rest } = planned;
+  // Only the order of the addresses of one name matters.
+  const byName = sortedBy((line: string) => line.slice(line.indexOf(' ')));
+  return {
+    ...rest,
+    ...present({
+      CapabilityAdd,
+      CapabilityDrop,
+      Env: prefer(
+        planned.Env,
+        stored.Env,
+        sortedBy((line) => line.split('=')[0] ?? ''),
+      ),
+      Mounts: prefer(planned.Mounts, stored.Mounts, mountsOf),
+      Hosts: prefer(planned.Hosts, stored.Hosts, (lines) => byName(unique(lines))),
+      Ulimits: prefer(
+        planned.Ulimits,
+        stored.Ulimits,
+        sortedBy(({ Name }) => Name),
+      ),
+      Secrets: prefer(planned.Secrets, stored.Secrets, filesOf),
+      Configs: prefer(planned.Configs, stored.Configs, filesOf),
+      DNSConfig: dns && {
+        ...dns,
+        ...present({
+          Nameservers: prefer(dns.Nameservers, stored.DNSConfig?.Nameservers, unique),
+          Search: prefer(dns.Search, stored.DNSConfig?.Search, unique),
+        }),
+      },
+    }),
+  };
+}
+
+/**
+ * Returns the capabilities that take effect. `ALL` covers the rest of its list, and adding wins
+ * over dropping (docker/cli `opts.EffectiveCapAddCapDrop`).
+ */
+function capabilitiesOf({ CapabilityAdd = [], CapabilityDrop = [] }: ContainerSpec): string[][] {
+  const reduced = (names: readonly string[]) => (names.includes('ALL') ? ['ALL'] : asSet(names));
+  const added = reduced(CapabilityAdd);
+  return [added, reduced(CapabilityDrop).filter((name) => !added.includes(name))];
+}
+
+/** Returns references to secrets or configs without their IDs, sorted by the name of the file. */
+function filesOf(references: readonly { readonly File?: FileTarget }[]): unknown[] {
+  return references
+    .toSorted((a, b) => compareTexts(a.File?.Name ?? '', b.File?.Name ?? ''))
+    .map((reference) => ({ ...reference, SecretID: undefined, ConfigID: undefined }));
+}
+
+/** Returns mounts as the API shows them, with normalized paths and in a fixed order. */
+function mountsOf(mounts: readonly Mount[]): Mount[] {
+  const { Mounts = [] } = engineTaskSpec({ ContainerSpec: { Mounts: mounts } }).ContainerSpec;
+  const normalized = Mounts.map((mount) => ({
+    ...mount,
+    Target: normalizePath(mount.Target ?? ''),
+    ...(mount.Type === 'bind' ? { Source: normalizePath(mount.Source ?? '') } : {}),
+  }));
+  return normalized.sort((a, b) => compareTexts(a.Target, b.Target));
+}
+
+/** Fields that older versions of weft derived differently from the same Compose file. */
+const OLDER_DEFAULTS = [
+  { field: 'Mounts', message: CREATES_PATHS, isOlder: addsCreateMountpoint },
+  { field: 'Env', message: KEEPS_VARIABLES, isOlder: omitsBareVariables },
+] as const;
+
+/**
+ * Keeps the stored values of {@link OLDER_DEFAULTS}.
+ *
+ * @returns undefined unless these values are the only reason to replace the tasks
+ */
+function withOlderDefaults(spec: ServiceSpec, stored: ServiceSpec, ids: ObjectIds) {
+  const { ContainerSpec: planned } = spec.TaskTemplate;
+  const { ContainerSpec: before } = stored.TaskTemplate;
+  const kept = OLDER_DEFAULTS.filter(({ isOlder }) => isOlder(planned, before));
+  if (kept.length === 0) return undefined;
+  const values = Object.fromEntries(kept.map(({ field }) => [field, before[field] ?? []]));
+  const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...planned, ...values } };
+  const older = { ...spec, TaskTemplate };
+  const keepsTasks = isSameSpec(tasksOf(bindReferences(older, ids)), tasksOf(stored));
+  return keepsTasks ? { spec: older, kept } : undefined;
+}
+
+/**
+ * Checks whether the stored mounts differ only by `CreateMountpoint`, in mounts for which the files
+ * do not set `create_host_path`.
+ */
+function addsCreateMountpoint({ Mounts = [] }: ContainerSpec, stored: ContainerSpec): boolean {
+  const before = mountsOf(stored.Mounts ?? []);
+  const creating = before.filter((mount) => mount.BindOptions?.CreateMountpoint);
+  const lenient = Mounts.map((mount) =>
+    creating.some(({ Target }) => Target === normalizePath(mount.Target ?? ''))
+      ? { ...mount, BindOptions: { CreateMountpoint: true, ...mount.BindOptions } }
+      : mount,
+  );
+  return !isSameSpec(mountsOf(Mounts), before) && isSameSpec(mountsOf(lenient), before);
+}
+
+/** Checks whether the stored environment differs only by its lack of variables without a value. */
+function omitsBareVariables({ Env = [] }: ContainerSpec, stored: ContainerSpec): boolean {
+  const valued = Env.filter((line) => line.includes('='));
+  return valued.length < Env.length && isSameSpec(valued, stored.Env);
+}
+
+/** Returns the parts of a spec whose change replaces the tasks. */
+function tasksOf({ TaskTemplate, EndpointSpec }: ServiceSpec): unknown {
+  const { ContainerSpec, Networks, Resources, LogDriver } = engineTaskSpec(
+    TaskTemplate as TaskSpec,
+  );
+  const hostPorts = EndpointSpec?.Ports?.filter(({ PublishMode }) => PublishMode === 'host');
+  return { ContainerSpec, Networks, Resources, LogDriver, hostPorts };
+}

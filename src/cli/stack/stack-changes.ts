@@ -1,0 +1,110 @@
+/** Differences between a stack's Compose files and the cluster, as a list of changes. */
+
+import { toBase64 } from '../../core/base64.ts';
+import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
+import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
+import { engineSpec } from '../../core/engine-spec.ts';
+import type * as Api from '../../core/service-spec.ts';
+import {
+  bindReferences,
+  type DataSpec,
+  type NetworkRequest,
+  type ServiceSpec,
+} from '../../stack/api-objects.ts';
+import type { StackPlan } from '../../stack/stack-plan.ts';
+import type { Content, Service } from '../common/docker-types.ts';
+import { isSameSpec } from '../common/same-spec.ts';
+import type { Found } from './stack-checks.ts';
+
+/** Step of a stack's deployment. A service's spec refers to other objects by name. */
+export type StackChange =
+  | { readonly kind: 'network'; readonly action: 'create'; readonly spec: NetworkRequest }
+  | { readonly kind: ContentKind; readonly action: 'create'; readonly spec: ContentSpec }
+  | {
+      readonly kind: ContentKind;
+      readonly action: 'update';
+      readonly spec: ContentSpec;
+      readonly existing: Content;
+    }
+  | { readonly kind: 'service'; readonly action: 'create'; readonly spec: ServiceSpec }
+  | {
+      readonly kind: 'service';
+      readonly action: 'update' | 'keep';
+      readonly spec: ServiceSpec;
+      readonly existing: Service;
+    }
+  | { readonly kind: 'service'; readonly action: 'remove'; readonly existing: Service };
+
+/** IDs of the cluster's networks, secrets and configs by name. A deployment adds its new objects. */
+export type ObjectIds = Readonly<Record<`${'network' | ContentKind}s`, Map<string, string>>>;
+
+/** Collects the IDs of the existing networks, secrets and configs. */
+export function existingIds({ networks, secrets, configs }: Found): ObjectIds {
+  const idsOf = (contents: Found['secrets']): Map<string, string> =>
+    new Map(Array.from(contents, ([name, { ID = name }]) => [name, ID]));
+  return {
+    networks: new Map([
+      ...Array.from(networks, ([name, { Id = name }]) => [name, Id] as const),
+      ...PREDEFINED_NETWORKS.map(({ name, id }) => [name, id] as const),
+    ]),
+    secrets: idsOf(secrets),
+    configs: idsOf(configs),
+  };
+}
+
+/**
+ * Lists the changes that deploy a stack, in the order of their execution.
+ *
+ * @param pruned - Services to remove.
+ */
+export function listChanges(
+  plan: StackPlan,
+  found: Found,
+  pruned: readonly Service[],
+): StackChange[] {
+  const contents = [
+    ...plan.secrets.flatMap((spec) => contentChange('secret', spec, found.secrets.get(spec.Name))),
+    ...plan.configs.flatMap((spec) => contentChange('config', spec, found.configs.get(spec.Name))),
+  ];
+  const ids = existingIds(found);
+  return [
+    // The data of a secret or config is immutable, so an update is the likeliest step to fail.
+    ...contents.filter(({ action }) => action === 'update'),
+    ...pruned.map((existing) => ({ kind: 'service', action: 'remove', existing }) as const),
+    ...plan.networks
+      .filter(({ Name }) => !found.networks.has(Name))
+      .map((spec) => ({ kind: 'network', action: 'create', spec }) as const),
+    ...contents.filter(({ action }) => action === 'create'),
+    ...plan.services.map(({ spec }) => serviceChange(spec, found.services.get(spec.Name), ids)),
+  ];
+}
+
+function contentChange(
+  kind: ContentKind,
+  planned: DataSpec,
+  existing: Content | undefined,
+): StackChange[] {
+  const spec = { ...planned, Data: toBase64(planned.Data) };
+  if (existing === undefined) return [{ kind, action: 'create', spec }];
+  // The API never returns a secret's data, so only the manager can compare a secret.
+  return isSameSpec(existing.Spec, spec) ? [] : [{ kind, action: 'update', spec, existing }];
+}
+
+function serviceChange(
+  planned: ServiceSpec,
+  existing: Service | undefined,
+  ids: ObjectIds,
+): StackChange {
+  if (existing === undefined) return { kind: 'service', action: 'create', spec: planned };
+  // A different `ForceUpdate` would replace every task (docker/cli `deploy_composefile.go`).
+  const ForceUpdate = existing.Spec?.TaskTemplate?.ForceUpdate ?? 0;
+  const spec = { ...planned, TaskTemplate: { ...planned.TaskTemplate, ForceUpdate } };
+  const action = isStored(bindReferences(spec, ids), existing) ? 'keep' : 'update';
+  return { kind: 'service', action, spec, existing };
+}
+
+/** Checks whether a service has `spec`, apart from the defaults that the API fills in. */
+function isStored(spec: ServiceSpec, { Spec: stored }: Service): boolean {
+  if (stored?.TaskTemplate?.ContainerSpec === undefined) return false;
+  return isSameSpec(engineSpec(stored as Api.ServiceSpec), engineSpec(spec as Api.ServiceSpec));
+}

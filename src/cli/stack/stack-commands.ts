@@ -1,0 +1,104 @@
+import { type Command, InvalidArgumentError, Option } from 'commander';
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
+import { isStackName } from '../../stack/namespace.ts';
+import { planStack } from '../../stack/stack-plan.ts';
+import { writeYaml } from '../../stack/write-yaml.ts';
+import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
+import { nonEmpty } from '../common/values.ts';
+import { waitForServices } from '../service/service-progress.ts';
+import { addWaitFlags, type WaitFlags } from '../service/wait-flags.ts';
+import { type ImageOptions, ImageResolver, RESOLVE_MODES } from '../spec/image-resolver.ts';
+import { StackDeployment } from './stack-deploy.ts';
+import { type FileFlags, readStackFiles, showWarnings } from './stack-files.ts';
+import { addStackLists } from './stack-lists.ts';
+import { removeStack } from './stack-remove.ts';
+
+interface DeployOptions extends FileFlags, ImageOptions, WaitFlags {
+  readonly prune?: boolean;
+}
+
+/** Defines `weft stack` and its subcommands. */
+export function fillStack(stack: WeftCommand, cli: Cli): void {
+  addFileFlags(
+    stack.command('config').description('Print the merged Compose files with variables resolved'),
+  )
+    .option('--skip-interpolation', 'Leave variables unresolved')
+    .action(async (options: FileFlags) => {
+      const project = await readStackFiles(cli.terminal, options, undefined);
+      showWarnings(cli.terminal, project.files.warnings);
+      cli.terminal.write(writeYaml(project.model, options.skipInterpolation));
+    });
+  addDeployCommand(stack, cli);
+  addStackLists(stack, cli, stackName);
+  stack
+    .command('rm')
+    .aliases(['remove', 'down'])
+    .description('Remove one or more stacks')
+    .argument('<stack...>', 'Name of the stack')
+    .option('-d, --detach', 'Wait for the tasks only if the stack has networks to remove', true)
+    .action((names: string[], { detach }: { readonly detach: boolean }) =>
+      forEachTarget(names, (name) =>
+        removeStack(cli.client(), cli.terminal, stackName(name), detach),
+      ),
+    );
+}
+
+function addDeployCommand(stack: Command, cli: Cli): void {
+  const deploy = stack
+    .command('deploy')
+    .alias('up')
+    .description('Deploy a new stack or update an existing stack')
+    .argument('<stack>', 'Name of the stack', stackName);
+  addFileFlags(deploy)
+    .option('--prune', 'Remove services that are no longer in the Compose files')
+    .addOption(
+      new Option(
+        '--resolve-image <when>',
+        'Query the registry for the digests and platforms of images',
+      ).choices(RESOLVE_MODES),
+    )
+    .option('--with-registry-auth', 'Send registry credentials to the nodes')
+    .action((name: string, options: DeployOptions) => deployStack(cli, name, options));
+  addWaitFlags(deploy);
+}
+
+function addFileFlags(command: Command): Command {
+  return command
+    .addOption(
+      repeatable(
+        '-c, --compose-file <file>',
+        'Path to a Compose file, or "-" for standard input (default: compose.yaml and compose.override.yaml)',
+        nonEmpty,
+      ),
+    )
+    .addOption(
+      repeatable('--env-file <file>', 'Read variables from this file instead of .env', nonEmpty),
+    )
+    .addOption(
+      repeatable(
+        '--profile <name>',
+        'Compose profile to enable (default: $COMPOSE_PROFILES)',
+        nonEmpty,
+      ),
+    );
+}
+
+function stackName(text: string): string {
+  if (isStackName(text)) return text;
+  throw new InvalidArgumentError('expected a name of letters, digits, "-" and "_"');
+}
+
+async function deployStack(cli: Cli, name: string, options: DeployOptions): Promise<void> {
+  const { terminal } = cli;
+  const project = await readStackFiles(terminal, options, name);
+  const client = cli.client();
+  const { Spec: cluster } = await client.swarm();
+  const allowsHostConfig = cluster?.Labels?.[PRIVILEGED_SERVICES_LABEL] === 'on';
+  const plan = await planStack(name, project, { allowsHostConfig });
+  showWarnings(terminal, plan.warnings);
+  const images = new ImageResolver(client, terminal, options);
+  const deployment = new StackDeployment(client, terminal, images, plan);
+  const deployed = await deployment.run(options.prune === true);
+  const waited = deployed.filter(({ isExpectedToRun }) => isExpectedToRun);
+  await waitForServices(client, terminal, waited, options);
+}

@@ -1,0 +1,184 @@
+import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
+import type { ServicePlan } from '../../stack/convert-service.ts';
+import type { StackPlan } from '../../stack/stack-plan.ts';
+import { type AgentClient, isNameTaken } from '../common/agent-client.ts';
+import { mapInBatches } from '../common/batches.ts';
+import { isExpected, refused } from '../common/cli-error.ts';
+import type { Terminal } from '../common/terminal.ts';
+import type { ImageResolver } from '../spec/image-resolver.ts';
+import { adoptExisting } from './stack-adoption.ts';
+import { existingIds, listChanges, type ObjectIds, type StackChange } from './stack-changes.ts';
+import {
+  checkStack,
+  type Found,
+  findObjects,
+  hasStack,
+  networkDifferences,
+  outdatedServices,
+} from './stack-checks.ts';
+import { tryChanges } from './stack-dry-run.ts';
+import { showWarnings } from './stack-files.ts';
+import { removeStack } from './stack-remove.ts';
+
+/** Result of creating or updating one service of a stack. */
+export interface Deployed {
+  readonly id: string;
+  readonly name: string;
+  /**
+   * False if the manager returned a warning for the service. Such a service may never converge, so
+   * `stack deploy` does not wait for it.
+   */
+  readonly isExpectedToRun: boolean;
+}
+
+/**
+ * One run of `stack deploy`. Objects that already match the Compose files stay unchanged, so a
+ * second run changes nothing.
+ */
+export class StackDeployment {
+  readonly #client: AgentClient;
+  readonly #terminal: Terminal;
+  readonly #images: ImageResolver;
+  readonly #plan: StackPlan;
+
+  constructor(client: AgentClient, terminal: Terminal, images: ImageResolver, plan: StackPlan) {
+    this.#client = client;
+    this.#terminal = terminal;
+    this.#images = images;
+    this.#plan = plan;
+  }
+
+  /**
+   * Creates or updates the stack's networks, secrets, configs and services.
+   *
+   * @param prune - True to remove the stack's services that the Compose files do not define.
+   * @throws {StackError} before any change, if the stack conflicts with the cluster's objects or
+   *   the manager would refuse a part of it
+   */
+  async run(prune: boolean): Promise<Deployed[]> {
+    const found = await findObjects(this.#client);
+    checkStack(this.#plan, found);
+    const { plan, warnings } = adoptExisting(await this.#withImages(found), found);
+    showWarnings(this.#terminal, warnings);
+    const changes = listChanges(plan, found, prune ? outdatedServices(plan, found) : []);
+    const obstacle = await tryChanges(this.#client, plan, changes, existingIds(found));
+    if (obstacle !== undefined) this.#warn(`Cannot check the stack in advance: ${obstacle}`);
+    this.#warnAboutNetworks(found);
+    try {
+      return await this.#apply(changes, existingIds(found));
+    } catch (error) {
+      // A name conflict suggests that another client is deploying the same stack. Skip the cleanup,
+      // which would remove that client's objects.
+      if (isNameTaken(error) && error instanceof Error) {
+        throw refused(
+          `Cannot deploy stack ${this.#plan.name}: it was changed meanwhile (${error.message}), check it and run the command again`,
+          { cause: error },
+        );
+      }
+      if (!hasStack(this.#plan.name, found)) await this.#removeAfter(error);
+      throw error;
+    }
+  }
+
+  /** Resolves the services' images. Unreadable credentials thus fail before any change. */
+  async #withImages(found: Found): Promise<StackPlan> {
+    const resolve = async (service: ServicePlan): Promise<ServicePlan> => {
+      await this.#images.registryAuth(service.spec);
+      const stored = found.services.get(service.spec.Name)?.Spec;
+      return { ...service, spec: await this.#images.resolve(service.spec, stored) };
+    };
+    const services = await mapInBatches(this.#plan.services, resolve);
+    return { ...this.#plan, services };
+  }
+
+  async #apply(changes: readonly StackChange[], ids: ObjectIds): Promise<Deployed[]> {
+    const deployed: Deployed[] = [];
+    for (const change of changes) {
+      if (change.action === 'remove') {
+        this.#print(`Removing service ${change.existing.Spec?.Name}`);
+        await this.#client.removeService(change.existing.ID ?? '');
+      } else if (change.kind === 'service') {
+        deployed.push(await this.#deployService(change, bindReferences(change.spec, ids)));
+      } else if (change.action === 'update') {
+        await this.#client.updateContent(change.kind, change.existing, change.spec);
+      } else {
+        const name = change.spec.Name;
+        this.#print(`Creating ${change.kind} ${name}`);
+        ids[`${change.kind}s`].set(name, (await this.#create(change)) ?? name);
+      }
+    }
+    return deployed;
+  }
+
+  /**
+   * Removes a partly created stack after the manager refused one of its objects. A retry with the
+   * same Compose files would fail again.
+   */
+  async #removeAfter(error: unknown): Promise<void> {
+    if (!isExpected(error) || error.detail.code === 'UNREACHABLE') return;
+    try {
+      await removeStack(this.#client, this.#terminal, this.#plan.name);
+    } catch (failure) {
+      if (!isExpected(failure)) throw failure;
+      this.#warn(`Cannot remove what was created of the stack: ${failure.message}`);
+    }
+  }
+
+  #warnAboutNetworks({ networks }: Found): void {
+    for (const request of this.#plan.networks) {
+      const existing = networks.get(request.Name);
+      const fields = existing === undefined ? [] : networkDifferences(existing, request);
+      if (fields.length === 0) continue;
+      this.#warn(
+        `network ${request.Name} already exists and was not updated: a network cannot change ` +
+          `its ${fields.join(', ')}`,
+      );
+    }
+  }
+
+  /** Creates a network, secret or config, and returns its ID. */
+  async #create(change: Exclude<StackChange, { kind: 'service' }>): Promise<string | undefined> {
+    if (change.kind !== 'network') {
+      return (await this.#client.createContent(change.kind, change.spec)).ID;
+    }
+    const { Id: id, Warning: warning } = await this.#client.createNetwork(change.spec);
+    if (warning) this.#warn(warning);
+    return id;
+  }
+
+  async #deployService(
+    change: Extract<StackChange, { kind: 'service' }>,
+    spec: ServiceSpec,
+  ): Promise<Deployed> {
+    const name = spec.Name;
+    const auth = await this.#images.registryAuth(spec);
+    if (change.action === 'create') {
+      this.#print(`Creating service ${name}`);
+      const { ID: id = '', Warnings: warnings } = await this.#client.createService(spec, auth);
+      return { id, name, isExpectedToRun: this.#warnAll(warnings) };
+    }
+    const id = change.existing.ID ?? name;
+    // The API never returns credentials, so only an update can tell whether they differ.
+    if (change.action === 'keep' && auth === undefined) {
+      this.#print(`Service ${name} is up to date (id: ${id})`);
+      return { id, name, isExpectedToRun: true };
+    }
+    this.#print(`Updating service ${name} (id: ${id})`);
+    const { Warnings: warnings } = await this.#client.updateService(change.existing, spec, auth);
+    return { id, name, isExpectedToRun: this.#warnAll(warnings) };
+  }
+
+  /** Prints the given warnings. Returns true if there are no warnings. */
+  #warnAll(warnings: readonly string[] | null | undefined): boolean {
+    for (const warning of warnings ?? []) this.#warn(warning);
+    return (warnings ?? []).length === 0;
+  }
+
+  #print(text: string): void {
+    this.#terminal.write(`${text}\n`);
+  }
+
+  #warn(text: string): void {
+    this.#terminal.writeError(`Warning: ${text}\n`);
+  }
+}

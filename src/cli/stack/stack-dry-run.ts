@@ -1,0 +1,74 @@
+/** Dry run of a stack's deployment on the manager, with the refusals as errors of Compose files. */
+
+import {
+  DRY_RUN_CHANGES_MAX,
+  type DryRunChange,
+  type DryRunRefusal,
+} from '../../core/dry-run-types.ts';
+import { bindReferences } from '../../stack/api-objects.ts';
+import { type Problem, StackError } from '../../stack/stack-error.ts';
+import type { StackPlan } from '../../stack/stack-plan.ts';
+import { NOWHERE } from '../../stack/tree.ts';
+import { type AgentClient, isNotFound, isTooLarge } from '../common/agent-client.ts';
+import type { ObjectIds, StackChange } from './stack-changes.ts';
+
+/** Start of Docker's error message for changed data of a secret or config. */
+const IMMUTABLE = 'only updates to Labels';
+const TOO_LARGE = 'the stack is too large for one request';
+
+/**
+ * Asks the manager whether it would accept all changes of a deployment.
+ *
+ * @param ids - IDs of the existing objects. The function adds stand-ins for the new objects.
+ * @returns the reason if the manager cannot do the dry run
+ * @throws {StackError} if the manager would refuse a change
+ */
+export async function tryChanges(
+  client: AgentClient,
+  plan: StackPlan,
+  changes: readonly StackChange[],
+  ids: ObjectIds,
+): Promise<string | undefined> {
+  const writes = changes.filter(({ action }) => action !== 'keep');
+  if (writes.length === 0) return undefined;
+  if (writes.length > DRY_RUN_CHANGES_MAX) return TOO_LARGE;
+  let refusals: readonly DryRunRefusal[];
+  try {
+    refusals = await client.dryRun(writes.map((change, index) => requestOf(change, index, ids)));
+  } catch (error) {
+    if (isNotFound(error)) return 'the leader runs an older version of weft';
+    if (isTooLarge(error)) return TOO_LARGE;
+    throw error;
+  }
+  const problems = refusals.flatMap((refusal) => {
+    const change = writes[refusal.Change];
+    return change === undefined ? [] : [problemOf(plan, change, refusal)];
+  });
+  if (problems.length > 0) throw new StackError(problems);
+  return undefined;
+}
+
+function requestOf(change: StackChange, index: number, ids: ObjectIds): DryRunChange {
+  const Kind = change.kind;
+  if (change.action === 'remove') return { Action: 'remove', Kind, ID: change.existing.ID ?? '' };
+  const Spec = change.kind === 'service' ? bindReferences(change.spec, ids) : change.spec;
+  if (change.action !== 'create') {
+    return { Action: 'update', Kind, ID: change.existing.ID ?? '', Spec };
+  }
+  const ID = `weft-dry-run:${index}`;
+  if (change.kind !== 'service') ids[`${change.kind}s`].set(change.spec.Name, ID);
+  return { Action: 'create', Kind, ID, Spec };
+}
+
+function problemOf(plan: StackPlan, change: StackChange, refusal: DryRunRefusal): Problem {
+  const { Message, Field } = refusal;
+  if (change.action === 'remove') {
+    const message = `Cannot remove service ${change.existing.Spec?.Name}: ${Message}`;
+    return { place: NOWHERE, path: [], message };
+  }
+  const message = Message.startsWith(IMMUTABLE)
+    ? `${change.kind} ${change.spec.Name} exists with other data, which cannot change: ` +
+      'expected another name for it (name: in the file), or its removal first'
+    : Message;
+  return { ...plan.locate(change.kind, change.spec.Name, Field), message };
+}

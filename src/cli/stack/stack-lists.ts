@@ -1,0 +1,85 @@
+import type { Command } from 'commander';
+import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli } from '../common/command.ts';
+import { filterOption, toFilters } from '../common/filters.ts';
+import type { Pair, Parse } from '../common/values.ts';
+import {
+  addListOptions,
+  type Column,
+  compareNames,
+  type FilteredListOptions,
+  type ListOptions,
+  listFormat,
+  printList,
+} from '../output/output.ts';
+import { SERVICE_FILTERS, SERVICE_RAW_FIELDS, showServices } from '../service/service-commands.ts';
+import {
+  addTaskListOptions,
+  printTasks,
+  readTasks,
+  type TaskListOptions,
+} from '../service/task-table.ts';
+
+/** Columns of `stack ls`, as in Docker. */
+const STACK_COLUMNS: readonly Column[] = [
+  ['NAME', 'Name'],
+  ['SERVICES', 'Services'],
+];
+
+/** Defines `weft stack ls`, `weft stack ps` and `weft stack services`. */
+export function addStackLists(stack: Command, cli: Cli, stackName: Parse<string>): void {
+  stack
+    .command('ls')
+    .alias('list')
+    .description('List stacks')
+    .addOption(listFormat())
+    .action((options: ListOptions) => listStacks(cli, options));
+  addTaskListOptions(
+    stack
+      .command('ps')
+      .description('List the tasks in the stack')
+      .argument('<stack>', 'Name of the stack', stackName),
+  ).action((name: string, options: TaskListOptions) => listTasks(cli, name, options));
+  addListOptions(
+    stack
+      .command('services')
+      .description('List the services in the stack')
+      .argument('<stack>', 'Name of the stack', stackName),
+    SERVICE_RAW_FIELDS,
+  )
+    .addOption(filterOption(SERVICE_FILTERS))
+    .action((name: string, options: FilteredListOptions) => listServices(cli, name, options));
+}
+
+/**
+ * Prints the stacks with their numbers of services. The number is a string, as in Docker's JSON
+ * output.
+ */
+async function listStacks(cli: Cli, options: ListOptions): Promise<void> {
+  const services = await cli.client().services({ label: [NAMESPACE_LABEL] });
+  const stacks = Map.groupBy(services, ({ Spec }) => Spec?.Labels?.[NAMESPACE_LABEL] ?? '');
+  const rows = [...stacks]
+    .sort(([a], [b]) => compareNames(a, b))
+    .map(([stack, own]) => ({ Name: stack, Services: String(own.length) }));
+  printList(cli.terminal, STACK_COLUMNS, rows, options);
+}
+
+async function listTasks(cli: Cli, stack: string, options: TaskListOptions): Promise<void> {
+  const tasks = await readTasks(cli.client(), stackFilters(stack, options.filter));
+  if (tasks.length === 0) throw refused(`nothing found in stack: ${stack}`);
+  await printTasks(cli, tasks, options);
+}
+
+async function listServices(cli: Cli, stack: string, options: FilteredListOptions): Promise<void> {
+  const services = await cli.client().services(stackFilters(stack, options.filter));
+  if (services.length === 0) {
+    cli.terminal.writeError(`Nothing found in stack: ${stack}\n`);
+    return;
+  }
+  await showServices(cli, services, { ...options, trunc: true });
+}
+
+function stackFilters(stack: string, pairs: readonly Pair[]) {
+  return toFilters([['label', `${NAMESPACE_LABEL}=${stack}`], ...pairs]);
+}
