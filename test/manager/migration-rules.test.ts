@@ -30,7 +30,7 @@ test('a migration cannot start while a node would ignore it', async (t) => {
   const description = { ...describeHost('old'), features: [] };
   await FakeAgent.join(lab, 'old', 'worker', { description });
   const spec = serviceSpec('web', 0);
-  const Labels = { ...spec.Labels, 'weft.migration': 'standby' };
+  const Labels = { 'weft.runtime': 'process', 'weft.migration': 'standby' };
   t.match(await lab.post('/services/create', { ...spec, Labels }), {
     status: 400,
     body: { message: 'Cannot use the label weft.migration: node old runs an older weft' },

@@ -202,7 +202,13 @@ test('a container attaches to the ingress network only if it publishes a port an
     TaskTemplate: { ...TaskTemplate, Networks },
     EndpointSpec: { Ports },
   });
-  t.same(await networksOf(), ['app']);
+  t.same(
+    await networksOf(),
+    ['app', 'ingress'],
+    'as in Docker, the task lists the ingress network',
+  );
+  const [task] = await lab.liveTasks('web');
+  t.same(task.NetworksAttachments[1].Addresses, [], 'but the task has no address there');
 });
 
 test('the API moves the deprecated Networks field into TaskTemplate', async (t) => {
