@@ -283,6 +283,16 @@ test('`stack deploy` warns and deploys if the leader is too old for a dry run', 
   t.equal(written(agent).length, 4);
 });
 
+test("`stack deploy` ignores the engine's side of a network, which an older agent lists", async (t) => {
+  const routes = await deployedRoutes();
+  const [network] = routes['GET /networks'] as readonly { readonly Name: string }[];
+  const local = { Id: 'engine1', Name: network?.Name, Scope: 'local', Labels: {} };
+  const agent = await startFakeAgent(t, { ...routes, 'GET /networks': [network, local] });
+  const result = await weft(agent, DEPLOY, { files: FILES });
+  t.equal(result.code, 0);
+  t.match(result.stdout, 'Service st_web is up to date');
+});
+
 test('`stack deploy --prune` removes services that the Compose files no longer define', async (t) => {
   const routes = await deployedRoutes();
   const agent = await startFakeAgent(t, {
