@@ -1,7 +1,9 @@
 // Upgrades agents one at a time from the first release to the current program, then rolls one agent
 // back. Runs with one manager and with three. Meanwhile, clients send requests to every host's
 // published port and from a task to the VIP.
+import { readFile } from 'node:fs/promises';
 import { type Test, test } from 'tap';
+import type { Service } from '../../src/core/docker-api.ts';
 import {
   allowLongRestarts,
   type Cluster,
@@ -22,6 +24,9 @@ const TARGET = 80;
 const REPLICAS = 3;
 /** Request rate of each client, per second. */
 const LOAD = { rate: 20 };
+
+/** Health check of the service `checked`. */
+const CHECK = { Test: ['CMD', 'true'], Interval: 500_000_000, Retries: 7 };
 
 interface Setup {
   readonly cluster: Cluster;
@@ -53,6 +58,7 @@ async function setUp(lab: Lab, program: string, managers: number): Promise<Setup
     ...['service', 'create', '--name', 'caller', '--runtime', 'process', '--network', 'app'],
     ...['--constraint', 'node.hostname==host3', 'sleep', 'infinity'],
   );
+  await createCheckedService(cluster);
   const [caller] = await runningTasks(cluster, 'caller', 1);
   const { vip } = await vipOf(cluster, 'web', 'app');
   const netns = caller === undefined ? '' : taskNetns(lab, caller.agent, caller.id);
@@ -62,6 +68,49 @@ async function setUp(lab: Lab, program: string, managers: number): Promise<Setup
     { host: task, urls: [`http://${vip}:${TARGET}`] },
   ];
   return { cluster, clients };
+}
+
+/** Creates a service with the settings that the two versions spell or read differently. */
+async function createCheckedService(cluster: Cluster): Promise<void> {
+  const Env = ['PLACE={{.Node.Hostname}}'];
+  const body = {
+    Name: 'checked',
+    Labels: { 'weft.runtime': 'process' },
+    TaskTemplate: { ContainerSpec: { Command: ['sleep', 'infinity'], Env, HealthCheck: CHECK } },
+    UpdateConfig: { Order: 'start-first' },
+    EndpointSpec: { Ports: [{ TargetPort: TARGET }] },
+  };
+  await cluster.manager.api.json('POST', '/services/create', { body });
+  await runningTasks(cluster, 'checked', 1);
+}
+
+/** Checks a new manager against the command line and the workers of the release `old`. */
+async function checkMixedCluster(t: Test, cluster: Cluster, old: string): Promise<void> {
+  const { lab, manager, agents } = cluster;
+  const inspect = async () => (await manager.api.json('GET', '/services/checked')) as Service;
+  const before = await inspect();
+  t.same(before.Spec.TaskTemplate.ContainerSpec.Healthcheck, CHECK);
+  t.equal(before.Spec.UpdateConfig?.Parallelism, 1, 'an update still replaces one task at a time');
+
+  const oldCli = new LabAgent(lab, manager.host, old);
+  await oldCli.weft('service', 'update', '--detach', '--label-add', 'by=old', 'checked');
+  const after = await inspect();
+  t.same(after.Spec, { ...before.Spec, Labels: { ...before.Spec.Labels, by: 'old' } });
+  t.same(after.Endpoint, before.Endpoint, 'the automatic port stays');
+
+  const Data = btoa('{{printf "%s!" .Node.Hostname}}');
+  const body = { Name: 'filled', Data, Templating: { Name: 'golang' } };
+  await manager.api.json('POST', '/configs/create', { body });
+  const worker = agents.at(-1)?.host.name;
+  await manager.weft(
+    ...['service', 'create', '--name', 'reader', '--runtime', 'process', '--detach'],
+    ...['--config', 'source=filled,target=/run/filled', '--constraint', `node.hostname==${worker}`],
+    ...['sleep', 'infinity'],
+  );
+  const [reader] = await runningTasks(cluster, 'reader', 1);
+  t.equal(await readFile(`/proc/${reader?.pid}/root/run/filled`, 'utf8'), `${worker}!`);
+  await manager.api.json('DELETE', '/services/reader');
+  await manager.api.json('DELETE', '/configs/filled');
 }
 
 /**
@@ -105,7 +154,11 @@ for (const managers of [1, 3]) {
     const old = releaseProgram(FIRST_RELEASE);
     const setup = await setUp(lab, old, managers);
     const { cluster } = setup;
-    const pids = async () => (await runningTasks(cluster, 'web', REPLICAS)).map(({ pid }) => pid);
+    const pids = async () =>
+      [
+        ...(await runningTasks(cluster, 'web', REPLICAS)),
+        ...(await runningTasks(cluster, 'checked', 1)),
+      ].map(({ pid }) => pid);
     const before = await pids();
     const upgraded: LabAgent[] = [];
 
@@ -113,6 +166,11 @@ for (const managers of [1, 3]) {
       await t.test(`${agent.host.name} is upgraded to the current weft version`, async (t) => {
         upgraded.push(await replace(t, setup, agent, WEFT));
       });
+      const [manager] = upgraded;
+      if (managers > 1 || manager?.host !== agent.host) continue;
+      await t.test('the new manager serves the old command line and old workers', (t) =>
+        checkMixedCluster(t, { ...cluster, manager }, old),
+      );
     }
 
     await t.test('a manager is rolled back to the earlier weft version', async (t) => {
@@ -126,6 +184,8 @@ for (const managers of [1, 3]) {
         ['made-later'],
         'the old release reads the config that the new release created',
       );
+      const { Spec } = (await back.api.json('GET', '/services/checked')) as Service;
+      t.match(JSON.stringify(Spec), /"Health[Cc]heck":\{"Test":\["CMD","true"\]/);
     });
 
     t.same(await pids(), before, 'no task was lost');
