@@ -37,6 +37,7 @@ const ENGINE_WORDS: readonly (readonly [RegExp, string])[] = [
   [/Cannot reserve .* as/, 'AuxiliaryAddresses'],
   [/root CA certificates|signing CA (key|cert)|desired CA certificate/, 'SigningCACert'],
   [/signing CA key/, 'SigningCAKey'],
+  [/minimum certificate expiry time/, 'NodeCertExpiry'],
   [/invalid cpu value/, 'NanoCPUs'],
   [/invalid memory value/, 'MemoryBytes'],
 ];
@@ -160,7 +161,8 @@ function keepingProblems(
     if (path[0] === 'Data') return []; // Responses omit a secret's data.
     // As in the engine, an update of a secret or config changes only its labels.
     if (path[0] === 'Templating' && id.endsWith('Update')) return [];
-    if (path.includes('HeartbeatPeriod')) return []; // The manager rounds to milliseconds.
+    // The manager rounds these durations to milliseconds.
+    if (path.includes('HeartbeatPeriod') || path.includes('NodeCertExpiry')) return [];
     if (path.includes('Consistency')) return []; // The engine also omits it.
     if (path[0] === 'Networks') return []; // As in the engine, `TaskTemplate.Networks` takes precedence.
     if (isKept(requested, kept)) return [];

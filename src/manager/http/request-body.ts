@@ -230,7 +230,10 @@ export function withSchemaCase(schema: z.core.$ZodType, value: unknown): unknown
   }
   if ('innerType' in def) return withSchemaCase(def.innerType as z.core.$ZodType, value);
   if ('in' in def) return withSchemaCase(def.in as z.core.$ZodType, value);
-  if (!isObject(value) || !('shape' in def)) return value;
+  if (!('shape' in def)) return value;
+  // An object schema would accept a large integer, which is an object at run time.
+  if (isLargeInteger(value)) return Number(value);
+  if (!isObject(value)) return value;
   return renameFields(def.shape as z.core.$ZodShape, value);
 }
 
