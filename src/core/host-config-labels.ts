@@ -40,7 +40,7 @@ const NETWORK_MODES = ['host', 'bridge', 'none'] as const;
 export type NetworkMode = (typeof NETWORK_MODES)[number];
 
 /** Names of the container labels, by host option. */
-export const HOST_CONFIG_LABELS = {
+export const HOST_CONFIG_LABELS: Readonly<Record<keyof HostConfig, string>> = {
   privileged: 'weft.privileged',
   devices: 'weft.devices',
   gpus: 'weft.gpus',
@@ -48,7 +48,7 @@ export const HOST_CONFIG_LABELS = {
   networkMode: 'weft.network-mode',
   securityOpt: 'weft.security-opt',
   ulimits: 'weft.ulimits',
-} as const satisfies Record<keyof HostConfig, string>;
+};
 
 type Labels = Readonly<Record<string, string>>;
 type Key = keyof HostConfig;
