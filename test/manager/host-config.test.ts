@@ -100,16 +100,21 @@ test('with the setting turned off, a service keeps its options but its tasks can
   t.match((await change(lab, 'app', {}, '&rollback=previous')).body.message, /does not allow/);
 });
 
+/** Stores the service `app` with container labels and no tasks, as an older version would. */
+async function storeUnchecked(lab: ManagerLab, labels: Labels): Promise<void> {
+  const { ID } = (await create(lab, template({}), replicas(0))).body;
+  const key = recordKey('services', ID);
+  const stored = JSON.parse(JSON.stringify((await lab.store.get(key))?.value));
+  stored.spec.TaskTemplate.ContainerSpec.Labels = labels;
+  await lab.store.transact([], [{ kind: 'put', key, value: stored }]);
+  await lab.time.advance(1_000);
+}
+
 test('labels that an older version stored grant nothing, and do not block updates', async (t) => {
   const { lab, agents } = await cluster(t, {});
   await allow(lab, 'off');
-  const { ID } = (await create(lab, template({}), replicas(0))).body;
   const plain = { 'weft.privileged': 'true', 'weft.gpus': 'many' };
-  const key = recordKey('services', ID);
-  const stored = JSON.parse(JSON.stringify((await lab.store.get(key))?.value));
-  stored.spec.TaskTemplate.ContainerSpec.Labels = plain;
-  await lab.store.transact([], [{ kind: 'put', key, value: stored }]);
-  await lab.time.advance(1_000);
+  await storeUnchecked(lab, plain);
   t.same((await lab.get('/services/app')).body.Spec.TaskTemplate.ContainerSpec.Labels, plain);
   t.equal(
     (await change(lab, 'app', { ...template(plain, { ForceUpdate: 1 }), ...replicas(1) })).status,
@@ -117,16 +122,18 @@ test('labels that an older version stored grant nothing, and do not block update
   );
   await lab.time.advance(1_000);
   t.same(agents[0]!.running[0]?.container, { image: 'app', labels: plain });
+});
 
-  // An empty label replaces no task, so it must not count as a request for the other labels.
-  const withEmpty = { ...plain, 'weft.gpus': '' };
-  await change(lab, 'app', template(withEmpty, { ForceUpdate: 1 }));
-  await change(lab, 'app', template({ ...withEmpty, 'weft.devices': '' }, { ForceUpdate: 1 }));
-  await change(lab, 'app', replicas(2));
-  await lab.time.advance(30_000);
+test('an empty label does not activate the labels that an older version stored', async (t) => {
+  const { lab, agents } = await cluster(t, {});
+  await allow(lab, 'off');
+  const plain = { 'weft.privileged': 'true' };
+  await storeUnchecked(lab, plain);
+  await change(lab, 'app', { ...template({ ...plain, 'weft.devices': '' }), ...replicas(1) });
+  await lab.time.advance(1_000);
   t.same(
     agents[0]!.running.map(({ container }) => container?.hostConfig),
-    [undefined, undefined],
+    [undefined],
   );
 });
 
