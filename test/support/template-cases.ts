@@ -86,8 +86,14 @@ export const TEMPLATE_CASES: readonly TemplateCase[] = [
 const toData = (text: string): string => Buffer.from(text, 'latin1').toString('base64');
 const fileAt = (Name: string) => ({ Name, UID: '0', GID: '0', Mode: 0o444 });
 
+/** References to the secrets and configs that the templates read. */
+export interface Sources {
+  readonly Secrets: readonly object[];
+  readonly Configs: readonly object[];
+}
+
 /** Creates the secrets and configs that the templates read, and returns their references. */
-export async function createSources(post: Post) {
+export async function createSources(post: Post): Promise<Sources> {
   const secret = async (SecretName: string, target: string, text: string, more = {}) => {
     const { body } = await post('/secrets/create', {
       Name: SecretName,
@@ -117,7 +123,7 @@ export async function createCase(
   post: Post,
   Name: string,
   { kind, text, driver = 'golang' }: TemplateCase,
-  sources: Awaited<ReturnType<typeof createSources>>,
+  sources: Sources,
 ): Promise<string | undefined> {
   const isFile = kind === 'config' || kind === 'secret';
   const content = { Name, Data: toData(text), Templating: { Name: driver } };

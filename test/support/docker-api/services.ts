@@ -1,7 +1,7 @@
 import { BUSYBOX_IMAGE } from '../docker-images.ts';
 import { type ApiSession, int64 } from './session.ts';
 
-export const CONTAINER = { Image: BUSYBOX_IMAGE, Command: ['serve'] } as const;
+export const CONTAINER: object = { Image: BUSYBOX_IMAGE, Command: ['serve'] };
 const INT64_MAX = int64('9223372036854775807');
 
 /** Returns the spec of a service without tasks, with additional fields at each of three levels. */
