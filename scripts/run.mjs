@@ -27,6 +27,8 @@ const BIN = 'node_modules/.bin';
 const MATRIX_FLAG = '--matrix';
 /** Timeout of the comparison with Ansible, including the installation of Ansible. */
 const ANSIBLE_TIMEOUT_SECONDS = 1_800;
+/** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
+const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
 
 const TASKS = {
   demo: (args) => {
@@ -55,6 +57,16 @@ const TASKS = {
     process.env.KERNELS = series.length > 0 ? series.join(' ') : '6.1 6.12';
     process.env.PACKET_SHARE ??= '1';
     return runTests(planPools([KERNELS_TEST]));
+  },
+  migration: async () => {
+    if (!installPrograms()) return 1;
+    // Swarm's load balancers inherit IP forwarding from the first network namespace. An engine
+    // enables it only in its own namespace, which is a lab host here.
+    const forward = 'sysctl -qw net.ipv4.ip_forward=1';
+    // dockerd gives up on containerd before a busy guest has read that program from the host.
+    const preload = 'containerd --version >/dev/null';
+    const test = `WEFT_PROGRAM='${await bundleWeft()}' TAP_TIMEOUT=0 '${PINNED_NODE}' ${MIGRATION_TEST}`;
+    return await node('scripts/kernel-machine.mjs', '6.1', `${forward} && ${preload} && ${test}`);
   },
   ansible: async () => {
     if (!installPrograms() || !hasCurrentEngine()) return 1;

@@ -2,47 +2,31 @@
 // by service, while a client sends requests to its published port on both hosts.
 //
 // Swarm's VIPs and ingress ports need `ip_vs`, which not every kernel has. The stack therefore uses
-// DNS round robin and a port in host mode.
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+// DNS round robin and a port in host mode. `swarm-ingress-migration.ts` covers Swarm's defaults.
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { allReady, eventually, WEFT } from '../support/cluster.ts';
+import { allReady, eventually } from '../support/cluster.ts';
 import { DEBIAN_DOCKER } from '../support/docker-command.ts';
 import { BUSYBOX_IMAGE } from '../support/docker-images.ts';
 import { type EngineHost, startEngineHosts, stopEngines } from '../support/engine-hosts.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
-import { Lines } from '../support/lines.ts';
-import type { Report } from '../support/retrying-client.ts';
+import {
+  BESIDE_SWARM,
+  CGI,
+  cgiService,
+  importSwarm,
+  startClient,
+  swarmStopped,
+  swarmTasksJoined,
+} from '../support/swarm-migration.ts';
 
-const CLIENT = new URL('../support/retrying-client.ts', import.meta.url).pathname;
 const REQUESTS_PER_SECOND = 5;
 const PASSWORD = 'open$esame';
 
-/**
- * CGI program of every service. Prints the service's name, its orchestrator and its files, followed
- * by the responses of the services that it calls. Fails if one of those fails.
- */
-const CGI = `#!/bin/sh
-body="$NAME@$([ -n "$WEFT_TASK_ID" ] && echo weft || echo swarm)"
-for file in $FILES; do body="$body $(cat $file)"; done
-for peer in $CALLS; do
-  answer=$(wget -qO- "http://$peer/" 2>&1) || { printf 'Status: 502 Bad Gateway\\r\\n\\r\\n%s' "$answer"; exit; }
-  body="$body $answer"
-done
-printf 'Content-Type: text/plain\\r\\n\\r\\n%s' "$body"
-`;
-
-/** Returns a Compose service that runs {@link CGI}. */
+/** Returns a Compose service that runs {@link CGI} and has no VIP. */
 function service(name: string, environment: object, fields: object, deploy: object = {}): object {
-  return {
-    image: BUSYBOX_IMAGE,
-    command: ['serve'],
-    environment: { NAME: name, ...environment },
-    configs: [{ source: 'cgi', target: '/www/cgi-bin/index.cgi', mode: 0o555 }],
-    stop_grace_period: '2s',
-    deploy: { endpoint_mode: 'dnsrr', update_config: { monitor: '100ms' }, ...deploy },
-    ...fields,
-  };
+  return cgiService(name, environment, fields, { endpoint_mode: 'dnsrr', ...deploy });
 }
 
 /**
@@ -81,10 +65,6 @@ const STACK = {
 /** Number of endpoints of the stack's seven tasks. The task of `gateway` has two. */
 const ENDPOINTS = 8;
 
-interface Listing {
-  readonly endpoints: readonly { readonly state: string }[];
-}
-
 /** Returns the response of the stack while the given services run on weft. */
 function responseWith(moved: readonly string[]): string {
   const at = (name: string) => `${name}@${moved.includes(`shop_${name}`) ? 'weft' : 'swarm'}`;
@@ -117,25 +97,12 @@ async function startWeft(first: EngineHost, second: EngineHost): Promise<void> {
   await allReady(first.agent, 2);
 }
 
-/** Returns the title and the commands of each step of a `steps.txt`. */
-function stepsOf(text: string): { readonly title: string; readonly commands: string[] }[] {
-  return text.split('\n\n').map((step) => {
-    const [title = '', ...lines] = step.split('\n');
-    return { title, commands: lines.filter((line) => line.startsWith('    ')) };
-  });
-}
-
 test('a stack moves from Docker Swarm to weft, and no request needs more than one retry', {
   skip: !canMakeLab() && 'needs root',
   timeout: 600_000,
 }, async (t) => {
   const lab = new Lab();
-  const agentFlags = {
-    'listen-addr': '0.0.0.0:2378',
-    'gossip-port': '7947',
-    'data-path-port': '4790',
-  };
-  const hosts = await startEngineHosts(lab, 2, { agentFlags, nameserver: '192.0.2.53' });
+  const hosts = await startEngineHosts(lab, 2, BESIDE_SWARM);
   t.teardown(async () => {
     if (!t.passing()) for (const { agent } of hosts) t.comment(agent.log.slice(-5_000));
     await stopEngines(hosts);
@@ -156,57 +123,25 @@ test('a stack moves from Docker Swarm to weft, and no request needs more than on
     },
     120_000,
   );
-  const client = lab.spawn(outside, [process.execPath, CLIENT, `${REQUESTS_PER_SECOND}`, ...urls]);
-  const reports = new Lines(client);
-  const report = async (): Promise<Report> => {
-    client.stdin?.write('\n');
-    return JSON.parse(await reports.next());
-  };
+  const report = startClient(lab, outside, REQUESTS_PER_SECOND, urls);
 
-  const directory = join(lab.folder, 'import');
-  await first.agent.weft(
-    'import',
-    'swarm',
-    '--engine-socket',
-    first.engine.socket,
-    '-o',
-    directory,
-  );
+  const { directory, steps, shell } = await importSwarm(lab, first);
   mkdirSync(join(directory, 'secrets'));
   writeFileSync(join(directory, 'secrets/shop_password'), PASSWORD);
-  const shell = async ({ host, agent, engine }: EngineHost, command: string) => {
-    const script = `weft() { ${process.execPath} ${WEFT} -H unix://${agent.socket} "$@"; }
-      docker() { ${DEBIAN_DOCKER} -H unix://${engine.socket} "$@"; }
-      cd ${directory} && ${command}`;
-    return (await lab.exec(host, ['sh', '-c', script], 120_000)).stdout;
-  };
   const weftTasks = () => shell(first, 'weft stack ps -q shop | sort');
 
   const moved: string[] = [];
   let tasks = '';
-  for (const { title, commands } of stepsOf(readFileSync(join(directory, 'steps.txt'), 'utf8'))) {
-    if (commands.length === 0) continue;
+  for (const { title, commands } of steps) {
     if (title.includes('End the migration')) tasks = await weftTasks();
     for (const host of title.includes('Leave the Swarm') ? [second, first] : [first]) {
       for (const command of commands) await shell(host, command);
     }
-    if (title.includes('standby')) {
-      await eventually("Swarm's tasks have joined", async () => {
-        const { endpoints } = (await first.agent.api.json('GET', '/weft/endpoints')) as Listing;
-        return (
-          endpoints.filter(({ state }) => state === 'active').length === ENDPOINTS || undefined
-        );
-      });
-    }
+    if (title.includes('standby')) await swarmTasksJoined(first, ENDPOINTS);
     const name = /Move (\S+)/.exec(title)?.[1];
     if (name !== undefined) {
       moved.push(name);
-      await eventually(`Swarm has stopped ${name}`, async () => {
-        const filter = `label=com.docker.swarm.service.name=${name}`;
-        const list = ['ps', '--filter', filter, '--format', '[{{.Label "weft.task"}}]'];
-        const lists = await Promise.all(hosts.map(({ engine }) => engine.docker(list)));
-        return lists.every(({ stdout }) => !stdout.includes('[]')) || undefined;
-      });
+      await swarmStopped(hosts, name);
     }
     const { requests, retried, failures, last } = await report();
     t.same(failures, [], `${title}: ${requests} requests, ${retried} retried`);
