@@ -72,7 +72,10 @@ test("a CLI update succeeds if the object's version increased meanwhile but the 
     beforeNextWrite(raiseVersion);
     await must(line, 'services: {web: {image: b}}');
   }
-  t.equal((await lab.get('/services/st_web')).body.Spec.TaskTemplate.ContainerSpec.Image, 'a');
+  t.equal(
+    (await lab.get('/services/st_web')).body.Spec.TaskTemplate.ContainerSpec.Image,
+    'a:latest',
+  );
   beforeNextWrite(() => must('join-token -q --rotate worker'));
   await must('update --host-reach off');
 });

@@ -19,7 +19,7 @@ export interface RealManager {
   readonly run: (line: string, stack?: string) => Promise<WeftResult>;
   /** Runs a command line that must succeed. */
   readonly must: (line: string, stack?: string) => Promise<void>;
-  /** Delays the next POST request until `action` has finished. */
+  /** Delays the next POST request, other than a dry run, until `action` has finished. */
   readonly beforeNextWrite: (action: () => Promise<unknown>) => void;
 }
 
@@ -31,7 +31,8 @@ export async function startRealManager(t: Test, options: LabOptions = {}): Promi
   const path = join(directory, 'agent.sock');
   const actions: (() => Promise<unknown>)[] = [];
   const answer = async (request: Request): Promise<Response> => {
-    if (request.method === 'POST') await actions.shift()?.();
+    const isWrite = request.method === 'POST' && !request.url.endsWith('/weft/dry-run');
+    if (isWrite) await actions.shift()?.();
     return await lab.manager.api.fetch(request);
   };
   const server = await serveHttp(answer, { kind: 'unix', path });
