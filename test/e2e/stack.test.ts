@@ -120,7 +120,7 @@ test('a stack is deployed, updated and removed', {
     write('pw.txt', 'other');
     t.match(
       await manager.refused('stack', 'deploy', '-c', file, 'st'),
-      'Cannot update secret st_pw: it exists with other data',
+      'stack.yml:18: secrets.pw.file: secret st_pw exists with other data',
     );
     write('pw.txt', 'hunter2');
   });
