@@ -151,9 +151,13 @@ async function checkContainer(t: Test, all: World): Promise<void> {
   t.equal(await all.exec(task, `printf '%s' "$COLOR $WEFT_SERVICE_NAME"`), 'blue web');
   const stats = ['stats', '--no-stream', '--format', '{{.Name}}', id];
   t.match((await engine.docker(stats)).stdout, /^web\./);
-  const log = await eventually('the log has a line', async () => {
-    const text = await all.docker('service', 'logs', '--raw', 'web');
-    return text.includes('started by') ? text : undefined;
+  const log = await eventually('the log has the line of every task', async () => {
+    const command = ['service', 'logs', '--raw', 'web'];
+    const { stdout, stderr } = await docker(all.cluster.manager.socket, command);
+    if (stdout.match(/started by/g)?.length === REPLICAS) return stdout;
+    // The manager names a node that cannot deliver its log at the moment, and the reason.
+    t.comment(`incomplete log: ${JSON.stringify({ stdout, stderr })}`);
+    return undefined;
   });
   t.equal(log.match(/started by root/g)?.length, REPLICAS);
   t.match((await engine.docker(['logs', id])).stdout, /started by root/);
