@@ -54,7 +54,7 @@ test('the CLI pins a private image to its digest, and the node pulls the image',
 
   for (const [name, reference, reason] of [
     ['anonymous', image, /.+/],
-    ['silent', `${address}/silent:1`, /no response within 4s/],
+    ['silent', `${address}/silent:1`, /no response within 10s/],
   ] as const) {
     const flags = name === 'silent' ? '--with-registry-auth -d' : '-d';
     const { stderr } = await weft(
