@@ -2,6 +2,7 @@ import type { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import { isLargeInteger, parseExactJson } from '../../core/int64.ts';
 import { isUnknownKey, isUnsupportedField } from '../spec/closed-object.ts';
+import { isZeroValue } from '../spec/common-spec.ts';
 import { engineRefusalOf } from '../spec/engine-messages.ts';
 import { malformed, refusal } from '../spec/manager-error.ts';
 
@@ -171,16 +172,6 @@ function valueAt(value: unknown, path: readonly PropertyKey[]): unknown {
     at = (at as Record<PropertyKey, unknown>)[part];
   }
   return at;
-}
-
-/**
- * Checks whether a JSON value contains only Go zero values, such as 0, false and "". Go clients
- * send zero values for unset fields.
- */
-function isZeroValue(value: unknown): boolean {
-  if (Array.isArray(value)) return value.length === 0;
-  if (isObject(value)) return Object.values(value).every(isZeroValue);
-  return value === undefined || value === null || value === '' || value === 0 || value === false;
 }
 
 /**

@@ -110,3 +110,13 @@ function rangeSchema(min: bigint, max: bigint, noun: string): z.ZodType<number> 
 export function millisecondsOf(nanoseconds: number): number {
   return Math.ceil(nanoseconds / NANOSECONDS_PER_MS);
 }
+
+/**
+ * Checks whether a JSON value contains only Go zero values, such as 0, false and "". Go clients
+ * send zero values for unset fields.
+ */
+export function isZeroValue(value: unknown): boolean {
+  if (Array.isArray(value)) return value.length === 0;
+  if (typeof value === 'object' && value !== null) return Object.values(value).every(isZeroValue);
+  return value === undefined || value === null || value === '' || value === 0 || value === false;
+}

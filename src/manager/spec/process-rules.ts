@@ -1,6 +1,7 @@
 import type { ContainerSpec } from '../../core/container-spec.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec.ts';
+import { isZeroValue } from './common-spec.ts';
 import { invalid } from './manager-error.ts';
 
 /**
@@ -68,7 +69,7 @@ export function checkProcessSpec(spec: ServiceSpec): void {
   }
   for (const [field, reason] of Object.entries(CONTAINER_FIELDS)) {
     const value = ContainerSpec[field as keyof typeof CONTAINER_FIELDS];
-    if (!isZero(value)) throw refusal(`ContainerSpec.${field}`, reason);
+    if (!isZeroValue(value)) throw refusal(`ContainerSpec.${field}`, reason);
   }
   const at = (ContainerSpec.Env ?? []).findIndex((line) => !line.includes('='));
   if (at >= 0) {
@@ -92,13 +93,13 @@ function checkRest({ LogDriver, Resources }: TaskSpec): void {
       `the agent keeps the log of a process itself, expected "json-file", "${LogDriver?.Name}" was given`,
     );
   }
-  if (!isZero(LogDriver?.Options)) {
+  if (!isZeroValue(LogDriver?.Options)) {
     throw refusal(
       'LogDriver.Options',
       'the agent keeps the log of a process with its own settings',
     );
   }
-  if (!isZero(Resources?.SwapBytes)) {
+  if (!isZeroValue(Resources?.SwapBytes)) {
     throw refusal('Resources.SwapBytes', 'a process has no swap limit');
   }
   if (![undefined, 0, -1].includes(Resources?.MemorySwappiness)) {
@@ -109,16 +110,6 @@ function checkRest({ LogDriver, Resources }: TaskSpec): void {
 function refusal(field: string, reason: string): Error {
   const path = `TaskTemplate.${field}`;
   return invalid(`Invalid ${path}: ${reason}`, path);
-}
-
-/**
- * Checks whether a JSON value contains only Go zero values, such as 0, false and "". Go clients
- * send zero values for unset fields.
- */
-function isZero(value: unknown): boolean {
-  if (Array.isArray(value)) return value.length === 0;
-  if (typeof value === 'object' && value !== null) return Object.values(value).every(isZero);
-  return value === undefined || value === null || value === '' || value === 0 || value === false;
 }
 
 /**
