@@ -171,7 +171,7 @@ function parsePrivileged(text: string): boolean {
 }
 
 /** @throws {HostConfigError} if `text` is not a size */
-export function parseShmSize(text: string): number {
+function parseShmSize(text: string): number {
   const bytes = parseSizeBytes(text);
   if (bytes === undefined) throw unexpected('a size such as 64m or 1g', text);
   return bytes;
@@ -184,7 +184,7 @@ function formatSize(bytes: number): string {
 }
 
 /** @throws {HostConfigError} if `text` is not a supported network mode */
-export function parseNetworkMode(text: string): NetworkMode {
+function parseNetworkMode(text: string): NetworkMode {
   const mode = NETWORK_MODES.find((name) => name === text);
   if (mode === undefined) throw unexpected('host, bridge or none', text);
   return mode;

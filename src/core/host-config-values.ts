@@ -105,7 +105,7 @@ export function parseGpus(text: string): GpuRequest {
   if (fields === undefined) throw unexpected('every quote to be closed', text);
   let request: GpuRequest = {};
   for (const field of fields) {
-    const [key, value] = field.includes('=') ? cut(field, '=') : ['count', field];
+    const [key, value] = field.includes('=') ? splitOnce(field, '=') : ['count', field];
     const part = gpuField(key, value);
     if (part === undefined) throw unexpected(GPU_SYNTAX, text);
     if (Object.keys(part).some((name) => name in request)) throw unexpected(`${key} once`, text);
@@ -131,7 +131,7 @@ function gpuField(key: string, value: string): GpuRequest | undefined {
     case 'capabilities':
       return { capabilities: items };
     case 'options': {
-      const options = splitCsv(value)?.map((option) => cut(option, '='));
+      const options = splitCsv(value)?.map((option) => splitOnce(option, '='));
       return options && { options: Object.fromEntries(options) };
     }
     default:
@@ -246,7 +246,7 @@ export function parseJson(text: string): unknown {
 }
 
 /** Splits text at the first separator. The second part is empty if there is no separator. */
-function cut(text: string, separator: string): readonly [string, string] {
+function splitOnce(text: string, separator: string): readonly [string, string] {
   const at = text.indexOf(separator);
   return at < 0 ? [text, ''] : [text.slice(0, at), text.slice(at + 1)];
 }

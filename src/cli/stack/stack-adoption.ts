@@ -44,7 +44,7 @@ export function adoptExisting(plan: StackPlan, found: Found): Adoption {
     const { Name } = service.spec;
     const stored = found.services.get(Name)?.Spec as ServiceSpec | undefined;
     if (stored?.TaskTemplate?.ContainerSpec === undefined) return service;
-    const spec = withStoredSpelling(service.spec, stored, ids);
+    const spec = withStoredEquivalents(service.spec, stored, ids);
     const older = withOlderDefaults(spec, stored, ids);
     for (const { field, message } of older?.kept ?? []) {
       const place = plan.locate('service', Name, `TaskTemplate.ContainerSpec.${field}`);
@@ -85,7 +85,11 @@ function sortedBy<T>(key: (item: T) => string): (items: readonly T[]) => T[] {
 const unique = (items: readonly string[]): string[] => [...new Set(items)];
 const asSet = (items: readonly string[]): string[] => unique(items).sort();
 
-function withStoredSpelling(spec: ServiceSpec, stored: ServiceSpec, ids: ObjectIds): ServiceSpec {
+function withStoredEquivalents(
+  spec: ServiceSpec,
+  stored: ServiceSpec,
+  ids: ObjectIds,
+): ServiceSpec {
   const { TaskTemplate: template, EndpointSpec: endpoint } = spec;
   const Networks = template.Networks.map((network) => {
     const id = ids.networks.get(network.Target);

@@ -10,7 +10,7 @@ import { GoTemplate, refuseField, type TemplateOptions } from '../../core/go-tem
  * Maximum number of steps for all templates of one task. The leader renders on its event loop. The
  * largest config that reads the largest secret needs less than half of these steps.
  */
-export const TASK_STEPS_MAX = 250_000;
+const TASK_STEPS_MAX = 250_000;
 
 /** Values that a task's templates can reference (swarmkit `template/context.go`). */
 export interface TemplateContext {
