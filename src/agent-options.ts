@@ -59,6 +59,10 @@ export interface AgentOptions {
   readonly packetThreads?: number;
   /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
+  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
+  readonly fastPath: 'auto' | 'off';
+  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
+  readonly fastPathPort?: number;
   /** Address that serves `/metrics`. Absent if metrics are off. */
   readonly metricsAddress?: ListenAddress;
   /** DNS options. Absent if the agent serves no DNS. */

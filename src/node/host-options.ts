@@ -33,6 +33,10 @@ export interface HostOptions {
   readonly packetThreads: number;
   /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
+  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
+  readonly fastPath: 'auto' | 'off';
+  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
+  readonly fastPathPort?: number;
   readonly netnsPrefix: string;
   /** Labels that the node reports to the managers. */
   readonly labels: Readonly<Record<string, string>>;

@@ -70,6 +70,10 @@ export interface NodeOptions {
   readonly packetThreads: number;
   /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
+  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
+  readonly fastPath: 'auto' | 'off';
+  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
+  readonly fastPathPort?: number;
   /** Name prefix of the tasks' network namespaces. */
   readonly netnsPrefix: string;
   /** DNS options. Absent if the node serves no DNS. */

@@ -596,6 +596,7 @@ test('`agent` validates its flags before it starts the agent', async (t) => {
     gossipPort: 7946,
     dataPathPort: 4789,
     udpSegmentation: true,
+    fastPath: 'auto',
     metricsAddress: { host: '127.0.0.1', port: 9477 },
     dns: { stub: { host: '127.0.0.89', port: 53 }, upstreams: [] },
     logLevel: 'info',

@@ -1,6 +1,7 @@
 import type { AgentOptions } from '../../agent-options.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, repeatable, type WeftCommand } from '../common/command.ts';
+import { SuggestingOption } from '../common/flag-words.ts';
 import { pair } from '../common/values.ts';
 
 /** Function that runs an agent until the agent is stopped. */
@@ -85,6 +86,17 @@ function addNetworkFlags(command: WeftCommand): void {
       '--udp-segmentation <auto|off>',
       'UDP segmentation offload; "off" sends one datagram at a time',
       'auto',
+    )
+    .addOption(
+      new SuggestingOption(
+        '--fast-path <auto|off>',
+        'Forward established flows in the kernel; "off" sends every packet through the agent',
+        ['auto', 'off'],
+      ).default('auto'),
+    )
+    .option(
+      '--fast-path-port <port>',
+      "UDP port for VXLAN traffic of the fast path (default: the cluster's data path port plus one)",
     )
     .option(
       '--metrics-addr <host:port>',

@@ -106,6 +106,8 @@ const agentFlags = z.object({
     .transform(Number)
     .optional(),
   udpSegmentation: z.enum(['auto', 'off'], { error: 'auto or off' }),
+  fastPath: z.enum(['auto', 'off'], { error: 'auto or off' }),
+  fastPathPort: portNumber.optional(),
   metricsAddr: z.union([z.literal('none').transform(() => undefined), listenAddress], {
     error: 'host:port, or none',
   }),
@@ -187,6 +189,7 @@ export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentO
       `Cannot use --engine-socket ${JSON.stringify(data.socket)}: expected a socket other than the agent's own`,
     );
   }
+  requireOwnFastPathPort(data);
   return {
     stateDirectory: data.stateDir,
     runDirectory: data.runDir,
@@ -201,6 +204,8 @@ export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentO
     dataPathPort: data.dataPathPort,
     ...(data.packetThreads === undefined ? {} : { packetThreads: data.packetThreads }),
     udpSegmentation: data.udpSegmentation === 'auto',
+    fastPath: data.fastPath,
+    ...(data.fastPathPort === undefined ? {} : { fastPathPort: data.fastPathPort }),
     ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
     ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
     logLevel: data.logLevel,
@@ -209,6 +214,17 @@ export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentO
     labels: Object.fromEntries(data.label),
     genericResources: data.genericResource,
   };
+}
+
+/** Refuses a fast path port that another UDP socket of the agent needs. */
+function requireOwnFastPathPort(flags: z.output<typeof agentFlags>): void {
+  const taken = (['dataPathPort', 'gossipPort'] as const).find(
+    (name) => flags[name] === flags.fastPathPort,
+  );
+  if (taken === undefined) return;
+  throw usageError(
+    `Cannot use --fast-path-port "${flags.fastPathPort}": expected a port other than that of ${flagOf(taken)}`,
+  );
 }
 
 function dnsOptions(flags: {
