@@ -16,14 +16,25 @@ export const MTU_OPTION = 'com.docker.network.driver.mtu';
  */
 export const HOST_REACH_OPTION = 'weft.host-reach';
 
+/** Network option that keeps a network's packets off the fast path: `off`. The default is `auto`. */
+export const FAST_PATH_OPTION = 'fast-path';
+
 /** Driver options that have an effect on a network. */
-export const NETWORK_OPTIONS: readonly string[] = [ENCRYPTED_OPTION, HOST_REACH_OPTION, VNI_OPTION];
+export const NETWORK_OPTIONS: readonly string[] = [
+  ENCRYPTED_OPTION,
+  FAST_PATH_OPTION,
+  HOST_REACH_OPTION,
+  VNI_OPTION,
+];
 
 /** Usual values of the network option `encrypted`. Any other value enables encryption, too. */
 export const ENCRYPTED_VALUES = ['', 'true'] as const;
 
 /** Accepted values of the network option `weft.host-reach`. */
 export const HOST_REACH_VALUES = ['true', 'false'] as const;
+
+/** Accepted values of the network option `fast-path`. */
+export const FAST_PATH_VALUES = ['auto', 'off'] as const;
 
 /** Label that marks the Docker networks that the agent created for tasks and must later remove. */
 export const TASK_NETWORK_LABEL = 'weft.made-for-tasks';

@@ -1,3 +1,4 @@
+import { FAST_PATH_OPTION } from '../core/network-options.ts';
 import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
 import { isSame } from './cidr-text.ts';
 import type { RequestedNetwork } from './driver-records.ts';
@@ -29,6 +30,11 @@ export function conflictOf(
   }
   if (asked.options.encrypted !== undefined && network.encrypted !== true) {
     return `network ${network.name} of the cluster is not encrypted: leave the option out, or create another network`;
+  }
+  const fastPath = network.fastPath === false ? 'off' : 'auto';
+  const wanted = asked.options[FAST_PATH_OPTION] ?? fastPath;
+  if (wanted !== fastPath) {
+    return `network ${network.name} of the cluster has fast-path=${fastPath}, and not ${JSON.stringify(wanted)}: leave the option out, or create another network`;
   }
   return undefined;
 }

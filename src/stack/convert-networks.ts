@@ -2,6 +2,8 @@ import { findPredefined } from '../core/engine-networks.ts';
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
+  FAST_PATH_OPTION,
+  FAST_PATH_VALUES,
   HOST_REACH_OPTION,
   HOST_REACH_VALUES,
   isMistypedOption,
@@ -124,6 +126,8 @@ function supportedOptions(
       supported[name] = 'true';
     } else if (name === HOST_REACH_OPTION && !HOST_REACH_VALUES.some((each) => each === value)) {
       network.fail('driver_opts', `${given} is ${shown}: expected "true" or "false"`);
+    } else if (name === FAST_PATH_OPTION && !FAST_PATH_VALUES.some((each) => each === value)) {
+      network.fail('driver_opts', `${given} is ${shown}: expected "auto" or "off"`);
     } else if (NETWORK_OPTIONS.includes(name)) {
       supported[name] = value;
     } else if (isMistypedOption(name)) {

@@ -46,7 +46,7 @@ test('`agent` refuses an invalid fast path mode or port', async (t) => {
 test('completion offers the fast path flags and modes', async (t) => {
   const offered = async (...words: string[]) => {
     const { stdout } = await weft(undefined, ['completion', 'words', '--', 'agent', ...words]);
-    return stdout.replace(/\t.*/g, '').trim().split('\n');
+    return stdout.replace(/\t.*/g, '').trim().split('\n').slice(1);
   };
   t.same(await offered('--fast'), ['--fast-path', '--fast-path-port']);
   t.same(await offered('--fast-path', ''), ['auto', 'off']);

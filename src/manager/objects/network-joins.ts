@@ -1,8 +1,13 @@
 import { formatIpCidr, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
-import { VNI_OPTION } from '../../core/network-options.ts';
+import { FAST_PATH_OPTION, VNI_OPTION } from '../../core/network-options.ts';
 import { invalid, ManagerError, notFound } from '../spec/manager-error.ts';
-import { ipamConfigsOf, isEncrypted, type NetworkCreate } from '../spec/network-spec.ts';
+import {
+  ipamConfigsOf,
+  isEncrypted,
+  isFastPathOff,
+  type NetworkCreate,
+} from '../spec/network-spec.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -70,6 +75,11 @@ function aspectsOf(network: NetworkRecord, spec: NetworkCreate): readonly Aspect
     ['IPv6 range', cidr(requested.ipv6?.IPRange), cidr(ipv6?.IPRange)],
     ['VXLAN network identifier', spec.Options?.[VNI_OPTION], String(network.vni)],
     ['encrypted', isEncrypted(spec) ? 'true' : undefined, String(isEncrypted(network.spec))],
+    [
+      FAST_PATH_OPTION,
+      spec.Options?.[FAST_PATH_OPTION],
+      isFastPathOff(network.spec) ? 'off' : 'auto',
+    ],
   ];
 }
 

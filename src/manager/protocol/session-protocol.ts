@@ -212,6 +212,8 @@ export interface NetworkAssignment {
    * field, which means false.
    */
   readonly hostReach?: boolean;
+  /** False if all packets of the network must take the userspace path. */
+  readonly fastPath?: false;
   /**
    * True if containers that weft did not start may attach to the network (Docker `Attachable`).
    * Always true for a network that a {@link NetworkRequest} created. If absent, only tasks may

@@ -18,7 +18,7 @@ import type {
   TaskAssignment,
 } from '../protocol/session-protocol.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
-import { isEncrypted, isReachedByHosts } from '../spec/network-spec.ts';
+import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { hostReachOf } from '../state/cluster.ts';
@@ -241,6 +241,7 @@ export function networkAssignment(
     ingress,
     ...encryption,
     hostReach,
+    ...(isFastPathOff(spec) ? { fastPath: false } : {}),
     ...(spec.Internal === true && !ingress ? { internal: true } : {}),
     ...(spec.Attachable === true ? { attachable: true } : {}),
     ...(isRemoved === true ? { removed: true } : {}),

@@ -8,6 +8,8 @@ import type {
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
+  FAST_PATH_OPTION,
+  FAST_PATH_VALUES,
   HOST_REACH_OPTION,
   HOST_REACH_VALUES,
   isMistypedOption,
@@ -97,6 +99,7 @@ const optionsSchema = z
         .regex(/^(?:\d{1,8}(?:,\d{1,8})*)?$/, 'expected a VXLAN network identifier, such as "4100"')
         .exactOptional(),
       [ENCRYPTED_OPTION]: z.string('expected a string').exactOptional(),
+      [FAST_PATH_OPTION]: z.enum(FAST_PATH_VALUES, 'expected "auto" or "off"').exactOptional(),
       [HOST_REACH_OPTION]: z.enum(HOST_REACH_VALUES, 'expected "true" or "false"').exactOptional(),
     },
     'expected a JSON object',
@@ -183,6 +186,9 @@ export function networkWarnings(spec: NetworkCreate): string[] {
   if (encrypted !== undefined && ENCRYPTED_VALUES.every((value) => value !== encrypted)) {
     warnings.push(`option encrypted turns encryption on, even with the value ${quote(encrypted)}`);
   }
+  if (encrypted !== undefined && Options[FAST_PATH_OPTION] === 'auto') {
+    warnings.push('option fast-path has no effect: an encrypted network takes the userspace path');
+  }
   if (Ingress === true && Internal === true) {
     warnings.push('Internal (--internal) has no effect on the ingress network');
   }
@@ -197,6 +203,11 @@ export function networkWarnings(spec: NetworkCreate): string[] {
 /** Checks whether the network's traffic must be encrypted on the underlay. */
 export function isEncrypted({ Options }: Pick<NetworkCreate, 'Options'>): boolean {
   return Options?.[ENCRYPTED_OPTION] !== undefined;
+}
+
+/** Checks whether the network's options keep its packets off the fast path. */
+export function isFastPathOff({ Options }: Pick<NetworkCreate, 'Options'>): boolean {
+  return Options?.[FAST_PATH_OPTION] === 'off';
 }
 
 /**

@@ -137,6 +137,7 @@ function setNetwork(network: NetworkAssignment): SetNetwork {
     ...(encrypted === true ? { encrypted } : {}),
     ...(ingress ? { ingress } : {}),
     ...(hostReach === true ? { hostReach } : {}),
+    ...(network.fastPath === false ? { fastPath: false } : {}),
   };
 }
 
