@@ -1,23 +1,19 @@
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import type { Ground, Path, Side } from '../ground.ts';
+import { currentVpn } from './current-vpn.ts';
 import { startDaemon } from './daemon.ts';
 
 const PORT = 4242;
 
-/**
- * Debian's Nebula between two statically configured nodes, with AES and otherwise default settings.
- */
-export const nebula: Side = {
-  name: 'nebula',
-  programs: { nebula: 'nebula', 'nebula-cert': 'nebula' },
-  build,
-};
+/** Nebula between two statically configured nodes, with AES and otherwise default settings. */
+export const nebula: Side = { name: 'nebula', build };
 
 async function build(ground: Ground): Promise<Path> {
   const { lab } = ground;
+  const programs = currentVpn('nebula');
   const ca = ['-ca-crt', `${lab.folder}/nebula-ca.crt`, '-ca-key', `${lab.folder}/nebula-ca.key`];
-  execFileSync('nebula-cert', [
+  execFileSync(`${programs}/nebula-cert`, [
     ...['ca', '-name', 'bench', '-duration', '24h'],
     ...['-out-crt', `${lab.folder}/nebula-ca.crt`, '-out-key', `${lab.folder}/nebula-ca.key`],
   ]);
@@ -27,7 +23,7 @@ async function build(ground: Ground): Promise<Path> {
     [to, from],
   ] as const) {
     const files = `${lab.folder}/nebula-${near.host.name}`;
-    execFileSync('nebula-cert', [
+    execFileSync(`${programs}/nebula-cert`, [
       ...['sign', ...ca, '-name', near.host.name, '-ip', `${near.address}/24`],
       ...['-out-crt', `${files}.crt`, '-out-key', `${files}.key`],
     ]);
@@ -41,7 +37,7 @@ async function build(ground: Ground): Promise<Path> {
     };
     // Nebula reads YAML, and JSON is valid YAML.
     writeFileSync(`${files}.yml`, JSON.stringify(settings));
-    const command = ['nebula', '-config', `${files}.yml`];
+    const command = [`${programs}/nebula`, '-config', `${files}.yml`];
     await startDaemon(lab, near.host, command, /Nebula interface is active/);
   }
   return { from: from.host, to: to.host, address: to.address };

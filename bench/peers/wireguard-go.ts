@@ -2,19 +2,21 @@ import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import type { Lab, LabHost } from '../../test/support/lab.ts';
 import type { Ground, Path, Side } from '../ground.ts';
+import { currentVpn } from './current-vpn.ts';
 import { startDaemon } from './daemon.ts';
 
 const PORT = 51820;
 
-/** Debian's user-space WireGuard: one tunnel with default settings. */
+/** User-space WireGuard: one tunnel with default settings. */
 export const wireguardGo: Side = {
   name: 'wireguard-go',
-  programs: { 'wireguard-go': 'wireguard-go', wg: 'wireguard-tools' },
+  programs: { wg: 'wireguard-tools' },
   build,
 };
 
 async function build(ground: Ground): Promise<Path> {
   const { lab } = ground;
+  const program = `${currentVpn('wireguard-go')}/wireguard`;
   const [from, to] = ground.ends((host, index) => {
     const privateKey = wg(['genkey']);
     const publicKey = wg(['pubkey'], privateKey);
@@ -31,7 +33,7 @@ async function build(ground: Ground): Promise<Path> {
       `Endpoint = ${far.host.address}:${PORT}`,
     ];
     writeFileSync(file, `${lines.join('\n')}\n`, { mode: 0o600 });
-    const pid = await start(lab, near.host);
+    const pid = await start(lab, near.host, program);
     execFileSync('nsenter', [`--target=${pid}`, '--mount', '--net', 'wg', 'setconf', 'wg0', file]);
     lab.ip([`addr add ${near.address}/24 dev wg0`, 'link set wg0 up'], near.host);
   }
@@ -44,10 +46,9 @@ async function build(ground: Ground): Promise<Path> {
  * wireguard-go creates a socket in /run that is named after the interface, and both hosts use the
  * same interface name. A killed process also leaves that socket behind.
  */
-async function start(lab: Lab, host: LabHost): Promise<number> {
-  const script =
-    'mount -t tmpfs tmpfs /run && LOG_LEVEL=verbose exec wireguard-go --foreground wg0';
-  const command = ['unshare', '--mount', '--propagation', 'private', 'sh', '-c', script];
+async function start(lab: Lab, host: LabHost, program: string): Promise<number> {
+  const script = 'mount -t tmpfs tmpfs /run && LOG_LEVEL=verbose exec "$0" --foreground wg0';
+  const command = ['unshare', '--mount', '--propagation', 'private', 'sh', '-c', script, program];
   const { pid } = await startDaemon(lab, host, command, /UAPI listener started/);
   return pid ?? 0;
 }
