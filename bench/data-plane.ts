@@ -1,16 +1,34 @@
 import { canMakeLab, Lab } from '../test/support/lab.ts';
+import { BYSTANDER_LOSS } from './bystanders.ts';
 import { Ground, missingPackages, type Path, type Side } from './ground.ts';
+import { CONNECTIONS_PER_REQUEST, REQUESTS } from './http.ts';
 import { ALL_MEASUREMENTS, type Measurement, RTT, TCP_ONE, UDP_SMALL } from './measurements.ts';
 import { memoryAfter, memoryAtRest } from './memory.ts';
 import { kernelVxlan, kernelVxlanV6, kernelVxlanV6Underlay } from './peers/kernel-vxlan.ts';
+import {
+  kernelVxlanBridge,
+  kernelVxlanBridgeV6,
+  kernelVxlanBridgeV6Underlay,
+} from './peers/kernel-vxlan-bridge.ts';
 import { nebula } from './peers/nebula.ts';
 import { openvpn } from './peers/openvpn.ts';
+import { haproxy, nftDnat } from './peers/port-forwarders.ts';
 import { tinc } from './peers/tinc.ts';
 import { veth, vethV6 } from './peers/veth.ts';
 import { wireguardGo } from './peers/wireguard-go.ts';
 import { untilReachable } from './ping.ts';
+import { weftPublished } from './published-port.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
-import { weft, weftEncrypted, weftLocal, weftPlain, weftV6, weftV6Underlay } from './weft.ts';
+import {
+  weft,
+  weftEncrypted,
+  weftLocal,
+  weftPlain,
+  weftUserspace,
+  weftV6,
+  weftV6Underlay,
+  weftWithBystanders,
+} from './weft.ts';
 
 /**
  * One configuration of weft and the peers to compare it with. `prefix` and `suffix` turn a figure's
@@ -25,8 +43,22 @@ interface Suite {
 }
 
 const SUITES: readonly Suite[] = [
-  { ours: weft, peers: [veth, kernelVxlan], measurements: ALL_MEASUREMENTS },
-  { prefix: 'local-', ours: weftLocal, peers: [veth], measurements: [TCP_ONE] },
+  {
+    ours: weft,
+    peers: [veth, kernelVxlan, kernelVxlanBridge, weftUserspace],
+    measurements: ALL_MEASUREMENTS,
+  },
+  {
+    ours: weftWithBystanders.fast,
+    peers: [kernelVxlanBridge, weftWithBystanders.userspace],
+    measurements: [BYSTANDER_LOSS],
+  },
+  {
+    prefix: 'local-',
+    ours: weftLocal.fast,
+    peers: [veth, weftLocal.userspace],
+    measurements: [TCP_ONE],
+  },
   {
     suffix: '-encrypted',
     ours: weftEncrypted,
@@ -35,15 +67,29 @@ const SUITES: readonly Suite[] = [
   },
   {
     suffix: '-v6',
-    ours: weftV6,
-    peers: [vethV6, kernelVxlanV6],
+    ours: weftV6.fast,
+    peers: [vethV6, kernelVxlanV6, kernelVxlanBridgeV6, weftV6.userspace],
     measurements: ALL_MEASUREMENTS,
   },
   {
     suffix: '-v6underlay',
-    ours: weftV6Underlay,
-    peers: [vethV6, kernelVxlanV6Underlay],
+    ours: weftV6Underlay.fast,
+    peers: [vethV6, kernelVxlanV6Underlay, kernelVxlanBridgeV6Underlay, weftV6Underlay.userspace],
     measurements: [TCP_ONE, UDP_SMALL, RTT],
+  },
+  {
+    prefix: 'published-',
+    suffix: '-remote',
+    ours: weftPublished('remote'),
+    peers: [nftDnat('remote'), haproxy('remote')],
+    measurements: [REQUESTS],
+  },
+  // This suite comes last, because its short connections leave many flows that must expire.
+  {
+    prefix: 'published-',
+    ours: weftPublished('local'),
+    peers: [nftDnat('local'), haproxy('local')],
+    measurements: [REQUESTS, CONNECTIONS_PER_REQUEST],
   },
 ];
 
@@ -52,8 +98,6 @@ const SUITES: readonly Suite[] = [
  * iperf3 prints its error.
  */
 const MESSAGE_CHARACTERS = 500;
-/** Timeout for the first ping reply on a new path. */
-const REACHABLE_SECONDS = 15;
 
 /**
  * Measures throughput, packet rate, round-trip time and CPU time for each weft configuration and
@@ -163,11 +207,13 @@ class Bench {
     if (ours === undefined) return;
     for (const [index, name] of names.entries()) {
       if (!this.#isWanted(name)) continue;
-      const values = (of: readonly (readonly number[])[]): number[] =>
-        of.map((sample) => sample[index] ?? Number.NaN);
+      const { unit = '', isTotal } = measurement.figures[index] ?? {};
+      const values = (of: readonly (readonly number[])[]): number[] => {
+        const runs = of.map((sample) => sample[index] ?? Number.NaN);
+        return isTotal ? [runs.reduce((sum, value) => sum + value, 0)] : runs;
+      };
       for (const [side, theirs] of samples) {
         if (side === suite.ours) continue;
-        const { unit = '' } = measurement.figures[index] ?? {};
         yield row(name, unit, values(ours), side.name, values(theirs));
       }
     }
@@ -193,7 +239,7 @@ class Bench {
     }
     try {
       const path = await side.build(this.#ground);
-      await untilReachable(this.#ground.lab, path, REACHABLE_SECONDS);
+      await untilReachable(this.#ground.lab, path);
       return path;
     } catch (error) {
       const name = `${side.name} of the rows "${prefix}…${suffix}"`;
@@ -209,8 +255,11 @@ class Bench {
   ): Promise<readonly number[] | undefined> {
     const path = this.#paths.get(side);
     if (path === undefined) return undefined;
+    const run = () => measurement.run(this.#ground.lab, path, this.#options.seconds);
     try {
-      return await measurement.run(this.#ground.lab, path, this.#options.seconds);
+      return await (path.check === undefined || measurement.hasShortFlows
+        ? run()
+        : path.check(run));
     } catch (error) {
       const names = rowNames(suite, measurement).join(', ');
       this.#complain(`Cannot measure ${names} of ${side.name}: ${describe(error)}`, true);

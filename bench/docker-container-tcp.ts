@@ -3,6 +3,7 @@ import { BUSYBOX_IMAGE, TOOLS_IMAGE } from '../test/support/docker-images.ts';
 import { type EngineHost, startEngineCluster, stopEngines } from '../test/support/engine-hosts.ts';
 import { Lab } from '../test/support/lab.ts';
 import { addressOn, createWeftNetwork } from './docker-side.ts';
+import { onFastPath, untilFastPath, type WatchedTask } from './fast-path-check.ts';
 import { buildPackage } from './package.ts';
 import { DOCKER_SWARM, startSwarm } from './peers/docker-swarm.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
@@ -38,14 +39,16 @@ export async function* containerTcpRows({ runs, seconds }: BenchOptions): AsyncG
     const images = [BUSYBOX_IMAGE, TOOLS_IMAGE];
     const peers = ['swarm1', 'swarm2'].map((name) => lab.addHost(name));
     engines = (await startSwarm(lab, peers, { images })).engines;
-    const pairs = [await weftPair(hosts.map(({ engine }) => engine)), await swarmPair(engines)];
-    const speeds: number[][] = [[], []];
+    const ours = await weftPair(hosts.map(({ engine }) => engine));
+    const theirs = await swarmPair(engines);
+    const client = await watchClient(lab, hosts, ours);
+    await untilFastPath(client, ours.address);
+    const speeds = { ours: [] as number[], theirs: [] as number[] };
     for (let run = 0; run < runs; run += 1) {
-      for (const [index, pair] of pairs.entries()) {
-        speeds[index]?.push(await gigabitsPerSecond(pair, seconds));
-      }
+      speeds.ours.push(await onFastPath(client, () => gigabitsPerSecond(ours, seconds)));
+      speeds.theirs.push(await gigabitsPerSecond(theirs, seconds));
     }
-    yield row(NAME, 'Gbit/s', speeds[0] ?? [], DOCKER_SWARM, speeds[1] ?? []);
+    yield row(NAME, 'Gbit/s', speeds.ours, DOCKER_SWARM, speeds.theirs);
   } finally {
     await Promise.all([stopEngines(hosts), ...engines.map((engine) => engine.stop())]);
     await lab.close();
@@ -55,6 +58,15 @@ export async function* containerTcpRows({ runs, seconds }: BenchOptions): AsyncG
 async function weftPair(engines: readonly DockerEngine[]): Promise<Pair> {
   for (const engine of engines) await createWeftNetwork(engine, NETWORK);
   return await startPair(engines);
+}
+
+async function watchClient(
+  lab: Lab,
+  hosts: readonly EngineHost[],
+  { client }: Pair,
+): Promise<WatchedTask> {
+  const { stdout } = await client.docker(['inspect', '--format', '{{.State.Pid}}', CLIENT]);
+  return { lab, agents: hosts.map(({ agent }) => agent), pid: Number(stdout) };
 }
 
 async function swarmPair(engines: readonly DockerEngine[]): Promise<Pair> {

@@ -9,6 +9,16 @@ export interface Path {
   readonly to: string | LabHost;
   /** IPv4 or IPv6 address of the receiver. */
   readonly address: string;
+  /** TCP port of an HTTP server at `address`. */
+  readonly port?: number;
+  /** Path between two other tasks on the same two hosts. */
+  readonly bystanders?: Path;
+  /**
+   * Runs `traffic` and checks that its packets took the intended route.
+   *
+   * @throws {Error} if the packets took another route
+   */
+  readonly check?: <Result>(traffic: () => Promise<Result>) => Promise<Result>;
 }
 
 /**

@@ -75,17 +75,19 @@ async function iperf(
 }
 
 /**
- * Saturates the path with one TCP connection while `work` runs.
+ * Saturates the path with one stream while `work` runs.
  *
+ * @param flags - Flags of the iperf3 client. Without flags, the stream is a TCP connection.
  * @throws {Error} if the transfer does not start
  */
 export async function withLoad<Result>(
   lab: Lab,
   path: Path,
+  flags: readonly string[],
   work: () => Promise<Result>,
 ): Promise<Result> {
   return await withServer(lab, path, async () => {
-    const command = ['iperf3', '-c', path.address, '-t', '3600', '--forceflush'];
+    const command = ['iperf3', '-c', path.address, '-t', '3600', '--forceflush', ...flags];
     const client = lab.spawn(path.from, command);
     const ended = once(client, 'exit');
     try {

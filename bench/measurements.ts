@@ -4,9 +4,19 @@ import { sendTcp, sendUdp, withLoad } from './iperf.ts';
 import { busyCpuSeconds, withCpusAwake } from './machine.ts';
 import { pingTimesMs } from './ping.ts';
 
+/** Result of a measurement. */
+interface Figure {
+  readonly name: string;
+  readonly unit: string;
+  /** True if the row shows the sum of all runs. A median would hide rare events. */
+  readonly isTotal?: true;
+}
+
 /** Test that runs over a network path, with the names and units of its results. */
 export interface Measurement {
-  readonly figures: readonly { readonly name: string; readonly unit: string }[];
+  readonly figures: readonly Figure[];
+  /** True if the flows end before the fast path can take them over. */
+  readonly hasShortFlows?: true;
   /**
    * Runs the test and returns one value for each entry of `figures`.
    *
@@ -21,7 +31,8 @@ const PING_INTERVAL_SECONDS = 0.002;
  * Ping rate under load. The rate is low enough that the pings sample the queue without adding load.
  */
 const LOADED_PINGS_PER_SECOND = 200;
-const SMALL_DATAGRAM_BYTES = 64;
+/** Payload size of the datagrams in a flood. */
+export const SMALL_DATAGRAM_BYTES = 64;
 
 /**
  * Throughput of one TCP connection, and the CPU time of the whole machine, including sender and
@@ -68,7 +79,7 @@ const RTT_LOADED: Measurement = {
     { name: 'loaded-rtt-p99', unit: 'ms' },
   ],
   run: (lab, path, seconds) =>
-    withLoad(lab, path, async () => {
+    withLoad(lab, path, [], async () => {
       const count = Math.ceil(seconds * LOADED_PINGS_PER_SECOND);
       const times = await pingTimesMs(lab, path, count, 1 / LOADED_PINGS_PER_SECOND);
       return [percentile(times, 50), percentile(times, 99)];

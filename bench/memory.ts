@@ -87,7 +87,7 @@ export async function* memoryAfter(ground: Ground, seconds: number): AsyncGenera
 
 /** Returns the path from a task on one host to the VIP of a service on the other host. */
 async function vipPath(ground: Ground): Promise<Path> {
-  const [from, to] = await ground.once(plainTasks);
+  const { from, to } = await ground.once(plainTasks);
   const { vip } = await vipOf(await ground.once(agents), 'plain-b', 'plain');
   return { from: from.netns, to: to.netns, address: vip };
 }

@@ -3,6 +3,8 @@ import type { Path } from './ground.ts';
 
 /** Round-trip time recorded for a lost ping. The value equals the timeout of `ping -W 1`. */
 const LOST_MS = 1_000;
+/** Timeout for the first ping reply on a new path. */
+const REACHABLE_SECONDS = 15;
 
 /**
  * Sends `count` pings and returns their round-trip times in milliseconds, in ascending order.
@@ -33,7 +35,7 @@ export async function pingTimesMs(
 export async function untilReachable(
   lab: Lab,
   { from, address }: Path,
-  seconds: number,
+  seconds: number = REACHABLE_SECONDS,
 ): Promise<void> {
   try {
     await lab.exec(from, ['ping', '-n', '-c', '1', '-i', '0.2', '-w', String(seconds), address]);

@@ -1,12 +1,27 @@
 import { type Cluster, LabAgent } from '../test/support/cluster.ts';
-import type { Lab } from '../test/support/lab.ts';
 import { type PlacedTask, runningTasks } from '../test/support/services.ts';
+import { onFastPath, untilFastPath } from './fast-path-check.ts';
 import type { DualStackHost, Ground, Path, Side } from './ground.ts';
 import { buildPackage } from './package.ts';
+import { untilReachable } from './ping.ts';
+
+/** Sending task and receiving task on one network. */
+interface Pair {
+  readonly cluster: Cluster;
+  readonly network: string;
+  readonly from: PlacedTask;
+  readonly to: PlacedTask;
+}
+
+/** One arrangement of tasks, on a default network and on a network without the fast path. */
+interface BothPaths {
+  readonly fast: Side;
+  readonly userspace: Side;
+}
 
 /**
  * Starts a cluster of two agents on an IPv4 underlay. All weft configurations share this cluster,
- * except the IPv6 underlay.
+ * except the IPv6 underlay and the published ports.
  */
 export const agents = (ground: Ground): Promise<Cluster> =>
   startPair(ground, 'weft', ({ address }) => address);
@@ -14,57 +29,88 @@ export const agents = (ground: Ground): Promise<Cluster> =>
 const agentsV6 = (ground: Ground): Promise<Cluster> =>
   startPair(ground, 'weft6', ({ address6 }) => address6);
 
-/** Starts one task on each of the two nodes, on a network with default settings. */
-export const plainTasks = async (ground: Ground): Promise<readonly [PlacedTask, PlacedTask]> =>
-  placePair(await ground.once(agents), 'plain', []);
-
-/** Path between tasks on two nodes, through both agents. */
-export const weft: Side = { name: 'weft', build: plainPath };
-
-/** Unencrypted path between tasks on two nodes, as a baseline for the encrypted network. */
-export const weftPlain: Side = { name: 'weft-plain', build: plainPath };
-
-/** Path between two tasks on the same node, through one agent. */
-export const weftLocal: Side = {
-  name: 'weft',
-  build: async (ground) => {
-    const [from] = await ground.once(plainTasks);
-    const to = await placeTask(await ground.once(agents), 'plain', 'local', from.agent);
-    return await pathBetween(ground.lab, from, to, 'inet');
-  },
+/**
+ * Starts a cluster for the published ports, and waits until both nodes use the fast path. In the
+ * shared cluster, the many short connections would distort the memory rows.
+ */
+export const publishingAgents = async (ground: Ground): Promise<Cluster> => {
+  const cluster = await startPair(ground, 'publishing', ({ address }) => address);
+  await fastPath(await createPair(cluster, 'plain', []));
+  return cluster;
 };
+
+/** Flags of a network that never uses the fast path. */
+const FAST_PATH_OFF = ['--opt', 'fast-path=off'];
+
+/** Starts one task on each of the two nodes, on a network with default settings. */
+export const plainTasks = async (ground: Ground): Promise<Pair> =>
+  createPair(await ground.once(agents), 'plain', []);
+
+const userspaceTasks = async (ground: Ground): Promise<Pair> =>
+  createPair(await ground.once(agents), 'userspace', FAST_PATH_OFF);
+
+const plainPath = async (ground: Ground): Promise<Path> => fastPath(await ground.once(plainTasks));
+
+/** Fast path between tasks on two nodes. */
+export const weft: Side = { name: 'weft', build: (ground) => ground.once(plainPath) };
+
+/** Userspace path between tasks on two nodes, through both agents. */
+export const weftUserspace: Side = {
+  name: 'weft-userspace',
+  build: async (ground) => pathOf(await ground.once(userspaceTasks)),
+};
+
+/** Unencrypted userspace path, as a baseline for the encrypted network. */
+export const weftPlain: Side = { ...weftUserspace, name: 'weft-plain' };
 
 /** Path between tasks on two nodes, on an encrypted network. */
 export const weftEncrypted: Side = {
   name: 'weft',
-  build: async (ground) => {
-    const cluster = await ground.once(agents);
-    const [from, to] = await placePair(cluster, 'encrypted', ['--opt', 'encrypted']);
-    return await pathBetween(ground.lab, from, to, 'inet');
-  },
+  build: async (ground) =>
+    pathOf(await createPair(await ground.once(agents), 'encrypted', ['--opt', 'encrypted'])),
 };
 
-/** Path between tasks on two nodes, with an IPv6 overlay on an IPv4 underlay. */
-export const weftV6: Side = {
-  name: 'weft',
-  build: async (ground) => {
-    const [from, to] = await placePair(await ground.once(agents), 'v6', ['--ipv6']);
-    return await pathBetween(ground.lab, from, to, 'inet6');
-  },
+/** Paths between two tasks on the same node. */
+export const weftLocal: BothPaths = bothPaths(async (ground, isFast) => {
+  const pair = await ground.once(isFast ? plainTasks : userspaceTasks);
+  const { cluster, network, from } = pair;
+  const to = await placeTask(cluster, `${network}-local`, from.agent, ['--network', network]);
+  return { ...pair, to };
+});
+
+/** Paths between tasks on two nodes, with an IPv6 overlay on an IPv4 underlay. */
+export const weftV6: BothPaths = bothPaths(async (ground, isFast) => {
+  const [network, flags] = isFast ? ['v6', []] : ['v6-userspace', FAST_PATH_OFF];
+  return await createPair(await ground.once(agents), network, ['--ipv6', ...flags]);
+});
+
+/** Paths between tasks on two nodes, with an IPv4 overlay on an IPv6 underlay. */
+export const weftV6Underlay: BothPaths = bothPaths(async (ground, isFast) => {
+  const [network, flags] = isFast ? ['plain', []] : ['userspace', FAST_PATH_OFF];
+  return await createPair(await ground.once(agentsV6), network, flags);
+});
+
+/** Paths between tasks on two nodes, with two other tasks on the same network and nodes. */
+export const weftWithBystanders: BothPaths = {
+  fast: withBystanders(weft, plainTasks),
+  userspace: withBystanders(weftUserspace, userspaceTasks),
 };
 
-/** Path between tasks on two nodes, with an IPv4 overlay on an IPv6 underlay. */
-export const weftV6Underlay: Side = {
-  name: 'weft',
-  build: async (ground) => {
-    const [from, to] = await placePair(await ground.once(agentsV6), 'plain', []);
-    return await pathBetween(ground.lab, from, to, 'inet');
-  },
-};
+function bothPaths(place: (ground: Ground, isFast: boolean) => Promise<Pair>): BothPaths {
+  return {
+    fast: { ...weft, build: async (ground) => fastPath(await place(ground, true)) },
+    userspace: { ...weftUserspace, build: async (ground) => pathOf(await place(ground, false)) },
+  };
+}
 
-async function plainPath(ground: Ground): Promise<Path> {
-  const [from, to] = await ground.once(plainTasks);
-  return await pathBetween(ground.lab, from, to, 'inet');
+function withBystanders(side: Side, tasks: (ground: Ground) => Promise<Pair>): Side {
+  const build = async (ground: Ground): Promise<Path> => {
+    const { cluster, network } = await ground.once(tasks);
+    const bystanders = pathOf(await placePair(cluster, network, `${network}-others`));
+    await untilReachable(ground.lab, bystanders);
+    return { ...(await side.build(ground)), bystanders };
+  };
+  return { ...side, build };
 }
 
 /**
@@ -96,45 +142,54 @@ async function startPair(
  *
  * @throws {Error} if weft rejects a flag
  */
-async function placePair(
+async function createPair(
   cluster: Cluster,
   network: string,
   flags: readonly string[],
-): Promise<readonly [PlacedTask, PlacedTask]> {
+): Promise<Pair> {
   await cluster.manager.weft('network', 'create', ...flags, network);
-  const [first, second] = cluster.agents;
-  return [
-    await placeTask(cluster, network, `${network}-a`, first!),
-    await placeTask(cluster, network, `${network}-b`, second!),
-  ];
+  return await placePair(cluster, network, network);
 }
 
-/** Creates a service with one task on the node of `agent`, and waits until the task runs. */
-async function placeTask(
+/** Starts the services `NAME-a` and `NAME-b`, with one task each, on different nodes. */
+async function placePair(cluster: Cluster, network: string, name: string): Promise<Pair> {
+  const [first, second] = cluster.agents;
+  const [from, to] = await Promise.all([
+    placeTask(cluster, `${name}-a`, first!, ['--network', network]),
+    placeTask(cluster, `${name}-b`, second!, ['--network', network]),
+  ]);
+  return { cluster, network, from, to };
+}
+
+/** Creates a service with one idle task on the node of `agent`, and waits until the task runs. */
+export async function placeTask(
   cluster: Cluster,
-  network: string,
   service: string,
   agent: LabAgent,
+  flags: readonly string[],
 ): Promise<PlacedTask> {
   await cluster.manager.weft(
-    ...['service', 'create', '--name', service, '--runtime', 'process', '--network', network],
+    ...['service', 'create', '--detach', '--name', service, '--runtime', 'process', ...flags],
     ...['--constraint', `node.hostname==${agent.host.name}`, 'sleep', 'infinity'],
   );
   const [task] = await runningTasks(cluster, service, 1);
   return task!;
 }
 
-async function pathBetween(
-  lab: Lab,
-  from: PlacedTask,
-  to: PlacedTask,
-  family: 'inet' | 'inet6',
-): Promise<Path> {
-  const { stdout } = await lab.exec(to.netns, ['ip', '-j', 'addr', 'show', 'dev', 'eth0']);
-  const [link] = JSON.parse(stdout) as readonly {
-    readonly addr_info: readonly { family: string; scope: string; local: string }[];
-  }[];
-  const found = link?.addr_info.find((info) => info.family === family && info.scope === 'global');
-  if (found === undefined) throw new Error(`task ${to.id} has no address of family ${family}`);
-  return { from: from.netns, to: to.netns, address: found.local };
+/** Returns the path between two tasks. The path uses IPv6 if the network has IPv6. */
+function pathOf({ from, to }: Pair): Path {
+  return { from: from.netns, to: to.netns, address: to.address6 || to.address };
+}
+
+/**
+ * Waits until pings between two tasks take the fast path. Returns a path that checks all later
+ * traffic in the same way.
+ */
+async function fastPath(pair: Pair): Promise<Path> {
+  const { cluster, from } = pair;
+  const path = pathOf(pair);
+  const task = { ...cluster, pid: from.pid };
+  await untilReachable(cluster.lab, path);
+  await untilFastPath(task, path.address);
+  return { ...path, check: (traffic) => onFastPath(task, traffic) };
 }

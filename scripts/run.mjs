@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { bundleWeft } from './bundle.mjs';
 import { CURRENT_ENGINE, installCurrentEngine } from './current-engine.mjs';
 import {
+  BENCH_PROGRAMS,
   environment,
   installDebianPackages,
   installPackages,
@@ -36,7 +37,7 @@ const TASKS = {
     return node('demo/demo.ts', ...args);
   },
   bench: (args) => {
-    installPrograms();
+    installPrograms(BENCH_PROGRAMS);
     return node('bench/bench.ts', ...args);
   },
   test: async (args) => {

@@ -37,6 +37,13 @@ const PROGRAMS = {
   dnsmasq: { package: 'dnsmasq-base', for: 'bench' },
   unbound: { package: 'unbound', for: 'bench' },
 };
+/** Debian package of each further program of the data plane benchmark. Tests need none of these. */
+export const BENCH_PROGRAMS = {
+  haproxy: { package: 'haproxy', for: 'bench' },
+  nginx: { package: 'nginx-light', for: 'bench' },
+  wrk: { package: 'wrk', for: 'bench' },
+  wg: { package: 'wireguard-tools', for: 'bench' },
+};
 /** Debian's program directories that are missing from a regular user's PATH. */
 const EXTRA_PATH = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 const STAMP = 'node_modules/.weft-setup';
@@ -65,10 +72,12 @@ export function installPackages() {
  * Installs the missing Debian packages. Without root or apt-get, prints the missing programs
  * instead.
  *
+ * @param more - Further programs that the task needs, such as {@link BENCH_PROGRAMS}.
  * @returns true if all programs are installed
  */
-export function installPrograms() {
-  const missing = Object.entries(PROGRAMS).filter(([program]) => !isOnPath(program));
+export function installPrograms(more = {}) {
+  const programs = Object.entries({ ...PROGRAMS, ...more });
+  const missing = programs.filter(([program]) => !isOnPath(program));
   if (missing.length === 0) return true;
   const packages = [...new Set(missing.map(([, { package: name }]) => name))];
   const command = `apt-get install -y --no-install-recommends ${packages.join(' ')}`;

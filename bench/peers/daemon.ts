@@ -12,11 +12,11 @@ const TAIL_CHARACTERS = 2_000;
  */
 export async function startDaemon(
   lab: Lab,
-  host: LabHost,
+  netns: string | LabHost,
   command: readonly string[],
   ready: Pick<RegExp, 'test'>,
 ): Promise<ChildProcess> {
-  const child = lab.spawn(host, command);
+  const child = lab.spawn(netns, command);
   let tail = '';
   await new Promise<void>((resolve, reject) => {
     for (const stream of [child.stdout, child.stderr]) {

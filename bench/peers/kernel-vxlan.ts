@@ -4,13 +4,14 @@ import type { DualStackHost, Ground, Path, Side } from '../ground.ts';
  * UDP port of the kernel's VXLAN devices. The port differs from weft's, as it would on a host that
  * runs both.
  */
-const PORT = 8472;
+export const PORT = 8472;
 /**
  * MTU of the VXLAN devices: the underlay MTU minus the Ethernet, VXLAN, UDP and outer IP headers.
  */
-const MTU_BYTES = { v4: 1450, v6: 1430 };
+export const MTU_BYTES: Readonly<Record<'v4' | 'v6', number>> = { v4: 1450, v6: 1430 };
 
-interface Variant {
+/** Identifier and address families of a kernel VXLAN network. */
+export interface Variant {
   readonly vni: number;
   /** Address family of the overlay. */
   readonly inner: 'v4' | 'v6';

@@ -1,0 +1,91 @@
+import type { LabAgent } from '../test/support/cluster.ts';
+import type { Lab, Output } from '../test/support/lab.ts';
+
+/**
+ * Maximum number of frames through the agents' TAPs, per packet of the task. The first packets of
+ * every flow pass through the agents.
+ */
+const AGENT_SHARE_MAX = 0.05;
+/** Timeout for the first use of the fast path. */
+const PROBE_TIMEOUT_MS = 15_000;
+const PING = ['ping', '-q', '-n', '-c', '500', '-i', '0.001'];
+/** Command that lists interfaces with their kinds and counters. */
+const LIST_LINKS = ['ip', '-json', '-details', '-stats', 'link', 'show'];
+
+/** Task whose traffic should take the fast path, and the agents along that path. */
+export interface WatchedTask {
+  readonly lab: Lab;
+  readonly agents: readonly LabAgent[];
+  /** Process ID of the task. */
+  readonly pid: number;
+}
+
+interface Link {
+  readonly linkinfo?: { readonly info_kind: string };
+  readonly stats64: Readonly<Record<'rx' | 'tx', { readonly packets: number }>>;
+}
+
+/**
+ * Runs `traffic` and checks that the task's packets bypassed the agents. The check reads the
+ * kernel's interface counters, so it does not rely on the agents' reports.
+ *
+ * @throws {Error} with the agents' state of the fast path, if the agents forwarded the packets
+ */
+export async function onFastPath<Result>(
+  task: WatchedTask,
+  traffic: () => Promise<Result>,
+): Promise<Result> {
+  const before = await countPackets(task);
+  const result = await traffic();
+  const after = await countPackets(task);
+  const [ofTask, ofAgents] = [after.task - before.task, after.agents - before.agents];
+  if (ofAgents < ofTask * AGENT_SHARE_MAX) return result;
+  const states = await Promise.all(task.agents.map(describeFastPath));
+  throw new Error(
+    `expected the fast path, but the task's veth carried ${ofTask} packets and the agents' TAPs ${ofAgents}; ${states.join('; ')}`,
+  );
+}
+
+/**
+ * Waits until pings from the task to `address` take the fast path. A node probes the fast path port
+ * of a peer before using that port.
+ *
+ * @throws {Error} if the agents still forward the pings after {@link PROBE_TIMEOUT_MS}
+ */
+export async function untilFastPath(task: WatchedTask, address: string): Promise<void> {
+  const deadline = performance.now() + PROBE_TIMEOUT_MS;
+  for (;;) {
+    try {
+      await onFastPath(task, () => execInTask(task, [...PING, address]));
+      return;
+    } catch (error) {
+      if (performance.now() > deadline) throw error;
+    }
+  }
+}
+
+function execInTask({ lab, agents, pid }: WatchedTask, command: readonly string[]) {
+  return lab.exec(agents[0]!.host, ['nsenter', `--target=${pid}`, '--net', ...command]);
+}
+
+async function countPackets(task: WatchedTask) {
+  const hosts = await Promise.all(task.agents.map(({ host }) => task.lab.exec(host, LIST_LINKS)));
+  return {
+    task: packetsOf('veth', [await execInTask(task, LIST_LINKS)]),
+    agents: packetsOf('tun', hosts),
+  };
+}
+
+/** Sums the received and sent packets of all interfaces of one kind. */
+function packetsOf(kind: string, listings: readonly Output[]): number {
+  return listings
+    .flatMap(({ stdout }) => JSON.parse(stdout) as Link[])
+    .filter(({ linkinfo }) => linkinfo?.info_kind === kind)
+    .reduce((sum, { stats64: { rx, tx } }) => sum + rx.packets + tx.packets, 0);
+}
+
+async function describeFastPath(agent: LabAgent): Promise<string> {
+  const { stdout } = await agent.weft('status');
+  const lines = stdout.split('\n').filter((line) => /fast path/i.test(line));
+  return `${agent.host.name}: ${lines.join(' ').replaceAll(/\s+/g, ' ').trim()}`;
+}
