@@ -61,6 +61,7 @@ const paths = new PathMonitor(
   {
     clock: SYSTEM_CLOCK,
     random: SYSTEM_RANDOM,
+    log: SILENT_LOG,
     schedule: systemSchedule,
     apply: (commands) => void dataPlane.apply(commands),
     sentDatagrams: () => dataPlane.peerCounters.total(SLOT_OF_OTHERS, 'datagrams-out'),

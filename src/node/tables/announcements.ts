@@ -21,6 +21,11 @@ export interface VtepRecord {
   readonly port: number;
   /** Host name of the node, for display. */
   readonly hostname?: string;
+  /**
+   * UDP port on which the node's kernel receives fast path packets. Absent if the node has no fast
+   * path. Older agents ignore this field.
+   */
+  readonly fastPathPort?: number;
 }
 
 /**
@@ -88,6 +93,7 @@ const vtepSchema = z.object({
   address: addressText,
   port: z.number().int().min(1).max(65_535),
   hostname: z.string().regex(HOSTNAME).optional().catch(undefined),
+  fastPathPort: portSchema.optional().catch(undefined),
 });
 const endpointSchema = z.object({
   networkId: z.string(),
@@ -134,11 +140,12 @@ export function endpointKey(networkId: string, address: string): string {
 export function readVtepRecord(value: Json): VtepRecord | undefined {
   const parsed = vtepSchema.safeParse(value);
   if (!parsed.success) return undefined;
-  const { address, port, hostname } = parsed.data;
+  const { address, port, hostname, fastPathPort } = parsed.data;
   return guard(() => ({
     address: parseIp(address),
     port,
     ...(hostname === undefined ? {} : { hostname }),
+    ...(fastPathPort === undefined ? {} : { fastPathPort }),
   }));
 }
 
@@ -159,8 +166,13 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
 }
 
 /** Serializes a VTEP for announcement. The inverse of {@link readVtepRecord}. */
-export function writeVtepRecord({ address, port, hostname }: VtepRecord): Json {
-  return { address: formatIp(address), port, ...(hostname === undefined ? {} : { hostname }) };
+export function writeVtepRecord({ address, port, hostname, fastPathPort }: VtepRecord): Json {
+  return {
+    address: formatIp(address),
+    port,
+    ...(hostname === undefined ? {} : { hostname }),
+    ...(fastPathPort === undefined ? {} : { fastPathPort }),
+  };
 }
 
 /** Serializes an endpoint for announcement. The inverse of {@link readEndpointRecord}. */

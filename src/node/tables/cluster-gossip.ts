@@ -18,7 +18,13 @@ import type { GossipSettings } from '../../manager/protocol/gossip-protocol.ts';
 import type { NodeDescription } from '../../manager/protocol/session-protocol.ts';
 import type { Identity } from '../files/identity.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
-import { type EndpointRecord, endpointText, VTEP_KEY, writeVtepRecord } from './announcements.ts';
+import {
+  type EndpointRecord,
+  endpointText,
+  VTEP_KEY,
+  type VtepRecord,
+  writeVtepRecord,
+} from './announcements.ts';
 import { EndpointCache } from './endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
 
@@ -97,6 +103,9 @@ export class ClusterGossip {
   readonly #gossip: Gossip;
   readonly #transport: GossipTransport;
   readonly #cache: EndpointCache;
+  /** VTEP of this node, without its fast path port. */
+  readonly #vtep: VtepRecord;
+  #fastPathPort: number | undefined;
   /** Seed addresses to contact when gossip starts. Undefined once gossip has started. */
   #pendingSeeds: string[] | undefined = [];
   /** Last list of seed addresses passed to the gossip transport, joined by commas. */
@@ -147,8 +156,8 @@ export class ClusterGossip {
     this.applyTimes = new ApplyTimes(() => clock.nowMs());
     this.#cache = new EndpointCache(this.view, nodeId, memoryFile, () => deps.onChanged());
     // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
-    const vtep = { address: parseIp(advertiseAddress), port: dataPathPort, hostname };
-    this.#set(VTEP_KEY, writeVtepRecord(vtep));
+    this.#vtep = { address: parseIp(advertiseAddress), port: dataPathPort, hostname };
+    this.#set(VTEP_KEY, writeVtepRecord(this.#vtep));
   }
 
   /**
@@ -229,6 +238,14 @@ export class ClusterGossip {
     this.#set(key, value);
     this.#scheduleBroadcast();
     this.#deps.onChanged();
+  }
+
+  /** Announces this node's fast path port with its VTEP, or withdraws the port. */
+  announceFastPathPort(fastPathPort: number | undefined): void {
+    if (fastPathPort === this.#fastPathPort) return;
+    this.#fastPathPort = fastPathPort;
+    const announced = fastPathPort === undefined ? {} : { fastPathPort };
+    this.announce(VTEP_KEY, writeVtepRecord({ ...this.#vtep, ...announced }));
   }
 
   /**

@@ -1,8 +1,8 @@
-import type { Clock, Random } from '../../core/capabilities.ts';
 import { formatIp, type Ip } from '../../core/ip.ts';
 import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
 import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
 import type { RoundTrips } from '../../vxlan/path-quality.ts';
+import { FastPathMonitor, type MonitorDeps, type PeerFastPath } from './fast-path-monitor.ts';
 
 /**
  * Maximum number of peers in one round of path MTU probes. `TURN_MS` is the minimum interval
@@ -16,25 +16,14 @@ const TURN_MS = 10;
  */
 const IDLE_INTERVAL_MS = 3_750;
 
-export interface PathMonitorDeps {
-  readonly clock: Clock;
-  readonly random: Random;
-  /**
-   * Runs a task once at `atMs` on the monotonic clock. Returns a function that cancels the task.
-   */
-  readonly schedule: (atMs: number, task: () => void) => () => void;
-  /** Sends commands to the packet threads. */
-  readonly apply: (commands: readonly DataPlaneCommand[]) => void;
-  /** Returns the number of datagrams sent to a VTEP, excluding path MTU probes. */
-  readonly sentDatagrams: (address: Ip) => number;
-}
-
 /** Address and UDP port on which a peer receives VXLAN. */
 export interface Vtep {
   /** Id of the node. */
   readonly node: string;
   readonly address: Ip;
   readonly port: number;
+  /** Fast path port of the peer. Absent for older agents and for kernel VTEPs. */
+  readonly fastPathPort?: number;
 }
 
 /** State, MTU and quality of the path to one VTEP. */
@@ -49,10 +38,11 @@ export interface PathReport extends Vtep {
    * out.
    */
   readonly lossRatio: number | undefined;
+  readonly fastPath: PeerFastPath;
 }
 
 interface Path {
-  readonly vtep: Vtep;
+  vtep: Vtep;
   readonly prober: PathMtu;
   /** Path MTU last sent to the packet threads. */
   appliedMtuBytes: number;
@@ -65,11 +55,14 @@ interface Path {
 
 /**
  * Monitor that probes the paths to all peers and sends each path's MTU to the packet threads. Idle
- * paths share one probe interval, so their cost does not grow with their number.
+ * paths share one probe interval, so their cost does not grow with their number. Also drives the
+ * probes of the peers' fast path ports.
  */
 export class PathMonitor {
-  readonly #deps: PathMonitorDeps;
+  readonly #deps: MonitorDeps;
   readonly #options: PathMtuOptions;
+  readonly #fastPaths: FastPathMonitor;
+  #usesFastPath = false;
   /**
    * MTU probe state of the path to each peer, keyed by VTEP address as text. The map is BOUNDED by
    * the number of gossip members.
@@ -82,9 +75,10 @@ export class PathMonitor {
   #nextIdleMs = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
-  constructor(deps: PathMonitorDeps, options: PathMtuOptions) {
+  constructor(deps: MonitorDeps, options: PathMtuOptions) {
     this.#deps = deps;
     this.#options = options;
+    this.#fastPaths = new FastPathMonitor(deps);
   }
 
   /** Replaces the set of VTEPs to probe. The packet threads must already know these VTEPs. */
@@ -94,18 +88,29 @@ export class PathMonitor {
       const key = formatIp(vtep.address);
       const known = this.#paths.get(key);
       const isSame = known?.vtep.port === vtep.port && known.vtep.node === vtep.node;
-      return [key, isSame ? known : this.#newPath(vtep)];
+      if (!isSame) return [key, this.#newPath(vtep)];
+      known.vtep = vtep;
+      return [key, known];
     });
     this.#paths = new Map(paths);
     const added = [...this.#paths.values()];
     const commands = added.flatMap((path) => this.#changedMtu(path));
     if (commands.length > 0) this.#deps.apply(commands);
     this.#scheduleTurn();
+    this.#followFastPathPorts();
+  }
+
+  /** Sets whether this node may send to the peers' fast path ports. At first, the node may not. */
+  useFastPath(isUsable: boolean): void {
+    if (this.#isClosed) return;
+    this.#usesFastPath = isUsable;
+    this.#followFastPathPorts();
   }
 
   /** Handles a probe reply or a packet-too-big event from a packet thread. */
   handleEvent(event: PathEvent): void {
     if (this.#isClosed) return;
+    if (event.kind === 'probeReply' && this.#fastPaths.answered(event.from, event.nonce)) return;
     const nowMs = this.#deps.clock.nowMs();
     const path = this.#paths.get(formatIp(event.kind === 'probeReply' ? event.from : event.to));
     if (path === undefined) return;
@@ -130,12 +135,25 @@ export class PathMonitor {
       mtuBytes: prober.mtuBytes,
       roundTrips: prober.quality.roundTrips,
       lossRatio: prober.quality.lossRatio,
+      fastPath: this.#fastPaths.report(vtep.address) ?? {
+        state: this.#usesFastPath ? 'unsupported' : 'off',
+      },
     }));
   }
 
   close(): void {
     this.#isClosed = true;
     this.#cancel?.();
+    this.#fastPaths.close();
+  }
+
+  #followFastPathPorts(): void {
+    const paths = this.#usesFastPath ? [...this.#paths.values()] : [];
+    this.#fastPaths.follow(
+      paths.flatMap(({ vtep: { node, address, fastPathPort: port }, prober: path }) =>
+        port === undefined ? [] : [{ node, address, port, path }],
+      ),
+    );
   }
 
   #newPath(vtep: Vtep): Path {

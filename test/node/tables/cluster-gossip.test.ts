@@ -121,3 +121,18 @@ test('when several tasks stop together, the node asks its peers only once to con
   t.same(await Promise.all([stop(8), stop(9, ['b'])]), [5, 5]);
   t.same(requests.args(), [[[]], [['b']]], 'later stops and other nodes get their own requests');
 });
+
+test('a peer learns when a node announces, changes and withdraws its fast path port', async (t) => {
+  const directory = t.testdir();
+  const a = makePeers(join(directory, 'a.jsonl'), 'a', '127.0.0.2');
+  const b = makePeers(join(directory, 'b.jsonl'), 'b', '127.0.0.3');
+  t.teardown(() => Promise.all([a.peers.close(), b.peers.close()]));
+  await Promise.all([a.peers.start(), b.peers.start()]);
+  a.peers.join(['127.0.0.3:47946']);
+  const vtep = { node: 'b', address: parseIpv4('127.0.0.3'), port: 4789, hostname: 'host-b' };
+  for (const fastPathPort of [4790, 5000, undefined]) {
+    b.peers.announceFastPathPort(fastPathPort);
+    await a.until(() => [...a.peers.view.vteps()][0]?.fastPathPort === fastPathPort);
+    t.same([...a.peers.view.vteps()], [{ ...vtep, ...(fastPathPort && { fastPathPort }) }]);
+  }
+});

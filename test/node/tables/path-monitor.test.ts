@@ -1,5 +1,6 @@
 import { test } from 'tap';
 import { parseIpv4 } from '../../../src/core/address.ts';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { formatIp, type Ip, parseIpv6 } from '../../../src/core/ip.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { PathMonitor, type Vtep } from '../../../src/node/tables/path-monitor.ts';
@@ -43,6 +44,7 @@ class World {
             return Uint8Array.from({ length }, (_, at) => (serial >>> (8 * (at % 4))) & 0xff);
           },
         },
+        log: SILENT_LOG,
         schedule: (atMs, run) => this.#schedule(atMs, run),
         sentDatagrams: (address) => (this.busy.has(address) ? this.nowMs : 0),
         apply: (commands) => {
