@@ -207,7 +207,7 @@ const HOST_FAMILIES: readonly Family[] = [
   },
   {
     name: 'flows',
-    description: 'List the load-balanced connections on this host',
+    description: 'List the load-balanced and fast path connections on this host',
     load: async () => (await import('./host/flows-command.ts')).fillFlows,
   },
   {

@@ -1,5 +1,6 @@
 import { Metrics, type Sample } from '../io/metrics.ts';
 import type { ManagerSnapshot } from '../manager/manager.ts';
+import { addFastPathMetrics } from './diagnostics/fast-path-report.ts';
 import { addNamesMetrics } from './diagnostics/names-metrics.ts';
 import type { NodeCertificate } from './files/node-certificate.ts';
 import type { HostReconciler } from './host-network/host-reconciler.ts';
@@ -19,6 +20,7 @@ export function agentMetrics(
 ): Metrics {
   const metrics = new Metrics();
   addNodeMetrics(metrics, node);
+  addFastPathMetrics(metrics, node);
   addNamesMetrics(metrics, () => node()?.names);
   addManagerMetrics(metrics, manager);
   metrics.add({

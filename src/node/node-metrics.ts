@@ -300,6 +300,17 @@ function addPathMetrics(metrics: Metrics, node: () => Node | undefined): void {
     'Largest outer packet that is sent to another node.',
     samples(({ mtuBytes }) => mtuBytes),
   );
+  metrics.add({
+    name: 'weft_peer_fast_path_state',
+    kind,
+    help: "State of another node's fast path port: off, unsupported, probing, open or blocked.",
+    labels: [...labels, 'state'],
+    read: () =>
+      (node()?.paths.reports() ?? []).map(({ node: id, address, fastPath }) => ({
+        labels: { node: id, vtep: formatIp(address), state: fastPath.state },
+        value: 1,
+      })),
+  });
 }
 
 function addEncryptionMetrics(metrics: Metrics, node: () => Node | undefined): void {

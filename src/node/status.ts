@@ -66,6 +66,7 @@ export async function nodeStatus(
       mtuBytes: node.overlayMtuBytes,
       aead,
       offloads,
+      fastPath: node.diagnostics.fastPath(),
       packets: node.dataPlane.counters.traffic(),
       drops: Object.fromEntries(drops),
     },
@@ -120,14 +121,15 @@ function certificateStatus({
  * are in milliseconds.
  */
 function pathStatus({ paths }: Node): readonly Readonly<Record<string, unknown>>[] {
-  return paths.reports().map(({ node, address, port, state, mtuBytes, roundTrips, lossRatio }) => ({
+  return paths.reports().map(({ node, address, port, roundTrips, ...path }) => ({
     node,
     address: formatIpPort(address, port),
-    state,
-    mtuBytes,
+    state: path.state,
+    mtuBytes: path.mtuBytes,
     rttMs: roundTrips === undefined ? undefined : roundTrips.smoothedUs / 1000,
     rttMinMs: roundTrips === undefined ? undefined : roundTrips.minUs / 1000,
-    lossRatio,
+    lossRatio: path.lossRatio,
+    fastPath: path.fastPath,
   }));
 }
 

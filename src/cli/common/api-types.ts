@@ -111,6 +111,7 @@ export interface AgentStatus {
       /** Reason why this kernel network offload is disabled. Absent if the offload is enabled. */
       readonly reason?: string;
     }[];
+    readonly fastPath?: FastPathStatus;
     /** Packet counters by name. */
     readonly packets?: Readonly<Record<string, number>>;
     /** Number of dropped packets by reason. */
@@ -131,6 +132,12 @@ export interface AgentStatus {
     readonly rttMinMs?: number;
     /** Fraction of the recent probes to the peer's VTEP that were lost. */
     readonly lossRatio?: number;
+    /** State of the peer's fast path port. `blockedAt` is the likely place of the loss. */
+    readonly fastPath?: {
+      readonly state?: string;
+      readonly port?: number;
+      readonly blockedAt?: string;
+    };
   }[];
   /** Status of the Noise channel that encrypts overlay traffic to each other node. */
   readonly sessions?: readonly {
@@ -283,6 +290,29 @@ export interface Flow {
   readonly gone?: boolean;
   readonly ageMs?: number;
   readonly idleMs?: number;
+  /** Traffic of the directions that are on the fast path. Absent if neither direction is. */
+  readonly fastPath?: { readonly toBackend?: FlowTraffic; readonly toClient?: FlowTraffic };
+}
+
+/** Packets and bytes that the fast path has forwarded in one direction of a flow. */
+export interface FlowTraffic {
+  readonly packets?: number;
+  readonly bytes?: number;
+}
+
+/** State of a node's fast path, in the response of `GET /weft/status`. */
+export interface FastPathStatus {
+  readonly isActive?: boolean;
+  /** Reason why the fast path is not active. */
+  readonly reason?: string;
+  /** UDP port on which the fast path receives from other nodes. */
+  readonly port?: number;
+  /** Reason why an active fast path has no port. */
+  readonly portReason?: string;
+  readonly entries?: number;
+  readonly capacity?: number;
+  /** Number of local endpoints that get the fast path only when they are replaced. */
+  readonly tapEndpoints?: number;
 }
 
 /**

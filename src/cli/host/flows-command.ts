@@ -1,7 +1,8 @@
 import { shortDuration } from '../../core/durations.ts';
-import type { Flow } from '../common/api-types.ts';
+import type { Flow, FlowTraffic } from '../common/api-types.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { integer, nonEmpty } from '../common/values.ts';
+import { binarySize } from '../output/go-values.ts';
 import { listFormat, printRecords, shortId } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 
@@ -60,20 +61,35 @@ async function readFlows(cli: Cli, options: FlowsOptions): Promise<Flow[]> {
   return flows;
 }
 
+/** Formats flows as a table. Adds the fast path's columns if a flow is on the fast path. */
 function formatFlows(flows: readonly Flow[]): string {
   const headers = ['PROTOCOL', 'CLIENT', 'VIP', 'BACKEND', 'STATE', 'AGE', 'IDLE', 'NETWORK'];
+  const hasFastPath = flows.some(({ fastPath }) => fastPath !== undefined);
   const rows = flows.map((flow) => [
     flow.protocol ?? '',
     flow.client ?? '',
     flow.vip ?? '',
     flow.backend ?? '',
     `${flow.state ?? ''}${flow.gone === true ? ' (gone)' : ''}`,
-    shortDuration(flow.ageMs ?? 0),
+    flow.way === 'direct' ? '-' : shortDuration(flow.ageMs ?? 0),
     shortDuration(flow.idleMs ?? 0),
     flow.network ?? '',
     flow.service ?? '',
     flow.task ?? shortId(flow.taskId ?? ''),
     flow.via === undefined ? (flow.way ?? '') : `${flow.way ?? ''} via ${flow.via}`,
+    ...(hasFastPath ? fastPathCells(flow) : []),
   ]);
-  return formatTable([...headers, 'SERVICE', 'TASK', 'WAY'], rows);
+  const fastPathHeaders = hasFastPath ? ['PATH', 'TO BACKEND', 'TO CLIENT'] : [];
+  return formatTable([...headers, 'SERVICE', 'TASK', 'WAY', ...fastPathHeaders], rows);
+}
+
+function fastPathCells({ fastPath }: Flow): string[] {
+  if (fastPath === undefined) return ['userspace', '', ''];
+  return ['fast', formatTraffic(fastPath.toBackend), formatTraffic(fastPath.toClient)];
+}
+
+function formatTraffic(traffic: FlowTraffic | undefined): string {
+  if (traffic === undefined) return '-';
+  const { packets = 0, bytes = 0 } = traffic;
+  return `${packets} ${packets === 1 ? 'packet' : 'packets'}, ${binarySize(bytes)}`;
 }

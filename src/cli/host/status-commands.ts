@@ -41,7 +41,9 @@ export function formatStatus(status: AgentStatus, nowMs: number): string {
     clusterSection(status),
     recoverySection(status),
     dataPlaneSection(status),
+    fastPathSection(status),
     pathsSection(status),
+    blockedPortsSection(status),
     sessionsSection(status),
     membersSection(status),
     peersSection(status),
@@ -155,6 +157,31 @@ function offloadRows(
   ];
 }
 
+function fastPathSection({ dataPlane }: AgentStatus): string {
+  if (dataPlane?.fastPath === undefined) return '';
+  const { isActive, reason, port, portReason, entries = 0, capacity } = dataPlane.fastPath;
+  if (isActive !== true) {
+    return section('Fast path', [
+      ['State', 'inactive: all packets take the userspace path'],
+      ['Reason', reason],
+    ]);
+  }
+  const { tapEndpoints = 0 } = dataPlane.fastPath;
+  return section('Fast path', [
+    ['State', 'active'],
+    [
+      'Port',
+      port === undefined ? 'none: packets between hosts take the userspace path' : `${port}/udp`,
+    ],
+    ['Reason', portReason],
+    ['Entries', capacity === undefined ? undefined : `${entries} of ${capacity}`],
+    [
+      'TAP endpoints',
+      tapEndpoints === 0 ? undefined : `${tapEndpoints}, on the userspace path until replaced`,
+    ],
+  ]);
+}
+
 function pathsSection({ paths = [] }: AgentStatus): string {
   if (paths.length === 0) return '';
   const rows = paths.map((path) => [
@@ -165,9 +192,32 @@ function pathsSection({ paths = [] }: AgentStatus): string {
     formatMs(path.rttMs),
     formatMs(path.rttMinMs),
     path.lossRatio === undefined ? '' : `${Math.round(path.lossRatio * 100)} %`,
+    ...(path.fastPath === undefined ? [] : [path.fastPath.state ?? '']),
   ]);
   const heads = ['NODE', 'ADDRESS', 'STATE', 'MTU', 'RTT', 'BEST RTT', 'LOSS'];
+  if (paths.some(({ fastPath }) => fastPath !== undefined)) heads.push('FAST PATH');
   return `Paths\n${formatTable(heads, rows)}`;
+}
+
+/** Advice for a blocked fast path port, by the likely place of the loss. */
+const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
+  path: "open the port in the peer's firewall and in the network between the hosts",
+  output: "open the port in this host's output firewall",
+  program: "check this host's routes: the BPF program's packets do not arrive",
+};
+
+/** Formats the peers whose fast path port does not receive this node's packets. */
+function blockedPortsSection({ paths = [], peers = [] }: AgentStatus): string {
+  const known = new Map(peers.map((peer) => [peer.id, peer]));
+  const rows = paths.flatMap(({ node = '', address = '', fastPath }) => {
+    if (fastPath?.state !== 'blocked') return [];
+    const peer = known.get(node);
+    const advice = BLOCKED_ADVICE[fastPath.blockedAt ?? ''] ?? '';
+    return [[peer?.name ?? node, peer?.address ?? address, `${fastPath.port}/udp`, advice]];
+  });
+  if (rows.length === 0) return '';
+  const heading = 'Blocked fast path ports: packets to these peers take the userspace path';
+  return `${heading}\n${formatTable(['PEER', 'VTEP', 'PORT', 'ADVICE'], rows)}`;
 }
 
 /**

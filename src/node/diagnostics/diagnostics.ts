@@ -12,6 +12,7 @@ import { LocalApiError } from '../common/local-api-error.ts';
 import { hostResolver } from '../names/host-resolver.ts';
 import type { Names } from '../names/names.ts';
 import type { EndpointIndex, VisibleEntry } from '../tables/endpoint-index.ts';
+import type { FastPath } from '../tables/fast-path.ts';
 import type { PeerSlots } from '../tables/peer-slots.ts';
 import { taskPortVips } from '../tables/task-port-address.ts';
 import type { TaskPort } from '../tables/task-ports.ts';
@@ -26,7 +27,14 @@ import {
   type EndpointRequest,
   endpointReports,
 } from './endpoint-report.ts';
-import { type FlowNames, type FlowPage, type FlowRequest, flowPage } from './flow-report.ts';
+import type { FastPathStatus } from './fast-path-report.ts';
+import {
+  type FlowNames,
+  type FlowPage,
+  type FlowRequest,
+  type FlowSource,
+  flowPage,
+} from './flow-report.ts';
 import {
   type LookupReport,
   type LookupRequest,
@@ -69,6 +77,9 @@ export interface DiagnosticsDeps {
   readonly settled: DrainingDeps['settled'];
   /** DNS server of this node. Undefined if this node serves no DNS. */
   readonly names: Names | undefined;
+  readonly fastPath: Pick<FastPath, 'report'>;
+  /** Counts the local endpoints that have a TAP although their network may use the fast path. */
+  readonly tapEndpoints: () => number;
 }
 
 /** Operator's view of this node's packets, flows, gossip and DNS, with ids resolved to names. */
@@ -92,9 +103,16 @@ export class Diagnostics {
     return peerReports(this.#peers(), this.#deps.dataPlane.peerCounters);
   }
 
+  /** Returns the state and the usage of the fast path. */
+  fastPath(): FastPathStatus {
+    const { fastPath, dataPlane, tapEndpoints } = this.#deps;
+    const { size = 0, capacity = 0 } = dataPlane.fastPathEntries ?? {};
+    return { ...fastPath.report, entries: size, capacity, tapEndpoints: tapEndpoints() };
+  }
+
   /**
-   * Returns one page of the tracked connections. Reads the memory-mapped flow table without
-   * involving a packet thread.
+   * Returns one page of the tracked connections. Reads the memory-mapped flow table and fast path
+   * entries without involving a packet thread.
    *
    * @throws {LocalApiError} if the request names an unknown network, task or service. The error
    *   lists the known names.
@@ -104,7 +122,13 @@ export class Diagnostics {
       mapFile(this.#deps.flowFile, flowTableBytes(FLOW_CAPACITY)),
       FLOW_CAPACITY,
     );
-    return flowPage(this.#flows, this.#flowNames(), request, this.#deps.clock.epochMs());
+    const table = this.#flows;
+    const source: FlowSource = {
+      capacity: table.capacity,
+      read: (slot, nowMs) => table.read(slot, nowMs),
+      entries: (nowMs) => this.#deps.dataPlane.fastPathEntries?.list(nowMs) ?? [],
+    };
+    return flowPage(source, this.#flowNames(), request, this.#deps.clock.epochMs());
   }
 
   /** Returns the gossip members, with this node first. */

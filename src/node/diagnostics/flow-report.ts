@@ -1,8 +1,10 @@
 import { formatIp, formatIpPort, type Ip, parseIp } from '../../core/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../core/packet.ts';
+import type { EntryRecord } from '../../fast-path/entry-table.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named } from '../common/find-named.ts';
+import { FastPathFlows, type FastPathTraffic, type ListedFlow } from './fast-path-flows.ts';
 
 /**
  * Maximum number of flow table slots to scan for one page of a flow listing. Scanning this many
@@ -61,9 +63,10 @@ export interface FlowNames {
  * - `published`: a client connected through a published port of this node
  * - `host`: this host connected to the overlay address of a service or task
  * - `return`: a client reached a task of this node through another node, `via`
+ * - `direct`: two endpoints exchange packets on the fast path, without NAT on this node
  */
 export interface FlowView {
-  readonly way: 'vip' | 'published' | 'host' | 'return';
+  readonly way: 'vip' | 'published' | 'host' | 'return' | 'direct';
   readonly protocol: string;
   /** Client's `address:port`. `vip`, `backend` and `via` have the same format. */
   readonly client: string;
@@ -82,24 +85,29 @@ export interface FlowView {
   readonly state: string;
   /** True if the backend has left its service. */
   readonly gone: boolean;
+  /** Time since the flow began. A `direct` flow has only a lower bound: its idle time. */
   readonly ageMs: number;
   readonly idleMs: number;
+  /** Absent if the flow is not on the fast path. */
+  readonly fastPath?: FastPathTraffic;
 }
 
 /** Page of flows, with the cursor of the next page. */
 export interface FlowPage {
   readonly flows: readonly FlowView[];
-  /** Cursor for the next request. Absent at the end of the flow table. */
+  /** Cursor for the next request. Absent on the last page. */
   readonly next?: number;
 }
 
-/** Read access to the data plane's connection tracking table. */
+/** Read access to the data plane's connection tracking table and to the fast path's entries. */
 export interface FlowSource {
   readonly capacity: number;
   read(slot: number, nowMs: number): FlowRecord | undefined;
+  /** Lists the fast path's entries in the order of their slots. Absent without a fast path. */
+  entries?(nowMs: number): readonly EntryRecord[];
 }
 
-type Matches = (flow: FlowRecord) => boolean;
+type Matches = (flow: ListedFlow) => boolean;
 
 /** Placeholder VNI for a network that this node does not know. Matches no flow. */
 const NO_SCOPE = -1;
@@ -113,7 +121,8 @@ const PROTOCOL_NAMES: ReadonlyMap<number, string> = new Map([
 
 /**
  * Returns the next page of flows that match a request. Scans a bounded part of the flow table, so
- * even an empty page may have a next page.
+ * even an empty page may have a next page. Direct flows follow the flow table: a cursor beyond the
+ * table's capacity selects a slot of the fast path.
  *
  * @param nowMs - Wall-clock milliseconds since the Unix epoch.
  * @throws {LocalApiError} if the request names an unknown network, task or service. The error lists
@@ -129,15 +138,25 @@ export function flowPage(
   const describe = flowDescriber(names);
   const limit = Math.min(request.limit, FLOWS_PER_PAGE);
   const end = Math.min(table.capacity, request.cursor + SLOTS_PER_PAGE);
+  const fastPath = new FastPathFlows(table.entries?.(nowMs) ?? []);
   const flows: FlowView[] = [];
   let slot = request.cursor;
   for (; slot < end && flows.length < limit; slot++) {
     const flow = table.read(slot, nowMs);
     // A load-balanced flow has two entries, one per direction. Skip the reverse entry.
     if (flow === undefined || flow.kind === 'reverse' || !matches(flow)) continue;
+    flows.push(describe(fastPath.complete(flow)));
+  }
+  if (slot < table.capacity) return { flows, next: slot };
+
+  const endpoints = endpointKeysOf(names, () => true);
+  const isEndpoint = (scope: number, address: Ip) => endpoints.has(addressKey(scope, address));
+  for (const [entrySlot, flow] of fastPath.direct(slot - table.capacity, isEndpoint)) {
+    if (!matches(flow)) continue;
+    if (flows.length === limit) return { flows, next: table.capacity + entrySlot };
     flows.push(describe(flow));
   }
-  return slot < table.capacity ? { flows, next: slot } : { flows };
+  return { flows };
 }
 
 function flowFilter({ network, task, service }: FlowRequest, names: FlowNames): Matches {
@@ -174,20 +193,23 @@ function ofService(reference: string, names: FlowNames): Matches {
   const vips = vipNames({ ...names, services: names.services.filter((one) => one.id === id) });
   const ends = endpointKeysOf(names, ({ serviceId }) => serviceId === id);
   return (flow) =>
-    flow.kind === 'return' ? ends.has(backendKey(flow)) : serviceOf(flow, vips) !== undefined;
+    flow.kind === 'return' || flow.isDirect
+      ? ends.has(backendKey(flow))
+      : serviceOf(flow, vips) !== undefined;
 }
 
-function flowDescriber(names: FlowNames): (flow: FlowRecord) => FlowView {
+function flowDescriber(names: FlowNames): (flow: ListedFlow) => FlowView {
   const networkNames = new Map(names.networks.map(({ vni, name }) => [vni, name]));
   const taskNames = new Map(names.tasks.map(({ id, name }) => [id, name]));
   const services = vipNames(names);
-  const tasks = new Map<string, string>();
+  const serviceNames = new Map(names.services.map(({ id, name }) => [id, name]));
+  const endpoints = new Map<string, FlowEndpoint>();
   const vnis = vnisOf(names);
   for (const end of names.endpoints) {
-    for (const key of keysOf(end, vnis)) tasks.set(key, end.taskId);
+    for (const key of keysOf(end, vnis)) endpoints.set(key, end);
   }
   return (flow) => {
-    const taskId = tasks.get(backendKey(flow));
+    const { taskId, serviceId = '' } = endpoints.get(backendKey(flow)) ?? {};
     const task = taskNames.get(taskId ?? '');
     const common = {
       protocol: PROTOCOL_NAMES.get(flow.protocol) ?? String(flow.protocol),
@@ -198,6 +220,7 @@ function flowDescriber(names: FlowNames): (flow: FlowRecord) => FlowView {
       gone: flow.gone,
       ageMs: flow.ageMs,
       idleMs: flow.idleMs,
+      ...(flow.fastPath && { fastPath: flow.fastPath }),
     };
     if (flow.kind === 'return') {
       return {
@@ -208,12 +231,12 @@ function flowDescriber(names: FlowNames): (flow: FlowRecord) => FlowView {
         ...common,
       };
     }
-    const service = serviceOf(flow, services);
-    const isDirect = flow.destination === flow.newDestination;
+    const service = flow.isDirect ? serviceNames.get(serviceId) : serviceOf(flow, services);
+    const hasVip = flow.destination !== flow.newDestination;
     return {
       way: wayOf(flow, services),
       client: formatIpPort(flow.source, flow.sourcePort),
-      ...(isDirect ? {} : { vip: formatIpPort(flow.destination, flow.destinationPort) }),
+      ...(hasVip ? { vip: formatIpPort(flow.destination, flow.destinationPort) } : {}),
       backend: formatIpPort(flow.newDestination, flow.newDestinationPort),
       ...(service === undefined ? {} : { service }),
       ...common,
@@ -266,11 +289,11 @@ function keysOf(
   return addresses.map((one) => addressKey(vni, one));
 }
 
-function clientKey(flow: FlowRecord): string {
+function clientKey(flow: ListedFlow): string {
   return addressKey(flow.scope, flow.kind === 'return' ? flow.destination : flow.source);
 }
 
-function backendKey({ kind, scope, source, outScope, newDestination }: FlowRecord): string {
+function backendKey({ kind, scope, source, outScope, newDestination }: ListedFlow): string {
   return kind === 'return' ? addressKey(scope, source) : addressKey(outScope, newDestination);
 }
 
@@ -279,7 +302,7 @@ function backendKey({ kind, scope, source, outScope, newDestination }: FlowRecor
  * interface, checks the VIPs of published ports and then the destination network's VIPs.
  */
 function serviceOf(
-  { scope, outScope, destination }: FlowRecord,
+  { scope, outScope, destination }: ListedFlow,
   services: ReadonlyMap<string, string>,
 ): string | undefined {
   const own = services.get(addressKey(scope, destination));
@@ -289,9 +312,10 @@ function serviceOf(
 }
 
 function wayOf(
-  { scope, outScope, destination, newDestination }: FlowRecord,
+  { isDirect, scope, outScope, destination, newDestination }: ListedFlow,
   services: ReadonlyMap<string, string>,
 ): FlowView['way'] {
+  if (isDirect) return 'direct';
   if (scope !== HOST_SCOPE) return 'vip';
   const isOnNetwork = services.has(addressKey(outScope, destination));
   return isOnNetwork || destination === newDestination ? 'host' : 'published';
