@@ -12,6 +12,7 @@ import type { NodeFiles } from './files/node-files.ts';
 import type { HostOptions } from './host-options.ts';
 import { fileState } from './manager/cluster-store.ts';
 import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
+import { removeFastPath } from './tables/fast-path.ts';
 
 /** Reason why a host is not in a cluster although its state directory holds files of one. */
 export interface Obstacle {
@@ -150,6 +151,7 @@ export class OrphanedState {
     await this.#endTasks();
     const { runDirectory } = this.#options;
     await (await FdStore.open(this.#log, runDirectory)).end();
+    await removeFastPath();
     const { memberDirectory: dataDirectory } = this.#manager;
     await eraseMember({ dataDirectory, socketDirectory: `${runDirectory}/etcd`, name: '' });
     await this.#manager.erase();

@@ -1,5 +1,6 @@
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
+import { FAST_PATH_GROUP } from './links.ts';
 import {
   elementSets,
   type PortMap,
@@ -29,6 +30,12 @@ export interface Uplink {
   readonly stub?: { readonly address: Ip; readonly port: number };
 }
 
+/** Address and UDP port on which the fast path receives from other hosts. */
+export interface FastPathVtep {
+  readonly address: Ip;
+  readonly port: number;
+}
+
 /**
  * Priority of the DNAT chains: just before NF_IP_PRI_NAT_DST (linux/netfilter_ipv4.h), which Docker
  * uses. The first matching NAT rule wins, so weft can take over a port that Docker Swarm publishes.
@@ -48,6 +55,9 @@ const DSTNAT_PRIORITY = -101;
  * The NAT rules enable connection tracking for the whole host. VXLAN datagrams are exempt, because
  * tracking them would waste time and conntrack entries.
  *
+ * A packet from one of the fast path's interfaces reaches the host's stack only if another program
+ * removed a filter. The ruleset drops such packets.
+ *
  * The host does not route between or into overlays. It forwards only connections to published ports
  * through `weft0`. Only the host and packets from `weft0` may reach the gateway addresses, so
  * underlay neighbors cannot query weft's DNS server.
@@ -58,12 +68,14 @@ const DSTNAT_PRIORITY = -101;
  *
  * @param ports - Published ports. Their order does not affect the result.
  * @param gateways - Gateway addresses assigned to the host interface.
+ * @param fastPath - Absent while the fast path does not hold its port, which others may then use.
  * @throws {RangeError} if a port or address is invalid, or a port is published twice
  */
 export function renderPublishedPorts(
   uplink: Uplink,
   ports: readonly PublishedPort[],
   gateways: readonly string[] = [],
+  fastPath?: FastPathVtep,
 ): string {
   const { device, address, address6 } = uplink;
   if (!/^[A-Za-z0-9_.-]{1,15}$/.test(device)) {
@@ -75,6 +87,7 @@ export function renderPublishedPorts(
   const dnat = [...renderExempt(uplink), ...portMaps(hasIpv6).map(renderDnat)].join('\n');
   const snat6 =
     address6 === undefined ? '' : `\n    oifname "${device}" ip6 saddr ::1 snat ip6 to ${address6}`;
+  const dropForeign = `iifname != { "lo", "${device}" } drop`;
   return `# Made by weft, replaced at every change: edits are lost.
 table inet weft
 delete table inet weft
@@ -94,7 +107,8 @@ ${dnat}
   }
   chain tunnel-in {
     type filter hook prerouting priority raw; policy accept;
-    udp dport ${toPort(uplink.tunnelPort)} notrack
+    iifgroup ${FAST_PATH_GROUP} drop
+    udp dport ${toPort(uplink.tunnelPort)} notrack${renderUntracked(fastPath)}
   }
   chain tunnel-out {
     type filter hook output priority raw; policy accept;
@@ -102,20 +116,25 @@ ${dnat}
   }
   chain input {
     type filter hook input priority filter; policy accept;
-    iifname { "lo", "${device}" } accept
-    ip daddr @gateways drop${hasIpv6 ? '\n    ip6 daddr @gateways6 drop' : ''}
+    ip daddr @gateways ${dropForeign}${hasIpv6 ? `\n    ip6 daddr @gateways6 ${dropForeign}` : ''}
   }
   chain forward {
     type filter hook forward priority filter; policy accept;
     iifname "${device}" oifname "${device}" drop
-    iifname "${device}" ct state established,related accept
+    ct state established,related accept
     iifname "${device}" drop
     oifname "${device}" ct status dnat accept
-    oifname "${device}" ct state established,related accept
     oifname "${device}" drop
   }
 }
 `;
+}
+
+/** Renders the rule that exempts the fast path port. The programs' own datagrams bypass netfilter. */
+function renderUntracked(vtep: FastPathVtep | undefined): string {
+  if (vtep === undefined) return '';
+  const family = isIpv6(vtep.address) ? 'ip6' : 'ip';
+  return `\n    udp dport ${toPort(vtep.port)} ${family} daddr ${formatIp(vtep.address)} notrack`;
 }
 
 /**

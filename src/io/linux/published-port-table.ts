@@ -1,4 +1,5 @@
 import { networkInterfaces } from 'node:os';
+import { isDeepStrictEqual } from 'node:util';
 import { parseCidr } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { type IpCidr, ipCidrContains } from '../../core/cidr.ts';
@@ -7,7 +8,12 @@ import { type RunCommand, runCommand } from '../process.ts';
 import { forgetUdpFlows, type TrackedFlow } from './conntrack.ts';
 import { readOwnSysctl, readSysctl, type Sysctls, writeSysctls } from './netns.ts';
 import { NftTable } from './nft-table.ts';
-import { forwardDropChains, renderPublishedPorts, type Uplink } from './nftables.ts';
+import {
+  type FastPathVtep,
+  forwardDropChains,
+  renderPublishedPorts,
+  type Uplink,
+} from './nftables.ts';
 import {
   type ElementSet,
   elementChanges,
@@ -43,6 +49,7 @@ export interface PublishedPortTableDeps {
 interface Published {
   readonly ports: readonly PublishedPort[];
   readonly gateways: readonly string[];
+  readonly fastPath: FastPathVtep | undefined;
   /** Published ports and gateway addresses, converted to elements of nftables maps and sets. */
   readonly elements: readonly ElementSet[];
 }
@@ -170,14 +177,19 @@ export class PublishedPortTable {
    *
    * @param ports - Complete list of published ports. Ports not in the list are unpublished.
    * @param gateways - See {@link renderPublishedPorts}.
+   * @param fastPath - See {@link renderPublishedPorts}.
    * @throws {RangeError} if a port is invalid or appears twice; the table is then unchanged
    * @throws {CommandError} if `nft` fails; the table is then unchanged
    */
-  async replace(ports: readonly PublishedPort[], gateways: readonly string[] = []): Promise<void> {
+  async replace(
+    ports: readonly PublishedPort[],
+    gateways: readonly string[] = [],
+    fastPath?: FastPathVtep,
+  ): Promise<void> {
     const elements = elementSets(this.#uplink.address6 !== undefined, ports, gateways);
     await this.#serially(async () => {
       const before = this.#published;
-      const wanted = { ports, gateways, elements };
+      const wanted = { ports, gateways, fastPath, elements };
       if (!(await this.#change(wanted))) await this.#load(wanted);
       const changed = changedUdpPorts(before?.ports, ports);
       if (changed === undefined || changed.size > 0) await this.#forgetStaleFlows(changed);
@@ -201,8 +213,8 @@ export class PublishedPortTable {
   }
 
   async #load(wanted: Published): Promise<void> {
-    const ruleset = renderPublishedPorts(this.#uplink, wanted.ports, wanted.gateways);
-    await this.#rules.load(ruleset);
+    const { ports, gateways, fastPath } = wanted;
+    await this.#rules.load(renderPublishedPorts(this.#uplink, ports, gateways, fastPath));
     this.#published = wanted;
   }
 
@@ -212,6 +224,7 @@ export class PublishedPortTable {
    */
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
+    if (!isDeepStrictEqual(this.#published.fastPath, wanted.fastPath)) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
     try {
       if (changes.length > 0) await this.#rules.change(changes, [this.#timeouts]);

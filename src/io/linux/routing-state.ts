@@ -185,6 +185,24 @@ export async function readNeighbours(
 }
 
 /**
+ * Finds the index of the interface that has an address. Reads no interfaces and no routes.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function interfaceIndexWith(address: Ip): Promise<number | undefined> {
+  const entries = await withNetlink(NETLINK_ROUTE, (socket) =>
+    dumpFamilies(socket, RTM_GETADDR, (family) => [headerOf(ADDRESS_BYTES, family)]),
+  );
+  const found = entries.find(({ body }) => addressIn(body) === address);
+  return found && viewOf(found.body).getUint32(4, true);
+}
+
+function addressIn(body: Uint8Array): Ip | undefined {
+  const attributes = attributesOf(body, ADDRESS_BYTES);
+  return ipIn(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS));
+}
+
+/**
  * Reader of the kernel's address, route and neighbor tables, for one interface or all interfaces.
  */
 class TableReader {
@@ -211,8 +229,7 @@ class TableReader {
     return entries.flatMap(({ body }) => {
       const [family, prefix = 0, , scope] = body;
       const device = this.#nameOf(viewOf(body).getUint32(4, true));
-      const attributes = attributesOf(body, ADDRESS_BYTES);
-      const address = ipIn(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS));
+      const address = addressIn(body);
       const isLinkLocal = family === AF_INET6 && scope === SCOPE_LINK;
       if (device === undefined || address === undefined || isLinkLocal) return [];
       return [{ device, address, subnet: cidrAround(address, prefix) }];

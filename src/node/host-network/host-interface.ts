@@ -14,6 +14,7 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
+import type { FastPath } from '../tables/fast-path.ts';
 import {
   TASK_PORT_SUBNET,
   taskPortAddress,
@@ -36,6 +37,7 @@ export const HOST_DEVICE = 'weft0';
 
 export interface HostInterfaceDeps {
   readonly dataPlane: DataPlane;
+  readonly fastPath: Pick<FastPath, 'attachHost' | 'yieldTo' | 'vtep' | 'onChange'>;
   readonly opener: TapOpener;
   readonly log: Log;
   readonly nextPortId: () => number;
@@ -244,7 +246,7 @@ export class HostInterface {
   /**
    * Publishes exactly the ports of `services` and `taskPorts`. Skips ports that a local process
    * uses. Also skips ingress ports that a local task publishes in host mode, and the ports of
-   * services in standby.
+   * services in standby. The fast path gives up its port for a published port.
    *
    * @throws {Error} if `nft` rejects the ruleset. The old rules then stay in place.
    */
@@ -256,6 +258,8 @@ export class HostInterface {
     // Docker Swarm keeps the ports of a service in standby.
     const isServed = (serviceId: string) => phases.get(serviceId) !== 'standby';
     const takesOver = (serviceId: string) => phases.get(serviceId) === 'takeover';
+    const { fastPath } = this.#deps;
+    await fastPath.yieldTo([...services.flatMap(({ ports }) => ports), ...taskPorts].map(nameOf));
     await this.#rules.apply({
       ingress: services.filter(({ id }) => isServed(id)).flatMap(ingressPorts),
       ofTasks: taskPorts
@@ -266,6 +270,7 @@ export class HostInterface {
         ...taskPorts.filter(({ serviceId }) => takesOver(serviceId)),
       ].map(nameOf),
       gateways: this.gateways,
+      fastPath: fastPath.vtep,
     });
   }
 
@@ -316,7 +321,9 @@ async function attach(deps: HostInterfaceDeps, options: HostInterfaceOptions): P
   const id = deps.nextPortId();
   try {
     const port = { id, fds, offloads, address, ...own6, mac: macOfIpv4(address) };
-    await deps.dataPlane.apply([{ kind: 'addHostPort', ...port }]);
+    const ifindex = await deps.fastPath.attachHost(HOST_DEVICE);
+    const attached = ifindex === undefined ? {} : { ifindex };
+    await deps.dataPlane.apply([{ kind: 'addHostPort', ...port, ...attached }]);
     return { id, fds };
   } catch (error) {
     deps.opener.discard(fds);

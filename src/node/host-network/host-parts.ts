@@ -2,8 +2,10 @@ import type { Log } from '../../core/capabilities.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import { isEngineProcess } from '../../core/swarm-migration.ts';
 import type { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
+import type { FastPathVtep } from '../../io/linux/nftables.ts';
 import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
 import type { PublishedPortTable } from '../../io/linux/published-port-table.ts';
+import type { FastPath } from '../tables/fast-path.ts';
 import { nameOf, type PortConflict, type PortHolders } from '../tables/task-ports.ts';
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';
 import type { HostRoutes } from './host-routes.ts';
@@ -36,6 +38,8 @@ const INTERVAL_MS = 4_000;
 const ROUTES_INTERVAL_MS = 30_000;
 /** Interval between checks of sysctl settings, whose changes cause no kernel event. */
 const SETTINGS_INTERVAL_MS = 1_000;
+/** Interval between checks of the fast path's filters and of the host's IPsec policies. */
+const FAST_PATH_INTERVAL_MS = 3_000;
 
 /**
  * Metric label for each kind of repair, keyed by the first word of the repairing `ip` command, such
@@ -66,6 +70,8 @@ export interface WantedPorts {
   readonly takenOver?: readonly PortName[];
   /** Gateway addresses of the overlay networks that are assigned to the host interface. */
   readonly gateways: readonly string[];
+  /** Address and port on which the fast path receives. Undefined if the fast path has no port. */
+  readonly fastPath?: FastPathVtep | undefined;
 }
 
 /**
@@ -107,6 +113,17 @@ export function hostParts(state: HostNetworkState): readonly HostPart[] {
       restore: async () => void (await dockerUser.allowInterface()),
     },
   ];
+}
+
+/** Returns the check for the fast path's devices, filters and sysctl. */
+export function fastPathPart(fastPath: Pick<FastPath, 'differences' | 'restore'>): HostPart {
+  return {
+    name: 'fast path',
+    subsystem: 'route',
+    intervalMs: FAST_PATH_INTERVAL_MS,
+    differences: () => fastPath.differences(),
+    restore: () => fastPath.restore(),
+  };
 }
 
 function interfacePart({ device, routes, recreate, exclusively }: HostNetworkState): HostPart {
@@ -197,9 +214,10 @@ export class PortRules {
     return done;
   }
 
-  async #apply({ ingress, ofTasks, takenOver = [], gateways }: WantedPorts): Promise<void> {
+  async #apply(ports: WantedPorts): Promise<void> {
+    const { ingress, ofTasks, takenOver = [], gateways, fastPath } = ports;
     const wanted = [...ingress, ...ofTasks.map(({ port }) => port)];
-    const key = JSON.stringify([wanted, takenOver, gateways]);
+    const key = JSON.stringify([wanted, takenOver, gateways, fastPath]);
     // Recheck while port conflicts exist: a busy port may have become free although the desired
     // ports are unchanged.
     if (key === this.#applied && this.#conflicts.length === 0) return;
@@ -216,7 +234,7 @@ export class PortRules {
     this.#recordConflicts(wanted, holders);
     const free = wanted.filter((_, index) => holders[index] === undefined);
     this.#applied = undefined; // A failed nftables update must not count as applied.
-    await this.#deps.table.replace(free, gateways);
+    await this.#deps.table.replace(free, gateways, fastPath);
     this.#applied = key;
   }
 

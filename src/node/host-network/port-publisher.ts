@@ -99,6 +99,10 @@ export class PortPublisher implements HostPorts {
     });
     this.#retrying = setInterval(() => this.#retry(), RETRY_INTERVAL_MS);
     signal.addEventListener('abort', () => clearInterval(this.#retrying), { once: true });
+    // The firewall rules name the fast path port.
+    deps.fastPath.onChange(() => {
+      if (!signal.aborted) deps.inTurn(STEP_NAME, () => this.#tryBringUp(known));
+    });
   }
 
   /** Ports that this host publishes in host mode. */
@@ -142,6 +146,10 @@ export class PortPublisher implements HostPorts {
    */
   async publish(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
+    await this.#tryBringUp(assignments);
+  }
+
+  async #tryBringUp(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
     try {
       await this.#bringUp(assignments);
     } catch (error) {

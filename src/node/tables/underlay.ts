@@ -11,6 +11,7 @@ import { innerMtuBytes } from '../../vxlan/overhead.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
 import type { Identity } from '../files/identity.ts';
 import { Encryption } from './encryption.ts';
+import { FastPath, type FastPathOptions } from './fast-path.ts';
 import { PathMonitor } from './path-monitor.ts';
 import { PeerSlots } from './peer-slots.ts';
 
@@ -27,15 +28,12 @@ export interface UnderlayTransportDeps {
   readonly onPortGone: (portId: number) => void;
 }
 
-export interface UnderlayTransportOptions {
+export interface UnderlayTransportOptions extends FastPathOptions {
   readonly identity: Identity;
   /** Private key of this node's encrypted channels. */
   readonly encryptionKey: Uint8Array;
   /** MTU of the interface that has the advertised address, in bytes. */
   readonly underlayMtuBytes: number;
-  /** True if no interface has the advertised address. */
-  readonly isAddressMissing: boolean;
-  readonly packetThreads: number;
   /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
   readonly udpSegmentation: boolean;
   /** Path of the file that holds the flow table. */
@@ -48,6 +46,7 @@ export interface UnderlayTransportOptions {
  */
 export class UnderlayTransport {
   readonly dataPlane: DataPlane;
+  readonly fastPath: FastPath;
   /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
   /** Monitor of the MTU and quality of the underlay paths to the peers' VTEPs. */
@@ -61,11 +60,13 @@ export class UnderlayTransport {
     deps: UnderlayTransportDeps,
     options: UnderlayTransportOptions,
     dataPlane: DataPlane,
+    fastPath: FastPath,
   ) {
     const { clock, random, log, failed } = deps;
     const { identity, encryptionKey: privateKey, underlayMtuBytes } = options;
     const { clusterId, generation, advertiseAddress } = identity;
     this.dataPlane = dataPlane;
+    this.fastPath = fastPath;
     this.#underlayMtuBytes = underlayMtuBytes;
     this.#ipv6 = isIpv6(parseIp(advertiseAddress));
     const apply = (commands: readonly DataPlaneCommand[]) => dataPlane.apply(commands);
@@ -76,7 +77,7 @@ export class UnderlayTransport {
     const sentDatagrams = (address: Ip): number =>
       dataPlane.peerCounters.total(this.slots.slotOf(address), 'datagrams-out');
     this.paths = new PathMonitor(
-      { clock, random, schedule: systemSchedule, apply: applyPaths, sentDatagrams },
+      { clock, random, log, schedule: systemSchedule, apply: applyPaths, sentDatagrams },
       { linkMtuBytes: underlayMtuBytes, ipv6: this.#ipv6 },
     );
     this.encryption = new Encryption(
@@ -98,6 +99,22 @@ export class UnderlayTransport {
     options: UnderlayTransportOptions,
     threads?: readonly PacketThread[],
   ): Promise<UnderlayTransport> {
+    const fastPath = await FastPath.open(deps, options);
+    try {
+      return await UnderlayTransport.#start(deps, options, fastPath, threads);
+    } catch (error) {
+      await fastPath.abandon();
+      await fastPath.close();
+      throw error;
+    }
+  }
+
+  static async #start(
+    deps: UnderlayTransportDeps,
+    options: UnderlayTransportOptions,
+    fastPath: FastPath,
+    threads: readonly PacketThread[] | undefined,
+  ): Promise<UnderlayTransport> {
     const { random, fdStore, onFailure, onPortGone } = deps;
     const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
     const { udpSegmentation } = options;
@@ -114,6 +131,7 @@ export class UnderlayTransport {
         flowFile,
         linkMtuBytes,
         udpSegmentation,
+        fastPathEntriesFd: fastPath.entriesFd,
         onFailure,
         onPortGone,
         sockets: underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads),
@@ -124,7 +142,8 @@ export class UnderlayTransport {
       },
       threads,
     );
-    transport = new UnderlayTransport(deps, options, dataPlane);
+    transport = new UnderlayTransport(deps, options, dataPlane, fastPath);
+    await fastPath.connect(dataPlane);
     return transport;
   }
 
@@ -146,6 +165,7 @@ export class UnderlayTransport {
     this.paths.close();
     this.encryption.close();
     await this.dataPlane.close();
+    await this.fastPath.close();
   }
 }
 
