@@ -78,7 +78,12 @@ const TASKS = {
     const jobs = [job, { ...job, env: { WEFT_TEST_DOCKERD: CURRENT_ENGINE } }];
     return await runTests([{ concurrency: 1, jobs }]);
   },
-  check: () => check('tsconfig.json'),
+  check: () => {
+    // Without clang, the check of the BPF bytecode compares only the hash of its sources.
+    const hasClang = spawnSync('clang', ['--version']).status === 0;
+    if (!hasClang && process.geteuid?.() === 0) installDebianPackages(['clang', 'linux-libc-dev']);
+    return check('tsconfig.json');
+  },
   ok: async () => {
     const quick = listTests().filter(isQuickTest);
     const first = testsOfChanges(quick);
@@ -113,6 +118,7 @@ async function check(project) {
     [`${BIN}/tsc`, '--noEmit', '--project', project],
     [`${BIN}/biome`, 'check', '--error-on-warnings'],
     ['scripts/build-wasm.mjs', '--check'],
+    ['scripts/build-bpf.mjs', '--check'],
     ['test/layers.test.ts'],
     ['test/comments.test.ts'],
   ];

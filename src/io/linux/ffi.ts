@@ -196,6 +196,14 @@ export function pidfdGetfd(pidfd: number, fd: number): number {
   return syscall3(SYS_PIDFD_GETFD, pidfd, fd, 0);
 }
 
+/** Number of the bpf system call on this architecture. glibc has no wrapper. */
+const SYS_BPF = process.arch === 'x64' ? 321 : 280;
+
+/** Calls bpf(2). `attributes` is a `union bpf_attr`. */
+export function bpf(command: number, attributes: Uint8Array): number {
+  return syscall3(SYS_BPF, command, addressOf(attributes), attributes.length);
+}
+
 /** Advises the kernel about the use of a memory range, with madvise(2). */
 export const madvise: Syscall<[address: number, length: number, advice: number]> = declare(
   'int madvise(uintptr_t address, size_t length, int advice)',
@@ -207,6 +215,11 @@ export const madvise: Syscall<[address: number, length: number, advice: number]>
  */
 export function addressOf(bytes: Uint8Array): number {
   return Number(koffi.address(bytes));
+}
+
+/** Returns a view of memory that another thread of this process has mapped. */
+export function viewAt(address: number, length: number): Uint8Array {
+  return new Uint8Array(koffi.view(BigInt(address), length));
 }
 
 /** Returns the errno of the last failed system call on this thread. */

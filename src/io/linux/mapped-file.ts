@@ -4,6 +4,7 @@ import {
   close,
   ftruncate,
   madvise,
+  mapAt,
   mapShared,
   open,
   posixFallocate,
@@ -16,6 +17,7 @@ const O_CREAT = 0x40;
 const O_CLOEXEC = 0x8_0000;
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
+const MAP_PRIVATE_FIXED_ANONYMOUS = 0x32;
 const MADV_REMOVE = 9;
 
 /**
@@ -34,10 +36,27 @@ export function mapFile(path: string, length: number, reserved = 0): Uint8Array 
     check(ftruncate(fd, length), 'ftruncate', `resize ${path} to ${length} bytes`);
     const error = reserved > 0 ? posixFallocate(fd, 0, reserved) : 0;
     if (error !== 0) throw new SyscallError('posix_fallocate', `make room for ${path}`, error);
-    return mapShared(length, PROT_READ_WRITE, MAP_SHARED, fd);
+    return mapDescriptor(fd, length);
   } finally {
     close(fd);
   }
+}
+
+/**
+ * Maps an open file or BPF array into memory. The mapping outlives the descriptor.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export function mapDescriptor(fd: number, length: number): Uint8Array {
+  return mapShared(length, PROT_READ_WRITE, MAP_SHARED, fd);
+}
+
+/**
+ * Releases the file or BPF array behind a mapping. Zero pages replace the mapping, so that a late
+ * reader does not crash the process.
+ */
+export function releaseMapping(mapping: Uint8Array): void {
+  mapAt(addressOf(mapping), mapping.length, PROT_READ_WRITE, MAP_PRIVATE_FIXED_ANONYMOUS, -1);
 }
 
 /**

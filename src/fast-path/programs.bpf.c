@@ -1,0 +1,549 @@
+// SPDX-License-Identifier: BSD-2-Clause OR GPL-2.0-only
+//
+// tc programs of the fast path. The programs decide nothing: they repeat a decision that the agent
+// stored in an entry. Every other packet reaches the agent unchanged.
+//
+// Run `npm run build:bpf` after a change. Linux grants bpf_fib_lookup only to GPL-compatible code.
+
+#include "programs.bpf.h"
+
+#define INLINE static inline __attribute__((always_inline))
+#define PROGRAM(name) __attribute__((section("tc/" #name), used)) int name(struct __sk_buff *skb)
+
+// The bytecode is little-endian.
+#define be16(value) __builtin_bswap16(value)
+#define be32(value) __builtin_bswap32(value)
+
+#define AF_INET 2
+#define AF_INET6 10
+#define LOOPBACK_IFINDEX 1
+#define IP_DF 0x4000
+#define IP_FRAGMENT 0x3fff // More Fragments flag and fragment offset.
+#define IP_BYTES_MAX 0xffff
+#define OUTER_TTL 64
+#define TCP_ACK 0x10
+#define TCP_EVENTS 0x27 // FIN, SYN, RST and URG.
+#define VXLAN_HAS_VNI 0x08000000
+#define SOURCE_PORT_MIN 49152 // RFC 7348, section 5.
+// Flags of bpf_skb_adjust_room since Linux 6.3.
+#define DECAP_TO_IPV4 (1ULL << 7)
+#define DECAP_TO_IPV6 (1ULL << 8)
+
+// Verdict for a packet that the agent must handle. The packet is unchanged.
+#define MISS TC_ACT_UNSPEC
+
+// Headers between the outer and the inner IP header.
+struct tunnel {
+	struct udphdr udp;
+	__be32 flags;
+	__be32 vni;
+	struct ethhdr ethernet;
+} __attribute__((packed, aligned(2)));
+
+// First bytes of a TCP, UDP or ICMP echo header.
+union transport {
+	struct {
+		__be16 ports[2];
+		__be32 numbers[2];
+		__u8 offset;
+		__u8 flags;
+	} tcp;
+	struct udphdr udp;
+	struct {
+		__u8 type;
+		__u8 code;
+		__be16 checksum;
+		__be16 identifier;
+	} icmp;
+};
+
+// Parsed frame, with a copy of its entry's action.
+struct frame {
+	struct match match;
+	struct action action;
+	__u32 hash;
+	__u32 ip_bytes;
+	__u32 header_bytes; // IP and transport headers.
+};
+
+INLINE bool is_ipv4(const struct address *address)
+{
+	return (address->words[0] | address->words[1]) == 0 && address->words[2] == be32(0xffff);
+}
+
+INLINE void set_ipv4(struct address *address, __be32 ipv4)
+{
+	*address = (struct address){{0, 0, be32(0xffff), ipv4}};
+}
+
+INLINE bool has_ipv4(const struct frame *frame)
+{
+	return frame->match.ethernet.h_proto == be16(ETH_P_IP);
+}
+
+INLINE bool are_equal(const void *left, const void *right, const __u32 bytes)
+{
+	__u32 difference = 0;
+#pragma unroll
+	for (__u32 i = 0; i < bytes / 4; i++)
+		difference |= ((const __u32 *)left)[i] ^ ((const __u32 *)right)[i];
+	return difference == 0;
+}
+
+INLINE const struct settings *read_settings(void)
+{
+	return bpf_map_lookup_elem(&settings, &(__u32){0});
+}
+
+// Parses an IP header without options or extension headers. The packet must fill the frame.
+INLINE bool parse_ip(struct __sk_buff *skb, __u32 at, struct frame *frame)
+{
+	struct tuple *tuple = &frame->match.tuple;
+
+	frame->ip_bytes = skb->len - at;
+	if (has_ipv4(frame)) {
+		struct iphdr ip;
+
+		if (bpf_skb_load_bytes(skb, at, &ip, sizeof(ip)) || ip.version != 4 || ip.ihl != 5)
+			return false;
+		set_ipv4(&tuple->source, ip.saddr);
+		set_ipv4(&tuple->destination, ip.daddr);
+		frame->match.protocol = ip.protocol;
+		frame->header_bytes = sizeof(ip);
+		return !(ip.frag_off & be16(IP_FRAGMENT)) && be16(ip.tot_len) == frame->ip_bytes;
+	}
+	struct ipv6hdr ip;
+
+	if (frame->match.ethernet.h_proto != be16(ETH_P_IPV6))
+		return false;
+	if (bpf_skb_load_bytes(skb, at, &ip, sizeof(ip)) || ip.version != 6)
+		return false;
+	tuple->source = *(struct address *)&ip.saddr;
+	tuple->destination = *(struct address *)&ip.daddr;
+	frame->match.protocol = ip.nexthdr;
+	frame->header_bytes = sizeof(ip);
+	return be16(ip.payload_len) + sizeof(ip) == frame->ip_bytes;
+}
+
+// Parses the transport header. Refuses TCP segments that change the connection's state.
+INLINE bool parse_transport(struct __sk_buff *skb, __u32 at, struct frame *frame)
+{
+	__u32 available = skb->len - at;
+	__be16 *ports = frame->match.tuple.ports;
+	union transport header;
+
+	if (frame->match.protocol == IPPROTO_TCP) {
+		if (bpf_skb_load_bytes(skb, at, &header, sizeof(header.tcp)))
+			return false;
+		__u32 bytes = (header.tcp.offset >> 4) * 4;
+
+		ports[0] = header.tcp.ports[0];
+		ports[1] = header.tcp.ports[1];
+		frame->header_bytes += bytes;
+		return (header.tcp.flags & (TCP_EVENTS | TCP_ACK)) == TCP_ACK && bytes >= 20 &&
+		       bytes <= available;
+	}
+	if (bpf_skb_load_bytes(skb, at, &header, sizeof(header.udp)))
+		return false;
+	frame->header_bytes += sizeof(header.udp);
+	if (frame->match.protocol == IPPROTO_UDP) {
+		ports[0] = header.udp.source;
+		ports[1] = header.udp.dest;
+		return be16(header.udp.len) == available;
+	}
+	// Only ICMP echo has entries, so no other protocol or ICMP type can match.
+	frame->match.icmp_type = header.icmp.type;
+	ports[0] = ports[1] = header.icmp.identifier;
+	return true;
+}
+
+// Parses the Ethernet frame at the offset `at`. Returns false if no entry can apply to the frame.
+INLINE bool parse(struct __sk_buff *skb, __u32 at, struct frame *frame)
+{
+	if (skb->vlan_present || bpf_skb_load_bytes(skb, at, &frame->match.ethernet, ETH_HLEN))
+		return false;
+	at += ETH_HLEN;
+	return parse_ip(skb, at, frame) && parse_transport(skb, at + frame->header_bytes, frame);
+}
+
+// Hashes a flow as `hashOf` in entry-table.ts does.
+INLINE __u32 hash_of(const struct tuple *tuple, __u32 protocol)
+{
+	__u32 hash = protocol;
+#pragma unroll
+	for (__u32 i = 0; i < sizeof(*tuple) / 4; i++) {
+		hash = (hash ^ be32(((const __be32 *)tuple)[i])) * 0x9e3779b1;
+		hash ^= hash >> 15;
+	}
+	return hash;
+}
+
+INLINE struct set *set_of(__u32 hash)
+{
+	return bpf_map_lookup_elem(&entries, &(__u32){hash >> (32 - SET_BITS)});
+}
+
+INLINE bool is_tag_of(__u32 tag, __u32 hash)
+{
+	return (tag & ~TAG_SEQUENCE) == (hash << 8 | TAG_USED);
+}
+
+// Finds the frame's entry and copies the action into the frame. The agent writes without a lock, so
+// the tag works as a seqlock. Its atomic reads are memory barriers.
+INLINE struct entry *find(struct frame *frame)
+{
+	frame->hash = hash_of(&frame->match.tuple, frame->match.protocol);
+	struct set *set = set_of(frame->hash);
+
+	if (!set)
+		return NULL;
+#pragma nounroll
+	for (__u32 way = 0; way < WAYS; way++) {
+		struct entry *entry = &set->entries[way];
+		__u32 tag = set->tags[way];
+
+		if (!is_tag_of(tag, frame->hash) || __sync_fetch_and_add(&set->tags[way], 0) != tag)
+			continue;
+		if (!are_equal(&entry->match, &frame->match, sizeof(frame->match)))
+			continue;
+		frame->action = entry->action;
+		return __sync_fetch_and_add(&set->tags[way], 0) == tag ? entry : NULL;
+	}
+	return NULL;
+}
+
+INLINE void count(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
+{
+	__u32 payload = frame->ip_bytes - frame->header_bytes;
+	__u32 segment = skb->gso_size;
+	__u32 segments = segment && payload ? (payload + segment - 1) / segment : 1;
+
+	__sync_fetch_and_add(&entry->packets, segments);
+	__sync_fetch_and_add(&entry->bytes, payload + segments * (ETH_HLEN + frame->header_bytes));
+}
+
+// Applies NAT to the TCP or UDP packet whose IP header is at the offset `at`. Returns 0 on success.
+INLINE long translate(struct __sk_buff *skb, __u32 at, const struct frame *frame)
+{
+	const struct tuple *from = &frame->match.tuple, *to = &frame->action.tuple;
+	const __u32 pair = 2 * sizeof(struct address);
+	bool is_udp = frame->match.protocol == IPPROTO_UDP;
+	__u64 flags = is_udp ? BPF_F_MARK_MANGLED_0 : 0; // A zero UDP checksum stays zero.
+	long error;
+
+	if (!frame->action.has_nat)
+		return 0;
+	__u32 change = bpf_csum_diff(from, pair, to, pair, 0);
+
+	if (has_ipv4(frame)) {
+		__be32 addresses[] = {to->source.words[3], to->destination.words[3]};
+
+		error = bpf_skb_store_bytes(skb, at + offsetof(struct iphdr, saddr), addresses,
+					    sizeof(addresses), 0) ||
+			bpf_l3_csum_replace(skb, at + offsetof(struct iphdr, check), 0, change, 0);
+		at += sizeof(struct iphdr);
+	} else {
+		// IPv6 has no header checksum that would offset the change in CHECKSUM_COMPLETE.
+		error = bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, saddr), to, pair,
+					    BPF_F_RECOMPUTE_CSUM);
+		at += sizeof(struct ipv6hdr);
+	}
+	__u32 checksum = at + (is_udp ? 6 : 16);
+
+	return error || bpf_l4_csum_replace(skb, checksum, 0, change, flags | BPF_F_PSEUDO_HDR) ||
+	       bpf_l4_csum_replace(skb, checksum, *(__u32 *)from->ports, *(__u32 *)to->ports, flags | 4) ||
+	       bpf_skb_store_bytes(skb, at, to->ports, sizeof(to->ports), 0);
+}
+
+// Sends the frame through the host's end of a veth. bpf_redirect_peer saves a queue, but works only
+// at an ingress hook. Older kernels omit its packets from the statistics of the task's interface.
+INLINE int to_veth(struct __sk_buff *skb, __u32 ifindex, bool is_ingress)
+{
+	const struct settings *own = read_settings();
+
+	if (!is_ingress || !own || !own->has_direct_delivery)
+		return bpf_redirect(ifindex, 0);
+	skb->mark = 0;
+	bpf_skb_change_type(skb, PACKET_HOST);
+	return bpf_redirect_peer(ifindex, 0);
+}
+
+// Rewrites the frame and delivers it to a local switch port.
+INLINE int to_port(struct __sk_buff *skb, const struct frame *frame, bool is_ingress)
+{
+	const struct action *action = &frame->action;
+
+	if (bpf_skb_store_bytes(skb, 0, action->macs, sizeof(action->macs), 0) ||
+	    translate(skb, ETH_HLEN, frame))
+		return TC_ACT_SHOT;
+	if (action->target == TO_HOST)
+		return bpf_redirect(action->id, BPF_F_INGRESS);
+	return to_veth(skb, action->id, is_ingress);
+}
+
+// Writes the outer IP header, for `bytes` of UDP. Returns 0 on success.
+INLINE long write_outer_ip(struct __sk_buff *skb, const struct address *source,
+			   const struct address *destination, __u32 bytes)
+{
+	if (!is_ipv4(destination)) {
+		struct ipv6hdr ip = {
+			.version = 6,
+			.payload_len = be16(bytes),
+			.nexthdr = IPPROTO_UDP,
+			.hop_limit = OUTER_TTL,
+			.saddr = *(struct in6_addr *)source,
+			.daddr = *(struct in6_addr *)destination,
+		};
+		return bpf_skb_store_bytes(skb, ETH_HLEN, &ip, sizeof(ip), 0);
+	}
+	struct iphdr ip = {
+		.version = 4,
+		.ihl = 5,
+		.tot_len = be16(sizeof(ip) + bytes),
+		.frag_off = be16(IP_DF),
+		.ttl = OUTER_TTL,
+		.protocol = IPPROTO_UDP,
+		.saddr = source->words[3],
+		.daddr = destination->words[3],
+	};
+	__u32 sum = 0;
+#pragma unroll
+	for (__u32 i = 0; i < sizeof(ip) / 2; i++)
+		sum += ((__u16 *)&ip)[i];
+	sum = (sum & 0xffff) + (sum >> 16);
+	ip.check = ~(sum + (sum >> 16));
+	return bpf_skb_store_bytes(skb, ETH_HLEN, &ip, sizeof(ip), 0);
+}
+
+// Encapsulates the frame and sends it to a VTEP. The agent handles packets above the path MTU.
+INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame)
+{
+	const struct action *action = &frame->action;
+	const struct settings *own = read_settings();
+	bool is_outer_ipv4 = is_ipv4(&action->vtep);
+	__u32 ip_header = is_outer_ipv4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
+	__u32 overhead = ip_header + sizeof(struct tunnel);
+	__u32 segment = skb->gso_size ? frame->header_bytes + skb->gso_size : frame->ip_bytes;
+	__be16 source_port = be16(SOURCE_PORT_MIN | frame->hash);
+
+	if (!own || segment > action->mtu || overhead + frame->ip_bytes > IP_BYTES_MAX)
+		return MISS;
+
+	// Route the packet like one of the host's own. The lookup also checks the kernel's path MTU.
+	struct bpf_fib_lookup route;
+
+	__builtin_memset(&route, 0, sizeof(route));
+	route.family = is_outer_ipv4 ? AF_INET : AF_INET6;
+	route.l4_protocol = IPPROTO_UDP;
+	route.sport = source_port;
+	route.dport = action->vtep_port;
+	route.tot_len = overhead + segment;
+	route.ifindex = LOOPBACK_IFINDEX;
+	if (is_outer_ipv4) {
+		route.ipv4_src = own->vtep.words[3];
+		route.ipv4_dst = action->vtep.words[3];
+	} else {
+		*(struct address *)route.ipv6_src = own->vtep;
+		*(struct address *)route.ipv6_dst = action->vtep;
+	}
+	long routed = bpf_fib_lookup(skb, &route, sizeof(route), 0);
+
+	if (routed != BPF_FIB_LKUP_RET_SUCCESS && routed != BPF_FIB_LKUP_RET_NO_NEIGH)
+		return MISS;
+
+	// The helper refuses a packet that is already a tunnel packet of the task.
+	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
+		      BPF_F_ADJ_ROOM_ENCAP_L2_ETH | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) |
+		      (is_outer_ipv4 ? BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 : BPF_F_ADJ_ROOM_ENCAP_L3_IPV6);
+
+	if (bpf_skb_adjust_room(skb, overhead, BPF_ADJ_ROOM_MAC, flags))
+		return MISS;
+
+	__u32 udp_bytes = sizeof(struct tunnel) + frame->ip_bytes;
+	struct ethhdr outer = {.h_proto = be16(is_outer_ipv4 ? ETH_P_IP : ETH_P_IPV6)};
+	struct tunnel tunnel = {
+		.udp = {.source = source_port, .dest = action->vtep_port, .len = be16(udp_bytes)},
+		.flags = be32(VXLAN_HAS_VNI),
+		.vni = be32(action->id << 8),
+		.ethernet.h_proto = frame->match.ethernet.h_proto,
+	};
+
+	__builtin_memcpy(outer.h_dest, route.dmac, ETH_ALEN);
+	__builtin_memcpy(outer.h_source, route.smac, ETH_ALEN);
+	__builtin_memcpy(&tunnel.ethernet, action->macs, sizeof(action->macs));
+	if (bpf_skb_store_bytes(skb, 0, &outer, sizeof(outer), 0) ||
+	    write_outer_ip(skb, &own->vtep, &action->vtep, udp_bytes) ||
+	    bpf_skb_store_bytes(skb, ETH_HLEN + ip_header, &tunnel, sizeof(tunnel), 0) ||
+	    translate(skb, ETH_HLEN + overhead, frame))
+		return TC_ACT_SHOT;
+	if (routed == BPF_FIB_LKUP_RET_SUCCESS)
+		return bpf_redirect(route.ifindex, 0);
+
+	// The lookup has replaced the destination with the next hop, which the kernel must resolve.
+	struct bpf_redir_neigh next_hop = {.nh_family = route.family};
+
+	*(struct address *)next_hop.ipv6_nh = *(struct address *)route.ipv6_dst;
+	return bpf_redirect_neigh(route.ifindex, &next_hop, sizeof(next_hop), 0);
+}
+
+// Forwards a frame from a switch port by its entry.
+INLINE int from_port(struct __sk_buff *skb, bool is_ingress)
+{
+	struct frame frame = {.match.ifindex = skb->ifindex};
+	struct entry *entry = parse(skb, 0, &frame) ? find(&frame) : NULL;
+
+	if (!entry)
+		return MISS;
+	entry->action.is_from_socket = skb->sk != NULL;
+	int verdict = frame.action.target == TO_VTEP ? to_vtep(skb, &frame) :
+						       to_port(skb, &frame, is_ingress);
+
+	if (verdict != MISS)
+		count(skb, &frame, entry);
+	return verdict;
+}
+
+// Returns the interface that gets the misses of the packet's interface, or 0.
+INLINE __u32 linked_interface(struct __sk_buff *skb)
+{
+	const __u32 *ifindex = bpf_map_lookup_elem(&links, &(__u32){skb->ifindex});
+
+	return ifindex ? *ifindex : 0;
+}
+
+// Runs at the ingress of the host's end of a task's veth. Misses go to the task's TAP.
+PROGRAM(from_task)
+{
+	int verdict = from_port(skb, true);
+
+	if (verdict != MISS)
+		return verdict;
+	__u32 tap = linked_interface(skb);
+
+	return tap ? bpf_redirect(tap, 0) : TC_ACT_SHOT;
+}
+
+// Runs at the ingress of a task's TAP, and passes the agent's frames to the task.
+PROGRAM(to_task)
+{
+	__u32 veth = linked_interface(skb);
+
+	return veth ? to_veth(skb, veth, true) : TC_ACT_SHOT;
+}
+
+// Runs at the egress of the host interface. That interface is a TAP, so misses need no redirect.
+PROGRAM(from_host)
+{
+	return from_port(skb, false);
+}
+
+// Runs at the ingress of the VXLAN device. Misses go to a TAP, behind a struct miss.
+PROGRAM(from_tunnel)
+{
+	const __u32 key_bytes = offsetof(struct bpf_tunnel_key, tunnel_label) + 4; // As in Linux 5.15.
+	struct bpf_tunnel_key key;
+	struct frame frame = {};
+
+	if (!bpf_skb_get_tunnel_key(skb, &key, key_bytes, 0)) {
+		set_ipv4(&frame.match.vtep, be32(key.remote_ipv4));
+	} else {
+		if (bpf_skb_get_tunnel_key(skb, &key, key_bytes, BPF_F_TUNINFO_IPV6))
+			return TC_ACT_SHOT;
+		frame.match.vtep = *(struct address *)key.remote_ipv6;
+		if (is_ipv4(&frame.match.vtep)) // An IPv6 host must not pose as an IPv4 VTEP.
+			return TC_ACT_SHOT;
+	}
+	frame.match.vni = key.tunnel_id;
+	struct entry *entry = parse(skb, 0, &frame) ? find(&frame) : NULL;
+
+	if (entry) {
+		count(skb, &frame, entry);
+		return to_port(skb, &frame, true);
+	}
+	struct miss miss = {frame.match.vtep, frame.match.vni};
+	__u32 tap = linked_interface(skb);
+
+	if (!tap || bpf_skb_change_head(skb, sizeof(miss), 0) ||
+	    bpf_skb_store_bytes(skb, 0, &miss, sizeof(miss), 0))
+		return TC_ACT_SHOT;
+	return bpf_redirect(tap, 0);
+}
+
+// Parses outer headers as `to_vtep` writes them. Returns the offset of the inner frame, or 0.
+INLINE __u32 parse_outer(struct __sk_buff *skb, const struct settings *own, struct match *match)
+{
+	struct frame outer;
+	struct tunnel tunnel;
+
+	outer.match.ethernet.h_proto = skb->protocol;
+	if (skb->pkt_type != PACKET_HOST || !parse_ip(skb, ETH_HLEN, &outer) ||
+	    outer.match.protocol != IPPROTO_UDP)
+		return 0;
+	__u32 at = ETH_HLEN + outer.header_bytes;
+
+	if (bpf_skb_load_bytes(skb, at, &tunnel, sizeof(tunnel)) || tunnel.udp.dest != own->port)
+		return 0;
+	if (has_ipv4(&outer) != is_ipv4(&own->vtep) ||
+	    !are_equal(&outer.match.tuple.destination, &own->vtep, sizeof(own->vtep)))
+		return 0;
+	if (tunnel.udp.check || be16(tunnel.udp.len) != skb->len - at ||
+	    tunnel.flags != be32(VXLAN_HAS_VNI))
+		return 0;
+	match->vtep = outer.match.tuple.source;
+	match->vni = be32(tunnel.vni) >> 8;
+	return at + offsetof(struct tunnel, ethernet);
+}
+
+// Checks whether a socket behind the receiving switch port sends the flow's opposite direction.
+INLINE bool ends_at_socket(const struct frame *frame)
+{
+	const struct tuple *to = &frame->action.tuple;
+	struct tuple reply = {to->destination, to->source, {to->ports[1], to->ports[0]}};
+	__u32 hash = hash_of(&reply, frame->match.protocol);
+	const struct set *set = set_of(hash);
+
+	if (!set)
+		return false;
+#pragma nounroll
+	for (__u32 way = 0; way < WAYS; way++) {
+		const struct entry *entry = &set->entries[way];
+
+		if (is_tag_of(set->tags[way], hash) && entry->match.ifindex == frame->action.id &&
+		    are_equal(&entry->match.tuple, &reply, sizeof(reply)))
+			return entry->action.is_from_socket;
+	}
+	return false;
+}
+
+// Checks whether a packet may bypass the VXLAN device. Only the device can remove the tunnel's GSO
+// type, which breaks a later segmentation. A TCP socket needs no segmentation. The answer must be
+// stable for a flow, because a bypassing packet overtakes the packets in the device's queue.
+INLINE bool may_bypass_device(struct __sk_buff *skb, const struct frame *frame, struct entry *entry)
+{
+	if (frame->match.protocol == IPPROTO_TCP)
+		return ends_at_socket(frame);
+	if (skb->gso_size)
+		entry->action.has_superframes = true;
+	return !entry->action.has_superframes;
+}
+
+// Runs at the ingress of the underlay interface, and saves the host's IP stack for packets that
+// have an entry. All other packets go on unchanged. Needs direct delivery.
+PROGRAM(from_underlay)
+{
+	const struct settings *own = read_settings();
+	struct frame frame = {};
+	__u32 inner = own ? parse_outer(skb, own, &frame.match) : 0;
+	struct entry *entry = inner && parse(skb, inner, &frame) ? find(&frame) : NULL;
+
+	if (!entry || !may_bypass_device(skb, &frame, entry))
+		return MISS;
+	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | (has_ipv4(&frame) ? DECAP_TO_IPV4 : DECAP_TO_IPV6);
+
+	if (bpf_skb_adjust_room(skb, -inner, BPF_ADJ_ROOM_MAC, flags))
+		return MISS;
+	if (bpf_skb_store_bytes(skb, 2 * ETH_ALEN, &frame.match.ethernet.h_proto, 2, 0))
+		return TC_ACT_SHOT;
+	count(skb, &frame, entry);
+	return to_port(skb, &frame, true);
+}

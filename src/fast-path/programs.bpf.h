@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: BSD-2-Clause OR GPL-2.0-only
+//
+// Maps that the BPF programs share with the agent, and the kernel helpers that the programs call.
+
+#include <linux/bpf.h>
+#include <linux/if_ether.h>
+#include <linux/if_packet.h>
+#include <linux/in.h>
+#include <linux/ip.h>
+#include <linux/ipv6.h>
+#include <linux/pkt_cls.h>
+#include <linux/udp.h>
+#include <stdbool.h>
+#include <stddef.h>
+
+// Version of the maps. The maps outlive the agent, so increase the version with every change of a
+// layout, of a stored number's meaning, or of the hash function.
+#define MAPS_VERSION 1
+
+// Number of sets in the entry table, as a power of two, and number of entries per set.
+#define SET_BITS 12
+#define WAYS 8
+
+// A tag has 24 bits of the flow's hash, 7 bits that change with every write, and this bit.
+#define TAG_USED 1
+#define TAG_SEQUENCE 0xfe
+
+// IP address in network byte order. IPv4 has its IPv4-mapped form.
+struct address {
+	__be32 words[4];
+};
+
+// Addresses and ports of a packet. ICMP echo has its identifier in both ports.
+struct tuple {
+	struct address source;
+	struct address destination;
+	__be16 ports[2];
+};
+
+// All inputs of the agent's forwarding decision. A packet must equal them to use an entry.
+struct match {
+	__u32 ifindex;       // Interface of the sending switch port; 0 for a VTEP.
+	__u32 vni;           // VNI from the sending VTEP; 0 for a switch port.
+	struct address vtep; // Sending VTEP; zero for a switch port.
+	struct ethhdr ethernet;
+	__u8 protocol;
+	__u8 icmp_type;
+	struct tuple tuple;
+};
+
+enum target { TO_TASK = 1, TO_HOST, TO_VTEP };
+
+// Result of the agent's forwarding decision.
+struct action {
+	__u8 macs[2 * ETH_ALEN];
+	__u8 target;
+	__u8 has_nat;
+	__u16 mtu;          // Maximum size of an inner IP packet to the VTEP.
+	__u32 id;           // Interface index of the receiving switch port, or VNI for the VTEP.
+	struct tuple tuple; // Addresses and ports after NAT.
+	struct address vtep;
+	__be16 vtep_port;
+	// The programs write these hints.
+	__u8 is_from_socket;  // The last packet came from a socket, and not from forwarding.
+	__u8 has_superframes; // The underlay has delivered a GSO packet.
+};
+
+// One direction of a flow. The agent changes the match and the action only while the tag is unused.
+struct entry {
+	struct match match;
+	struct action action;
+	// The programs count each segment of a superframe, with its headers.
+	__u64 packets;
+	__u64 bytes;
+	// Only the agent uses these fields.
+	double reported_bytes;
+	__u32 reported_packets;
+	__u32 scope;
+	__u32 out_scope;
+	__u32 last_used;
+};
+
+// Element of the entry table. The tags fill one cache line, so a miss reads no entry.
+struct set {
+	__u32 tags[WAYS];
+	struct entry entries[WAYS] __attribute__((aligned(64)));
+};
+
+struct settings {
+	struct address vtep; // Underlay address of this node.
+	__be16 port;         // Fast path port of this node.
+	__u8 has_direct_delivery;
+	__u8 unused;
+};
+
+// Header in front of a frame from a VTEP that has no entry.
+struct miss {
+	struct address vtep;
+	__u32 vni;
+};
+
+// The loader replaces these symbols with descriptors of maps.
+extern char entries;  // Array of struct set, which the agent maps into its memory.
+extern char links;    // Hash table from an interface index to the interface that gets its misses.
+extern char settings; // Array of one struct settings.
+
+// The build script copies each of these constants into the TypeScript module of the bytecode.
+#define EXPORT(name, value) const __u32 export_##name __attribute__((section("exports"), used)) = value
+
+EXPORT(mapsVersion, MAPS_VERSION);
+EXPORT(setBits, SET_BITS);
+EXPORT(ways, WAYS);
+EXPORT(tagUsed, TAG_USED);
+EXPORT(tagSequence, TAG_SEQUENCE);
+EXPORT(toTask, TO_TASK);
+EXPORT(toHost, TO_HOST);
+EXPORT(toVtep, TO_VTEP);
+EXPORT(setBytes, sizeof(struct set));
+EXPORT(setEntries, offsetof(struct set, entries));
+EXPORT(entryBytes, sizeof(struct entry));
+EXPORT(matchIfindex, offsetof(struct entry, match.ifindex));
+EXPORT(matchVni, offsetof(struct entry, match.vni));
+EXPORT(matchVtep, offsetof(struct entry, match.vtep));
+EXPORT(matchMacs, offsetof(struct entry, match.ethernet));
+EXPORT(matchEtherType, offsetof(struct entry, match.ethernet.h_proto));
+EXPORT(matchProtocol, offsetof(struct entry, match.protocol));
+EXPORT(matchIcmpType, offsetof(struct entry, match.icmp_type));
+EXPORT(matchTuple, offsetof(struct entry, match.tuple));
+EXPORT(actionMacs, offsetof(struct entry, action.macs));
+EXPORT(actionTarget, offsetof(struct entry, action.target));
+EXPORT(actionHasNat, offsetof(struct entry, action.has_nat));
+EXPORT(actionMtu, offsetof(struct entry, action.mtu));
+EXPORT(actionId, offsetof(struct entry, action.id));
+EXPORT(actionTuple, offsetof(struct entry, action.tuple));
+EXPORT(actionVtep, offsetof(struct entry, action.vtep));
+EXPORT(actionVtepPort, offsetof(struct entry, action.vtep_port));
+EXPORT(isFromSocket, offsetof(struct entry, action.is_from_socket));
+EXPORT(packets, offsetof(struct entry, packets));
+EXPORT(bytes, offsetof(struct entry, bytes));
+EXPORT(reportedPackets, offsetof(struct entry, reported_packets));
+EXPORT(reportedBytes, offsetof(struct entry, reported_bytes));
+EXPORT(scope, offsetof(struct entry, scope));
+EXPORT(outScope, offsetof(struct entry, out_scope));
+EXPORT(lastUsed, offsetof(struct entry, last_used));
+EXPORT(tupleDestination, offsetof(struct tuple, destination));
+EXPORT(tuplePorts, offsetof(struct tuple, ports));
+EXPORT(settingsBytes, sizeof(struct settings));
+EXPORT(settingsPort, offsetof(struct settings, port));
+EXPORT(settingsHasDirectDelivery, offsetof(struct settings, has_direct_delivery));
+EXPORT(missBytes, sizeof(struct miss));
+EXPORT(missVni, offsetof(struct miss, vni));
+
+// Helpers of bpf-helpers(7). Linux 5.15 has all of them.
+#define HELPER(result, name, ...) static result (*const bpf_##name)(__VA_ARGS__) = (void *)BPF_FUNC_##name
+
+HELPER(void *, map_lookup_elem, void *map, const void *key);
+HELPER(long, skb_load_bytes, const void *skb, __u32 offset, void *to, __u32 length);
+HELPER(long, skb_store_bytes, void *skb, __u32 offset, const void *from, __u32 length, __u64 flags);
+HELPER(__s64, csum_diff, const void *from, __u32 from_size, const void *to, __u32 to_size, __u32 seed);
+HELPER(long, l3_csum_replace, void *skb, __u32 offset, __u64 from, __u64 to, __u64 size);
+HELPER(long, l4_csum_replace, void *skb, __u32 offset, __u64 from, __u64 to, __u64 flags);
+HELPER(long, skb_adjust_room, void *skb, __s32 change, __u32 mode, __u64 flags);
+HELPER(long, skb_change_head, void *skb, __u32 length, __u64 flags);
+HELPER(long, skb_change_type, void *skb, __u32 type);
+HELPER(long, skb_get_tunnel_key, void *skb, struct bpf_tunnel_key *key, __u32 size, __u64 flags);
+HELPER(long, fib_lookup, void *skb, struct bpf_fib_lookup *query, int size, __u32 flags);
+HELPER(long, redirect, __u32 ifindex, __u64 flags);
+HELPER(long, redirect_peer, __u32 ifindex, __u64 flags);
+HELPER(long, redirect_neigh, __u32 ifindex, struct bpf_redir_neigh *next_hop, int size, __u64 flags);

@@ -1,0 +1,162 @@
+import { addressOf, bpf, check, errno, SyscallError } from './ffi.ts';
+
+// Constants from linux/bpf.h.
+const BPF_MAP_CREATE = 0;
+const BPF_MAP_UPDATE_ELEM = 2;
+const BPF_MAP_DELETE_ELEM = 3;
+const BPF_MAP_GET_NEXT_KEY = 4;
+const BPF_PROG_LOAD = 5;
+const BPF_PROG_TYPE_SCHED_CLS = 3;
+const BPF_PSEUDO_MAP_FD = 1;
+const MAP_TYPES = { hash: 1, array: 2 } as const;
+const NAME_BYTES_MAX = 15;
+const INSTRUCTION_BYTES = 8;
+
+/** Flag of a hash map that allocates its elements on demand. */
+export const BPF_F_NO_PREALLOC = 1;
+/** Flag of an array that a process can map into its memory. */
+export const BPF_F_MMAPABLE: number = 1 << 10;
+
+/** Size of the part of `union bpf_attr` that weft uses. */
+const ATTRIBUTES_BYTES = 128;
+/** Maximum size of the verifier's log for a rejected program. */
+const LOG_BYTES = 1 << 20;
+
+/** Type and size of a BPF map. */
+export interface MapDefinition {
+  /** Name that `bpftool` shows. */
+  readonly name: string;
+  readonly type: keyof typeof MAP_TYPES;
+  readonly keyBytes: number;
+  readonly valueBytes: number;
+  readonly elements: number;
+  readonly flags?: number;
+}
+
+/** Instructions of a tc program, and the maps that the instructions refer to. */
+export interface ProgramDefinition {
+  /** Name that `tc` and `bpftool` show. */
+  readonly name: string;
+  readonly code: Uint8Array;
+  readonly license: string;
+  /** Byte offset of each instruction that loads a map, with that map's descriptor. */
+  readonly maps: readonly (readonly [offset: number, fd: number])[];
+}
+
+/** Argument of bpf(2), a `union bpf_attr`. The object keeps the buffers that it points to alive. */
+export class BpfAttributes {
+  readonly #bytes = Buffer.alloc(ATTRIBUTES_BYTES);
+  readonly #buffers: Uint8Array[] = [];
+
+  /** Sets consecutive 32-bit fields. */
+  numbers(offset: number, ...values: readonly number[]): this {
+    for (const [index, value] of values.entries()) {
+      this.#bytes.writeUInt32LE(value, offset + 4 * index);
+    }
+    return this;
+  }
+
+  /** Sets a 64-bit field to the address of a buffer. */
+  pointer(offset: number, buffer: Uint8Array): this {
+    this.#buffers.push(buffer);
+    this.#bytes.writeBigUInt64LE(BigInt(addressOf(buffer)), offset);
+    return this;
+  }
+
+  name(offset: number, name: string): this {
+    this.#bytes.write(name, offset, NAME_BYTES_MAX, 'latin1');
+    return this;
+  }
+
+  /** Returns a 32-bit field that the kernel has set. */
+  read(offset: number): number {
+    return this.#bytes.readUInt32LE(offset);
+  }
+
+  /** Calls bpf(2). Returns a negative number on failure. */
+  call(command: number): number {
+    return bpf(command, this.#bytes);
+  }
+}
+
+/**
+ * Creates a BPF map.
+ *
+ * @returns the map's descriptor
+ * @throws {SyscallError} if the kernel refuses
+ */
+export function createMap(map: MapDefinition): number {
+  const { name, type, keyBytes, valueBytes, elements, flags = 0 } = map;
+  const attributes = new BpfAttributes()
+    .numbers(0, MAP_TYPES[type], keyBytes, valueBytes, elements, flags)
+    .name(28, name);
+  return check(attributes.call(BPF_MAP_CREATE), 'bpf', `create the BPF map ${name}`);
+}
+
+/**
+ * Sets an element of a map with 32-bit keys.
+ *
+ * @throws {SyscallError} if the map is full
+ */
+export function setElement(map: number, key: number, value: Uint8Array): void {
+  const attributes = elementOf(map, key).pointer(16, value);
+  check(attributes.call(BPF_MAP_UPDATE_ELEM), 'bpf', 'update a BPF map');
+}
+
+/** Deletes an element of a hash map with 32-bit keys. Does nothing if the element is missing. */
+export function deleteElement(map: number, key: number): void {
+  elementOf(map, key).call(BPF_MAP_DELETE_ELEM);
+}
+
+/** Returns the keys of a hash map with 32-bit keys. */
+export function keysOf(map: number): number[] {
+  const keys: number[] = [];
+  const key = Buffer.alloc(4);
+  const attributes = new BpfAttributes().numbers(0, map).pointer(16, key);
+  while (attributes.call(BPF_MAP_GET_NEXT_KEY) >= 0) {
+    keys.push(key.readUInt32LE());
+    if (keys.length === 1) attributes.pointer(8, key); // No key selects the first element.
+  }
+  return keys;
+}
+
+/** Encodes a 32-bit key or value of a map. */
+export function word(value: number): Uint8Array {
+  return new Uint8Array(Uint32Array.of(value).buffer);
+}
+
+/**
+ * Loads a tc program.
+ *
+ * @returns the program's descriptor
+ * @throws {SyscallError} if the kernel refuses; the message includes the verifier's reason
+ */
+export function loadProgram({ name, code, license, maps }: ProgramDefinition): number {
+  const linked = Buffer.from(code);
+  for (const [offset, fd] of maps) {
+    linked.writeUInt8(linked.readUInt8(offset + 1) | (BPF_PSEUDO_MAP_FD << 4), offset + 1);
+    linked.writeInt32LE(fd, offset + 4);
+  }
+  const attributes = new BpfAttributes()
+    .numbers(0, BPF_PROG_TYPE_SCHED_CLS, linked.length / INSTRUCTION_BYTES)
+    .pointer(8, linked)
+    .pointer(16, Buffer.from(`${license}\0`))
+    .name(48, name);
+  const fd = attributes.call(BPF_PROG_LOAD);
+  if (fd >= 0) return fd;
+  const error = errno();
+  throw new SyscallError('bpf', `load the BPF program ${name}${rejection(attributes)}`, error);
+}
+
+/** Repeats a failed load with the verifier's log. Returns the reason in parentheses, or ''. */
+function rejection(attributes: BpfAttributes): string {
+  const log = Buffer.alloc(LOG_BYTES);
+  attributes.numbers(24, 1, LOG_BYTES).pointer(32, log).call(BPF_PROG_LOAD);
+  const lines = log.toString('latin1', 0, log.indexOf(0)).split('\n');
+  const reason = lines.findLast((line) => line !== '' && !line.startsWith('processed '));
+  return reason === undefined ? '' : ` (${reason})`;
+}
+
+function elementOf(map: number, key: number): BpfAttributes {
+  return new BpfAttributes().numbers(0, map).pointer(8, word(key));
+}
