@@ -116,6 +116,14 @@ export class CaptureHooks {
     this.active = this.#hooks.length > 0;
   }
 
+  /** Checks whether a capture may want frames of a VNI or of HOST_SCOPE. */
+  covers(scope: number): boolean {
+    for (let index = 0; index < this.#hooks.length; index++) {
+      if (this.#hooks[index]?.scopes.includes(scope) === true) return true;
+    }
+    return false;
+  }
+
   /**
    * Copies a contiguous frame into every packet capture whose filter matches.
    *

@@ -30,6 +30,8 @@ export type DataPlaneCommand =
       readonly ingress?: boolean;
       /** True if the host can reach the network's endpoints and VIPs by address. */
       readonly hostReach?: boolean;
+      /** False if the network's flows must stay on the userspace path. */
+      readonly fastPath?: false;
     }
   /** Removes a network and its endpoints. The network's switch ports must be removed first. */
   | { readonly kind: 'removeNetwork'; readonly vni: number }
@@ -41,6 +43,8 @@ export type DataPlaneCommand =
       readonly fds: readonly number[];
       /** Types of GSO superframes that the TAP accepts. Default: all. */
       readonly offloads?: TapOffloads;
+      /** Index of the interface whose BPF program sees the port's frames. Absent without one. */
+      readonly ifindex?: number;
       readonly vni: number;
       readonly address: Ipv4;
       readonly address6?: Ipv6;
@@ -53,6 +57,8 @@ export type DataPlaneCommand =
       /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
       readonly fds: readonly number[];
       readonly offloads?: TapOffloads;
+      /** Index of the interface whose BPF program sees the port's frames. Absent without one. */
+      readonly ifindex?: number;
       readonly address: Ipv4;
       readonly address6?: Ipv6;
       readonly mac: Mac;
@@ -92,6 +98,16 @@ export type DataPlaneCommand =
   | { readonly kind: 'removeVtep'; readonly address: Ip }
   /** Sets the PMTU to a VTEP, as an outer packet size. Ignored if the VTEP is unknown. */
   | { readonly kind: 'setPathMtu'; readonly address: Ip; readonly mtuBytes: number }
+  /**
+   * Lets the fast path send to a VTEP's UDP port `port`, or stops that with port 0. Ignored if the
+   * VTEP is unknown. `removeVtep` resets the port.
+   */
+  | { readonly kind: 'setFastPathPort'; readonly address: Ip; readonly port: number }
+  /**
+   * Sets or removes the TAP of the frames that reach the fast path port and have no entry. The
+   * previous TAP's descriptors may be closed once the command is acknowledged.
+   */
+  | { readonly kind: 'setMissTap'; readonly tap?: MissTap }
   /** Sends a PMTU probe to a VTEP, never fragmented. Ignored if the VTEP is unknown. */
   | {
       readonly kind: 'probe';
@@ -100,6 +116,8 @@ export type DataPlaneCommand =
       readonly nonce: bigint;
       /** UDP payload length of the PMTU probe, in bytes. */
       readonly sizeBytes: number;
+      /** Fast path port to probe, through the BPF program or through a socket. */
+      readonly fastPath?: { readonly port: number; readonly via: 'program' | 'socket' };
     }
   | { readonly kind: 'setService'; readonly service: MeshService }
   | { readonly kind: 'removeService'; readonly scope: number; readonly vip: Ip }
@@ -114,6 +132,13 @@ export type DataPlaneCommand =
     }
   | { readonly kind: 'clearCapture'; readonly id: number }
   | SecureCommand;
+
+/** TAP that passes the misses of the fast path's VXLAN device to the packet threads. */
+export interface MissTap {
+  /** File descriptors of the TAP: one per packet thread, or one shared by all threads. */
+  readonly fds: readonly number[];
+  readonly ifindex: number;
+}
 
 /**
  * Command from the Noise handshake protocol (src/noise) to the data plane, such as installing
@@ -299,4 +324,6 @@ export interface DataPlaneWorkerData {
   readonly flowFile: string;
   /** Shared memory for the table that tracks fragmented datagrams. */
   readonly fragments: SharedArrayBuffer;
+  /** Memory address of the fast path's mapped entry table. Absent without a fast path. */
+  readonly entriesAddress?: number;
 }

@@ -49,8 +49,8 @@ export const DROP_REASONS = [
 export type DropReason = (typeof DROP_REASONS)[number];
 
 /**
- * Names of the data plane's traffic counters. A superframe counts as one frame. Datagrams are
- * counted as they appear on the wire.
+ * Names of the data plane's traffic counters. A superframe counts as one frame, except on the fast
+ * path. Datagrams are counted as they appear on the wire.
  */
 export const TRAFFIC_COUNTERS = [
   'port-frames-in',
@@ -71,6 +71,10 @@ export const TRAFFIC_COUNTERS = [
   'taken-ports',
   'flows-evicted',
   'wakeups',
+  'fast-path-packets',
+  'fast-path-bytes',
+  'fast-path-misses',
+  'fast-path-full',
 ] as const;
 export type TrafficCounter = (typeof TRAFFIC_COUNTERS)[number];
 

@@ -2,7 +2,9 @@ import { release } from 'node:os';
 import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/ip.ts';
-import { close } from '../io/linux/ffi.ts';
+import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
+import { addressOf, close } from '../io/linux/ffi.ts';
+import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
 import type { CaptureFilter } from './capture-hooks.ts';
 import { MergedCapture } from './capture-merge.ts';
@@ -49,6 +51,8 @@ export interface DataPlaneOptions {
    * reboot.
    */
   readonly flowFile: string;
+  /** Descriptor of the BPF map with the fast path's entries. Absent without a fast path. */
+  readonly fastPathEntriesFd?: number | undefined;
   /** Called when the TAP of a switch port has disappeared. */
   readonly onPortGone: (portId: number) => void;
   /** Called with each event for path MTU discovery. */
@@ -85,6 +89,9 @@ export class DataPlane {
   /** Counters summed over all packet threads. */
   readonly counters: Counters;
   readonly peerCounters: PeerCounters;
+  /** Entries of the fast path, for reading only. Undefined without a fast path. */
+  readonly fastPathEntries: Pick<EntryTable, 'size' | 'capacity' | 'list'> | undefined;
+  readonly #entryMemory: Uint8Array | undefined;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
@@ -114,6 +121,9 @@ export class DataPlane {
     this.#isServing = options.held !== true;
     this.counters = new Counters(shared.counters);
     this.peerCounters = new PeerCounters(shared.peerCounters);
+    const { fastPathEntriesFd: fd } = options;
+    this.#entryMemory = fd === undefined ? undefined : mapDescriptor(fd, ENTRY_TABLE_BYTES);
+    this.fastPathEntries = this.#entryMemory && new EntryTable(this.#entryMemory);
   }
 
   /**
@@ -235,6 +245,7 @@ export class DataPlane {
     await this.#applied;
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();
+    if (this.#entryMemory !== undefined) releaseMapping(this.#entryMemory);
   }
 
   /**
@@ -255,9 +266,10 @@ export class DataPlane {
       if (this.#started && isFirst) this.#options.onFailure(error);
     };
     const events = { onPortGone, onPath, onSecureEvent, onNoticeRefused, onFailure };
+    const entries = this.#entryMemory && { entriesAddress: addressOf(this.#entryMemory) };
     for (const [index, thread] of this.#threads.entries()) {
       const place = { index, count: sockets.length };
-      thread.start(events, { ...shared, place, socket: sockets[index] ?? -1 });
+      thread.start(events, { ...shared, ...entries, place, socket: sockets[index] ?? -1 });
       if (index === 0) await thread.request({ kind: 'status' });
     }
     await this.status();

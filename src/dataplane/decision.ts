@@ -38,6 +38,8 @@ export class Decision {
    */
   answerStart = 0;
   answerBytes = 0;
+  /** True if the routing mesh has seen the frame, so that its `key` is the frame's flow key. */
+  hasFlowKey = false;
 
   toPort(port: Port): this {
     this.action = 'port';

@@ -16,6 +16,7 @@ import { type CaptureHooks, CROSSING_PEER_IN } from './capture-hooks.ts';
 import { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Egress } from './egress.ts';
+import type { FastPathFlows } from './fast-path-flows.ts';
 import { Offload, writeNeedsChecksum, writePlain } from './offload.ts';
 import {
   partialChecksumStart,
@@ -69,6 +70,8 @@ export interface IngressDeps {
  * frames to switch ports.
  */
 export class Ingress {
+  /** Observer of the switch's decisions. Undefined without a fast path. */
+  fastPath: Pick<FastPathFlows, 'removeIfClosing'> | undefined = undefined;
   readonly #deps: IngressDeps;
   readonly #coalescer: Coalescer;
   /**
@@ -283,7 +286,7 @@ export class Ingress {
     if (decision.action === 'drop') {
       counters.drop(decision.drop);
       peer.count(PEER_DROPS_IN, joined.segments);
-    } else if (decision.action === 'back') this.#answer(network.vni, peer);
+    } else if (decision.action === 'back') this.answer(network.vni, peer);
     else if (decision.port !== undefined) {
       // Clamp the MSS of an incoming SYN, because it sets the size of segments sent back to the
       // peer.
@@ -295,6 +298,7 @@ export class Ingress {
       }
       if (isSuperframe) this.#deps.ports.writeJoined(decision.port, packet, joined);
       else this.#writeFrame(decision.port, frame, frameBytes, partialStart);
+      this.fastPath?.removeIfClosing();
     }
     return joined.segments;
   }
@@ -328,7 +332,7 @@ export class Ingress {
    * Sends a generated reply (ARP, ND, echo) to the peer. Flushes at once, because the next reply
    * may reuse the buffer.
    */
-  #answer(vni: number, peer: Peer): void {
+  answer(vni: number, peer: Peer): void {
     const { counters, decide, egress, ports } = this.#deps;
     const { decision, packet } = decide;
     ports.countAnswer(decision.answer);

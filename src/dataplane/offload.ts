@@ -42,6 +42,21 @@ export function readOffload(view: DataView, offset: number, offload: Offload): v
 }
 
 /**
+ * Moves the virtio-net header at `offset` over the first `bytes` of its frame, and so removes those
+ * bytes. `bytes` must be at least the header's size.
+ */
+export function moveHeaderForward(view: DataView, offset: number, bytes: number): void {
+  const moved = offset + bytes;
+  const headerBytes = view.getUint16(offset + 2, true);
+  const checksumStart = view.getUint16(offset + 6, true);
+  view.setUint16(moved, view.getUint16(offset));
+  view.setUint16(moved + 2, Math.max(0, headerBytes - bytes), true);
+  view.setUint16(moved + 4, view.getUint16(offset + 4));
+  view.setUint16(moved + 6, Math.max(0, checksumStart - bytes), true);
+  view.setUint16(moved + 8, view.getUint16(offset + 8));
+}
+
+/**
  * Writes a virtio-net header without offloads. The receiving kernel verifies the frame's checksums.
  */
 export function writePlain(view: DataView, offset: number): void {

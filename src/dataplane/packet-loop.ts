@@ -36,23 +36,25 @@ import { isSecureCommand, SecureControl } from './secure-control.ts';
 import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { type PortListener, Tables } from './tables.ts';
+import { ThreadFastPath } from './thread-fast-path.ts';
 
 /**
  * Size of the preallocated memory (arena) that holds all buffers of a packet thread, with room to
  * spare.
  */
 const ARENA_BYTES = 1792 * 1024;
-/**
- * Maximum size of a TAP read: virtio-net header, Ethernet header with a VLAN tag, and 64 KiB of IP.
- */
-const READ_BYTES = VNET_HEADER_BYTES + 18 + 65_535;
+/** Maximum size of a frame: an Ethernet header with a VLAN tag, and 64 KiB of IP. */
+const FRAME_BYTES_MAX = 18 + 65_535;
+/** Maximum size of a TAP read. */
+const READ_BYTES = VNET_HEADER_BYTES + FRAME_BYTES_MAX;
 /**
  * Maximum bytes of frames in the underlay send queue before it is flushed. A single GSO superframe
  * can reach the limit.
  */
 const WAITING_BYTES = 32 * 1024;
 /**
- * Headroom before each frame for encapsulation headers. Includes 2 bytes that align the IP header.
+ * Headroom before each frame for encapsulation headers, or for the headers of a fast path miss.
+ * Includes 2 bytes that align the IP header.
  */
 const HEADROOM_BYTES = 34;
 /** Alignment of consecutive frames in the read buffer, in bytes. */
@@ -80,8 +82,9 @@ const CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now()
 
 const TOKEN_WAKE_UP = 0;
 const TOKEN_UNDERLAY = 1;
+const TOKEN_MISSES = 2;
 /** Base of the epoll tokens of switch ports. A port's token is this value plus its ID. */
-const TOKEN_PORTS = 2;
+const TOKEN_PORTS = 3;
 
 const FRAMES_IN = trafficIndex('port-frames-in');
 const BYTES_IN = trafficIndex('port-bytes-in');
@@ -115,6 +118,8 @@ export class PacketLoop {
   readonly #peers: Peers;
   readonly #secure: SecureSessions;
   readonly #secureControl: SecureControl;
+  /** This thread's part of the fast path. Undefined without a fast path. */
+  readonly #fastPath: ThreadFastPath | undefined;
   readonly #offload = new Offload();
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
@@ -195,18 +200,47 @@ export class PacketLoop {
       place,
       underlay: { segmentation: data.udpSegmentation, gro: this.#receiver.hasGro },
     });
-    const queue = new DatagramQueue(arena, this.#receiver.fd, isIpv6(data.vtepAddress), {
+    this.#secureControl = this.#makeSecureControl(data);
+    this.#fastPath = this.#makeFastPath(data);
+    if (!data.held) this.#startServing();
+  }
+
+  #makeSecureControl({ vtepAddress, place }: DataPlaneWorkerData): SecureControl {
+    const arena = this.#arena;
+    const queue = new DatagramQueue(arena, this.#receiver.fd, isIpv6(vtepAddress), {
       onFailure: (_to, datagrams) => this.#counters.dropMany(SEND_FAILED, datagrams),
     });
-    this.#secureControl = new SecureControl({
+    return new SecureControl({
       arena,
-      peers,
-      sessions: secure,
+      peers: this.#peers,
+      sessions: this.#secure,
       egress: this.#egress,
       queue,
       place,
     });
-    if (!data.held) this.#startServing();
+  }
+
+  #makeFastPath({ entriesAddress, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
+    if (entriesAddress === undefined) return undefined;
+    const fastPath = new ThreadFastPath(
+      {
+        arena: this.#arena,
+        counters: this.#counters,
+        decide: this.#switch,
+        mesh: this.#mesh,
+        ports: this.#ports,
+        peers: this.#peers,
+        hooks: this.#hooks,
+        probes: this.#probes,
+        ingress: this.#ingress,
+        encryptedVnis: this.#secure.encryptedVnis,
+        epoll: this.#epoll,
+      },
+      { place, entriesAddress, token: TOKEN_MISSES },
+    );
+    this.#probes.fastPath = fastPath;
+    this.#ingress.fastPath = fastPath.flows;
+    return fastPath;
   }
 
   #portListener(): PortListener {
@@ -253,6 +287,7 @@ export class PacketLoop {
   #startServing(): void {
     if (this.#isServing) return;
     this.#isServing = true;
+    this.#fastPath?.serve(Date.now());
     this.#epoll.add(this.#receiver.fd, TOKEN_UNDERLAY);
     for (const port of this.#tables.ports()) {
       if (port.isRead) this.#epoll.add(port.fd, port.id + TOKEN_PORTS);
@@ -262,6 +297,7 @@ export class PacketLoop {
   #serve(token: number, nowMs: number): void {
     if (token === TOKEN_UNDERLAY) this.#serveUnderlay(nowMs);
     else if (token === TOKEN_WAKE_UP) this.#serveControl();
+    else if (token === TOKEN_MISSES) this.#fastPath?.receive(this.#frames, FRAME_BYTES_MAX, nowMs);
     else {
       const port = this.#tables.port(token - TOKEN_PORTS);
       if (port !== undefined) this.#servePort(port, nowMs);
@@ -326,7 +362,10 @@ export class PacketLoop {
     }
     const offload = this.#offload;
     readOffload(view, frame - VNET_HEADER_BYTES, offload);
+    const flows = port.ifindex === 0 ? undefined : this.#fastPath?.flows;
+    flows?.arriving(frame);
     const decision = this.#switch.fromPort(port, frame, length, offload.needsChecksum, nowMs);
+    flows?.fromPort(port, nowMs);
     switch (decision.action) {
       case 'port':
         if (decision.port !== undefined) {
@@ -381,8 +420,19 @@ export class PacketLoop {
       const received = receiveMessageOnPort(this.#channel);
       if (received === undefined) return;
       const message = received.message as DataPlaneRequest | DataPlaneNotice;
-      if (message.kind === 'notice') this.#mesh.together(() => this.#applyEach(message.commands));
+      if (message.kind === 'notice') this.#asBatch(() => this.#applyEach(message.commands));
       else this.#handle(message);
+    }
+  }
+
+  /** Runs `apply`, and then updates the flows and the fast path's entries once for all changes. */
+  #asBatch(apply: () => void): void {
+    const { changes } = this.#tables;
+    try {
+      this.#mesh.together(apply);
+    } finally {
+      this.#fastPath?.follow(changes);
+      changes.clear();
     }
   }
 
@@ -408,11 +458,12 @@ export class PacketLoop {
         this.#post({ kind: 'done', sequence });
         return;
       case 'status':
+        this.#fastPath?.sweep(Date.now()); // Callers read the counters next.
         this.#post({ kind: 'done', sequence, status: this.#tables.status() });
         return;
       case 'apply':
         try {
-          this.#mesh.together(() => this.#apply(request.commands));
+          this.#asBatch(() => this.#apply(request.commands));
           this.#post({ kind: 'done', sequence });
         } catch (error) {
           const message = error instanceof Error ? error.message : String(error);
@@ -425,12 +476,14 @@ export class PacketLoop {
   #apply(commands: readonly DataPlaneCommand[]): void {
     for (const command of commands) {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
+      else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
       else this.#tables.apply(command);
     }
   }
 
   #sweep(nowMs: number): void {
     this.#nextSweepMs = nowMs + IDLE_MS;
+    this.#fastPath?.sweep(nowMs); // Refresh the flows of the fast path before they can expire.
     if (this.#place.index === 0) this.#mesh.sweep(SWEEP_ENTRIES, nowMs);
     this.#counters.set(EVICTED, this.#mesh.evictions);
     this.#secure.sweep();

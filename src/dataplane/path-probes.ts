@@ -1,10 +1,12 @@
 import { AddressWords } from '../core/address-words.ts';
 import { type Ip, isIpv6 } from '../core/ip.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
+import { PROBE_FRAME_HEADER_BYTES, PROBE_VNI, writeProbeFrame } from '../fast-path/probe-frame.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue, type Destination } from '../io/linux/datagram-queue.ts';
 import { close } from '../io/linux/ffi.ts';
 import { kernelPathMtu, openUdp } from '../io/linux/udp-socket.ts';
+import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
 import {
   answerProbe,
   PROBE_BYTES_MAX,
@@ -27,6 +29,8 @@ const ANSWERS_BURST = 400;
 const REFUSAL_INTERVAL_MS = 100;
 /** Maximum plausible round-trip time of a PMTU probe. Slower replies are ignored. */
 const RTT_US_MAX = 60_000_000;
+/** Headroom before a probe, for a VXLAN header or a virtio-net header. */
+const HEADROOM_BYTES = 16;
 
 type ProbeCommand = Extract<DataPlaneCommand, { readonly kind: 'probe' }>;
 
@@ -42,11 +46,18 @@ export interface PathProbesDeps {
   readonly post: (event: PathEvent) => void;
 }
 
+/** Sender of a probe frame through the BPF program of the fast path. */
+export interface ProgramSender {
+  readonly sendProbe: (to: Destination, frame: number, bytes: number) => void;
+}
+
 /**
  * The packet thread's part of path MTU discovery. Sends probes for the control thread, measures
  * their round-trip time, and replies to the probes of peers.
  */
 export class PathProbes {
+  /** Sender of probes through the fast path's BPF program. Undefined without a fast path. */
+  fastPath: ProgramSender | undefined = undefined;
   readonly #deps: PathProbesDeps;
   readonly #queue: DatagramQueue;
   readonly #buffer: number;
@@ -59,16 +70,41 @@ export class PathProbes {
     // valid result.
     const fd = openUdp(address, 0, { oversize: 'tried' });
     this.#queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });
-    this.#buffer = arena.allocate(PROBE_BYTES_MAX);
+    this.#buffer = arena.allocate(HEADROOM_BYTES + PROBE_BYTES_MAX) + HEADROOM_BYTES;
   }
 
   /** Sends a PMTU probe immediately. Does nothing if the peer is not a cluster member. */
-  send({ to, sequence, nonce, sizeBytes }: ProbeCommand): void {
+  send(command: ProbeCommand): void {
+    const { to, sequence, nonce, sizeBytes, fastPath } = command;
     const { arena, peers } = this.#deps;
     const peer = peers.find(AddressWords.of(to));
     if (peer?.isKnown !== true) return;
+    if (fastPath !== undefined) {
+      const destination = { words: peer.words, port: fastPath.port, segmentError: 0 };
+      this.#sendToFastPath(destination, command);
+      return;
+    }
     writeProbe(arena.view, this.#buffer, { sizeBytes, sequence, nonce, sentUs: nowUs() });
     this.#queue.add(peer, this.#buffer, sizeBytes);
+    this.#queue.flush();
+  }
+
+  /** Sends a probe to a fast path port, inside a frame. */
+  #sendToFastPath(to: Destination, command: ProbeCommand): void {
+    const { view } = this.#deps.arena;
+    const frame = this.#buffer;
+    const headerBytes = PROBE_FRAME_HEADER_BYTES;
+    const room = command.sizeBytes - VXLAN_HEADER_BYTES - headerBytes;
+    const sizeBytes = Math.max(PROBE_HEADER_BYTES, room);
+    writeProbeFrame(view, frame, sizeBytes);
+    writeProbe(view, frame + headerBytes, { ...command, sizeBytes, sentUs: nowUs() });
+    if (command.fastPath?.via === 'program') {
+      this.fastPath?.sendProbe(to, frame, headerBytes + sizeBytes);
+      return;
+    }
+    const start = frame - VXLAN_HEADER_BYTES;
+    writeVxlanHeader(view, start, PROBE_VNI);
+    this.#queue.add(to, start, VXLAN_HEADER_BYTES + headerBytes + sizeBytes);
     this.#queue.flush();
   }
 

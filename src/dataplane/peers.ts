@@ -28,6 +28,8 @@ export class Peer implements Destination {
   readonly words: AddressWords;
   /** UDP port on which the peer receives VXLAN. */
   port = 0;
+  /** UDP port to which the fast path may send. 0 until a probe has confirmed the port. */
+  fastPathPort = 0;
   /**
    * Errno with which the kernel refused UDP GSO to the peer. See {@link Destination.segmentError}.
    */
@@ -188,6 +190,7 @@ export class Peers {
     const peer = this.#byAddress.get(address);
     if (peer?.isKnown !== true) return;
     peer.isKnown = false;
+    peer.fastPathPort = 0;
     this.#known -= 1;
     this.forgetUnused(peer);
   }

@@ -35,6 +35,8 @@ export interface PortFields {
   readonly mac: Mac;
   /** Types of GSO superframes that the TAP accepts. Default: all. */
   readonly offloads?: TapOffloads;
+  /** Index of the interface whose BPF program sees the port's frames. Default 0: no fast path. */
+  readonly ifindex?: number;
 }
 
 /** Switch port: one TAP, which is either a task's interface or the host interface. */
@@ -42,6 +44,7 @@ export class Port implements PortFields, MacWords {
   readonly id: number;
   readonly fd: number;
   readonly isRead: boolean;
+  readonly ifindex: number;
   readonly scope: number;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
@@ -71,6 +74,7 @@ export class Port implements PortFields, MacWords {
     this.id = fields.id;
     this.fd = fields.fd;
     this.isRead = fields.isRead ?? true;
+    this.ifindex = fields.ifindex ?? 0;
     this.scope = fields.scope;
     this.address = fields.address;
     if (fields.address6 !== undefined) this.address6 = fields.address6;

@@ -144,6 +144,7 @@ export class Switch {
   ): Decision {
     const { packet, decision } = this;
     const { view, mesh } = this.#deps;
+    decision.hasFlowKey = false;
     const fault = parseFrame(view, start, length, packet);
     if (fault !== 'none') return decision.toNowhere(FAULT_DROPS[fault]);
     if (!hasMacAt(view, start + 6, port)) return decision.toNowhere(SPOOFED);
@@ -158,6 +159,7 @@ export class Switch {
     if (port.scope === HOST_SCOPE) return this.#fromHost(needsChecksum, nowMs);
     if (!this.#isOwnSource(port)) return decision.toNowhere(SPOOFED);
     const verdict = this.#verdict;
+    decision.hasFlowKey = true;
     mesh.fromLocal(packet, view, port.scope, needsChecksum, nowMs, verdict);
     if (verdict.kind === 'pass') return this.#switchFromPort(port);
     if (verdict.kind === 'viaVtep') return this.#viaVtep(port.scope);
@@ -174,6 +176,7 @@ export class Switch {
   ): Decision {
     const { packet, decision, origin } = this;
     const { view, mesh } = this.#deps;
+    decision.hasFlowKey = false;
     const fault = parseFrame(view, start, length, packet);
     if (fault !== 'none') return decision.toNowhere(FAULT_DROPS[fault]);
     origin.scope = network.vni;
@@ -188,6 +191,7 @@ export class Switch {
     if (isToGroup(view, packet)) return decision.toNowhere(MULTICAST);
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
     const verdict = this.#verdict;
+    decision.hasFlowKey = true;
     mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, verdict);
     if (verdict.kind === 'port-taken') return this.#sendBack(network);
     if (verdict.kind !== 'pass') return this.#localOnly(this.#balanced(network.vni));
@@ -251,6 +255,7 @@ export class Switch {
     const gatewayNetwork = this.#hostNetworks.ofGateway(address);
     address.read(view, packet.destinationStart, packet.family);
     if (gatewayNetwork !== undefined) return this.#dnsResponseFromHost(gatewayNetwork);
+    this.decision.hasFlowKey = true;
     const reached = this.#hostNetworks.reached(address);
     if (reached === undefined) {
       mesh.fromLocal(packet, view, HOST_SCOPE, needsChecksum, nowMs, verdict);

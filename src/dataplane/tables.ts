@@ -2,7 +2,9 @@ import { formatMac, isInterfaceMac } from '../core/address.ts';
 import { AddressWords } from '../core/address-words.ts';
 import { invariant } from '../core/invariant.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
+import { TableChanges } from '../fast-path/table-changes.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
+import type { MeshService } from '../routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { Endpoint, Network } from '../vxlan/fdb.ts';
 import type { CaptureHooks } from './capture-hooks.ts';
@@ -26,9 +28,9 @@ export interface ProbeSender {
 
 /**
  * Commands that update the forwarding tables: all data plane commands except those about encryption
- * sessions.
+ * sessions and the TAP of the fast path.
  */
-export type TableCommand = Exclude<DataPlaneCommand, SecureCommand>;
+export type TableCommand = Exclude<DataPlaneCommand, SecureCommand | { kind: 'setMissTap' }>;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<
   DataPlaneCommand,
@@ -51,6 +53,8 @@ export interface TablesDeps {
 
 /** Updater of one packet thread's forwarding tables, driven by the control thread's commands. */
 export class Tables {
+  /** Changes that can outdate entries of the fast path. The caller clears them after each batch. */
+  readonly changes: TableChanges = new TableChanges();
   readonly #switch: Switch;
   readonly #mesh: Mesh;
   readonly #peers: Peers;
@@ -122,6 +126,10 @@ export class Tables {
         return;
       case 'removeVtep':
         this.#peers.remove(command.address);
+        this.changes.vtep(AddressWords.of(command.address));
+        return;
+      case 'setFastPathPort':
+        this.#setFastPathPort(command);
         return;
       case 'setPathMtu':
         this.#setPathMtu(command);
@@ -130,7 +138,7 @@ export class Tables {
         if (this.#place.index === 0) this.#probes.send(command);
         return;
       case 'setService':
-        this.#mesh.setService(command.service);
+        this.#setService(command.service);
         return;
       case 'removeService':
         this.#mesh.removeService(command.scope, command.vip);
@@ -192,7 +200,9 @@ export class Tables {
     const { vni, encrypted } = command;
     if (encrypted === true) this.#secure.encryptedVnis.add(vni);
     else this.#secure.encryptedVnis.delete(vni);
-    const network = new Network<Port, Peer>(vni, command);
+    const hasFastPath = encrypted !== true && command.fastPath !== false;
+    const network = new Network<Port, Peer>(vni, { ...command, hasFastPath });
+    this.changes.scope(vni);
     for (const endpoint of this.#switch.networks.get(vni)?.endpoints() ?? []) network.set(endpoint);
     this.#switch.setNetwork(network);
   }
@@ -200,6 +210,7 @@ export class Tables {
   #removeNetwork(vni: number): void {
     const network = this.#switch.networks.get(vni);
     this.#switch.removeNetwork(vni);
+    this.changes.scope(vni);
     this.#secure.encryptedVnis.delete(vni);
     for (const endpoint of network?.endpoints() ?? []) this.#released(endpoint);
   }
@@ -231,6 +242,7 @@ export class Tables {
     invariant(!this.#ports.has(port.id), `port id ${port.id} is used once`);
     if (!this.#underlay.segmentation) port.refuseSuperframes(PROTO_UDP);
     this.#ports.set(port.id, port);
+    this.changes.endpoint(port);
     this.#listener.added(port);
   }
 
@@ -238,6 +250,7 @@ export class Tables {
     const port = this.#ports.get(id);
     if (port === undefined) return;
     this.#ports.delete(id);
+    this.changes.endpoint(port);
     this.#listener.removed(port);
     if (this.#switch.hostInterface === port) this.#switch.hostInterface = undefined;
     const network = this.#switch.networks.get(port.scope);
@@ -250,7 +263,9 @@ export class Tables {
     for (const { port } of conflicts) if (port !== undefined) return;
     const peer = this.#peers.at(command.vtep);
     peer.endpoints += 1;
-    network.set(new Endpoint<Port, Peer>(command, { peer }));
+    const endpoint = new Endpoint<Port, Peer>(command, { peer });
+    network.set(endpoint);
+    this.changes.endpoint(endpoint);
     for (const conflict of conflicts) this.#released(conflict);
   }
 
@@ -264,7 +279,28 @@ export class Tables {
 
   #setPathMtu({ address, mtuBytes }: Command<'setPathMtu'>): void {
     const peer = this.#peers.find(AddressWords.of(address));
-    if (peer?.isKnown === true) peer.setPathMtu(mtuBytes);
+    if (peer?.isKnown !== true) return;
+    const before = peer.innerMtuBytes;
+    peer.setPathMtu(mtuBytes);
+    if (peer.innerMtuBytes !== before) this.changes.vtep(peer.words);
+  }
+
+  #setFastPathPort({ address, port }: Command<'setFastPathPort'>): void {
+    const peer = this.#peers.find(AddressWords.of(address));
+    if (peer?.isKnown !== true || peer.fastPathPort === port) return;
+    peer.fastPathPort = port;
+    this.changes.vtep(peer.words);
+  }
+
+  #setService(service: MeshService): void {
+    const vip = AddressWords.of(service.vip);
+    if (!this.#mesh.isVip(service.scope, vip)) this.changes.destination(vip);
+    const before = this.#mesh.backends(service.scope, service.vip);
+    const states = new Map(service.backends.map(({ id, state }) => [id, state]));
+    for (const { id, address, state } of before) {
+      if (states.get(id) !== state) this.changes.destination(AddressWords.of(address));
+    }
+    this.#mesh.setService(service);
   }
 
   #setCapture({ id, filter, rings }: Command<'setCapture'>): void {
@@ -272,13 +308,16 @@ export class Tables {
     const ring = rings[index];
     invariant(ring !== undefined, `capture ${id} has ${rings.length} rings for ${count} threads`);
     this.#hooks.set(id, filter, ring);
+    for (const scope of filter.scopes) this.changes.scope(scope);
   }
 
   /**
-   * Decrements the endpoint count of a removed endpoint's VTEP, and deletes that peer if nothing
-   * else uses it.
+   * Records the removal of an endpoint. Decrements the endpoint count of its VTEP, and deletes that
+   * peer if nothing else uses it.
    */
-  #released({ peer }: Endpoint<Port, Peer>): void {
+  #released(endpoint: Endpoint<Port, Peer>): void {
+    const { peer } = endpoint;
+    this.changes.endpoint(endpoint);
     if (peer === undefined) return;
     peer.endpoints -= 1;
     this.#peers.forgetUnused(peer);

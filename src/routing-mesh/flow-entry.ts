@@ -107,6 +107,20 @@ export class Flow {
    */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
+
+  /** Checks whether another flow rewrites and forwards packets as this flow does. */
+  hasSameEffect({ action, outScope, rewrite, vtep }: Flow): boolean {
+    if (action !== this.action) return false;
+    if (action === ACTION_RETURN) return vtep.equals(this.vtep);
+    const own = this.rewrite;
+    return (
+      outScope === this.outScope &&
+      rewrite.sourcePort === own.sourcePort &&
+      rewrite.destinationPort === own.destinationPort &&
+      rewrite.source.equals(own.source) &&
+      rewrite.destination.equals(own.destination)
+    );
+  }
 }
 
 /**

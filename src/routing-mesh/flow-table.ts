@@ -127,6 +127,12 @@ export class FlowTable {
   readonly attached: boolean;
   /** Current wall-clock time in 10 ms ticks. Callers set it before they use the flow table. */
   now = 0;
+  /**
+   * Called with the key of each entry that is added, changed, marked or removed. The call happens
+   * under the table's lock.
+   */
+  onChange: ((key: FlowKey) => void) | undefined = undefined;
+  readonly #changedKey = new FlowKey();
   #evictions = 0;
   /**
    * Byte view of the flow table's hash bucket headers, for accessing the 8-bit hash tag of one
@@ -288,6 +294,7 @@ export class FlowTable {
     this.entries.write(slot, key, action, this.now);
     this.#tags[tagAt(slot)] = tagOf(hash); // Mark the slot used only now, for crash safety.
     this.#count(slot, 1);
+    this.onChange?.(key);
     return slot;
   }
 
@@ -306,6 +313,9 @@ export class FlowTable {
    */
   change(slot: number): void {
     this.#lock.open((slot / FLOW_WAYS) | 0);
+    if (this.onChange === undefined) return;
+    this.entries.readKey(slot, this.#changedKey);
+    this.onChange(this.#changedKey);
   }
 
   /**
@@ -314,6 +324,18 @@ export class FlowTable {
    */
   touch(slot: number): void {
     this.entries.setLastSeen(slot, this.now);
+  }
+
+  /**
+   * Refreshes the timestamp of the flow with `key`, even if the flow has expired. The caller must
+   * hold the table's lock.
+   *
+   * @returns true if the flow exists
+   */
+  refresh(key: FlowKey): boolean {
+    const slot = this.#search(key, this.#hash(key));
+    if (slot !== NO_SLOT) this.touch(slot);
+    return slot !== NO_SLOT;
   }
 
   /**
@@ -352,6 +374,7 @@ export class FlowTable {
     if (this.isUsed(slot) && entries.hasKey(slot, key)) {
       const status = entries.status(slot);
       entries.setStatus(slot, isSet ? status | (marks << 8) : status & ~(marks << 8));
+      this.onChange?.(key);
     }
     this.unlock();
   }

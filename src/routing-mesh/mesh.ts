@@ -45,6 +45,7 @@ export class Mesh {
    */
   #unmarked = new Map<number, AddressMap<BackendAddresses>>();
   #isBatch = false;
+  readonly #replyKey = new FlowKey();
 
   /**
    * @param options - Memory of the flow table. Flows from an earlier run are kept. Each thread that
@@ -235,6 +236,48 @@ export class Mesh {
    */
   changePort(): boolean {
     return this.#path.changePort();
+  }
+
+  /** Flow key, before NAT, of the packet that the mesh handled last. */
+  get key(): FlowKey {
+    return this.#path.key;
+  }
+
+  /** Acquires the lock of the flow table, which all packet threads share. */
+  lock(): void {
+    this.#flows.lock();
+  }
+
+  unlock(): void {
+    this.#flows.unlock();
+  }
+
+  /**
+   * Checks whether further packets like the last one would get the same verdict and change no flow.
+   * The answer holds until {@link watchFlows} reports the key or its reply key. The caller must
+   * hold the lock, because another thread may have changed the flow since the verdict.
+   */
+  isSettled(): boolean {
+    return this.#path.isSettled();
+  }
+
+  /**
+   * Calls `onChange`, under the lock, for each key whose verdict this thread changes by adding,
+   * changing or removing a flow.
+   */
+  watchFlows(onChange: (key: FlowKey) => void): void {
+    this.#flows.onChange = onChange;
+  }
+
+  /**
+   * Keeps a flow from expiring whose packets with `key` bypass the mesh. The caller must hold the
+   * lock.
+   */
+  refresh(key: FlowKey, nowMs: number): void {
+    this.#flows.now = toTicks(nowMs);
+    if (this.#flows.refresh(key)) return;
+    this.#replyKey.setReplyTo(key); // A return flow has only the key of the replies.
+    this.#flows.refresh(this.#replyKey);
   }
 
   #changed(scope: number, vip: Ip): void {

@@ -12,11 +12,12 @@ import {
   FLOW_CLOSING,
   FLOW_STALE_TICKS,
   FLOW_SYN_SENT,
+  isSettledStatus,
   MARK_GONE,
   opensConnection,
 } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
-import { HOST_SCOPE, type HostTarget, type MeshDrop, Verdict, type VtepOrigin } from './verdict.ts';
+import { HOST_SCOPE, type HostTarget, type MeshDrop, Verdict, VtepOrigin } from './verdict.ts';
 
 /**
  * Minimum time after picking a backend at which a repeated SYN counts as a retransmission. Earlier
@@ -41,6 +42,7 @@ export class PacketPath {
   readonly #key = new FlowKey();
   /** Snapshot of the flow table entry that matches the current packet. */
   readonly #flow = new Flow();
+  readonly #currentFlow = new Flow();
   readonly #quoted = new QuotedPacket();
   readonly #quotedKey = new FlowKey();
   readonly #repliesKey = new FlowKey();
@@ -57,6 +59,8 @@ export class PacketPath {
   #partialChecksum = false;
   /** True if the packet may be sent to a peer. False if it came from a peer. */
   #mayLeave = false;
+  /** Sender of the packet, if the packet came from a peer. */
+  #origin: VtepOrigin = new VtepOrigin();
   #verdict: Verdict = new Verdict();
 
   constructor(services: ServiceTable, flows: FlowTable, fragments: FragmentTable) {
@@ -127,6 +131,7 @@ export class PacketPath {
     this.#begin(packet, view, partialChecksum, nowMs, verdict);
     if (packet.family === 0) return;
     this.#mayLeave = false;
+    this.#origin = origin;
     this.#reachedScope = origin.scope;
     this.#isDirect = false;
     this.#setKey(origin.scope);
@@ -154,6 +159,25 @@ export class PacketPath {
     if (slot < 0 || ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
+  }
+
+  /** Flow key of the current packet before NAT. */
+  get key(): FlowKey {
+    return this.#key;
+  }
+
+  /** Checks whether further packets of the current packet's flow get its verdict. See `Mesh`. */
+  isSettled(): boolean {
+    const slot = this.#flows.find(this.#key);
+    if (this.#verdict.kind === 'pass') {
+      if (slot !== NO_SLOT) return false;
+      const isRouted = !this.#mayLeave && this.#origin.routed;
+      return !isRouted || this.#returns.isSettled(this.#key, this.#origin);
+    }
+    if (slot === NO_SLOT) return false;
+    const current = this.#currentFlow;
+    this.#flows.entries.read(slot, current);
+    return isSettledStatus(current.status) && current.hasSameEffect(this.#flow);
   }
 
   #begin(

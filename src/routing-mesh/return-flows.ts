@@ -8,6 +8,7 @@ import {
   FLOW_ICMP,
   FLOW_STALE_TICKS,
   firstTcpState,
+  isSettledStatus,
   nextTcpStatus,
   opensConnection,
 } from './tcp-tracking.ts';
@@ -49,14 +50,31 @@ export class ReturnFlows {
   }
 
   /**
+   * Checks whether an established return flow leads the replies to `client` back to `origin`. The
+   * caller must hold the table's lock.
+   */
+  isSettled(client: FlowKey, origin: VtepOrigin): boolean {
+    this.#key.setReplyTo(client);
+    const slot = this.#flows.find(this.#key);
+    if (slot === NO_SLOT) return false;
+    this.#flows.entries.read(slot, this.#flow);
+    return isSettledStatus(this.#flow.status) && this.#leadsTo(origin);
+  }
+
+  /** Checks whether `#flow` is a return flow through the VTEP `origin`. */
+  #leadsTo(origin: VtepOrigin): boolean {
+    const { action, vtep, vtepPort } = this.#flow;
+    return action === ACTION_RETURN && vtepPort === origin.vtepPort && vtep.equals(origin.vtep);
+  }
+
+  /**
    * Checks whether the flow's entry already records this packet's source VTEP and TCP state, and so
    * needs no update.
    */
   #isUpToDate(packet: Packet, origin: VtepOrigin): boolean {
-    const { action, status, vtep, vtepPort } = this.#flow;
-    if (action !== ACTION_RETURN || vtepPort !== origin.vtepPort || !vtep.equals(origin.vtep)) {
-      return false; // The client's packets may now enter the cluster through another node.
-    }
+    const { status } = this.#flow;
+    // The client's packets may now enter the cluster through another node.
+    if (!this.#leadsTo(origin)) return false;
     if (packet.protocol !== PROTO_TCP) return true;
     return (
       !opensConnection(packet.tcpFlags) && nextTcpStatus(status, packet.tcpFlags, true) === status
@@ -108,12 +126,10 @@ export class ReturnFlows {
    * Closed connections conflict too: the task's kernel keeps them in TIME-WAIT, and the client's
    * sequence numbers differ per node.
    */
-  #conflicts(slot: number, packet: Packet, { vtep, vtepPort }: VtepOrigin): boolean {
+  #conflicts(slot: number, packet: Packet, origin: VtepOrigin): boolean {
     if (!opensConnection(packet.tcpFlags)) return false;
-    const flow = this.#flow;
-    this.#flows.entries.read(slot, flow);
-    if (flow.action !== ACTION_RETURN) return true;
-    return flow.vtepPort !== vtepPort || !flow.vtep.equals(vtep);
+    this.#flows.entries.read(slot, this.#flow);
+    return !this.#leadsTo(origin);
   }
 
   /**

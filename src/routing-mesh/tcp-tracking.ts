@@ -84,6 +84,16 @@ export function opensConnection(tcpFlags: number): boolean {
 }
 
 /**
+ * Checks whether ordinary packets leave a flow's status and backend as they are.
+ *
+ * @param status - Flow state in the low byte, `MARK_` bits in the high byte.
+ */
+export function isSettledStatus(status: number): boolean {
+  const state = status & 0xff;
+  return state !== FLOW_SYN_SENT && state !== FLOW_CLOSING && ((status >>> 8) & MARK_GONE) === 0;
+}
+
+/**
  * Returns the initial state of a TCP flow. The first segment need not be a SYN, because flows can
  * be picked up mid-stream.
  */

@@ -71,6 +71,8 @@ export interface NetworkAddresses {
   readonly ingress?: boolean;
   /** True if hosts can reach the network's endpoints and VIPs by address. */
   readonly hostReach?: boolean;
+  /** False if the network's flows must stay on the userspace path. Default true. */
+  readonly hasFastPath?: boolean;
 }
 
 /**
@@ -85,6 +87,7 @@ export class Network<Port, Peer> {
   readonly gateway: Ipv4;
   readonly ingress: boolean;
   readonly hostReach: boolean;
+  readonly hasFastPath: boolean;
   /** Subnets and gateways of the network, one per address family, IPv4 first. */
   readonly subnets: readonly IpCidr[];
   readonly gateways: readonly AddressWords[];
@@ -107,6 +110,7 @@ export class Network<Port, Peer> {
     this.gateway = gateway;
     this.ingress = ingress === true;
     this.hostReach = hostReach === true;
+    this.hasFastPath = addresses.hasFastPath !== false;
     this.subnets = subnet6 === undefined ? [subnet] : [subnet, subnet6];
     const gateways = gateway6 === undefined ? [gateway] : [gateway, gateway6];
     this.gateways = gateways.map((address) => AddressWords.of(address));

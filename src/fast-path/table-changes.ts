@@ -1,0 +1,60 @@
+import type { MacWords } from '../core/address.ts';
+import type { AddressWords } from '../core/address-words.ts';
+import { scopeOf } from '../routing-mesh/flow-key.ts';
+import type { Entry, EntrySide } from './entry-table.ts';
+
+/**
+ * Changes of the forwarding tables, collected so that one scan finds all outdated entries.
+ *
+ * The sets hold only the last 32 bits of a MAC or an address. An entry that is removed needlessly
+ * returns after a few packets. The sets are BOUNDED by the size of one batch of commands.
+ */
+export class TableChanges {
+  readonly #macs = new Set<number>();
+  readonly #destinations = new Set<number>();
+  readonly #vteps = new Set<number>();
+  readonly #scopes = new Set<number>();
+
+  get isEmpty(): boolean {
+    return this.#macs.size + this.#destinations.size + this.#vteps.size + this.#scopes.size === 0;
+  }
+
+  /** Records that an endpoint or a switch port has appeared, moved or gone. */
+  endpoint({ macLow }: MacWords): void {
+    this.#macs.add(macLow);
+  }
+
+  /** Records that an address has become a VIP, or that the backend at an address has changed. */
+  destination({ w3 }: AddressWords): void {
+    this.#destinations.add(w3);
+  }
+
+  /** Records that a VTEP has gone, or has another port or path MTU. */
+  vtep({ w3 }: AddressWords): void {
+    this.#vteps.add(w3);
+  }
+
+  /** Records a change that affects all flows of a VNI or of HOST_SCOPE. */
+  scope(scope: number): void {
+    this.#scopes.add(scope);
+  }
+
+  /** Checks whether the decision in an entry may depend on one of the changes. */
+  affect({ from, to }: Entry): boolean {
+    return this.#affectSide(from) || this.#affectSide(to);
+  }
+
+  clear(): void {
+    for (const set of [this.#macs, this.#destinations, this.#vteps, this.#scopes]) set.clear();
+  }
+
+  #affectSide({ key, macs, ifindex, vtep }: EntrySide): boolean {
+    return (
+      this.#macs.has(macs.getInt32(2)) ||
+      this.#macs.has(macs.getInt32(8)) ||
+      this.#destinations.has(key.destination.w3) ||
+      this.#scopes.has(scopeOf(key.owner)) ||
+      (ifindex === 0 && this.#vteps.has(vtep.w3))
+    );
+  }
+}
