@@ -89,6 +89,11 @@ export class FdStore {
     return fd;
   }
 
+  /** Checks whether the previous agent stored a file descriptor under `name` that is unclaimed. */
+  offers(name: string): boolean {
+    return this.#offered.has(name);
+  }
+
   /**
    * Keeps a duplicate of `fd` open for the next agent until {@link drop}, even if the caller closes
    * `fd`.

@@ -1,7 +1,8 @@
-import { read as readCallback, readSync } from 'node:fs';
+import { read as readCallback, readSync, write as writeCallback } from 'node:fs';
 import { promisify } from 'node:util';
 import { type Ip, ipFromWords } from '../../core/ip.ts';
 import { bind, check, close, SyscallError, setsockopt, socket, writeBuffer } from './ffi.ts';
+import { runInNetns } from './run-in-netns.ts';
 
 // Constants from linux/netlink.h and sys/socket.h.
 const AF_NETLINK = 16;
@@ -23,6 +24,11 @@ const ATTRIBUTE_HEADER_BYTES = 4;
  */
 const ATTRIBUTE_TYPE_MASK = 0x3fff;
 const NLA_F_NESTED = 0x8000;
+
+/** Flags of a request that creates or replaces an object (linux/netlink.h). */
+export const NLM_F_REPLACE = 0x100;
+export const NLM_F_EXCL = 0x200;
+export const NLM_F_CREATE = 0x400;
 
 /** Netlink families that weft uses (linux/netlink.h). */
 export const NETLINK_ROUTE = 0;
@@ -54,6 +60,7 @@ const DUMP_ATTEMPTS_MAX = 5;
 const DIRECT_READS_MAX = 2;
 
 const read = promisify(readCallback);
+const write = promisify(writeCallback);
 /**
  * Shared buffer for synchronous netlink reads. The data is copied out immediately after each read.
  */
@@ -73,6 +80,13 @@ export interface NetlinkRequest {
   readonly type: number;
   /** True to request a netlink dump of all entries of a kernel table, instead of one entry. */
   readonly isDump?: boolean;
+  /** Further flags, such as {@link NLM_F_CREATE}. */
+  readonly flags?: number;
+  /**
+   * True to send the request from the Node.js thread pool. The kernel executes a request during the
+   * write, and may wait tens of milliseconds for a lock or an RCU grace period.
+   */
+  readonly mayBlock?: boolean;
   /** Payload of the netlink request: the family-specific header, followed by attributes. */
   readonly body: readonly Uint8Array[];
 }
@@ -140,11 +154,13 @@ export class NetlinkSocket {
     close(this.#fd);
   }
 
-  async #askOnce({ what, type, isDump, body }: NetlinkRequest): Promise<NetlinkMessage[]> {
+  async #askOnce(request: NetlinkRequest): Promise<NetlinkMessage[]> {
+    const { what, type, isDump, body } = request;
     this.#sequence += 1;
-    const flags = NLM_F_REQUEST | (isDump === true ? NLM_F_DUMP : NLM_F_ACK);
+    const flags = NLM_F_REQUEST | (isDump === true ? NLM_F_DUMP : NLM_F_ACK) | (request.flags ?? 0);
     const bytes = message(type, flags, this.#sequence, body);
-    check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
+    if (request.mayBlock === true) await write(this.#fd, bytes);
+    else check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
     const answer: NetlinkMessage[] = [];
     for (let reads = 0; ; reads += 1) {
       const part =
@@ -184,6 +200,33 @@ export async function withNetlink<Result>(
   } finally {
     socket.close();
   }
+}
+
+/**
+ * Sends one rtnetlink request on a socket of its own, without blocking the calling thread.
+ *
+ * @param netnsPath - Network namespace of the request. The default is that of the calling thread.
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function askRoute(
+  request: NetlinkRequest,
+  netnsPath?: string,
+): Promise<readonly NetlinkMessage[]> {
+  const open = () => NetlinkSocket.open(NETLINK_ROUTE);
+  const socket = netnsPath === undefined ? open() : runInNetns(netnsPath, open);
+  try {
+    return await socket.ask({ ...request, mayBlock: true });
+  } finally {
+    socket.close();
+  }
+}
+
+/** Returns a rejection handler that yields no messages for these errno names, such as `ENODEV`. */
+export function ignoring(...codes: readonly string[]): (error: unknown) => readonly never[] {
+  return (error) => {
+    if (error instanceof SyscallError && codes.includes(error.code)) return [];
+    throw error;
+  };
 }
 
 /** Encodes a `sockaddr_nl`. With port ID 0, the kernel assigns an ID. */

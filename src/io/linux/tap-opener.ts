@@ -13,6 +13,8 @@ import {
 } from './tap.ts';
 import type { TapAnswer, TapRequest } from './tap-opener-worker.ts';
 
+type AdoptedTap = TapQueues & { readonly isSingle: boolean };
+
 interface Waiting {
   readonly resolve: (tap: TapQueues) => void;
   readonly reject: (error: Error) => void;
@@ -28,6 +30,11 @@ const IDLE_MS = 3_000;
  * thread.
  */
 export const OWN_NETNS = '/proc/self/ns/net';
+
+/** Returns the default name under which the descriptors of a TAP are stored for the next agent. */
+export function keptNameOf(netnsPath: string, device: string): string {
+  return `tap ${device} in ${netnsPath}`;
+}
 
 /** An open TAP. */
 export interface OpenedTap {
@@ -94,15 +101,43 @@ export class TapOpener {
     queues: number,
     keptAs?: string,
   ): Promise<OpenedTap> {
-    const name = keptAs ?? `tap ${device} in ${netnsPath}`;
-    const expected = keptAs === undefined ? device : undefined;
-    const adopted = this.#adopt(name, expected, queues);
+    const name = keptAs ?? keptNameOf(netnsPath, device);
+    const adopted = this.#adopt(name, keptAs === undefined ? device : undefined, queues);
+    return await this.#complete(name, adopted, queues, (more) =>
+      this.#open(netnsPath, device, more),
+    );
+  }
+
+  /**
+   * Adopts or creates the TAP `device` in the agent's own namespace. The TAP is not persistent: it
+   * exists only while the agent or the descriptor store holds it.
+   *
+   * @throws {Error} naming the device that cannot be opened, and the reason
+   */
+  async openTransient(device: string, queues: number): Promise<OpenedTap> {
+    const name = keptNameOf(OWN_NETNS, device);
+    const adopted = this.#adopt(name, device, queues, false);
+    return await this.#complete(name, adopted, queues, (more) => openTap(device, more, false));
+  }
+
+  /** Checks whether the previous agent stored a TAP under `keptAs` that is not yet adopted. */
+  hasKept(keptAs: string): boolean {
+    return this.#fdStore?.offers(keptAs) === true;
+  }
+
+  /** Opens the queues that an adopted TAP lacks, or all queues, and stores their descriptors. */
+  async #complete(
+    name: string,
+    adopted: AdoptedTap | undefined,
+    queues: number,
+    open: (queues: number) => TapQueues | Promise<TapQueues>,
+  ): Promise<OpenedTap> {
     const kept = adopted?.fds ?? [];
     if (adopted !== undefined && (adopted.isSingle || kept.length === queues)) {
       return this.#opened(name, adopted, true);
     }
     try {
-      const opened = await this.#open(netnsPath, device, queues - kept.length);
+      const opened = await open(queues - kept.length);
       const fds = [...kept, ...opened.fds];
       this.#fdStore?.keepGroup(name, fds, kept.length);
       return this.#opened(name, { fds, offloads: opened.offloads }, kept.length > 0);
@@ -129,10 +164,15 @@ export class TapOpener {
    * remains.
    */
   discard(fds: readonly number[]): void {
+    this.forget(fds);
+    closeTap(fds);
+  }
+
+  /** Closes only the duplicates of a TAP's descriptors that are stored for the next agent. */
+  forget(fds: readonly number[]): void {
     const [first = -1] = fds;
     const name = this.#kept.get(first);
     this.#kept.delete(first);
-    closeTap(fds);
     if (name !== undefined) this.#fdStore?.dropGroup(name, 0, fds.length);
   }
 
@@ -151,9 +191,10 @@ export class TapOpener {
     name: string,
     device: string | undefined,
     queues: number,
-  ): (TapQueues & { readonly isSingle: boolean }) | undefined {
+    isPersistent = true,
+  ): AdoptedTap | undefined {
     const fds = this.#fdStore?.takeGroup(name, queues) ?? [];
-    const adopted = fds.map((fd) => adoptTap(fd, device));
+    const adopted = fds.map((fd) => adoptTap(fd, device, isPersistent));
     const [first] = adopted;
     if (first !== undefined && !adopted.includes(undefined)) return { fds, ...first };
     if (fds.length === 0) return undefined;

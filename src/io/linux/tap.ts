@@ -64,18 +64,19 @@ const OFFLOAD_SETS: readonly (TapOffloads & { readonly flags: number })[] = [
 ];
 
 /**
- * Opens or creates the TAP `device` in the calling thread's network namespace. The TAP is
- * persistent, so the next agent can reopen it by name. Frames carry a virtio-net header, and the
- * reader handles checksums and segmentation (TSO, USO).
+ * Opens or creates the TAP `device` in the calling thread's network namespace. Frames carry a
+ * virtio-net header, and the reader handles checksums and segmentation (TSO, USO).
  *
  * @param device - Interface name, at most 15 bytes.
  * @param queues - Number of queues, at least 1. The kernel spreads flows over them. An existing
  *   single-queue device is opened with one queue.
+ * @param isPersistent - True if the TAP outlives its descriptors, so that the next agent can reopen
+ *   the TAP by name.
  * @returns the non-blocking descriptors, one per queue; valid on every thread
  * @throws {SyscallError} if another process holds the device (EBUSY) or the device cannot be
  *   created
  */
-export function openTap(device: string, queues: number): TapQueues {
+export function openTap(device: string, queues: number, isPersistent = true): TapQueues {
   if (device.length === 0 || Buffer.byteLength(device) > IFNAME_BYTES_MAX) {
     throw new RangeError(
       `Cannot name a TAP ${JSON.stringify(device)}: expected 1 to ${IFNAME_BYTES_MAX} bytes`,
@@ -87,9 +88,9 @@ export function openTap(device: string, queues: number): TapQueues {
   // opposite flag.
   const { fd, offloads } = first ?? mustOpenQueue(device, !isMulti);
   const fds = [fd];
-  if (first === undefined) return { fds, offloads };
   try {
-    while (fds.length < queues) fds.push(mustOpenQueue(device, isMulti).fd);
+    setPersistent(fd, device, isPersistent);
+    while (first !== undefined && fds.length < queues) fds.push(mustOpenQueue(device, isMulti).fd);
     return { fds, offloads };
   } catch (error) {
     for (const fd of fds) close(fd);
@@ -151,9 +152,11 @@ function setUpQueue(fd: number, device: string): TapOffloads {
   const headerSize = new Uint8Array(4);
   new DataView(headerSize.buffer).setUint32(0, VNET_HEADER_BYTES, true);
   check(ioctlBuffer(fd, TUNSETVNETHDRSZ, headerSize), 'TUNSETVNETHDRSZ', `set up ${device}`);
-  const offloads = negotiateOffloads(fd, device);
-  check(ioctlNumber(fd, TUNSETPERSIST, 1), 'TUNSETPERSIST', `keep ${device}`);
-  return offloads;
+  return negotiateOffloads(fd, device);
+}
+
+function setPersistent(fd: number, device: string, isPersistent: boolean): void {
+  check(ioctlNumber(fd, TUNSETPERSIST, Number(isPersistent)), 'TUNSETPERSIST', `keep ${device}`);
 }
 
 /**
@@ -165,11 +168,16 @@ function setUpQueue(fd: number, device: string): TapOffloads {
  * @returns undefined if `fd` does not belong to that device
  * @throws {SyscallError} if the kernel refuses the settings
  */
-export function adoptTap(fd: number, device: string | undefined): AdoptedQueue | undefined {
+export function adoptTap(
+  fd: number,
+  device: string | undefined,
+  isPersistent = true,
+): AdoptedQueue | undefined {
   const interfaceOf = readInterface(fd);
   if (interfaceOf === undefined) return undefined; // EBADFD: the TAP device was deleted.
   const { name, flags } = interfaceOf;
   if (device !== undefined && name !== device) return undefined;
+  setPersistent(fd, name, isPersistent);
   return { offloads: setUpQueue(fd, name), isSingle: (flags & IFF_MULTI_QUEUE) === 0 };
 }
 
@@ -244,7 +252,7 @@ export function releaseTap(fd: number): void {
   ioctlNumber(fd, TUNSETPERSIST, 0); // The ioctl fails harmlessly for a deleted TAP.
 }
 
-/** Closes the descriptors of a TAP. The device remains, because it is persistent. */
+/** Closes the descriptors of a TAP. A persistent device remains. */
 export function closeTap(fds: readonly number[]): void {
   for (const fd of fds) close(fd);
 }
