@@ -53,23 +53,23 @@ export interface ExpectedEndpoint extends LeasedAddress {
 }
 
 /**
- * Operations on the containers' TAP devices: creating them, attaching them to the data plane and
+ * Operations on the containers' interfaces: creating them, attaching them to the data plane and
  * announcing them through gossip.
  */
 export interface EndpointDevices {
   /**
-   * Creates an endpoint's TAP in the host's namespace, attaches the TAP to the data plane and
-   * announces the endpoint. The setup completes after the engine has moved the TAP into the
+   * Creates an endpoint's interface in the host's namespace, attaches the interface to the data plane and
+   * announces the endpoint. The setup completes after the engine has moved the interface into the
    * container.
    *
-   * @throws {Error} if the TAP cannot be created, in which case nothing is left behind
+   * @throws {Error} if the interface cannot be created, in which case nothing is left behind
    */
   open(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<void>;
   /**
-   * Reopens a TAP that the agent created before a restart, in whichever network namespace the TAP
+   * Reopens an interface that the agent created before a restart, in whichever network namespace the interface
    * is now.
    *
-   * @returns true if the TAP was found
+   * @returns true if the interface was found
    */
   reopen(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<boolean>;
   isOpen(endpointId: string): boolean;
@@ -83,18 +83,18 @@ export interface EndpointDevices {
   /**
    * Detaches an endpoint from its network. Does nothing if the endpoint is not open.
    *
-   * @param isForGood - True to delete the endpoint's TAP even inside its container. Otherwise
-   *   Docker moves the TAP back to the host.
+   * @param isForGood - True to delete the endpoint's interface even inside its container. Otherwise
+   *   Docker moves the interface back to the host.
    */
   close(endpointId: string, isForGood?: boolean): Promise<void>;
-  /** Removes a TAP from the host's namespace, if the TAP is there. */
+  /** Removes an interface from the host's namespace, if the interface is there. */
   remove(device: string): Promise<void>;
-  /** Lists the endpoint TAPs in the host's namespace. */
+  /** Lists the endpoint interfaces in the host's namespace. */
   devices(): Promise<readonly string[]>;
 }
 
 /**
- * Returns the name of an endpoint's TAP in the host's namespace. Linux allows at most 15 bytes
+ * Returns the name of an endpoint's interface in the host's namespace. Linux allows at most 15 bytes
  * (IFNAMSIZ).
  */
 export function deviceOf(endpointId: string): string {

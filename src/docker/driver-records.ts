@@ -63,7 +63,7 @@ export interface EngineEndpointRecord {
   readonly address: string;
   readonly address6?: string;
   readonly mac: string;
-  /** Name of the endpoint's TAP in the host's namespace. */
+  /** Name of the endpoint's interface in the host's namespace. */
   readonly device: string;
   /**
    * Path of the container's network namespace, as dockerd sees the path. Present between the driver

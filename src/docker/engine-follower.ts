@@ -99,7 +99,7 @@ export class EngineFollower implements EngineListener {
 
   /**
    * Reconciles the driver's endpoints on one network with the Docker Engine. Removes stale
-   * endpoints, and reopens the TAPs of endpoints that are not attached to the data plane.
+   * endpoints, and reopens the interfaces of endpoints that are not attached to the data plane.
    */
   async #reconcileNetwork(id: string): Promise<void> {
     const { client, driverState, driver, resolver, log } = this.#deps;
@@ -136,14 +136,14 @@ export class EngineFollower implements EngineListener {
     }
   }
 
-  /** Removes TAPs in the host's namespace that belong to no endpoint. */
+  /** Removes interfaces in the host's namespace that belong to no endpoint. */
   async #sweepDevices(): Promise<void> {
     const { driverState, ends, log } = this.#deps;
     const devices = await ends.devices();
     const known = new Set([...driverState.endpoints.values()].map(({ device }) => device));
     for (const device of devices) {
       if (known.has(device)) continue;
-      log.info({ device }, 'removing a stale TAP');
+      log.info({ device }, 'removing a stale interface');
       await ends.remove(device);
     }
   }

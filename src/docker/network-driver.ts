@@ -61,7 +61,7 @@ export interface NetworkDriverDeps {
 
 /**
  * Network and IPAM driver for Docker networks with the driver `weft`. Each such network represents
- * a cluster network, which supplies the IP addresses. Each endpoint is a TAP that Docker moves into
+ * a cluster network, which supplies the IP addresses. Each endpoint is an interface that Docker moves into
  * the container.
  *
  * Requests are idempotent, because Docker retries them if the agent exits before responding.
@@ -301,7 +301,7 @@ export class NetworkDriver implements EngineNetworkDriver {
   }
 
   /**
-   * Removes an endpoint and its TAP. The engine releases the endpoint's address in a separate
+   * Removes an endpoint and its interface. The engine releases the endpoint's address in a separate
    * request.
    */
   async removeEndpoint({ id, device }: EngineEndpointRecord): Promise<void> {

@@ -30,7 +30,7 @@ export interface CreatedInterface {
 
 /** Response to libnetwork's `Join` request, which attaches an endpoint to a container. */
 export interface JoinedEndpoint {
-  /** Name of the TAP in the host's network namespace. Docker moves the TAP into the container. */
+  /** Name of the interface in the host's namespace. Docker moves it into the container. */
   readonly device: string;
   /**
    * True for an internal network. Docker must then not give the container a default route through

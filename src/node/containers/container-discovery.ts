@@ -11,7 +11,7 @@ import {
   redirectNames,
   setUpContainer,
 } from '../../io/linux/container-rules.ts';
-import { IpCommand } from '../../io/linux/ip-command.ts';
+import { deleteLink } from '../../io/linux/links.ts';
 import { canHaveIpv6, configureInterface, type InterfaceConfig } from '../../io/linux/netns.ts';
 import { systemSchedule } from '../../io/system.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
@@ -244,7 +244,6 @@ export class ContainerDiscovery {
 }
 
 function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
-  const ip = new IpCommand();
   /**
    * Returns the name server addresses for which a container's DNS queries are redirected to weft's
    * DNS server. Returns undefined if this overlay interface does not handle the container's DNS
@@ -280,7 +279,7 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
         await redirectNames(netnsPath, { queries, device: name, ...addresses });
     },
     remove: async (netnsPath, made) => {
-      await ip.batch(netnsPath, [`link delete ${deviceOf(made)}`]);
+      await deleteLink(deviceOf(made), netnsPath);
       await clearContainer(netnsPath, addressesOf(made));
       if (made.asksNames !== undefined) await redirectNames(netnsPath, undefined);
     },

@@ -8,7 +8,8 @@ import { clearContainer, redirectNames, setUpContainer } from '../../io/linux/co
 import { close } from '../../io/linux/ffi.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { LinkEvents } from '../../io/linux/link-events.ts';
-import { openTapNamespace, releaseTap, tapName } from '../../io/linux/tap.ts';
+import { deleteLink, getLink, listLinks, setLink } from '../../io/linux/links.ts';
+import { OWN_NETNS } from '../../io/linux/tap-opener.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
 import type { EndpointState } from '../tables/announcements.ts';
@@ -40,11 +41,14 @@ interface Endpoint {
   record: EngineEndpointRecord;
   readonly network: NetworkAssignment;
   readonly port: OpenedPort;
+  /** Path of the container's network namespace, as the engine sees the path. */
+  readonly sandboxKey: string;
   /** Id of the task or container that owns the endpoint. */
   ownerId: string;
   /** Queue that serializes the operations in the endpoint's network namespace. */
   work: Promise<void>;
-  isSetUp: boolean;
+  /** Name of the interface in its container. Undefined until the container is set up. */
+  name: string | undefined;
   /** Name servers configured for the container. Undefined if the container specifies none. */
   servers: readonly Ip[] | undefined;
   /**
@@ -62,10 +66,10 @@ interface Endpoint {
 const MOVE_TIMEOUT_MS = 300_000;
 
 /**
- * TAP devices that connect containers to cluster networks.
+ * Interfaces that connect containers to cluster networks.
  *
- * This class creates each TAP in the host's network namespace, and Docker moves the TAP into the
- * container. Once the TAP is up there, this class adds the configuration that Docker omits.
+ * This class creates each interface in the host's network namespace, and Docker moves it into the
+ * container. Once the interface is up there, this class adds the configuration that Docker omits.
  */
 export class ContainerEndpoints implements EndpointDevices {
   readonly #deps: ContainerEndpointsDeps;
@@ -88,10 +92,9 @@ export class ContainerEndpoints implements EndpointDevices {
     const place = placeOf(record, network);
     const port = await ports.open(owner, place);
     try {
-      await this.#ip.batch(undefined, [
-        `link set ${record.device} mtu ${mtuBytes(network)} gso_max_size ${GSO_BYTES_MAX}`,
-      ]);
+      await setLink(record.device, { mtuBytes: mtuBytes(network), gsoMaxBytes: GSO_BYTES_MAX });
     } catch (error) {
+      port.release();
       await ports.close(owner.named.id, network.id, place.address);
       throw error;
     }
@@ -115,8 +118,8 @@ export class ContainerEndpoints implements EndpointDevices {
     this.#updateResolver(endpoint); // DNS redirect rules survive an agent restart.
     ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
-    if (tapName(port.fd) === record.device) void this.#whenMoved(endpoint);
-    else this.#setUp(endpoint);
+    if ((await getLink(record.device)) === undefined) this.#setUp(endpoint);
+    else void this.#whenMoved(endpoint);
     return true;
   }
 
@@ -145,10 +148,10 @@ export class ContainerEndpoints implements EndpointDevices {
     const endpoint = this.#endpoints.get(endpointId);
     if (endpoint === undefined) return;
     endpoint.servers = dnsServers.length === 0 ? undefined : dnsServers.map(parseIp);
-    if (!endpoint.isSetUp) this.#setUp(endpoint);
+    if (!isSetUp(endpoint)) this.#setUp(endpoint);
     else if (endpoint.redirected === JSON.stringify(this.#upstreamsOf(endpoint)))
       this.#updateResolver(endpoint);
-    else this.#run(endpoint, (path, name) => this.#redirect(path, endpoint, name));
+    else void this.#run(endpoint, (path, name) => this.#redirect(path, endpoint, name));
   }
 
   async close(endpointId: string, isPermanent = false): Promise<void> {
@@ -157,22 +160,18 @@ export class ContainerEndpoints implements EndpointDevices {
     this.#endpoints.delete(endpointId);
     endpoint.closed.abort();
     this.#deps.resolvers.set(parseIpv4(endpoint.record.address), undefined);
-    this.#clear(endpoint);
-    if (isPermanent) releaseTap(endpoint.port.fd);
+    await this.#clear(endpoint);
+    if (isPermanent) endpoint.port.release();
     const { clusterId, address } = endpoint.record;
     await this.#deps.ports.close(endpoint.ownerId, clusterId, parseIpv4(address));
   }
 
   async remove(device: string): Promise<void> {
-    if (!(await this.devices()).includes(device)) return;
-    // The deletion may fail: a TAP can disappear together with its container.
-    await this.#ip.batch(undefined, [`link delete ${device}`]).catch((error: unknown) => {
-      this.#deps.log.debug({ device, error: String(error) }, 'TAP was already deleted');
-    });
+    await deleteLink(device);
   }
 
   async devices(): Promise<readonly string[]> {
-    const links = await this.#ip.interfaces();
+    const links = await listLinks();
     return links.map(({ name }) => name).filter(isEndpointDevice);
   }
 
@@ -199,10 +198,11 @@ export class ContainerEndpoints implements EndpointDevices {
       record,
       network,
       port,
+      sandboxKey: record.sandboxKey ?? '',
       ownerId: ownerOf(record).named.id,
       servers: undefined,
       work: Promise.resolve(),
-      isSetUp: false,
+      name: undefined,
       closed: new AbortController(),
       redirected: undefined,
     };
@@ -212,7 +212,7 @@ export class ContainerEndpoints implements EndpointDevices {
 
   /**
    * Finds the network namespace into which the engine moved an endpoint's TAP, and the TAP's name
-   * there.
+   * there. A veth needs no search, because its other end stays in the host's namespace.
    */
   async #find({
     sandboxKey,
@@ -239,19 +239,19 @@ export class ContainerEndpoints implements EndpointDevices {
       (link) => link.isUp && link.name !== device && link.mac === mac,
       signal,
     );
-    if (isMoved && !endpoint.isSetUp) this.#setUp(endpoint);
+    if (isMoved && !isSetUp(endpoint)) this.#setUp(endpoint);
   }
 
   #setUp(endpoint: Endpoint): void {
-    this.#run(endpoint, async (path, name) => {
+    void this.#run(endpoint, async (path, name) => {
       const { record, network, port, closed } = endpoint;
-      if (endpoint.isSetUp || closed.signal.aborted || name === record.device) return;
+      if (isSetUp(endpoint) || closed.signal.aborted || name === record.device) return;
       await setUpContainer(path, {
         name,
         hasManyQueues: port.hasManyQueues,
         ...addressesOf(record, network),
       });
-      endpoint.isSetUp = true;
+      endpoint.name = name;
       await this.#redirect(path, endpoint, name);
     });
   }
@@ -259,7 +259,7 @@ export class ContainerEndpoints implements EndpointDevices {
   /** Redirects DNS queries in a container to the gateway of its first network. */
   async #redirect(path: string, endpoint: Endpoint, device: string): Promise<void> {
     this.#updateResolver(endpoint);
-    const first = this.#inSandbox(endpoint.record.sandboxKey).find(({ isSetUp }) => isSetUp);
+    const first = this.#inSandbox(endpoint.record.sandboxKey).find(isSetUp);
     if (first !== undefined && first !== endpoint) return;
     const upstreams = this.#upstreamsOf(endpoint);
     if (upstreams === undefined) return;
@@ -302,17 +302,16 @@ export class ContainerEndpoints implements EndpointDevices {
 
   /**
    * Removes an endpoint's network configuration from its container, which may keep running. Also
-   * cleans up after an unfinished or failed endpoint setup. Does nothing if the endpoint's TAP is
+   * cleans up after an unfinished or failed endpoint setup. Does nothing if the endpoint's interface is
    * in the host's namespace.
    */
-  #clear(endpoint: Endpoint): void {
-    this.#run(endpoint, async (path, name) => {
+  async #clear(endpoint: Endpoint): Promise<void> {
+    await this.#run(endpoint, async (path, name) => {
       const { record, network } = endpoint;
       if (name === record.device) return;
       await clearContainer(path, addressesOf(record, network));
-      const next = this.#inSandbox(record.sandboxKey).find(({ isSetUp }) => isSetUp);
-      const device = next && tapName(next.port.fd);
-      if (next !== undefined && device !== undefined) await this.#redirect(path, next, device);
+      const next = this.#inSandbox(record.sandboxKey).find(isSetUp);
+      if (next?.name !== undefined) await this.#redirect(path, next, next.name);
       else if (this.#deps.resolvers.upstreams() !== undefined) await redirectNames(path, undefined);
     });
   }
@@ -324,29 +323,35 @@ export class ContainerEndpoints implements EndpointDevices {
   }
 
   /**
-   * Queues an operation in the network namespace of an endpoint's TAP. Skips the operation if the
-   * namespace no longer exists.
+   * Queues an operation in the network namespace of an endpoint's interface. Skips the operation if
+   * the namespace no longer exists. Resolves once the namespace is open: the endpoint may then be
+   * closed before the operation runs.
    */
-  #run(endpoint: Endpoint, act: (netnsPath: string, device: string) => Promise<void>): void {
-    let namespace = -1;
-    try {
-      // Open the TAP's network namespace now: the TAP's descriptor may be closed before the queued
-      // operation runs.
-      namespace = openTapNamespace(endpoint.port.fd);
-    } catch {
-      return; // The TAP and its namespace no longer exist.
-    }
-    const fd = namespace;
-    const name = tapName(endpoint.port.fd) ?? endpoint.record.device;
+  async #run(
+    endpoint: Endpoint,
+    act: (netnsPath: string, device: string) => Promise<void>,
+  ): Promise<void> {
+    const finding = endpoint.port
+      .find(() => this.#deps.enginePath(endpoint.sandboxKey))
+      .catch(() => undefined);
     endpoint.work = endpoint.work
-      .then(() => act(`/proc/${process.pid}/fd/${fd}`, name))
+      .then(async () => {
+        const found = await finding;
+        if (found === undefined) return;
+        const { netnsFd, name } = found;
+        await act(`/proc/${process.pid}/fd/${netnsFd}`, name).finally(() => close(netnsFd));
+      })
       .catch((error: unknown) => {
         if (endpoint.closed.signal.aborted) return; // The container exited during its setup.
         const fields = { endpoint: endpoint.record.id, error: String(error) };
         this.#deps.log.warn(fields, 'a container could not be set up');
-      })
-      .finally(() => close(fd));
+      });
+    await finding;
   }
+}
+
+function isSetUp({ name }: Endpoint): boolean {
+  return name !== undefined;
 }
 
 function ownerOf({ id, owner }: EngineEndpointRecord): EndpointOwner {
@@ -362,7 +367,7 @@ function placeOf(record: EngineEndpointRecord, network: NetworkAssignment): Endp
     address: parseIpv4(address),
     ...(address6 === undefined ? {} : { address6: parseIpv6(address6) }),
     mac: parseMac(mac),
-    netnsPath: '/proc/self/ns/net',
+    netnsPath: OWN_NETNS,
     device,
     keptAs: `tap ${device}`,
   };

@@ -133,8 +133,8 @@ export class DiscoveredInterfaces {
   }
 
   /**
-   * Reopens a container's overlay interface after an agent restart. Uses the preserved TAP
-   * descriptors if they exist, and otherwise opens the TAP in the container's namespace.
+   * Reopens a container's overlay interface after an agent restart. Uses its veth or its
+   * preserved TAP descriptors if they exist, and otherwise opens the TAP in the container's namespace.
    *
    * @throws {Error} if the interface's network or namespace is gone
    */

@@ -62,7 +62,7 @@ export class Attachments implements TaskNetwork {
   }
 
   /**
-   * Creates a task's interfaces: `eth0` on its first network, and so on. Reuses any TAPs left in
+   * Creates a task's interfaces: `eth0` on its first network, and so on. Reuses any interfaces left in
    * the task's namespace from before an agent restart, so the call is idempotent.
    *
    * Announces the endpoints as `warm` (no flows yet), or as `active` if the task is already

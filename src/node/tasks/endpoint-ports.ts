@@ -1,25 +1,25 @@
 import { formatIpv4, type Ipv4, type Mac } from '../../core/address.ts';
-import type { Log } from '../../core/capabilities.ts';
 import type { Ipv6 } from '../../core/ip.ts';
 import type { PortRange } from '../../core/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
-import type { DataPlane } from '../../dataplane/data-plane.ts';
-import { closeTap } from '../../io/linux/tap.ts';
-import type { OpenedTap, TapOpener } from '../../io/linux/tap-opener.ts';
-import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { Named, NamedPort } from '../common/find-named.ts';
-import { openPortTap } from '../host-network/port-tap.ts';
+import type { HostPart } from '../host-network/host-reconciler.ts';
 import {
   type EndpointRecord,
   type EndpointState,
   endpointKey,
   writeEndpointRecord,
 } from '../tables/announcements.ts';
+import {
+  type EndpointInterface,
+  EndpointInterfaces,
+  type EndpointInterfacesDeps,
+  type InterfacePlace,
+} from './endpoint-interfaces.ts';
+import type { VethEvents } from './endpoint-veths.ts';
 
-export interface EndpointPortsDeps {
-  readonly dataPlane: DataPlane;
-  readonly opener: TapOpener;
-  readonly log: Log;
+export interface EndpointPortsDeps extends EndpointInterfacesDeps {
   /**
    * Sets one of this node's entries in the endpoint table, or deletes the entry if `value` is
    * undefined.
@@ -27,6 +27,8 @@ export interface EndpointPortsDeps {
   readonly announce: (key: string, value: Json | undefined) => void;
   /** Returns a new switch port id. Ids are never reused. */
   readonly nextPortId: () => number;
+  /** Called if another process deletes an endpoint's interface, or its namespace vanishes. */
+  readonly onGone: (owner: Named) => void;
 }
 
 /** Task, or container that weft did not start, to which network endpoints belong. */
@@ -68,40 +70,23 @@ export interface Membership {
   readonly state: EndpointState;
 }
 
-/** Network, addresses and TAP location of one endpoint. */
-export interface EndpointPlace {
-  readonly network: NetworkAssignment;
+/** Network, addresses and interface of one endpoint. */
+export interface EndpointPlace extends InterfacePlace {
   readonly address: Ipv4;
   readonly address6?: Ipv6;
   readonly mac: Mac;
-  /** Network namespace in which the TAP exists or is created. `device` is the TAP's name there. */
-  readonly netnsPath: string;
-  readonly device: string;
-  /**
-   * Stable name under which the TAP's descriptors are preserved across an agent restart. Needed if
-   * the TAP may be moved or renamed.
-   */
-  readonly keptAs?: string;
 }
 
-/** Data plane switch port and TAP descriptor of an open endpoint. */
-export interface OpenedPort {
-  readonly portId: number;
-  /** File descriptor of the endpoint's TAP. Stays open until the endpoint is closed. */
-  readonly fd: number;
-  /** True if the TAP's descriptors were preserved across an agent restart. */
-  readonly isKept: boolean;
-  /** True if the TAP has more than one queue. */
-  readonly hasManyQueues: boolean;
-}
+/** Interface of an open endpoint. Valid until the endpoint is closed. */
+export type OpenedPort = Pick<EndpointInterface, 'isKept' | 'hasManyQueues' | 'find' | 'release'>;
 
 interface Port extends EndpointPlace {
   /**
    * DNS names of this endpoint on its network, in addition to the names of its task or container.
    */
   names: readonly string[];
-  readonly portId: number;
-  readonly fds: readonly number[];
+  portId: number;
+  readonly link: EndpointInterface;
 }
 
 interface Entry {
@@ -126,10 +111,11 @@ interface Entry {
 }
 
 /**
- * Endpoints of this node's tasks and containers, with their TAPs, switch ports and announcements.
+ * Endpoints of this node's tasks and containers, with their interfaces, switch ports and announcements.
  */
 export class EndpointPorts {
   readonly #deps: EndpointPortsDeps;
+  readonly #interfaces: EndpointInterfaces;
   /**
    * Endpoints and load-balancing state of each task or container, keyed by task or container id.
    * The map is BOUNDED by the number of tasks and containers on this node.
@@ -143,6 +129,24 @@ export class EndpointPorts {
 
   constructor(deps: EndpointPortsDeps) {
     this.#deps = deps;
+    this.#interfaces = new EndpointInterfaces(deps);
+  }
+
+  /** Veths of the endpoints, for the host reconciler. */
+  get hostPart(): HostPart {
+    return this.#interfaces.veths;
+  }
+
+  /**
+   * Number of endpoints that have a TAP although the fast path serves their network. Their
+   * replacements get a veth.
+   */
+  get tapsOnServedNetworks(): number {
+    return [...this.#entries.values()]
+      .flatMap(({ ports }) => ports)
+      .filter(
+        ({ link, network }) => link.ifindex === undefined && this.#deps.fastPath.serves(network),
+      ).length;
   }
 
   /**
@@ -157,7 +161,7 @@ export class EndpointPorts {
   }
 
   /**
-   * Opens or creates an endpoint's TAP and adds it to the data plane. Announces the endpoint
+   * Opens or creates an endpoint's interface and adds it to the data plane. Announces the endpoint
    * immediately if its task or container is already announced, and otherwise at the next
    * {@link announce}.
    *
@@ -165,49 +169,72 @@ export class EndpointPorts {
    *   switch port
    */
   async open(owner: EndpointOwner, place: EndpointPlace): Promise<OpenedPort> {
-    const { netnsPath, device, keptAs } = place;
-    return await this.#serve(
-      owner,
-      place,
-      await openPortTap(this.#deps, netnsPath, device, keptAs),
-    );
+    return await this.#serve(owner, place, await this.#interfaces.open(place, this.#vethEvents));
   }
 
   /**
-   * Adds a TAP inherited from the previous agent to the data plane, whichever namespace the TAP is
-   * in now.
+   * Adds an interface inherited from the previous agent to the data plane, whichever namespace the
+   * interface is in now.
    *
-   * @param place - Endpoint whose `keptAs` names the preserved descriptors.
-   * @returns undefined if no descriptors were preserved under that name
+   * @param place - Endpoint whose `keptAs` names the interface.
+   * @returns undefined if no interface was preserved under that name
    * @throws {Error} if a packet thread rejects the switch port
    */
   async adopt(owner: EndpointOwner, place: EndpointPlace): Promise<OpenedPort | undefined> {
-    const { keptAs } = place;
-    const kept = keptAs && this.#deps.opener.adopt(keptAs, this.#deps.dataPlane.threads);
-    return kept ? await this.#serve(owner, place, kept) : undefined;
+    const link = await this.#interfaces.adopt(place, this.#vethEvents);
+    return link && (await this.#serve(owner, place, link));
+  }
+
+  /** Removes the remains of endpoints that ended while no agent ran, once all others are open. */
+  async sweep(): Promise<void> {
+    await this.#interfaces.veths.sweep();
+  }
+
+  /** Handles a switch port whose TAP was deleted. The host reconciler replaces the TAP of a veth. */
+  tapGone(portId: number): void {
+    const found = this.#find((port) => port.portId === portId && port.link.ifindex === undefined);
+    if (found !== undefined) this.#deps.onGone(found.entry.owner.named);
+  }
+
+  readonly #vethEvents: VethEvents = {
+    onGone: (ifindex) => {
+      const found = this.#find(({ link }) => link.ifindex === ifindex);
+      if (found !== undefined) this.#deps.onGone(found.entry.owner.named);
+    },
+    onNewTap: async (ifindex) => {
+      const { port } = this.#find(({ link }) => link.ifindex === ifindex) ?? {};
+      if (port === undefined) return;
+      const id = port.portId;
+      port.portId = this.#deps.nextPortId();
+      await this.#deps.dataPlane.apply([{ kind: 'removePort', id }, addPortOf(port)]);
+    },
+  };
+
+  #find(matches: (port: Port) => boolean): { entry: Entry; port: Port } | undefined {
+    for (const entry of this.#entries.values()) {
+      const port = entry.ports.find(matches);
+      if (port !== undefined) return { entry, port };
+    }
+    return undefined;
   }
 
   async #serve(
     owner: EndpointOwner,
     place: EndpointPlace,
-    { fds, offloads, isKept }: OpenedTap,
+    link: EndpointInterface,
   ): Promise<OpenedPort> {
-    const { network, address, address6, mac } = place;
-    const portId = this.#deps.nextPortId();
-    const addresses = { address, ...(address6 === undefined ? {} : { address6 }) };
+    const port = { ...place, names: [], portId: this.#deps.nextPortId(), link };
     try {
-      await this.#deps.dataPlane.apply([
-        { kind: 'addPort', id: portId, fds, offloads, vni: network.vni, ...addresses, mac },
-      ]);
+      await this.#deps.dataPlane.apply([addPortOf(port)]);
     } catch (error) {
-      this.#deps.opener.discard(fds);
+      link.close();
       throw error;
     }
     const entry = this.#entries.get(owner.named.id) ?? newEntry(owner);
     this.#entries.set(owner.named.id, entry);
-    entry.ports.push({ ...place, names: [], portId, fds });
+    entry.ports.push(port);
     this.#publish(entry);
-    return { portId, fd: fds[0] ?? -1, isKept, hasManyQueues: fds.length > 1 };
+    return link;
   }
 
   /**
@@ -311,8 +338,8 @@ export class EndpointPorts {
   }
 
   /**
-   * Closes the endpoints of a task or container on one network, or on all networks. Does not delete
-   * the TAP devices.
+   * Closes the endpoints of a task or container on one network, or on all networks. The caller must
+   * still delete their interfaces or their namespace.
    *
    * @param address - Address that selects one endpoint, if there are several on the network.
    */
@@ -327,16 +354,17 @@ export class EndpointPorts {
     const staysKnown = entry.isExpected && networkId !== undefined;
     if (entry.ports.length === 0 && !staysKnown) this.#entries.delete(ownerId);
     else this.#publish(entry);
-    for (const { network, address: gone, portId, fds } of left) {
+    for (const { network, address: gone, portId, link } of left) {
       this.#deps.announce(endpointKey(network.id, formatIpv4(gone)), undefined);
       await this.#deps.dataPlane.apply([{ kind: 'removePort', id: portId }]);
-      this.#deps.opener.discard(fds);
+      link.close();
     }
   }
 
   /** Closes the TAP descriptors, and leaves the interfaces in place for a restarted agent. */
-  detach(): void {
-    for (const { ports } of this.#entries.values()) for (const { fds } of ports) closeTap(fds);
+  async detach(): Promise<void> {
+    await this.#interfaces.veths.close();
+    for (const { ports } of this.#entries.values()) for (const { link } of ports) link.detach();
     this.#entries.clear();
   }
 
@@ -370,6 +398,21 @@ export class EndpointPorts {
       );
     }
   }
+}
+
+function addPortOf({ portId, link, network, address, address6, mac }: Port): DataPlaneCommand {
+  const { tap, ifindex } = link;
+  return {
+    kind: 'addPort',
+    id: portId,
+    fds: tap.fds,
+    offloads: tap.offloads,
+    vni: network.vni,
+    address,
+    ...(address6 === undefined ? {} : { address6 }),
+    mac,
+    ...(ifindex === undefined ? {} : { ifindex }),
+  };
 }
 
 function newEntry(owner: EndpointOwner): Entry {

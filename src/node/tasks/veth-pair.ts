@@ -1,0 +1,215 @@
+import { createHash } from 'node:crypto';
+import { closeSync, openSync } from 'node:fs';
+import type { FastPathPrograms } from '../../dataplane/fast-path-programs.ts';
+import {
+  addVeth,
+  getLink,
+  type Link,
+  renameLink,
+  setLink,
+  silenceLink,
+} from '../../io/linux/links.ts';
+import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { closeTap } from '../../io/linux/tap.ts';
+import type { OpenedTap, TapOpener } from '../../io/linux/tap-opener.ts';
+import { attachFilter, getFilter, setNoqueue, type TcProgram } from '../../io/linux/tc-filters.ts';
+import type { HostDifference } from '../host-network/host-reconciler.ts';
+
+/**
+ * MTU of an endpoint's interfaces in the host's namespace. Only the task's end limits the size of
+ * packets, so that end can change its MTU alone.
+ */
+const HOST_MTU_BYTES = 65_000;
+
+/** Names of an endpoint's interfaces in the host's namespace. */
+export interface VethNames {
+  readonly veth: string;
+  readonly tap: string;
+}
+
+/** Derives the names of an endpoint's interfaces from a key that survives an agent restart. */
+export function vethNamesOf(key: string): VethNames {
+  const digits = createHash('sha256').update(key).digest('hex').slice(0, 10);
+  return { veth: `weftv${digits}`, tap: `weftt${digits}` };
+}
+
+/** Checks whether a name has the format of {@link VethNames.tap}. */
+export function isHostTap(name: string): boolean {
+  return /^weftt[0-9a-f]{10}$/.test(name);
+}
+
+/** Returns the name of the veth's end that belongs to a TAP. */
+export function hostEndOf(tap: string): string {
+  return tap.replace('weftt', 'weftv');
+}
+
+/**
+ * Creates a veth with the end `device` in the namespace at `netnsPath`.
+ *
+ * @returns the host's end
+ * @throws {Error} with the code `EEXIST` if that namespace already has such a device
+ */
+export async function createVeth(name: string, netnsPath: string, device: string): Promise<Link> {
+  const netnsFd = openSync(netnsPath, 'r');
+  try {
+    await addVeth({ name }, { name: device, netnsFd });
+  } finally {
+    closeSync(netnsFd);
+  }
+  return await requireLink(name);
+}
+
+export interface VethPairDeps {
+  readonly opener: TapOpener;
+  readonly queues: number;
+  readonly programs: Pick<FastPathPrograms, 'fd' | 'link' | 'unlink'>;
+}
+
+/** TAP through which the packet threads exchange an endpoint's frames. */
+export interface HostTap extends OpenedTap {
+  readonly index: number;
+}
+
+/**
+ * Host's end of an endpoint's veth, and the TAP next to it. A program on each passes frames to the
+ * other.
+ */
+export class VethPair {
+  readonly names: VethNames;
+  /** Interface index of the host's end. */
+  readonly index: number;
+  readonly #deps: VethPairDeps;
+  #tap: HostTap;
+
+  private constructor(deps: VethPairDeps, names: VethNames, index: number, tap: HostTap) {
+    this.#deps = deps;
+    this.names = names;
+    this.index = index;
+    this.#tap = tap;
+  }
+
+  /**
+   * Adopts or creates the TAP of a veth, and connects both with this agent's programs. Interfaces
+   * that already work lose no packet.
+   *
+   * @throws {Error} if the kernel refuses; the TAP is then closed
+   */
+  static async connect(deps: VethPairDeps, names: VethNames, end: Link): Promise<VethPair> {
+    return new VethPair(deps, names, end.index, await connectTap(deps, names, end));
+  }
+
+  get tap(): HostTap {
+    return this.#tap;
+  }
+
+  /** Compares both interfaces with their desired state. Returns undefined if the veth is gone. */
+  async differences(): Promise<readonly HostDifference[] | undefined> {
+    const [end, tap] = await Promise.all([getLink(this.index), getLink(this.#tap.index)]);
+    if (end === undefined) return undefined;
+    return [
+      ...(await differencesOf(end, this.names.veth, 'from_task')),
+      ...(await differencesOf(tap, this.names.tap, 'to_task')),
+    ];
+  }
+
+  /**
+   * Restores both interfaces. Does nothing if the veth is gone.
+   *
+   * @param useTap - Moves the switch port to a new TAP, which replaces a deleted one.
+   */
+  async restore(useTap: () => Promise<void>): Promise<void> {
+    const { opener, programs } = this.#deps;
+    const old = this.#tap;
+    const [end, tap] = await Promise.all([getLink(this.index), getLink(old.index)]);
+    if (end === undefined) return;
+    await restoreName(end, this.names.veth);
+    if (tap !== undefined) await restoreName(tap, this.names.tap);
+    // Treating an interface as down applies all of its settings again.
+    const resetEnd = { ...end, name: this.names.veth, isUp: false };
+    if (tap !== undefined) {
+      await wire(programs, resetEnd, { ...tap, name: this.names.tap, isUp: false });
+      return;
+    }
+    opener.forget(old.fds);
+    programs.unlink(old.index);
+    this.#tap = await connectTap(this.#deps, this.names, resetEnd);
+    await useTap();
+    closeTap(old.fds);
+  }
+
+  /** Removes both interfaces from the programs' link map. The programs then drop their frames. */
+  unlink(): void {
+    this.#deps.programs.unlink(this.index);
+    this.#deps.programs.unlink(this.#tap.index);
+  }
+}
+
+async function connectTap(deps: VethPairDeps, names: VethNames, end: Link): Promise<HostTap> {
+  const { opener, queues, programs } = deps;
+  const opened = await opener.openTransient(names.tap, queues);
+  let tap: Link | undefined;
+  try {
+    tap = await requireLink(names.tap);
+    await wire(programs, end, tap);
+    return { ...opened, index: tap.index };
+  } catch (error) {
+    programs.unlink(end.index);
+    if (tap !== undefined) programs.unlink(tap.index);
+    opener.discard(opened.fds);
+    throw error;
+  }
+}
+
+async function wire(programs: VethPairDeps['programs'], end: Link, tap: Link): Promise<void> {
+  programs.link(tap.index, end.index);
+  await activate(tap, { name: 'to_task', fd: programs.fd('to_task') });
+  programs.link(end.index, tap.index);
+  await activate(end, { name: 'from_task', fd: programs.fd('from_task') });
+}
+
+/**
+ * Attaches or replaces an interface's program. A new interface comes up last, so the host's network
+ * stack never sees a task's frame, and an interface that is up has all of its settings.
+ */
+async function activate(link: Link, program: TcProgram): Promise<void> {
+  await attachFilter(link.index, 'ingress', program);
+  if (link.isUp && !hasIpv6(link.name)) return;
+  await silenceLink(link.name);
+  if (link.qdisc !== 'noqueue') await setNoqueue(link.index);
+  await setLink(link.index, { mtuBytes: HOST_MTU_BYTES, isUp: true });
+}
+
+async function restoreName(link: Link, name: string): Promise<void> {
+  if (link.name === name) return;
+  await setLink(link.index, { isUp: false });
+  await renameLink(link.index, name);
+}
+
+async function differencesOf(
+  link: Link | undefined,
+  name: string,
+  program: string,
+): Promise<readonly HostDifference[]> {
+  if (link === undefined) return [{ what: 'interface', detail: `${name} is missing` }];
+  const filter = await getFilter(link.index, 'ingress');
+  const faults = [
+    link.name !== name && `was renamed to ${link.name}`,
+    !link.isUp && 'is down',
+    link.mtuBytes !== HOST_MTU_BYTES && `has the MTU ${link.mtuBytes}`,
+    filter?.name !== program && `lacks the tc filter ${program}`,
+    hasIpv6(link.name) && 'has IPv6 enabled',
+  ];
+  return faults.flatMap((fault) =>
+    fault ? { what: 'interface', detail: `${name} ${fault}` } : [],
+  );
+}
+
+function hasIpv6(name: string): boolean {
+  return readOwnSysctl(`net/ipv6/conf/${name}/disable_ipv6`) === '0';
+}
+
+async function requireLink(name: string): Promise<Link> {
+  const link = await getLink(name);
+  if (link === undefined) throw new Error(`Cannot configure ${name}: the interface was deleted`);
+  return link;
+}
