@@ -4,7 +4,7 @@ import type { EntryRecord } from '../../fast-path/entry-table.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named } from '../common/find-named.ts';
-import { FastPathFlows, type FastPathTraffic, type ListedFlow } from './fast-path-flows.ts';
+import { EntryFlows, type FastPathTraffic, type ListedFlow } from './entry-flows.ts';
 
 /**
  * Maximum number of flow table slots to scan for one page of a flow listing. Scanning this many
@@ -138,7 +138,7 @@ export function flowPage(
   const describe = flowDescriber(names);
   const limit = Math.min(request.limit, FLOWS_PER_PAGE);
   const end = Math.min(table.capacity, request.cursor + SLOTS_PER_PAGE);
-  const fastPath = new FastPathFlows(table.entries?.(nowMs) ?? []);
+  const fastPath = new EntryFlows(table.entries?.(nowMs) ?? []);
   const flows: FlowView[] = [];
   let slot = request.cursor;
   for (; slot < end && flows.length < limit; slot++) {

@@ -35,7 +35,7 @@ const STATES: ReadonlyMap<number, FlowRecord['state']> = new Map([
 ]);
 
 /** Snapshot of the fast path's entries, which assigns the entries to flows. */
-export class FastPathFlows {
+export class EntryFlows {
   /** Entries by tuple. BOUNDED by the capacity of the BPF map. */
   readonly #entries = new Map<string, EntryRecord>();
 
