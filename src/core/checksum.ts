@@ -1,6 +1,9 @@
 import { CHECKSUM_WASM_BASE64 } from './checksum-wasm.ts';
 
-/** SIMD checksum routine for a WebAssembly memory, created by {@link loadChecksumKernel}. */
+/**
+ * SIMD routines that sum, copy and compare the bytes of packets in a WebAssembly memory. Created by
+ * {@link loadChecksumKernel}.
+ */
 export interface ChecksumKernel {
   /**
    * Returns the one's complement sum (RFC 1071) of the little-endian words in [start, start +
@@ -8,16 +11,28 @@ export interface ChecksumKernel {
    * field. Allocates nothing.
    *
    * @param start - Byte offset into the memory, with any alignment.
-   * @param length - Number of bytes. An odd length is padded with a zero byte.
+   * @param length - Number of bytes, at most 256 KiB. An odd length is padded with a zero byte.
    */
   sum16(start: number, length: number): number;
+  /** Copies bytes to a range that does not overlap them, and returns their `sum16`. */
+  copyAndSum16(from: number, to: number, length: number): number;
+  /** Copies `length` bytes within the memory. A call costs less than a call of `copyWithin`. */
+  copy(from: number, to: number, length: number): void;
+  /**
+   * Compares two ranges of the memory. Returns 1 if the ranges differ, else 0.
+   *
+   * @param ignored - Offset of a mask of `length` bytes. The comparison skips the mask's set bits.
+   * @param length - Number of bytes, at least 16.
+   */
+  differs(first: number, second: number, ignored: number, length: number): number;
 }
 
-/** Compiles the SIMD checksum routine for `memory`. Takes about a millisecond. */
+/** Compiles the SIMD routines for `memory`. Takes about a millisecond. */
 export function loadChecksumKernel(memory: WebAssembly.Memory): ChecksumKernel {
   const code = Uint8Array.from(atob(CHECKSUM_WASM_BASE64), (char) => char.charCodeAt(0));
   const instance = new WebAssembly.Instance(new WebAssembly.Module(code), { env: { memory } });
-  return { sum16: instance.exports.sum16 as ChecksumKernel['sum16'] };
+  const { sum16, copyAndSum16, copy, differs } = instance.exports as unknown as ChecksumKernel;
+  return { sum16, copyAndSum16, copy, differs };
 }
 
 /** Folds a sum of 16-bit words (below 2^32) into 16 bits with end-around carry. */

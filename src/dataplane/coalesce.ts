@@ -24,6 +24,23 @@ const IPV6_HEADER_BYTES = 40;
 const VERSION_4_WITHOUT_OPTIONS = 0x45;
 const DONT_FRAGMENT = 0x4000;
 const VALID_SUM = 0xffff;
+const TCP_HEADER_BYTES_MAX = 60;
+
+// Header bits that may differ between the segments of one superframe, as big-endian 32-bit words.
+/** Mask of the IPv4 total length, identification and header checksum. */
+const IPV4_VARYING = [0x0000_ffff, 0xffff_0000, 0x0000_ffff, 0, 0];
+/** Mask of the IPv6 payload length. */
+const IPV6_VARYING = [0, 0xffff_0000, 0, 0, 0, 0, 0, 0, 0, 0];
+/** Mask of the TCP sequence number, PSH flag, checksum and unused urgent pointer. */
+const TCP_VARYING = [0, 0xffff_ffff, 0, TCP_PSH << 16, 0xffff_ffff];
+/** Mask of the UDP length and checksum. */
+const UDP_VARYING = [0, 0xffff_ffff];
+
+/** Arena offsets of the masks for one IP version. A mask covers all headers from VXLAN onward. */
+interface Masks {
+  readonly tcp: number;
+  readonly udp: number;
+}
 
 /**
  * Software GRO: coalesces VXLAN datagrams of one TCP or UDP flow into a superframe.
@@ -68,11 +85,17 @@ export class Coalescer {
    * sum.
    */
   #pseudo = 0;
+  readonly #ipv4Masks: Masks;
+  readonly #ipv6Masks: Masks;
+  /** Arena offset of the mask that applies to the headers of the current superframe. */
+  #varying = 0;
 
   constructor(arena: Arena, checksum: ChecksumKernel) {
     this.#arena = arena;
     this.#checksum = checksum;
     this.iovecs = arena.allocate(IOVEC_BYTES * SEGMENTS_MAX);
+    this.#ipv4Masks = allocateMasks(arena, IPV4_VARYING);
+    this.#ipv6Masks = allocateMasks(arena, IPV6_VARYING);
   }
 
   /**
@@ -131,6 +154,8 @@ export class Coalescer {
     const ipBytes = this.#isIpv4 ? IPV4_HEADER_BYTES_MIN : IPV6_HEADER_BYTES;
     const l4HeaderBytes = this.#transportHeaderBytes(ip + ipBytes, datagram + length);
     if (l4HeaderBytes === 0) return false;
+    const masks = this.#isIpv4 ? this.#ipv4Masks : this.#ipv6Masks;
+    this.#varying = this.#isTcp ? masks.tcp : masks.udp;
     this.checksumStart = ETHERNET_HEADER_BYTES + ipBytes;
     this.headerBytes = this.checksumStart + l4HeaderBytes;
     this.gsoBytes = length - VXLAN_HEADER_BYTES - this.headerBytes;
@@ -191,64 +216,15 @@ export class Coalescer {
     const total = this.headerBytes - ETHERNET_HEADER_BYTES + this.payloadBytes + payload;
     if (payload <= 0 || payload > this.gsoBytes || total > IP_BYTES_MAX) return 0;
     if (this.segments >= SEGMENTS_MAX) return 0;
-    const frame = first + VXLAN_HEADER_BYTES;
+    const headerBytes = VXLAN_HEADER_BYTES + this.headerBytes;
+    if (this.#checksum.differs(first, next, this.#varying, headerBytes) !== 0) return 0;
     const nextFrame = next + VXLAN_HEADER_BYTES;
-    const same =
-      view.getInt32(first) === view.getInt32(next) && // Compare the VXLAN flags.
-      view.getInt32(first + 4) === view.getInt32(next + 4) && // Compare the VNIs.
-      view.getInt32(frame) === view.getInt32(nextFrame) && // Compare MACs and EtherType.
-      view.getInt32(frame + 4) === view.getInt32(nextFrame + 4) &&
-      view.getInt32(frame + 8) === view.getInt32(nextFrame + 8) &&
-      view.getUint16(frame + 12) === view.getUint16(nextFrame + 12);
-    if (!same) return 0;
-    const ip = frame + ETHERNET_HEADER_BYTES;
-    const nextIp = nextFrame + ETHERNET_HEADER_BYTES;
-    if (!(this.#isIpv4 ? this.#sameIpv4(ip, nextIp) : this.#sameIpv6(ip, nextIp))) return 0;
-    const l4 = frame + this.checksumStart;
     const nextL4 = nextFrame + this.checksumStart;
-    if (view.getInt32(l4) !== view.getInt32(nextL4)) return 0; // TCP or UDP ports must match.
     if (this.#isTcp) {
-      if (view.getInt32(nextL4 + 4) !== sequence || !this.#sameTcp(l4, nextL4)) return 0;
+      if (view.getInt32(nextL4 + 4) !== sequence) return 0;
     } else if (view.getUint16(nextL4 + UDP_CHECKSUM_OFFSET) === 0) return 0;
     const l4Bytes = this.headerBytes - this.checksumStart + payload;
-    return this.#isValid(nextIp, l4Bytes) ? payload : 0;
-  }
-
-  #sameIpv4(ip: number, nextIp: number): boolean {
-    const { view } = this.#arena;
-    return (
-      view.getUint16(ip) === view.getUint16(nextIp) && // Compare IPv4 version, IHL, TOS.
-      view.getInt32(ip + 6) === view.getInt32(nextIp + 6) && // IPv4 fragment fields, TTL, protocol
-      view.getInt32(ip + 12) === view.getInt32(nextIp + 12) &&
-      view.getInt32(ip + 16) === view.getInt32(nextIp + 16)
-    );
-  }
-
-  #sameIpv6(ip: number, nextIp: number): boolean {
-    const { view } = this.#arena;
-    // Compare the IPv6 version, traffic class and flow label.
-    if (view.getInt32(ip) !== view.getInt32(nextIp)) return false;
-    // Compare the IPv6 next header and hop limit fields.
-    if (view.getUint16(ip + 6) !== view.getUint16(nextIp + 6)) return false;
-    for (let at = 8; at < IPV6_HEADER_BYTES; at += 4) {
-      if (view.getInt32(ip + at) !== view.getInt32(nextIp + at)) return false;
-    }
-    return true;
-  }
-
-  #sameTcp(tcp: number, nextTcp: number): boolean {
-    const { view } = this.#arena;
-    const same =
-      view.getInt32(tcp + 8) === view.getInt32(nextTcp + 8) && // Compare TCP ACK numbers.
-      view.getUint8(tcp + 12) === view.getUint8(nextTcp + 12) && // Compare TCP header lengths.
-      (view.getUint8(nextTcp + 13) & ~TCP_PSH) === TCP_ACK &&
-      view.getUint16(tcp + 14) === view.getUint16(nextTcp + 14); // Compare TCP window sizes.
-    if (!same) return false;
-    const end = this.headerBytes - this.checksumStart;
-    for (let at = TCP_HEADER_BYTES_MIN; at < end; at += 4) {
-      if (view.getInt32(tcp + at) !== view.getInt32(nextTcp + at)) return false;
-    }
-    return true;
+    return this.#isValid(nextFrame + ETHERNET_HEADER_BYTES, l4Bytes) ? payload : 0;
   }
 
   /** Checks the length fields and checksums of a segment. */
@@ -284,4 +260,17 @@ export class Coalescer {
     const pseudo = fold16(this.#pseudo + swap16(l4Bytes));
     view.setUint16(l4 + this.checksumOffset, pseudo, true);
   }
+}
+
+/** Writes the masks of the varying header bits of TCP and UDP over one IP version to the arena. */
+function allocateMasks(arena: Arena, ipWords: readonly number[]): Masks {
+  const allocate = (l4Words: readonly number[]): number => {
+    const ip = VXLAN_HEADER_BYTES + ETHERNET_HEADER_BYTES;
+    const mask = arena.allocate(ip + IPV6_HEADER_BYTES + TCP_HEADER_BYTES_MAX);
+    for (const [index, word] of [...ipWords, ...l4Words].entries()) {
+      arena.view.setUint32(mask + ip + index * 4, word);
+    }
+    return mask;
+  };
+  return { tcp: allocate(TCP_VARYING), udp: allocate(UDP_VARYING) };
 }

@@ -31,24 +31,13 @@ import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, PeerAddress, SendingSession } from './peers.ts';
 import type { SecureSessions } from './secure-sessions.ts';
-import {
-  copyWords,
-  fitsHeaderSlot,
-  HEADER_SLOT_BYTES,
-  isSuperframe,
-  SegmentHeaders,
-} from './segment-headers.ts';
+import { fitsHeaderSlot, isSuperframe, SegmentHeaders } from './segment-headers.ts';
 
 /**
- * Maximum number of outgoing segments whose headers can be buffered before the send queue is
- * flushed.
+ * Maximum bytes of segments, fragments and encrypted messages in the send queue. The limit exceeds
+ * the size of one segmented GSO superframe.
  */
-const HEADER_SLOTS = 256;
-/**
- * Maximum bytes of encrypted messages in the send queue. The limit exceeds the size of one
- * segmented GSO superframe.
- */
-const ENCRYPTED_BYTES_MAX = 128 * 1024;
+const BUILT_BYTES_MAX = 128 * 1024;
 /** Maximum plaintext that fits into one UDP datagram after encryption. */
 const PLAINTEXT_BYTES_MAX = UDP_PAYLOAD_BYTES_MAX - DATA_OVERHEAD_BYTES;
 /** Maximum frame size: a 64 KiB IP packet plus an Ethernet header with a VLAN tag. */
@@ -90,11 +79,12 @@ export interface EgressDeps {
 /**
  * Send path of the underlay: encapsulates frames in VXLAN and sends them to peers.
  *
- * Segmenting a GSO superframe writes new headers but does not copy the payload. Datagrams stay
- * queued until {@link Egress.flush}, so equal-sized datagrams to one peer share one UDP GSO send.
+ * Datagrams stay queued until {@link Egress.flush}, so equal-sized datagrams to one peer share one
+ * UDP GSO send. Segments, fragments and encrypted messages are built back to back in one buffer.
+ * The kernel reads one contiguous buffer faster than many small buffers.
  *
- * Frames of an encrypted network are copied to a separate buffer and encrypted there. They are
- * never sent without an encryption session. All frames leave the node through this class.
+ * Frames of an encrypted network are never sent without an encryption session. All frames leave the
+ * node through this class.
  */
 export class Egress {
   readonly #arena: Arena;
@@ -103,11 +93,9 @@ export class Egress {
   readonly #hooks: CaptureHooks;
   readonly #sender: VxlanSender;
   readonly #secure: SecureSessions;
-  readonly #slots: number;
-  #usedSlots = 0;
-  /** Arena offset of the buffer for encrypted messages, and the number of bytes queued in it. */
-  readonly #encrypted: number;
-  #encryptedBytes = 0;
+  /** Arena offset of the buffer in which datagrams are built, and the number of bytes in use. */
+  readonly #built: number;
+  #builtBytes = 0;
   /**
    * Parsed headers and buffer for sending a frame that was queued until its peer had an encryption
    * session.
@@ -119,8 +107,9 @@ export class Egress {
   #session: SendingSession | undefined;
   #mtuBytes = 0;
   readonly #headers: SegmentHeaders;
-  /** Parsed headers of one datagram split from a UDP superframe. */
+  /** Parsed headers and buffer of one datagram split from a UDP superframe. */
   readonly #datagram = new Packet();
+  readonly #datagramFrame: number;
 
   constructor(deps: EgressDeps) {
     const { arena, checksum, counters, hooks, vtepAddress, secure, onTooBig, sending } = deps;
@@ -143,10 +132,10 @@ export class Egress {
         (destination as Peer | PeerAddress).count(PEER_BYTES_OUT, bytes);
       },
     });
-    this.#slots = arena.allocate(HEADER_SLOT_BYTES * HEADER_SLOTS);
-    this.#encrypted = arena.allocate(FRAME_OFFSET + ENCRYPTED_BYTES_MAX) + FRAME_OFFSET;
+    this.#built = arena.allocate(FRAME_OFFSET + BUILT_BYTES_MAX) + FRAME_OFFSET;
     const headroom = FRAME_OFFSET + VXLAN_HEADER_BYTES;
     this.#resumedFrame = arena.allocate(headroom + FRAME_BYTES_MAX) + headroom;
+    this.#datagramFrame = arena.allocate(headroom + FRAME_BYTES_MAX) + headroom;
   }
 
   /**
@@ -222,15 +211,14 @@ export class Egress {
   sendKeepalive(peer: Peer): void {
     this.#session = peer.session;
     if (this.#session === undefined) return;
-    this.#seal(peer, this.#sender.queue(0), this.#takeMessage(0), 0);
+    this.#addBuilt(peer, this.#sender.queue(0), this.#reserve(0), 0);
     this.flush();
   }
 
   /** Sends all queued datagrams. The caller may then overwrite the queued frames. */
   flush(): void {
     this.#sender.flush();
-    this.#usedSlots = 0;
-    this.#encryptedBytes = 0;
+    this.#builtBytes = 0;
     const { queues } = this.#sender;
     for (let index = 0; index < queues.length; index += 1) {
       const queue = queues[index] as DatagramQueue;
@@ -268,34 +256,23 @@ export class Egress {
       this.#counters.drop(SEND_FAILED);
       return;
     }
-    const message = this.#takeMessage(bytes);
-    this.#arena.bytes.copyWithin(message + DATA_HEADER_BYTES, start, start + bytes);
-    this.#seal(peer, queue, message, bytes);
+    const datagram = this.#reserve(bytes);
+    this.#checksum.copy(start, datagram, bytes);
+    this.#addBuilt(peer, queue, datagram, bytes);
   }
 
   /**
-   * Queues an outgoing datagram from two pieces: headers in a buffer from {@link Egress.#takeSlot},
-   * and a separate payload.
+   * Queues a VXLAN packet that was built in space from {@link Egress.#reserve}. On an encrypted
+   * network, first encrypts the packet in place.
    */
-  #addPieces(
-    peer: Peer,
-    queue: DatagramQueue,
-    slot: number,
-    headerBytes: number,
-    payload: number,
-    bytes: number,
-  ): void {
+  #addBuilt(peer: Peer, queue: DatagramQueue, datagram: number, bytes: number): void {
     if (this.#session === undefined) {
-      queue.addTwo(peer, slot, headerBytes, payload, bytes);
+      queue.add(peer, datagram, bytes);
       return;
     }
-    this.#arena.bytes.copyWithin(slot + headerBytes, payload, payload + bytes);
-    this.#seal(peer, queue, slot - DATA_HEADER_BYTES, headerBytes + bytes);
-  }
-
-  #seal(peer: Peer, queue: DatagramQueue, message: number, plaintextBytes: number): void {
-    this.#session?.seal(message, plaintextBytes);
-    queue.add(peer.encryptedDestination ?? peer, message, plaintextBytes + DATA_OVERHEAD_BYTES);
+    const message = datagram - DATA_HEADER_BYTES;
+    this.#session.seal(message, bytes);
+    queue.add(peer.encryptedDestination ?? peer, message, bytes + DATA_OVERHEAD_BYTES);
   }
 
   /**
@@ -349,42 +326,35 @@ export class Egress {
     const headerBytes = VXLAN_HEADER_BYTES + payload - packet.start;
     for (let done = 0; done < payloadBytes; done += room) {
       const bytes = Math.min(room, payloadBytes - done);
-      const slot = this.#takeSlot(headerBytes + bytes);
-      copyWords(view, packet.start - VXLAN_HEADER_BYTES, slot, VXLAN_HEADER_BYTES);
-      const frame = slot + VXLAN_HEADER_BYTES;
-      writeIpv4FragmentHeaders(view, frame, packet, done, bytes);
-      this.#addPieces(peer, queue, slot, headerBytes, payload + done, bytes);
+      const datagram = this.#reserve(headerBytes + bytes);
+      this.#checksum.copy(packet.start - VXLAN_HEADER_BYTES, datagram, VXLAN_HEADER_BYTES);
+      writeIpv4FragmentHeaders(view, datagram + VXLAN_HEADER_BYTES, packet, done, bytes);
+      this.#checksum.copy(payload + done, datagram + headerBytes, bytes);
+      this.#addBuilt(peer, queue, datagram, headerBytes + bytes);
     }
   }
 
   /**
    * Sends a UDP superframe whose individual datagrams exceed the PMTU.
    * This case is rare, because applications that use UDP GSO know their MTU. Datagrams are
-   * therefore built one at a time, in place. Each datagram is sent before the next datagram's
-   * headers overwrite its tail.
+   * therefore built and sent one at a time.
    */
   #sendLongDatagrams(packet: Packet, gsoBytes: number, peer: Peer, queue: DatagramQueue): number {
-    const { view, bytes } = this.#arena;
     const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
     const ipBytes = headerBytes - ETHERNET_HEADER_BYTES + gsoBytes;
     const answer = this.#mtuToReport(packet, ipBytes, this.#mtuBytes);
     if (answer !== 0) return answer;
-    const payload = packet.start + headerBytes;
     const payloadBytes = ETHERNET_HEADER_BYTES + packet.ipTotalBytes - headerBytes;
-    this.#headers.begin(packet, VXLAN_HEADER_BYTES, false);
-    let index = 0;
-    for (let done = 0; done < payloadBytes; done += gsoBytes) {
-      this.flush();
-      const slot = this.#takeHeaderSlot();
-      const length = Math.min(gsoBytes, payloadBytes - done);
-      this.#headers.write(packet, slot, index, done, length, done + length === payloadBytes);
-      const datagram = payload + done - this.#headers.bytes;
-      bytes.copyWithin(datagram, slot, slot + this.#headers.bytes);
-      parseFrame(view, datagram + VXLAN_HEADER_BYTES, headerBytes + length, this.#datagram);
+    const datagram = this.#datagramFrame - VXLAN_HEADER_BYTES;
+    this.flush(); // Keep the flow's order, because IPv6 datagrams leave through another socket.
+    this.#headers.begin(packet, VXLAN_HEADER_BYTES);
+    for (let index = 0, done = 0; done < payloadBytes; index += 1, done += gsoBytes) {
+      const bytes = Math.min(gsoBytes, payloadBytes - done);
+      this.#headers.write(packet, datagram, index, done, bytes, done + bytes === payloadBytes);
+      this.#headers.complete(packet, datagram, done, bytes);
+      parseFrame(this.#arena.view, this.#datagramFrame, headerBytes + bytes, this.#datagram);
       this.#sendInParts(this.#datagram, peer, queue);
-      index += 1;
     }
-    this.flush();
     return 0;
   }
 
@@ -408,43 +378,31 @@ export class Egress {
     const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
     const payload = packet.start + headerBytes;
     const payloadBytes = ETHERNET_HEADER_BYTES + packet.ipTotalBytes - headerBytes;
-    // Skip the full TCP or UDP checksum for encrypted segments, because the AEAD tag protects the
-    // payload. The receiving node marks the checksum as offloaded (NEEDS_CSUM).
-    this.#headers.begin(packet, VXLAN_HEADER_BYTES, this.#session !== undefined);
-    let done = 0;
-    for (let index = 0; done < payloadBytes; index += 1) {
+    const headers = this.#headers;
+    headers.begin(packet, VXLAN_HEADER_BYTES);
+    for (let index = 0, done = 0; done < payloadBytes; index += 1, done += gsoBytes) {
       const bytes = Math.min(gsoBytes, payloadBytes - done);
-      const slot = this.#takeSlot(this.#headers.bytes + bytes);
-      this.#headers.write(packet, slot, index, done, bytes, done + bytes === payloadBytes);
-      this.#addPieces(peer, queue, slot, this.#headers.bytes, payload + done, bytes);
-      done += bytes;
+      const datagram = this.#reserve(headers.bytes + bytes);
+      headers.write(packet, datagram, index, done, bytes, done + bytes === payloadBytes);
+      // The TCP or UDP checksum of an encrypted segment stays partial, because the AEAD tag
+      // protects the payload. The receiving node marks the checksum as offloaded (NEEDS_CSUM).
+      if (this.#session === undefined) headers.complete(packet, datagram, done, bytes);
+      else this.#checksum.copy(payload + done, datagram + headers.bytes, bytes);
+      this.#addBuilt(peer, queue, datagram, headers.bytes + bytes);
     }
   }
 
   /**
-   * Reserves send buffer space for an outgoing datagram's headers. For an encrypted datagram, also
-   * reserves space for the payload.
+   * Reserves space for a VXLAN packet directly after the previous datagram, and returns the
+   * packet's offset. On an encrypted network, leaves room for the message header and the AEAD tag.
    */
-  #takeSlot(datagramBytes: number): number {
-    if (this.#session === undefined) return this.#takeHeaderSlot();
-    return this.#takeMessage(datagramBytes) + DATA_HEADER_BYTES;
-  }
-
-  /**
-   * Reserves send buffer space for an encrypted message directly after the previous message, so
-   * that a batch is contiguous.
-   */
-  #takeMessage(plaintextBytes: number): number {
-    const bytes = plaintextBytes + DATA_OVERHEAD_BYTES;
-    if (this.#encryptedBytes + bytes > ENCRYPTED_BYTES_MAX) this.flush();
-    const message = this.#encrypted + this.#encryptedBytes;
-    this.#encryptedBytes += bytes;
-    return message;
-  }
-
-  #takeHeaderSlot(): number {
-    if (this.#usedSlots === HEADER_SLOTS) this.flush();
-    return this.#slots + this.#usedSlots++ * HEADER_SLOT_BYTES;
+  #reserve(packetBytes: number): number {
+    const isEncrypted = this.#session !== undefined;
+    const bytes = packetBytes + (isEncrypted ? DATA_OVERHEAD_BYTES : 0);
+    if (this.#builtBytes + bytes > BUILT_BYTES_MAX) this.flush();
+    const start = this.#built + this.#builtBytes;
+    this.#builtBytes += bytes;
+    return start + (isEncrypted ? DATA_HEADER_BYTES : 0);
   }
 
   /**

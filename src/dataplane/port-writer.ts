@@ -169,7 +169,7 @@ export class PortWriter {
     const header = slot - VNET_HEADER_BYTES;
     const checksumStart = packet.l4Start - packet.start;
     writeNeedsChecksum(this.#arena.view, header, checksumStart, checksumOffset);
-    headers.begin(packet, 0, true);
+    headers.begin(packet, 0);
     this.#arena.setIovec(this.#iovecs, header, VNET_HEADER_BYTES + headers.bytes);
     let isAccepted = false;
     let done = 0;

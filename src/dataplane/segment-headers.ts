@@ -29,7 +29,7 @@ const IPV6_HEADER_BYTES = 40;
 
 /**
  * Header writer for software GSO of a TCP or UDP superframe. {@link SegmentHeaders.begin} checksums
- * the fields common to all segments only once.
+ * the IP fields common to all segments only once.
  */
 export class SegmentHeaders {
   /**
@@ -40,9 +40,8 @@ export class SegmentHeaders {
   readonly #checksum: ChecksumKernel;
   #leadBytes = 0;
   #ipBase = 0;
-  #l4Base = 0;
-  /** True if GSO segments get partial checksums, which cover only the pseudo-header. */
-  #isPartial = false;
+  /** Sum of the TCP or UDP pseudo-header without its length field. */
+  #pseudo = 0;
 
   constructor(view: DataView, checksum: ChecksumKernel) {
     this.#view = view;
@@ -53,15 +52,12 @@ export class SegmentHeaders {
    * Prepares to segment a superframe. Overwrites some of the superframe's header fields.
    *
    * @param leadBytes - Number of bytes before the frame to copy into each segment.
-   * @param isPartial - True if the receiver completes the checksums. The payload is then never
-   *   read.
    */
-  begin(packet: Packet, leadBytes: number, isPartial: boolean): void {
+  begin(packet: Packet, leadBytes: number): void {
     const view = this.#view;
     const { ipStart, l4Start, l4HeaderBytes, protocol } = packet;
     const isIpv4 = packet.etherType === ETHERTYPE_IPV4;
     this.#leadBytes = leadBytes;
-    this.#isPartial = isPartial;
     this.bytes = leadBytes + l4Start + l4HeaderBytes - packet.start;
     if (isIpv4) {
       view.setUint16(ipStart + 2, 0);
@@ -69,25 +65,16 @@ export class SegmentHeaders {
       view.setUint16(ipStart + 10, 0);
       this.#ipBase = this.#checksum.sum16(ipStart, packet.ipHeaderBytes);
     }
-    if (protocol === PROTO_TCP) {
-      view.setUint16(l4Start + 16, 0);
-      view.setUint8(l4Start + 13, packet.tcpFlags & ~LAST_SEGMENT_FLAGS);
-    } else {
-      view.setUint32(l4Start + 4, 0); // Zero the UDP length and checksum.
-    }
-    const skipped = protocol === PROTO_TCP ? 8 : 4; // Skip ports and TCP sequence number.
+    if (protocol === PROTO_TCP) view.setUint8(l4Start + 13, packet.tcpFlags & ~LAST_SEGMENT_FLAGS);
     const addresses = isIpv4
       ? this.#checksum.sum16(ipStart + IPV4_ADDRESSES_AT, IPV4_ADDRESSES_BYTES)
       : this.#checksum.sum16(ipStart + IPV6_ADDRESSES_AT, IPV6_ADDRESSES_BYTES);
-    this.#l4Base = addresses + swap16(protocol);
-    if (isPartial) return;
-    this.#l4Base +=
-      this.#checksum.sum16(l4Start, 4) +
-      this.#checksum.sum16(l4Start + skipped, l4HeaderBytes - skipped);
+    this.#pseudo = addresses + swap16(protocol);
   }
 
   /**
-   * Writes the headers of one GSO segment to `slot`, a buffer of {@link HEADER_SLOT_BYTES}.
+   * Writes the headers of one GSO segment to `slot`. The TCP or UDP checksum is partial: its field
+   * holds only the pseudo-header sum.
    *
    * @param done - Offset of this segment's payload within the superframe's payload.
    * @param bytes - Payload length of this segment.
@@ -101,56 +88,38 @@ export class SegmentHeaders {
     last: boolean,
   ): void {
     const view = this.#view;
-    const from = packet.start - this.#leadBytes;
-    copyWords(view, from, slot, this.bytes);
+    this.#checksum.copy(packet.start - this.#leadBytes, slot, this.bytes);
     const ip = slot + this.#leadBytes + ETHERNET_HEADER_BYTES;
-    const l4 = slot + packet.l4Start - from;
+    const l4 = slot + this.bytes - packet.l4HeaderBytes;
     const l4Bytes = packet.l4HeaderBytes + bytes;
     this.#writeIpLength(packet, ip, index, l4 - ip + l4Bytes);
-    let sum = this.#l4Base + swap16(l4Bytes);
-    if (this.#isPartial) {
-      this.#writePartial(packet, l4, l4Bytes, done, last, fold16(sum));
-      return;
-    }
-    sum += this.#checksum.sum16(packet.l4Start + packet.l4HeaderBytes + done, bytes);
+    const pseudo = fold16(this.#pseudo + swap16(l4Bytes));
     if (packet.protocol === PROTO_UDP) {
       view.setUint16(l4 + 4, l4Bytes);
-      sum += swap16(l4Bytes);
-      view.setUint16(l4 + 6, ~fold16(sum) & 0xffff || 0xffff, true);
-      return;
-    }
-    const sequence = (view.getInt32(packet.l4Start + 4) + done) | 0;
-    view.setInt32(l4 + 4, sequence);
-    sum += swap16(sequence >>> 16) + swap16(sequence & 0xffff);
-    if (last) {
-      view.setUint8(l4 + 13, packet.tcpFlags);
-      // Add FIN and PSH to the checksum. The TCP flags are the second byte of a 16-bit word.
-      sum += (packet.tcpFlags & LAST_SEGMENT_FLAGS) << 8;
-    }
-    view.setUint16(l4 + 16, ~fold16(sum) & 0xffff, true);
-  }
-
-  /**
-   * Writes the TCP or UDP header fields that differ between GSO segments. The checksum field gets
-   * only the pseudo-header sum.
-   */
-  #writePartial(
-    packet: Packet,
-    l4: number,
-    l4Bytes: number,
-    done: number,
-    last: boolean,
-    sum: number,
-  ): void {
-    const view = this.#view;
-    if (packet.protocol === PROTO_UDP) {
-      view.setUint16(l4 + 4, l4Bytes);
-      view.setUint16(l4 + UDP_CHECKSUM_OFFSET, sum, true);
+      view.setUint16(l4 + UDP_CHECKSUM_OFFSET, pseudo, true);
       return;
     }
     view.setInt32(l4 + 4, (view.getInt32(packet.l4Start + 4) + done) | 0);
     if (last) view.setUint8(l4 + 13, packet.tcpFlags);
-    view.setUint16(l4 + TCP_CHECKSUM_OFFSET, sum, true);
+    view.setUint16(l4 + TCP_CHECKSUM_OFFSET, pseudo, true);
+  }
+
+  /**
+   * Copies a segment's payload behind the headers that {@link SegmentHeaders.write} wrote to
+   * `slot`, and completes the TCP or UDP checksum.
+   */
+  complete(packet: Packet, slot: number, done: number, bytes: number): void {
+    const { l4Start, l4HeaderBytes } = packet;
+    const payload = slot + this.bytes;
+    const l4 = payload - l4HeaderBytes;
+    const sum =
+      this.#checksum.copyAndSum16(l4Start + l4HeaderBytes + done, payload, bytes) +
+      this.#checksum.sum16(l4, l4HeaderBytes);
+    const checksum = ~fold16(sum) & 0xffff;
+    if (packet.protocol === PROTO_TCP)
+      this.#view.setUint16(l4 + TCP_CHECKSUM_OFFSET, checksum, true);
+    // A computed zero is sent as 0xffff, because zero means "no checksum" in UDP (RFC 768).
+    else this.#view.setUint16(l4 + UDP_CHECKSUM_OFFSET, checksum || 0xffff, true);
   }
 
   /**
@@ -191,12 +160,4 @@ export function isSuperframe(packet: Packet, offload: Offload): boolean {
 export function fitsHeaderSlot(packet: Packet): boolean {
   const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
   return VXLAN_HEADER_BYTES + headerBytes <= HEADER_SLOT_BYTES;
-}
-
-/**
- * Copies `length` bytes, rounded up to whole 32-bit words. The buffers for segment headers have
- * room for the excess.
- */
-export function copyWords(view: DataView, from: number, to: number, length: number): void {
-  for (let at = 0; at < length; at += 4) view.setInt32(to + at, view.getInt32(from + at));
 }

@@ -9,6 +9,7 @@ import {
   sum16BigEndian,
   swap16,
 } from '../../src/core/checksum.ts';
+import { randomBytes } from '../dataplane/frames.ts';
 
 /** Computes the RFC 1071 sum word by word, independently of the code under test. */
 function slowSum(bytes: Uint8Array): number {
@@ -51,6 +52,58 @@ test('the SIMD Internet checksum matches a reference implementation at every ali
     sameSum(swap16(kernel.sum16(0, 65_535)), slowSum(arena.subarray(0, 65_535))),
     'all ones, 64 KiB',
   );
+  t.end();
+});
+
+test('copyAndSum16() copies exactly the given bytes and returns their Internet checksum', (t) => {
+  const offset = fc.nat({ max: 67 });
+  fc.assert(
+    fc.property(
+      fc.uint8Array({ maxLength: 3_000, size: 'max' }),
+      offset,
+      offset,
+      (bytes, from, gap) => {
+        const to = 4_096 + gap;
+        arena.fill(0xff, 0, 8_192);
+        arena.set(bytes, from);
+        const expected = arena.slice(0, 8_192);
+        expected.set(bytes, to);
+        const sum = swap16(kernel.copyAndSum16(from, to, bytes.length));
+        return (
+          sameSum(sum, slowSum(bytes)) && Buffer.compare(arena.subarray(0, 8_192), expected) === 0
+        );
+      },
+    ),
+  );
+  t.end();
+});
+
+test('the SIMD Internet checksum loses no carry in 64 KiB of random bytes', (t) => {
+  const bytes = randomBytes(65_535, 1);
+  arena.set(bytes);
+  t.equal(swap16(kernel.sum16(0, bytes.length)), slowSum(bytes));
+  t.end();
+});
+
+test('differs() detects every changed bit within the range, unless the mask has that bit', (t) => {
+  const [first, second, mask] = [1, 258, 515];
+  const wrong: string[] = [];
+  arena.fill(0);
+  for (let length = 16; length <= 128; length += 1) {
+    for (let at = -1; at <= length; at += 1) {
+      const bit = 1 << (at & 7);
+      arena[second + at] = bit;
+      arena[mask + at] = ~bit;
+      const unmasked = kernel.differs(first, second, mask, length);
+      arena[mask + at] = bit;
+      const masked = kernel.differs(first, second, mask, length);
+      const isInside = at >= 0 && at < length;
+      if (unmasked !== Number(isInside) || masked !== 0) wrong.push(`byte ${at} of ${length}`);
+      arena[second + at] = 0;
+      arena[mask + at] = 0;
+    }
+  }
+  t.same(wrong, []);
   t.end();
 });
 

@@ -121,18 +121,16 @@ for (const family of [4, 6] as const) {
       kernel.refusal = (datagrams) => (datagrams > 1 ? error : 0);
       const add = (to: Destination): void => {
         queue.add(to, at, 100);
-        queue.addTwo(to, at + 500, 30, at + 600, 70);
+        queue.add(to, at + 570, 100);
         queue.add(to, at + 670, 100); // Adjacent to the previous buffer.
         queue.add(to, at + 900, 9);
       };
       const expected = [
         [at, 100],
-        [at + 500, 30, at + 600, 70],
+        [at + 570, 100],
         [at + 670, 100],
         [at + 900, 9],
-      ].map(([one = 0, size = 0, two = 0, more = 0]) =>
-        Buffer.concat([arena.bytes.slice(one, one + size), arena.bytes.slice(two, two + more)]),
-      );
+      ].map(([start = 0, size = 0]) => Buffer.from(arena.bytes.slice(start, start + size)));
       add(first);
       queue.flush();
       const bytes = (): string[] =>
@@ -205,7 +203,7 @@ test('DatagramQueue delivers every datagram within the MTU once and in order, al
     isFirst: fc.boolean(),
     // Few sizes, so that there are long runs.
     size: fc.constantFrom(100, 100, 100, 100, 1_400, 1_400, 40, 3_000),
-    headerBytes: fc.constantFrom(0, 0, 30),
+    isAdjacent: fc.boolean(),
     isFlushed: fc.integer({ min: 0, max: 30 }).map((value) => value === 0),
   });
   const answers = fc.array(fc.constantFrom(0, 0, EIO, EINVAL), { minLength: 1, maxLength: 9 });
@@ -229,16 +227,13 @@ test('DatagramQueue delivers every datagram within the MTU once and in order, al
         [host.first, host.second].map((to) => [to.port, []]),
       );
       let tooLarge = 0;
-      for (const [index, { isFirst, size, headerBytes, isFlushed }] of datagrams.entries()) {
+      let end = at;
+      for (const [index, { isFirst, size, isAdjacent, isFlushed }] of datagrams.entries()) {
         const to = isFirst ? host.first : host.second;
-        const start = at + index * 13;
-        if (headerBytes === 0) queue.add(to, start, size);
-        else queue.addTwo(to, start, headerBytes, start + headerBytes + 5, size - headerBytes);
-        const rest = start + headerBytes + (headerBytes === 0 ? 0 : 5);
-        const bytes = Buffer.concat([
-          arena.bytes.subarray(start, start + headerBytes),
-          arena.bytes.subarray(rest, rest + size - headerBytes),
-        ]);
+        const start = isAdjacent && end < at + 60_000 ? end : at + index * 13;
+        end = start + size;
+        queue.add(to, start, size);
+        const bytes = arena.bytes.subarray(start, end);
         if (hasSmallMtu && size > 1_500) tooLarge += 1;
         else expected.get(to.port)?.push(bytes);
         if (isFlushed) queue.flush();

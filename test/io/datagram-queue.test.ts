@@ -85,7 +85,7 @@ test('DatagramQueue sends datagrams of mixed sizes and destinations in one syste
   const sizes = [100, 200, 200, 50, 50, 300];
   for (const [index, size] of sizes.entries()) {
     queue.add(first, at + index, size);
-    queue.addTwo(second, at + index, 1, at + 100 + index, size - 1);
+    queue.add(second, at + index, size);
   }
   queue.flush();
   t.match(queue, { sends: 1, datagrams: 12, bytes: 1800 });

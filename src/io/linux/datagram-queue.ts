@@ -31,9 +31,6 @@ const CONTROL_BYTES = 32;
 /** Size of the `UDP_SEGMENT` control message (cmsg), whose 16-bit value is padded to 8 bytes. */
 const SEGMENT_CONTROL_BYTES = CMSGHDR_BYTES + 8;
 
-/** Maximum number of separate buffers that form one outgoing datagram. */
-const PIECES_MAX = 2;
-
 /**
  * Destination address and port of UDP datagrams. The send queue compares destinations by object
  * identity.
@@ -100,10 +97,10 @@ export class DatagramQueue {
   readonly #controls: number;
   readonly #iovecs: number;
   /**
-   * Memory arena offset of the iovecs for resending one datagram, after the kernel refused a
+   * Memory arena offset of the iovec for resending one datagram, after the kernel refused a
    * `UDP_SEGMENT` batch.
    */
-  readonly #pieces: number;
+  readonly #single: number;
   readonly #destinations: (Destination | undefined)[] = new Array(MESSAGES_MAX).fill(undefined);
   readonly #counts = new Int32Array(MESSAGES_MAX);
   readonly #sizes = new Int32Array(MESSAGES_MAX);
@@ -134,28 +131,15 @@ export class DatagramQueue {
     this.#names = arena.allocate(NAME_BYTES * MESSAGES_MAX);
     this.#controls = arena.allocate(CONTROL_BYTES * MESSAGES_MAX);
     this.#iovecs = arena.allocate(IOVEC_BYTES * IOVECS_MAX);
-    this.#pieces = arena.allocate(IOVEC_BYTES * PIECES_MAX);
+    this.#single = arena.allocate(IOVEC_BYTES);
     for (let index = 0; index < MESSAGES_MAX; index += 1) this.#prepare(index);
   }
 
   /** Queues for sending the datagram at offsets [start, start + length) of the memory arena. */
   add(destination: Destination, start: number, length: number): void {
-    this.#begin(destination, length, 1);
+    this.#begin(destination, length);
     if (this.#tailIovecs > 0 && start === this.#tailEnd) this.#extendIovec(length);
     else this.#addIovec(start, length);
-  }
-
-  /** Queues for sending one datagram that consists of two separate buffers in the memory arena. */
-  addTwo(
-    destination: Destination,
-    first: number,
-    firstBytes: number,
-    second: number,
-    secondBytes: number,
-  ): void {
-    this.#begin(destination, firstBytes + secondBytes, 2);
-    this.#addIovec(first, firstBytes);
-    this.#addIovec(second, secondBytes);
   }
 
   /** Sends all queued datagrams. */
@@ -173,22 +157,22 @@ export class DatagramQueue {
    * Reserves space for a datagram of `bytes` in the last `UDP_SEGMENT` batch, or starts a new
    * batch.
    */
-  #begin(destination: Destination, bytes: number, iovecs: number): void {
+  #begin(destination: Destination, bytes: number): void {
     const joins =
       this.#tail === destination &&
       bytes <= this.#tailSegmentBytes &&
       this.#tailSegments < UDP_SEGMENTS_MAX &&
       this.#tailBytes + bytes <= UDP_PAYLOAD_BYTES_MAX &&
-      this.#iovecCount + iovecs <= IOVECS_MAX;
-    if (!joins) this.#beginMessage(destination, bytes, iovecs);
+      this.#iovecCount < IOVECS_MAX;
+    if (!joins) this.#beginMessage(destination, bytes);
     this.#tailSegments += 1;
     this.#tailBytes += bytes;
     // In a `UDP_SEGMENT` batch, only the last datagram may be shorter.
     if (bytes < this.#tailSegmentBytes) this.#tail = undefined;
   }
 
-  #beginMessage(destination: Destination, bytes: number, iovecs: number): void {
-    if (this.#messageCount === MESSAGES_MAX || this.#iovecCount + iovecs > IOVECS_MAX) this.flush();
+  #beginMessage(destination: Destination, bytes: number): void {
+    if (this.#messageCount === MESSAGES_MAX || this.#iovecCount === IOVECS_MAX) this.flush();
     this.#endTail();
     const index = this.#messageCount++;
     this.#destinations[index] = destination;
@@ -296,21 +280,17 @@ export class DatagramQueue {
     let sentBytes = 0;
     let failed = 0;
     let failure = 0;
-    this.#arena.setPointer(message + MSG_IOV, this.#pieces);
+    this.#arena.setPointer(message + MSG_IOV, this.#single);
+    this.#arena.setSize(message + MSG_IOV_COUNT, 1);
     this.#arena.setSize(message + MSG_CONTROL_LENGTH, 0);
     for (let done = 0; done < total; done += segmentBytes) {
       const bytes = Math.min(segmentBytes, total - done);
-      let pieces = 0;
-      for (let missing = bytes; missing > 0; pieces += 1) {
-        const length = view.getUint32(vector + 8, true) - offset;
-        const taken = Math.min(length, missing);
-        const start = view.getUint32(vector, true) - base + offset;
-        this.#arena.setIovec(this.#pieces + pieces * IOVEC_BYTES, start, taken);
-        missing -= taken;
-        offset = taken === length ? 0 : offset + taken;
-        if (offset === 0) vector += IOVEC_BYTES;
+      this.#arena.setIovec(this.#single, view.getUint32(vector, true) - base + offset, bytes);
+      offset += bytes;
+      if (offset === view.getUint32(vector + 8, true)) {
+        vector += IOVEC_BYTES;
+        offset = 0;
       }
-      this.#arena.setSize(message + MSG_IOV_COUNT, pieces);
       this.sends += 1;
       if (this.#calls.sendmsg(this.fd, base + message, 0) < 0) {
         failed += 1;
