@@ -28,7 +28,7 @@ import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import type { PortWriter } from './port-writer.ts';
-import { OPEN_REPLAYED, type SecureSession } from './secure-session.ts';
+import type { SecureSession } from './secure-session.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 import type { Switch } from './switch.ts';
 
@@ -75,7 +75,7 @@ export class Ingress {
   readonly #deps: IngressDeps;
   readonly #coalescer: Coalescer;
   /**
-   * Number of forged or replayed messages found while decrypting the last batch. At most 1, because
+   * Number of forged messages found while decrypting the last batch. At most 1, because
    * decryption stops at such a message.
    */
   #refused = 0;
@@ -170,19 +170,40 @@ export class Ingress {
       return 1;
     }
     const opened = this.#openRun(session, at, stride, end);
-    if (opened > 0) {
-      this.#authenticated(session);
-      const runEnd = Math.min(end, at + opened * stride);
-      this.#count(session.peer, opened, runEnd - at);
-      this.#handleOpened(session.peer, at, stride, runEnd, nowMs);
-    }
+    const runEnd = Math.min(end, at + opened * stride);
+    let next = at;
+    while (next < runEnd) next += stride * this.#takeOpened(session, next, stride, runEnd, nowMs);
     return opened + this.#refused;
   }
 
   /**
-   * Decrypts consecutive data messages of `session` in place, stopping at the first forged or
-   * replayed message. That message is dropped and counted in `#refused`, because in-place
-   * decryption cannot be repeated.
+   * Forwards the decrypted messages that the replay window accepts next, or drops one replayed
+   * message. Returns the number of messages consumed.
+   */
+  #takeOpened(
+    session: SecureSession,
+    at: number,
+    stride: number,
+    end: number,
+    nowMs: number,
+  ): number {
+    const accepted = session.accept(at, stride, end);
+    if (accepted === 0) {
+      this.#deps.counters.drop(REPLAY);
+      session.peer.count(PEER_DROPS_IN, 1);
+      return 1;
+    }
+    const acceptedEnd = Math.min(end, at + accepted * stride);
+    this.#authenticated(session);
+    this.#count(session.peer, accepted, acceptedEnd - at);
+    this.#handleOpened(session.peer, at, stride, acceptedEnd, nowMs);
+    return accepted;
+  }
+
+  /**
+   * Decrypts consecutive data messages of `session` in place, stopping at the first forged message.
+   * That message is dropped and counted in `#refused`, because in-place decryption cannot be
+   * repeated.
    *
    * @returns the number of decrypted messages
    */
@@ -192,9 +213,8 @@ export class Ingress {
     for (let at = start; at < end; at += stride) {
       const bytes = Math.min(stride, end - at);
       if (at !== start && !this.#continues(session, at, bytes)) return opened;
-      const length = session.open(at, bytes);
-      if (length < 0) {
-        this.#deps.counters.drop(length === OPEN_REPLAYED ? REPLAY : BAD_AUTH);
+      if (!session.decrypt(at, bytes)) {
+        this.#deps.counters.drop(BAD_AUTH);
         session.peer.count(PEER_DROPS_IN, 1);
         this.#refused = 1;
         return opened;

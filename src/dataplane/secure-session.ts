@@ -11,14 +11,6 @@ import { type Keypair, SESSION_LANES_MAX } from '../noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS, ReplayWindow } from '../noise/replay-window.ts';
 import type { Peer, SendingSession } from './peers.ts';
 
-/** Result of {@link SecureSession.open} for a forged or corrupted message. */
-export const OPEN_FORGED = -1;
-/**
- * Result of {@link SecureSession.open} for a message that is a replay or older than the replay
- * window.
- */
-export const OPEN_REPLAYED = -2;
-
 /** Per-thread resources that a session needs for encryption. */
 export interface SecureSessionDeps {
   readonly arena: Arena;
@@ -112,24 +104,40 @@ export class SecureSession implements SendingSession {
   }
 
   /**
-   * Decrypts a data message of this session in place.
+   * Authenticates and decrypts a data message of this session in place. The plaintext may be used
+   * only after {@link SecureSession.accept} has accepted the message.
    *
    * @param message - Arena offset of the message.
    * @param bytes - Length of the whole message, at least {@link DATA_OVERHEAD_BYTES}.
-   * @returns the plaintext length, {@link OPEN_FORGED} or {@link OPEN_REPLAYED}
+   * @returns false if the message is forged or corrupted
    */
-  open(message: number, bytes: number): number {
-    const { view } = this.#arena;
+  decrypt(message: number, bytes: number): boolean {
     const counter = message + DATA_COUNTER_OFFSET;
-    const length = bytes - DATA_OVERHEAD_BYTES;
-    const high = view.getInt32(counter);
-    const low = view.getInt32(counter + 4);
-    const window = this.#windows[high >>> 24];
-    if (window === undefined || !this.#opener.open(counter, length)) return OPEN_FORGED;
-    if (!window.accept(high, low)) return OPEN_REPLAYED;
-    if (length === 0) this.keepalivesReceived += 1;
-    else this.received += 1;
-    return length;
+    const hasLane = this.#arena.view.getUint8(counter) < SESSION_LANES_MAX;
+    return hasLane && this.#opener.open(counter, bytes - DATA_OVERHEAD_BYTES);
+  }
+
+  /**
+   * Checks decrypted messages against the replay window, as far as their counters are consecutive.
+   *
+   * @param start - Arena offset of the first message. {@link SecureSession.decrypt} must have
+   *   authenticated all messages up to `end`.
+   * @param stride - Distance between messages.
+   * @returns the number of accepted messages; 0 if the first message is a replay or too old
+   */
+  accept(start: number, stride: number, end: number): number {
+    const { view } = this.#arena;
+    const high = view.getInt32(start + DATA_COUNTER_OFFSET);
+    const low = view.getInt32(start + DATA_COUNTER_OFFSET + 4);
+    let count = 1;
+    for (let at = start + stride + DATA_COUNTER_OFFSET; at < end; at += stride) {
+      if (view.getInt32(at) !== high || view.getInt32(at + 4) !== ((low + count) | 0)) break;
+      count += 1;
+    }
+    const accepted = this.#windows[high >>> 24]?.accept(high, low, count) ?? 0;
+    if (end - start === DATA_OVERHEAD_BYTES) this.keepalivesReceived += accepted;
+    else this.received += accepted;
+    return accepted;
   }
 
   /** Releases the session keys. */

@@ -43,18 +43,21 @@ export class ReplayWindow {
   }
 
   /**
-   * Checks whether a message counter is new and within the anti-replay window, and marks the
-   * counter as seen.
+   * Marks consecutive message counters as seen. Stops at the first counter that was seen before or
+   * is too old for the anti-replay window. Takes the window's lock once for all counters.
    *
-   * @param high - Upper 32 bits of the counter, as a signed integer.
-   * @param low - Lower 32 bits, as a signed integer.
+   * @param high - Upper 32 bits of all counters, as a signed integer.
+   * @param low - Lower 32 bits of the first counter, as a signed integer.
+   * @param count - Number of counters.
+   * @returns the number of accepted counters
    */
-  accept(high: number, low: number): boolean {
+  accept(high: number, low: number, count: number): number {
     const lock = this.#start + LOCK;
+    let accepted = 0;
     while (Atomics.compareExchange(this.#words, lock, 0, 1) !== 0);
-    const isNew = this.#accept(high, low);
+    while (accepted < count && this.#accept(high, (low + accepted) | 0)) accepted += 1;
     Atomics.store(this.#words, lock, 0);
-    return isNew;
+    return accepted;
   }
 
   #accept(high: number, low: number): boolean {

@@ -395,6 +395,19 @@ test('forged, replayed and unknown-session messages are dropped, but the rest of
   t.end();
 });
 
+test('a message that arrived before its GRO batch is delivered once, with the rest of the batch', (t) => {
+  const pair = makePair(t);
+  pair.connect();
+  const run = encryptedBatch(pair);
+  const headerBytes = 54 + 10;
+  pair.inject(run[3]!);
+  t.equal(pair.receive().length, headerBytes + 1_000);
+  pair.inject(...run);
+  t.equal(pair.receive().length, 2 * headerBytes + 7_000, 'the segments before and after');
+  t.same(pair.drops(), { replay: 1 });
+  t.end();
+});
+
 function flip(run: readonly Uint8Array[], index: number, place: number): void {
   const message = run[index]!;
   const at = place < 0 ? message.length + place : place;

@@ -332,15 +332,15 @@ test('encrypting and decrypting datagrams allocates no memory', (t) => {
   });
   const session = sessions.find(7)!;
   const at = arena.allocate(1_500);
-  let opened = 0;
+  let accepted = 0;
   const perCall = bytesPerCall(CALLS, (calls) => {
     for (let call = 0; call < calls; call++) {
       session.seal(at, 1_400);
-      opened = session.open(at, 1_432);
+      accepted = session.decrypt(at, 1_432) ? session.accept(at, 1_432, at + 1_432) : 0;
     }
   });
   t.ok(perCall < NOISE_BYTES, `${perCall.toFixed(2)} bytes per message`);
-  t.equal(opened, 1_400);
+  t.equal(accepted, 1);
   t.end();
 });
 

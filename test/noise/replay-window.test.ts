@@ -23,7 +23,7 @@ function makeWindow(): (counter: bigint) => boolean {
   const window = new ReplayWindow(words, 1);
   return (counter) => {
     const high = Number(BigInt.asIntN(32, counter >> 32n));
-    const isNew = window.accept(high, Number(BigInt.asIntN(32, counter)));
+    const isNew = window.accept(high, Number(BigInt.asIntN(32, counter)), 1) === 1;
     if (words[0] !== 0 || words[REPLAY_WINDOW_WORDS + 1] !== 0) throw new Error('out of bounds');
     return isNew;
   };
@@ -101,5 +101,17 @@ test('the replay window matches a reference model that stores every counter', (t
     }),
     { numRuns: 300 },
   );
+  t.end();
+});
+
+test('the replay window accepts consecutive counters up to the first that it has seen', (t) => {
+  const window = new ReplayWindow(new Int32Array(REPLAY_WINDOW_WORDS), 0);
+  t.equal(window.accept(0, 40, 1), 1);
+  t.equal(window.accept(0, 0, 64), 40, 'counters 0 to 39');
+  t.equal(window.accept(0, 40, 24), 0);
+  t.equal(window.accept(0, 41, 23), 23, 'the counters after the replay remained unseen');
+  t.equal(window.accept(0, 63, 1), 0);
+  t.equal(window.accept(0, 2 ** 31 - 2, 4), 4, 'the lower word changes its sign');
+  t.equal(window.accept(0, -(2 ** 31) + 1, 1), 0);
   t.end();
 });
