@@ -1,0 +1,428 @@
+// FAST_PATH_MODEL_RUNS sets the number of generated sequences.
+
+import { deepEqual, equal, ok } from 'node:assert/strict';
+import fc from 'fast-check';
+import { test } from 'tap';
+import { parseIpv4 } from '../../src/core/address.ts';
+import { AddressWords } from '../../src/core/address-words.ts';
+import type { Ip } from '../../src/core/ip.ts';
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
+import type { TableCommand } from '../../src/dataplane/tables.ts';
+import { LAYOUT } from '../../src/fast-path/bytecode.ts';
+import {
+  ENTRY_TABLE_BYTES,
+  Entry,
+  type EntrySide,
+  EntryTable,
+  hashOf,
+  TO_HOST,
+  TO_TASK,
+  TO_VTEP,
+} from '../../src/fast-path/entry-table.ts';
+import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
+import { protocolOf, scopeOf } from '../../src/routing-mesh/flow-key.ts';
+import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
+import { ethernetFrame } from '../dataplane/frames.ts';
+import { BLUE, namesOf, RED, toIpv6, VIPS } from '../dataplane/world.ts';
+import { endpointText } from '../routing-mesh/packets.ts';
+import { readMac } from '../support/macs.ts';
+import {
+  addPort,
+  addVtep,
+  cluster,
+  countHits,
+  deliveryText,
+  OTHER_VIP,
+  PORT_NAMES,
+  PORTS,
+  type Side,
+  scopeOfVip,
+  setNetwork,
+  setService,
+  TestThread,
+  VTEPS,
+} from './thread.ts';
+import {
+  allKinds,
+  establish,
+  type FlowKind,
+  frameOf,
+  replyTo,
+  request,
+  STALE_MAC,
+  warmUp,
+} from './traffic.ts';
+
+const RUNS = Number(process.env.FAST_PATH_MODEL_RUNS ?? 150);
+const { peer: PEER, third: THIRD } = VTEPS[4];
+const RING = makeCaptureRing(1 << 17);
+const memory = new Uint8Array(ENTRY_TABLE_BYTES);
+const table = new EntryTable(memory);
+
+function start(): TestThread {
+  table.clear();
+  return new TestThread(table).apply(cluster(4));
+}
+
+function kindOf(route: string, protocol: FlowKind['protocol'] = 'tcp'): FlowKind {
+  return { route, protocol, family: 4, underlay: 4 };
+}
+
+function slots(): number[] {
+  const used: number[] = [];
+  for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) used.push(slot);
+  return used;
+}
+
+function sideOf({ ifindex, vtep, key }: EntrySide): Side {
+  const name = PORT_NAMES.find((one) => PORTS[one] === ifindex);
+  return name ?? { vtep: vtep.toIp(), vni: scopeOf(key.owner) };
+}
+
+function frameOn({ key, macs }: EntrySide, icmpType: number): Uint8Array {
+  return ethernetFrame({
+    from: endpointText(key.source.toIp(), key.ports >>> 16),
+    to: endpointText(key.destination.toIp(), key.ports & 0xffff),
+    toMac: readMac(macs, 0),
+    fromMac: readMac(macs, 6),
+    protocol: protocolOf(key.owner),
+    icmpType,
+  });
+}
+
+/** Lists the flows without their times. */
+function flowsOf({ mesh, nowMs }: TestThread): string {
+  return JSON.stringify([...mesh.flows(nowMs)], (key, value) => (key.endsWith('Ms') ? 0 : value));
+}
+
+/**
+ * Checks that the switch would do what an entry does, without a change of a flow.
+ *
+ * @param oracle - Thread without a fast path that has got the same commands.
+ */
+function checkEntry(entry: Entry, thread: TestThread, oracle: TestThread): void {
+  const { from, to, icmpType, target } = entry;
+  oracle.flowMemory.set(thread.flowMemory);
+  oracle.nowMs = thread.nowMs;
+  const before = flowsOf(oracle);
+  const receiver = sideOf(to);
+  equal(
+    deliveryText({ to: receiver, frame: frameOn(to, icmpType) }),
+    deliveryText(oracle.send(sideOf(from), frameOn(from, icmpType))),
+  );
+  equal(flowsOf(oracle), before, 'the packet changes no flow');
+  for (const { key, ifindex } of [from, to]) {
+    const scope = scopeOf(key.owner);
+    ok(!oracle.hooks.covers(scope), 'no capture runs');
+    ok(
+      scope === HOST_SCOPE || oracle.decide.networks.get(scope)?.hasFastPath,
+      'the network allows',
+    );
+    if (ifindex !== 0)
+      equal(oracle.tables.port(ifindex)?.ifindex, ifindex, 'the port has a program');
+  }
+  if (typeof receiver === 'string') {
+    equal(target, receiver === 'host' ? TO_HOST : TO_TASK);
+    return;
+  }
+  const peer = oracle.peers.find(AddressWords.of(receiver.vtep));
+  ok(entry.vtepPort !== 0);
+  deepEqual(
+    [target, entry.vtepPort, entry.mtuBytes],
+    [TO_VTEP, peer?.fastPathPort, peer?.innerMtuBytes],
+  );
+}
+
+const vteps = fc.constantFrom<Ip>(PEER, THIRD);
+const tasks = fc.constantFrom(...(['alice', 'bob', 'remote'] as const));
+// A task's address becomes a VIP if the address is reused.
+const vips = fc.constantFrom(...Object.values(VIPS), OTHER_VIP, '240.0.1.12', '240.0.1.13');
+const macs = fc.constantFrom({}, { mac: STALE_MAC }, { mac: namesOf('alice').mac });
+
+const commands: fc.Arbitrary<readonly TableCommand[]> = fc.oneof(
+  fc
+    .constantFrom({}, { encrypted: true }, { fastPath: false as const }, { hostReach: false })
+    .map((changes) => [setNetwork(changes)]),
+  fc.constant<TableCommand[]>([
+    ...(['alice', 'bob'] as const).map((name) => ({
+      kind: 'removePort' as const,
+      id: PORTS[name],
+    })),
+    { kind: 'removeNetwork', vni: BLUE },
+    setNetwork(),
+  ]),
+  fc
+    .constantFrom(...PORT_NAMES)
+    .map((name): TableCommand[] => [{ kind: 'removePort', id: PORTS[name] }]),
+  fc
+    .tuple(fc.constantFrom(...PORT_NAMES), fc.constantFrom({}, { mac: STALE_MAC }, { ifindex: 0 }))
+    .map(([name, changes]): TableCommand[] => [
+      { kind: 'removePort', id: PORTS[name] },
+      addPort(name, changes),
+    ]),
+  fc
+    .tuple(tasks, macs, vteps)
+    .map(([name, mac, vtep]): TableCommand[] => [
+      { kind: 'setEndpoint', vni: BLUE, ...namesOf(name), ...mac, vtep },
+    ]),
+  fc
+    .tuple(tasks, vteps)
+    .map(([name, vtep]): TableCommand[] => [
+      { kind: 'removeEndpoint', vni: BLUE, address: namesOf(name).address, vtep },
+    ]),
+  vteps.map(addVtep),
+  vteps.map((address): TableCommand[] => [{ kind: 'removeVtep', address }]),
+  vteps.map((address): TableCommand[] => [{ kind: 'setVtep', address, port: 8472 }]),
+  fc
+    .tuple(vteps, fc.constantFrom(0, 4790, 5000))
+    .map(([address, port]): TableCommand[] => [{ kind: 'setFastPathPort', address, port }]),
+  fc
+    .tuple(vteps, fc.constantFrom(1280, 1400, 9000))
+    .map(([address, mtuBytes]): TableCommand[] => [{ kind: 'setPathMtu', address, mtuBytes }]),
+  fc
+    .tuple(vips, fc.uniqueArray(tasks, { maxLength: 1 }), fc.boolean())
+    .map(([vip, names, isDraining]) => setService(vip, names, isDraining ? 'draining' : 'active')),
+  vips.map((text) =>
+    [parseIpv4(text), toIpv6(parseIpv4(text))].map(
+      (vip): TableCommand => ({ kind: 'removeService', scope: scopeOfVip(text), vip }),
+    ),
+  ),
+  fc.constantFrom(BLUE, HOST_SCOPE).map((scope) => [capture(scope)]),
+  fc.constant<TableCommand[]>([{ kind: 'clearCapture', id: 1 }]),
+);
+
+function capture(scope: number): TableCommand {
+  return { kind: 'setCapture', id: 1, filter: { scopes: [scope], snaplen: 64 }, rings: [RING] };
+}
+
+/** Generates steps whose flows share a protocol, a family and two ports, so that flows collide. */
+function stepsOf({ protocol, family }: FlowKind) {
+  const kinds = allKinds(4).filter((one) => one.protocol === protocol && one.family === family);
+  const flow = { kind: fc.constantFrom(...kinds), port: fc.constantFrom(40_000, 40_000, 40_001) };
+  const flags = fc.constantFrom(TCP_ACK, TCP_SYN, TCP_SYN | TCP_ACK, TCP_FIN | TCP_ACK, TCP_RST);
+  const step = fc.oneof(
+    { weight: 5, arbitrary: fc.record({ talk: fc.record(flow) }) },
+    {
+      weight: 3,
+      arbitrary: fc.record({ packet: fc.record({ ...flow, flags, isReply: fc.boolean() }) }),
+    },
+    { weight: 3, arbitrary: fc.record({ commands }) },
+    fc.record({ hitEvery: fc.integer({ min: 1, max: 3 }) }),
+    fc.record({ waitMs: fc.constantFrom(1_000, 20_000, 31_000, 130_000, 200_000) }),
+  );
+  return fc.array(step, { minLength: 1, maxLength: 40, size: 'max' });
+}
+
+type Step = ReturnType<typeof stepsOf> extends fc.Arbitrary<(infer One)[]> ? One : never;
+
+/** Node under test, with the oracle and the number of packets that its entries have forwarded. */
+class Model {
+  readonly thread: TestThread;
+  readonly oracle: TestThread;
+  hits = 0;
+  /** Direction of the replies, by the flow's route and port. */
+  readonly #replies = new Map<string, ReturnType<typeof replyTo>>();
+
+  /** @param capacity - Size of the flow table. A small table evicts flows. */
+  constructor(capacity: number) {
+    table.clear();
+    this.thread = new TestThread(table, { capacity }).apply(cluster(4));
+    this.oracle = new TestThread(table, { capacity, hasFastPath: false }).apply(cluster(4));
+  }
+
+  take(step: Step): void {
+    const { thread } = this;
+    if ('commands' in step) for (const one of [thread, this.oracle]) one.apply(step.commands);
+    else if ('waitMs' in step) thread.wait(step.waitMs);
+    else if ('hitEvery' in step) {
+      for (const slot of slots().filter((one) => one % step.hitEvery === 0)) {
+        countHits(memory, slot, 1, 100);
+        this.hits += 1;
+      }
+      thread.wait(0);
+    } else if ('talk' in step) {
+      const { kind, port } = step.talk;
+      const delivery = warmUp(thread, request(kind, port));
+      if (delivery === undefined) return;
+      this.#replies.set(kind.route + port, replyTo(delivery));
+      warmUp(thread, replyTo(delivery));
+    } else {
+      const { kind, port, flags, isReply } = step.packet;
+      const direction = (isReply && this.#replies.get(kind.route + port)) || request(kind, port);
+      thread.send(direction.sender, frameOf(direction, { tcpFlags: flags }));
+    }
+  }
+}
+
+test('no entry contradicts the switch after any sequence of packets and commands', (t) => {
+  const entry = new Entry();
+  let checked = 0;
+  const steps = fc.constantFrom(...allKinds(4)).chain(stepsOf);
+  const property = fc.property(steps, fc.constantFrom(8, 64), (sequence, capacity) => {
+    const model = new Model(capacity);
+    for (const step of sequence) {
+      model.take(step);
+      for (const slot of slots()) {
+        table.read(slot, entry);
+        checkEntry(entry, model.thread, model.oracle);
+        checked += 1;
+      }
+    }
+    equal(model.thread.counters.traffic()['fast-path-packets'], model.hits);
+  });
+  fc.assert(property, { numRuns: RUNS });
+  t.ok(checked > 10 * RUNS, `checked ${checked} entries`);
+  t.end();
+});
+
+test('a change keeps the entries of unrelated flows', (t) => {
+  const thread = start();
+  establish(thread, kindOf('VIP of remote task'));
+  establish(thread, kindOf('published remote task'));
+  const before = slots();
+  t.equal(before.length, 4);
+  const stranger = { address: parseIpv4('240.0.1.77'), mac: STALE_MAC };
+  thread.apply([
+    { kind: 'removePort', id: PORTS.bob },
+    { kind: 'setEndpoint', vni: BLUE, ...stranger, vtep: PEER },
+    { kind: 'removeVtep', address: THIRD },
+    { kind: 'setPathMtu', address: PEER, mtuBytes: 1400 },
+    ...addVtep(PEER),
+    ...setService(VIPS.remote, ['remote', 'bob']),
+    ...setService(VIPS.bob, []),
+    capture(RED),
+  ]);
+  t.strictSame(slots(), before);
+  t.end();
+});
+
+test('a draining backend loses its entries, and its flows earn new ones', (t) => {
+  const thread = start();
+  const [forward] = establish(thread, kindOf('VIP of remote task'));
+  thread.apply(setService(VIPS.remote, ['remote'], 'draining'));
+  const toBackend = () => table.list(thread.nowMs).filter((one) => one.destinationPort === 80);
+  t.equal(toBackend().length, 0);
+  warmUp(thread, forward);
+  t.equal(toBackend().length, 1);
+  t.end();
+});
+
+test('a FIN or a reset from either side removes the entries of both directions', (t) => {
+  const kept: string[] = [];
+  for (const kind of allKinds(4).filter(({ protocol }) => protocol === 'tcp')) {
+    for (const tcpFlags of [TCP_FIN | TCP_ACK, TCP_RST]) {
+      for (const side of [0, 1] as const) {
+        const thread = start();
+        const direction = establish(thread, kind)[side];
+        const before = table.size;
+        thread.send(direction.sender, frameOf(direction, { tcpFlags }));
+        if (before !== 2 || table.size !== 0) kept.push(`${kind.route} ${tcpFlags} ${side}`);
+      }
+    }
+  }
+  t.strictSame(kept, []);
+  t.end();
+});
+
+test('a half-open or closed connection gets no entry', (t) => {
+  const thread = start();
+  const forward = request(kindOf('VIP of local task'));
+  warmUp(thread, { ...forward, spec: { ...forward.spec, tcpFlags: TCP_SYN } });
+  t.equal(table.size, 0);
+  thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_RST }));
+  warmUp(thread, forward);
+  t.equal(table.size, 0);
+  t.end();
+});
+
+test('traffic in one direction keeps a flow from expiring', (t) => {
+  const expired: string[] = [];
+  const routes = ['VIP of remote task', 'client through peer', 'host to local task'];
+  for (const kind of allKinds(4).filter(
+    (one) => routes.includes(one.route) && one.protocol !== 'tcp',
+  )) {
+    for (const side of [0, 1]) {
+      const thread = start();
+      establish(thread, kind);
+      const slot = slots()[side] ?? NO_SLOT;
+      const flows = flowsOf(thread);
+      for (let seconds = 0; seconds < 400; seconds += 20) {
+        countHits(memory, slot, 1, 100);
+        thread.wait(20_000);
+      }
+      const isKept = flowsOf(thread) === flows && slots().join() === `${slot}`;
+      thread.wait(181_000);
+      if (!isKept || flowsOf(thread) !== '[]' || table.size > 0) expired.push(JSON.stringify(kind));
+    }
+  }
+  t.strictSame(expired, []);
+  t.end();
+});
+
+test('traffic is counted once, also if its entry is removed before the sweep', (t) => {
+  const thread = start();
+  warmUp(thread, request(kindOf('task to remote task')));
+  const [slot = NO_SLOT] = slots();
+  countHits(memory, slot, 2, 3_000);
+  thread.wait(1_000);
+  thread.wait(1_000);
+  countHits(memory, slot, 1, 2 ** 32);
+  thread.apply([{ kind: 'removeVtep', address: PEER }]).wait(1_000);
+  const bytes = 3_000 + 2 ** 32;
+  t.strictSame(
+    Object.fromEntries(Object.entries(thread.counters.traffic()).filter(([, count]) => count > 0)),
+    {
+      'fast-path-packets': 3,
+      'fast-path-bytes': bytes,
+      'port-frames-in': 3,
+      'port-bytes-in': bytes,
+      'underlay-datagrams-out': 3,
+      'underlay-bytes-out': bytes + 3 * 8,
+    },
+  );
+  t.end();
+});
+
+test('a full set replaces only an idle entry', (t) => {
+  const thread = start();
+  const kind = kindOf('task to local task');
+  const first = request(kind, 1);
+  thread.send(first.sender, frameOf(first));
+  const { key } = thread.mesh;
+  const setOf = (sourcePort: number): number => {
+    key.ports = (sourcePort << 16) | 80;
+    return hashOf(key) >>> (32 - LAYOUT.setBits);
+  };
+  const sets = Map.groupBy(new Uint16Array(65_535).keys(), (index) => setOf(index + 1));
+  const indexes = [...sets.values()].find((one) => one.length > LAYOUT.ways) ?? [];
+  const [late = 0, idle = 0, ...busy] = indexes.slice(0, LAYOUT.ways + 1).map((index) => index + 1);
+  const sourcePorts = () => new Set(table.list(thread.nowMs).map((one) => one.sourcePort));
+  for (const port of [...busy, idle, late]) warmUp(thread, request(kind, port));
+  t.strictSame(sourcePorts(), new Set([...busy, idle]));
+  t.ok(thread.counters.traffic()['fast-path-full'] > 0);
+  thread.wait(3_000);
+  for (const slot of slots().slice(0, -1)) countHits(memory, slot, 1, 100);
+  warmUp(thread, request(kind, late));
+  t.strictSame(sourcePorts(), new Set([...busy, late]));
+  t.end();
+});
+
+test('the next agent keeps the flows that the entries served, and counts only new traffic', (t) => {
+  const old = start();
+  const [forward] = establish(old, kindOf('second VIP of local task', 'udp'));
+  const delivery = deliveryText(old.send(forward.sender, frameOf(forward)));
+  for (const slot of slots()) countHits(memory, slot, 5, 500);
+  old.wait(1_000);
+  for (const slot of slots()) countHits(memory, slot, 1, 100);
+  const next = new TestThread(table, { flowMemory: old.flowMemory });
+  next.nowMs = old.nowMs;
+  next.wait(600_000);
+  next.entries.removeOutdated();
+  t.equal(table.size, 0);
+  t.equal(next.counters.traffic()['fast-path-packets'], 2);
+  next.apply(cluster(4));
+  t.equal(deliveryText(warmUp(next, forward)), delivery, 'the flow keeps its changed source port');
+  t.equal(table.size, 1);
+  t.end();
+});
