@@ -1,11 +1,12 @@
+import type { AgentStatus } from '../src/cli/common/api-types.ts';
 import type { LabAgent } from '../test/support/cluster.ts';
 import type { Lab, Output } from '../test/support/lab.ts';
 
 /**
  * Maximum number of frames through the agents' TAPs, per packet of the task. The first packets of
- * every flow pass through the agents.
+ * every flow pass through the agents. The userspace path has two frames per packet.
  */
-const AGENT_SHARE_MAX = 0.05;
+const AGENT_SHARE_MAX = 0.2;
 /** Timeout for the first use of the fast path. */
 const PROBE_TIMEOUT_MS = 15_000;
 const PING = ['ping', '-q', '-n', '-c', '500', '-i', '0.001'];
@@ -84,8 +85,9 @@ function packetsOf(kind: string, listings: readonly Output[]): number {
     .reduce((sum, { stats64: { rx, tx } }) => sum + rx.packets + tx.packets, 0);
 }
 
-async function describeFastPath(agent: LabAgent): Promise<string> {
-  const { stdout } = await agent.weft('status');
-  const lines = stdout.split('\n').filter((line) => /fast path/i.test(line));
-  return `${agent.host.name}: ${lines.join(' ').replaceAll(/\s+/g, ' ').trim()}`;
+/** Describes the agent's fast path, and the state of the fast path to each peer. */
+async function describeFastPath({ api, host }: LabAgent): Promise<string> {
+  const { dataPlane, paths = [] } = (await api.json('GET', '/weft/status')) as AgentStatus;
+  const peers = paths.map(({ fastPath }) => fastPath);
+  return `${host.name}: ${JSON.stringify({ ...dataPlane?.fastPath, peers })}`;
 }

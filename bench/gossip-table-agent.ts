@@ -71,8 +71,9 @@ async function measure(ground: Ground): Promise<Row[]> {
   const feeder = await startFeeder(ground, manager);
   await delay(REST_MS);
   const before = residentMegabytes(first);
-  const quiet = await pingTimesMs(lab, path, PING_COUNT / 3, PING_EVERY_SECONDS);
-  const pings = pingTimesMs(lab, path, PING_COUNT, PING_EVERY_SECONDS);
+  const intervalSeconds = PING_EVERY_SECONDS;
+  const quiet = await pingTimesMs(lab, path, { count: PING_COUNT / 3, intervalSeconds });
+  const pings = pingTimesMs(lab, path, { count: PING_COUNT, intervalSeconds });
   const startMs = performance.now();
   feeder();
   const applied = await untilApplied([first, second], startMs);

@@ -27,6 +27,8 @@ export interface Measurement {
 
 const PINGS = 500;
 const PING_INTERVAL_SECONDS = 0.002;
+/** Number of unmeasured pings on every path. A flow's first packets pass through the agents. */
+const WARM_UP_PINGS = 20;
 /**
  * Ping rate under load. The rate is low enough that the pings sample the queue without adding load.
  */
@@ -81,7 +83,11 @@ const RTT_LOADED: Measurement = {
   run: (lab, path, seconds) =>
     withLoad(lab, path, [], async () => {
       const count = Math.ceil(seconds * LOADED_PINGS_PER_SECOND);
-      const times = await pingTimesMs(lab, path, count, 1 / LOADED_PINGS_PER_SECOND);
+      const times = await pingTimesMs(lab, path, {
+        count,
+        intervalSeconds: 1 / LOADED_PINGS_PER_SECOND,
+        warmUp: WARM_UP_PINGS,
+      });
       return [percentile(times, 50), percentile(times, 99)];
     }),
 };
@@ -108,7 +114,8 @@ function tcpParallel(streams: number): Measurement {
 }
 
 async function pingMedian(lab: Lab, path: Path): Promise<readonly number[]> {
-  return [percentile(await pingTimesMs(lab, path, PINGS, PING_INTERVAL_SECONDS), 50)];
+  const pings = { count: PINGS, intervalSeconds: PING_INTERVAL_SECONDS, warmUp: WARM_UP_PINGS };
+  return [percentile(await pingTimesMs(lab, path, pings), 50)];
 }
 
 /** Returns the nearest-rank percentile of sorted values. */

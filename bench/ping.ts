@@ -6,22 +6,29 @@ const LOST_MS = 1_000;
 /** Timeout for the first ping reply on a new path. */
 const REACHABLE_SECONDS = 15;
 
+/** Number and rate of pings. */
+interface Pings {
+  readonly count: number;
+  readonly intervalSeconds: number;
+  /** Number of additional pings that come first and are not measured. */
+  readonly warmUp?: number;
+}
+
 /**
- * Sends `count` pings and returns their round-trip times in milliseconds, in ascending order.
+ * Sends pings and returns their round-trip times in milliseconds, in ascending order.
  *
  * @throws {Error} if no ping gets a reply
  */
 export async function pingTimesMs(
   lab: Lab,
   { from, address }: Path,
-  count: number,
-  intervalSeconds: number,
+  { count, intervalSeconds, warmUp = 0 }: Pings,
 ): Promise<readonly number[]> {
-  const flags = ['-n', '-c', String(count), '-i', String(intervalSeconds), '-W', '1'];
+  const flags = ['-n', '-c', String(warmUp + count), '-i', String(intervalSeconds), '-W', '1'];
   const { stdout } = await lab.exec(from, ['ping', ...flags, address]);
   const times = new Map<string, number>();
   for (const [, sequence = '', time] of stdout.matchAll(/icmp_seq=(\d+) .*time=([\d.]+) ms/g)) {
-    if (!times.has(sequence)) times.set(sequence, Number(time));
+    if (Number(sequence) > warmUp && !times.has(sequence)) times.set(sequence, Number(time));
   }
   const lost = Array.from({ length: count - times.size }, () => LOST_MS);
   return [...times.values(), ...lost].sort((a, b) => a - b);
