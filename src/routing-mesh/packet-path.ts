@@ -235,7 +235,9 @@ export class PacketPath {
     const flow = this.#flow;
     const attempt = this.#nextAttempt();
     const isGone = ((flow.status >>> 8) & MARK_GONE) !== 0;
-    const service = attempt === KEEP_BACKEND ? undefined : this.#targetService();
+    // A ping never gets a backend, even if a VIP has taken over the address of its endpoint.
+    const needsBackend = attempt !== KEEP_BACKEND && !this.#packet.isIcmp;
+    const service = needsBackend ? this.#targetService() : undefined;
     if (service !== undefined) {
       this.#openFlow(service, attempt);
     } else if (attempt === 0 && this.#isDirect) {

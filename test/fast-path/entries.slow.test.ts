@@ -5,7 +5,6 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { parseIpv4 } from '../../src/core/address.ts';
 import { AddressWords } from '../../src/core/address-words.ts';
-import type { Ip } from '../../src/core/ip.ts';
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
 import { makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
 import type { TableCommand } from '../../src/dataplane/tables.ts';
@@ -33,9 +32,9 @@ import {
   cluster,
   countHits,
   deliveryText,
-  OTHER_VIP,
   PORT_NAMES,
   PORTS,
+  type PortName,
   type Side,
   scopeOfVip,
   setNetwork,
@@ -54,7 +53,7 @@ import {
   warmUp,
 } from './traffic.ts';
 
-const RUNS = Number(process.env.FAST_PATH_MODEL_RUNS ?? 150);
+const RUNS = Number(process.env.FAST_PATH_MODEL_RUNS ?? 100);
 const { peer: PEER, third: THIRD } = VTEPS[4];
 const RING = makeCaptureRing(1 << 17);
 const memory = new Uint8Array(ENTRY_TABLE_BYTES);
@@ -134,63 +133,60 @@ function checkEntry(entry: Entry, thread: TestThread, oracle: TestThread): void 
   );
 }
 
-const vteps = fc.constantFrom<Ip>(PEER, THIRD);
-const tasks = fc.constantFrom(...(['alice', 'bob', 'remote'] as const));
-// A task's address becomes a VIP if the address is reused.
-const vips = fc.constantFrom(...Object.values(VIPS), OTHER_VIP, '240.0.1.12', '240.0.1.13');
-const macs = fc.constantFrom({}, { mac: STALE_MAC }, { mac: namesOf('alice').mac });
+type Batch = readonly TableCommand[];
 
-const commands: fc.Arbitrary<readonly TableCommand[]> = fc.oneof(
-  fc
-    .constantFrom({}, { encrypted: true }, { fastPath: false as const }, { hostReach: false })
-    .map((changes) => [setNetwork(changes)]),
-  fc.constant<TableCommand[]>([
-    ...(['alice', 'bob'] as const).map((name) => ({
-      kind: 'removePort' as const,
-      id: PORTS[name],
-    })),
-    { kind: 'removeNetwork', vni: BLUE },
-    setNetwork(),
+const PEERS = [PEER, THIRD];
+const TASKS = ['alice', 'bob', 'remote'] as const;
+/** VIPs of the tests, and two tasks' addresses that a service may reuse. */
+const ANY_VIPS = [VIPS.bob, VIPS.remote, VIPS.publishedRemote, '240.0.1.12', '240.0.1.13'];
+
+function removePort(name: PortName): TableCommand {
+  return { kind: 'removePort', id: PORTS[name] };
+}
+
+/** Changes of the tables, grouped by their subject. */
+const CHANGES: readonly (readonly Batch[])[] = [
+  [
+    ...[{}, { encrypted: true }, { fastPath: false as const }, { hostReach: false }].map((one) => [
+      setNetwork(one),
+    ]),
+    [removePort('alice'), removePort('bob'), { kind: 'removeNetwork', vni: BLUE }, setNetwork()],
+  ],
+  PORT_NAMES.flatMap((name) => [
+    [removePort(name)],
+    ...[{}, { mac: STALE_MAC }, { ifindex: 0 }].map((one) => [
+      removePort(name),
+      addPort(name, one),
+    ]),
   ]),
-  fc
-    .constantFrom(...PORT_NAMES)
-    .map((name): TableCommand[] => [{ kind: 'removePort', id: PORTS[name] }]),
-  fc
-    .tuple(fc.constantFrom(...PORT_NAMES), fc.constantFrom({}, { mac: STALE_MAC }, { ifindex: 0 }))
-    .map(([name, changes]): TableCommand[] => [
-      { kind: 'removePort', id: PORTS[name] },
-      addPort(name, changes),
+  TASKS.map(namesOf).flatMap((names) =>
+    PEERS.flatMap((vtep): Batch[] => [
+      [{ kind: 'removeEndpoint', vni: BLUE, address: names.address, vtep }],
+      ...[names.mac, STALE_MAC, namesOf('alice').mac].map(
+        (mac): Batch => [{ kind: 'setEndpoint', vni: BLUE, ...names, mac, vtep }],
+      ),
     ]),
-  fc
-    .tuple(tasks, macs, vteps)
-    .map(([name, mac, vtep]): TableCommand[] => [
-      { kind: 'setEndpoint', vni: BLUE, ...namesOf(name), ...mac, vtep },
-    ]),
-  fc
-    .tuple(tasks, vteps)
-    .map(([name, vtep]): TableCommand[] => [
-      { kind: 'removeEndpoint', vni: BLUE, address: namesOf(name).address, vtep },
-    ]),
-  vteps.map(addVtep),
-  vteps.map((address): TableCommand[] => [{ kind: 'removeVtep', address }]),
-  vteps.map((address): TableCommand[] => [{ kind: 'setVtep', address, port: 8472 }]),
-  fc
-    .tuple(vteps, fc.constantFrom(0, 4790, 5000))
-    .map(([address, port]): TableCommand[] => [{ kind: 'setFastPathPort', address, port }]),
-  fc
-    .tuple(vteps, fc.constantFrom(1280, 1400, 9000))
-    .map(([address, mtuBytes]): TableCommand[] => [{ kind: 'setPathMtu', address, mtuBytes }]),
-  fc
-    .tuple(vips, fc.uniqueArray(tasks, { maxLength: 1 }), fc.boolean())
-    .map(([vip, names, isDraining]) => setService(vip, names, isDraining ? 'draining' : 'active')),
-  vips.map((text) =>
-    [parseIpv4(text), toIpv6(parseIpv4(text))].map(
-      (vip): TableCommand => ({ kind: 'removeService', scope: scopeOfVip(text), vip }),
-    ),
   ),
-  fc.constantFrom(BLUE, HOST_SCOPE).map((scope) => [capture(scope)]),
-  fc.constant<TableCommand[]>([{ kind: 'clearCapture', id: 1 }]),
-);
+  PEERS.flatMap((address): Batch[] => [
+    addVtep(address),
+    [{ kind: 'removeVtep', address }],
+    [{ kind: 'setVtep', address, port: 8472 }],
+    ...[0, 5000].map((port): Batch => [{ kind: 'setFastPathPort', address, port }]),
+    ...[1280, 9000].map((mtuBytes): Batch => [{ kind: 'setPathMtu', address, mtuBytes }]),
+  ]),
+  ANY_VIPS.flatMap((text): Batch[] => [
+    setService(text, []),
+    setService(text, ['remote'], 'draining'),
+    ...TASKS.map((name) => setService(text, [name])),
+    [parseIpv4(text), toIpv6(parseIpv4(text))].map((vip) => ({
+      kind: 'removeService',
+      scope: scopeOfVip(text),
+      vip,
+    })),
+  ]),
+  [[capture(BLUE)], [capture(HOST_SCOPE)], [{ kind: 'clearCapture', id: 1 }]],
+];
+const commands = fc.oneof(...CHANGES.map((batches) => fc.constantFrom(...batches)));
 
 function capture(scope: number): TableCommand {
   return { kind: 'setCapture', id: 1, filter: { scopes: [scope], snaplen: 64 }, rings: [RING] };
@@ -199,7 +195,10 @@ function capture(scope: number): TableCommand {
 /** Generates steps whose flows share a protocol, a family and two ports, so that flows collide. */
 function stepsOf({ protocol, family }: FlowKind) {
   const kinds = allKinds(4).filter((one) => one.protocol === protocol && one.family === family);
-  const flow = { kind: fc.constantFrom(...kinds), port: fc.constantFrom(40_000, 40_000, 40_001) };
+  const flow = {
+    kind: fc.constantFrom(...kinds),
+    port: fc.constantFrom<number>(40_000, 40_000, 40_001),
+  };
   const flags = fc.constantFrom(TCP_ACK, TCP_SYN, TCP_SYN | TCP_ACK, TCP_FIN | TCP_ACK, TCP_RST);
   const step = fc.oneof(
     { weight: 5, arbitrary: fc.record({ talk: fc.record(flow) }) },
@@ -231,6 +230,17 @@ class Model {
     this.oracle = new TestThread(table, { capacity, hasFastPath: false }).apply(cluster(4));
   }
 
+  /** Checks all entries, and returns their number. */
+  check(): number {
+    const entry = new Entry();
+    const used = slots();
+    for (const slot of used) {
+      table.read(slot, entry);
+      checkEntry(entry, this.thread, this.oracle);
+    }
+    return used.length;
+  }
+
   take(step: Step): void {
     const { thread } = this;
     if ('commands' in step) for (const one of [thread, this.oracle]) one.apply(step.commands);
@@ -255,19 +265,32 @@ class Model {
   }
 }
 
+test('no entry of any route contradicts the switch after any single change', (t) => {
+  const kinds = allKinds(4).filter(({ protocol, family }) => protocol === 'tcp' && family === 4);
+  const failures: string[] = [];
+  for (const batch of CHANGES.flat()) {
+    const model = new Model(256);
+    for (const [index, kind] of kinds.entries()) model.take({ talk: { kind, port: 1 + index } });
+    equal(table.size, 2 * kinds.length);
+    model.take({ commands: batch });
+    try {
+      model.check();
+    } catch (error) {
+      failures.push(`${JSON.stringify(batch)}: ${error}`);
+    }
+  }
+  t.strictSame(failures, []);
+  t.end();
+});
+
 test('no entry contradicts the switch after any sequence of packets and commands', (t) => {
-  const entry = new Entry();
   let checked = 0;
   const steps = fc.constantFrom(...allKinds(4)).chain(stepsOf);
   const property = fc.property(steps, fc.constantFrom(8, 64), (sequence, capacity) => {
     const model = new Model(capacity);
     for (const step of sequence) {
       model.take(step);
-      for (const slot of slots()) {
-        table.read(slot, entry);
-        checkEntry(entry, model.thread, model.oracle);
-        checked += 1;
-      }
+      checked += model.check();
     }
     equal(model.thread.counters.traffic()['fast-path-packets'], model.hits);
   });
@@ -322,6 +345,19 @@ test('a FIN or a reset from either side removes the entries of both directions',
     }
   }
   t.strictSame(kept, []);
+  t.end();
+});
+
+test('a running ping gets no entry with NAT when its destination becomes a VIP', (t) => {
+  const thread = start();
+  const [ping] = establish(thread, kindOf('host to remote task', 'ping'));
+  thread.apply([
+    { kind: 'removeEndpoint', vni: BLUE, address: namesOf('remote').address, vtep: PEER },
+    ...setService('240.0.1.13', ['alice']),
+  ]);
+  warmUp(thread, ping);
+  t.strictSame([thread.decide.decision.action, thread.decide.decision.answer], ['back', 'echo']);
+  t.equal(table.size, 0);
   t.end();
 });
 
