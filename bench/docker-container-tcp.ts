@@ -41,7 +41,11 @@ export async function* containerTcpRows({ runs, seconds }: BenchOptions): AsyncG
     engines = (await startSwarm(lab, peers, { images })).engines;
     const ours = await weftPair(hosts.map(({ engine }) => engine));
     const theirs = await swarmPair(engines);
-    const client = await watchClient(lab, hosts, ours);
+    const client: WatchedTask = {
+      lab,
+      agents: hosts.map(({ agent }) => agent),
+      exec: (command) => ours.client.docker(['exec', CLIENT, ...command]),
+    };
     await untilFastPath(client, ours.address);
     const speeds = { ours: [] as number[], theirs: [] as number[] };
     for (let run = 0; run < runs; run += 1) {
@@ -58,15 +62,6 @@ export async function* containerTcpRows({ runs, seconds }: BenchOptions): AsyncG
 async function weftPair(engines: readonly DockerEngine[]): Promise<Pair> {
   for (const engine of engines) await createWeftNetwork(engine, NETWORK);
   return await startPair(engines);
-}
-
-async function watchClient(
-  lab: Lab,
-  hosts: readonly EngineHost[],
-  { client }: Pair,
-): Promise<WatchedTask> {
-  const { stdout } = await client.docker(['inspect', '--format', '{{.State.Pid}}', CLIENT]);
-  return { lab, agents: hosts.map(({ agent }) => agent), pid: Number(stdout) };
 }
 
 async function swarmPair(engines: readonly DockerEngine[]): Promise<Pair> {

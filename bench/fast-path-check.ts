@@ -1,5 +1,5 @@
 import type { AgentStatus } from '../src/cli/common/api-types.ts';
-import type { LabAgent } from '../test/support/cluster.ts';
+import type { Cluster, LabAgent } from '../test/support/cluster.ts';
 import type { Lab, Output } from '../test/support/lab.ts';
 
 /**
@@ -17,8 +17,13 @@ const LIST_LINKS = ['ip', '-json', '-details', '-stats', 'link', 'show'];
 export interface WatchedTask {
   readonly lab: Lab;
   readonly agents: readonly LabAgent[];
-  /** Process ID of the task. */
-  readonly pid: number;
+  /** Runs a command in the task's network namespace. */
+  readonly exec: (command: readonly string[]) => Promise<Output>;
+}
+
+/** Describes a process task of `cluster` by its network namespace. */
+export function watchTask({ lab, agents }: Cluster, netns: string): WatchedTask {
+  return { lab, agents, exec: (command) => lab.exec(netns, command) };
 }
 
 interface Link {
@@ -57,7 +62,7 @@ export async function untilFastPath(task: WatchedTask, address: string): Promise
   const deadline = performance.now() + PROBE_TIMEOUT_MS;
   for (;;) {
     try {
-      await onFastPath(task, () => execInTask(task, [...PING, address]));
+      await onFastPath(task, () => task.exec([...PING, address]));
       return;
     } catch (error) {
       if (performance.now() > deadline) throw error;
@@ -65,14 +70,10 @@ export async function untilFastPath(task: WatchedTask, address: string): Promise
   }
 }
 
-function execInTask({ lab, agents, pid }: WatchedTask, command: readonly string[]) {
-  return lab.exec(agents[0]!.host, ['nsenter', `--target=${pid}`, '--net', ...command]);
-}
-
 async function countPackets(task: WatchedTask) {
   const hosts = await Promise.all(task.agents.map(({ host }) => task.lab.exec(host, LIST_LINKS)));
   return {
-    task: packetsOf('veth', [await execInTask(task, LIST_LINKS)]),
+    task: packetsOf('veth', [await task.exec(LIST_LINKS)]),
     agents: packetsOf('tun', hosts),
   };
 }

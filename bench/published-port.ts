@@ -1,5 +1,5 @@
 import type { LabHost } from '../test/support/lab.ts';
-import { onFastPath } from './fast-path-check.ts';
+import { onFastPath, watchTask } from './fast-path-check.ts';
 import type { Ground, Path, Side } from './ground.ts';
 import { HTTP_PROGRAMS, SERVER_PORT, startHttpServer, untilServed } from './http.ts';
 import { placeTask, publishingAgents } from './weft.ts';
@@ -23,14 +23,14 @@ async function build(ground: Ground, placement: Placement): Promise<Path> {
   const port = PUBLISHED_PORTS[placement];
   const agent = cluster.agents[placement === 'local' ? 0 : 1]!;
   const flags = ['--publish', `${port}:${SERVER_PORT}`];
-  const { netns, pid } = await placeTask(cluster, `published-${placement}`, agent, flags);
+  const { netns } = await placeTask(cluster, `published-${placement}`, agent, flags);
   await startHttpServer(lab, netns);
   const path: Path = {
     from: await ground.once(outsideClient),
     to: netns,
     address: cluster.manager.host.address,
     port,
-    check: (traffic) => onFastPath({ ...cluster, pid }, traffic),
+    check: (traffic) => onFastPath(watchTask(cluster, netns), traffic),
   };
   await untilServed(lab, path);
   return path;

@@ -1,6 +1,6 @@
 import { type Cluster, LabAgent } from '../test/support/cluster.ts';
 import { type PlacedTask, runningTasks } from '../test/support/services.ts';
-import { onFastPath, untilFastPath } from './fast-path-check.ts';
+import { onFastPath, untilFastPath, watchTask } from './fast-path-check.ts';
 import type { DualStackHost, Ground, Path, Side } from './ground.ts';
 import { buildPackage } from './package.ts';
 import { untilReachable } from './ping.ts';
@@ -188,7 +188,7 @@ function pathOf({ from, to }: Pair): Path {
 async function fastPath(pair: Pair): Promise<Path> {
   const { cluster, from } = pair;
   const path = pathOf(pair);
-  const task = { ...cluster, pid: from.pid };
+  const task = watchTask(cluster, from.netns);
   await untilReachable(cluster.lab, path);
   await untilFastPath(task, path.address);
   return { ...path, check: (traffic) => onFastPath(task, traffic) };
