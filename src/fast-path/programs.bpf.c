@@ -463,7 +463,8 @@ PROGRAM(from_tunnel)
 	struct miss miss = {frame.match.vtep, frame.match.vni};
 	__u32 tap = linked_interface(skb);
 
-	if (!tap || bpf_skb_change_head(skb, sizeof(miss), 0) ||
+	// The TAP would insert a VLAN tag into the struct miss. The switch drops tagged frames too.
+	if (!tap || skb->vlan_present || bpf_skb_change_head(skb, sizeof(miss), 0) ||
 	    bpf_skb_store_bytes(skb, 0, &miss, sizeof(miss), 0))
 		return TC_ACT_SHOT;
 	return bpf_redirect(tap, 0);
