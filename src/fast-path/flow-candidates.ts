@@ -3,8 +3,10 @@ import { type FlowKey, protocolOf } from '../routing-mesh/flow-key.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { hashOf } from './entry-table.ts';
 
-/** Number of flows whose packets are counted at once. A new flow replaces one with the same slot. */
-const CANDIDATES = 4_096;
+/** Number of flows whose packets are counted at once. */
+const CANDIDATES = 8_192;
+/** Number of flows per set. With one, two alternating flows would reset each other forever. */
+const WAYS = 8;
 /** Number of TCP segments that earn an entry. A connection with one small request needs none. */
 const TCP_PACKETS = 4;
 /**
@@ -31,25 +33,49 @@ export class FlowCandidates {
    */
   count(key: FlowKey, now: number): boolean {
     const hash = hashOf(key);
-    const slot = hash & (CANDIDATES - 1);
-    const packets = this.#hashes[slot] === hash ? (this.#packets[slot] ?? 0) + 1 : 1;
-    if (packets === 1) {
-      this.#hashes[slot] = hash;
-      this.#firstSeen[slot] = now;
-    }
-    const age = Math.abs(ticksBetween(this.#firstSeen[slot] ?? 0, now));
+    const slot = this.#find(hash) ?? this.#claim(hash, now);
+    const packets = (this.#packets[slot] ?? 0) + 1;
     const isDue =
       protocolOf(key.owner) === PROTO_TCP
         ? packets >= TCP_PACKETS
-        : packets >= DATAGRAM_PACKETS && age >= DATAGRAM_AGE_TICKS;
+        : packets >= DATAGRAM_PACKETS && this.#age(slot, now) >= DATAGRAM_AGE_TICKS;
     this.#packets[slot] = isDue ? 0 : packets;
     return isDue;
   }
 
   /** Restarts the count of a flow. */
   forget(key: FlowKey): void {
-    const hash = hashOf(key);
-    const slot = hash & (CANDIDATES - 1);
-    if (this.#hashes[slot] === hash) this.#packets[slot] = 0;
+    const slot = this.#find(hashOf(key));
+    if (slot !== undefined) this.#packets[slot] = 0;
   }
+
+  #find(hash: number): number | undefined {
+    const first = firstSlotOf(hash);
+    for (let slot = first; slot < first + WAYS; slot++) {
+      if (this.#hashes[slot] === hash && this.#packets[slot] !== 0) return slot;
+    }
+    return undefined;
+  }
+
+  /** Starts a count in a free slot, or in the slot of the set's oldest count. */
+  #claim(hash: number, now: number): number {
+    const first = firstSlotOf(hash);
+    let claimed = first;
+    for (let slot = first + 1; slot < first + WAYS && this.#packets[claimed] !== 0; slot++) {
+      const isOlder = this.#age(slot, now) > this.#age(claimed, now);
+      if (isOlder || this.#packets[slot] === 0) claimed = slot;
+    }
+    this.#hashes[claimed] = hash;
+    this.#packets[claimed] = 0;
+    this.#firstSeen[claimed] = now;
+    return claimed;
+  }
+
+  #age(slot: number, now: number): number {
+    return Math.abs(ticksBetween(this.#firstSeen[slot] ?? 0, now));
+  }
+}
+
+function firstSlotOf(hash: number): number {
+  return (hash & (CANDIDATES / WAYS - 1)) * WAYS;
 }
