@@ -122,7 +122,7 @@ export class Tables {
         this.#removeEndpoint(command);
         return;
       case 'setVtep':
-        this.#peers.add(command.address, command.port, command.slot);
+        this.#setVtep(command);
         return;
       case 'removeVtep':
         this.#peers.remove(command.address);
@@ -277,6 +277,13 @@ export class Tables {
     this.#released(endpoint);
   }
 
+  #setVtep({ address, port, slot }: Command<'setVtep'>): void {
+    const peer = this.#peers.at(address);
+    // A return flow records the port, and learns another port only from the next packet.
+    if (peer.isKnown && peer.port !== port) this.changes.vtep(peer.words);
+    this.#peers.add(address, port, slot);
+  }
+
   #setPathMtu({ address, mtuBytes }: Command<'setPathMtu'>): void {
     const peer = this.#peers.find(AddressWords.of(address));
     if (peer?.isKnown !== true) return;
@@ -295,11 +302,7 @@ export class Tables {
   #setService(service: MeshService): void {
     const vip = AddressWords.of(service.vip);
     if (!this.#mesh.isVip(service.scope, vip)) this.changes.destination(vip);
-    const before = this.#mesh.backends(service.scope, service.vip);
-    const states = new Map(service.backends.map(({ id, state }) => [id, state]));
-    for (const { id, address, state } of before) {
-      if (states.get(id) !== state) this.changes.destination(AddressWords.of(address));
-    }
+    // A backend's state selects only new flows. The mesh reports the flows of a removed backend.
     this.#mesh.setService(service);
   }
 

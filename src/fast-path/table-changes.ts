@@ -24,7 +24,7 @@ export class TableChanges {
     this.#macs.add(macLow);
   }
 
-  /** Records that an address has become a VIP, or that the backend at an address has changed. */
+  /** Records that an address has become a VIP. */
   destination({ w3 }: AddressWords): void {
     this.#destinations.add(w3);
   }
