@@ -89,6 +89,10 @@ export async function nothingLeft(t: Test, lab: Lab, hosts: readonly EngineHost[
   for (const host of hosts) {
     const { name } = host.host;
     t.same(await taps(lab, host), [], `no TAP is left on ${name}`);
+    await eventually(`no veth of an endpoint is left on ${name}`, async () => {
+      const { stdout } = await lab.exec(host.host, ['ip', '-br', 'link']);
+      return /^weft[vt]/m.test(stdout) ? undefined : true;
+    });
     await eventually(`addresses of ${name} are released`, async () =>
       leases(host).some(({ holder }) => holder !== undefined) ? undefined : true,
     );

@@ -115,7 +115,7 @@ function vethEnd(end: VethEnd): readonly Uint8Array[] {
   return [
     ...encodeLink(0, end),
     attributeText(IFLA_IFNAME, end.name),
-    // By default, the kernel allocates one queue per possible CPU and then waits to disable them.
+    // Otherwise the kernel allocates one queue per possible CPU, and then disables all but one.
     attribute32(IFLA_NUM_TX_QUEUES, 1),
     attribute32(IFLA_NUM_RX_QUEUES, 1),
     ...(end.netnsFd === undefined ? [] : [attribute32(IFLA_NET_NS_FD, end.netnsFd)]),

@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { watchInterfaces } from '../../io/linux/interface-watch.ts';
 import { deleteLinks, type Link, listLinks } from '../../io/linux/links.ts';
@@ -107,6 +108,7 @@ export class EndpointVeths implements HostPart {
     for (const { tap, names } of pairs) {
       this.#deps.opener.discard(tap.fds);
       this.#deleting.delete(names.veth);
+      await setImmediate(); // Each change of a large fd store takes milliseconds.
     }
   }
 

@@ -3,6 +3,7 @@ import { closeSync, openSync } from 'node:fs';
 import type { FastPathPrograms } from '../../dataplane/fast-path-programs.ts';
 import {
   addVeth,
+  FAST_PATH_GROUP,
   getLink,
   type Link,
   renameLink,
@@ -52,7 +53,7 @@ export function hostEndOf(tap: string): string {
 export async function createVeth(name: string, netnsPath: string, device: string): Promise<Link> {
   const netnsFd = openSync(netnsPath, 'r');
   try {
-    await addVeth({ name }, { name: device, netnsFd });
+    await addVeth({ name, group: FAST_PATH_GROUP }, { name: device, netnsFd });
   } finally {
     closeSync(netnsFd);
   }
