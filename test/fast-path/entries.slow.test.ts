@@ -320,14 +320,17 @@ test('a change keeps the entries of unrelated flows', (t) => {
   t.end();
 });
 
-test('a draining backend loses its entries, and its flows earn new ones', (t) => {
+test('a draining backend keeps its entries until it leaves the service', (t) => {
   const thread = start();
-  const [forward] = establish(thread, kindOf('VIP of remote task'));
-  thread.apply(setService(VIPS.remote, ['remote'], 'draining'));
+  const kind = kindOf('VIP of remote task');
+  const [forward] = establish(thread, kind);
   const toBackend = () => table.list(thread.nowMs).filter((one) => one.destinationPort === 80);
-  t.equal(toBackend().length, 0);
-  warmUp(thread, forward);
+  thread.apply(setService(VIPS.remote, ['remote'], 'draining'));
   t.equal(toBackend().length, 1);
+  thread.apply(setService(VIPS.remote, []));
+  t.equal(toBackend().length, 0);
+  thread.send(forward.sender, frameOf(forward));
+  t.strictSame([thread.decide.decision.action, thread.decide.decision.answer], ['back', 'reset']);
   t.end();
 });
 

@@ -37,3 +37,11 @@ test('a forgotten flow starts again', (t) => {
   t.strictSame(earning(candidates, keyOf(PROTO_TCP), 4), [4]);
   t.end();
 });
+
+test('a thousand flows that alternate all earn an entry', (t) => {
+  const candidates = new FlowCandidates();
+  const keys = Array.from({ length: 1_000 }, (_, ports) => keyOf(PROTO_TCP, ports));
+  const round = (): number => keys.filter((key) => candidates.count(key, 0)).length;
+  t.strictSame([round(), round(), round(), round()], [0, 0, 0, keys.length]);
+  t.end();
+});
