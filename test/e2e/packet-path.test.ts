@@ -4,7 +4,14 @@
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import { type Cluster, eventually, startCluster, startScript } from '../support/cluster.ts';
+import {
+  allowLongRestarts,
+  type Cluster,
+  eventually,
+  startCluster,
+  startScript,
+} from '../support/cluster.ts';
+import { EstablishedFlows, fastPathIsOpen, PUBLISH_ECHOES } from '../support/established-flows.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import {
@@ -110,7 +117,7 @@ async function serviceOn(cluster: Cluster, network: string, options: readonly st
   await manager.weft(
     ...['service', 'create', '--detach', '--name', name, '--runtime', 'process'],
     ...['--network', network, '--replicas', '2', '--replicas-max-per-node', '1'],
-    ...(network === 'plain' ? ['--publish', `${PUBLISHED}:${HTTP_PORT}`] : []),
+    ...(network === 'plain' ? ['--publish', `${PUBLISHED}:${HTTP_PORT}`, ...PUBLISH_ECHOES] : []),
     ...SERVER_COMMAND,
   );
   const [first, second] = await runningTasks(cluster, name, 2, STEP_MS);
@@ -184,8 +191,10 @@ test(`packets pass between two agents on Linux ${release()}`, {
   const outside = lab.addHost('client');
   // The `wan` profile has long timeouts, so gossip does not mark a slow emulated host as dead.
   const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan']);
+  await allowLongRestarts(cluster.manager);
 
   const plain = await serviceOn(cluster, 'plain', []);
+  await fastPathIsOpen(cluster, STEP_MS);
   await t.test('TCP and UDP cross an unencrypted network without drops', async (t) => {
     await exchangeWhole(t, cluster, plain, {
       streamBytes: 100 * MEGABYTE,
@@ -196,6 +205,12 @@ test(`packets pass between two agents on Linux ${release()}`, {
     checkPublishedPort(t, lab, cluster, outside),
   );
   await t.test('a service name resolves to its VIPs', (t) => checkNames(t, lab, cluster, plain[0]));
+  await t.test('established flows of every kind need no agent', async (t) => {
+    const vips = await vipOf(cluster, 'on-plain', 'plain');
+    const flows = await EstablishedFlows.open(cluster, { tasks: plain, vips, outside });
+    await flows.reachFastPath(STEP_MS);
+    t.same(await flows.failingWithoutAgents(), []);
+  });
 
   const sealed = await serviceOn(cluster, 'sealed', ['--opt', 'encrypted']);
   await t.test('TCP and UDP cross an encrypted network without drops', async (t) => {

@@ -127,6 +127,11 @@ export class TestClient {
     return this.#ask({ do: 'say', id, text });
   }
 
+  /** Sends a datagram on the UDP flow `id`. @returns its echo, or null if the datagram is lost */
+  sayByUdp(id: string, host: string, port: number, text: string): Promise<string | null> {
+    return this.#ask({ do: 'sayByUdp', id, host, port, text });
+  }
+
   /**
    * Sends heartbeat datagrams to an echo port until {@link endBeat}.
    *

@@ -273,6 +273,29 @@ async function say(id: string, text: string): Promise<string | null> {
   return await Promise.race([line, silence]);
 }
 
+/** UDP sockets that stay open between commands. */
+const datagramFlows = new Map<string, UdpSocket>();
+
+/**
+ * Sends one datagram from the socket `id`, which stays open. Returns the echo, or null if the
+ * datagram or its echo is lost.
+ */
+async function sayByUdp({
+  id = '',
+  host = '',
+  port = 0,
+  text = '',
+}: Command): Promise<string | null> {
+  const socket = datagramFlows.get(id) ?? createSocket(isIPv6(host) ? 'udp6' : 'udp4').unref();
+  datagramFlows.set(id, socket);
+  socket.send(text, port, host);
+  const echo = once(socket, 'message', { signal: AbortSignal.timeout(SILENCE_MS) });
+  return await echo.then(
+    ([message]) => String(message),
+    () => null,
+  );
+}
+
 /** Timeout for outstanding responses after a heartbeat's last datagram. */
 const LAST_ANSWER_MS = 20_000;
 
@@ -358,6 +381,8 @@ async function perform(command: Command): Promise<unknown> {
       return await open(id, host, port);
     case 'say':
       return await say(id, command.text ?? '');
+    case 'sayByUdp':
+      return await sayByUdp(command);
     case 'beat':
       heartbeats.set(id, new Heartbeat(command));
       return true;
