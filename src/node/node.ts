@@ -22,6 +22,7 @@ import { Diagnostics } from './diagnostics/diagnostics.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
 import { flowFileIn } from './files/flow-file.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
+import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
@@ -29,6 +30,7 @@ import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
 import { SessionClient } from './session/session-client.ts';
 import type { ClusterGossip } from './tables/cluster-gossip.ts';
 import { type Encryption, encryptedPeers } from './tables/encryption.ts';
+import type { FastPath } from './tables/fast-path.ts';
 import { type GossipKeys, NodeGossip } from './tables/node-gossip.ts';
 import { NodeTables } from './tables/node-tables.ts';
 import type { PathMonitor } from './tables/path-monitor.ts';
@@ -69,11 +71,14 @@ export class Node {
   readonly #opener: TapOpener;
   readonly #tables: NodeTables;
   readonly #ports: EndpointPorts;
+  readonly #unwatchPorts: () => Promise<void>;
   readonly #tasks: NodeTasks;
   readonly #session: SessionClient;
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #nextPortId = 1;
+  /** Stops the reconciler's checks of the fast path. */
+  #endFastPathWatch: (() => Promise<void>) | undefined;
   /**
    * Task and network assignments from the leader that wait to be applied. Only the newest set is
    * kept: see {@link NewestOnly}.
@@ -113,7 +118,13 @@ export class Node {
       log,
       announce: (key, value) => this.peers.announce(key, value),
       nextPortId: () => this.#nextPortId++,
+      fastPath: transport.fastPath,
+      onGone: ({ id, name }) => {
+        log.warn({ task: name }, 'interface of a task is gone');
+        this.#tasks.executor.cutOff(id);
+      },
     });
+    this.#unwatchPorts = deps.reconciler.add(this.#ports.hostPart);
     this.dockerIntegration = this.#createDockerIntegration();
     this.#tasks = this.#makeTasks();
     this.#assignments = new NewestOnly((newest) =>
@@ -161,6 +172,7 @@ export class Node {
       await node.#start();
       return node;
     } catch (error) {
+      await transport.fastPath.abandon();
       await node.close();
       throw error;
     }
@@ -177,6 +189,10 @@ export class Node {
 
   get dataPlane(): DataPlane {
     return this.#transport.dataPlane;
+  }
+
+  get fastPath(): FastPath {
+    return this.#transport.fastPath;
   }
 
   /** Monitor of the underlay paths to the other nodes' VTEPs: round-trip time, loss and MTU. */
@@ -222,11 +238,11 @@ export class Node {
 
   /**
    * Returns the names of the processes that listen on `ports` of this host. Ignores weft's own DNS
-   * sockets.
+   * sockets and the fast path port.
    */
   async portHolders(ports: readonly PortName[]): Promise<ReadonlyMap<PortName, string>> {
     return await portHolders(
-      await possiblyHeld(ports),
+      await possiblyHeld(ports.filter((port) => !this.fastPath.holds(port))),
       (listener) => this.names?.isOwn(listener) === true,
     );
   }
@@ -268,6 +284,8 @@ export class Node {
     await this.#tasks.forget();
     await this.peers.leave();
     await this.publishedPorts.remove();
+    await this.#endFastPathWatch?.();
+    await this.fastPath.remove();
     await this.#cache.removeFile();
     await this.close();
     await this.#fdStore.end();
@@ -296,6 +314,8 @@ export class Node {
     await this.#session.close();
     await this.#work;
     await this.publishedPorts.endWatch();
+    await this.#endFastPathWatch?.();
+    await this.#unwatchPorts();
     await this.#tasks.close();
     await this.dockerIntegration?.close();
     await this.peers.close();
@@ -303,7 +323,7 @@ export class Node {
     await this.#transport.close();
     await this.names?.close();
     this.publishedPorts.close();
-    this.#ports.detach();
+    await this.#ports.detach();
     await this.#opener.close();
     this.#fdStore.close();
   }
@@ -343,6 +363,7 @@ export class Node {
     return new PortPublisher(
       {
         dataPlane: this.dataPlane,
+        fastPath: this.fastPath,
         opener: this.#opener,
         log: this.#deps.log,
         known: this.#cache,
@@ -469,6 +490,8 @@ export class Node {
       members: () => peers.members(),
       entries: () => peers.visible(),
       settled: (nodes) => this.#settled(nodes),
+      fastPath: this.#transport.fastPath,
+      tapEndpoints: () => this.#ports.tapsOnServedNetworks,
     });
   }
 
@@ -492,11 +515,23 @@ export class Node {
     await this.#tables.balance();
     await this.#defineNames(cached); // DNS sockets must be open before forwarding starts.
     await this.dataPlane.serve();
+    this.#followFastPathPort();
+    this.#transport.fastPath.onChange(() => this.#followFastPathPort());
+    await this.#ports.sweep();
     this.#fdStore.dropOffered();
     if (cached !== undefined) await this.publishedPorts.publish(cached);
     await this.#gossip.start();
     this.peers.join(cached?.gossipSeeds ?? []);
     this.dockerIntegration?.start();
+    if (!this.fastPath.report.isActive) return;
+    this.#endFastPathWatch = this.#deps.reconciler.add(fastPathPart(this.fastPath));
+  }
+
+  /** Announces this node's fast path port. Only a node with a port sends to its peers' ports. */
+  #followFastPathPort(): void {
+    const { port } = this.#transport.fastPath;
+    this.peers.announceFastPathPort(port);
+    this.paths.useFastPath(port !== undefined);
   }
 
   /**
@@ -600,9 +635,7 @@ export class Node {
       log.warn({ device: HOST_DEVICE }, 'interface of this host is gone');
       return;
     }
-    const { id, name } = this.#ports.ports().find((port) => port.portId === portId) ?? {};
-    log.warn({ portId, task: name }, 'interface of a task is gone');
-    if (id !== undefined) this.#tasks.executor.cutOff(id);
+    this.#ports.tapGone(portId);
   }
 
   /** Queues an operation of the node to run after all earlier operations, and logs its failure. */
