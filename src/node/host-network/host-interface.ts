@@ -37,7 +37,7 @@ export const HOST_DEVICE = 'weft0';
 
 export interface HostInterfaceDeps {
   readonly dataPlane: DataPlane;
-  readonly fastPath: Pick<FastPath, 'attachHost' | 'yieldTo' | 'vtep' | 'onChange'>;
+  readonly fastPath: Pick<FastPath, 'attachHost' | 'yieldTo' | 'reclaim' | 'vtep' | 'onChange'>;
   readonly opener: TapOpener;
   readonly log: Log;
   readonly nextPortId: () => number;
@@ -272,6 +272,7 @@ export class HostInterface {
       gateways: this.gateways,
       fastPath: fastPath.vtep,
     });
+    await fastPath.reclaim();
   }
 
   #ofTask(port: TaskPort): PublishedPort {

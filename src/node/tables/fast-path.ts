@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { type Ip, parseIp } from '../../core/ip.ts';
 import type { PortName } from '../../core/service-spec.ts';
@@ -30,6 +31,12 @@ import {
 
 /** Names of the veth pair with which the agent tests the kernel. */
 const TRIAL_VETH = ['weft-trial0', 'weft-trial1'] as const;
+/**
+ * Delay between withdrawing the port and giving it to a service, in which the peers stop sending.
+ * DNAT would route their datagrams into the host interface. The host would answer with "too big",
+ * and the peers' kernels would lower the path MTU for 10 minutes.
+ */
+const HANDOVER_MS = 2_000;
 const PORT_MAX = 65_535;
 const ADVICE = 'choose another with --fast-path-port';
 
@@ -78,7 +85,10 @@ export class FastPath {
   #report: FastPathReport = { isActive: false };
   /** Result of {@link #findObstacle} when the tunnel was last opened or closed. */
   #obstacle: string | undefined;
-  #isPortPublished = false;
+  /** Undefined until the node first publishes its ports. */
+  #isPortPublished: boolean | undefined;
+  /** True while a DNAT rule may exist for the port. */
+  #isPortYielded = false;
   /** True if the devices are older than this agent. */
   #isAdopted = false;
   /** Index of the host interface, once that interface has its filter. */
@@ -173,8 +183,19 @@ export class FastPath {
     const isPublished = published.includes(`udp/${this.#wantedPort}`);
     // Always queue, so that the caller continues only after earlier changes of the port.
     await this.#exclusively(async () => {
-      if (isPublished === this.#isPortPublished) return;
+      const wasPublished = this.#isPortPublished;
       this.#isPortPublished = isPublished;
+      if (!isPublished || wasPublished === true) return;
+      this.#isPortYielded = true;
+      await this.#updateTunnel(wasPublished === false ? HANDOVER_MS : 0);
+    });
+  }
+
+  /** Takes the port back if it is not published. Call this method after the DNAT rule is gone. */
+  async reclaim(): Promise<void> {
+    await this.#exclusively(async () => {
+      if (!this.#isPortYielded || this.#isPortPublished === true) return;
+      this.#isPortYielded = false;
       await this.#updateTunnel();
     });
   }
@@ -275,8 +296,12 @@ export class FastPath {
     await tunnel?.discardMissTap();
   }
 
-  /** Opens the tunnel unless something forbids that, and reports the outcome. */
-  async #updateTunnel(): Promise<void> {
+  /**
+   * Opens the tunnel unless something forbids that, and reports the outcome.
+   *
+   * @param lingerMs - Time for which an open tunnel still receives after its port is withdrawn.
+   */
+  async #updateTunnel(lingerMs = 0): Promise<void> {
     const tunnel = this.#tunnel;
     if (tunnel === undefined) return;
     const port = this.#wantedPort;
@@ -289,7 +314,9 @@ export class FastPath {
           isPortInUse(error) ? `UDP port ${port} is in use: ${ADVICE}` : messageOf(error),
       ));
     this.#setReport(portReason === undefined ? { port } : { portReason });
-    if (portReason !== undefined) await tunnel.close();
+    if (portReason === undefined) return;
+    if (tunnel.port !== undefined) await delay(lingerMs);
+    await tunnel.close();
   }
 
   #setReport(outcome: Pick<FastPathReport, 'port' | 'portReason'>): void {
@@ -311,7 +338,7 @@ export class FastPath {
     if (port > PORT_MAX) return `the default port ${port} is out of range: ${ADVICE}`;
     if (port === dataPathPort) return `UDP port ${port} is the data path port: ${ADVICE}`;
     if (port === gossipPort) return `UDP port ${port} is the gossip port: ${ADVICE}`;
-    if (this.#isPortPublished) return `a service publishes UDP port ${port}: ${ADVICE}`;
+    if (this.#isPortYielded) return `a service publishes UDP port ${port}: ${ADVICE}`;
     // The programs send below the kernel's IPsec layer, and would bypass its encryption.
     return await hasIpsecPolicy(this.#address, dataPathPort).then(
       (isCovered) => (isCovered ? `an IPsec policy covers UDP port ${dataPathPort}` : undefined),
