@@ -81,6 +81,8 @@ export class FastPathPrograms {
       for (const name of Object.keys(BYTECODE) as ProgramName[]) programs.#loadProgram(name);
       return programs;
     } catch (error) {
+      // The previous agent's programs stay attached, and nobody would update their entries.
+      if (programs.#fds.has('entries')) programs.clear();
       programs.close();
       throw error;
     }
