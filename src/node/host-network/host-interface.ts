@@ -156,12 +156,14 @@ export class HostInterface {
    * Adds routes through `weft0` for the ingress network and for the VIPs behind host-mode published
    * ports. Also enables IP forwarding. Later calls do nothing.
    *
+   * @param networks - Networks whose addresses and routes must stay, because flows use them.
    * @returns true if this call did the setup
    * @throws {Error} if the kernel rejects an address, a route or a setting
    */
-  async setUp(): Promise<boolean> {
+  async setUp(networks: readonly NetworkAssignment[]): Promise<boolean> {
     return await this.#exclusively(async () => {
       if (this.#isSetUp) return false;
+      await this.#routes.expect(networks);
       await this.#configure();
       await this.#table.extendTimeouts();
       this.#isSetUp = true;

@@ -74,6 +74,17 @@ export class HostRoutes {
   }
 
   /**
+   * Sets the desired state without changing the kernel's, so that {@link restore} keeps the routes
+   * of an earlier agent.
+   *
+   * @throws {SyscallError} if the routing state cannot be read
+   */
+  async expect(networks: readonly NetworkAssignment[]): Promise<void> {
+    const plan = planHostRoutes(networks, this.#host, await readRoutingState());
+    this.#wanted = plan.wanted;
+  }
+
+  /**
    * Updates the host interface's addresses and routes to match `networks`. While subnet conflicts
    * exist, every call checks them again. The interface must be up, and calls must not overlap.
    *

@@ -132,7 +132,7 @@ export class PortPublisher implements HostPorts {
   async prepare(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
     try {
-      await this.#setUp();
+      await this.#setUp(assignments.networks);
       await this.#hostInterface?.reach(assignments.networks);
     } catch (error) {
       this.#hasFailed = true;
@@ -159,15 +159,15 @@ export class PortPublisher implements HostPorts {
   }
 
   async #bringUp(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
-    await this.#setUp();
+    await this.#setUp(assignments.networks);
     await this.#routeAndPublish(assignments);
     this.#hasFailed = false;
   }
 
   /** Sets up the host interface, and makes the reconciler watch its addresses, routes and rules. */
-  async #setUp(): Promise<void> {
+  async #setUp(networks: AssignmentSet['networks']): Promise<void> {
     const { reconciler, signal } = this.#deps;
-    const isFirst = await this.#hostInterface?.setUp();
+    const isFirst = await this.#hostInterface?.setUp(networks);
     if (isFirst !== true || signal.aborted) return;
     this.#watches = this.#hostInterface?.parts().map((part) => reconciler.add(part)) ?? [];
   }
