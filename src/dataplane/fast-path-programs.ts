@@ -33,6 +33,7 @@ const MAPS = {
     flags: BPF_F_MMAPABLE,
   },
   links: { type: 'hash', valueBytes: 4, elements: LINKS_MAX, flags: BPF_F_NO_PREALLOC },
+  routes: { type: 'per-cpu-array', valueBytes: LAYOUT.routeBytes, elements: LAYOUT.routes },
   settings: { type: 'array', valueBytes: LAYOUT.settingsBytes, elements: 1 },
 } as const satisfies Record<string, Omit<MapDefinition, 'name' | 'keyBytes'>>;
 

@@ -32,29 +32,27 @@
 // Verdict for a packet that the agent must handle. The packet is unchanged.
 #define MISS TC_ACT_UNSPEC
 
-// Headers between the outer and the inner IP header.
+// UDP header and VXLAN header.
 struct tunnel {
 	struct udphdr udp;
 	__be32 flags;
 	__be32 vni;
-	struct ethhdr ethernet;
-} __attribute__((packed, aligned(2)));
+};
 
-// First bytes of a TCP, UDP or ICMP echo header.
-union transport {
-	struct {
-		__be16 ports[2];
-		__be32 numbers[2];
-		__u8 offset;
-		__u8 flags;
-	} tcp;
-	struct udphdr udp;
-	struct {
-		__u8 type;
-		__u8 code;
-		__be16 checksum;
-		__be16 identifier;
-	} icmp;
+// First bytes of a TCP header.
+struct tcp {
+	__be16 ports[2];
+	__be16 numbers[4];
+	__u8 offset;
+	__u8 flags;
+};
+
+struct echo {
+	__u8 type;
+	__u8 code;
+	__be16 checksum;
+	__be16 identifier;
+	__be16 sequence;
 };
 
 // Parsed frame, with a copy of its entry's action.
@@ -90,9 +88,60 @@ INLINE bool are_equal(const void *left, const void *right, const __u32 bytes)
 	return difference == 0;
 }
 
+// Copies in 16-bit words. The compiler would copy an Ethernet header byte by byte.
+INLINE void copy(void *to, const void *from, const __u32 bytes)
+{
+#pragma unroll
+	for (__u32 i = 0; i < bytes / 2; i++)
+		((__u16 *)to)[i] = ((const __u16 *)from)[i];
+}
+
+// Returns the one's complement sum of 16-bit words, which is not yet folded.
+INLINE __u32 sum_of(const void *words, const __u32 bytes)
+{
+	__u32 sum = 0;
+#pragma unroll
+	for (__u32 i = 0; i < bytes / 2; i++)
+		sum += ((const __u16 *)words)[i];
+	return sum;
+}
+
+INLINE __u16 fold(__u32 sum)
+{
+	sum = (sum & 0xffff) + (sum >> 16);
+	return sum + (sum >> 16);
+}
+
 INLINE const struct settings *read_settings(void)
 {
 	return bpf_map_lookup_elem(&settings, &(__u32){0});
+}
+
+// Reads a pointer of the context. The compiler would apply 32-bit arithmetic to a plain read.
+#define POINTER(skb, field)                                                                        \
+	({                                                                                         \
+		void *pointer;                                                                     \
+		asm volatile("%0 = *(u32 *)(%1 + %2)"                                              \
+			     : "=r"(pointer)                                                       \
+			     : "r"(skb), "i"(offsetof(struct __sk_buff, field)));                  \
+		pointer;                                                                           \
+	})
+
+// Returns a pointer into the packet's linear part, or NULL. A helper that changes the packet
+// invalidates the pointer. Direct access is several times faster than bpf_skb_load_bytes.
+INLINE void *bytes_at(struct __sk_buff *skb, __u32 at, const __u32 bytes)
+{
+	void *start = POINTER(skb, data) + at;
+
+	return start + bytes <= POINTER(skb, data_end) ? start : NULL;
+}
+
+// Works like `bytes_at`, but first moves the bytes into the linear part if they are not there.
+INLINE void *pull(struct __sk_buff *skb, __u32 at, const __u32 bytes)
+{
+	void *start = bytes_at(skb, at, bytes);
+
+	return start || bpf_skb_pull_data(skb, at + bytes) ? start : bytes_at(skb, at, bytes);
 }
 
 // Parses an IP header without options or extension headers. The packet must fill the frame.
@@ -102,27 +151,27 @@ INLINE bool parse_ip(struct __sk_buff *skb, __u32 at, struct frame *frame)
 
 	frame->ip_bytes = skb->len - at;
 	if (has_ipv4(frame)) {
-		struct iphdr ip;
+		const struct iphdr *ip = pull(skb, at, sizeof(*ip));
 
-		if (bpf_skb_load_bytes(skb, at, &ip, sizeof(ip)) || ip.version != 4 || ip.ihl != 5)
+		if (!ip || ip->version != 4 || ip->ihl != 5)
 			return false;
-		set_ipv4(&tuple->source, ip.saddr);
-		set_ipv4(&tuple->destination, ip.daddr);
-		frame->match.protocol = ip.protocol;
-		frame->header_bytes = sizeof(ip);
-		return !(ip.frag_off & be16(IP_FRAGMENT)) && be16(ip.tot_len) == frame->ip_bytes;
+		set_ipv4(&tuple->source, ip->saddr);
+		set_ipv4(&tuple->destination, ip->daddr);
+		frame->match.protocol = ip->protocol;
+		frame->header_bytes = sizeof(*ip);
+		return !(ip->frag_off & be16(IP_FRAGMENT)) && be16(ip->tot_len) == frame->ip_bytes;
 	}
-	struct ipv6hdr ip;
-
 	if (frame->match.ethernet.h_proto != be16(ETH_P_IPV6))
 		return false;
-	if (bpf_skb_load_bytes(skb, at, &ip, sizeof(ip)) || ip.version != 6)
+	const struct ipv6hdr *ip = pull(skb, at, sizeof(*ip));
+
+	if (!ip || ip->version != 6)
 		return false;
-	tuple->source = *(struct address *)&ip.saddr;
-	tuple->destination = *(struct address *)&ip.daddr;
-	frame->match.protocol = ip.nexthdr;
-	frame->header_bytes = sizeof(ip);
-	return be16(ip.payload_len) + sizeof(ip) == frame->ip_bytes;
+	tuple->source = *(struct address *)&ip->saddr;
+	tuple->destination = *(struct address *)&ip->daddr;
+	frame->match.protocol = ip->nexthdr;
+	frame->header_bytes = sizeof(*ip);
+	return be16(ip->payload_len) + sizeof(*ip) == frame->ip_bytes;
 }
 
 // Parses the transport header. Refuses TCP segments that change the connection's state.
@@ -130,38 +179,46 @@ INLINE bool parse_transport(struct __sk_buff *skb, __u32 at, struct frame *frame
 {
 	__u32 available = skb->len - at;
 	__be16 *ports = frame->match.tuple.ports;
-	union transport header;
 
 	if (frame->match.protocol == IPPROTO_TCP) {
-		if (bpf_skb_load_bytes(skb, at, &header, sizeof(header.tcp)))
-			return false;
-		__u32 bytes = (header.tcp.offset >> 4) * 4;
+		const struct tcp *tcp = pull(skb, at, sizeof(*tcp));
 
-		ports[0] = header.tcp.ports[0];
-		ports[1] = header.tcp.ports[1];
+		if (!tcp)
+			return false;
+		__u32 bytes = (tcp->offset >> 4) * 4;
+
+		ports[0] = tcp->ports[0];
+		ports[1] = tcp->ports[1];
 		frame->header_bytes += bytes;
-		return (header.tcp.flags & (TCP_EVENTS | TCP_ACK)) == TCP_ACK && bytes >= 20 &&
+		return (tcp->flags & (TCP_EVENTS | TCP_ACK)) == TCP_ACK && bytes >= 20 &&
 		       bytes <= available;
 	}
-	if (bpf_skb_load_bytes(skb, at, &header, sizeof(header.udp)))
+	const struct udphdr *udp = pull(skb, at, sizeof(*udp));
+
+	if (!udp)
 		return false;
-	frame->header_bytes += sizeof(header.udp);
+	frame->header_bytes += sizeof(*udp);
 	if (frame->match.protocol == IPPROTO_UDP) {
-		ports[0] = header.udp.source;
-		ports[1] = header.udp.dest;
-		return be16(header.udp.len) == available;
+		ports[0] = udp->source;
+		ports[1] = udp->dest;
+		return be16(udp->len) == available;
 	}
 	// Only ICMP echo has entries, so no other protocol or ICMP type can match.
-	frame->match.icmp_type = header.icmp.type;
-	ports[0] = ports[1] = header.icmp.identifier;
+	const struct echo *echo = (const void *)udp;
+
+	frame->match.icmp_type = echo->type;
+	ports[0] = ports[1] = echo->identifier;
 	return true;
 }
 
 // Parses the Ethernet frame at the offset `at`. Returns false if no entry can apply to the frame.
 INLINE bool parse(struct __sk_buff *skb, __u32 at, struct frame *frame)
 {
-	if (skb->vlan_present || bpf_skb_load_bytes(skb, at, &frame->match.ethernet, ETH_HLEN))
+	const struct ethhdr *ethernet = pull(skb, at, ETH_HLEN);
+
+	if (!ethernet || skb->vlan_present)
 		return false;
+	copy(&frame->match.ethernet, ethernet, ETH_HLEN);
 	at += ETH_HLEN;
 	return parse_ip(skb, at, frame) && parse_transport(skb, at + frame->header_bytes, frame);
 }
@@ -222,37 +279,57 @@ INLINE void count(struct __sk_buff *skb, const struct frame *frame, struct entry
 	__sync_fetch_and_add(&entry->bytes, payload + segments * (ETH_HLEN + frame->header_bytes));
 }
 
-// Applies NAT to the TCP or UDP packet whose IP header is at the offset `at`. Returns 0 on success.
-INLINE long translate(struct __sk_buff *skb, __u32 at, const struct frame *frame)
+// Applies NAT to the TCP or UDP packet whose IP header is at the offset `at`.
+INLINE bool translate(struct __sk_buff *skb, __u32 at, const struct frame *frame)
 {
 	const struct tuple *from = &frame->match.tuple, *to = &frame->action.tuple;
 	const __u32 pair = 2 * sizeof(struct address);
 	bool is_udp = frame->match.protocol == IPPROTO_UDP;
 	__u64 flags = is_udp ? BPF_F_MARK_MANGLED_0 : 0; // A zero UDP checksum stays zero.
-	long error;
+	__u32 change; // Change of the sum of the addresses (RFC 1624).
 
 	if (!frame->action.has_nat)
-		return 0;
-	__u32 change = bpf_csum_diff(from, pair, to, pair, 0);
-
+		return true;
 	if (has_ipv4(frame)) {
-		__be32 addresses[] = {to->source.words[3], to->destination.words[3]};
+		struct iphdr *ip = bytes_at(skb, at, sizeof(*ip));
 
-		error = bpf_skb_store_bytes(skb, at + offsetof(struct iphdr, saddr), addresses,
-					    sizeof(addresses), 0) ||
-			bpf_l3_csum_replace(skb, at + offsetof(struct iphdr, check), 0, change, 0);
-		at += sizeof(struct iphdr);
+		if (!ip)
+			return false;
+		change = (__u16)~fold(sum_of(&ip->saddr, 8));
+		ip->saddr = to->source.words[3];
+		ip->daddr = to->destination.words[3];
+		change += sum_of(&ip->saddr, 8);
+		ip->check = ~fold((__u16)~ip->check + change);
+		at += sizeof(*ip);
 	} else {
+		change = bpf_csum_diff(from, pair, to, pair, 0);
 		// IPv6 has no header checksum that would offset the change in CHECKSUM_COMPLETE.
-		error = bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, saddr), to, pair,
-					    BPF_F_RECOMPUTE_CSUM);
+		if (bpf_skb_store_bytes(skb, at + offsetof(struct ipv6hdr, saddr), to, pair,
+					BPF_F_RECOMPUTE_CSUM))
+			return false;
 		at += sizeof(struct ipv6hdr);
 	}
+	// Only the helper knows whether the transport checksum is partial.
 	__u32 checksum = at + (is_udp ? 6 : 16);
+	__u32 old_ports = *(__u32 *)from->ports, new_ports = *(__u32 *)to->ports;
 
-	return error || bpf_l4_csum_replace(skb, checksum, 0, change, flags | BPF_F_PSEUDO_HDR) ||
-	       bpf_l4_csum_replace(skb, checksum, *(__u32 *)from->ports, *(__u32 *)to->ports, flags | 4) ||
-	       bpf_skb_store_bytes(skb, at, to->ports, sizeof(to->ports), 0);
+	if (bpf_l4_csum_replace(skb, checksum, 0, change, flags | BPF_F_PSEUDO_HDR))
+		return false;
+	return old_ports == new_ports ||
+	       (!bpf_l4_csum_replace(skb, checksum, old_ports, new_ports, flags | sizeof(new_ports)) &&
+		!bpf_skb_store_bytes(skb, at, to->ports, sizeof(to->ports), 0));
+}
+
+// Writes the Ethernet header with which the frame leaves the switch.
+INLINE bool write_ethernet(struct __sk_buff *skb, __u32 at, const struct frame *frame)
+{
+	struct ethhdr *ethernet = bytes_at(skb, at, ETH_HLEN);
+
+	if (!ethernet)
+		return false;
+	copy(ethernet, frame->action.macs, sizeof(frame->action.macs));
+	ethernet->h_proto = frame->match.ethernet.h_proto;
+	return true;
 }
 
 // Sends the frame through the host's end of a veth. bpf_redirect_peer saves a queue, but works only
@@ -264,7 +341,8 @@ INLINE int to_veth(struct __sk_buff *skb, __u32 ifindex, bool is_ingress)
 	if (!is_ingress || !own || !own->has_direct_delivery)
 		return bpf_redirect(ifindex, 0);
 	skb->mark = 0;
-	bpf_skb_change_type(skb, PACKET_HOST);
+	if (skb->pkt_type != PACKET_HOST)
+		bpf_skb_change_type(skb, PACKET_HOST);
 	return bpf_redirect_peer(ifindex, 0);
 }
 
@@ -273,20 +351,23 @@ INLINE int to_port(struct __sk_buff *skb, const struct frame *frame, bool is_ing
 {
 	const struct action *action = &frame->action;
 
-	if (bpf_skb_store_bytes(skb, 0, action->macs, sizeof(action->macs), 0) ||
-	    translate(skb, ETH_HLEN, frame))
+	if (!write_ethernet(skb, 0, frame) || !translate(skb, ETH_HLEN, frame))
 		return TC_ACT_SHOT;
 	if (action->target == TO_HOST)
 		return bpf_redirect(action->id, BPF_F_INGRESS);
 	return to_veth(skb, action->id, is_ingress);
 }
 
-// Writes the outer IP header, for `bytes` of UDP. Returns 0 on success.
-INLINE long write_outer_ip(struct __sk_buff *skb, const struct address *source,
+// Writes the outer IP header, for `bytes` of UDP.
+INLINE bool write_outer_ip(struct __sk_buff *skb, const struct address *source,
 			   const struct address *destination, __u32 bytes)
 {
 	if (!is_ipv4(destination)) {
-		struct ipv6hdr ip = {
+		struct ipv6hdr *ip = bytes_at(skb, ETH_HLEN, sizeof(*ip));
+
+		if (!ip)
+			return false;
+		*ip = (struct ipv6hdr){
 			.version = 6,
 			.payload_len = be16(bytes),
 			.nexthdr = IPPROTO_UDP,
@@ -294,25 +375,78 @@ INLINE long write_outer_ip(struct __sk_buff *skb, const struct address *source,
 			.saddr = *(struct in6_addr *)source,
 			.daddr = *(struct in6_addr *)destination,
 		};
-		return bpf_skb_store_bytes(skb, ETH_HLEN, &ip, sizeof(ip), 0);
+		return true;
 	}
-	struct iphdr ip = {
+	struct iphdr *ip = bytes_at(skb, ETH_HLEN, sizeof(*ip));
+
+	if (!ip)
+		return false;
+	*ip = (struct iphdr){
 		.version = 4,
 		.ihl = 5,
-		.tot_len = be16(sizeof(ip) + bytes),
+		.tot_len = be16(sizeof(*ip) + bytes),
 		.frag_off = be16(IP_DF),
 		.ttl = OUTER_TTL,
 		.protocol = IPPROTO_UDP,
 		.saddr = source->words[3],
 		.daddr = destination->words[3],
 	};
-	__u32 sum = 0;
-#pragma unroll
-	for (__u32 i = 0; i < sizeof(ip) / 2; i++)
-		sum += ((__u16 *)&ip)[i];
-	sum = (sum & 0xffff) + (sum >> 16);
-	ip.check = ~(sum + (sum >> 16));
-	return bpf_skb_store_bytes(skb, ETH_HLEN, &ip, sizeof(ip), 0);
+	ip->check = ~fold(sum_of(ip, sizeof(*ip)));
+	return true;
+}
+
+INLINE __be16 source_port_of(const struct frame *frame)
+{
+	return be16(SOURCE_PORT_MIN | frame->hash);
+}
+
+// Routes an outer packet like one of the host's own, and checks the kernel's path MTU. Reuses this
+// CPU's result for the flow until the next timer tick. Returns NULL if the agent must send.
+INLINE const struct route *route_to_vtep(struct __sk_buff *skb, const struct frame *frame,
+					 const struct address *source, __u32 bytes)
+{
+	const struct address *vtep = &frame->action.vtep;
+	struct route *route = bpf_map_lookup_elem(&routes, &(__u32){frame->hash % ROUTES});
+	__u32 now = bpf_jiffies64();
+
+	if (!route)
+		return NULL;
+	if (route->jiffies == now && route->hash == frame->hash && bytes <= route->bytes &&
+	    are_equal(&route->vtep, vtep, sizeof(*vtep)))
+		return route;
+	struct bpf_fib_lookup query;
+
+	__builtin_memset(&query, 0, sizeof(query));
+	query.family = is_ipv4(vtep) ? AF_INET : AF_INET6;
+	query.l4_protocol = IPPROTO_UDP;
+	query.sport = source_port_of(frame);
+	query.dport = frame->action.vtep_port;
+	query.tot_len = bytes;
+	query.ifindex = LOOPBACK_IFINDEX;
+	if (is_ipv4(vtep)) {
+		query.ipv4_src = source->words[3];
+		query.ipv4_dst = vtep->words[3];
+	} else {
+		*(struct address *)query.ipv6_src = *source;
+		*(struct address *)query.ipv6_dst = *vtep;
+	}
+	long result = bpf_fib_lookup(skb, &query, sizeof(query), 0);
+
+	if (result != BPF_FIB_LKUP_RET_SUCCESS && result != BPF_FIB_LKUP_RET_NO_NEIGH)
+		return NULL;
+	route->jiffies = now;
+	route->hash = frame->hash;
+	route->bytes = bytes;
+	route->vtep = *vtep;
+	route->ifindex = query.ifindex;
+	route->has_neighbor = result == BPF_FIB_LKUP_RET_SUCCESS;
+	copy(route->ethernet.h_dest, query.dmac, ETH_ALEN);
+	copy(route->ethernet.h_source, query.smac, ETH_ALEN);
+	route->ethernet.h_proto = be16(is_ipv4(vtep) ? ETH_P_IP : ETH_P_IPV6);
+	// The lookup has replaced the destination with the next hop.
+	route->next_hop.nh_family = query.family;
+	*(struct address *)route->next_hop.ipv6_nh = *(struct address *)query.ipv6_dst;
+	return route;
 }
 
 // Encapsulates the frame and sends it to a VTEP. The agent handles packets above the path MTU.
@@ -322,68 +456,38 @@ INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame)
 	const struct settings *own = read_settings();
 	bool is_outer_ipv4 = is_ipv4(&action->vtep);
 	__u32 ip_header = is_outer_ipv4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
-	__u32 overhead = ip_header + sizeof(struct tunnel);
+	__u32 overhead = ip_header + sizeof(struct tunnel) + ETH_HLEN;
 	__u32 segment = skb->gso_size ? frame->header_bytes + skb->gso_size : frame->ip_bytes;
-	__be16 source_port = be16(SOURCE_PORT_MIN | frame->hash);
 
 	if (!own || segment > action->mtu || overhead + frame->ip_bytes > IP_BYTES_MAX)
 		return MISS;
-
-	// Route the packet like one of the host's own. The lookup also checks the kernel's path MTU.
-	struct bpf_fib_lookup route;
-
-	__builtin_memset(&route, 0, sizeof(route));
-	route.family = is_outer_ipv4 ? AF_INET : AF_INET6;
-	route.l4_protocol = IPPROTO_UDP;
-	route.sport = source_port;
-	route.dport = action->vtep_port;
-	route.tot_len = overhead + segment;
-	route.ifindex = LOOPBACK_IFINDEX;
-	if (is_outer_ipv4) {
-		route.ipv4_src = own->vtep.words[3];
-		route.ipv4_dst = action->vtep.words[3];
-	} else {
-		*(struct address *)route.ipv6_src = own->vtep;
-		*(struct address *)route.ipv6_dst = action->vtep;
-	}
-	long routed = bpf_fib_lookup(skb, &route, sizeof(route), 0);
-
-	if (routed != BPF_FIB_LKUP_RET_SUCCESS && routed != BPF_FIB_LKUP_RET_NO_NEIGH)
-		return MISS;
-
-	// The helper refuses a packet that is already a tunnel packet of the task.
+	const struct route *route = route_to_vtep(skb, frame, &own->vtep, overhead + segment);
 	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
 		      BPF_F_ADJ_ROOM_ENCAP_L2_ETH | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) |
 		      (is_outer_ipv4 ? BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 : BPF_F_ADJ_ROOM_ENCAP_L3_IPV6);
 
-	if (bpf_skb_adjust_room(skb, overhead, BPF_ADJ_ROOM_MAC, flags))
+	// The helper refuses a packet that is already a tunnel packet of the task.
+	if (!route || bpf_skb_adjust_room(skb, overhead, BPF_ADJ_ROOM_MAC, flags))
 		return MISS;
 
-	__u32 udp_bytes = sizeof(struct tunnel) + frame->ip_bytes;
-	struct ethhdr outer = {.h_proto = be16(is_outer_ipv4 ? ETH_P_IP : ETH_P_IPV6)};
-	struct tunnel tunnel = {
-		.udp = {.source = source_port, .dest = action->vtep_port, .len = be16(udp_bytes)},
+	__u32 udp_bytes = sizeof(struct tunnel) + ETH_HLEN + frame->ip_bytes;
+	struct ethhdr *ethernet = bytes_at(skb, 0, ETH_HLEN);
+	struct tunnel *tunnel = bytes_at(skb, ETH_HLEN + ip_header, sizeof(*tunnel));
+
+	if (!ethernet || !tunnel)
+		return TC_ACT_SHOT;
+	copy(ethernet, &route->ethernet, ETH_HLEN);
+	*tunnel = (struct tunnel){
+		.udp = {source_port_of(frame), action->vtep_port, be16(udp_bytes)},
 		.flags = be32(VXLAN_HAS_VNI),
 		.vni = be32(action->id << 8),
-		.ethernet.h_proto = frame->match.ethernet.h_proto,
 	};
-
-	__builtin_memcpy(outer.h_dest, route.dmac, ETH_ALEN);
-	__builtin_memcpy(outer.h_source, route.smac, ETH_ALEN);
-	__builtin_memcpy(&tunnel.ethernet, action->macs, sizeof(action->macs));
-	if (bpf_skb_store_bytes(skb, 0, &outer, sizeof(outer), 0) ||
-	    write_outer_ip(skb, &own->vtep, &action->vtep, udp_bytes) ||
-	    bpf_skb_store_bytes(skb, ETH_HLEN + ip_header, &tunnel, sizeof(tunnel), 0) ||
-	    translate(skb, ETH_HLEN + overhead, frame))
+	if (!write_outer_ip(skb, &own->vtep, &action->vtep, udp_bytes) ||
+	    !write_ethernet(skb, overhead, frame) || !translate(skb, ETH_HLEN + overhead, frame))
 		return TC_ACT_SHOT;
-	if (routed == BPF_FIB_LKUP_RET_SUCCESS)
-		return bpf_redirect(route.ifindex, 0);
-
-	// The lookup has replaced the destination with the next hop, which the kernel must resolve.
-	struct bpf_redir_neigh next_hop = {.nh_family = route.family};
-
-	*(struct address *)next_hop.ipv6_nh = *(struct address *)route.ipv6_dst;
-	return bpf_redirect_neigh(route.ifindex, &next_hop, sizeof(next_hop), 0);
+	if (route->has_neighbor)
+		return bpf_redirect(route->ifindex, 0);
+	return bpf_redirect_neigh(route->ifindex, &route->next_hop, sizeof(route->next_hop), 0);
 }
 
 // Forwards a frame from a switch port by its entry.
@@ -474,25 +578,25 @@ PROGRAM(from_tunnel)
 INLINE __u32 parse_outer(struct __sk_buff *skb, const struct settings *own, struct match *match)
 {
 	struct frame outer;
-	struct tunnel tunnel;
 
 	outer.match.ethernet.h_proto = skb->protocol;
 	if (skb->pkt_type != PACKET_HOST || !parse_ip(skb, ETH_HLEN, &outer) ||
 	    outer.match.protocol != IPPROTO_UDP)
 		return 0;
 	__u32 at = ETH_HLEN + outer.header_bytes;
+	const struct tunnel *tunnel = pull(skb, at, sizeof(*tunnel));
 
-	if (bpf_skb_load_bytes(skb, at, &tunnel, sizeof(tunnel)) || tunnel.udp.dest != own->port)
+	if (!tunnel || tunnel->udp.dest != own->port)
 		return 0;
 	if (has_ipv4(&outer) != is_ipv4(&own->vtep) ||
 	    !are_equal(&outer.match.tuple.destination, &own->vtep, sizeof(own->vtep)))
 		return 0;
-	if (tunnel.udp.check || be16(tunnel.udp.len) != skb->len - at ||
-	    tunnel.flags != be32(VXLAN_HAS_VNI))
+	if (tunnel->udp.check || be16(tunnel->udp.len) != skb->len - at ||
+	    tunnel->flags != be32(VXLAN_HAS_VNI))
 		return 0;
 	match->vtep = outer.match.tuple.source;
-	match->vni = be32(tunnel.vni) >> 8;
-	return at + offsetof(struct tunnel, ethernet);
+	match->vni = be32(tunnel->vni) >> 8;
+	return at + sizeof(*tunnel);
 }
 
 // Checks whether a socket behind the receiving switch port sends the flow's opposite direction.
@@ -543,8 +647,6 @@ PROGRAM(from_underlay)
 
 	if (bpf_skb_adjust_room(skb, -inner, BPF_ADJ_ROOM_MAC, flags))
 		return MISS;
-	if (bpf_skb_store_bytes(skb, 2 * ETH_ALEN, &frame.match.ethernet.h_proto, 2, 0))
-		return TC_ACT_SHOT;
 	count(skb, &frame, entry);
 	return to_port(skb, &frame, true);
 }

@@ -93,6 +93,19 @@ struct settings {
 	__u8 unused;
 };
 
+// Result of a route lookup for one flow. Each CPU caches this many results.
+#define ROUTES 64
+struct route {
+	__u32 jiffies; // Time of the lookup.
+	__u32 hash;    // Hash of the flow, which selects among equal routes.
+	__u32 bytes;   // Size of an outer packet that fits the route.
+	struct address vtep;
+	__u32 ifindex;
+	struct bpf_redir_neigh next_hop;
+	struct ethhdr ethernet; // The MACs are valid only with `has_neighbor`.
+	bool has_neighbor;
+};
+
 // Header in front of a frame from a VTEP that has no entry.
 struct miss {
 	struct address vtep;
@@ -102,6 +115,7 @@ struct miss {
 // The loader replaces these symbols with descriptors of maps.
 extern char entries;  // Array of struct set, which the agent maps into its memory.
 extern char links;    // Hash table from an interface index to the interface that gets its misses.
+extern char routes;   // Per-CPU array of struct route.
 extern char settings; // Array of one struct settings.
 
 // The build script copies each of these constants into the TypeScript module of the bytecode.
@@ -147,6 +161,8 @@ EXPORT(tuplePorts, offsetof(struct tuple, ports));
 EXPORT(settingsBytes, sizeof(struct settings));
 EXPORT(settingsPort, offsetof(struct settings, port));
 EXPORT(settingsHasDirectDelivery, offsetof(struct settings, has_direct_delivery));
+EXPORT(routes, ROUTES);
+EXPORT(routeBytes, sizeof(struct route));
 EXPORT(missBytes, sizeof(struct miss));
 EXPORT(missVni, offsetof(struct miss, vni));
 
@@ -154,10 +170,10 @@ EXPORT(missVni, offsetof(struct miss, vni));
 #define HELPER(result, name, ...) static result (*const bpf_##name)(__VA_ARGS__) = (void *)BPF_FUNC_##name
 
 HELPER(void *, map_lookup_elem, void *map, const void *key);
-HELPER(long, skb_load_bytes, const void *skb, __u32 offset, void *to, __u32 length);
+HELPER(__u64, jiffies64, void);
+HELPER(long, skb_pull_data, void *skb, __u32 length);
 HELPER(long, skb_store_bytes, void *skb, __u32 offset, const void *from, __u32 length, __u64 flags);
 HELPER(__s64, csum_diff, const void *from, __u32 from_size, const void *to, __u32 to_size, __u32 seed);
-HELPER(long, l3_csum_replace, void *skb, __u32 offset, __u64 from, __u64 to, __u64 size);
 HELPER(long, l4_csum_replace, void *skb, __u32 offset, __u64 from, __u64 to, __u64 flags);
 HELPER(long, skb_adjust_room, void *skb, __s32 change, __u32 mode, __u64 flags);
 HELPER(long, skb_change_head, void *skb, __u32 length, __u64 flags);
@@ -166,4 +182,4 @@ HELPER(long, skb_get_tunnel_key, void *skb, struct bpf_tunnel_key *key, __u32 si
 HELPER(long, fib_lookup, void *skb, struct bpf_fib_lookup *query, int size, __u32 flags);
 HELPER(long, redirect, __u32 ifindex, __u64 flags);
 HELPER(long, redirect_peer, __u32 ifindex, __u64 flags);
-HELPER(long, redirect_neigh, __u32 ifindex, struct bpf_redir_neigh *next_hop, int size, __u64 flags);
+HELPER(long, redirect_neigh, __u32 ifindex, const struct bpf_redir_neigh *next_hop, int size, __u64 flags);

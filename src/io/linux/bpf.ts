@@ -8,7 +8,7 @@ const BPF_MAP_GET_NEXT_KEY = 4;
 const BPF_PROG_LOAD = 5;
 const BPF_PROG_TYPE_SCHED_CLS = 3;
 const BPF_PSEUDO_MAP_FD = 1;
-const MAP_TYPES = { hash: 1, array: 2 } as const;
+const MAP_TYPES = { hash: 1, array: 2, 'per-cpu-array': 6 } as const;
 const NAME_BYTES_MAX = 15;
 const INSTRUCTION_BYTES = 8;
 
