@@ -47,8 +47,12 @@ type MapStore = Pick<FdStore, 'take' | 'keep'>;
  * @param kernel - Release, as `uname -r` prints it.
  */
 export function hasDirectDelivery(kernel: string): boolean {
-  const [major = 0, minor = 0] = kernel.split('.').map((part) => Number.parseInt(part, 10));
-  return major > 6 || (major === 6 && minor >= 7);
+  return isAtLeast(kernel, 6, 7);
+}
+
+function isAtLeast(kernel: string, major: number, minor: number): boolean {
+  const [first = 0, second = 0] = kernel.split('.').map((part) => Number.parseInt(part, 10));
+  return first > major || (first === major && second >= minor);
 }
 
 /**
@@ -85,7 +89,10 @@ export class FastPathPrograms {
       // The previous agent's programs stay attached, and nobody would update their entries.
       if (programs.#fds.has('entries')) programs.clear();
       programs.close();
-      throw error;
+      // An older kernel gets its try, because distributions backport BPF features.
+      if (isAtLeast(release(), 5, 15)) throw error;
+      const message = `Cannot use BPF on Linux ${release()}: expected 5.15 or later`;
+      throw new Error(message, { cause: error });
     }
   }
 
