@@ -1,7 +1,18 @@
+import { writeFileSync } from 'node:fs';
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
-import { type RunCommand, runCommand } from '../process.ts';
-import { runInNetns } from './netns.ts';
+import { runCommand } from '../process.ts';
+import { getLink } from './links.ts';
+import {
+  addSourceRule,
+  deleteSourceRules,
+  type GatewayRoute,
+  hasRoute,
+  MAIN_TABLE,
+  replaceRoute,
+} from './route-changes.ts';
+import { runInNetns } from './run-in-netns.ts';
+import { setNoqueue } from './tc-filters.ts';
 
 /**
  * Number of the policy routing table for replies through a container's `eth0`. `eth1` uses the next
@@ -23,6 +34,9 @@ const UNANSWERED_SECONDS = 10;
  * starting agent reloads the nftables rules, which ends the interval early.
  */
 const UNANSWERED_RETRY_SECONDS = 120;
+
+/** Kernel settings of an interface that control IPv6 autoconfiguration. */
+const AUTOCONF6 = ['accept_ra', 'autoconf', 'router_solicitations', 'accept_dad'];
 
 /** Container interface on an overlay network, after the engine has configured it. */
 export interface ContainerInterface {
@@ -60,14 +74,40 @@ export interface NameRedirect {
  * route. Idempotent.
  *
  * @param netnsPath - Path of the container's network namespace.
- * @throws {CommandError} if the namespace or the interface no longer exists
+ * @throws {Error} if the namespace or the interface no longer exists
  */
-export async function setUpContainer(
-  netnsPath: string,
-  link: ContainerInterface,
-  run: RunCommand = runCommand,
-): Promise<void> {
-  await runInNetns(netnsPath, run)(['sh', '-ec', setUpScript(link)]);
+export async function setUpContainer(netnsPath: string, link: ContainerInterface): Promise<void> {
+  const { name, address, address6, gateway, gateway6, hasManyQueues } = link;
+  const index = (await getLink(name, netnsPath))?.index;
+  if (index === undefined) throw new Error(`Cannot configure ${name}: the interface is missing`);
+  // Disable reverse-path filtering, because client packets arrive on the overlay interface while
+  // the default route may use another interface.
+  const disabled = ['ipv4/conf/all/rp_filter', `ipv4/conf/${name}/rp_filter`];
+  if (address6 !== undefined) disabled.push(...AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`));
+  writeSettings(netnsPath, disabled, '0');
+  const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
+  await routeReplies(netnsPath, address, { gateway, index, table });
+  if (address6 !== undefined && gateway6 !== undefined) {
+    await routeReplies(netnsPath, address6, { gateway: gateway6, index, table });
+  }
+  if (hasManyQueues) await setNoqueue(index, netnsPath);
+}
+
+async function routeReplies(netnsPath: string, from: Ip, route: GatewayRoute): Promise<void> {
+  await replaceRoute(netnsPath, route);
+  await deleteSourceRules(netnsPath, from);
+  // Specific routes of the main routing table still apply to replies. The policy rules override
+  // only the default route.
+  const specific = { from, table: MAIN_TABLE, priority: ANSWER_TABLE, skipsDefault: true };
+  await addSourceRule(netnsPath, specific);
+  await addSourceRule(netnsPath, { from, table: route.table, priority: ANSWER_TABLE + 1 });
+}
+
+/** Writes one value to kernel settings below /proc/sys/net. Use it only for writes that never wait. */
+function writeSettings(netnsPath: string, keys: readonly string[], value: string): void {
+  runInNetns(netnsPath, () => {
+    for (const key of keys) writeFileSync(`/proc/sys/net/${key}`, value);
+  });
 }
 
 /**
@@ -77,12 +117,9 @@ export async function setUpContainer(
 export async function clearContainer(
   netnsPath: string,
   { address, address6 }: Pick<ContainerInterface, 'address' | 'address6'>,
-  run: RunCommand = runCommand,
 ): Promise<void> {
-  const script = familiesOf({ address, ...(address6 === undefined ? {} : { address6 }) })
-    .map(({ ip, from }) => `while ${ip} rule del from ${from} 2>/dev/null; do :; done`)
-    .join('\n');
-  await runInNetns(netnsPath, run)(['sh', '-c', script]);
+  await deleteSourceRules(netnsPath, address);
+  if (address6 !== undefined) await deleteSourceRules(netnsPath, address6);
 }
 
 /**
@@ -90,33 +127,33 @@ export async function clearContainer(
  * redirection.
  *
  * @param redirect - New redirection. Undefined only removes the earlier one.
- * @throws {CommandError} if the namespace no longer exists
+ * @throws {Error} if the namespace no longer exists
  */
 export async function redirectNames(
   netnsPath: string,
   redirect: NameRedirect | undefined,
-  run: RunCommand = runCommand,
 ): Promise<void> {
-  const ruleset = `nft -f /dev/stdin <<'END'\n${renderRedirect(redirect)}END`;
-  const script = [...preparations(redirect), ruleset].join('\n');
-  await runInNetns(netnsPath, run)(['sh', '-ec', script]);
+  if (redirect !== undefined) await prepareRedirect(netnsPath, redirect);
+  // The child process inherits the namespace of the thread that starts it.
+  await runInNetns(netnsPath, () => runCommand(['nft', renderRedirect(redirect)]));
 }
 
-function preparations(redirect: NameRedirect | undefined): readonly string[] {
-  if (redirect === undefined) return [];
+async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promise<void> {
   const { queries, device, gateway, gateway6 } = redirect;
-  // The container's DNS queries have the source address 127.0.0.1. Without `route_localnet`, the
-  // kernel routes them only to the loopback interface.
-  if (queries === 'container') return [`echo 1 >/proc/sys/net/ipv4/conf/${device}/route_localnet`];
-  return queries.flatMap((server) => {
-    const via = isIpv6(server) ? gateway6 : formatIpv4(gateway);
-    if (via === undefined) return [];
-    const ip = isIpv6(server) ? 'ip -6' : 'ip';
-    const to = formatIp(server);
-    // Without a route to the resolver, a DNS query would fail before it reaches the NAT rules.
-    // Link-local resolvers already have a route.
-    return [`${ip} route get ${to} >/dev/null 2>&1 || ${ip} route add ${to} via ${via} || :`];
-  });
+  if (queries === 'container') {
+    // The container's DNS queries have the source address 127.0.0.1. Without `route_localnet`, the
+    // kernel routes them only to the loopback interface.
+    writeSettings(netnsPath, [`ipv4/conf/${device}/route_localnet`], '1');
+    return;
+  }
+  // Without a route to the resolver, a DNS query would fail before it reaches the NAT rules.
+  // Link-local resolvers already have a route.
+  for (const to of queries) {
+    const via = isIpv6(to) ? gateway6 : gateway;
+    if (via === undefined || (await hasRoute(netnsPath, to))) continue;
+    // A resolver that cannot get a route must not prevent the redirection of the others.
+    await replaceRoute(netnsPath, { to, gateway: via, table: MAIN_TABLE }).catch(() => {});
+  }
 }
 
 /**
@@ -205,56 +242,4 @@ function ofContainer({ device, gateway, address }: NameRedirect): string {
       `iifname "${device}" ip daddr 127.0.0.0/8 drop`,
     ]),
   ].join('');
-}
-
-interface Family {
-  /** Command for this address family: `ip` or `ip -6`. */
-  readonly ip: string;
-  readonly from: string;
-  readonly gateway: string | undefined;
-}
-
-function familiesOf(
-  link: Pick<ContainerInterface, 'address' | 'address6'> & Partial<ContainerInterface>,
-): readonly Family[] {
-  const { address, address6, gateway, gateway6 } = link;
-  const gateway4 = gateway === undefined ? undefined : formatIpv4(gateway);
-  const ipv4 = { ip: 'ip', from: formatIpv4(address), gateway: gateway4 };
-  return address6 === undefined
-    ? [ipv4]
-    : [ipv4, { ip: 'ip -6', from: address6, gateway: gateway6 }];
-}
-
-function setUpScript(link: ContainerInterface): string {
-  const { name, address6, hasManyQueues } = link;
-  const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
-  const settings = [
-    // Disable reverse-path filtering, because client packets arrive on the overlay interface while
-    // the default route may use another interface.
-    ['ipv4/conf/all/rp_filter', 0],
-    [`ipv4/conf/${name}/rp_filter`, 0],
-    ...(address6 === undefined
-      ? []
-      : ['accept_ra', 'autoconf', 'router_solicitations', 'accept_dad'].map((key) => [
-          `ipv6/conf/${name}/${key}`,
-          0,
-        ])),
-  ];
-  const rules = familiesOf(link).flatMap(({ ip, from, gateway }) =>
-    gateway === undefined
-      ? []
-      : [
-          `${ip} route replace default via ${gateway} dev ${name} table ${table}`,
-          `while ${ip} rule del from ${from} 2>/dev/null; do :; done`,
-          // Specific routes of the main routing table still apply to replies. The policy rules
-          // override only the default route.
-          `${ip} rule add from ${from} lookup main suppress_prefixlength 0 priority ${ANSWER_TABLE}`,
-          `${ip} rule add from ${from} lookup ${table} priority ${ANSWER_TABLE + 1}`,
-        ],
-  );
-  return [
-    ...settings.map(([key, value]) => `echo ${value} >/proc/sys/net/${key}`),
-    ...(hasManyQueues ? [`tc qdisc replace dev ${name} root noqueue`] : []),
-    ...rules,
-  ].join('\n');
 }

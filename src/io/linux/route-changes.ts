@@ -1,0 +1,130 @@
+/**
+ * Routes and routing rules of another network namespace, through rtnetlink(7). No function starts a
+ * process or blocks the thread. Each throws a `SyscallError` if the kernel refuses.
+ */
+import { IPV6_BYTES, type Ip, isIpv6, writeIp16 } from '../../core/ip.ts';
+import { SyscallError } from './ffi.ts';
+import {
+  askRoute,
+  attribute,
+  attribute32,
+  ignoring,
+  NLM_F_CREATE,
+  NLM_F_EXCL,
+  NLM_F_REPLACE,
+} from './netlink.ts';
+
+// Constants from linux/rtnetlink.h, fib_rules.h and sys/socket.h.
+const AF_INET = 2;
+const AF_INET6 = 10;
+const RTM_NEWROUTE = 24;
+const RTM_GETROUTE = 26;
+const RTM_NEWRULE = 32;
+const RTM_DELRULE = 33;
+const RTPROT_BOOT = 3;
+const RTN_UNICAST = 1;
+const RTA_DST = 1;
+const RTA_OIF = 4;
+const RTA_GATEWAY = 5;
+const RTA_TABLE = 15;
+const FR_ACT_TO_TBL = 1;
+const FRA_SRC = 2;
+const FRA_PRIORITY = 6;
+const FRA_SUPPRESS_PREFIXLEN = 14;
+const FRA_TABLE = 15;
+/** Size of `rtmsg` and of `fib_rule_hdr`, which have the same layout. */
+const HEADER_BYTES = 12;
+
+/** Number of the main routing table (`RT_TABLE_MAIN`). */
+export const MAIN_TABLE = 254;
+
+/** Route through a gateway. */
+export interface GatewayRoute {
+  /** Single destination address. Absent for a default route. */
+  readonly to?: Ip;
+  readonly gateway: Ip;
+  /** Index of the outgoing interface. The default is the interface of the gateway's subnet. */
+  readonly index?: number;
+  readonly table: number;
+}
+
+/** Rule that selects a routing table for the packets from one address. */
+export interface SourceRule {
+  readonly from: Ip;
+  readonly table: number;
+  readonly priority: number;
+  /** True to ignore the table's default route (`suppress_prefixlength 0`). */
+  readonly skipsDefault?: boolean;
+}
+
+/** Adds a route, or replaces the table's route to the same destination. */
+export async function replaceRoute(netnsPath: string, route: GatewayRoute): Promise<void> {
+  const { to, gateway, index, table } = route;
+  const body = [
+    header(gateway, { hasDestination: to !== undefined, protocol: RTPROT_BOOT, type: RTN_UNICAST }),
+    attribute32(RTA_TABLE, table),
+    attributeIp(RTA_GATEWAY, gateway),
+    ...(to === undefined ? [] : [attributeIp(RTA_DST, to)]),
+    ...(index === undefined ? [] : [attribute32(RTA_OIF, index)]),
+  ];
+  const flags = NLM_F_CREATE | NLM_F_REPLACE;
+  const what = `add a route to table ${table}`;
+  await askRoute({ what, type: RTM_NEWROUTE, flags, body }, netnsPath);
+}
+
+/** Checks whether the namespace can route a packet to an address. */
+export async function hasRoute(netnsPath: string, to: Ip): Promise<boolean> {
+  const body = [header(to, { hasDestination: true }), attributeIp(RTA_DST, to)];
+  const request = { what: 'look up a route', type: RTM_GETROUTE, body };
+  // Routes of the types unreachable, prohibit and blackhole cause the last three errors.
+  const isUnroutable = ignoring('ENETUNREACH', 'EHOSTUNREACH', 'EACCES', 'EINVAL');
+  return (await askRoute(request, netnsPath).catch(isUnroutable)).length > 0;
+}
+
+/** Adds a routing rule. Fails with EEXIST if the same rule exists. */
+export async function addSourceRule(netnsPath: string, rule: SourceRule): Promise<void> {
+  const { from, table, priority, skipsDefault } = rule;
+  const body = [
+    header(from, { hasSource: true, type: FR_ACT_TO_TBL }),
+    attributeIp(FRA_SRC, from),
+    attribute32(FRA_TABLE, table),
+    attribute32(FRA_PRIORITY, priority),
+    ...(skipsDefault === true ? [attribute32(FRA_SUPPRESS_PREFIXLEN, 0)] : []),
+  ];
+  const flags = NLM_F_CREATE | NLM_F_EXCL;
+  await askRoute({ what: 'add a routing rule', type: RTM_NEWRULE, flags, body }, netnsPath);
+}
+
+/** Deletes all routing rules for the packets from one address. */
+export async function deleteSourceRules(netnsPath: string, from: Ip): Promise<void> {
+  const body = [header(from, { hasSource: true }), attributeIp(FRA_SRC, from)];
+  const request = { what: 'delete a routing rule', type: RTM_DELRULE, body };
+  try {
+    for (;;) await askRoute(request, netnsPath); // Each request deletes one rule.
+  } catch (error) {
+    if (!(error instanceof SyscallError && error.code === 'ENOENT')) throw error;
+  }
+}
+
+interface HeaderFields {
+  readonly hasDestination?: boolean;
+  readonly hasSource?: boolean;
+  readonly protocol?: number;
+  /** Type of a route, or action of a rule. */
+  readonly type?: number;
+}
+
+/** Encodes the header of a route or rule in the family of `ip`. Each prefix is one address. */
+function header(ip: Ip, fields: HeaderFields): Uint8Array {
+  const { hasDestination, hasSource, protocol = 0, type = 0 } = fields;
+  const [family, bits] = isIpv6(ip) ? [AF_INET6, 128] : [AF_INET, 32];
+  const bytes = new Uint8Array(HEADER_BYTES);
+  bytes.set([family, hasDestination ? bits : 0, hasSource ? bits : 0, 0, 0, protocol, 0, type]);
+  return bytes;
+}
+
+function attributeIp(type: number, ip: Ip): Uint8Array {
+  const bytes = new Uint8Array(IPV6_BYTES);
+  writeIp16(new DataView(bytes.buffer), 0, ip);
+  return attribute(type, isIpv6(ip) ? bytes : bytes.subarray(-4));
+}
