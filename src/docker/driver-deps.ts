@@ -58,6 +58,11 @@ export interface ExpectedEndpoint extends LeasedAddress {
  */
 export interface EndpointDevices {
   /**
+   * Starts to create an endpoint's interface in the background, so that {@link open} waits less.
+   * {@link open} reports a failure, and {@link close} undoes the work.
+   */
+  prepare(endpoint: EngineEndpointRecord, network: NetworkAssignment): void;
+  /**
    * Creates an endpoint's interface in the host's namespace, attaches the interface to the data plane and
    * announces the endpoint. The setup completes after the engine has moved the interface into the
    * container.

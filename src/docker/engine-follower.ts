@@ -196,11 +196,14 @@ export class EngineFollower implements EngineListener {
   }
 
   async #applyInspection(container: EngineContainer): Promise<void> {
-    const { driverState, ends, saved } = this.#deps;
+    const { driverState, ends, leases, saved } = this.#deps;
     for (const { endpointId, aliases } of container.endpoints) {
       const endpoint = driverState.endpoints.get(endpointId);
       if (endpoint === undefined) continue;
-      if (!endpoint.isTask) this.#describe(endpoint, { ...container, aliases });
+      if (!endpoint.isTask) {
+        this.#describe(endpoint, { ...container, aliases });
+        leases.name(endpoint.clusterId, endpoint.address, container.name);
+      }
       if (container.isRunning) ends.settle(endpointId, container.dns);
     }
     await saved.save();
@@ -212,11 +215,10 @@ export class EngineFollower implements EngineListener {
       readonly aliases: readonly string[];
     },
   ): void {
-    const { driverState, ends, leases } = this.#deps;
+    const { driverState, ends } = this.#deps;
     const described = { ...endpoint, owner: ownerOf(container), names: container.aliases };
     driverState.updateEndpoint(described);
     ends.describe(described);
-    leases.name(endpoint.clusterId, endpoint.address, container.name);
   }
 }
 

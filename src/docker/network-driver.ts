@@ -213,7 +213,7 @@ export class NetworkDriver implements EngineNetworkDriver {
 
   async createEndpoint(request: CreateEndpointRequest): Promise<CreatedInterface> {
     const { NetworkID: networkId, EndpointID: id, Interface } = request;
-    const { driverState, resolver, saved } = this.#deps;
+    const { driverState, resolver, ends, saved } = this.#deps;
     const network = await resolver.resolve(networkId);
     if (driverState.endpoints.size >= ENDPOINTS_MAX) {
       throw new DriverError(`this host has ${ENDPOINTS_MAX} endpoints already`);
@@ -227,7 +227,7 @@ export class NetworkDriver implements EngineNetworkDriver {
       addressOf(Interface.AddressIPv6) || pair.address6,
     );
     const expected = this.#deps.expected(network.id, address);
-    driverState.addEndpoint({
+    const endpoint = {
       id,
       networkId,
       clusterId: network.id,
@@ -238,9 +238,15 @@ export class NetworkDriver implements EngineNetworkDriver {
       ...(expected === undefined ? {} : { owner: expected.owner }),
       names: [],
       isTask: expected !== undefined,
-    });
+    };
+    driverState.addEndpoint(endpoint);
     this.#dropPending(network.id, address);
-    await saved.save();
+    // The interface is created while this driver and then the engine wait for the disk.
+    ends.prepare(endpoint, network);
+    await saved.save().catch(async (error: unknown) => {
+      await this.removeEndpoint(endpoint); // The engine does not delete a refused endpoint.
+      throw error;
+    });
     return {
       ...(Interface.MacAddress === '' ? { MacAddress: mac } : {}),
       ...(Interface.AddressIPv6 === '' && address6 !== undefined

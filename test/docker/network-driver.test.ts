@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
@@ -49,6 +50,7 @@ class World {
   readonly driver: NetworkDriver;
   readonly follower: EngineFollower;
   readonly #handle: (request: Request) => Promise<Response>;
+  isDiskFull = false;
   #next = 2;
 
   constructor() {
@@ -59,7 +61,11 @@ class World {
     };
     this.pools = new AddressPools({ chance }, []);
     const named = (name: string) => [...this.networks.values()].find((one) => one.name === name);
-    const saved = { save: async () => {} };
+    const saved = {
+      save: async () => {
+        if (this.isDiskFull) throw new Error('the disk is full');
+      },
+    };
     const resolver = new NetworkResolver({
       log: SILENT_LOG,
       cluster: {
@@ -135,6 +141,7 @@ class World {
 
   #ends(): EndpointDevices {
     return {
+      prepare: ({ device }) => void this.devices.add(device),
       open: async ({ id, device }) => {
         this.open.add(id);
         this.devices.add(device);
@@ -363,7 +370,28 @@ test("the Docker network driver records a container's name and short ID on the c
     name: 'db',
     names: ['db', 'cccccccccccc'],
   });
+  t.same(world.names, [], 'the managers hear nothing before the container is inspected');
+  const endpoints = [{ endpointId: EID, aliases: [] }];
+  const started = { id, name: 'db', hostname: '', isRunning: true, dns: [], endpoints };
+  world.containers.set(id, started as unknown as EngineContainer);
+  await world.follower.event({ type: 'container', action: 'start', id, attributes: {} });
+  await setImmediate();
   t.same(world.names, ['10.0.1.2 db'], 'the lease gets the container name');
+});
+
+test('an endpoint has its interface before Join, unless its record cannot be saved', async (t) => {
+  const world = new World();
+  world.networks.set('k1', NET);
+  await world.create('n1', { 'weft.network': 'net' });
+  const ids = { NetworkID: 'n1', EndpointID: EID };
+  const request = { ...ids, Interface: { Address: '10.0.1.9/24', MacAddress: '' } };
+  await world.ask('NetworkDriver.CreateEndpoint', request);
+  t.equal(world.devices.size, 1);
+  await world.ask('NetworkDriver.DeleteEndpoint', ids);
+  t.equal(world.devices.size, 0);
+  world.isDiskFull = true;
+  t.match(await world.ask('NetworkDriver.CreateEndpoint', request), { Err: 'the disk is full' });
+  t.same([world.devices.size, world.driverState.endpoints.size], [0, 0]);
 });
 
 test('the network driver refuses malformed plugin requests without throwing', async (t) => {

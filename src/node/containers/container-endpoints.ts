@@ -59,6 +59,12 @@ interface Endpoint {
   readonly closed: AbortController;
 }
 
+/** Switch port that is created before the engine names the endpoint's container. */
+interface Prepared {
+  readonly record: EngineEndpointRecord;
+  readonly port: Promise<OpenedPort>;
+}
+
 /**
  * Timeout for the engine to move an interface into its container. The timeout is long because the
  * engine creates the container during this time.
@@ -80,27 +86,51 @@ export class ContainerEndpoints implements EndpointDevices {
    * Docker endpoints.
    */
   readonly #endpoints = new Map<string, Endpoint>();
+  /**
+   * Switch ports of the endpoints that are prepared but not open, keyed by Docker endpoint id. The
+   * map is BOUNDED by the number of Docker endpoints.
+   */
+  readonly #prepared = new Map<string, Prepared>();
 
   constructor(deps: ContainerEndpointsDeps) {
     this.#deps = deps;
     this.#links = new LinkEvents(deps.log);
   }
 
+  prepare(record: EngineEndpointRecord, network: NetworkAssignment): void {
+    if (this.#prepared.has(record.id) || this.#endpoints.has(record.id)) return;
+    const port = this.#openPort(record, network);
+    port.catch(() => {}); // `open` reports the failure.
+    this.#prepared.set(record.id, { record, port });
+  }
+
   async open(record: EngineEndpointRecord, network: NetworkAssignment): Promise<void> {
-    const { ports, mtuBytes } = this.#deps;
+    const prepared = this.#prepared.get(record.id);
+    this.#prepared.delete(record.id);
+    const port = await (prepared?.port ?? this.#openPort(record, network));
     const owner = ownerOf(record);
-    const place = placeOf(record, network);
-    const port = await ports.open(owner, place);
-    try {
-      await setLink(record.device, { mtuBytes: mtuBytes(network), gsoMaxBytes: GSO_BYTES_MAX });
-    } catch (error) {
-      port.release();
-      await ports.close(owner.named.id, network.id, place.address);
-      throw error;
-    }
+    if (prepared !== undefined) this.#deps.ports.transfer(ownerOf(prepared.record).named.id, owner);
     const endpoint = this.#register(record, network, port);
     this.#announce(record, owner.named.id);
     void this.#whenMoved(endpoint);
+  }
+
+  async #openPort(record: EngineEndpointRecord, network: NetworkAssignment): Promise<OpenedPort> {
+    const { ports, mtuBytes } = this.#deps;
+    const port = await ports.open(ownerOf(record), placeOf(record, network));
+    try {
+      await setLink(record.device, { mtuBytes: mtuBytes(network), gsoMaxBytes: GSO_BYTES_MAX });
+      return port;
+    } catch (error) {
+      await this.#discardPort(record, port);
+      throw error;
+    }
+  }
+
+  async #discardPort(record: EngineEndpointRecord, port: OpenedPort): Promise<void> {
+    const { clusterId, address } = record;
+    port.release();
+    await this.#deps.ports.close(ownerOf(record).named.id, clusterId, parseIpv4(address));
   }
 
   async reopen(record: EngineEndpointRecord, network: NetworkAssignment): Promise<boolean> {
@@ -115,7 +145,8 @@ export class ContainerEndpoints implements EndpointDevices {
       port = await ports.open(owner, { ...place, ...found });
     }
     const endpoint = this.#register(record, network, port);
-    this.#updateResolver(endpoint); // DNS redirect rules survive an agent restart.
+    // DNS redirect rules survive an agent restart.
+    this.#updateResolver(endpoint, this.#upstreamsOf(endpoint));
     ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
     if ((await getLink(record.device)) === undefined) this.#setUp(endpoint);
@@ -148,13 +179,20 @@ export class ContainerEndpoints implements EndpointDevices {
     const endpoint = this.#endpoints.get(endpointId);
     if (endpoint === undefined) return;
     endpoint.servers = dnsServers.length === 0 ? undefined : dnsServers.map(parseIp);
+    const upstreams = this.#upstreamsOf(endpoint);
     if (!isSetUp(endpoint)) this.#setUp(endpoint);
-    else if (endpoint.redirected === JSON.stringify(this.#upstreamsOf(endpoint)))
-      this.#updateResolver(endpoint);
+    else if (endpoint.redirected === JSON.stringify(upstreams))
+      this.#updateResolver(endpoint, upstreams);
     else void this.#run(endpoint, (path, name) => this.#redirect(path, endpoint, name));
   }
 
   async close(endpointId: string, isPermanent = false): Promise<void> {
+    const prepared = this.#prepared.get(endpointId);
+    if (prepared !== undefined) {
+      this.#prepared.delete(endpointId);
+      const port = await prepared.port.catch(() => undefined);
+      if (port !== undefined) await this.#discardPort(prepared.record, port);
+    }
     const endpoint = this.#endpoints.get(endpointId);
     if (endpoint === undefined) return;
     this.#endpoints.delete(endpointId);
@@ -182,6 +220,7 @@ export class ContainerEndpoints implements EndpointDevices {
   detach(): void {
     for (const { closed } of this.#endpoints.values()) closed.abort();
     this.#endpoints.clear();
+    this.#prepared.clear();
   }
 
   /**
@@ -258,10 +297,10 @@ export class ContainerEndpoints implements EndpointDevices {
 
   /** Redirects DNS queries in a container to the gateway of its first network. */
   async #redirect(path: string, endpoint: Endpoint, device: string): Promise<void> {
-    this.#updateResolver(endpoint);
+    const upstreams = this.#upstreamsOf(endpoint);
+    this.#updateResolver(endpoint, upstreams);
     const first = this.#inSandbox(endpoint.record.sandboxKey).find(isSetUp);
     if (first !== undefined && first !== endpoint) return;
-    const upstreams = this.#upstreamsOf(endpoint);
     if (upstreams === undefined) return;
     const queries = upstreams.isHostAsked ? 'container' : upstreams.servers;
     await redirectNames(path, {
@@ -290,10 +329,10 @@ export class ContainerEndpoints implements EndpointDevices {
    * container. Does so only if the container's queries are redirected to weft. Disables the
    * forwarding if the embedded server itself forwards to weft, which would cause a loop.
    */
-  #updateResolver(endpoint: Endpoint): void {
+  #updateResolver(endpoint: Endpoint, upstreams: EngineUpstreams | undefined): void {
     const { ownerId: containerId, record } = endpoint;
     const { sandboxKey, address } = record;
-    const isQueried = sandboxKey !== undefined && this.#upstreamsOf(endpoint)?.isHostAsked === true;
+    const isQueried = sandboxKey !== undefined && upstreams?.isHostAsked === true;
     this.#deps.resolvers.set(
       parseIpv4(address),
       isQueried ? { containerId, sandboxKey } : undefined,

@@ -123,6 +123,8 @@ export class AddressLeases implements Leases {
    * UNANSWERED_MAX.
    */
   readonly #returned = new Map<string, Lease>();
+  /** IDs of the leases whose container's name no request has carried yet. BOUNDED by LEASES_MAX. */
+  readonly #renamed = new Set<string>();
   /**
    * IDs of the networks for which this node keeps spare IP addresses. The set is BOUNDED by the
    * number of Docker networks.
@@ -178,7 +180,8 @@ export class AddressLeases implements Leases {
   }
 
   /**
-   * Gives a container a spare IP address, or leases a new address from a manager.
+   * Gives a container a spare IP address, or leases a new address from a manager. While another
+   * spare remains, {@link name} replaces the spare, because a request would delay the container.
    *
    * @param use - Set for a container that joins a service by labels. Absent if the Docker Engine
    *   requests the address.
@@ -193,17 +196,20 @@ export class AddressLeases implements Leases {
     const { purpose: _, service: __, ...bare } = lease; // Clear the fields of the address lease that described the previous container.
     this.#put({ ...bare, holder: UNNAMED, ...use });
     await this.#saved.save();
-    this.#tendSoon();
+    if (this.#spares(network.id).length === 0) this.#tendSoon();
     return lease;
   }
 
-  /** Records which container holds an address, and informs a manager in the background. */
+  /**
+   * Records which container holds an address. One request in the background informs a manager and
+   * leases the missing spare addresses.
+   */
   name(networkId: string, address: string, holder: string): void {
     const lease = this.#held(networkId, address);
     if (lease === undefined || lease.holder === holder) return;
-    const named = { ...lease, holder };
-    this.#put(named);
-    this.#request([named]).catch(() => undefined); // Ignore a failure to send the container's name to a manager, because the name is only for display.
+    this.#put({ ...lease, holder });
+    this.#renamed.add(lease.leaseId);
+    this.#tendSoon();
   }
 
   async giveBack(networkId: string, address: string): Promise<void> {
@@ -249,7 +255,10 @@ export class AddressLeases implements Leases {
         this.#mustTend = false;
         this.#followRecovery();
         this.#dropSpares();
-        const claims = this.#missingSpares();
+        // A failed request is not repeated for a name, because the name is only for display.
+        const renamed = [...this.#renamed].flatMap((id) => this.#leases.get(id) ?? []);
+        this.#renamed.clear();
+        const claims = [...renamed, ...this.#missingSpares()];
         for (let at = 0; at < claims.length; at += CLAIMS_MAX / 2) {
           await this.#request(claims.slice(at, at + CLAIMS_MAX / 2));
         }

@@ -1,5 +1,6 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
@@ -168,9 +169,11 @@ test('a node leases spare IP addresses in advance for each attachable network th
 
   const { address } = await leases.take(NET);
   t.equal(address, asked?.address, 'a spare one is taken first');
-  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
+  const sent = manager.requests.length;
   leases.name(NET.id, address, 'db');
-  await until(() => manager.held(false).length === 1);
+  await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, leases));
+  t.equal(manager.held(false).length, 1);
+  t.equal(manager.requests.length, sent + 1, 'one request carries the name and replaces the spare');
   t.equal(
     [...manager.leases.values()].find((one) => one.address === address)?.claim.container,
     'db',
@@ -183,6 +186,19 @@ test('a node leases spare IP addresses in advance for each attachable network th
   await leases.giveBack(NET.id, address);
   await leases.giveBack(NET.id, '10.0.1.77');
   await until(() => manager.leases.size === 0 && isAgreed(world, leases));
+  await leases.close();
+});
+
+test('a node replaces its spare addresses as soon as a container takes the last one', async (t) => {
+  const world = worldOf(t);
+  const { manager } = world;
+  const leases = await withSpares(world);
+  const sent = manager.requests.length;
+  for (let left = SPARES; left > 1; left -= 1) await leases.take(NET);
+  await setImmediate();
+  t.equal(manager.requests.length, sent, 'no request while a spare remains');
+  await leases.take(NET);
+  await until(() => manager.leases.size === 2 * SPARES && isAgreed(world, leases));
   await leases.close();
 });
 
@@ -304,6 +320,7 @@ test('a restarted agent keeps the address leases and pending releases of the pre
   const { manager, file } = world;
   const first = await withSpares(world);
   const { address } = await first.take(NET);
+  first.name(NET.id, address, 'db');
   await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, first));
   const other = await first.take(NET);
   manager.state = 'away';
@@ -419,6 +436,7 @@ test("after a cluster recovery, a node reports its containers' addresses to the 
   const { manager } = world;
   const before = await withSpares(world);
   const { address } = await before.take(NET, {}, { purpose: LABELLED, service: 'web' });
+  before.name(NET.id, address, 'web-1');
   await until(() => manager.leases.size === SPARES + 1 && isAgreed(world, before));
   await before.close();
   manager.leases.clear();
