@@ -1,8 +1,10 @@
 // Tests the life cycle of the tasks' veths: creation, repair, agent restarts and removal.
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { FastPathPrograms } from '../../src/dataplane/fast-path-programs.ts';
+import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { FdStore } from '../../src/io/linux/fd-store.ts';
 import { allowLongRestarts, type Cluster, eventually, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
@@ -15,6 +17,7 @@ import {
   UDP_PORT,
 } from '../support/services.ts';
 
+const NO_BPF_SOURCE = new URL('../support/no-bpf.c', import.meta.url).pathname;
 const CREATE = ['service', 'create', '--detach', '--runtime', 'process', '--network', 'net'];
 
 interface ShownLink {
@@ -103,6 +106,34 @@ async function isSilent(t: Test, world: World): Promise<void> {
   }
 }
 
+/** Restarts the agent under a seccomp filter that forbids bpf(2). */
+async function restartWithoutBpf({ lab, manager }: Cluster, fastPath: 'auto' | 'off') {
+  const library = `${lab.folder}/no-bpf.so`;
+  execFileSync('gcc', ['-shared', '-fPIC', '-o', library, NO_BPF_SOURCE]);
+  await manager.stop();
+  manager.environment = { LD_PRELOAD: library, ...(fastPath === 'off' && { NO_BPF_KILLS: '1' }) };
+  await manager.start({ 'fast-path': fastPath });
+  manager.environment = {};
+}
+
+/** Starts a task, and checks that the task has a TAP and answers a client in `netns`. */
+async function checkTapTask(t: Test, world: World, name: string, netns: string | LabHost) {
+  await world.manager.weft(...CREATE, '--name', name, ...SERVER_COMMAND);
+  const [task] = await runningTasks(world, name, 1);
+  t.match(task && (await eth0Of(world, task)), { linkinfo: { info_kind: 'tun' } });
+  const client = await TestClient.start(world.lab, netns);
+  await t.resolves(client.firstAnswer(`http://${task?.address}`));
+}
+
+async function worksWithoutBpf(t: Test, world: World): Promise<void> {
+  const { manager, server } = world;
+  await restartWithoutBpf(world, 'auto');
+  t.match((await manager.weft('status')).stdout, /State: +inactive.*\n +Reason: .*bpf.*EPERM/);
+  t.ok(await connects(world, 'forbidden'), 'veths keep the programs of the previous agent');
+  await checkTapTask(t, world, 'plain', server.netns);
+  t.notMatch(manager.log, /"level":[456]0.*(veth|fast path)/, 'no warning');
+}
+
 async function restarts(t: Test, world: World): Promise<void> {
   const { manager, client, server } = world;
   const indexes = async () => (await hostLinks(world)).map(({ ifindex }) => ifindex);
@@ -115,6 +146,18 @@ async function restarts(t: Test, world: World): Promise<void> {
   t.same(await indexes(), before, 'the interfaces are the same');
   const replaced = (await programIds(world)).filter((id) => !programs.includes(id));
   t.equal(replaced.length, 4, 'the programs are those of the new agent');
+
+  await manager.kill();
+  const store = await FdStore.open(SILENT_LOG, manager.runDirectory);
+  const maps = ['entries', 'links'].map((name) => `bpf map ${name}, version ${LAYOUT.mapsVersion}`);
+  t.ok(maps.every((name) => store.offers(name)));
+  store.drop(new Set(maps));
+  store.close();
+  await manager.start();
+  t.ok(
+    await connects(world, 'maps'),
+    'an agent with another version of the maps connects the veths',
+  );
 
   await manager.kill();
   process.kill(Number(readFileSync(`${manager.runDirectory}/keeper.pid`, 'utf8')), 'SIGKILL');
@@ -180,6 +223,11 @@ test('tasks on the fast path have veths', { skip: !canMakeLab() && 'needs root' 
     await isSilent(t, world);
   });
   await t.test("the agent repairs the host's side", (t) => repairs(t, world));
+  await t.test('an agent works where bpf(2) is forbidden', (t) => worksWithoutBpf(t, world));
   await t.test('a restarted agent adopts the veths', (t) => restarts(t, world));
   await t.test('ended tasks leave nothing behind', (t) => leavesNothing(t, world));
+  await t.test('--fast-path off never calls bpf(2) on a host without veths', async (t) => {
+    await restartWithoutBpf(world, 'off');
+    await checkTapTask(t, world, 'last', manager.host);
+  });
 });

@@ -12,7 +12,6 @@ import {
   attributesOf,
   attributeText,
   ignoring,
-  macIn,
   type NetlinkMessage,
   NLM_F_CREATE,
   NLM_F_EXCL,
@@ -29,14 +28,12 @@ const RTM_GETLINK = 18;
 const LINK_HEADER_BYTES = 16;
 const IFF_UP = 0x1;
 const IFF_NOARP = 0x80;
-const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
 const IFLA_MTU = 4;
 const IFLA_LINK = 5;
 const IFLA_QDISC = 6;
 const IFLA_TXQLEN = 13;
 const IFLA_LINKINFO = 18;
-const IFLA_IFALIAS = 20;
 const IFLA_GROUP = 27;
 const IFLA_NET_NS_FD = 28;
 const IFLA_EXT_MASK = 29;
@@ -67,13 +64,10 @@ export interface Link {
   readonly kind: string;
   readonly isEthernet: boolean;
   readonly group: number;
-  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
-  readonly mac: string;
   readonly mtuBytes: number;
   readonly isUp: boolean;
   /** Root queueing discipline, such as `noqueue`. */
   readonly qdisc: string;
-  readonly alias: string;
   /** Index of a veth's other end, in the namespace of that end. */
   readonly peerIndex: number | undefined;
   /** True if a veth's other end is in another network namespace. */
@@ -92,14 +86,10 @@ export interface LinkSettings {
   readonly queueLength?: number;
   /** Maximum size of a GSO packet from the network stack. */
   readonly gsoMaxBytes?: number;
-  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
-  readonly mac?: string;
-  /** Description that `ip link` shows. The kernel ignores it while it creates an interface. */
-  readonly alias?: string;
 }
 
 /** End of a new veth pair. */
-export interface VethEnd extends Omit<LinkSettings, 'isUp' | 'alias'> {
+export interface VethEnd extends Omit<LinkSettings, 'isUp'> {
   readonly name: string;
   /** Descriptor of the network namespace in which to create this end. */
   readonly netnsFd?: number;
@@ -127,18 +117,14 @@ function vethEnd(end: VethEnd): readonly Uint8Array[] {
  * device accepts IPv6 datagrams without a UDP checksum. The kernel binds `port` when the device
  * comes up, so that step fails with EADDRINUSE if the port is in use.
  */
-export async function addVxlan(
-  name: string,
-  port: number,
-  settings: Omit<LinkSettings, 'isUp' | 'alias'> = {},
-): Promise<void> {
+export async function addVxlan(name: string, port: number): Promise<void> {
   const info = linkInfo('vxlan', [
     attribute(IFLA_VXLAN_COLLECT_METADATA, Uint8Array.of(1)),
     attribute(IFLA_VXLAN_LEARNING, Uint8Array.of(0)),
     attribute(IFLA_VXLAN_UDP_ZERO_CSUM6_RX, Uint8Array.of(1)),
     attribute(IFLA_VXLAN_PORT, Uint8Array.of(port >> 8, port & 0xff)),
   ]);
-  await addLink(name, [...encodeLink(0, settings), attributeText(IFLA_IFNAME, name), info]);
+  await addLink(name, [...select(name), info]);
 }
 
 async function addLink(name: string, body: readonly Uint8Array[]): Promise<void> {
@@ -204,6 +190,13 @@ export async function getLink(
   return (await askRoute(request, netnsPath).catch(ignoring('ENODEV'))).map(parseLink)[0];
 }
 
+/** Reads an interface that must exist. */
+export async function requireLink(name: string): Promise<Link> {
+  const link = await getLink(name);
+  if (link === undefined) throw new Error(`Cannot configure ${name}: the interface was deleted`);
+  return link;
+}
+
 /** Lists all interfaces. */
 export async function listLinks(): Promise<readonly Link[]> {
   const body = [...encodeLink(0, {}), attribute32(IFLA_EXT_MASK, RTEXT_FILTER_SKIP_STATS)];
@@ -218,7 +211,7 @@ function select(link: number | string, settings: LinkSettings = {}): readonly Ui
 
 /** Encodes an `ifinfomsg` and the attributes of the settings. */
 function encodeLink(index: number, settings: LinkSettings): readonly Uint8Array[] {
-  const { isUp, hasArp, mtuBytes, queueLength, gsoMaxBytes, mac, alias, group } = settings;
+  const { isUp, hasArp, mtuBytes, queueLength, gsoMaxBytes, group } = settings;
   const header = Buffer.alloc(LINK_HEADER_BYTES);
   header.writeInt32LE(index, 4);
   header.writeUInt32LE((isUp === true ? IFF_UP : 0) | (hasArp === false ? IFF_NOARP : 0), 8);
@@ -229,10 +222,6 @@ function encodeLink(index: number, settings: LinkSettings): readonly Uint8Array[
   if (queueLength !== undefined) parts.push(attribute32(IFLA_TXQLEN, queueLength));
   if (gsoMaxBytes !== undefined) parts.push(attribute32(IFLA_GSO_MAX_SIZE, gsoMaxBytes));
   if (group !== undefined) parts.push(attribute32(IFLA_GROUP, group));
-  if (alias !== undefined) parts.push(attribute(IFLA_IFALIAS, Buffer.from(alias)));
-  if (mac !== undefined) {
-    parts.push(attribute(IFLA_ADDRESS, Buffer.from(mac.replaceAll(':', ''), 'hex')));
-  }
   return parts;
 }
 
@@ -253,11 +242,9 @@ function parseLink({ body }: NetlinkMessage): Link {
     kind,
     isEthernet: header.getUint16(2, true) === ARPHRD_ETHER,
     group: number32(attributes.get(IFLA_GROUP)) ?? 0,
-    mac: macIn(attributes.get(IFLA_ADDRESS)),
     mtuBytes: number32(attributes.get(IFLA_MTU)) ?? 0,
     isUp: (header.getUint32(8, true) & IFF_UP) !== 0,
     qdisc: textOf(attributes.get(IFLA_QDISC)),
-    alias: textOf(attributes.get(IFLA_IFALIAS)),
     peerIndex: number32(attributes.get(IFLA_LINK)),
     isPeerElsewhere: attributes.has(IFLA_LINK_NETNSID),
     vxlanPort: port && Buffer.from(port).readUInt16BE(),

@@ -12,7 +12,6 @@ import {
   NLM_F_EXCL,
   NLM_F_REPLACE,
   nested,
-  number32,
   textOf,
 } from './netlink.ts';
 
@@ -32,7 +31,6 @@ const TCA_OPTIONS = 2;
 const TCA_BPF_FD = 6;
 const TCA_BPF_NAME = 7;
 const TCA_BPF_FLAGS = 8;
-const TCA_BPF_ID = 11;
 const TCA_BPF_FLAG_ACT_DIRECT = 1;
 /** `ETH_P_ALL` in network byte order. */
 const ALL_PROTOCOLS = 0x0300;
@@ -53,13 +51,6 @@ export interface TcProgram {
   readonly fd: number;
   /** Name that `tc filter show` prints. */
   readonly name: string;
-}
-
-/** BPF filter that weft attached. */
-export interface TcFilter {
-  readonly name: string;
-  /** Kernel's id of the filter's program. */
-  readonly programId: number;
 }
 
 /**
@@ -88,18 +79,13 @@ export async function attachFilter(index: number, hook: TcHook, program: TcProgr
   });
 }
 
-/** Reads weft's filter on a hook. Returns undefined if the filter or the interface is missing. */
-export async function getFilter(index: number, hook: TcHook): Promise<TcFilter | undefined> {
+/** Returns the name of weft's filter on a hook, or undefined if filter or interface is missing. */
+export async function filterName(index: number, hook: TcHook): Promise<string | undefined> {
   const what = `read the filter of interface ${index}`;
   const request = { what, type: RTM_GETTFILTER, body: filterOf(index, hook) };
   const [answer] = await askRoute(request).catch(isMissing);
   const options = answer && attributesOf(answer.body, TC_HEADER_BYTES).get(TCA_OPTIONS);
-  if (options === undefined) return undefined;
-  const values = attributesOf(options);
-  return {
-    name: textOf(values.get(TCA_BPF_NAME)),
-    programId: number32(values.get(TCA_BPF_ID)) ?? 0,
-  };
+  return options && textOf(attributesOf(options).get(TCA_BPF_NAME));
 }
 
 /** Removes weft's filter from a hook, if it exists. Leaves `clsact`, which others may share. */
@@ -125,13 +111,14 @@ export async function removeIdleClsact(index: number): Promise<void> {
 }
 
 /** Sets an interface's root queueing discipline to `noqueue`. Fastest while the interface is down. */
-export async function setNoqueue(index: number): Promise<void> {
-  await askRoute({
+export async function setNoqueue(index: number, netnsPath?: string): Promise<void> {
+  const request = {
     what: `set noqueue on interface ${index}`,
     type: RTM_NEWQDISC,
     flags: NLM_F_CREATE | NLM_F_REPLACE,
     body: [tcHeader(index, 0, TC_H_ROOT), attributeText(TCA_KIND, 'noqueue')],
-  });
+  };
+  await askRoute(request, netnsPath);
 }
 
 /** Ignores the errors for a missing interface, a missing filter and a missing `clsact` (EINVAL). */

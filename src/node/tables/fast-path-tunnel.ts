@@ -8,7 +8,9 @@ import {
   FAST_PATH_GROUP,
   getLink,
   type Link,
+  type LinkSettings,
   listLinks,
+  requireLink,
   setLink,
   silenceLink,
 } from '../../io/linux/links.ts';
@@ -23,7 +25,7 @@ import type { TapOpener } from '../../io/linux/tap-opener.ts';
 import {
   attachFilter,
   detachFilter,
-  getFilter,
+  filterName,
   removeIdleClsact,
   setNoqueue,
   type TcHook,
@@ -139,7 +141,10 @@ export class FastPathTunnel {
     await this.#deps.apply([{ kind: 'setMissTap', ...(tap && { tap }) }]);
   }
 
-  /** Lists what another program has changed. */
+  /**
+   * Lists the damage that {@link openMissTap} and {@link open} repair. Follows expected changes
+   * silently: a write to `conf/all`, and a move of the advertised address to another interface.
+   */
   async differences(): Promise<readonly FastPathDifference[]> {
     const details = await deviceDifferences(MISS_DEVICE, this.#miss?.ifindex);
     const found: FastPathDifference[] = [];
@@ -173,7 +178,11 @@ export class FastPathTunnel {
   }
 
   /** Brings a device up with its program, so that no frame reaches the host's network stack. */
-  async #raise(link: Link, name: 'from_task' | 'from_tunnel', settings = {}): Promise<void> {
+  async #raise(
+    link: Link,
+    name: 'from_task' | 'from_tunnel',
+    settings: LinkSettings = {},
+  ): Promise<void> {
     await silenceLink(link.name);
     await attachFilter(link.index, 'ingress', { fd: this.#deps.programs.fd(name), name });
     await setLink(link.index, { ...settings, isUp: true });
@@ -225,7 +234,7 @@ export class FastPathTunnel {
 export async function removeFilters(hook: TcHook, name: string): Promise<void> {
   for (const { index, isEthernet, group } of await listLinks()) {
     if (!isEthernet || group === FAST_PATH_GROUP) continue;
-    if ((await getFilter(index, hook))?.name !== name) continue;
+    if ((await filterName(index, hook)) !== name) continue;
     await detachFilter(index, hook);
     await removeIdleClsact(index);
   }
@@ -233,7 +242,7 @@ export async function removeFilters(hook: TcHook, name: string): Promise<void> {
 
 /** Checks whether a hook has weft's filter. */
 export async function hasFilter(ifindex: number, hook: TcHook): Promise<boolean> {
-  return (await getFilter(ifindex, hook)) !== undefined;
+  return (await filterName(ifindex, hook)) !== undefined;
 }
 
 async function deviceDifferences(name: string, ifindex: number | undefined): Promise<string[]> {
@@ -248,10 +257,4 @@ async function deviceDifferences(name: string, ifindex: number | undefined): Pro
     ...(link.isUp ? [] : [`${name} is down`]),
     ...((await hasFilter(link.index, 'ingress')) ? [] : [`filter of ${name} is missing`]),
   ];
-}
-
-async function requireLink(name: string): Promise<Link> {
-  const link = await getLink(name);
-  if (link === undefined) throw new Error(`Cannot use the interface ${name}: it was deleted`);
-  return link;
 }

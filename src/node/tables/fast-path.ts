@@ -109,8 +109,10 @@ export class FastPath {
    */
   static async open(deps: FastPathDeps, options: FastPathOptions): Promise<FastPath> {
     const fastPath = new FastPath(deps, options);
-    if (options.fastPath === 'off') await fastPath.#deactivate('turned off with --fast-path off');
-    else await fastPath.#activate().catch((error) => fastPath.#deactivate(messageOf(error)));
+    if (options.fastPath === 'off') {
+      await fastPath.#loadForVeths();
+      await fastPath.#deactivate('turned off with --fast-path off');
+    } else await fastPath.#activate().catch((error) => fastPath.#deactivate(messageOf(error)));
     return fastPath;
   }
 
@@ -269,16 +271,24 @@ export class FastPath {
     await this.#updateTunnel();
   }
 
-  async #deactivate(reason: string): Promise<void> {
+  /** Loads the programs if an earlier agent left veths, whose frames need them to reach the agent. */
+  async #loadForVeths(): Promise<void> {
     const { log, fdStore } = this.#deps;
+    try {
+      const hasVeths = (await ownLinks()).some(({ kind }) => kind === 'veth');
+      if (hasVeths) this.#programs = FastPathPrograms.load(fdStore);
+    } catch (error) {
+      log.warn({ error: String(error) }, 'cannot load the BPF programs for existing veths');
+    }
+  }
+
+  async #deactivate(reason: string): Promise<void> {
+    const { log } = this.#deps;
     this.#report = { isActive: false, reason };
     log.info({ reason }, 'fast path is not in use: all packets take the userspace path');
     try {
       await this.#discardTunnel();
       await removeSharedParts();
-      // Without programs, no frame of a veth would reach the agent.
-      if ((await ownLinks()).some(({ kind }) => kind === 'veth'))
-        this.#programs ??= FastPathPrograms.load(fdStore);
       this.#programs?.clear();
       this.#programs?.setVtep(this.#address, 0);
     } catch (error) {

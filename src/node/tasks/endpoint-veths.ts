@@ -7,7 +7,7 @@ import type { HostDifference, HostPart } from '../host-network/host-reconciler.t
 import type { FastPath } from '../tables/fast-path.ts';
 import { hostEndOf, isHostTap, type VethNames, VethPair } from './veth-pair.ts';
 
-/** Interval between checks of the interfaces about which the kernel reported a change. */
+/** Interval that makes the reconciler check the changed interfaces at each of its polls. */
 const CHECK_INTERVAL_MS = 500;
 
 export interface EndpointVethsDeps {
@@ -66,14 +66,11 @@ export class EndpointVeths implements HostPart {
   /**
    * Connects a veth to its TAP, and keeps both in repair.
    *
-   * @throws {Error} if the programs are not loaded, or the kernel refuses
+   * @throws {Error} if the kernel refuses, or the veth needs programs that are not loaded
    */
   async connect(names: VethNames, end: Link, events: VethEvents): Promise<VethPair> {
     const { opener, queues, fastPath } = this.#deps;
     const { programs } = fastPath;
-    if (programs === undefined) {
-      throw new Error(`Cannot use the veth ${names.veth}: the BPF programs are not loaded`);
-    }
     this.#unwatch ??= watchInterfaces((index) => this.#changed.add(index));
     const pair = await VethPair.connect({ opener, queues, programs }, names, end);
     this.#pairs.set(pair, events);

@@ -7,13 +7,19 @@ import {
   getLink,
   type Link,
   renameLink,
+  requireLink,
   setLink,
   silenceLink,
 } from '../../io/linux/links.ts';
 import { readOwnSysctl } from '../../io/linux/netns.ts';
 import { closeTap } from '../../io/linux/tap.ts';
-import type { OpenedTap, TapOpener } from '../../io/linux/tap-opener.ts';
-import { attachFilter, getFilter, setNoqueue, type TcProgram } from '../../io/linux/tc-filters.ts';
+import {
+  keptNameOf,
+  type OpenedTap,
+  OWN_NETNS,
+  type TapOpener,
+} from '../../io/linux/tap-opener.ts';
+import { attachFilter, filterName, setNoqueue, type TcProgram } from '../../io/linux/tc-filters.ts';
 import type { HostDifference } from '../host-network/host-reconciler.ts';
 
 /**
@@ -60,10 +66,13 @@ export async function createVeth(name: string, netnsPath: string, device: string
   return await requireLink(name);
 }
 
+type Programs = Pick<FastPathPrograms, 'fd' | 'link' | 'unlink'>;
+
 export interface VethPairDeps {
   readonly opener: TapOpener;
   readonly queues: number;
-  readonly programs: Pick<FastPathPrograms, 'fd' | 'link' | 'unlink'>;
+  /** Undefined if the kernel refuses this agent's programs. Those of an earlier agent then stay. */
+  readonly programs: Programs | undefined;
 }
 
 /** TAP through which the packet threads exchange an endpoint's frames. */
@@ -93,9 +102,11 @@ export class VethPair {
    * Adopts or creates the TAP of a veth, and connects both with this agent's programs. Interfaces
    * that already work lose no packet.
    *
-   * @throws {Error} if the kernel refuses; the TAP is then closed
+   * @throws {Error} if the kernel refuses, or a new TAP lacks programs; the TAP is then closed
    */
   static async connect(deps: VethPairDeps, names: VethNames, end: Link): Promise<VethPair> {
+    // A kept TAP is still connected, by the previous agent's programs.
+    if (!deps.opener.hasKept(keptNameOf(OWN_NETNS, names.tap))) requirePrograms(deps, names);
     return new VethPair(deps, names, end.index, await connectTap(deps, names, end));
   }
 
@@ -119,7 +130,8 @@ export class VethPair {
    * @param useTap - Moves the switch port to a new TAP, which replaces a deleted one.
    */
   async restore(useTap: () => Promise<void>): Promise<void> {
-    const { opener, programs } = this.#deps;
+    const { opener } = this.#deps;
+    const programs = requirePrograms(this.#deps, this.names);
     const old = this.#tap;
     const [end, tap] = await Promise.all([getLink(this.index), getLink(old.index)]);
     if (end === undefined) return;
@@ -140,8 +152,8 @@ export class VethPair {
 
   /** Removes both interfaces from the programs' link map. The programs then drop their frames. */
   unlink(): void {
-    this.#deps.programs.unlink(this.index);
-    this.#deps.programs.unlink(this.#tap.index);
+    this.#deps.programs?.unlink(this.index);
+    this.#deps.programs?.unlink(this.#tap.index);
   }
 }
 
@@ -151,17 +163,17 @@ async function connectTap(deps: VethPairDeps, names: VethNames, end: Link): Prom
   let tap: Link | undefined;
   try {
     tap = await requireLink(names.tap);
-    await wire(programs, end, tap);
+    if (programs !== undefined) await wire(programs, end, tap);
     return { ...opened, index: tap.index };
   } catch (error) {
-    programs.unlink(end.index);
-    if (tap !== undefined) programs.unlink(tap.index);
+    programs?.unlink(end.index);
+    if (tap !== undefined) programs?.unlink(tap.index);
     opener.discard(opened.fds);
     throw error;
   }
 }
 
-async function wire(programs: VethPairDeps['programs'], end: Link, tap: Link): Promise<void> {
+async function wire(programs: Programs, end: Link, tap: Link): Promise<void> {
   programs.link(tap.index, end.index);
   await activate(tap, { name: 'to_task', fd: programs.fd('to_task') });
   programs.link(end.index, tap.index);
@@ -192,12 +204,12 @@ async function differencesOf(
   program: string,
 ): Promise<readonly HostDifference[]> {
   if (link === undefined) return [{ what: 'interface', detail: `${name} is missing` }];
-  const filter = await getFilter(link.index, 'ingress');
+  const filter = await filterName(link.index, 'ingress');
   const faults = [
     link.name !== name && `was renamed to ${link.name}`,
     !link.isUp && 'is down',
     link.mtuBytes !== HOST_MTU_BYTES && `has the MTU ${link.mtuBytes}`,
-    filter?.name !== program && `lacks the tc filter ${program}`,
+    filter !== program && `lacks the tc filter ${program}`,
     hasIpv6(link.name) && 'has IPv6 enabled',
   ];
   return faults.flatMap((fault) =>
@@ -209,8 +221,7 @@ function hasIpv6(name: string): boolean {
   return readOwnSysctl(`net/ipv6/conf/${name}/disable_ipv6`) === '0';
 }
 
-async function requireLink(name: string): Promise<Link> {
-  const link = await getLink(name);
-  if (link === undefined) throw new Error(`Cannot configure ${name}: the interface was deleted`);
-  return link;
+function requirePrograms({ programs }: VethPairDeps, { veth }: VethNames): Programs {
+  if (programs !== undefined) return programs;
+  throw new Error(`Cannot connect the veth ${veth}: the BPF programs are not loaded`);
 }
