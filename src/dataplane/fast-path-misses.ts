@@ -7,6 +7,7 @@ import { readAt } from '../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
+import { isProbe } from '../vxlan/path-probe.ts';
 import { type CaptureHooks, CROSSING_PEER_IN } from './capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { FastPathFlows } from './fast-path-flows.ts';
@@ -66,7 +67,7 @@ export class FastPathMisses {
    * @returns false if the read failed; errno has the reason
    */
   receive(fd: number, frame: number, room: number, nowMs: number): boolean {
-    const { arena, counters, peers } = this.#deps;
+    const { arena, counters, peers, probes } = this.#deps;
     const start = frame - MISS_HEADROOM_BYTES;
     const read = readAt(fd, arena.base + start, MISS_HEADROOM_BYTES + room);
     if (read < 0) return false;
@@ -75,23 +76,18 @@ export class FastPathMisses {
     this.#vtep.read(arena.view, miss, 6);
     const vni = arena.view.getInt32(miss + LAYOUT.missVni, true);
     const peer = peers.find(this.#vtep);
+    const probe = frame + PROBE_FRAME_HEADER_BYTES;
+    const probeBytes = length - PROBE_FRAME_HEADER_BYTES;
     if (length <= 0) counters.drop(RUNT);
-    else if (peer?.isKnown !== true) counters.drop(UNKNOWN_VTEP);
-    else if (!this.#isProbe(peer, vni, frame, length, nowMs)) {
+    else if (vni === PROBE_VNI && isProbe(arena.view, probe, probeBytes)) {
+      if (peer?.isKnown === true) probes.receive(peer, probe, probeBytes, nowMs);
+    } else if (peer?.isKnown !== true) counters.drop(UNKNOWN_VTEP);
+    else {
       moveHeaderForward(arena.view, start, LAYOUT.missBytes);
       readOffload(arena.view, frame - VNET_HEADER_BYTES, this.#offload);
       this.#forward(peer, vni, frame, length, nowMs);
     }
     return true;
-  }
-
-  /** Answers the frame if it is a probe of the fast path port. */
-  #isProbe(peer: Peer, vni: number, frame: number, length: number, nowMs: number): boolean {
-    const headerBytes = PROBE_FRAME_HEADER_BYTES;
-    return (
-      vni === PROBE_VNI &&
-      this.#deps.probes.receive(peer, frame + headerBytes, length - headerBytes, nowMs)
-    );
   }
 
   #forward(peer: Peer, vni: number, frame: number, length: number, nowMs: number): void {

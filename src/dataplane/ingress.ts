@@ -12,6 +12,7 @@ import {
 } from '../noise/handshake-messages.ts';
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { NOT_VXLAN, readVxlanVni, VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
+import { isProbe } from '../vxlan/path-probe.ts';
 import { type CaptureHooks, CROSSING_PEER_IN } from './capture-hooks.ts';
 import { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
@@ -131,11 +132,13 @@ export class Ingress {
   #takePlain(at: number, stride: number, end: number, nowMs: number): number {
     const { arena, counters, secure } = this.#deps;
     const peer = this.#sender();
+    const length = Math.min(stride, end - at);
     if (peer?.isKnown !== true) {
-      counters.drop(UNKNOWN_VTEP);
+      // A new member's probes can precede its gossip. The member repeats them, so nothing is lost.
+      if (!isProbe(arena.view, at, length)) counters.drop(UNKNOWN_VTEP);
       return 1;
     }
-    const vni = readVxlanVni(arena.view, at, Math.min(stride, end - at));
+    const vni = readVxlanVni(arena.view, at, length);
     if (secure.encryptedVnis.has(vni)) {
       counters.drop(NOT_ENCRYPTED);
       peer.count(PEER_DROPS_IN, 1);

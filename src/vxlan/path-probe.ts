@@ -50,6 +50,11 @@ export function writeProbe(target: DataView, offset: number, probe: PathProbe): 
   new Uint8Array(target.buffer, padding, sizeBytes - PROBE_HEADER_BYTES).fill(0);
 }
 
+/** Checks whether [offset, offset + length) holds a whole probe. */
+export function isProbe(view: DataView, offset: number, length: number): boolean {
+  return isProbeMessage(view, offset, length, PROBE_KIND) && view.getUint16(offset + 2) === length;
+}
+
 /**
  * Turns the probe in [offset, offset + length) into its reply, in place. The reply is the first
  * {@link PROBE_HEADER_BYTES} bytes.
@@ -57,8 +62,7 @@ export function writeProbe(target: DataView, offset: number, probe: PathProbe): 
  * @returns the reply's length; 0 for an invalid or truncated probe, which gets no reply
  */
 export function answerProbe(view: DataView, offset: number, length: number): number {
-  if (!isProbeMessage(view, offset, length, PROBE_KIND)) return 0;
-  if (view.getUint16(offset + 2) !== length) return 0;
+  if (!isProbe(view, offset, length)) return 0;
   view.setUint8(offset, PROBE_REPLY_KIND);
   return PROBE_HEADER_BYTES;
 }

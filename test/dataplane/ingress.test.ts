@@ -21,6 +21,7 @@ import { Port } from '../../src/dataplane/port.ts';
 import { PortWriter } from '../../src/dataplane/port-writer.ts';
 import { VxlanSender } from '../../src/io/linux/vxlan-socket.ts';
 import { Endpoint } from '../../src/vxlan/fdb.ts';
+import { writeProbe } from '../../src/vxlan/path-probe.ts';
 import { solicitation } from '../vxlan/solicitation.ts';
 import {
   ethernetFrame,
@@ -281,6 +282,20 @@ test('drops VXLAN from a VTEP that is not a cluster member', (t) => {
   t.equal(host.receive(), '');
   t.same(counted(host), { 'unknown-vtep': 1 });
   t.equal(host.ingress.receive(NOW_MS), false, 'and then there is nothing to receive');
+  t.end();
+});
+
+test('counts no drop for a probe that precedes the gossip about its sender', (t) => {
+  const host = makeHost(t);
+  host.world.peers.remove(LOOPBACK);
+  const probe = new Uint8Array(100);
+  writeProbe(new DataView(probe.buffer), 0, { sizeBytes: 100, sequence: 1, nonce: 1n, sentUs: 0n });
+  host.sendBytes(probe);
+  t.equal(host.receive(), '');
+  t.same(counted(host), {});
+  host.sendBytes(probe.subarray(0, 99));
+  t.equal(host.receive(), '');
+  t.same(counted(host), { 'unknown-vtep': 1 }, 'a truncated probe');
   t.end();
 });
 

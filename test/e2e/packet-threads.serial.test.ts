@@ -23,11 +23,8 @@ const NODE = process.execPath;
 const STREAMS = 8;
 const STREAM_BYTES = 8 * 1024 * 1024;
 const FIRST_PORT = 5000;
-/**
- * Drop reasons that the test ignores: each interface's own IPv6 announcements, and probes from a
- * peer that is not yet known.
- */
-const EXPECTED_DROPS = ['multicast', 'nd-unknown', 'unknown-vtep'];
+/** Drop reasons that the test ignores: each interface's own IPv6 announcements. */
+const EXPECTED_DROPS = ['multicast', 'nd-unknown'];
 
 interface Counted {
   readonly drops: Readonly<Record<string, number>>;
