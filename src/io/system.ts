@@ -32,7 +32,13 @@ export function sha256(data: Uint8Array): Uint8Array {
 export function systemLog(level: string): Log {
   const destination = pino.destination({ dest: 2, sync: true });
   return pino(
-    { level, base: null, timestamp: pino.stdTimeFunctions.isoTime },
+    {
+      level,
+      base: null,
+      timestamp: pino.stdTimeFunctions.isoTime,
+      // JSON omits the message of an Error.
+      serializers: { error: (error: unknown) => (error instanceof Error ? String(error) : error) },
+    },
     // Escape control characters in the log line. JSON escapes only the ASCII ones, but terminals
     // interpret others too.
     { write: (line) => void destination.write(escapeControlsInLines(line)) },
