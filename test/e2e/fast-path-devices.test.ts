@@ -1,5 +1,6 @@
 // Follows the fast path's devices, filters and port through the life of two agents.
 
+import { readFileSync } from 'node:fs';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
 import { hasDirectDelivery } from '../../src/dataplane/fast-path-programs.ts';
@@ -12,6 +13,7 @@ import {
   startCluster,
 } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
+import { MovingHosts } from '../support/moving-hosts.ts';
 import {
   ECHO_PORT,
   runningTasks,
@@ -26,6 +28,7 @@ interface Status {
   readonly paths: readonly { readonly fastPath: { readonly state: string } }[];
   readonly dataPlane: {
     readonly fastPath: FastPathReport;
+    readonly drops: Readonly<Record<string, number>>;
     readonly packets: Readonly<Record<string, number>>;
   };
 }
@@ -157,6 +160,9 @@ async function checkStart(t: Test, scene: Scene): Promise<void> {
   await two.exempts(4789, 4790);
   await reachFastPath(scene);
   t.notMatch(two.agent.log, 'restoring it', 'a new node needs no repair');
+  for (const host of [scene.one, two]) {
+    t.notOk((await host.status()).dataPlane.drops['unknown-vtep'], 'early probes are no drops');
+  }
 }
 
 async function checkRestart(t: Test, scene: Scene): Promise<void> {
@@ -171,6 +177,28 @@ async function checkRestart(t: Test, scene: Scene): Promise<void> {
   t.not(await programId(), before.programId, 'the agent replaces the programs');
   t.equal(await two.parts(), COMPLETE);
   await talk(scene);
+}
+
+async function checkLongAbsence(t: Test, scene: Scene): Promise<void> {
+  const { one, two } = scene;
+  await two.agent.kill();
+  process.kill(Number(readFileSync(`${two.agent.runDirectory}/keeper.pid`, 'utf8')), 'SIGKILL');
+  await eventually(
+    'the peer gives up the node',
+    async () => (await one.status()).paths.length === 0 || undefined,
+  );
+  await two.agent.start();
+  t.equal(await two.parts(), COMPLETE);
+  await t.resolves(reachFastPath(scene));
+}
+
+async function checkNewAddress(t: Test, scene: Scene): Promise<void> {
+  const { cluster, one, two } = scene;
+  const hosts = new MovingHosts(cluster.lab, cluster.agents);
+  hosts.remove(two.agent);
+  hosts.add(two.agent);
+  await hosts.known(one.agent);
+  await t.resolves(reachFastPath(scene));
 }
 
 async function checkRepair(t: Test, scene: Scene): Promise<void> {
@@ -243,8 +271,10 @@ test('the fast path on two hosts', {
   const steps = {
     'starts with silent devices and their programs': checkStart,
     'outlives its agent, and the next agent takes over': checkRestart,
+    'returns after gossip declared the node dead and its keeper died': checkLongAbsence,
     'is repaired after other programs remove its parts': checkRepair,
     'gives its port to a service that publishes the port': checkPublishedPort,
+    'follows a new advertised address': checkNewAddress,
     'reports a port that is in use, and moves to another port': checkOtherPort,
     'is removed by --fast-path off and by weft leave': checkRemoval,
   };

@@ -13,6 +13,7 @@ import {
   taskNetns,
   WEFT,
 } from '../support/cluster.ts';
+import { fastPathIsOpen, fastPathStatusOf } from '../support/established-flows.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { createVersionedService, Load } from '../support/load.ts';
 import { setRole } from '../support/manager-hosts.ts';
@@ -113,6 +114,34 @@ async function checkMixedCluster(t: Test, cluster: Cluster, old: string): Promis
   await manager.api.json('DELETE', '/configs/filled');
 }
 
+/** Checks a new task with a veth against a task of the earlier release on another host. */
+async function checkOldAndNewTask(t: Test, cluster: Cluster): Promise<void> {
+  const { lab, manager } = cluster;
+  await manager.weft(
+    ...['service', 'create', '--name', 'fresh', '--runtime', 'process', '--network', 'app'],
+    ...['--detach', '--constraint', 'node.hostname==host2', 'sleep', 'infinity'],
+  );
+  const [[fresh], [old]] = [
+    await runningTasks(cluster, 'fresh', 1),
+    await runningTasks(cluster, 'caller', 1),
+  ];
+  if (fresh === undefined || old === undefined) throw new Error('Expected two tasks');
+  await fastPathIsOpen(cluster);
+  const misses = async () =>
+    (await fastPathStatusOf(old.agent)).dataPlane.packets['fast-path-misses'] ?? 0;
+  const before = await misses();
+  for (const [from, to, kind] of [
+    [fresh, old, 'veth'],
+    [old, fresh, 'tun'],
+  ] as const) {
+    const script = `ip -d link show eth0; ping -c 40 -i 0.01 -w 60 ${to.address}`;
+    const { stdout } = await lab.exec(from.netns, ['sh', '-ec', script]);
+    t.match(stdout, new RegExp(`^ +${kind} `, 'm'));
+    t.equal(new Set(stdout.match(/icmp_seq=([1-3]?\d|40) /g)).size, 40, 'no ping is lost');
+  }
+  t.ok((await misses()) > before, 'the TAP receives through the fast path port');
+}
+
 /**
  * Restarts an agent with another program under load, and checks that no request fails.
  *
@@ -170,6 +199,13 @@ for (const managers of [1, 3]) {
       if (managers > 1 || manager?.host !== agent.host) continue;
       await t.test('the new manager serves the old command line and old workers', (t) =>
         checkMixedCluster(t, { ...cluster, manager }, old),
+      );
+    }
+
+    const [first] = upgraded;
+    if (managers === 1 && first !== undefined) {
+      await t.test('a task of the earlier release talks to a task on the fast path', (t) =>
+        checkOldAndNewTask(t, { lab, agents: upgraded, manager: first }),
       );
     }
 
