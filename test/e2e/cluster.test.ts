@@ -375,8 +375,12 @@ test('a cluster of three hosts runs, scales and removes services', {
       async () => (await manager.weft('network', 'rm', 'app').catch(() => undefined)) && true,
     );
     for (const { host } of agents) {
-      const taps = (await interfaces(host)).filter((name) => name !== 'lo' && name !== 'eth0');
-      t.same(taps, ['weft0'], 'weft0 is the only remaining weft interface');
+      // The agent deletes the interfaces of a task in the background.
+      const own = await eventually('the interfaces of all tasks are gone', async () => {
+        const names = (await interfaces(host)).filter((name) => name !== 'lo' && name !== 'eth0');
+        return names.some((name) => /^weft[vt]/.test(name)) ? undefined : names.sort();
+      });
+      t.same(own, ['weft-miss', 'weft-vxlan', 'weft0'], 'no interface of a task remains');
     }
   });
 

@@ -3,7 +3,7 @@ import type { EndpointReport } from '../../../src/node/diagnostics/endpoint-repo
 import { differences } from './checker.ts';
 import type { ClusterFacts, ContainerFact, HostFact, NamespaceFact } from './facts.ts';
 
-const EMPTY: NamespaceFact = { taps: [], table: [], rules: [], routes: [] };
+const EMPTY: NamespaceFact = { interfaces: [], table: [], rules: [], routes: [] };
 const NET = 'shop';
 const MAC = '02:00:00:00:00:05';
 
@@ -46,7 +46,7 @@ function inside(address: string, address6?: string): NamespaceFact {
   const addresses = [address, ...(address6 === undefined ? [] : [address6])];
   return {
     ...EMPTY,
-    taps: [{ name: 'eth0', mac: MAC, addresses }],
+    interfaces: [{ name: 'eth0', mac: MAC, addresses }],
     rules: addresses.map((one) => `from ${one} lookup 4789`),
     table: ['table inet weft {', '}'],
   };
@@ -126,7 +126,7 @@ test('the churn test’s checker reports no differences for a consistent cluster
   );
 });
 
-test('the churn test’s checker reports missing and leftover endpoints, switch ports, TAPs and rules', async (t) => {
+test('the churn test’s checker reports missing and leftover endpoints, switch ports, interfaces and rules', async (t) => {
   const stopped = { ...web, status: 'exited' };
   t.match(
     found(() => ({ containers: [stopped] })),
@@ -144,11 +144,15 @@ test('the churn test’s checker reports missing and leftover endpoints, switch 
     found(() => ({ ports: 2 })),
     ['alpha: its switch has 2 ports, expected 1'],
   );
-  const tap = { name: 'wt0123', mac: MAC, addresses: [] };
+  const link = { name: 'wt0123', mac: MAC, addresses: [] };
   const rule = 'from 10.0.0.9 lookup 4789';
   t.match(
-    found(() => ({ namespace: { ...EMPTY, taps: [tap], rules: [rule] } })),
-    ['alpha: the TAP wt0123 is left', `alpha: the rule ${rule} is left`],
+    found(() => ({ namespace: { ...EMPTY, interfaces: [link], rules: [rule] } })),
+    ['alpha: the interface wt0123 is left', `alpha: the rule ${rule} is left`],
+  );
+  t.same(
+    found(() => ({ namespace: { ...EMPTY, hostEnds: ['weftt0123456789'] } })),
+    ['alpha: 1 veth ends and TAPs, expected 2'],
   );
 });
 
@@ -172,17 +176,17 @@ test('the churn test’s checker expects paused, unhealthy and starting containe
   }
 });
 
-test("the churn test’s checker reports wrong TAPs and routing rules in a container's namespace", async (t) => {
+test("the churn test’s checker reports wrong interfaces and routing rules in a container's namespace", async (t) => {
   const change = (more: Partial<NamespaceFact>) =>
     found(() => ({ namespaces: new Map([['w1', { ...inside('10.0.0.5', 'fd00::5'), ...more }]]) }));
-  t.same(change({ taps: [] }), ['alpha: Front has no TAP with 10.0.0.5']);
+  t.same(change({ interfaces: [] }), ['alpha: Front has no interface with 10.0.0.5']);
   t.same(change({ rules: ['from 10.0.0.5 lookup 4789'] }), [
     'alpha: Front has no routing rule for source address fd00::5',
   ]);
-  const [tap] = inside('10.0.0.5', 'fd00::5').taps;
-  if (tap === undefined) throw new Error('There is no TAP');
-  t.same(change({ taps: [tap, tap] }), ['alpha: Front has 2 TAPs, expected 1']);
-  t.same(change({ taps: [{ ...tap, mac: '02:00:00:00:00:06' }] }).length, 1);
+  const [link] = inside('10.0.0.5', 'fd00::5').interfaces;
+  if (link === undefined) throw new Error('There is no interface');
+  t.same(change({ interfaces: [link, link] }), ['alpha: Front has 2 interfaces, expected 1']);
+  t.same(change({ interfaces: [{ ...link, mac: '02:00:00:00:00:06' }] }).length, 1);
   t.same(
     found(() => ({ namespaces: new Map() })),
     ['alpha: Front has no namespace'],

@@ -75,7 +75,7 @@ function endpointFaults(end: TrueEnd, endpoint: EndpointReport): string[] {
     });
 }
 
-/** Checks the TAPs, routing rules and nftables table in each container namespace of a host. */
+/** Checks the interfaces, routing rules and nftables table in each container namespace of a host. */
 function namespaceDifferences(host: HostFact, ends: readonly TrueEnd[]): string[] {
   return host.containers.filter(isAlive).flatMap(({ id, name }) => {
     const found = host.namespaces.get(id);
@@ -87,7 +87,7 @@ function namespaceDifferences(host: HostFact, ends: readonly TrueEnd[]): string[
 }
 
 function containerFaults(
-  { taps, table, rules }: NamespaceFact,
+  { interfaces, table, rules }: NamespaceFact,
   own: readonly TrueEnd[],
   endpoints: readonly EndpointReport[],
 ): string[] {
@@ -95,11 +95,12 @@ function containerFaults(
   const ours = rules.filter((rule) => OVERLAY_RULE.test(rule));
   const sources = ours.map((rule) => OVERLAY_RULE.exec(rule)?.[1]);
   for (const { address, address6, mac } of endpoints) {
-    const tap = taps.find(({ addresses }) => addresses.includes(address));
-    if (tap === undefined) found.push(`no TAP with ${address}`);
-    else if (tap.mac !== mac) found.push(`${address} on a TAP with ${tap.mac}, expected ${mac}`);
-    else if (address6 !== undefined && !tap.addresses.includes(address6)) {
-      found.push(`no ${address6} on ${tap.name}`);
+    const link = interfaces.find(({ addresses }) => addresses.includes(address));
+    if (link === undefined) found.push(`no interface with ${address}`);
+    else if (link.mac !== mac)
+      found.push(`${address} on an interface with ${link.mac}, expected ${mac}`);
+    else if (address6 !== undefined && !link.addresses.includes(address6)) {
+      found.push(`no ${address6} on ${link.name}`);
     }
     for (const one of [address, address6]) {
       if (one === undefined || sources.includes(one)) continue;
@@ -111,7 +112,8 @@ function containerFaults(
     if (expected.includes(sources[index])) continue;
     found.push(`the rule "${rule}" for an address that it does not hold`);
   }
-  if (taps.length > own.length) found.push(`${taps.length} TAPs, expected ${own.length}`);
+  if (interfaces.length > own.length)
+    found.push(`${interfaces.length} interfaces, expected ${own.length}`);
   if (own.length === 0 && table.length > 0)
     found.push('the table inet weft, but no network of weft');
   return found;
@@ -130,8 +132,11 @@ function hostDifferences(
   const found: string[] = [];
   const own = ends.filter((end) => end.host === name).length;
   if (ports !== own) found.push(`${name}: its switch has ${ports} ports, expected ${own}`);
+  const hostEnds = namespace?.hostEnds?.length ?? 2 * own;
+  if (hostEnds !== 2 * own)
+    found.push(`${name}: ${hostEnds} veth ends and TAPs, expected ${2 * own}`);
   const lists = (fact: NamespaceFact | undefined): Record<string, readonly string[]> => ({
-    TAP: (fact?.taps ?? []).map((tap) => tap.name),
+    interface: (fact?.interfaces ?? []).map((link) => link.name),
     'line of nftables': fact?.table ?? [],
     rule: fact?.rules ?? [],
     route: fact?.routes ?? [],

@@ -27,8 +27,10 @@ export interface EndFact {
 
 /** Contents of one network namespace, as reported by the kernel. */
 export interface NamespaceFact {
-  /** TAP interfaces in the namespace. */
-  readonly taps: readonly TapFact[];
+  /** Overlay interfaces in the namespace. */
+  readonly interfaces: readonly InterfaceFact[];
+  /** Names of the veth ends and TAPs that serve the endpoints' veths in a host's namespace. */
+  readonly hostEnds?: readonly string[];
   /** Lines of the nftables table `inet weft`. Empty if the table does not exist. */
   readonly table: readonly string[];
   /**
@@ -40,8 +42,8 @@ export interface NamespaceFact {
   readonly routes: readonly string[];
 }
 
-/** TAP interface with its addresses, excluding link-local addresses. */
-export interface TapFact {
+/** Overlay interface with its addresses, excluding link-local addresses. */
+export interface InterfaceFact {
   readonly name: string;
   readonly mac: string;
   readonly addresses: readonly string[];

@@ -1,5 +1,6 @@
+import { GSO_BYTES_MAX } from '../../../src/node/host-network/port-tap.ts';
 import type { Lab, LabHost } from '../lab.ts';
-import type { NamespaceFact, TapFact } from './facts.ts';
+import type { InterfaceFact, NamespaceFact } from './facts.ts';
 
 /** Pattern for routes through the agent's interfaces, on a host or in a container. */
 const AGENT_ROUTE = / dev (?:weft|eth)\d+ table 4789|dev weft\d+/;
@@ -9,6 +10,8 @@ const KERNEL_RULES = new Set([
   'from all lookup main',
   'from all lookup default',
 ]);
+/** Pattern for the names of an endpoint's veth end and TAP on its host. */
+const HOST_END = /^weft[vt][0-9a-f]{10}$/;
 const SEPARATOR = '=== ';
 
 /**
@@ -24,6 +27,7 @@ const SCRIPT = `
 interface Link {
   readonly ifname: string;
   readonly address?: string;
+  readonly gso_max_size?: number;
   readonly linkinfo?: { readonly info_kind?: string };
   readonly addr_info: readonly { readonly local: string; readonly scope: string }[];
 }
@@ -52,8 +56,10 @@ export function readNamespace(text: string): NamespaceFact {
   const [links = '[]', rules = '', routes = '', table = ''] = text.split(
     new RegExp(`^${SEPARATOR}\\w+\n`, 'm'),
   );
+  const all = JSON.parse(links) as readonly Link[];
   return {
-    taps: (JSON.parse(links) as readonly Link[]).filter(isTap).map(tapOf),
+    interfaces: all.filter(isOverlayInterface).map(interfaceOf),
+    hostEnds: all.map(({ ifname }) => ifname).filter((name) => HOST_END.test(name)),
     rules: linesOf(rules)
       .map((line) => line.replace(/^\d+:\s*/, ''))
       .filter((rule) => !KERNEL_RULES.has(rule)),
@@ -62,11 +68,13 @@ export function readNamespace(text: string): NamespaceFact {
   };
 }
 
-function isTap({ linkinfo }: Link): boolean {
-  return linkinfo?.info_kind === 'tun';
+/** Checks for a TAP or a veth of weft. The engine's own veths keep the default GSO size. */
+function isOverlayInterface({ ifname, linkinfo, gso_max_size }: Link): boolean {
+  if (HOST_END.test(ifname)) return false;
+  return linkinfo?.info_kind === 'tun' || gso_max_size === GSO_BYTES_MAX;
 }
 
-function tapOf({ ifname, address = '', addr_info }: Link): TapFact {
+function interfaceOf({ ifname, address = '', addr_info }: Link): InterfaceFact {
   const addresses = addr_info.filter(({ scope }) => scope !== 'link').map(({ local }) => local);
   return { name: ifname, mac: address, addresses };
 }
