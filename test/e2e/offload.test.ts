@@ -30,7 +30,10 @@ test('TCP and UDP traffic arrives intact without offloads', {
   await second.stop();
   await second.start({ 'udp-segmentation': 'off' });
 
-  for (const [network, ...options] of [['plain'], ['sealed', '--opt', 'encrypted']] as const) {
+  for (const [network, ...options] of [
+    ['plain', '--opt', 'fast-path=off'],
+    ['sealed', '--opt', 'encrypted'],
+  ] as const) {
     await manager.weft('network', 'create', ...options, network);
     await manager.weft(
       ...['service', 'create', '--name', `on-${network}`, '--runtime', 'process'],

@@ -46,6 +46,8 @@ interface Amounts {
   readonly datagrams: number;
 }
 
+const UNENCRYPTED: Amounts = { streamBytes: 100 * MEGABYTE, datagrams: 50_000 };
+
 /**
  * Scales the traffic volume by {@link SHARE}. An IPv6 address gets a tenth of the scaled volume.
  */
@@ -195,12 +197,9 @@ test(`packets pass between two agents on Linux ${release()}`, {
 
   const plain = await serviceOn(cluster, 'plain', []);
   await fastPathIsOpen(cluster, STEP_MS);
-  await t.test('TCP and UDP cross an unencrypted network without drops', async (t) => {
-    await exchangeWhole(t, cluster, plain, {
-      streamBytes: 100 * MEGABYTE,
-      datagrams: 50_000,
-    });
-  });
+  await t.test('TCP and UDP cross the fast path without drops', (t) =>
+    exchangeWhole(t, cluster, plain, UNENCRYPTED),
+  );
   await t.test('a published port responds over IPv4 and IPv6', (t) =>
     checkPublishedPort(t, lab, cluster, outside),
   );
@@ -211,6 +210,11 @@ test(`packets pass between two agents on Linux ${release()}`, {
     await flows.reachFastPath(STEP_MS);
     t.same(await flows.failingWithoutAgents(), []);
   });
+
+  const userspace = await serviceOn(cluster, 'userspace', ['--opt', 'fast-path=off']);
+  await t.test('TCP and UDP cross the unencrypted userspace path without drops', (t) =>
+    exchangeWhole(t, cluster, userspace, UNENCRYPTED),
+  );
 
   const sealed = await serviceOn(cluster, 'sealed', ['--opt', 'encrypted']);
   await t.test('TCP and UDP cross an encrypted network without drops', async (t) => {
