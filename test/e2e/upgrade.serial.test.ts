@@ -42,7 +42,10 @@ interface Setup {
  */
 async function setUp(lab: Lab, program: string, managers: number): Promise<Setup> {
   const outside = lab.addHost('client');
-  const cluster = await startCluster(lab, 3, managers > 1 ? ['--ha'] : [], program);
+  // A restart on a busy host can outlast the failure detection of the `lan` profile. The peers would
+  // then reset the connections to the node's tasks, as they must for a dead node.
+  const init = ['--gossip-profile', 'wan', ...(managers > 1 ? ['--ha'] : [])];
+  const cluster = await startCluster(lab, 3, init, program);
   const { manager, agents } = cluster;
   for (const agent of agents.slice(1, managers)) {
     await setRole(manager, agent, 'manager');
