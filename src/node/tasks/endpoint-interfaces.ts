@@ -154,7 +154,7 @@ export class EndpointInterfaces {
       ifindex: pair.index,
       isKept: pair.tap.isKept,
       hasManyQueues: false,
-      find: (sandboxPath) => findOtherEnd(pair.index, sandboxPath()),
+      find: async (sandboxPath) => await findOtherEnd(pair.index, sandboxPath()),
       release: () => {
         isDeletedAtClose = true;
       },
