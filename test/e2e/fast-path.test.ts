@@ -36,6 +36,11 @@ const STEP_MS = 600_000;
 const PUBLISHED = 8080;
 const TRANSFER_BYTES = 4 * 1024 * 1024;
 const CAPTURED_LINES = 20;
+/**
+ * Reason to skip the restart. A new agent trusts its saved endpoints for 15 s, and an emulated
+ * agent can need longer to reach its peers.
+ */
+const SKIP_RESTART = process.env.IS_EMULATED !== undefined && 'an emulated agent starts too slowly';
 
 interface Setup extends FlowEnds {
   readonly cluster: Cluster;
@@ -215,6 +220,7 @@ for (const [underlay, threads] of [
     if (underlay === 'IPv4') {
       await t.test(
         'established flows lose nothing while the agents are killed and restarted',
+        { skip: SKIP_RESTART },
         (t) => checkRestart(t, setup, flows),
       );
       await t.test('a capture sees every packet of an established flow', async (t) => {

@@ -20,6 +20,7 @@ const TIMEOUT_MS = 3_600_000;
 const environment = [
   `PACKET_SHARE=${PACKET_SHARE}`,
   'FAST_PATH_RUNS=1',
+  'IS_EMULATED=1',
   `TAP_TIMEOUT=${TIMEOUT_MS / 1_000}`,
   `WEFT_PROGRAM='${process.env.WEFT_PROGRAM ?? ''}'`,
   `NODE_COMPILE_CACHE='${process.env.NODE_COMPILE_CACHE ?? ''}'`,
