@@ -167,6 +167,21 @@ async function checkCapture(t: Test, { cluster, client, remote }: Setup): Promis
   t.equal(new Set(lines).size, 2 * CAPTURED_LINES);
 }
 
+/**
+ * Counts the packets that the agents dropped, by process and reason. Ignores the packets that each
+ * interface sends on its own.
+ */
+async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, number>> {
+  const drops = new Map<string, number>();
+  for (const agent of agents) {
+    for (const [reason, count] of Object.entries((await statusOf(agent)).dataPlane?.drops ?? {})) {
+      if (/^(multicast|nd-unknown|arp-unknown)$/.test(reason)) continue;
+      drops.set(`${agent.host.name} (${agent.pid}) ${reason}`, count);
+    }
+  }
+  return drops;
+}
+
 async function receivedBytes({ cluster, first }: Setup): Promise<number> {
   const { stdout } = await cluster.lab.exec(first.netns, [
     'ip',
@@ -212,6 +227,8 @@ for (const [underlay, threads] of [
     const overlay = [remote.address, `[${remote.address6}]`, vips.vip, `[${vips.vip6}]`];
     const urls = overlay.map((address) => `http://${address}`);
 
+    // The set-up sends requests before the tasks are ready, and the agents may drop those.
+    const droppedBefore = await dropsOf(cluster);
     const flows = await EstablishedFlows.open(cluster, setup);
     await t.test('established flows of every kind need no agent', async (t) => {
       await flows.reachFastPath(STEP_MS);
@@ -248,12 +265,8 @@ for (const [underlay, threads] of [
       t.same(await flows.failing(), []);
       t.equal(await checksumErrors(setup), 0);
     });
-    for (const agent of cluster.agents) {
-      const drops = Object.keys((await statusOf(agent)).dataPlane?.drops ?? {});
-      const unexpected = drops.filter(
-        (reason) => !/^(multicast|nd-unknown|arp-unknown)$/.test(reason),
-      );
-      t.same(unexpected, [], `${agent.host.name} dropped no packet`);
-    }
+    const dropped = [...(await dropsOf(cluster))];
+    const more = dropped.filter(([what, count]) => count > (droppedBefore.get(what) ?? 0));
+    t.same(more, [], 'no agent dropped a packet');
   });
 }
