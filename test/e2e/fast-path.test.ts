@@ -21,12 +21,12 @@ import {
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { readPcapng } from '../support/pcapng-reader.ts';
 import {
+  dropsOf,
   ECHO_PORT,
   HTTP_PORT,
   type PlacedTask,
   runningTasks,
   SERVER_COMMAND,
-  statusOf,
   TestClient,
   vipOf,
 } from '../support/services.ts';
@@ -165,21 +165,6 @@ async function checkCapture(t: Test, { cluster, client, remote }: Setup): Promis
     return line === undefined ? [] : [`${direction} ${line}`];
   });
   t.equal(new Set(lines).size, 2 * CAPTURED_LINES);
-}
-
-/**
- * Counts the packets that the agents dropped, by process and reason. Ignores the packets that each
- * interface sends on its own.
- */
-async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, number>> {
-  const drops = new Map<string, number>();
-  for (const agent of agents) {
-    for (const [reason, count] of Object.entries((await statusOf(agent)).dataPlane?.drops ?? {})) {
-      if (/^(multicast|nd-unknown|arp-unknown)$/.test(reason)) continue;
-      drops.set(`${agent.host.name} (${agent.pid}) ${reason}`, count);
-    }
-  }
-  return drops;
 }
 
 async function receivedBytes({ cluster, first }: Setup): Promise<number> {

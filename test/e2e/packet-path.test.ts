@@ -15,11 +15,11 @@ import { EstablishedFlows, fastPathIsOpen, PUBLISH_ECHOES } from '../support/est
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import {
+  dropsOf,
   HTTP_PORT,
   type PlacedTask,
   runningTasks,
   SERVER_COMMAND,
-  statusOf,
   TestClient,
   vipOf,
 } from '../support/services.ts';
@@ -35,10 +35,6 @@ const DATAGRAM_BYTES = [100, 1_200];
 const MEGABYTE = 1024 * 1024;
 /** Fraction of the full traffic volume to send. Values below 1 shorten the run. */
 const SHARE = Number(process.env.PACKET_SHARE ?? 1);
-/**
- * Drop reasons that the test ignores. Each interface's network stack sends such packets on its own.
- */
-const EXPECTED_DROPS = ['multicast', 'nd-unknown', 'arp-unknown'];
 
 /** Traffic volume to send in each direction. */
 interface Amounts {
@@ -151,20 +147,6 @@ async function checkNames(t: Test, lab: Lab, cluster: Cluster, task: PlacedTask)
     const { stdout } = await lab.exec(task.netns, question, STEP_MS);
     t.equal(stdout.trim(), expected, `the service's name has the ${type} record of its VIP`);
   }
-}
-
-/**
- * Counts the packets that the agents dropped, by host and reason. Ignores {@link EXPECTED_DROPS}.
- */
-async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, number>> {
-  const drops = new Map<string, number>();
-  for (const agent of agents) {
-    const { dataPlane } = await statusOf(agent);
-    for (const [reason, count] of Object.entries(dataPlane?.drops ?? {})) {
-      if (!EXPECTED_DROPS.includes(reason)) drops.set(`${agent.host.name} ${reason}`, count);
-    }
-  }
-  return drops;
 }
 
 /** Exchanges `amounts` between two tasks, and checks that no agent drops anything meanwhile. */

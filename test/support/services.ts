@@ -329,6 +329,24 @@ export async function statusOf(agent: LabAgent): Promise<AgentStatus> {
   return (await agent.api.json('GET', '/weft/status')) as AgentStatus;
 }
 
+/** Drop reasons of the packets that each interface's network stack sends on its own. */
+const EXPECTED_DROPS = ['multicast', 'nd-unknown', 'arp-unknown'];
+
+/**
+ * Counts the packets that the agents dropped, by process and reason. Ignores {@link EXPECTED_DROPS}.
+ */
+export async function dropsOf({ agents }: Cluster): Promise<ReadonlyMap<string, number>> {
+  const drops = new Map<string, number>();
+  for (const agent of agents) {
+    const { dataPlane } = await statusOf(agent);
+    for (const [reason, count] of Object.entries(dataPlane?.drops ?? {})) {
+      if (EXPECTED_DROPS.includes(reason)) continue;
+      drops.set(`${agent.host.name} (${agent.pid}) ${reason}`, count);
+    }
+  }
+  return drops;
+}
+
 /** Returns the sorted names of the gossip members that an agent considers alive. */
 export async function aliveMembers(agent: LabAgent): Promise<readonly string[]> {
   const { gossip } = await statusOf(agent);
