@@ -1,7 +1,7 @@
 // Bundles src/ and its dependencies into a few files, for the npm package and the system tests.
 // Compared with about 1,500 separate modules, a bundled agent starts in two thirds of the time and
 // uses less memory.
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
@@ -9,11 +9,10 @@ import { join } from 'node:path';
  * the unbundled packages.
  */
 const FOLDER = 'node_modules/.cache/weft/package';
-/**
- * Packages that cannot be bundled, because they contain native code or load files relative to their
- * own path.
- */
-const EXTERNAL = ['koffi', '@grpc/grpc-js', '@grpc/proto-loader'];
+/** Packages that cannot be bundled, because they contain native code. */
+const EXTERNAL = ['koffi'];
+/** Entry points of the programs `weft` and `weft-cni`. */
+const PROGRAMS = ['src/cli/main.ts', 'src/cli/cni/weft-cni.ts'];
 /** Preamble that defines `require` for the CommonJS packages in the ES module bundle. */
 const BANNER =
   "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);";
@@ -55,7 +54,7 @@ export async function bundleWeft() {
  *
  * @param source - Root of the checkout, from which the bundler resolves packages.
  * @param folder - Output folder. The function deletes any previous contents.
- * @param minify - True to shorten names and omit source maps, for a stored release.
+ * @param minify - True to shorten names, for a stored release.
  * @returns the path of the package's `weft.mjs`
  */
 export async function bundleSources(source, folder, minify = false) {
@@ -71,15 +70,18 @@ export async function bundleSources(source, folder, minify = false) {
 /**
  * Bundles the program of the checkout `source` into the folder `dist`.
  *
- * @param options - `minify` shortens names and omits source maps. `modules` lists additional entry
- *   points.
+ * @param options - `minify` shortens names. `modules` lists additional entry points.
  * @returns the paths of all input files, relative to `source`
  */
 export async function bundleProgram(source, dist, { minify = false, modules = [] }) {
   const { build } = await import('esbuild');
   const { metafile } = await build({
     absWorkingDir: source,
-    entryPoints: ['src/cli/main.ts', ...threads(source), ...modules],
+    entryPoints: [
+      ...PROGRAMS.filter((file) => existsSync(join(source, file))),
+      ...threads(source),
+      ...modules,
+    ],
     // All entry points share one folder, because a module looks for its worker's file next to
     // itself.
     outdir: join(dist, 'src/cli'),
@@ -93,8 +95,7 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
     banner: { js: BANNER },
     plugins: [WITHOUT_ZOD_LOCALES, WITHOUT_DOCKERODE_EXTRAS],
     // Remove whitespace, because V8 keeps the source text in memory. Keep names for stack traces.
-    ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH, sourcemap: true }),
-    sourcesContent: false,
+    ...(minify ? { minify } : { minifyWhitespace: true, lineLimit: LINE_LENGTH }),
     metafile: true,
     logLevel: 'warning',
   });

@@ -52,13 +52,14 @@ export interface EtcdRpc {
 
 /** Loads gRPC on demand, so that hosts without etcd never load the library. */
 export async function loadEtcdRpc(): Promise<EtcdRpc> {
-  const [grpc, { load }, file] = await Promise.all([
+  // In the bundle, a dynamic import of a CommonJS package has only the default export.
+  const [{ default: grpc }, { default: loader }, file] = await Promise.all([
     import('@grpc/grpc-js'),
     import('@grpc/proto-loader'),
     findApiFile('etcd.proto'),
   ]);
   const options = { longs: String, enums: String, defaults: true };
-  return { grpc, definition: await load(fileURLToPath(file), options) };
+  return { grpc, definition: await loader.load(fileURLToPath(file), options) };
 }
 
 /** Bidirectional gRPC stream to an etcd member. */
