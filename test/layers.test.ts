@@ -51,6 +51,20 @@ const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   '@hono/node-server': 'io',
   '@peculiar/x509': 'io',
 };
+/**
+ * Other npm packages of the program, which every layer may load. package.json cannot tell them from
+ * development tools, because it lists all bundled packages under `devDependencies`.
+ */
+const PURE_PACKAGES: readonly string[] = [
+  '@noble/ciphers',
+  'ajv',
+  'commander',
+  'hono',
+  'ip-address',
+  'reflect-metadata',
+  'yaml',
+  'zod',
+];
 
 interface Import {
   readonly file: string;
@@ -91,10 +105,11 @@ function violation({ file, target, typeOnly }: Import): string | undefined {
     return layer.node ? undefined : `${file} imports ${target}: take a capability as an argument`;
   }
   if (!target.startsWith('.')) {
-    const owner = OUTSIDE_PACKAGES[target];
-    return owner === undefined || owner === from
-      ? undefined
-      : `${file} imports ${target}: only src/${owner} may`;
+    const name = target.split('/', target.startsWith('@') ? 2 : 1).join('/');
+    if (PURE_PACKAGES.includes(name)) return undefined;
+    const owner = OUTSIDE_PACKAGES[name];
+    if (owner === undefined) return `${file} imports ${target}: expected a package of the program`;
+    return owner === from ? undefined : `${file} imports ${target}: only src/${owner} may`;
   }
   const imported = resolve(file, target);
   const to = layerOf(imported);
@@ -180,6 +195,8 @@ test('reports each kind of forbidden import', (t) => {
     ['src/gossip/swim.ts', "import {\n  a,\n  b,\n} from 'node:fs';", true],
     ['src/manager/api.ts', "import { x } from '../io/system.ts';", true],
     ['src/manager/api.ts', "import koffi from 'koffi';", true],
+    ['src/io/x.ts', "import { build } from 'esbuild';", true],
+    ['src/noise/x.ts', "import { gcm } from '@noble/ciphers/aes.js';", false],
     ['src/io/x.ts', "import { x } from '../manager/session-protocol.ts';", true],
     ['src/io/x.ts', "import type { X } from '../manager/session-protocol.ts';", false],
     ['src/core/x.ts', "export { y } from '../vxlan/vni.ts';", true],
