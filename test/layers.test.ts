@@ -16,19 +16,20 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   'swarm-import': { may: 'core stack', node: false },
   dns: { may: 'core', node: false },
   pki: { may: 'core', node: false },
+  cni: { may: 'core', node: false },
   io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki manager', node: true },
   dataplane: { may: 'core vxlan routing-mesh fast-path noise io', node: true },
   manager: { may: 'core ipam routing-mesh pki', node: false },
   runtime: { may: 'core io manager', node: true },
   docker: { may: 'core io manager', node: true },
   node: {
-    may: 'core vxlan routing-mesh fast-path ipam gossip noise dns pki io dataplane manager runtime docker',
+    may: 'core vxlan routing-mesh fast-path ipam gossip noise dns pki cni io dataplane manager runtime docker',
     node: true,
   },
   'host-agent.ts': { may: 'core io docker dataplane node agent-options.ts', node: true },
   'agent.ts': { may: 'io dataplane agent-options.ts host-agent.ts', node: true },
   'agent-options.ts': { may: 'core', node: false },
-  cli: { may: 'core stack swarm-import io agent.ts agent-options.ts', node: true },
+  cli: { may: 'core stack swarm-import cni io agent.ts agent-options.ts', node: true },
 };
 
 /** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */
