@@ -1,0 +1,109 @@
+// Stages the files that every package format installs.
+import { cpSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { ARCHITECTURES, type Architecture, fetchLocked, fetchNode } from './binaries.ts';
+import { link, MANIFEST, normalizeTree, put, ROOT, readSource, run } from './files.ts';
+
+/** Input of a package format. */
+export interface PackageJob {
+  /** Folder that {@link stageTree} has filled. A format must not change the folder. */
+  readonly tree: string;
+  readonly architecture: Architecture;
+  /** Empty folder for the format's temporary files. */
+  readonly work: string;
+  /** Folder for the finished package. */
+  readonly output: string;
+  /** True to compress cheaply. */
+  readonly isFast: boolean;
+}
+
+/** Path of each shell's completion script, below `usr/share`. */
+const COMPLETIONS = {
+  bash: 'bash-completion/completions/weft',
+  zsh: 'zsh/site-functions/_weft',
+  fish: 'fish/vendor_completions.d/weft.fish',
+};
+/** Files of the package `koffi` that its ES module needs. The others are C++ sources. */
+const KOFFI_FILES = ['package.json', 'index.js', 'src/koffi/index.js', 'src/koffi/src/static.js'];
+
+/**
+ * Fills `tree` with an installation of weft, as `usr/` and `etc/`. All links are relative, and
+ * all modes and times are reproducible.
+ */
+export function stageTree(tree: string, architecture: Architecture): void {
+  const home = join(tree, 'usr/lib/weft');
+  stageProgram(home);
+  stageShellFiles(join(tree, 'usr/share'), home);
+  stageBinaries(home, architecture);
+  stageDocuments(join(tree, 'usr/share/doc/weft'), home, architecture);
+  link(join(tree, 'usr/bin/weft'), '../lib/weft/weft');
+  link(join(tree, 'usr/libexec/cni/weft-cni'), '../../lib/weft/weft-cni');
+  copy('packaging/weft.service', join(tree, 'usr/lib/systemd/system/weft.service'));
+  mkdirSync(join(tree, 'etc/weft'), { recursive: true });
+  if (existsSync(join(ROOT, 'packaging/agent.yaml')))
+    copy('packaging/agent.yaml', join(tree, 'etc/weft/agent.yaml'));
+  normalizeTree(tree);
+}
+
+/** Copies the staged tree for a format that changes the tree. */
+export function copyTree(tree: string, copy: string): void {
+  run('cp', ['--archive', '--reflink=auto', '--no-target-directory', tree, copy]);
+}
+
+function stageProgram(home: string): void {
+  run(process.execPath, ['scripts/build.mjs', join(home, 'dist')]);
+  copy('api', join(home, 'api'));
+  copy('bin', join(home, 'bin'));
+  const { version, license } = MANIFEST;
+  const manifest = { name: 'weft', version, license, type: 'module' };
+  put(join(home, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
+  for (const name of ['weft', 'weft-cni']) {
+    put(join(home, name), readSource('packaging/launcher.sh'), 0o755);
+  }
+}
+
+function stageBinaries(home: string, architecture: Architecture): void {
+  const { npm, gnu } = ARCHITECTURES[architecture];
+  const strip = (from: string, to: string): void => {
+    mkdirSync(dirname(to), { recursive: true });
+    run(`${gnu}-linux-gnu-strip`, ['--strip-unneeded', '-o', to, from]);
+  };
+  strip(join(fetchNode(architecture), 'bin/node'), join(home, 'node'));
+  for (const file of KOFFI_FILES) {
+    copy(`node_modules/koffi/${file}`, join(home, 'node_modules/koffi', file));
+  }
+  const name = `@koromix/koffi-linux-${npm}`;
+  const [from, to] = [fetchLocked(name), join(home, 'node_modules', name)];
+  for (const file of ['package.json', 'index.js']) cpSync(join(from, file), join(to, file));
+  // The npm package also has a module for musl, on which this Node does not run.
+  const native = `linux_${npm}/koffi.node`;
+  strip(join(from, native), join(to, native));
+}
+
+function stageShellFiles(share: string, home: string): void {
+  for (const [shell, path] of Object.entries(COMPLETIONS)) {
+    const args = [join(home, 'bin/weft.mjs'), 'completion', shell];
+    put(
+      join(share, path),
+      run(process.execPath, args, { env: { NODE_DISABLE_COMPILE_CACHE: '1' } }),
+    );
+  }
+}
+
+function stageDocuments(folder: string, home: string, architecture: Architecture): void {
+  for (const path of ['README.md', 'CHANGELOG.md', 'LICENSE', 'docs', 'deploy']) {
+    if (existsSync(join(ROOT, path))) copy(path, join(folder, path));
+  }
+  const notices = [
+    `== Node.js ${MANIFEST.devDependencies.node}`,
+    readFileSync(join(fetchNode(architecture), 'LICENSE'), 'utf8'),
+    '== koffi',
+    readSource('node_modules/koffi/LICENSE.txt'),
+    readFileSync(join(home, 'dist/src/LICENSES.txt'), 'utf8'),
+  ];
+  put(join(folder, 'THIRD-PARTY-LICENSES'), notices.join('\n\n'));
+}
+
+function copy(source: string, to: string): void {
+  cpSync(join(ROOT, source), to, { recursive: true });
+}
