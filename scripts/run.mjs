@@ -8,8 +8,10 @@ import {
   BENCH_PROGRAMS,
   environment,
   installDebianPackages,
+  installMissing,
   installPackages,
   installPrograms,
+  PACKAGE_PROGRAMS,
   PINNED_NODE,
   requireNode,
   say,
@@ -90,6 +92,11 @@ const TASKS = {
     const rest = quick.filter((file) => !first.includes(file));
     const pools = [...planPools(first), ...planPools(rest)];
     return (await check('tsconfig.src.json')) || (await runTests(pools, { failFast: true }));
+  },
+  package: (args) => {
+    // Each format needs only some of the programs, so the build reports a missing one itself.
+    installMissing(PACKAGE_PROGRAMS);
+    return node('scripts/package/main.ts', ...args);
   },
   build: () => node('scripts/build.mjs'),
 };

@@ -44,6 +44,13 @@ export const BENCH_PROGRAMS = {
   wrk: { package: 'wrk', for: 'bench' },
   wg: { package: 'wireguard-tools', for: 'bench' },
 };
+/** Debian package of each program that `npm run package` calls. */
+export const PACKAGE_PROGRAMS = {
+  'dpkg-deb': { package: 'dpkg', for: 'the .deb' },
+  rpmbuild: { package: 'rpm', for: 'the .rpm' },
+  'x86_64-linux-gnu-strip': { package: 'binutils-x86-64-linux-gnu', for: 'packages for amd64' },
+  'aarch64-linux-gnu-strip': { package: 'binutils-aarch64-linux-gnu', for: 'packages for arm64' },
+};
 /** Debian's program directories that are missing from a regular user's PATH. */
 const EXTRA_PATH = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 const STAMP = 'node_modules/.weft-setup';
@@ -76,8 +83,12 @@ export function installPackages() {
  * @returns true if all programs are installed
  */
 export function installPrograms(more = {}) {
-  const programs = Object.entries({ ...PROGRAMS, ...more });
-  const missing = programs.filter(([program]) => !isOnPath(program));
+  return installMissing({ ...PROGRAMS, ...more });
+}
+
+/** Installs the missing ones of `programs` alone, like {@link installPrograms}. */
+export function installMissing(programs) {
+  const missing = Object.entries(programs).filter(([program]) => !isOnPath(program));
   if (missing.length === 0) return true;
   const packages = [...new Set(missing.map(([, { package: name }]) => name))];
   const command = `apt-get install -y --no-install-recommends ${packages.join(' ')}`;
