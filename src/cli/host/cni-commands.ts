@@ -1,0 +1,128 @@
+import { join, resolve } from 'node:path';
+import { followDirectory } from '../../io/cni-install/directory-changes.ts';
+import { InstallError } from '../../io/cni-install/install-error.ts';
+import { chainPlugin, unchainPlugin } from '../../io/cni-install/plugin-chain.ts';
+import {
+  hasPlugin,
+  installPlugin,
+  removeUnusedCopies,
+  uninstallPlugin,
+} from '../../io/cni-install/plugin-copy.ts';
+import { pluginFiles } from '../../io/cni-install/plugin-files.ts';
+import { PLUGIN_NAME } from '../../io/cni-install/plugin-list.ts';
+import { refused, usageError } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { nonEmpty } from '../common/values.ts';
+
+/** Capability with which a runtime passes a pod's annotations to a plugin. */
+const POD_ANNOTATIONS = 'io.kubernetes.cri.pod-annotations';
+
+interface Places {
+  readonly binDir: string;
+  readonly chain?: string;
+}
+
+interface InstallOptions extends Places {
+  readonly socket?: string;
+  readonly watch?: boolean;
+}
+
+interface UninstallOptions extends Places {
+  readonly keepPlugin?: boolean;
+}
+
+/** Defines `weft cni` and its subcommands. */
+export function fillCni(cni: WeftCommand, { terminal }: Cli): void {
+  const define = (name: string, description: string) =>
+    cni
+      .command(name)
+      .description(description)
+      .option('--bin-dir <path>', "Directory of the runtime's plugins", nonEmpty, '/opt/cni/bin');
+  define('install', 'Install a copy of weft-cni that needs no Node on the host')
+    .option(
+      '--chain <path>',
+      'Append weft-cni to the first network configuration in this directory, such as /etc/cni/net.d',
+      nonEmpty,
+    )
+    .option('--socket <path>', "Agent's socket on the host, for the entry of --chain", nonEmpty)
+    .option('--watch', 'Keep running, and restore the entry of --chain whenever it is missing')
+    .action((options: InstallOptions) => install(terminal, options).catch(rethrow('install')));
+  define('uninstall', 'Remove the copy of weft-cni')
+    .option('--chain <path>', 'Remove weft-cni from the configurations in this directory', nonEmpty)
+    .option('--keep-plugin', 'Remove only the entry of --chain')
+    .action((options: UninstallOptions) =>
+      uninstall(terminal, options).catch(rethrow('uninstall')),
+    );
+}
+
+async function install(terminal: Terminal, options: InstallOptions): Promise<void> {
+  const { chain, socket, watch = false } = options;
+  requireChain(options, { '--socket': socket, '--watch': options.watch });
+  if (socket?.startsWith('/') === false) {
+    throw usageError(`Cannot use --socket ${JSON.stringify(socket)}: expected an absolute path`);
+  }
+  const binDir = resolve(terminal.directory, options.binDir);
+  const copy = async (): Promise<readonly string[]> => {
+    await removeUnusedCopies(binDir, terminal.epochMs());
+    const versions = await installPlugin(binDir, pluginFiles(), terminal.epochMs());
+    terminal.write(`Installed ${join(binDir, PLUGIN_NAME)}\n`);
+    return versions;
+  };
+  const versions = await copy();
+  if (chain === undefined) return;
+  const directory = resolve(terminal.directory, chain);
+  const entry = { type: PLUGIN_NAME, socket, capabilities: { [POD_ANNOTATIONS]: true } };
+  let keepsOtherEntry = false;
+  const append = async (): Promise<string> => {
+    const path = await chainPlugin(directory, { entry, versions, keepsOtherEntry });
+    // The installers of an old and a new pod overlap during an update. The later one must win.
+    keepsOtherEntry = true;
+    return `Chained ${PLUGIN_NAME} in ${path}\n`;
+  };
+  if (!watch) return terminal.write(await append());
+  let last = '';
+  await followDirectory(directory, async () => {
+    // An entry without the plugin would fail every pod of the node.
+    if (!(await hasPlugin(binDir))) await copy();
+    await removeUnusedCopies(binDir, terminal.epochMs());
+    const line = await append().catch((error: unknown) => {
+      if (!(error instanceof InstallError) && !isSystemError(error)) throw error;
+      return `${error.message}; waiting for a change\n`;
+    });
+    if (line !== last) terminal.write(line);
+    last = line;
+  });
+}
+
+async function uninstall(terminal: Terminal, options: UninstallOptions): Promise<void> {
+  const { chain, keepPlugin } = options;
+  requireChain(options, { '--keep-plugin': keepPlugin });
+  // The entries go first, so that no configuration names a missing plugin.
+  const paths = chain === undefined ? [] : await unchainPlugin(resolve(terminal.directory, chain));
+  for (const path of paths) terminal.write(`Unchained ${PLUGIN_NAME} in ${path}\n`);
+  const binDir = resolve(terminal.directory, options.binDir);
+  if (keepPlugin !== true && (await uninstallPlugin(binDir))) {
+    terminal.write(`Removed ${join(binDir, PLUGIN_NAME)}\n`);
+  }
+}
+
+/** Refuses flags that have no effect without `--chain`. */
+function requireChain({ chain }: Places, flags: Readonly<Record<string, unknown>>): void {
+  const flag = Object.keys(flags).find((name) => flags[name]);
+  if (chain === undefined && flag !== undefined) {
+    throw usageError(`Cannot use ${flag} alone: expected --chain as well`);
+  }
+}
+
+/** Returns a handler that turns the failure of a system call into a message for the user. */
+function rethrow(action: string): (error: unknown) => never {
+  return (error) => {
+    if (!isSystemError(error)) throw error;
+    throw refused(`Cannot ${action} ${PLUGIN_NAME}: ${error.message}`, { cause: error });
+  };
+}
+
+function isSystemError(error: unknown): error is NodeJS.ErrnoException {
+  return error instanceof Error && 'syscall' in error;
+}

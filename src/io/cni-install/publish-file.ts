@@ -1,0 +1,48 @@
+import { randomUUID } from 'node:crypto';
+import { open, readFile, rename, rm } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { InstallError, ignoreMissing } from './install-error.ts';
+
+/** Permissions and precondition of a file that other programs read and write. */
+export interface PublishOptions {
+  readonly mode: number;
+  readonly owner?: { readonly uid: number; readonly gid: number };
+  /** Content that the file must still have. */
+  readonly replaces?: string;
+}
+
+/**
+ * Replaces a file atomically in a directory that other programs share. Calls for one path may
+ * overlap. Container runtimes ignore the temporary file, because of its extension.
+ *
+ * @throws {InstallError} if the file no longer has the content of `replaces`
+ */
+export async function publishFile(
+  path: string,
+  content: string,
+  { mode, owner, replaces }: PublishOptions,
+): Promise<void> {
+  const temporary = join(dirname(path), `.weft-${randomUUID()}.new`);
+  try {
+    const file = await open(temporary, 'wx', 0o600);
+    try {
+      await file.writeFile(content);
+      if (owner !== undefined) await file.chown(owner.uid, owner.gid);
+      await file.chmod(mode);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+    if (replaces !== undefined && replaces !== (await readText(path))) {
+      throw new InstallError(`another program is changing ${path}`);
+    }
+    await rename(temporary, path);
+  } finally {
+    await rm(temporary, { force: true });
+  }
+}
+
+/** Reads a text file. Returns undefined if the file does not exist. */
+export async function readText(path: string): Promise<string | undefined> {
+  return await readFile(path, 'utf8').catch(ignoreMissing);
+}
