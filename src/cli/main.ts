@@ -231,6 +231,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./host/docker-plugin-commands.ts')).fillDockerPlugin,
   },
   {
+    name: 'cni',
+    description: 'Install or remove the CNI plugin on this host',
+    load: async () => (await import('./host/cni-commands.ts')).fillCni,
+  },
+  {
     name: 'version',
     description: 'Show the versions of the client and the agent',
     load: async () => (await status()).fillVersion,
