@@ -1,4 +1,5 @@
 import { Ajv2020, type ErrorObject, type ValidateFunction } from 'ajv/dist/2020.js';
+import { nearestName } from '../core/nearest-name.ts';
 import composeSpec from './compose-spec.json' with { type: 'json' };
 import type { Problem } from './stack-error.ts';
 import { formatPath, type MapNode, nearestTo, type TreePath, toPlain } from './tree.ts';
@@ -127,22 +128,8 @@ function unknownKey(path: TreePath, error: ErrorObject): string {
   if (known.length === 0) {
     return `${JSON.stringify(key)} is not a valid name: expected letters, digits, ".", "_" and "-"`;
   }
-  const near = known.filter((name) => editDistance(name, key) <= 2).sort()[0];
+  const near = nearestName(key, known);
   return `is not a key of ${parent}${near === undefined ? '' : `: did you mean ${near}?`}`;
-}
-
-/** Returns the Levenshtein distance between two strings. */
-function editDistance(a: string, b: string): number {
-  let row = Array.from({ length: b.length + 1 }, (_, index) => index);
-  for (let i = 1; i <= a.length; i += 1) {
-    const next = [i];
-    for (let j = 1; j <= b.length; j += 1) {
-      const replace = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1);
-      next.push(Math.min(replace, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
-    }
-    row = next;
-  }
-  return row[b.length] ?? 0;
 }
 
 const TYPE_NAMES: Readonly<Record<string, string>> = {
