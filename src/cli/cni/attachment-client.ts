@@ -1,0 +1,112 @@
+import { CniError, type CniFailure } from '../../cni/cni-error.ts';
+import { valueAt } from '../../cni/json-fields.ts';
+import { jsonHeaders, sendRequest } from '../../io/http-request.ts';
+
+/** Interval before the first retry. Each further retry waits twice as long. */
+const RETRY_FIRST_MS = 25;
+/** Maximum interval between two attempts. */
+const RETRY_MAX_MS = 400;
+/** Errors of a socket path that no restart of the agent can end. */
+const LASTING_ERRORS: readonly unknown[] = ['EACCES', 'EPERM', 'ENOTDIR', 'ELOOP', 'EINVAL'];
+
+const FAILURES: Readonly<Record<number, CniFailure>> = {
+  400: 'invalidConfig',
+  404: 'invalidConfig',
+  409: 'conflict',
+  503: 'tryAgainLater',
+};
+
+/** Failure of a request that got no complete response. */
+export class NoResponseError extends CniError {}
+
+export interface ClientOptions {
+  /** Timeout of all the client's requests together. */
+  readonly timeoutMs: number;
+  /** False to give up on an absent or busy agent after one attempt. */
+  readonly shouldRetry: boolean;
+}
+
+/** Client of the agent's attachment routes. All routes are idempotent, so any request may repeat. */
+export class AttachmentClient {
+  readonly #socketPath: string;
+  readonly #options: ClientOptions;
+  readonly #deadline: AbortSignal;
+
+  constructor(socketPath: string, options: ClientOptions) {
+    this.#socketPath = socketPath;
+    this.#options = options;
+    this.#deadline = AbortSignal.timeout(options.timeoutMs);
+  }
+
+  /**
+   * Sends a POST with `body`, or a GET without one, and returns the response's JSON.
+   *
+   * @throws {CniError} if the agent refuses the request, or does not serve it in time
+   */
+  async send<Response>(path: string, body?: object): Promise<Response> {
+    let previous: CniError | undefined;
+    for (let waitMs = RETRY_FIRST_MS; ; waitMs = Math.min(2 * waitMs, RETRY_MAX_MS)) {
+      try {
+        return (await this.#attempt(path, body)) as Response;
+      } catch (error) {
+        if (!(error instanceof CniError) || error.detail.code !== 'tryAgainLater') throw error;
+        // The deadline cuts the last attempt short, so the attempt before has the better reason.
+        if (this.#deadline.aborted) throw previous ?? error;
+        if (!this.#options.shouldRetry) throw error;
+        previous = error;
+      }
+      await new Promise((resolve) => setTimeout(resolve, waitMs));
+    }
+  }
+
+  async #attempt(path: string, body: object | undefined): Promise<unknown> {
+    const { status, text } = await this.#exchange(path, body);
+    const json = parseJson(text);
+    if (status === 204 || (status < 300 && json !== undefined)) return json;
+    const message = valueAt(json, 'message');
+    if (typeof message === 'string')
+      throw new CniError(message, { code: FAILURES[status] ?? 'internal' });
+    throw new CniError(
+      `Cannot use the response of ${this.#socketPath} with status ${status}: ` +
+        'expected a weft agent that supports CNI',
+      { code: 'internal' },
+    );
+  }
+
+  async #exchange(
+    path: string,
+    body: object | undefined,
+  ): Promise<{ status: number; text: string }> {
+    const json = body === undefined ? undefined : JSON.stringify(body);
+    try {
+      const response = await sendRequest({
+        server: { kind: 'unix', path: this.#socketPath },
+        method: json === undefined ? 'GET' : 'POST',
+        path,
+        headers: jsonHeaders(json),
+        body: json,
+        signal: this.#deadline,
+      });
+      let text = '';
+      for await (const chunk of response.setEncoding('utf8')) text += chunk;
+      return { status: response.statusCode ?? 0, text };
+    } catch (cause) {
+      const { code, message } = cause as NodeJS.ErrnoException;
+      const reason = this.#deadline.aborted
+        ? `no response within ${this.#options.timeoutMs / 1_000} s`
+        : (code ?? message);
+      throw new NoResponseError(`Cannot reach the weft agent at ${this.#socketPath}: ${reason}`, {
+        code: LASTING_ERRORS.includes(code) ? 'ioFailure' : 'tryAgainLater',
+        cause,
+      });
+    }
+  }
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,80 @@
+import { type CniCall, cniArguments } from './cni-call.ts';
+import { invalidValue, unknownName } from './cni-error.ts';
+import { isJsonObject, readObject, valueAt } from './json-fields.ts';
+import { ANNOTATIONS_CAPABILITY } from './plugin-config.ts';
+
+/** Labels that the plugin passes to the agent, which validates their values. */
+export const SERVICE_LABELS: readonly string[] = ['weft.service', 'weft.port', 'weft.weight'];
+const LABELS: readonly string[] = ['weft.network', 'weft.alias', ...SERVICE_LABELS];
+
+export type WorkloadLabels = Readonly<Record<string, string>>;
+
+/** A label before validation, with the term for its source. */
+interface GivenLabel {
+  readonly kind: string;
+  readonly name: string;
+  readonly value: unknown;
+}
+
+/** Pattern of weft's labels. A name with "/" has a domain as its prefix, and so another owner. */
+const WEFT_NAME = /^weft\.[^/]*$/;
+
+/** Checks whether the container has any `weft.*` label with a value, valid or not. */
+export function asksForWeft(call: CniCall): boolean {
+  return containerLabels(call).some(({ value }) => value !== '');
+}
+
+/**
+ * Merges the labels of the configuration and of the container. An empty value removes a label.
+ *
+ * @throws {CniError} if a label is unknown, or is neither a string nor a number
+ */
+export function readWorkloadLabels(call: CniCall): WorkloadLabels {
+  const defaults = Object.entries(readObject('labels', call.config.labels)).map(
+    ([name, value]) => ({ kind: 'label', name, value }),
+  );
+  const labels = new Map<string, string>();
+  for (const { kind, name, value } of [...defaults, ...containerLabels(call)]) {
+    if (!LABELS.includes(name)) {
+      throw unknownName(kind, [name, value ?? ''], LABELS);
+    }
+    if (typeof value !== 'string' && typeof value !== 'number') {
+      throw invalidValue(`the ${kind} ${name}`, value ?? null, 'a string as its value');
+    }
+    labels.set(name, String(value).trim());
+  }
+  return Object.fromEntries([...labels].filter(([, value]) => value !== ''));
+}
+
+/** Lists the container's `weft.*` labels, in rising precedence. Never throws. */
+function containerLabels({ env, config }: CniCall): GivenLabel[] {
+  const listed = valueAt(config, 'args', 'cni', 'labels');
+  const pairs = (Array.isArray(listed) ? listed : []).map(
+    (label) => [valueAt(label, 'key'), valueAt(label, 'value')] as const,
+  );
+  return [
+    ...weftLabels('CNI argument', [...cniArguments(env)]),
+    ...weftLabels('label', pairs),
+    // Multus puts the `cni-args` of a pod here.
+    ...weftLabels('CNI argument', entriesOf(valueAt(config, 'args', 'cni'))),
+    ...weftLabels(
+      'annotation',
+      entriesOf(valueAt(config, 'runtimeConfig', ANNOTATIONS_CAPABILITY)),
+    ),
+  ];
+}
+
+function weftLabels(kind: string, pairs: readonly (readonly [unknown, unknown])[]): GivenLabel[] {
+  return pairs.flatMap(([name, value]) =>
+    typeof name === 'string' && WEFT_NAME.test(name) ? [{ kind, name, value }] : [],
+  );
+}
+
+function entriesOf(value: unknown): [string, unknown][] {
+  return isJsonObject(value) ? Object.entries(value) : [];
+}
+
+/** Splits a label's comma-separated list. */
+export function splitLabel(value: string | undefined): string[] {
+  return value?.split(',').map((item) => item.trim()) ?? [];
+}
