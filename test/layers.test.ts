@@ -34,7 +34,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
 
 /** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */
 const FOLDER_ORDER: Readonly<Record<string, string>> = {
-  cli: 'common output spec service stack cluster host',
+  cli: 'cni common output spec service stack cluster host',
   manager: 'protocol spec http state objects orchestration session events api',
   node: 'common files session tables names host-network tasks containers diagnostics manager',
 };
