@@ -1,0 +1,53 @@
+# IP address of the node that initializes the weft cluster. All other nodes join that address.
+# Use the node's first InternalIP, or the address of a manager outside Kubernetes.
+manager: ''
+# Name of a ConfigMap whose key "manager" holds that address. Applies if `manager` is empty.
+managerConfigMap: ''
+# Name of the Secret whose key "token" holds the join token. Nodes wait until the Secret exists.
+joinTokenSecret: weft-join-token
+
+image:
+  repository: weft
+  # The default is the chart's appVersion.
+  tag: ''
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Pools for the subnets of weft's networks. They must not overlap the ranges of nodes, pods and
+# Services. Applies only when the cluster is initialized.
+addressPools:
+  - 10.213.0.0/16
+# UDP port of VXLAN. The fast path uses the next port. Calico occupies weft's usual 4789.
+# Applies only when the cluster is initialized.
+dataPathPort: 14789
+# TCP and UDP port of gossip. MetalLB occupies weft's usual 7946.
+gossipPort: 17946
+logLevel: info
+# Further flags of `weft agent`, such as --metrics-addr=0.0.0.0:9477.
+extraArgs: []
+
+cni:
+  # Directories in which the nodes' container runtime finds plugins and network configurations.
+  binDir: /opt/cni/bin
+  confDir: /etc/cni/net.d
+  resources:
+    requests:
+      cpu: 10m
+      memory: 48Mi
+
+# A CPU limit would delay packets. During an update, a node needs room for two pods.
+resources:
+  requests:
+    cpu: 100m
+    memory: 192Mi
+priorityClassName: system-node-critical
+nodeSelector:
+  kubernetes.io/os: linux
+tolerations:
+  - operator: Exists
+podAnnotations: {}
+# Time for which a new pod must be ready before the old pod of its node ends.
+minReadySeconds: 10
+
+# True replaces the agents by pods that remove weft from their nodes. Run `helm uninstall` afterwards.
+uninstall: false

@@ -1,0 +1,84 @@
+# Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
+# sha256: 887a171f3cc9e6708357b9328321b8a90f0e6d0eff3e259a6271714f794e667b
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: "weft"
+  namespace: "kube-system"
+  labels:
+    app.kubernetes.io/name: weft
+    app.kubernetes.io/instance: "weft"
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: weft
+      app.kubernetes.io/instance: "weft"
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      # The agent and the installer of a node must end before the removal starts.
+      maxSurge: 0
+      maxUnavailable: 100%
+  minReadySeconds: 0
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: weft
+        app.kubernetes.io/instance: "weft"
+    spec:
+      hostNetwork: true
+      hostPID: true
+      dnsPolicy: Default
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      priorityClassName: "system-node-critical"
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - operator: Exists
+      initContainers:
+        - name: remove-cni
+          image: "weft:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args: [cni, uninstall, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d]
+          securityContext:
+            # SELinux lets only privileged containers write to these directories.
+            privileged: true
+          volumeMounts:
+            - name: cni-bin
+              mountPath: /host/cni/bin
+            - name: cni-conf
+              mountPath: /host/cni/net.d
+      containers:
+        - name: done
+          image: "weft:0.1.0"
+          imagePullPolicy: IfNotPresent
+          command: [sleep, infinity]
+      volumes:
+        - name: cni-bin
+          hostPath:
+            path: "/opt/cni/bin"
+            type: DirectoryOrCreate
+        - name: cni-conf
+          hostPath:
+            path: "/etc/cni/net.d"
+            type: DirectoryOrCreate
+        - name: netns
+          hostPath:
+            path: "/run/netns"
+            type: DirectoryOrCreate
+        - name: run
+          hostPath:
+            path: "/run/weft"
+            type: DirectoryOrCreate
+        - name: state
+          hostPath:
+            path: "/var/lib/weft"
+            type: DirectoryOrCreate
+        - name: join-token
+          secret:
+            secretName: "weft-join-token"
+            optional: true
+            defaultMode: 256 # 0400
