@@ -19,6 +19,12 @@ export interface MetricSource {
   readonly read: () => Promise<readonly Sample[]> | readonly Sample[];
 }
 
+/** Counter or gauge without labels. */
+export interface ValueSource extends Pick<MetricSource, 'name' | 'kind' | 'help'> {
+  /** Returns the current value, or undefined if there is none. True is 1, and false is 0. */
+  readonly read: () => number | boolean | undefined;
+}
+
 /** Histogram without labels whose counts are read at each scrape. */
 export interface HistogramSource {
   /** Prometheus name of the histogram. The name begins with `weft_` and uses base units. */
@@ -115,6 +121,15 @@ export class Metrics {
         for (const { labels, value } of await source.read()) this.inc(labels, value);
       },
     });
+  }
+
+  /** Registers a counter or a gauge without labels. */
+  addValue({ read, ...source }: ValueSource): void {
+    const samples = (): Sample[] => {
+      const value = read();
+      return value === undefined ? [] : [{ labels: {}, value: Number(value) }];
+    };
+    this.add({ ...source, labels: [], read: samples });
   }
 
   /** Registers a histogram. */

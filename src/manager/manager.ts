@@ -7,6 +7,7 @@ import type { HostRoute } from '../ipam/address-space.ts';
 import type { CertificateMaker } from '../pki/authority.ts';
 import type { LocalNode, PortHolders } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
+import { ClusterHealth } from './cluster-health.ts';
 import { clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-stream.ts';
 import { poolUsage } from './objects/addresses.ts';
@@ -256,6 +257,16 @@ export class Manager {
     return this.#leader?.reconcileSeconds;
   }
 
+  /** Health of the cluster's services and nodes. Undefined on a follower. */
+  get health(): ClusterHealth | undefined {
+    return this.#leader?.health;
+  }
+
+  /** Number of transactions that this manager could not commit to the cluster store. */
+  get failedCommits(): number {
+    return this.#writer.failedCommits;
+  }
+
   #requireLeader(): Leader {
     if (this.#leader !== undefined) return this.#leader;
     throw new ManagerError({ code: 'UNAVAILABLE' }, 'this manager does not lead the cluster');
@@ -304,6 +315,7 @@ export class Leader {
   readonly sessionApi: Hono<{ Bindings: SessionBindings }>;
   /** Relay that fetches task logs from other nodes. */
   readonly logRelay: LogRelay;
+  readonly health: ClusterHealth;
   readonly #dispatcher: Dispatcher;
   readonly #reconciler: Reconciler;
 
@@ -317,6 +329,7 @@ export class Leader {
       onSessionEnd: (nodeId) => this.logRelay.sessionEnded(nodeId),
     });
     this.#reconciler = new Reconciler(deps);
+    this.health = new ClusterHealth(deps.state);
     this.sessionApi = sessionApi({
       dispatcher: this.#dispatcher,
       logRelay: this.logRelay,
@@ -330,6 +343,7 @@ export class Leader {
   }
 
   start(): void {
+    this.health.start();
     this.#dispatcher.start();
     this.#reconciler.start();
   }
@@ -341,6 +355,7 @@ export class Leader {
   stop(): void {
     this.#reconciler.stop();
     this.#dispatcher.stop();
+    this.health.stop();
   }
 
   /** Adds a node to the cluster. See {@link Dispatcher.join}. */

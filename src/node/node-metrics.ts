@@ -300,6 +300,12 @@ function addPathMetrics(metrics: Metrics, node: () => Node | undefined): void {
     'Largest outer packet that is sent to another node.',
     samples(({ mtuBytes }) => mtuBytes),
   );
+  metrics.addValue({
+    name: 'weft_overlay_mtu_bytes',
+    kind,
+    help: 'MTU of the tasks of this node on unencrypted networks.',
+    read: () => node()?.overlayMtuBytes,
+  });
   metrics.add({
     name: 'weft_peer_fast_path_state',
     kind,

@@ -89,6 +89,11 @@ export function renewalAtMs(
   return Math.max(atMs, requestedAtMs + RENEWAL_PAUSE_MS);
 }
 
+/** Returns the latest time that {@link renewalAtMs} plans for the renewal of a certificate. */
+export function latestRenewalAtMs(validity: Validity): number {
+  return issuedAtMs(validity) + lifeMs(validity) * RENEWAL_TO;
+}
+
 /**
  * Returns the retry delay after `failures` consecutive failed renewals. The delay starts at 5 s and
  * doubles, up to one hour or 5 % of the certificate's lifetime. Jitter shortens the delay by up to

@@ -96,7 +96,7 @@ function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateReco
  * @param discovered - Counts of the containers that joined the service by label, which count like
  *   tasks.
  */
-function serviceStatus(
+export function serviceStatus(
   state: ClusterState,
   service: ServiceRecord,
   discovered: DiscoveredCount = { all: 0, serving: 0 },

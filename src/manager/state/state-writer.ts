@@ -239,10 +239,16 @@ export class StateWriter {
   readonly #state: ClusterState;
   readonly #queue: QueuedWrite[] = [];
   #isWriting = false;
+  #failedCommits = 0;
 
   constructor(store: Store, state: ClusterState) {
     this.#store = store;
     this.#state = state;
+  }
+
+  /** Number of transactions that could not be committed. A refused change does not count. */
+  get failedCommits(): number {
+    return this.#failedCommits;
   }
 
   /**
@@ -302,6 +308,7 @@ export class StateWriter {
         `the cluster state changed during each of ${ATTEMPTS_MAX} attempts to write: try again`,
       );
     } catch (error) {
+      this.#failedCommits += 1;
       this.#queue.splice(0, batch.length);
       for (const { reject } of batch) reject(error);
     }

@@ -29,18 +29,8 @@ export function addFastPathMetrics(
     kind: 'gauge' | 'counter',
     name: string,
     help: string,
-    value: () => number | undefined,
-  ) =>
-    metrics.add({
-      name,
-      kind,
-      help,
-      labels: [],
-      read: () => {
-        const current = value();
-        return current === undefined ? [] : [{ labels: {}, value: current }];
-      },
-    });
+    read: () => number | undefined,
+  ) => metrics.addValue({ name, kind, help, read });
   const gauge = (name: string, field: 'isActive' | 'entries' | 'capacity', help: string) =>
     add('gauge', name, help, () => {
       const status = node()?.diagnostics.fastPath();

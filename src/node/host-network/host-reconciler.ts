@@ -5,16 +5,19 @@ import type { KernelSubsystem } from '../../io/linux/kernel-changes.ts';
  * Kinds of differences between the host's observed and desired network state, as the metric
  * `weft_host_repairs_total` labels them.
  */
-export type HostDifferenceKind =
-  | 'interface'
-  | 'address'
-  | 'route'
-  | 'rule'
-  | 'neighbour'
-  | 'setting'
-  | 'nftables'
-  | 'docker-user'
-  | 'socket';
+export const HOST_DIFFERENCE_KINDS = [
+  'interface',
+  'address',
+  'route',
+  'rule',
+  'neighbour',
+  'setting',
+  'nftables',
+  'docker-user',
+  'socket',
+] as const;
+
+export type HostDifferenceKind = (typeof HOST_DIFFERENCE_KINDS)[number];
 
 /** Difference between the host's observed network state and the state that weft needs. */
 export interface HostDifference {

@@ -8,6 +8,7 @@ import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256 } from '../../io/system.ts';
+import type { ClusterHealth } from '../../manager/cluster-health.ts';
 import type { ManagerSnapshot } from '../../manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
@@ -424,6 +425,26 @@ export class ManagerHost {
    */
   get reconcileSeconds(): HistogramCounts | undefined {
     return this.#lifecycle.running?.manager.reconcileSeconds;
+  }
+
+  /** Health of the cluster's services and nodes. Undefined unless this manager is the leader. */
+  get health(): ClusterHealth | undefined {
+    return this.#lifecycle.running?.manager.health;
+  }
+
+  /** Number of failed transactions since the cluster store was opened. */
+  get failedCommits(): number | undefined {
+    return this.#lifecycle.running?.manager.failedCommits;
+  }
+
+  /** True if an automatic backup is due and could not be written. */
+  get isBackupOverdue(): boolean {
+    return this.#maintenance.isBackupOverdue;
+  }
+
+  /** True if the cluster store needs a majority of the managers, as managed etcd does. */
+  get needsQuorum(): boolean {
+    return this.#lifecycle.running?.state.quorumAdvice !== undefined;
   }
 
   /** True if this host's cluster state is missing or damaged. */

@@ -67,6 +67,7 @@ export class StoreMaintenance {
   readonly #log: Log;
   #timers: readonly NodeJS.Timeout[] = [];
   #isMaintaining = false;
+  #isBackupOverdue = false;
 
   /**
    * @param running - Returns this host's manager, or undefined while the cluster store is not open.
@@ -75,6 +76,11 @@ export class StoreMaintenance {
     this.#clusterStore = clusterStore;
     this.#running = running;
     this.#log = log;
+  }
+
+  /** True from a failed automatic backup until the next successful one. */
+  get isBackupOverdue(): boolean {
+    return this.#isBackupOverdue;
   }
 
   /** Starts the timers for etcd maintenance and automatic backups, unless they already run. */
@@ -116,7 +122,9 @@ export class StoreMaintenance {
         manager.state.revision,
         backupFacts(manager.state),
       );
+      this.#isBackupOverdue = false;
     } catch (error) {
+      this.#isBackupOverdue = true;
       this.#log.warn({ error: String(error) }, 'cannot back up the cluster’s state');
     }
   }

@@ -1,0 +1,100 @@
+import { isJob } from '../core/service-spec.ts';
+import type { StoreEvent } from '../core/store.ts';
+import { serviceStatus } from './api/service-object.ts';
+import { discoveredCounts } from './objects/discovered-counts.ts';
+import type { ClusterState } from './state/cluster-state.ts';
+import { tableOfKey } from './state/record-keys.ts';
+import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
+import { isLive } from './state/task-states.ts';
+
+/** Task counts of one service, for metrics. */
+export interface ServiceHealth {
+  readonly name: string;
+  /** Running tasks, as in `weft service ls`. Undefined for a job, whose tasks are meant to end. */
+  readonly running: number | undefined;
+  /** Desired tasks, as in `weft service ls`. Undefined for a job. */
+  readonly desired: number | undefined;
+  /** Running tasks with the current spec. Undefined unless an update or rollback is in progress. */
+  readonly updated: number | undefined;
+  /** Tasks that failed or were rejected during this leader's term. */
+  readonly failures: number;
+}
+
+/** Leader's view of the health of the cluster's services and nodes, for metrics. */
+export class ClusterHealth {
+  readonly #state: ClusterState;
+  /**
+   * Number of failed tasks by service ID. The task history is too short to count them later. The
+   * map is BOUNDED by the cluster's services.
+   */
+  readonly #failures = new Map<string, number>();
+  #unsubscribe: (() => void) | undefined;
+
+  constructor(state: ClusterState) {
+    this.#state = state;
+  }
+
+  /** Starts counting failed tasks. */
+  start(): void {
+    this.#unsubscribe = this.#state.subscribe((changes) => {
+      for (const change of changes) this.#count(change);
+    });
+  }
+
+  stop(): void {
+    this.#unsubscribe?.();
+  }
+
+  services(): readonly ServiceHealth[] {
+    const discovered = discoveredCounts(this.#state);
+    return Array.from(this.#state.all('services'), (service) => {
+      const name = service.spec.Name ?? service.id;
+      const status = isJob(service.spec)
+        ? undefined
+        : serviceStatus(this.#state, service, discovered.get(name));
+      return {
+        name,
+        running: status?.RunningTasks,
+        desired: status?.DesiredTasks,
+        updated: this.#updatedTasks(service),
+        failures: this.#failures.get(service.id) ?? 0,
+      };
+    });
+  }
+
+  /** Returns the cluster's nodes, without the nodes that ran `weft leave`. */
+  nodes(): readonly NodeRecord[] {
+    return [...this.#state.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+  }
+
+  #updatedTasks({ id, update, taskVersion }: ServiceRecord): number | undefined {
+    if (update?.state !== 'updating' && update?.state !== 'rollback_started') return undefined;
+    return [...this.#state.tasksOfService(id)].filter(
+      (task) => task.taskVersion === taskVersion && isLive(task) && task.status.state === 'running',
+    ).length;
+  }
+
+  #count(change: StoreEvent): void {
+    if (change.kind !== 'put') {
+      if (tableOfKey(change.key) === 'services') this.#forgetRemovedServices();
+      return;
+    }
+    if (tableOfKey(change.entry.key) !== 'tasks') return;
+    // The casts are safe: a key's prefix determines the type of its value.
+    const task = change.entry.value as unknown as TaskRecord;
+    const before = change.previous?.value as unknown as TaskRecord | undefined;
+    if (!hasFailed(task) || (before !== undefined && hasFailed(before))) return;
+    if (this.#state.find('services', task.serviceId) === undefined) return;
+    this.#failures.set(task.serviceId, (this.#failures.get(task.serviceId) ?? 0) + 1);
+  }
+
+  #forgetRemovedServices(): void {
+    for (const id of this.#failures.keys()) {
+      if (this.#state.find('services', id) === undefined) this.#failures.delete(id);
+    }
+  }
+}
+
+function hasFailed({ status }: TaskRecord): boolean {
+  return status.state === 'failed' || status.state === 'rejected';
+}

@@ -1,0 +1,51 @@
+import { test } from 'tap';
+import { change, cluster } from '../support/manager-cluster.ts';
+import { type ManagerLab, serviceSpec } from '../support/manager-lab.ts';
+
+const servicesOf = (lab: ManagerLab) => lab.manager.health?.services();
+
+test('the leader counts each failed task once, also beyond the task history', async (t) => {
+  const { lab, agents } = await cluster(t, 1);
+  await lab.post('/services/create', serviceSpec('web', 1));
+  await lab.time.advance(1_000);
+  const healthy = { name: 'web', running: 1, desired: 1, updated: undefined, failures: 0 };
+  t.strictSame(servicesOf(lab), [healthy]);
+  for (let failures = 1; failures <= 8; failures += 1) {
+    const [task] = await lab.liveTasks('web');
+    await agents[0]?.reportState(task.ID, 'failed');
+    await lab.time.advance(1_000);
+    t.strictSame(servicesOf(lab), [{ ...healthy, running: 0, failures }]);
+    await lab.time.advance(6_000);
+  }
+  await lab.delete('/services/web');
+  await lab.time.advance(1_000);
+  t.strictSame(servicesOf(lab), []);
+  lab.manager.follow();
+  t.equal(lab.manager.health, undefined, 'a follower reports nothing');
+});
+
+test('a rolling update reports its progress, and no failures', async (t) => {
+  const { lab } = await cluster(t, 1);
+  await lab.post('/services/create', serviceSpec('web', 3));
+  await lab.time.advance(1_000);
+  await change(lab, 'web', {
+    ...serviceSpec('web', 3, { task: { ForceUpdate: 1 } }),
+    UpdateConfig: { Parallelism: 1, Delay: 10e9, Monitor: 5e9 },
+  });
+  const progress = new Set<number | undefined>();
+  for (let second = 0; second < 60; second += 1) {
+    await lab.time.advance(1_000);
+    progress.add(servicesOf(lab)?.[0]?.updated);
+  }
+  t.strictSame([...progress], [1, 2, 3, undefined]);
+  t.equal(servicesOf(lab)?.[0]?.failures, 0);
+});
+
+test('a job has no desired number of running tasks', async (t) => {
+  const { lab } = await cluster(t, 1);
+  await lab.post('/services/create', { ...serviceSpec('job', 1), Mode: { ReplicatedJob: {} } });
+  await lab.time.advance(1_000);
+  t.strictSame(servicesOf(lab), [
+    { name: 'job', running: undefined, desired: undefined, updated: undefined, failures: 0 },
+  ]);
+});
