@@ -188,12 +188,7 @@ export class HostAgent {
    */
   async #publishMetrics(address: ListenAddress): Promise<void> {
     const { agentMetrics } = await import('./node/agent-metrics.ts');
-    const metrics = agentMetrics(
-      () => this.#membership.node,
-      () => this.#membership.manager,
-      () => this.#membership.certificate,
-      this.#reconciler,
-    );
+    const metrics = agentMetrics(this.#membership, this.#reconciler, this.#options);
     const isLocal = isLoopbackHost(address.host);
     const serve = async (request: Request): Promise<Response> => {
       const host = request.headers.get('host');
