@@ -35,6 +35,7 @@ export function systemLog(level: string): Log {
     {
       level,
       base: null,
+      formatters: { level: (name) => ({ level: name }) },
       timestamp: pino.stdTimeFunctions.isoTime,
       // JSON omits the message of an Error.
       serializers: { error: (error: unknown) => (error instanceof Error ? String(error) : error) },

@@ -56,9 +56,9 @@ const METRIC_FAMILIES = [
   'process_resident_memory_bytes',
 ];
 
-/** Returns the error lines of an agent's log (pino level 50 and above). */
+/** Returns the error lines of an agent's log (levels error and fatal). */
 function errorsOf({ log }: LabAgent): readonly string[] {
-  return log.split('\n').filter((line) => /^\{"level":[56]0,/.test(line));
+  return log.split('\n').filter((line) => /^\{"level":"(error|fatal)",/.test(line));
 }
 
 test('a cluster of three hosts runs, scales and removes services', {

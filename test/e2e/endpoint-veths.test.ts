@@ -131,7 +131,7 @@ async function worksWithoutBpf(t: Test, world: World): Promise<void> {
   t.match((await manager.weft('status')).stdout, /State: +inactive.*\n +Reason: .*bpf.*EPERM/);
   t.ok(await connects(world, 'forbidden'), 'veths keep the programs of the previous agent');
   await checkTapTask(t, world, 'plain', server.netns);
-  t.notMatch(manager.log, /"level":[456]0.*(veth|fast path)/, 'no warning');
+  t.notMatch(manager.log, /"level":"(warn|error|fatal)".*(veth|fast path)/, 'no warning');
 }
 
 async function restarts(t: Test, world: World): Promise<void> {

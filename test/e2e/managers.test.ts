@@ -79,7 +79,7 @@ test('a cluster with three managers survives the loss of managers', {
   const [first, second, third] = managers as [LabAgent, LabAgent, LabAgent];
   t.teardown(() => {
     for (const { host, log } of t.passing() ? [] : cluster.agents) {
-      const lines = log.split('\n').filter((line) => /"level":[56]0/.test(line));
+      const lines = log.split('\n').filter((line) => /"level":"(error|fatal)"/.test(line));
       t.comment(`${host.name} logged: ${lines.slice(-20).join('\n')}`);
     }
   });

@@ -89,7 +89,7 @@ test('a cluster recovered with --force-new-cluster replaces the old cluster', {
   const warning = /Former manager host2 \(172\.30\.0\.2:2377\) has not returned.*weft node rm/;
   t.match((await first.weft('node', 'ls')).stderr, warning);
   t.match((await first.weft('status')).stdout, warning);
-  t.notMatch(first.log, /"level":50/, '--force-new-cluster logs no error');
+  t.notMatch(first.log, /"level":"error"/, '--force-new-cluster logs no error');
 
   const addresses = new AddressWatch(agents);
   t.teardown(() => addresses.end());

@@ -10,6 +10,6 @@ test('log lines escape control characters and still parse to the same JSON value
     encoding: 'utf8',
   });
   t.notMatch(stderr.trimEnd(), /[\p{Cc}\u202e]/u);
-  t.match(JSON.parse(stderr), { text, msg: 'said' });
+  t.match(JSON.parse(stderr), { level: 'info', text, msg: 'said' });
   t.end();
 });

@@ -104,7 +104,9 @@ export async function createWeb(manager: LabAgent, replicas: number): Promise<vo
 export function explain(t: Test, agents: readonly LabAgent[]): void {
   t.teardown(() => {
     for (const { host, log } of t.passing() ? [] : agents) {
-      const lines = log.split('\n').filter((line) => /"level":[456]0|address/.test(line));
+      const lines = log
+        .split('\n')
+        .filter((line) => /"level":"(warn|error|fatal)"|address/.test(line));
       t.comment(`Log of ${host.name}: ${lines.slice(-30).join('\n')}`);
     }
   });
