@@ -3,6 +3,7 @@ import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { agentAddress } from './common/agent-client.ts';
 import type { Cli, WeftCommand } from './common/command.ts';
 import type { Network, Node, Service } from './common/docker-types.ts';
+import { localSocket } from './common/local-socket.ts';
 import type { Terminal } from './common/terminal.ts';
 import { type CompletionSources, complete, type ObjectKind } from './completion-candidates.ts';
 import { COMPLETION_SCRIPTS } from './completion-scripts.ts';
@@ -49,13 +50,14 @@ export function completionCommand(
 
 /** Lists the names of one kind of object. Returns no names if the agent does not answer at once. */
 async function readNames(
-  { env }: Terminal,
+  terminal: Terminal,
   kind: ObjectKind,
   host: string | undefined,
 ): Promise<string[]> {
   let objects: unknown;
   try {
-    const http = new HttpClient(agentAddress(host, env), { peerName: 'the weft agent' });
+    const address = agentAddress(host, terminal.env, await localSocket(terminal, host));
+    const http = new HttpClient(address, { peerName: 'the weft agent' });
     const signal = AbortSignal.timeout(NAMES_TIMEOUT_MS);
     objects = await http.json('GET', kind === 'stack' ? '/services' : `/${kind}s`, { signal });
   } catch {

@@ -4,7 +4,13 @@ import { parseBoolean } from '../../core/host-config-values.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
-import { addressOrInterface, hostAndPort, nonEmpty, parseHostAndPort } from '../common/values.ts';
+import {
+  addressOrInterface,
+  hostAndPort,
+  MANAGER_PORT,
+  managerAddress,
+  nonEmpty,
+} from '../common/values.ts';
 import {
   type ClusterSettings,
   certExpiry,
@@ -14,9 +20,6 @@ import {
 } from './cluster-settings.ts';
 import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
-
-/** Default port of managers, the same as in Docker Swarm. */
-const MANAGER_PORT = 2_377;
 
 interface JoinOptions {
   readonly token: string;
@@ -133,17 +136,6 @@ export function dataPathAddr(): Option {
     '--data-path-addr <ip|interface>',
     'Address for VXLAN traffic; must be the advertised address',
   ).argParser(addressOrInterface);
-}
-
-/**
- * Parses a manager's address and adds the default port if needed. An IPv6 address without a port
- * needs no brackets.
- */
-function managerAddress(text: string): string {
-  if (parseHostAndPort(text) !== undefined) return text;
-  const host = /^\[[^\]]*\]$/.test(text) ? text.slice(1, -1) : text;
-  const isIpv6 = host.indexOf(':') !== host.lastIndexOf(':');
-  return hostAndPort(isIpv6 ? formatHostPort(host, MANAGER_PORT) : `${text}:${MANAGER_PORT}`);
 }
 
 async function joinCluster(cli: Cli, address: string, options: JoinOptions): Promise<void> {

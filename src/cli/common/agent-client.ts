@@ -9,6 +9,7 @@ import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
+import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type {
   AgentStatus,
   Endpoint,
@@ -100,12 +101,15 @@ export interface EndpointsQuery {
 export class AgentClient {
   readonly #http: HttpClient;
 
-  /** @param onWait - Called while a request waits for an agent that is starting. */
-  constructor(address: HttpAddress, onWait: () => void) {
+  /**
+   * @param onWait - Called while a request waits for an agent that is starting.
+   * @param localSocket - Path of the socket of this host's agent.
+   */
+  constructor(address: HttpAddress, onWait: () => void, localSocket: string) {
     this.#http = new HttpClient(address, {
       peerName: 'the weft agent',
       retryTimeoutMs: START_TIMEOUT_MS,
-      isStarting: () => isStarting(address),
+      isStarting: () => isStarting(address, localSocket),
       onWait,
     });
   }
@@ -484,21 +488,20 @@ export class AgentClient {
   }
 }
 
-/** Default address of the agent's API. */
-const HOST_DEFAULT = 'unix:///run/weft/weft.sock';
-
 /**
- * Creates a client for the agent at `--host`, or else at `WEFT_HOST`, or else at the default
- * socket.
+ * Creates a client for the agent at `--host`, or else at `WEFT_HOST`, or else at
+ * `localSocket`.
  *
+ * @param localSocket - Path of the socket of this host's agent.
  * @throws {CliError} if the address is invalid
  */
 export function connect(
   host: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
   onWait: () => void,
+  localSocket: string = SOCKET_DEFAULT,
 ): AgentClient {
-  return new AgentClient(agentAddress(host, env), onWait);
+  return new AgentClient(agentAddress(host, env, localSocket), onWait, localSocket);
 }
 
 /**
@@ -509,9 +512,10 @@ export function connect(
 export function agentAddress(
   host: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
+  localSocket: string,
 ): HttpAddress {
   const [origin, text] =
-    host === undefined ? ['WEFT_HOST', env.WEFT_HOST || HOST_DEFAULT] : ['--host', host];
+    host === undefined ? ['WEFT_HOST', env.WEFT_HOST || `unix://${localSocket}`] : ['--host', host];
   const address = parseAgentHost(text);
   if (address !== undefined) return address;
   throw usageError(
@@ -520,10 +524,10 @@ export function agentAddress(
   );
 }
 
-async function isStarting(address: HttpAddress): Promise<boolean> {
+async function isStarting(address: HttpAddress, localSocket: string): Promise<boolean> {
   if (address.kind !== 'unix') return false;
   const { isAgentStarting } = await import('../../io/starting-agent.ts');
-  return await isAgentStarting(address.path, `unix://${address.path}` === HOST_DEFAULT);
+  return await isAgentStarting(address.path, address.path === localSocket);
 }
 
 function parseAgentHost(text: string): HttpAddress | undefined {

@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 import { parseBase64 } from '../../core/base64.ts';
 import { formatIpCidr, parseIpCidr } from '../../core/cidr.ts';
-import { formatIp, parseIp } from '../../core/ip.ts';
+import { formatHostPort, formatIp, parseIp } from '../../core/ip.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
 import { usageError } from './cli-error.ts';
 
@@ -160,6 +160,20 @@ export function hostAndPort(text: string): string {
     throw new InvalidArgumentError('expected host:port, such as 0.0.0.0:2377');
   }
   return text;
+}
+
+/** Default port of managers, the same as in Docker Swarm. */
+export const MANAGER_PORT = 2_377;
+
+/**
+ * Parses a manager's address and adds the default port if needed. An IPv6 address without a port
+ * needs no brackets.
+ */
+export function managerAddress(text: string): string {
+  if (parseHostAndPort(text) !== undefined) return text;
+  const host = /^\[[^\]]*\]$/.test(text) ? text.slice(1, -1) : text;
+  const isIpv6 = host.indexOf(':') !== host.lastIndexOf(':');
+  return hostAndPort(isIpv6 ? formatHostPort(host, MANAGER_PORT) : `${text}:${MANAGER_PORT}`);
 }
 
 /** Validates a flag that is an IP address, a hostname or an interface name. */
