@@ -22,14 +22,20 @@ type HostMembership = Pick<
   'identity' | 'node' | 'certificate' | 'condition' | 'problems' | 'recovery'
 >;
 
-/** Builds the data that `weft status` shows for this host, inside or outside a cluster. */
+/**
+ * Builds the data that `weft status` shows for this host, inside or outside a cluster.
+ *
+ * @param joinProblem - Reason why the settings for init and join have not led into a cluster.
+ */
 export async function nodeStatus(
   version: string,
   hostname: string,
   { identity, node, certificate, condition, problems, recovery }: HostMembership,
+  joinProblem?: string,
 ): Promise<Readonly<Record<string, unknown>>> {
   if (identity === undefined || node === undefined) {
-    return { version, problems, node: { hostname }, cluster: undefined };
+    const all = joinProblem === undefined ? problems : [...problems, joinProblem];
+    return { version, problems: all, node: { hostname }, cluster: undefined };
   }
   const { ports, vteps, networks, endpoints, services, flows, aead, offloads } =
     await node.dataPlane.status();
