@@ -26,6 +26,20 @@ export type NodeResource =
   | { readonly kind: string; readonly count: number }
   | { readonly kind: string; readonly name: string };
 
+/** Settings with which a host outside a cluster creates or joins a cluster by itself. */
+export interface AutoJoinOptions {
+  /** True if this host creates the cluster. */
+  readonly init: boolean;
+  /** Hostname or advertised address of the one host that creates the cluster. */
+  readonly initNode?: string;
+  /** Address pools of the new cluster. An empty list selects the default pools. */
+  readonly addressPools: readonly string[];
+  /** Addresses of managers, as `HOST[:PORT]`. */
+  readonly managers: readonly string[];
+  /** Absolute path of the file with the join token. The file may appear later. */
+  readonly tokenPath?: string;
+}
+
 /** Validated configuration of an agent. */
 export interface AgentOptions {
   /** Absolute path of the directory for files that must survive a reboot. */
@@ -78,4 +92,6 @@ export interface AgentOptions {
   /** Labels that `engine.labels.*` constraints match. */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly NodeResource[];
+  /** Absent if the host waits for `weft init` or `weft join`. */
+  readonly autoJoin?: AutoJoinOptions;
 }

@@ -13,6 +13,7 @@ import { KernelChanges } from './io/linux/kernel-changes.ts';
 import { missingPrerequisites } from './io/linux/prerequisites.ts';
 import { packageVersion } from './io/package-version.ts';
 import { SYSTEM_CLOCK } from './io/system.ts';
+import { AutoJoin } from './node/auto-join.ts';
 import { ClusterLifecycle } from './node/cluster-lifecycle.ts';
 import { isForEngine, type SwarmRole, withEngine } from './node/containers/engine-api.ts';
 import { HostReconciler } from './node/host-network/host-reconciler.ts';
@@ -48,6 +49,7 @@ export class HostAgent {
   #changes: KernelChanges | undefined;
   readonly #reconciler: HostReconciler;
   readonly #membership: ClusterLifecycle;
+  readonly #autoJoin: AutoJoin | undefined;
   readonly #servers: HttpServer[] = [];
 
   /** @param onFailure - Called after a fatal failure of the agent. */
@@ -63,6 +65,8 @@ export class HostAgent {
     const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
     this.#reconciler = reconciler;
     this.#membership = new ClusterLifecycle({ log, engine, reconciler, onFailure }, options);
+    const { autoJoin } = options;
+    this.#autoJoin = autoJoin && new AutoJoin(this.#membership, log, { ...options, ...autoJoin });
   }
 
   /**
@@ -94,6 +98,7 @@ export class HostAgent {
     }
     const inCluster = this.#membership.identity !== undefined;
     this.#log.info({ socket: socketPath, inCluster }, 'agent ready');
+    void this.#autoJoin?.run();
   }
 
   /**
@@ -101,6 +106,7 @@ export class HostAgent {
    * agent process.
    */
   async stop(): Promise<void> {
+    this.#autoJoin?.close();
     await this.#reconciler.close();
     for (const server of this.#servers) await server.close();
     await this.#membership.close();
@@ -170,13 +176,21 @@ export class HostAgent {
       recovery: () => membership.recovery,
       init: (request) => membership.init(request),
       join: (request) => membership.join(request),
-      leave: (force) => membership.leave(force),
+      leave: async (force) => {
+        await this.#autoJoin?.noteMembership();
+        await membership.leave(force);
+      },
       info: () =>
         nodeInfo(packageVersion(), host, membership.identity, membership.node, isLocked()),
       version: () => nodeVersion(packageVersion(), host),
       diagnostics: () => membership.node?.diagnostics,
       status: async () => ({
-        ...(await nodeStatus(packageVersion(), this.#options.hostname, membership)),
+        ...(await nodeStatus(
+          packageVersion(),
+          this.#options.hostname,
+          membership,
+          this.#autoJoin?.problem,
+        )),
         failedRepairs: this.#reconciler.failures,
       }),
     };

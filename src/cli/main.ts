@@ -51,7 +51,7 @@ export async function main(
   runAgent: RunAgent = runRealAgent,
 ): Promise<number> {
   const terminal = escapingTerminal(processTerminal);
-  const program = createProgram(terminal, runAgent);
+  const { program } = createProgram(terminal, runAgent);
   let running: string | undefined;
   program.hook('preAction', (_, command) => {
     running = fullName(command);
@@ -78,7 +78,18 @@ async function runRealAgent(...parameters: Parameters<RunAgent>): Promise<void> 
   await agent.runAgent(...parameters);
 }
 
-function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
+/** Returns the command `weft` with all its subcommands and flags defined. */
+export async function commandTree(terminal: ProcessTerminal): Promise<WeftCommand> {
+  const { program, load } = createProgram(escapingTerminal(terminal), runRealAgent);
+  for (const command of program.commands) await load(command as WeftCommand);
+  return program;
+}
+
+/** Creates the command `weft`. `load` defines the flags and subcommands of a top-level command. */
+function createProgram(
+  terminal: Terminal,
+  runAgent: RunAgent,
+): { readonly program: WeftCommand; readonly load: (command: WeftCommand) => Promise<void> } {
   const program = new WeftCommand('weft');
   program
     .description('Overlay networks, services and a routing mesh for plain hosts')
@@ -102,17 +113,19 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
     const family = families.get(command);
     if (family === undefined) return;
     families.delete(command); // Shell completion may ask for a command that is already defined.
-    const [fill, { connect }] = await Promise.all([
+    const [fill, { connect }, { localSocket }] = await Promise.all([
       family.load(),
       import('./common/agent-client.ts'),
+      import('./common/local-socket.ts'),
     ]);
     const { host } = program.opts<{ readonly host?: string }>();
+    const socket = family.name === 'agent' ? undefined : await localSocket(terminal, host);
     let isWaiting = false;
     const onWait = (): void => {
       if (!isWaiting) terminal.writeError('weft: the agent is starting, waiting for it\n');
       isWaiting = true;
     };
-    fill(command, { terminal, client: () => connect(host, terminal.env, onWait) });
+    fill(command, { terminal, client: () => connect(host, terminal.env, onWait, socket) });
   };
   const completion: Family = {
     name: 'completion',
@@ -123,7 +136,7 @@ function createProgram(terminal: Terminal, runAgent: RunAgent): WeftCommand {
     families.set(program.command(family.name).description(family.description), family);
   }
   program.hook('preSubcommand', (_, command) => load(command as WeftCommand));
-  return program;
+  return { program, load };
 }
 
 function listFamilies(runAgent: RunAgent): readonly Family[] {

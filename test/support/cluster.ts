@@ -73,7 +73,8 @@ export class LabAgent {
     };
     const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value]);
     const command = [process.execPath, this.#program, 'agent', ...args];
-    const env = { ...process.env, ...this.environment };
+    // Tests must not read the real host's settings. Earlier releases lack the flag `--config`.
+    const env = { ...process.env, WEFT_CONFIG: 'none', ...this.environment };
     const child = this.#lab.spawn(this.host, command, { env });
     this.#process = child;
     this.log = '';

@@ -1,8 +1,11 @@
+import { Option } from 'commander';
 import type { AgentOptions } from '../../agent-options.ts';
+import { CONFIG_PATH_DEFAULT, RUN_DIRECTORY_DEFAULT } from '../common/agent-paths.ts';
 import { refused } from '../common/cli-error.ts';
-import { type Cli, repeatable, type WeftCommand } from '../common/command.ts';
+import { type Cli, commaList, repeatable, WeftCommand } from '../common/command.ts';
 import { SuggestingOption } from '../common/flag-words.ts';
-import { pair } from '../common/values.ts';
+import type { Terminal } from '../common/terminal.ts';
+import { managerAddress, nonEmpty, pair, subnet } from '../common/values.ts';
 
 /** Function that runs an agent until the agent is stopped. */
 export type RunAgent = (options: AgentOptions) => Promise<void>;
@@ -14,13 +17,45 @@ export type RunAgent = (options: AgentOptions) => Promise<void>;
  * @param runAgent - Function that runs the agent with the validated options.
  */
 export function agentCommand(runAgent: RunAgent): (command: WeftCommand, cli: Cli) => void {
-  return (command, cli) => fillAgent(command, cli, runAgent);
+  return (command, { terminal }) => {
+    addAgentFlags(command, terminal.hostname);
+    command.action(async ({ check }: { readonly check?: boolean }) => {
+      const { applySettings, formatSettings } = await import('./agent-settings.ts');
+      const settings = await applySettings(command, terminal);
+      if (check === true) terminal.write(formatSettings(command, settings));
+      else await runAgent(settings.options).catch(rethrow);
+    });
+  };
 }
 
-function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
+/**
+ * Returns the options with which `weft agent` would run on this host.
+ *
+ * @param flags - Flags of `weft agent`, such as `['--config', path]`.
+ * @throws {CliError} if a flag or the configuration file is invalid
+ */
+export async function configuredAgentOptions(
+  terminal: Terminal,
+  flags: readonly string[] = [],
+): Promise<AgentOptions> {
+  const command = new WeftCommand('weft agent');
+  addAgentFlags(command, terminal.hostname);
+  command.parse([...flags], { from: 'user' });
+  const { applySettings } = await import('./agent-settings.ts');
+  return (await applySettings(command, terminal)).options;
+}
+
+/** Defines the flags of `weft agent`. Each flag after `--check` is also a setting of the file. */
+export function addAgentFlags(command: WeftCommand, hostname: string): void {
   command
+    .option(
+      '--config <path>',
+      `YAML file with settings that are named like these flags; "none" reads no file (default: $WEFT_CONFIG, or ${CONFIG_PATH_DEFAULT})`,
+      nonEmpty,
+    )
+    .option('--check', 'Validate and print the effective settings without starting the agent')
     .option('--state-dir <path>', 'Directory for persistent state', '/var/lib/weft')
-    .option('--run-dir <path>', 'Directory for runtime state', '/run/weft')
+    .option('--run-dir <path>', 'Directory for runtime state', RUN_DIRECTORY_DEFAULT)
     .option('--socket <path>', 'Unix socket of the API (default: weft.sock in --run-dir)')
     .option(
       '--engine-socket <path>',
@@ -39,7 +74,12 @@ function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
       'Logging level: trace, debug, info, warn, error, fatal or silent',
       'info',
     )
-    .option('--hostname <name>', 'Hostname of this node in the cluster', cli.terminal.hostname)
+    .addOption(
+      new Option('--hostname <name>', 'Hostname of this node in the cluster').default(
+        hostname,
+        "the host's name",
+      ),
+    )
     .addOption(
       repeatable(
         '--label <name=value>',
@@ -54,11 +94,35 @@ function fillAgent(command: WeftCommand, cli: Cli, runAgent: RunAgent): void {
         pair,
       ),
     )
-    .option('--netns-prefix <prefix>', "Name prefix of the tasks' network namespaces", 'weft-')
-    .action(async (flags: Readonly<Record<string, unknown>>) => {
-      const { toAgentOptions } = await import('./agent-flags.ts');
-      await runAgent(toAgentOptions(flags)).catch(rethrow);
-    });
+    .option('--netns-prefix <prefix>', "Name prefix of the tasks' network namespaces", 'weft-');
+  addJoinFlags(command);
+}
+
+function addJoinFlags(command: WeftCommand): void {
+  command
+    .option('--init', 'Initialize a cluster if this host has never been in one')
+    .option(
+      '--init-node <name|ip>',
+      'Hostname or advertised address of the one node that initializes the cluster; the other nodes join',
+    )
+    .addOption(
+      commaList(
+        '--init-addr-pool <cidr>',
+        'Address pool of the cluster that --init or --init-node creates (default: as for "weft init")',
+        subnet,
+      ),
+    )
+    .addOption(
+      repeatable(
+        '--join <host[:port]>',
+        'Manager to join if this host has never been in a cluster (default: --init-node)',
+        managerAddress,
+      ),
+    )
+    .option(
+      '--join-token-file <path>',
+      'File with the join token; the agent waits for the file, and initializes no cluster while the file has a token',
+    );
 }
 
 function addNetworkFlags(command: WeftCommand): void {

@@ -1,17 +1,17 @@
 import { z } from 'zod';
 import {
   type AgentOptions,
+  type AutoJoinOptions,
   type DnsOptions,
   type ListenAddress,
   LOG_LEVELS,
   type NodeResource,
 } from '../../agent-options.ts';
 import { parseIp } from '../../core/ip.ts';
+import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Pair, PORT_MAX, parseHostAndPort } from '../common/values.ts';
 
-/** Default file name of the API socket in the run directory. */
-const SOCKET_NAME = 'weft.sock';
 /** Maximum length of a socket path: `sun_path` of unix(7) without the terminating zero. */
 const SOCKET_PATH_BYTES_MAX = 107;
 /** Default socket of the Docker Engine. */
@@ -145,7 +145,19 @@ const agentFlags = z.object({
       return z.NEVER;
     })
     .default([]),
+  init: z.boolean().default(false),
+  initNode: z
+    .string()
+    .refine((text) => HOSTNAME.test(text) || isIp(text), { error: 'a host name or an IP address' })
+    .optional(),
+  initAddrPool: z.array(z.string()).default([]),
+  join: z.array(z.string()).default([]),
+  joinTokenFile: absolutePath.optional(),
 });
+
+type AgentFlags = z.output<typeof agentFlags>;
+/** Function that words the refusal of a flag's value. */
+type Refuse = (name: keyof AgentFlags, expected: string) => string;
 
 function parseDnsAddress(text: string): ListenAddress | undefined {
   const isBare = isIp(text);
@@ -170,26 +182,37 @@ function isResource(value: string): boolean {
  * Validates the flags of `weft agent` and converts them to the agent's options.
  *
  * @param flags - Flag values by camel-case flag name, with defaults applied.
+ * @param places - File and line, by camel-case flag name, of the values that come from a file.
  * @throws {CliError} with one line per invalid flag, which names the given and the expected value
  */
-export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentOptions {
-  const socket = flags.socket ?? `${String(flags.runDir).replace(/\/+$/, '')}/${SOCKET_NAME}`;
+export function toAgentOptions(
+  flags: Readonly<Record<string, unknown>>,
+  places: ReadonlyMap<string, string> = new Map(),
+): AgentOptions {
+  const socket = flags.socket ?? socketIn(String(flags.runDir));
   const given: Readonly<Record<string, unknown>> = { ...flags, socket };
+  const refuse = (name: string, expected: string): string => {
+    const place = places.get(name);
+    const subject =
+      place === undefined
+        ? `Cannot use ${flagOf(name)}`
+        : `${place}: Cannot use ${flagOf(name).slice(2)}`;
+    const value = given[name] === true ? '' : ` ${JSON.stringify(asGiven(given[name]))}`;
+    return `${subject}${value}: expected ${expected}`;
+  };
   const checked = agentFlags.safeParse(given);
   if (!checked.success) {
-    const lines = checked.error.issues.map(({ path: [name], message }) => {
-      const value = JSON.stringify(asGiven(given[String(name)]));
-      return `Cannot use ${flagOf(String(name))} ${value}: expected ${message}`;
-    });
+    const lines = checked.error.issues.map(({ path: [name], message }) =>
+      refuse(String(name), message),
+    );
     throw usageError(lines.join('\n'));
   }
   const { data } = checked;
   if (flags.engineSocket === data.socket) {
-    throw usageError(
-      `Cannot use --engine-socket ${JSON.stringify(data.socket)}: expected a socket other than the agent's own`,
-    );
+    throw usageError(refuse('engineSocket', "a socket other than the agent's own"));
   }
-  requireOwnFastPathPort(data);
+  requireOwnFastPathPort(data, refuse);
+  const autoJoin = autoJoinOptions(data, refuse);
   return {
     stateDirectory: data.stateDir,
     runDirectory: data.runDir,
@@ -213,18 +236,45 @@ export function toAgentOptions(flags: Readonly<Record<string, unknown>>): AgentO
     netnsPrefix: data.netnsPrefix,
     labels: Object.fromEntries(data.label),
     genericResources: data.genericResource,
+    ...(autoJoin === undefined ? {} : { autoJoin }),
+  };
+}
+
+/** Combines the flags for init and join. Returns undefined if the flags ask for neither. */
+function autoJoinOptions(flags: AgentFlags, refuse: Refuse): AutoJoinOptions | undefined {
+  const { init, initNode, initAddrPool: addressPools, join, joinTokenFile: tokenPath } = flags;
+  const managers = join.length === 0 && initNode !== undefined ? [initNode] : join;
+  const joins = managers.length > 0;
+  if (init && joins) {
+    // Each host with these settings would create its own cluster.
+    throw usageError(refuse('init', 'either --init, or --init-node and --join'));
+  }
+  if (joins && tokenPath === undefined) {
+    throw usageError(refuse(join.length > 0 ? 'join' : 'initNode', '--join-token-file, too'));
+  }
+  if (addressPools.length > 0 && !init && initNode === undefined) {
+    throw usageError(refuse('initAddrPool', '--init or --init-node, too'));
+  }
+  if (!init && !joins) {
+    if (tokenPath === undefined) return undefined;
+    throw usageError(refuse('joinTokenFile', '--join, --init-node or --init, too'));
+  }
+  return {
+    init,
+    ...(initNode === undefined ? {} : { initNode }),
+    addressPools,
+    managers,
+    ...(tokenPath === undefined ? {} : { tokenPath }),
   };
 }
 
 /** Refuses a fast path port that another UDP socket of the agent needs. */
-function requireOwnFastPathPort(flags: z.output<typeof agentFlags>): void {
+function requireOwnFastPathPort(flags: AgentFlags, refuse: Refuse): void {
   const taken = (['dataPathPort', 'gossipPort'] as const).find(
     (name) => flags[name] === flags.fastPathPort,
   );
   if (taken === undefined) return;
-  throw usageError(
-    `Cannot use --fast-path-port "${flags.fastPathPort}": expected a port other than that of ${flagOf(taken)}`,
-  );
+  throw usageError(refuse('fastPathPort', `a port other than that of ${flagOf(taken)}`));
 }
 
 function dnsOptions(flags: {

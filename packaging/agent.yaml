@@ -1,0 +1,97 @@
+# Settings of the weft agent. See weft-agent.yaml(5).
+#
+# Each setting has the name of a flag of "weft agent". A flag takes precedence over its setting.
+# To change a setting, remove the "#" before its name. The values below are the defaults, unless
+# the text calls them an example. Put quotes around IPv6 addresses: "[::]:2377".
+#
+# Validate this file:  weft agent --check
+# Apply it:            systemctl restart weft
+
+# Directory for persistent state.
+#state-dir: /var/lib/weft
+
+# Directory for runtime state.
+#run-dir: /run/weft
+
+# Unix socket of the API. The default is weft.sock in run-dir. Example:
+#socket: /run/weft/weft.sock
+
+# Socket of the Docker Engine. "auto" uses /var/run/docker.sock, and "none" disables Docker support.
+#engine-socket: auto
+
+# Socket of the network plugin for Docker. "none" disables the plugin.
+#docker-plugin-socket: /run/docker/plugins/weft.sock
+
+# IP address or interface that is advertised to other nodes. The default is the source address of
+# the default route. Example:
+#advertise-addr: eth0
+
+# Address on which a manager listens for nodes.
+#listen-addr: 0.0.0.0:2377
+
+# UDP and TCP port for gossip.
+#gossip-port: 7946
+
+# UDP port for VXLAN traffic, if this node initializes the cluster.
+#data-path-port: 4789
+
+# Number of packet threads, from 1 to 8. The default depends on the number of CPU cores. Example:
+#packet-threads: 2
+
+# UDP segmentation offload: auto or off. "off" sends one datagram at a time.
+#udp-segmentation: auto
+
+# Forwarding of established flows in the kernel: auto or off. "off" sends every packet through the agent.
+#fast-path: auto
+
+# UDP port for VXLAN traffic of the fast path. The default is the cluster's data path port plus one. Example:
+#fast-path-port: 4790
+
+# Address of the Prometheus metrics endpoint. "none" disables the endpoint.
+#metrics-addr: 127.0.0.1:9477
+
+# Embedded DNS server: on or off.
+#dns: on
+
+# Address of the DNS server for programs on this host, as ip[:port]. "none" disables that server.
+#dns-stub: 127.0.0.89
+
+# Upstream resolvers for names outside the cluster, such as [192.0.2.53, "[2001:db8::53]:5353"].
+# An empty list selects the host's resolvers.
+#dns-upstream: []
+
+# Logging level: trace, debug, info, warn, error, fatal or silent.
+#log-level: info
+
+# Hostname of this node in the cluster. The default is the host's name. Example:
+#hostname: host1
+
+# Labels that engine.labels constraints can match, such as {disk: ssd, rack: r12}.
+#label: {}
+
+# Resources that tasks can reserve, such as {slots: 4} or [gpu=UUID1, gpu=UUID2].
+#generic-resource: {}
+
+# Name prefix of the tasks' network namespaces.
+#netns-prefix: weft-
+
+# The remaining settings replace "weft init" and "weft join". They act once: a host that has left
+# its cluster stays outside. "weft status" shows what the agent waits for.
+
+# Initialize a cluster with this host as its first manager. Set this on one host only.
+#init: false
+
+# Hostname or advertised address of the one node that initializes the cluster. The other nodes
+# join, so all hosts can share this file. Example:
+#init-node: 192.0.2.11
+
+# Address pools of the cluster that init or init-node creates, such as [10.128.0.0/16].
+# An empty list selects the pools of "weft init".
+#init-addr-pool: []
+
+# Managers to join, such as [192.0.2.11, "[2001:db8::12]:2377"]. An empty list selects init-node.
+#join: []
+
+# File with the output of "weft join-token --quiet worker". The agent waits for the file. No host
+# initializes a cluster while the file has a token. Example:
+#join-token-file: /etc/weft/join-token
