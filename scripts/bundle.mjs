@@ -1,7 +1,7 @@
 // Bundles src/ and its dependencies into a few files, for the npm package and the system tests.
 // Compared with about 1,500 separate modules, a bundled agent starts in two thirds of the time and
 // uses less memory.
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
@@ -77,11 +77,7 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
   const { build } = await import('esbuild');
   const { metafile } = await build({
     absWorkingDir: source,
-    entryPoints: [
-      ...PROGRAMS.filter((file) => existsSync(join(source, file))),
-      ...threads(source),
-      ...modules,
-    ],
+    entryPoints: [...PROGRAMS, ...threads(source), ...modules],
     // All entry points share one folder, because a module looks for its worker's file next to
     // itself.
     outdir: join(dist, 'src/cli'),

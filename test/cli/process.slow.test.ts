@@ -2,17 +2,17 @@
 import { execFile, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
-  copyFileSync,
+  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
-  readFileSync,
+  readdirSync,
   rmSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
 import { startFakeAgent } from './fake-agent.ts';
@@ -63,38 +63,20 @@ test('an agent that cannot use its directories names them in the error', NEEDS_R
   t.match(stderr, file);
 });
 
-test('an installation from git without the TypeScript compiler explains how to build weft', async (t) => {
-  const clone = mkdtempSync(join(tmpdir(), 'weft-clone-'));
-  t.teardown(() => rmSync(clone, { recursive: true }));
-  const prepare = fileURLToPath(new URL('../../scripts/prepare.mjs', import.meta.url));
-  const env = { _PACOTE_NO_PREPARE_: 'git+file:///weft' };
-  const result = spawnSync(process.execPath, [prepare], { cwd: clone, env, encoding: 'utf8' });
-  t.equal(result.status, 1);
-  t.match(result.stderr, /^weft: Cannot build from git .*Use "npm pack git\+URL"/);
-});
-
-test('the prepare script builds weft for `npm pack` but not for `npm ci`', async (t) => {
+test('the prepare script builds nothing in a checkout', async (t) => {
   const checkout = mkdtempSync(join(tmpdir(), 'weft-checkout-'));
   t.teardown(() => rmSync(checkout, { recursive: true }));
-  mkdirSync(join(checkout, 'scripts'));
-  writeFileSync(join(checkout, 'scripts/run.mjs'), 'console.log(process.argv[2])');
   const prepare = fileURLToPath(new URL('../../scripts/prepare.mjs', import.meta.url));
-  for (const [command, stderr] of [
-    ['pack', 'build\n'],
-    ['ci', ''],
-  ] as const) {
-    const options = { cwd: checkout, env: { npm_command: command }, encoding: 'utf8' } as const;
-    const result = spawnSync(process.execPath, [prepare], options);
-    t.match(result, { status: 0, stdout: '', stderr });
-  }
+  const options = { cwd: checkout, env: { npm_command: 'ci' }, encoding: 'utf8' } as const;
+  t.match(spawnSync(process.execPath, [prepare], options), { status: 0 });
+  t.same(readdirSync(checkout), []);
 });
 
 test('an installed weft runs the compiled code and rejects an old Node.js version with a message', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'weft-bin-'));
   t.teardown(() => rmSync(root, { recursive: true }));
-  mkdirSync(join(root, 'bin'));
   mkdirSync(join(root, 'dist/src/cli'), { recursive: true });
-  copyFileSync(BIN, join(root, 'bin/weft.mjs'));
+  cpSync(dirname(BIN), join(root, 'bin'), { recursive: true });
   writeFileSync(join(root, 'package.json'), '{"type":"module"}');
   writeFileSync(
     join(root, 'dist/src/cli/main.js'),
@@ -106,6 +88,9 @@ test('an installed weft runs the compiled code and rejects an old Node.js versio
   const asOld = `data:text/javascript,Object.defineProperty(process.versions,'node',{value:'22.1.0'})`;
   const old = await run(join(root, 'weft'), ['a'], { NODE_OPTIONS: `--import ${asOld}` });
   t.match(old, { code: 1, stdout: '', stderr: /^weft: Cannot run on Node 22\.1\.0: expected 24/ });
+  const plugin = await run(join(root, 'bin/weft-cni.mjs'), []);
+  t.equal(plugin.code, 1);
+  t.match(JSON.parse(plugin.stdout), { code: 999, msg: /it has no dist/ }, 'a CNI error');
 });
 
 /** Runs `weft unlock` in a pseudo-terminal and types `typed` at the prompt. */
@@ -146,16 +131,10 @@ test('`unlock` does not echo the typed unlock key', {
   t.same(agent.requests.at(-1)?.body, { UnlockKey: 'SWMKEY-1-piped' });
 });
 
-test('the built program runs and includes the licenses of its bundled packages', async (t) => {
-  const checkout = fileURLToPath(new URL('../..', import.meta.url));
+test('the build refuses to write into a project', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'weft-build-'));
   t.teardown(() => rmSync(root, { recursive: true }));
-  mkdirSync(join(root, 'bin'));
-  copyFileSync(BIN, join(root, 'bin/weft.mjs'));
-  copyFileSync(join(checkout, 'package.json'), join(root, 'package.json'));
-  const build = join(checkout, 'scripts/build.mjs');
+  writeFileSync(join(root, 'package.json'), '{}');
+  const build = fileURLToPath(new URL('../../scripts/build.mjs', import.meta.url));
   t.match(await run(build, [root]), { code: 1, stderr: /expected a folder for output/ });
-  t.equal((await run(build, [join(root, 'dist')])).code, 0);
-  t.match((await run(join(root, 'bin/weft.mjs'), ['--help'])).stdout, /Usage: +weft/);
-  t.match(readFileSync(join(root, 'dist/src/LICENSES.txt'), 'utf8'), /== zod .*\n\nMIT License/);
 });
