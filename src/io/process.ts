@@ -3,6 +3,7 @@ import { constants as fsConstants } from 'node:fs';
 import { access, readFile, stat } from 'node:fs/promises';
 import { constants as osConstants } from 'node:os';
 import { resolve } from 'node:path';
+import { outlivingContainer } from './linux/container-host.ts';
 
 /**
  * Search path for system programs. This is Debian's PATH for root, regardless of the agent's
@@ -178,7 +179,7 @@ export interface DetachedProcess {
 
 /**
  * Starts a process in a new session without a terminal. The process shares only the given
- * descriptors with the agent, and survives if the agent is killed.
+ * descriptors with the agent, and survives if the agent is killed or its container is removed.
  *
  * @param argv - Absolute path of the program, followed by its arguments.
  * @throws {Error} the operating system's error if the process cannot be created
@@ -187,7 +188,7 @@ export function spawnDetached(
   argv: readonly string[],
   options: DetachedOptions,
 ): Promise<DetachedProcess> {
-  const [program = '', ...args] = argv;
+  const [program = '', ...args] = outlivingContainer(argv);
   const child = spawn(program, args, {
     cwd: options.directory,
     env: options.env,

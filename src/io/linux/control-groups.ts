@@ -1,6 +1,7 @@
 import { mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import { HOST_ROOT, seesContainerHost } from './container-host.ts';
 
 /** Name of the parent cgroup of all weft cgroups. */
 const PARENT = 'weft';
@@ -68,9 +69,9 @@ export class ControlGroups {
     this.#hierarchies = findHierarchies(mountinfo, controllersOf);
   }
 
-  /** Discovers the cgroup controllers of this host. */
+  /** Discovers the cgroup controllers of this host, also from inside a container. */
   static async find(): Promise<ControlGroups> {
-    const mountinfo = await readFile('/proc/self/mountinfo', 'utf8');
+    const mountinfo = await readHostMounts();
     const paths = parseMounts(mountinfo).filter(({ type }) => type === 'cgroup2');
     const texts = await Promise.all(
       paths.map(async ({ path }): Promise<[string, string]> => {
@@ -189,6 +190,16 @@ export class ControlGroups {
   }
 }
 
+/**
+ * Returns the host's mountinfo, with mount points that this process can open. A container's own
+ * cgroup mounts show only the cgroups that are removed with the container.
+ */
+async function readHostMounts(): Promise<string> {
+  if (!seesContainerHost()) return await readFile('/proc/self/mountinfo', 'utf8');
+  const mountinfo = await readFile('/proc/1/mountinfo', 'utf8');
+  return mountinfo.replaceAll(/^(?:\S+ ){4}/gm, `$&${HOST_ROOT}`);
+}
+
 async function removeGroup(directory: string): Promise<void> {
   for (let round = 1; ; round += 1) {
     try {
@@ -238,7 +249,7 @@ function findHierarchies(
 /**
  * Parses mountinfo (proc(5)). In each line, the filesystem type and options follow a single hyphen.
  */
-function parseMounts(mountinfo: string): readonly {
+export function parseMounts(mountinfo: string): readonly {
   readonly path: string;
   readonly type: string;
   readonly options: string;

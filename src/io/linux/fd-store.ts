@@ -1,6 +1,7 @@
 import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import type { Log } from '../../core/capabilities.ts';
-import { killProcess, spawnDetached } from '../process.ts';
+import { killProcess, runCommand, spawnDetached } from '../process.ts';
+import { seesContainerHost } from './container-host.ts';
 import { FdQueue, socketPair } from './fd-queue.ts';
 import { check, close, pidfdGetfd, pidfdOpen } from './ffi.ts';
 
@@ -235,10 +236,24 @@ function reach(pid: number): FdQueue | undefined {
   return undefined;
 }
 
+/**
+ * Returns the command that starts the keeper's shell. An agent in a container prefers the host's
+ * shell, so that the keeper does not keep the file system of a removed container busy.
+ */
+async function keeperShell(): Promise<readonly string[]> {
+  if (!seesContainerHost()) return [SHELL];
+  const onHost = ['nsenter', '--mount=/proc/1/ns/mnt', '--', SHELL];
+  return await runCommand([...onHost, '-c', KEEPER_SCRIPT], { input: '\n' }).then(
+    () => onHost,
+    () => [SHELL], // Some container hosts have no shell.
+  );
+}
+
 async function startKeeper(queue: FdQueue, directory: string): Promise<number> {
+  const shell = await keeperShell();
   const [stdin, stdout] = socketPair();
   try {
-    const { pid } = await spawnDetached([SHELL, ...keeperArguments(directory)], {
+    const { pid } = await spawnDetached([...shell, ...keeperArguments(directory)], {
       directory: '/',
       env: {},
       stdin,

@@ -43,6 +43,10 @@ export const ioctlBuffer: Syscall<[fd: number, request: number, argument: Uint8A
 export const ioctlNumber: Syscall<[fd: number, request: number, argument: number]> = declare(
   'int ioctl(int fd, unsigned long request, uintptr_t argument)',
 );
+/** Calls fcntl(2) with a buffer as its argument. */
+export const fcntlBuffer: Syscall<[fd: number, command: number, argument: Uint8Array]> = declare(
+  'int fcntl(int fd, int command, void *argument)',
+);
 /** Moves only the calling thread into a namespace, with setns(2). */
 export const setns: Syscall<[fd: number, namespaceType: number]> = declare(
   'int setns(int fd, int nstype)',
