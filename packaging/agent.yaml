@@ -22,6 +22,13 @@
 # Socket of the network plugin for Docker. "none" disables the plugin.
 #docker-plugin-socket: /run/docker/plugins/weft.sock
 
+# Wait until the running agent exits, then take over: true or false. A new container of the agent
+# can then replace the old container without a gap.
+#standby: false
+
+# File that exists while the agent is ready or stands by, for a readiness probe. Example:
+#ready-file: /run/weft-ready
+
 # IP address or interface that is advertised to other nodes. The default is the source address of
 # the default route. Example:
 #advertise-addr: eth0

@@ -81,6 +81,10 @@ export interface AgentOptions {
   readonly metricsAddress?: ListenAddress;
   /** DNS options. Absent if the agent serves no DNS. */
   readonly dns?: DnsOptions;
+  /** True to wait until the running agent has exited, instead of refusing to start. */
+  readonly standby?: true;
+  /** Absolute path of a file that exists while the agent is ready or stands by. */
+  readonly readyFile?: string;
   readonly logLevel: LogLevel;
   /** Name of this node in the cluster. */
   readonly hostname: string;

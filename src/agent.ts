@@ -3,6 +3,9 @@ import { PacketThread } from './dataplane/packet-thread.ts';
 import { packetThreadsFor } from './dataplane/packet-thread-count.ts';
 import { usableCores } from './io/host-facts.ts';
 import { collectWhenIdle, limitFreeMemory } from './io/idle-gc.ts';
+import { setUpContainer } from './io/linux/container-setup.ts';
+import { NETNS_DIRECTORY } from './io/linux/netns.ts';
+import { ReadyFile } from './io/ready-file.ts';
 import { systemLog } from './io/system.ts';
 
 /**
@@ -20,19 +23,32 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   const log = systemLog(options.logLevel);
   const stopped = Promise.withResolvers<void>();
   const agent = new HostAgent({ ...options, packetThreads }, log, (error) => stopped.reject(error));
+  const stopping = new AbortController();
+  const readyFile = new ReadyFile(options.readyFile);
   for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     process.once(signal, () => {
       log.info({ signal }, 'stopping; tasks keep running');
+      stopping.abort();
       stopped.resolve();
     });
   }
   try {
-    await agent.start(threads).catch((error: unknown) => {
+    try {
+      await readyFile.remove();
+      await setUpContainer(log, [options.stateDirectory, options.runDirectory, NETNS_DIRECTORY]);
+      if (options.standby) await agent.standBy(() => readyFile.create(), stopping.signal);
+      if (stopping.signal.aborted) return;
+      await agent.start(threads);
+    } catch (error) {
       throw toStartError(error);
-    });
+    }
     collectWhenIdle();
-    await stopped.promise.finally(() => agent.stop());
+    await readyFile
+      .create()
+      .then(() => stopped.promise)
+      .finally(() => agent.stop());
   } finally {
+    await readyFile.remove();
     await Promise.all(threads.map((thread) => thread.close())); // Close any packet forwarding threads that were never used, as on a host outside a cluster.
   }
 }

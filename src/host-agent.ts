@@ -11,6 +11,7 @@ import { isForThisHost, isLoopbackHost } from './io/host-header.ts';
 import { type HttpServer, serveHttp } from './io/http-server.ts';
 import { KernelChanges } from './io/linux/kernel-changes.ts';
 import { missingPrerequisites } from './io/linux/prerequisites.ts';
+import { waitForTurn } from './io/linux/standby.ts';
 import { packageVersion } from './io/package-version.ts';
 import { SYSTEM_CLOCK } from './io/system.ts';
 import { AutoJoin } from './node/auto-join.ts';
@@ -67,6 +68,22 @@ export class HostAgent {
     this.#membership = new ClusterLifecycle({ log, engine, reconciler, onFailure }, options);
     const { autoJoin } = options;
     this.#autoJoin = autoJoin && new AutoJoin(this.#membership, log, { ...options, ...autoJoin });
+  }
+
+  /**
+   * Waits until the running agent has exited, or `signal` is aborted. Changes nothing that the
+   * running agent uses.
+   *
+   * @param onStandby - Called when this agent begins to wait, after it has checked the host.
+   * @throws {Error} if a prerequisite is missing
+   */
+  async standBy(onStandby: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    await requirePrerequisites();
+    const onWait = async (pid: number): Promise<void> => {
+      await onStandby();
+      this.#log.info({ agentPid: pid }, 'standing by until the running agent exits');
+    };
+    await waitForTurn(this.#options, onWait, signal);
   }
 
   /**

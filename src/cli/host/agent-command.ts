@@ -67,6 +67,9 @@ export function addAgentFlags(command: WeftCommand, hostname: string): void {
       'Socket of the network plugin for Docker; "none" disables the plugin',
       '/run/docker/plugins/weft.sock',
     );
+  command
+    .option('--standby', 'Wait until the running agent exits, then take over')
+    .option('--ready-file <path>', 'File that exists while the agent is ready or stands by');
   addNetworkFlags(command);
   command
     .option(

@@ -92,6 +92,8 @@ const agentFlags = z.object({
     .string()
     .regex(IP_OR_INTERFACE, { error: 'an IP address or the name of an interface' })
     .optional(),
+  standby: z.boolean().optional(),
+  readyFile: absolutePath.optional(),
   listenAddr: listenAddress,
   gossipPort: portNumber,
   dataPathPort: portNumber,
@@ -231,6 +233,8 @@ export function toAgentOptions(
     ...(data.fastPathPort === undefined ? {} : { fastPathPort: data.fastPathPort }),
     ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
     ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
+    ...(data.standby === true ? { standby: true } : {}),
+    ...(data.readyFile === undefined ? {} : { readyFile: data.readyFile }),
     logLevel: data.logLevel,
     hostname: data.hostname,
     netnsPrefix: data.netnsPrefix,
