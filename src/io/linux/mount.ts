@@ -1,3 +1,4 @@
+import { constants } from 'node:fs';
 import { check, close, EINVAL, errno, mount, open, SyscallError, umount2 } from './ffi.ts';
 
 // Constants from linux/mount.h.
@@ -10,8 +11,8 @@ const MS_MOVE = 8_192;
 const MS_REC = 16_384;
 const MS_SLAVE = 1 << 19;
 const MNT_DETACH = 2;
-// Constants from fcntl.h.
-const O_NOFOLLOW = 0o400_000;
+// Constants from fcntl.h. The value of O_NOFOLLOW differs between x86-64 and arm64.
+const { O_NOFOLLOW } = constants;
 const O_CLOEXEC = 0o2_000_000;
 const O_PATH = 0o10_000_000;
 
