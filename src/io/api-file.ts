@@ -1,4 +1,5 @@
 import { access } from 'node:fs/promises';
+import { heldFile } from './program-files.ts';
 
 /** Paths of the `api/` folder, relative to `src/io/` and to the compiled `dist/src/io/`. */
 const FOLDERS = ['../../api/', '../../../api/'];
@@ -11,6 +12,8 @@ const FOLDERS = ['../../api/', '../../../api/'];
 export async function findApiFile(name: string): Promise<URL> {
   for (const folder of FOLDERS) {
     const url = new URL(folder + name, import.meta.url);
+    const held = heldFile(url);
+    if (held !== undefined) return held;
     const isThere = await access(url).then(
       () => true,
       () => false,

@@ -3,14 +3,17 @@ import { readFileSync } from 'node:fs';
 /** Paths of `package.json`, relative to `src/io/` and to the compiled `dist/src/io/`. */
 const MANIFESTS = ['../../package.json', '../../../package.json'];
 
+/** Version that this process has read. An upgrade replaces the file under a running agent. */
+let version: string | undefined;
+
 /**
- * Returns the version of this weft installation.
+ * Returns the version of the running program.
  *
  * @throws {Error} if `package.json` is missing from the installation
  */
 export function packageVersion(): string {
   for (const manifest of MANIFESTS) {
-    const version = readVersion(new URL(manifest, import.meta.url));
+    version ??= readVersion(new URL(manifest, import.meta.url));
     if (version !== undefined) return version;
   }
   throw new Error('Cannot find the package.json of weft: install it again');

@@ -1,3 +1,5 @@
+import { threadEntry } from './program-files.ts';
+
 /**
  * Returns the URL of a worker thread's module: `.ts` in a source checkout, `.js` when compiled. The
  * compiler rewrites extensions only in import specifiers, not in strings.
@@ -6,5 +8,5 @@
  * @param module - Path relative to the caller, without an extension.
  */
 export function workerUrl(from: string, module: string): URL {
-  return new URL(`${module}${from.endsWith('.ts') ? '.ts' : '.js'}`, from);
+  return threadEntry(new URL(`${module}${from.endsWith('.ts') ? '.ts' : '.js'}`, from));
 }
