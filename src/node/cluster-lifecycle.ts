@@ -10,6 +10,7 @@ import { digestOfToken } from '../manager/objects/join-tokens.ts';
 import type { JoinResponse } from '../manager/protocol/session-protocol.ts';
 import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
 import { ManagerError, malformed } from '../manager/spec/manager-error.ts';
+import { TaskStore } from '../runtime/task-store.ts';
 import {
   AddressWatch,
   type ChosenUnderlay,
@@ -211,7 +212,37 @@ export class ClusterLifecycle {
     });
   }
 
-  async #resume({ identity: known, tls, ...chosen }: RecalledMember): Promise<void> {
+  /**
+   * Stops everything that an earlier agent left running, as a reboot would, and keeps the
+   * membership. Call this method instead of {@link resume}. No manager starts or is contacted.
+   *
+   * @throws {Error} if a saved file is unusable, or a port is in use
+   */
+  async cleanUp(): Promise<void> {
+    const recalled = await this.#recalled.catch(async (error: unknown) => {
+      if (error instanceof FileError) await (await this.#orphan()).endProcesses();
+      throw error;
+    });
+    if (recalled !== undefined) {
+      // Keep the records of the tasks. The next agent then reports that the tasks have ended, and
+      // does not run them a second time.
+      const tasks = new TaskStore(this.#deps, `${this.#options.stateDirectory}/assigned-tasks`);
+      const records = await tasks.list();
+      await (await this.#enterAgain(recalled)).node?.leave();
+      for (const record of records) await tasks.save(record);
+    }
+    await (await this.#orphan()).endProcesses();
+  }
+
+  async #resume(recalled: RecalledMember): Promise<void> {
+    const member = await this.#enterAgain(recalled);
+    await member.resumeManager();
+    member.connect();
+    this.#starting = undefined;
+    void this.#gate.open(member.manager);
+  }
+
+  async #enterAgain({ identity: known, tls, ...chosen }: RecalledMember): Promise<ClusterMember> {
     const { runDirectory } = this.#options;
     const generation = await nextGeneration(runDirectory, known.generation, SYSTEM_CLOCK.epochMs());
     const identity = identityAt(known, chosen, generation);
@@ -224,11 +255,7 @@ export class ClusterLifecycle {
         'no interface has the address of this node: nodes cannot reach it',
       );
     }
-    const member = await this.#enter({ identity, tls, underlay });
-    await member.resumeManager();
-    member.connect();
-    this.#starting = undefined;
-    void this.#gate.open(member.manager);
+    return await this.#enter({ identity, tls, underlay });
   }
 
   /** Starts watching the node's advertised address. */

@@ -1,5 +1,6 @@
 import type { Log } from '../core/capabilities.ts';
 import { eraseMember } from '../io/etcd/etcd-member.ts';
+import { MemberProcess } from '../io/etcd/member-process.ts';
 import { FileError } from '../io/file-error.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { RotatingBackups } from '../io/store/rotating-backups.ts';
@@ -147,11 +148,17 @@ export class OrphanedState {
     }
   }
 
-  async #erase(): Promise<void> {
+  /** Stops the process tasks, the fd store and etcd, and removes the fast path. */
+  async endProcesses(): Promise<void> {
     await this.#endTasks();
-    const { runDirectory } = this.#options;
-    await (await FdStore.open(this.#log, runDirectory)).end();
+    await (await FdStore.open(this.#log, this.#options.runDirectory)).end();
     await removeFastPath();
+    await new MemberProcess(this.#manager.memberDirectory).stop();
+  }
+
+  async #erase(): Promise<void> {
+    await this.endProcesses();
+    const { runDirectory } = this.#options;
     const { memberDirectory: dataDirectory } = this.#manager;
     await eraseMember({ dataDirectory, socketDirectory: `${runDirectory}/etcd`, name: '' });
     await this.#manager.erase();
