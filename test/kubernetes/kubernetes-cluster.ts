@@ -1,0 +1,252 @@
+import { execFileSync } from 'node:child_process';
+import { createHash, generateKeyPairSync, randomUUID } from 'node:crypto';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { isIPv6 } from 'node:net';
+import { join } from 'node:path';
+import { eventually } from '../support/cluster.ts';
+import { BUSYBOX_IMAGE, imageFiles } from '../support/docker-images.ts';
+import type { Lab, LabHost } from '../support/lab.ts';
+import { KubernetesNode, POD_IMAGE, STEP_MS } from './kubernetes-node.ts';
+
+/** Path of the configuration of the cluster's own network plugin. */
+export const PRIMARY_CONFIGURATION = '/etc/cni/net.d/10-pods.conflist';
+/** Name of the Service whose address the cluster's DNS server knows. */
+export const SERVICE_NAME = 'plain';
+
+/** Addresses of a cluster, by the family of its nodes. */
+const RANGES = {
+  ipv4: {
+    pods: '10.244.0.0/16',
+    podsOf: (index: number) => `10.244.${index}.0/24`,
+    services: '10.96.0.0/24',
+    dns: '10.96.0.10',
+    service: '10.96.0.80',
+    everything: '0.0.0.0/0',
+  },
+  ipv6: {
+    pods: 'fd00:244::/56',
+    podsOf: (index: number) => `fd00:244:0:${index}::/64`,
+    services: 'fd00:96::/112',
+    dns: 'fd00:96::10',
+    service: 'fd00:96::80',
+    everything: '::/0',
+  },
+};
+const CONTROLLERS = [
+  ...['daemonset', 'endpointslice', 'garbagecollector', 'nodelifecycle', 'serviceaccount'],
+  'root-ca-cert-publisher',
+];
+
+/** Returns an address in the form that precedes a port. */
+export function bracketed(address: string): string {
+  return isIPv6(address) ? `[${address}]` : address;
+}
+
+/**
+ * Kubernetes cluster in a lab. One host runs the control plane, and dnsmasq as the cluster's DNS
+ * server. The pod network consists of the plugins ptp and portmap, and of static routes.
+ */
+export class KubernetesCluster {
+  readonly nodes: KubernetesNode[] = [];
+  /** Host of the control plane, which runs no pods. */
+  readonly control: LabHost;
+  readonly #lab: Lab;
+  readonly #programs: string;
+  readonly #ranges: (typeof RANGES)['ipv4'];
+  readonly #kubeconfig: string;
+
+  /** @param programs - Directory of Kubernetes' programs and Helm. */
+  constructor(lab: Lab, programs: string) {
+    this.#lab = lab;
+    this.#programs = programs;
+    this.control = lab.addHost('control');
+    this.#ranges = isIPv6(this.control.address) ? RANGES.ipv6 : RANGES.ipv4;
+    this.#kubeconfig = join(lab.folder, 'kubeconfig');
+  }
+
+  /** ClusterIP that the DNS server returns for {@link SERVICE_NAME}. */
+  get serviceAddress(): string {
+    return this.#ranges.service;
+  }
+
+  /**
+   * Starts the control plane and the nodes, and waits until the nodes are ready.
+   *
+   * @param images - Paths of image archives for the nodes, in addition to {@link POD_IMAGE}.
+   */
+  async start(names: readonly string[], images: readonly string[]): Promise<void> {
+    const hosts = names.map((name) => this.#lab.addHost(name));
+    await this.#startControlPlane();
+    await this.#startDns();
+    const settings = {
+      programs: this.#programs,
+      kubeconfig: this.#kubeconfig,
+      podRange: this.#ranges.pods,
+      clusterDns: this.#ranges.dns,
+      images: [await this.#podImage(), ...images],
+    };
+    for (const host of hosts) {
+      const node = await KubernetesNode.create(this.#lab, host);
+      this.nodes.push(node);
+      writeFileSync(node.path(PRIMARY_CONFIGURATION), this.primaryConfiguration(node));
+      const routes = hosts.flatMap((other, index) =>
+        other === host ? [] : [`route add ${this.#ranges.podsOf(index)} via ${other.address}`],
+      );
+      this.#lab.ip([...routes, `route add default via ${this.control.address}`], host);
+    }
+    await Promise.all(this.nodes.map((node) => node.start(settings)));
+    const nodes = names.map((name) => `node/${name}`);
+    for (const node of nodes) await this.wait('create', node);
+    await this.wait('condition=Ready', ...nodes);
+    await this.wait('create', 'serviceaccount/default');
+  }
+
+  /** Returns the content of {@link PRIMARY_CONFIGURATION}, in the CNI version of flannel's. */
+  primaryConfiguration(node: KubernetesNode): string {
+    const subnet = this.#ranges.podsOf(this.nodes.indexOf(node));
+    const routes = [{ dst: this.#ranges.everything }];
+    const plugins = [
+      { type: 'ptp', ipMasq: false, ipam: { type: 'host-local', ranges: [[{ subnet }]], routes } },
+      { type: 'portmap', capabilities: { portMappings: true } },
+    ];
+    return `${JSON.stringify({ cniVersion: '0.3.1', name: 'pods', plugins }, undefined, 2)}\n`;
+  }
+
+  /** Runs kubectl. @returns its standard output */
+  async kubectl(...args: string[]): Promise<string> {
+    return await this.#run('kubectl', args);
+  }
+
+  /** Runs Helm. @returns its standard output */
+  async helm(...args: string[]): Promise<string> {
+    return await this.#run('helm', args);
+  }
+
+  /** Waits until objects meet a condition of `kubectl wait`. */
+  async wait(condition: string, ...objects: string[]): Promise<void> {
+    await this.kubectl('wait', `--for=${condition}`, `--timeout=${STEP_MS}ms`, ...objects);
+  }
+
+  /** Creates or changes objects. */
+  async apply(...items: object[]): Promise<void> {
+    const list = JSON.stringify({ apiVersion: 'v1', kind: 'List', items });
+    await this.kubectl('apply', '--filename', this.#file('objects.json', list));
+  }
+
+  /** Kills the nodes and removes their cgroups. Closing the lab ends the control plane. */
+  async stop(): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.stop()));
+  }
+
+  async #run(program: string, args: readonly string[]): Promise<string> {
+    const env = ['env', '-i', `HOME=${this.#lab.folder}`, `KUBECONFIG=${this.#kubeconfig}`];
+    const command = [...env, join(this.#programs, program), ...args];
+    return (await this.#lab.exec(this.control, command, 2 * STEP_MS)).stdout;
+  }
+
+  async #startControlPlane(): Promise<void> {
+    const at = (name: string): string => join(this.#lab.folder, name);
+    const token = randomUUID();
+    const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+    const key = this.#file('accounts.key', `${privateKey.export({ type: 'sec1', format: 'pem' })}`);
+    this.#spawn('etcd', [`--data-dir=${at('etcd')}`]);
+    this.#spawn('kube-apiserver', [
+      '--etcd-servers=http://127.0.0.1:2379',
+      `--advertise-address=${this.control.address}`,
+      `--cert-dir=${at('certificates')}`,
+      `--token-auth-file=${this.#file('tokens.csv', `${token},admin,admin,system:masters\n`)}`,
+      '--service-account-issuer=https://kubernetes.default.svc',
+      `--service-account-key-file=${key}`,
+      `--service-account-signing-key-file=${key}`,
+      `--service-cluster-ip-range=${this.#ranges.services}`,
+      '--kubelet-preferred-address-types=InternalIP',
+      '--allow-privileged',
+    ]);
+    const server = `https://${bracketed(this.control.address)}:6443`;
+    const cluster = { server, 'certificate-authority': at('certificates/apiserver.crt') };
+    const kubeconfig = {
+      apiVersion: 'v1',
+      kind: 'Config',
+      clusters: [{ name: 'lab', cluster }],
+      users: [{ name: 'admin', user: { token } }],
+      contexts: [{ name: 'lab', context: { cluster: 'lab', user: 'admin' } }],
+      'current-context': 'lab',
+    };
+    writeFileSync(this.#kubeconfig, JSON.stringify(kubeconfig), { mode: 0o600 });
+    const isReady = () => this.kubectl('get', '--raw=/readyz').catch(() => undefined);
+    await eventually('the API server is ready', isReady, STEP_MS);
+    const common = [`--kubeconfig=${this.#kubeconfig}`, '--leader-elect=false', '--secure-port=0'];
+    this.#spawn('kube-scheduler', common);
+    this.#spawn('kube-controller-manager', [
+      ...common,
+      `--controllers=${CONTROLLERS.join(',')}`,
+      `--flex-volume-plugin-dir=${at('volume-plugins')}`,
+      `--node-monitor-grace-period=${STEP_MS}ms`,
+    ]);
+  }
+
+  /** Starts dnsmasq behind a ClusterIP, so that the queries of pods pass through kube-proxy. */
+  async #startDns(): Promise<void> {
+    const { address } = this.control;
+    const { dns, service, podsOf } = this.#ranges;
+    const nodes = this.#lab.hosts.filter((host) => host !== this.control);
+    const routes = nodes.map((node, index) => `route add ${podsOf(index)} via ${node.address}`);
+    this.#lab.ip(routes, this.control);
+    this.#spawn('dnsmasq', [
+      ...['--no-daemon', '--conf-file=', '--no-resolv', '--no-hosts', '--local=/#/'],
+      `--host-record=${SERVICE_NAME}.default.svc.cluster.local,${service}`,
+    ]);
+    const ports = [{ port: 53, protocol: 'UDP' }];
+    await this.apply(
+      {
+        apiVersion: 'v1',
+        kind: 'Service',
+        metadata: { name: 'dns' },
+        spec: { clusterIP: dns, ports },
+      },
+      {
+        apiVersion: 'discovery.k8s.io/v1',
+        kind: 'EndpointSlice',
+        metadata: { name: 'dns', labels: { 'kubernetes.io/service-name': 'dns' } },
+        addressType: isIPv6(address) ? 'IPv6' : 'IPv4',
+        endpoints: [{ addresses: [address] }],
+        ports: ports.map((port) => ({ ...port, name: '' })),
+      },
+    );
+  }
+
+  /** Packs {@link POD_IMAGE} in the format of `docker save`. @returns the archive's path */
+  async #podImage(): Promise<string> {
+    const layer = await imageFiles(BUSYBOX_IMAGE);
+    const config = {
+      architecture: process.arch === 'x64' ? 'amd64' : process.arch,
+      os: 'linux',
+      config: { Cmd: ['sleep', '2147483647'], Env: ['PATH=/bin'] },
+      rootfs: {
+        type: 'layers',
+        diff_ids: [`sha256:${createHash('sha256').update(layer).digest('hex')}`],
+      },
+    };
+    const manifest = [{ Config: 'config.json', RepoTags: [POD_IMAGE], Layers: ['layer.tar'] }];
+    const folder = join(this.#lab.folder, 'image');
+    mkdirSync(folder);
+    this.#file('image/layer.tar', layer);
+    this.#file('image/config.json', JSON.stringify(config));
+    this.#file('image/manifest.json', JSON.stringify(manifest));
+    execFileSync('tar', ['-C', folder, '-cf', `${folder}.tar`, '.']);
+    return `${folder}.tar`;
+  }
+
+  /** Starts a program on the control host, with a log in the lab's folder. */
+  #spawn(name: string, args: readonly string[]): void {
+    const env = ['env', '-i', `PATH=${this.#programs}:/usr/sbin:/usr/bin`];
+    const toLog = ['sh', '-c', 'exec "$@" >"$0" 2>&1', join(this.#lab.folder, `${name}.log`)];
+    this.#lab.spawn(this.control, [...env, ...toLog, name, ...args], { stdio: 'ignore' });
+  }
+
+  #file(name: string, content: string | Buffer): string {
+    const path = join(this.#lab.folder, name);
+    writeFileSync(path, content);
+    return path;
+  }
+}
