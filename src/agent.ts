@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import type { AgentOptions } from './agent-options.ts';
 import { PacketThread } from './dataplane/packet-thread.ts';
 import { packetThreadsFor } from './dataplane/packet-thread-count.ts';
@@ -5,6 +6,7 @@ import { usableCores } from './io/host-facts.ts';
 import { collectWhenIdle, limitFreeMemory } from './io/idle-gc.ts';
 import { setUpContainer } from './io/linux/container-setup.ts';
 import { NETNS_DIRECTORY } from './io/linux/netns.ts';
+import { holdProgramFiles } from './io/program-files.ts';
 import { ReadyFile } from './io/ready-file.ts';
 import { systemLog } from './io/system.ts';
 
@@ -14,6 +16,7 @@ import { systemLog } from './io/system.ts';
  * @throws {Error} if the agent cannot start, or an essential component fails
  */
 export async function runAgent(options: AgentOptions): Promise<void> {
+  holdProgramFiles();
   limitFreeMemory();
   // The packet forwarding threads load their code while the main thread loads the rest of the
   // agent. Packets of running tasks wait until all threads have loaded.
@@ -40,7 +43,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
       if (stopping.signal.aborted) return;
       await agent.start(threads);
     } catch (error) {
-      throw toStartError(error);
+      throw withAction(error);
     }
     collectWhenIdle();
     await readyFile
@@ -53,8 +56,27 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   }
 }
 
-/** Prefixes "Cannot start the agent" to a file system error. Returns other errors unchanged. */
-function toStartError(error: unknown): unknown {
+/**
+ * Removes everything that a stopped agent left on this host, except the state directory.
+ *
+ * @returns false if no agent has run since the boot or the last cleanup
+ * @throws {Error} if an agent runs, or the cleanup fails
+ */
+export async function cleanUpAgent(options: AgentOptions): Promise<boolean> {
+  // A chroot also has no run directory, and must not touch the network that it shares with its host.
+  if (!existsSync(options.runDirectory)) return false;
+  const { HostAgent } = await import('./host-agent.ts');
+  const failed = Promise.withResolvers<never>();
+  const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
+  const agent = new HostAgent({ ...options, packetThreads }, systemLog('warn'), failed.reject);
+  await Promise.race([agent.cleanUp(), failed.promise]).catch((error: unknown) => {
+    throw withAction(error, 'clean up');
+  });
+  return true;
+}
+
+/** Prefixes the failed action to a file system error. Returns other errors unchanged. */
+function withAction(error: unknown, action = 'start the agent'): unknown {
   const hasPath = error instanceof Error && 'syscall' in error && 'path' in error;
-  return hasPath ? new Error(`Cannot start the agent: ${error.message}`, { cause: error }) : error;
+  return hasPath ? new Error(`Cannot ${action}: ${error.message}`, { cause: error }) : error;
 }

@@ -17,6 +17,7 @@ import { SYSTEM_CLOCK } from './io/system.ts';
 import { AutoJoin } from './node/auto-join.ts';
 import { ClusterLifecycle } from './node/cluster-lifecycle.ts';
 import { isForEngine, type SwarmRole, withEngine } from './node/containers/engine-api.ts';
+import { removeRunDirectory } from './node/files/run-directory.ts';
 import { HostReconciler } from './node/host-network/host-reconciler.ts';
 import { hostFacts } from './node/host-options.ts';
 import { type LocalAgent, localApi } from './node/local-api.ts';
@@ -116,6 +117,29 @@ export class HostAgent {
     const inCluster = this.#membership.identity !== undefined;
     this.#log.info({ socket: socketPath, inCluster }, 'agent ready');
     void this.#autoJoin?.run();
+  }
+
+  /**
+   * Removes the tasks, processes, interfaces and rules that an earlier agent left, and the run
+   * directory. Call this method instead of {@link start}.
+   *
+   * @throws {Error} if an agent runs, or the node cannot be restored
+   */
+  async cleanUp(): Promise<void> {
+    const { socketPath: path, runDirectory } = this.#options;
+    this.#membership.loadSaved();
+    await requirePrerequisites();
+    try {
+      // Serving the socket keeps agents away.
+      const refuse = () => Response.json({ message: '"weft cleanup" is running' }, { status: 503 });
+      this.#servers.push(await serveHttp(refuse, { kind: 'unix', path }));
+      this.#watcher.start();
+      await this.#servePlugin(); // The engine calls the driver when it removes a container.
+      await this.#membership.cleanUp();
+    } finally {
+      await this.stop();
+    }
+    await removeRunDirectory(runDirectory, this.#log);
   }
 
   /**

@@ -239,6 +239,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./cluster/gossip-commands.ts')).fillGossip,
   },
   {
+    name: 'cleanup',
+    description: 'Remove the tasks, interfaces and rules of a stopped agent; keep its state',
+    load: async () => (await import('./host/cleanup-command.ts')).fillCleanup,
+  },
+  {
     name: 'docker-plugin',
     description: 'Register weft as a managed Docker plugin on this host',
     load: async () => (await import('./host/docker-plugin-commands.ts')).fillDockerPlugin,
