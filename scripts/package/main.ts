@@ -6,6 +6,7 @@ import { Command, Option } from 'commander';
 import { ARCHITECTURES, type Architecture } from './binaries.ts';
 import { buildDeb } from './deb.ts';
 import { put, ROOT } from './files.ts';
+import { buildOci } from './oci.ts';
 import { buildTar } from './tar.ts';
 import { type PackageJob, stageTree } from './tree.ts';
 
@@ -13,6 +14,7 @@ import { type PackageJob, stageTree } from './tree.ts';
 const FORMATS = {
   deb: buildDeb,
   tar: buildTar,
+  oci: buildOci,
 } satisfies Record<string, (job: PackageJob) => string | Promise<string>>;
 
 interface Flags {
