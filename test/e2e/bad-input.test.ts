@@ -256,7 +256,14 @@ test('invalid user input is refused with a clear message', {
     const host = lab.addHost('poor');
     const folder = `${lab.folder}/poor`;
     mkdirSync(folder);
-    const agent = [process.execPath, WEFT, 'agent', '--state-dir', `${folder}/state`];
+    const agent = [
+      process.execPath,
+      WEFT,
+      'agent',
+      '--config=none',
+      '--state-dir',
+      `${folder}/state`,
+    ];
     const args = [...agent, '--run-dir', `${folder}/run`, '--metrics-addr', 'none'];
     const noTun = ['unshare', '-m', 'sh', '-c', 'mount -t tmpfs none /dev/net; exec "$@"', 'sh'];
     const withoutTun = await refusal(lab, host, [...noTun, ...args]);
