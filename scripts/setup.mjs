@@ -25,6 +25,7 @@ const PROGRAMS = {
   dig: { package: 'bind9-dnsutils', for: 'tests' },
   openssl: { package: 'openssl', for: 'tests' },
   tshark: { package: 'tshark', for: 'tests' },
+  mandoc: { package: 'mandoc', for: 'tests' },
   zsh: { package: 'zsh', for: 'tests' },
   fish: { package: 'fish', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
