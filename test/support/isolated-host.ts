@@ -16,7 +16,7 @@ import { Lines } from './lines.ts';
 const CGROUPS = '/sys/fs/cgroup';
 
 /** Shell script that joins the cgroups listed before `--`, then executes the command after `--`. */
-export const ENTER_GROUPS: string =
+const ENTER_GROUPS =
   'while [ "$1" != -- ]; do echo 0 >"$1/cgroup.procs" || exit; shift; done; shift; exec "$@"';
 
 /** Shell script of the host's PID 1. The arguments are the host's name, folder and mount commands. */
@@ -108,9 +108,11 @@ export class IsolatedHost {
     writeFileSync(this.path(path), content);
   }
 
-  /** Returns the command line that runs `command` on the host. */
-  command(command: readonly string[]): readonly string[] {
-    const groups = this.#roots.map((root) => join(root, 'init'));
+  /** Returns the command line that runs `command` on the host, by default in the cgroups of PID 1. */
+  command(
+    command: readonly string[],
+    groups: readonly string[] = this.#roots.map((root) => join(root, 'init')),
+  ): readonly string[] {
     const enter = ['nsenter', `--target=${this.#pid}`, '--mount', '--pid', '--uts', '--cgroup'];
     return ['sh', '-c', ENTER_GROUPS, 'sh', ...groups, '--', ...enter, '--', ...command];
   }
@@ -125,8 +127,8 @@ export class IsolatedHost {
   }
 
   /** Starts a command on the host. */
-  spawn(command: readonly string[]): ChildProcess {
-    return this.#lab.spawn(this.host, this.command(command));
+  spawn(command: readonly string[], groups?: readonly string[]): ChildProcess {
+    return this.#lab.spawn(this.host, this.command(command, groups));
   }
 
   /** Creates a cgroup in each of the host's hierarchies. Returns their paths on this machine. */
