@@ -14,6 +14,7 @@ const PROGRAMS = {
   ping: { package: 'iputils-ping', for: 'tests and bench' },
   iperf3: { package: 'iperf3', for: 'tests, demo and bench' },
   curl: { package: 'curl', for: 'tests' },
+  git: { package: 'git', for: 'tests' },
   ethtool: { package: 'ethtool', for: 'tests' },
   promtool: { package: 'prometheus', for: 'tests' },
   serf: { package: 'serf', for: 'tests and bench' },

@@ -22,7 +22,8 @@ export class LabAgent {
   readonly stateDirectory: string;
   /** JSON client for the agent's unix socket. */
   readonly api: HttpClient;
-  readonly #program: string;
+  /** Command that runs `weft`. */
+  readonly #command: readonly string[];
   readonly #flags: Readonly<Record<string, string>>;
   readonly #lab: Lab;
   readonly runDirectory: string;
@@ -35,16 +36,16 @@ export class LabAgent {
   onLog: (line: string) => void = () => {};
 
   /**
-   * @param program - Path of the `weft.mjs` to run.
+   * @param program - Path of the `weft.mjs` to run, or the command of an installed weft.
    * @param flags - Flags for every agent start, without leading dashes.
    */
   constructor(
     lab: Lab,
     host: LabHost,
-    program: string = WEFT,
+    program: string | readonly string[] = WEFT,
     flags: Readonly<Record<string, string>> = {},
   ) {
-    this.#program = program;
+    this.#command = typeof program === 'string' ? [process.execPath, program] : program;
     this.#flags = flags;
     this.#lab = lab;
     this.host = host;
@@ -72,7 +73,7 @@ export class LabAgent {
       ...more,
     };
     const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value]);
-    const command = [process.execPath, this.#program, 'agent', ...args];
+    const command = [...this.#command, 'agent', ...args];
     // Tests must not read the real host's settings. Earlier releases lack the flag `--config`.
     const env = { ...process.env, WEFT_CONFIG: 'none', ...this.environment };
     const child = this.#lab.spawn(this.host, command, { env });
@@ -126,7 +127,7 @@ export class LabAgent {
    */
   async weft(...args: readonly string[]): Promise<Output> {
     const url = `unix://${this.socket}`;
-    const command = [process.execPath, this.#program, '-H', url, ...args];
+    const command = [...this.#command, '-H', url, ...args];
     return await this.#lab.exec(this.host, command, 120_000);
   }
 
