@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
-# sha256: 887a171f3cc9e6708357b9328321b8a90f0e6d0eff3e259a6271714f794e667b
+# sha256: f9df4dd37e7280302cb13d68bcfbba3ddf720073ea17e80b08094db5b65329c7
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -40,7 +40,7 @@ spec:
         - operator: Exists
       initContainers:
         - name: remove-cni
-          image: "weft:0.1.0"
+          image: "localhost/weft:0.1.0"
           imagePullPolicy: IfNotPresent
           args: [cni, uninstall, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d]
           securityContext:
@@ -51,9 +51,26 @@ spec:
               mountPath: /host/cni/bin
             - name: cni-conf
               mountPath: /host/cni/net.d
+        - name: remove-network
+          image: "localhost/weft:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args: [cleanup, --engine-socket=none]
+          securityContext:
+            privileged: true
+          volumeMounts:
+            - name: state
+              mountPath: /var/lib/weft
+            - name: run
+              mountPath: /run/weft
+            - name: netns
+              mountPath: /run/netns
+              mountPropagation: Bidirectional
+            - name: join-token
+              mountPath: /etc/weft/join
+              readOnly: true
       containers:
         - name: done
-          image: "weft:0.1.0"
+          image: "localhost/weft:0.1.0"
           imagePullPolicy: IfNotPresent
           command: [sleep, infinity]
       volumes:

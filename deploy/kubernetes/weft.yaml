@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
-# sha256: 70a0a65158d57b9f73d6f9b16d2cbbe628e9f1f39acb525da497e2e8467c22a1
+# sha256: 9976944c99dc435e7ee7705fc72d8f60a4e86fa297a80fd4e3620a7be0a8f0e5
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -42,7 +42,7 @@ spec:
         # The container declares no ports. They would be host ports, which the pods of an update
         # cannot share.
         - name: agent
-          image: "weft:0.1.0"
+          image: "localhost/weft:0.1.0"
           imagePullPolicy: IfNotPresent
           args:
             - agent
@@ -95,13 +95,13 @@ spec:
               mountPath: /etc/weft/join
               readOnly: true
         - name: cni
-          image: "weft:0.1.0"
+          image: "localhost/weft:0.1.0"
           imagePullPolicy: IfNotPresent
           args: [cni, install, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d, --watch]
           resources:
             requests:
               cpu: 10m
-              memory: 48Mi
+              memory: 64Mi
           securityContext:
             # SELinux lets only privileged containers write to these directories.
             privileged: true

@@ -6,8 +6,9 @@ managerConfigMap: ''
 # Name of the Secret whose key "token" holds the join token. Nodes wait until the Secret exists.
 joinTokenSecret: weft-join-token
 
+# The default is the name in the image archive. Set your registry, unless every node has imported the archive.
 image:
-  repository: weft
+  repository: localhost/weft
   # The default is the chart's appVersion.
   tag: ''
   pullPolicy: IfNotPresent
@@ -33,7 +34,7 @@ cni:
   resources:
     requests:
       cpu: 10m
-      memory: 48Mi
+      memory: 64Mi
 
 # A CPU limit would delay packets. During an update, a node needs room for two pods.
 resources:
@@ -51,3 +52,5 @@ minReadySeconds: 10
 
 # True replaces the agents by pods that remove weft from their nodes. Run `helm uninstall` afterwards.
 uninstall: false
+# True makes `uninstall` also delete /var/lib/weft, including the manager's cluster state.
+purge: false

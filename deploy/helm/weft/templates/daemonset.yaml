@@ -52,6 +52,16 @@ spec:
           {{- include "weft.image" . | nindent 10 }}
           args: [cni, uninstall, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d]
           {{- include "weft.cniAccess" . | nindent 10 }}
+        - name: remove-network
+          {{- include "weft.image" . | nindent 10 }}
+          args: [cleanup, --engine-socket=none]
+          {{- include "weft.hostAccess" . | nindent 10 }}
+        {{- if .Values.purge }}
+        - name: remove-state
+          {{- include "weft.image" . | nindent 10 }}
+          command: [sh, -c, 'rm -rf /var/lib/weft/* /var/lib/weft/.[!.]*']
+          {{- include "weft.hostAccess" . | nindent 10 }}
+        {{- end }}
       containers:
         - name: done
           {{- include "weft.image" . | nindent 10 }}
