@@ -57,7 +57,7 @@ test('an agent that cannot use its directories names them in the error', NEEDS_R
   writeFileSync(file, '');
   const directories = ['--run-dir', file, '--state-dir', `${file}/state`];
   const noEngine = ['--engine-socket', 'none', '--docker-plugin-socket', 'none'];
-  const { code, stderr } = await run(BIN, ['agent', ...directories, ...noEngine]);
+  const { code, stderr } = await run(BIN, ['agent', '--config=none', ...directories, ...noEngine]);
   t.equal(code, 1);
   t.match(stderr, /^weft: Cannot start the agent: EEXIST: [^\n]*\n$/);
   t.match(stderr, file);
