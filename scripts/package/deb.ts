@@ -6,20 +6,16 @@ import { gzipSync } from 'node:zlib';
 import {
   link,
   listTree,
-  MANIFEST,
   normalizeTree,
+  PACKAGER,
   put,
   readSource,
   readWithScriptlets,
   run,
+  SYSTEM_VERSION,
   sourceDateSeconds,
 } from './files.ts';
 import { copyTree, type PackageJob } from './tree.ts';
-
-/** Version in the syntax of dpkg and rpm, where a tilde marks a prerelease. */
-export const SYSTEM_VERSION: string = MANIFEST.version.replaceAll('-', '~');
-/** Name and address of the builder. dpkg and rpm's changelog require both. */
-export const PACKAGER: string = `${process.env.DEBFULLNAME ?? 'weft'} <${process.env.DEBEMAIL ?? 'weft@packages.invalid'}>`;
 
 /** Builds the package and returns its path. */
 export function buildDeb({ tree, architecture, work, output, isFast }: PackageJob): string {

@@ -23,6 +23,11 @@ export const MANIFEST: {
   readonly devDependencies: { readonly node: string };
 } = JSON.parse(readSource('package.json'));
 
+/** Version in the syntax of dpkg and rpm, where a tilde marks a prerelease. */
+export const SYSTEM_VERSION: string = MANIFEST.version.replaceAll('-', '~');
+/** Name and address of the builder. dpkg and rpm's changelog require both. */
+export const PACKAGER: string = `${process.env.DEBFULLNAME ?? 'weft'} <${process.env.DEBEMAIL ?? 'weft@packages.invalid'}>`;
+
 /** Reads a text file of the checkout. */
 export function readSource(path: string): string {
   return readFileSync(join(ROOT, path), 'utf8');

@@ -7,12 +7,14 @@ import { ARCHITECTURES, type Architecture } from './binaries.ts';
 import { buildDeb } from './deb.ts';
 import { put, ROOT } from './files.ts';
 import { buildOci } from './oci.ts';
+import { buildRpm } from './rpm.ts';
 import { buildTar } from './tar.ts';
 import { type PackageJob, stageTree } from './tree.ts';
 
 /** Builder of each format. A builder returns the path of its package. */
 const FORMATS = {
   deb: buildDeb,
+  rpm: buildRpm,
   tar: buildTar,
   oci: buildOci,
 } satisfies Record<string, (job: PackageJob) => string | Promise<string>>;

@@ -1,5 +1,5 @@
 // Stages the files that every package format installs.
-import { cpSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { ARCHITECTURES, type Architecture, fetchLocked, fetchNode } from './binaries.ts';
 import { link, MANIFEST, normalizeTree, put, ROOT, readSource, run } from './files.ts';
@@ -34,14 +34,13 @@ export function stageTree(tree: string, architecture: Architecture): void {
   const home = join(tree, 'usr/lib/weft');
   stageProgram(home);
   stageShellFiles(join(tree, 'usr/share'), home);
+  stageManualPages(join(tree, 'usr/share/man'));
   stageBinaries(home, architecture);
   stageDocuments(join(tree, 'usr/share/doc/weft'), home, architecture);
   link(join(tree, 'usr/bin/weft'), '../lib/weft/weft');
   link(join(tree, 'usr/libexec/cni/weft-cni'), '../../lib/weft/weft-cni');
   copy('packaging/weft.service', join(tree, 'usr/lib/systemd/system/weft.service'));
-  mkdirSync(join(tree, 'etc/weft'), { recursive: true });
-  if (existsSync(join(ROOT, 'packaging/agent.yaml')))
-    copy('packaging/agent.yaml', join(tree, 'etc/weft/agent.yaml'));
+  copy('packaging/agent.yaml', join(tree, 'etc/weft/agent.yaml'));
   normalizeTree(tree);
 }
 
@@ -90,9 +89,14 @@ function stageShellFiles(share: string, home: string): void {
   }
 }
 
+function stageManualPages(folder: string): void {
+  run(process.execPath, ['scripts/package/manual-pages.ts', folder]);
+  run('gzip', ['--recursive', '--best', '--no-name', folder]);
+}
+
 function stageDocuments(folder: string, home: string, architecture: Architecture): void {
   for (const path of ['README.md', 'CHANGELOG.md', 'LICENSE', 'docs', 'deploy']) {
-    if (existsSync(join(ROOT, path))) copy(path, join(folder, path));
+    copy(path, join(folder, path));
   }
   const notices = [
     `== Node.js ${MANIFEST.devDependencies.node}`,
