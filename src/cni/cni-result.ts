@@ -54,7 +54,10 @@ export function extendResult(
     ...(hasDetails ? { mtu } : {}),
     sandbox: netnsPath,
   }));
-  const ips = attachments.flatMap(({ addresses }, index) =>
+  // The CHECK of the plugins `bridge` and `ptp` expects every address of the result on their own
+  // interface. The result therefore never mixes addresses of two plugins.
+  const addressed = previous.ips.length === 0 ? attachments : [];
+  const ips = addressed.flatMap(({ addresses }, index) =>
     addresses.map(({ address, gateway }) => ({
       ...(hasFamily ? { version: address.includes(':') ? '6' : '4' } : {}),
       interface: previous.interfaces.length + index,
@@ -62,7 +65,7 @@ export function extendResult(
       gateway,
     })),
   );
-  const routes = attachments
+  const routes = addressed
     .flatMap((attachment) => attachment.routes)
     .map(({ destination, gateway, metric }) => ({
       dst: destination,

@@ -1,5 +1,6 @@
 import type { FuzzTarget } from './target.ts';
 import * as certificates from './targets/certificates.ts';
+import { cniCalls } from './targets/cni.ts';
 import * as dns from './targets/dns.ts';
 import { flowFile } from './targets/flow-file.ts';
 import * as gossip from './targets/gossip.ts';
@@ -45,4 +46,5 @@ export const TARGETS: readonly FuzzTarget[] = [
   netlinkMessages,
   certificates.certificates,
   certificates.certificateRequests,
+  cniCalls,
 ];

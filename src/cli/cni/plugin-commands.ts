@@ -84,7 +84,7 @@ async function add(call: CniCall, warn: Warn): Promise<JsonObject> {
 
 /**
  * Detaches the container. A failed DEL keeps a pod from ending, so the command tolerates invalid
- * input and an absent agent. The agent removes the attachments of a deleted namespace by itself.
+ * input and an absent agent.
  */
 async function del(call: CniCall, warn: Warn): Promise<undefined> {
   if (!concernsWeft(call)) return;
@@ -92,7 +92,13 @@ async function del(call: CniCall, warn: Warn): Promise<undefined> {
     const { cniNetwork, socketPath } = readAgentTarget(call.config);
     const key = readRuntimeKey(call.env);
     const agent = new AttachmentClient(socketPath, ONE_ATTEMPT);
-    await detach(agent, await findAttachments(agent, cniNetwork, key));
+    const isDetached = await tolerate(warn, async () =>
+      detach(agent, await findAttachments(agent, cniNetwork, key)),
+    );
+    if (isDetached || !call.env.CNI_NETNS) return;
+    // Import late, so that the other calls do not pay for loading node:child_process.
+    const { deleteInterfaces } = await import('./offline-detach.ts');
+    await deleteInterfaces(readNetnsPath(call.env), interfaceNames(key.ifName));
   });
 }
 
@@ -177,12 +183,18 @@ function keyOf({ cniNetwork, containerId, ifName }: AttachmentKey): AttachmentKe
   return { cniNetwork, containerId, ifName };
 }
 
-/** Runs an action, and turns its {@link CniError} into a warning. */
-async function tolerate(warn: Warn, action: () => Promise<unknown>): Promise<void> {
+/**
+ * Runs an action, and turns its {@link CniError} into a warning.
+ *
+ * @returns true if the action succeeded
+ */
+async function tolerate(warn: Warn, action: () => Promise<unknown>): Promise<boolean> {
   try {
     await action();
+    return true;
   } catch (error) {
     if (!(error instanceof CniError)) throw error;
     warn(error);
+    return false;
   }
 }
