@@ -1,10 +1,8 @@
 #!/usr/bin/env node
-// Launcher of the CNI plugin.
-import { existsSync } from 'node:fs';
+// Launcher of the CNI plugin. This file must parse on Node 14, like launch.mjs.
+import { launch } from './launch.mjs';
 
-const source = new URL('../src/cli/cni/weft-cni.ts', import.meta.url);
-// Node does not strip types under node_modules, and the published package has no sources.
-const isCheckout = existsSync(source) && !source.pathname.includes('/node_modules/');
-const main = isCheckout ? source : new URL('../dist/src/cli/weft-cni.js', import.meta.url);
-const { runProcess } = await import(main.href);
-await runProcess(process.argv.slice(2), process.env);
+// A runtime reads errors from the standard output. Code 999 is `CNI_CODES.internal`.
+launch('src/cli/cni/weft-cni.ts', (msg) => {
+  process.stdout.write(`${JSON.stringify({ cniVersion: '1.0.0', code: 999, msg })}\n`);
+});
