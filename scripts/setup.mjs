@@ -4,7 +4,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { accessSync, constants, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { delimiter, join } from 'node:path';
+import { delimiter, join, resolve } from 'node:path';
 
 /** Debian package of each program that weft or its tests call. */
 const PROGRAMS = {
@@ -36,6 +36,7 @@ const PROGRAMS = {
   'qemu-system-x86_64': { package: 'qemu-system-x86', for: 'tests under other kernels' },
   modprobe: { package: 'kmod', for: 'tests under other kernels' },
   cpio: { package: 'cpio', for: 'tests under other kernels' },
+  '/usr/lib/cni/bridge': { package: 'containernetworking-plugins', for: 'tests' },
   dnsmasq: { package: 'dnsmasq-base', for: 'bench' },
   unbound: { package: 'unbound', for: 'bench' },
 };
@@ -171,7 +172,7 @@ function isOnPath(program) {
   const folders = [...(process.env.PATH ?? '').split(delimiter), ...EXTRA_PATH];
   return folders.some((folder) => {
     try {
-      accessSync(join(folder, program), constants.X_OK);
+      accessSync(resolve(folder, program), constants.X_OK);
       return true;
     } catch {
       return false;
