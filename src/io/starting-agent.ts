@@ -1,4 +1,4 @@
-import { readdir, readFile, readlink } from 'node:fs/promises';
+import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { uptime } from 'node:os';
 import { dirname } from 'node:path';
 import { parseProcessStat } from './process.ts';
@@ -11,23 +11,22 @@ const PROGRAM = /(^|\/)weft(\.mjs)?$/;
 
 /**
  * Checks whether a recently started `weft agent` process is about to open the given socket.
- * `systemctl restart` returns before the socket exists.
+ * `systemctl restart` returns before the socket exists. Synchronous reads keep the search fast on a
+ * host with thousands of processes.
  *
  * @param isDefault - True if `socketPath` is the default path, which the agent's command line need
  *   not name.
  */
-export async function isAgentStarting(socketPath: string, isDefault: boolean): Promise<boolean> {
+export function isAgentStarting(socketPath: string, isDefault: boolean): boolean {
   const places = [socketPath, dirname(socketPath)];
-  for (const pid of await readdir('/proc').catch(() => [])) {
+  for (const pid of existsSync('/proc') ? readdirSync('/proc') : []) {
     if (!/^\d+$/.test(pid)) continue;
     try {
-      const words = (await readFile(`/proc/${pid}/cmdline`, 'utf8')).split(/[\0=]/);
+      const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split(/[\0=]/);
       const isAgent = words.some((word, at) => PROGRAM.test(word) && words[at + 1] === 'agent');
       if (!isAgent) continue;
-      const isOurs = isDefault
-        ? await sharesNetwork(pid)
-        : places.some((place) => words.includes(place));
-      if (isOurs && (await isYoung(pid))) return true;
+      const isOurs = isDefault ? sharesNetwork(pid) : places.some((place) => words.includes(place));
+      if (isOurs && isYoung(pid)) return true;
     } catch {
       // Skip a process whose /proc files are unreadable: it has exited or belongs to another user.
     }
@@ -35,11 +34,11 @@ export async function isAgentStarting(socketPath: string, isDefault: boolean): P
   return false;
 }
 
-async function sharesNetwork(pid: string): Promise<boolean> {
-  return (await readlink(`/proc/${pid}/ns/net`)) === (await readlink('/proc/self/ns/net'));
+function sharesNetwork(pid: string): boolean {
+  return readlinkSync(`/proc/${pid}/ns/net`) === readlinkSync('/proc/self/ns/net');
 }
 
-async function isYoung(pid: string): Promise<boolean> {
-  const stat = parseProcessStat(await readFile(`/proc/${pid}/stat`, 'utf8'));
+function isYoung(pid: string): boolean {
+  const stat = parseProcessStat(readFileSync(`/proc/${pid}/stat`, 'utf8'));
   return stat !== undefined && uptime() - stat.startTicks / TICKS_PER_SECOND < START_SECONDS_MAX;
 }
