@@ -13,9 +13,10 @@ import { benchGossip, gossipPeers, gossipRows } from './gossip.ts';
 import { describeMachine } from './machine.ts';
 import type { BenchOptions, Row } from './rows.ts';
 import { printMarkdown, printRow, printTable } from './rows.ts';
+import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns [FLAG…]
+const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|start [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -40,6 +41,7 @@ const AREAS = {
   cluster: { bench: benchCluster, rows: clusterRows, peers: clusterPeers },
   docker: { bench: benchDocker, rows: dockerRows, peers: dockerPeers },
   dns: { bench: benchDns, rows: dnsRows, peers: dnsPeers },
+  start: { bench: benchStart, rows: startRows, peers: startPeers },
 };
 
 const args = process.argv.slice(2);
