@@ -1,5 +1,6 @@
 // Entry point of the CNI plugin. A runtime starts the plugin for every container, also for those
 // that do not use weft. The plugin therefore imports no npm package.
+import { readFileSync, writeFileSync } from 'node:fs';
 import {
   CNI_VERSIONS,
   decodeConfig,
@@ -18,18 +19,21 @@ export interface PluginOutcome {
   readonly output: JsonObject | undefined;
 }
 
+const [STDIN, STDOUT, STDERR] = [0, 1, 2] as const;
+
 const ABOUT = `weft-cni attaches containers to weft networks. A container runtime runs it with CNI_COMMAND set.
 CNI protocol versions supported: ${CNI_VERSIONS.join(', ')}
 `;
 
-/** Runs the command in `CNI_COMMAND` with the configuration `input`. */
+/** Runs the command in `CNI_COMMAND` with the configuration that `read` returns. */
 export async function runPlugin(
   env: Environment,
-  input: string,
+  read: () => string,
   warn: Warn,
 ): Promise<PluginOutcome> {
   let config: JsonObject = {};
   try {
+    const input = read();
     if (env.CNI_COMMAND === 'VERSION') {
       const cniVersion = responseVersion(input.trim() === '' ? {} : decodeConfig(input));
       return { exitCode: 0, output: { cniVersion, supportedVersions: CNI_VERSIONS } };
@@ -51,17 +55,23 @@ export async function runPlugin(
   }
 }
 
-/** Runs the plugin with the standard streams of this process, and sets the exit code. */
+/**
+ * Runs the plugin with the standard streams of this process, and sets the exit code. Uses the
+ * descriptors directly, because `process.stdin` and `process.stdout` are slow to load.
+ */
 export async function runProcess(_args: readonly string[], env: Environment): Promise<void> {
-  if (!env.CNI_COMMAND) {
-    process.stderr.write(ABOUT);
-    return;
-  }
-  let input = '';
-  for await (const chunk of process.stdin.setEncoding('utf8')) input += chunk;
-  const { exitCode, output } = await runPlugin(env, input, ({ message }) =>
-    process.stderr.write(`weft-cni: warning: ${message}\n`),
-  );
-  if (output !== undefined) process.stdout.write(`${JSON.stringify(output)}\n`);
+  if (!env.CNI_COMMAND) return writeFileSync(STDERR, ABOUT);
+  const warn: Warn = ({ message }) => writeFileSync(STDERR, `weft-cni: warning: ${message}\n`);
+  const { exitCode, output } = await runPlugin(env, readInput, warn);
+  if (output !== undefined) writeFileSync(STDOUT, `${JSON.stringify(output)}\n`);
   process.exitCode = exitCode;
+}
+
+function readInput(): string {
+  try {
+    return readFileSync(STDIN, 'utf8');
+  } catch (cause) {
+    const message = `Cannot read the configuration: ${(cause as Error).message}`;
+    throw new CniError(message, { code: 'ioFailure', cause });
+  }
 }

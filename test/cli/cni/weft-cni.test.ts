@@ -50,16 +50,23 @@ class ScriptedAgent {
       { socket: this.socket, ...keys },
       { CNI_COMMAND: command, CNI_NETNS: `${this.socket}.netns`, ...variables },
     );
-    return runPlugin(env, JSON.stringify(config), ({ message }) => this.warnings.push(message));
+    return runPlugin(
+      env,
+      () => JSON.stringify(config),
+      ({ message }) => this.warnings.push(message),
+    );
   }
 }
 
 test('VERSION repeats the version of the request, and lists the supported ones', async (t) => {
   const supportedVersions = ['0.3.0', '0.3.1', '0.4.0', '1.0.0', '1.1.0'];
-  t.strictSame(await runPlugin({ CNI_COMMAND: 'VERSION' }, '{"cniVersion":"1.0.0"}', t.error), {
-    exitCode: 0,
-    output: { cniVersion: '1.0.0', supportedVersions },
-  });
+  t.strictSame(
+    await runPlugin({ CNI_COMMAND: 'VERSION' }, () => '{"cniVersion":"1.0.0"}', t.error),
+    {
+      exitCode: 0,
+      output: { cniVersion: '1.0.0', supportedVersions },
+    },
+  );
 });
 
 test('ADD refuses bad input with a code and the field, and DEL accepts that input', async (t) => {
@@ -93,8 +100,15 @@ test('ADD refuses bad input with a code and the field, and DEL accepts that inpu
     t.strictSame(await agent.run('DEL', config, env), SILENT_SUCCESS);
   }
   for (const input of ['{', '[]', `{"a":${'['.repeat(9_999)}${']'.repeat(9_999)}}`]) {
-    t.match(await runPlugin({ CNI_COMMAND: 'ADD' }, input, t.error), { output: { code: 6 } });
-    t.strictSame(await runPlugin({ CNI_COMMAND: 'DEL' }, input, () => {}), SILENT_SUCCESS);
+    t.match(await runPlugin({ CNI_COMMAND: 'ADD' }, () => input, t.error), { output: { code: 6 } });
+    t.strictSame(
+      await runPlugin(
+        { CNI_COMMAND: 'DEL' },
+        () => input,
+        () => {},
+      ),
+      SILENT_SUCCESS,
+    );
   }
   t.match(await agent.run('GET', {}), { output: { code: 4, msg: /CNI_COMMAND "GET"/ } });
   t.match(await agent.run('GC', { network: 'shop' }), { output: { code: 1, msg: /1.1.0 for GC/ } });
