@@ -1,4 +1,5 @@
 import { join, resolve } from 'node:path';
+import { ANNOTATIONS_CAPABILITY } from '../../cni/plugin-config.ts';
 import { followDirectory } from '../../io/cni-install/directory-changes.ts';
 import { InstallError } from '../../io/cni-install/install-error.ts';
 import { chainPlugin, unchainPlugin } from '../../io/cni-install/plugin-chain.ts';
@@ -14,9 +15,6 @@ import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
-
-/** Capability with which a runtime passes a pod's annotations to a plugin. */
-const POD_ANNOTATIONS = 'io.kubernetes.cri.pod-annotations';
 
 interface Places {
   readonly binDir: string;
@@ -72,7 +70,7 @@ async function install(terminal: Terminal, options: InstallOptions): Promise<voi
   const versions = await copy();
   if (chain === undefined) return;
   const directory = resolve(terminal.directory, chain);
-  const entry = { type: PLUGIN_NAME, socket, capabilities: { [POD_ANNOTATIONS]: true } };
+  const entry = { type: PLUGIN_NAME, socket, capabilities: { [ANNOTATIONS_CAPABILITY]: true } };
   let keepsOtherEntry = false;
   const append = async (): Promise<string> => {
     const path = await chainPlugin(directory, { entry, versions, keepsOtherEntry });
