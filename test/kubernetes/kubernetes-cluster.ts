@@ -5,8 +5,9 @@ import { isIPv6 } from 'node:net';
 import { join } from 'node:path';
 import { eventually } from '../support/cluster.ts';
 import { BUSYBOX_IMAGE, imageFiles } from '../support/docker-images.ts';
+import type { IsolatedHost } from '../support/isolated-host.ts';
 import type { Lab, LabHost } from '../support/lab.ts';
-import { KubernetesNode, POD_IMAGE, STEP_MS } from './kubernetes-node.ts';
+import { createNode, logged, POD_IMAGE, STEP_MS, startNode } from './kubernetes-node.ts';
 
 /** Path of the configuration of the cluster's own network plugin. */
 export const PRIMARY_CONFIGURATION = '/etc/cni/net.d/10-pods.conflist';
@@ -47,7 +48,7 @@ export function bracketed(address: string): string {
  * server. The pod network consists of the plugins ptp and portmap, and of static routes.
  */
 export class KubernetesCluster {
-  readonly nodes: KubernetesNode[] = [];
+  readonly nodes: IsolatedHost[] = [];
   /** Host of the control plane, which runs no pods. */
   readonly control: LabHost;
   readonly #lab: Lab;
@@ -86,15 +87,15 @@ export class KubernetesCluster {
       images: [await this.#podImage(), ...images],
     };
     for (const host of hosts) {
-      const node = await KubernetesNode.create(this.#lab, host);
+      const node = await createNode(this.#lab, host);
       this.nodes.push(node);
-      writeFileSync(node.path(PRIMARY_CONFIGURATION), this.primaryConfiguration(node));
+      node.write(PRIMARY_CONFIGURATION, this.primaryConfiguration(node));
       const routes = hosts.flatMap((other, index) =>
         other === host ? [] : [`route add ${this.#ranges.podsOf(index)} via ${other.address}`],
       );
       this.#lab.ip([...routes, `route add default via ${this.control.address}`], host);
     }
-    await Promise.all(this.nodes.map((node) => node.start(settings)));
+    await Promise.all(this.nodes.map((node) => startNode(node, settings)));
     const nodes = names.map((name) => `node/${name}`);
     for (const node of nodes) await this.wait('create', node);
     await this.wait('condition=Ready', ...nodes);
@@ -102,7 +103,7 @@ export class KubernetesCluster {
   }
 
   /** Returns the content of {@link PRIMARY_CONFIGURATION}, in the CNI version of flannel's. */
-  primaryConfiguration(node: KubernetesNode): string {
+  primaryConfiguration(node: IsolatedHost): string {
     const subnet = this.#ranges.podsOf(this.nodes.indexOf(node));
     const routes = [{ dst: this.#ranges.everything }];
     const plugins = [
@@ -130,12 +131,12 @@ export class KubernetesCluster {
   /** Creates or changes objects. */
   async apply(...items: object[]): Promise<void> {
     const list = JSON.stringify({ apiVersion: 'v1', kind: 'List', items });
-    await this.kubectl('apply', '--filename', this.#file('objects.json', list));
+    await this.kubectl('apply', '--filename', this.#file(`${randomUUID()}.json`, list));
   }
 
   /** Kills the nodes and removes their cgroups. Closing the lab ends the control plane. */
   async stop(): Promise<void> {
-    await Promise.all(this.nodes.map((node) => node.stop()));
+    await Promise.all(this.nodes.map((node) => node.close()));
   }
 
   async #run(program: string, args: readonly string[]): Promise<string> {
@@ -239,9 +240,8 @@ export class KubernetesCluster {
 
   /** Starts a program on the control host, with a log in the lab's folder. */
   #spawn(name: string, args: readonly string[]): void {
-    const env = ['env', '-i', `PATH=${this.#programs}:/usr/sbin:/usr/bin`];
-    const toLog = ['sh', '-c', 'exec "$@" >"$0" 2>&1', join(this.#lab.folder, `${name}.log`)];
-    this.#lab.spawn(this.control, [...env, ...toLog, name, ...args], { stdio: 'ignore' });
+    const command = logged(this.#programs, join(this.#lab.folder, `${name}.log`), [name, ...args]);
+    this.#lab.spawn(this.control, command, { stdio: 'ignore' });
   }
 
   #file(name: string, content: string | Buffer): string {

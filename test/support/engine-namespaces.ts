@@ -43,8 +43,6 @@ export interface EngineFiles {
   readonly log: string;
   /** Address of the engine's DNS server. Defaults to the real host's DNS server. */
   readonly nameserver?: string;
-  /** Command that runs the creation of the namespaces, for example in further namespaces. */
-  readonly wrapper?: readonly string[];
 }
 
 /**
@@ -62,9 +60,9 @@ export class EngineNamespaces {
   readonly #exitHook = (): void => this.#destroyNow();
 
   private constructor(lab: Lab, host: LabHost, files: EngineFiles) {
-    const { folder, plugins, log, nameserver = '', wrapper = [] } = files;
+    const { folder, plugins, log, nameserver = '' } = files;
     this.host = host;
-    this.cgroup = engineCgroup(host);
+    this.cgroup = `${host.netns}-engine`;
     this.#lab = lab;
     this.#log = log;
     for (const path of [folder, plugins]) mkdirSync(path, { recursive: true });
@@ -73,7 +71,7 @@ export class EngineNamespaces {
     // docker-init reaps the orphaned processes of shims and daemons.
     const script = `${prepare} && exec docker-init -- sleep infinity >>"$LOG" 2>&1`;
     const environment = [...this.#environment(), `PLUGINS=${plugins}`, `NAMESERVER=${nameserver}`];
-    this.#child = lab.spawn(host, [...environment, ...wrapper, ...namespaces, 'sh', '-c', script]);
+    this.#child = lab.spawn(host, [...environment, ...namespaces, 'sh', '-c', script]);
     process.once('exit', this.#exitHook);
   }
 
@@ -167,11 +165,6 @@ export class EngineNamespaces {
     const trees = ['', ...readdirSync(CGROUPS)].map((tree) => join(CGROUPS, tree, this.cgroup));
     return trees.filter((tree) => existsSync(tree));
   }
-}
-
-/** Returns the name of the parent cgroup of a host's containers. */
-export function engineCgroup(host: LabHost): string {
-  return `${host.netns}-engine`;
 }
 
 /** Returns the unreaped children of a process, or an empty list if the process has exited. */
