@@ -30,6 +30,8 @@ const BIN = 'node_modules/.bin';
 const MATRIX_FLAG = '--matrix';
 /** Timeout of the comparison with Ansible, including the installation of Ansible. */
 const ANSIBLE_TIMEOUT_SECONDS = 1_800;
+/** Timeout of one run on a Kubernetes cluster, including the installation of Kubernetes. */
+const KUBERNETES_TIMEOUT_SECONDS = 1_800;
 /** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
 const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
 
@@ -80,6 +82,16 @@ const TASKS = {
     const jobs = [job, { ...job, env: { WEFT_TEST_DOCKERD: CURRENT_ENGINE } }];
     return await runTests([{ concurrency: 1, jobs }]);
   },
+  kubernetes: async () => {
+    if (!installPrograms()) return 1;
+    const job = {
+      files: ['test/kubernetes/daemonset.ts'],
+      timeoutSeconds: KUBERNETES_TIMEOUT_SECONDS,
+    };
+    const jobs = [job, { ...job, env: { WEFT_TEST_FAMILY: 'ipv6' } }];
+    return await runTests([{ concurrency: 1, jobs }]);
+  },
+  chart: () => node('scripts/render-chart.ts'),
   check: () => {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.
     const hasClang = spawnSync('clang', ['--version']).status === 0;
