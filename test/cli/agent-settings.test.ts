@@ -3,6 +3,8 @@ import { test } from 'tap';
 import { parse } from 'yaml';
 import type { AgentOptions } from '../../src/agent-options.ts';
 import { WeftCommand } from '../../src/cli/common/command.ts';
+import { localSocket } from '../../src/cli/common/local-socket.ts';
+import type { Terminal } from '../../src/cli/common/terminal.ts';
 import { addAgentFlags } from '../../src/cli/host/agent-command.ts';
 import { formOf, settingsOf } from '../../src/cli/host/agent-settings.ts';
 import { weft } from './fake-agent.ts';
@@ -142,4 +144,18 @@ test('--check prints a file that gives the same options, and starts no agent', a
     code: 1,
     stdout: /^$/,
   });
+});
+
+test('other commands follow a moved socket, and ignore a broken file', async (t) => {
+  const folder = t.testdir({ 'weft.sock': '', other: '' });
+  for (const [text, expected] of [
+    [`run-dir: ${folder}/`, `${folder}/weft.sock`],
+    [`{"run-dir": "/a", "socket": "${folder}/other"}`, `${folder}/other`],
+    [`socket: ${folder}/other\n\tbroken: [`, '/run/weft/weft.sock'],
+    [PACKAGED, '/run/weft/weft.sock'],
+  ]) {
+    const readFile = async () => new TextEncoder().encode(text);
+    const terminal = { env: {}, readFile } as unknown as Terminal;
+    t.equal(await localSocket(terminal, undefined), expected);
+  }
 });

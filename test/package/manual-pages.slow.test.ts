@@ -6,7 +6,10 @@ import { items, page, section } from '../../scripts/package/roff.ts';
 import { weft } from '../cli/fake-agent.ts';
 
 const NEEDS_MANDOC = {
-  skip: process.getuid?.() !== 0 && spawnSync('mandoc', ['-V']).error && 'needs mandoc',
+  skip:
+    process.getuid?.() !== 0 &&
+    spawnSync('mandoc', { input: '' }).error !== undefined &&
+    'needs mandoc',
 };
 
 /** Renders a page with mandoc, as plain text on one line. */
