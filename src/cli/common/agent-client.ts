@@ -527,7 +527,7 @@ export function agentAddress(
 async function isStarting(address: HttpAddress, localSocket: string): Promise<boolean> {
   if (address.kind !== 'unix') return false;
   const { isAgentStarting } = await import('../../io/starting-agent.ts');
-  return await isAgentStarting(address.path, address.path === localSocket);
+  return isAgentStarting(address.path, address.path === localSocket);
 }
 
 function parseAgentHost(text: string): HttpAddress | undefined {
