@@ -1,0 +1,262 @@
+# Prometheus alert rules for weft. docs/production.md has the remedy for each alert.
+#
+# - The labels "cluster" and "job" identify a cluster, so every aggregation and join keeps both.
+# - A fault that many nodes observe is one alert for the cluster.
+# - Only the leader reports services and nodes. last_over_time() bridges a change of the leader,
+#   which would otherwise resolve those alerts and fire them again.
+groups:
+  # A lost node fires only one of WeftNodeDown, WeftNodeWithoutSession and WeftAgentDown.
+  - name: weft-nodes
+    rules:
+      - record: weft:node_down
+        expr: max by (cluster, job, node, hostname, availability) (last_over_time(weft_cluster_node_down[1m])) == 1
+
+      - alert: WeftNodeDown
+        expr: weft:node_down{availability!="drain"} unless on (cluster, job, node) weft_node_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.hostname }} is down, and its agent does not answer.
+          runbook: Check the host and "journalctl -u weft". Drain a node before maintenance.
+
+      - alert: WeftAgentDown
+        expr: |
+          up{job=~"weft.*"} == 0
+          unless on (cluster, job, instance)
+          (last_over_time(weft_node_info[1d]) and on (cluster, job, node) weft:node_down)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape the agent at {{ $labels.instance }}.
+          runbook: Check "systemctl status weft", --metrics-addr and the firewall.
+
+      - alert: WeftNodeWithoutSession
+        expr: weft_session_connected == 0 and on (cluster, job) last_over_time(weft_manager_leading[1m]) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The agent at {{ $labels.instance }} runs, but has no session with the leader.
+          runbook: Run "weft status" on the host for the reason. Check port 2377 of the managers.
+
+      - alert: WeftAgentRestarting
+        expr: changes(process_start_time_seconds{job=~"weft.*"}[15m]) > 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The agent at {{ $labels.instance }} restarts repeatedly.
+          runbook: Read "journalctl -u weft" for the reason of the exits.
+
+      - alert: WeftNotScraped
+        expr: absent(up{job=~"weft.*"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus has no weft targets, so most alerts cannot fire.
+          runbook: Add the agents to a job whose name begins with "weft".
+
+  - name: weft-managers
+    rules:
+      - alert: WeftNoLeader
+        expr: count by (cluster, job) (up{job=~"weft.*"}) unless on (cluster, job) weft_manager_leading == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has no leader, so failed tasks are not replaced.
+          runbook: Run "weft store status" on the managers. Start or unlock managers until they have a quorum.
+
+      - alert: WeftSeveralLeaders
+        expr: sum by (cluster, job) (weft_manager_leading) > 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} managers lead. A recovery has split the cluster, or two clusters share their labels."
+          runbook: Connect the two sides of the recovery, or give each cluster its own label "cluster".
+
+      - alert: WeftQuorumAtRisk
+        expr: |
+          max by (cluster, job) (
+            last_over_time(weft_cluster_managers_reachable[1m])
+            < last_over_time(weft_cluster_managers[1m])
+            <= last_over_time(weft_cluster_managers_required[1m])
+          )
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: A manager is lost, and the next loss stops all changes of the cluster.
+          runbook: Find the manager with "weft node ls". Repair or replace it before any other maintenance.
+
+      - alert: WeftManagerUnavailable
+        expr: |
+          max by (cluster, job, instance) (weft_manager_state{state=~"starting|waiting|locked"}) == 1
+          and on (cluster, job, instance) weft_session_connected == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The manager at {{ $labels.instance }} is locked or lacks the cluster store, and cannot take over.
+          runbook: Run "weft status" on the host for the reason. A locked manager needs "weft unlock".
+
+      - alert: WeftStoreWritesFailing
+        expr: sum by (cluster, job) (increase(weft_store_write_failures_total[5m])) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Writes to the cluster store keep failing.
+          runbook: Read the leader's log. Check the disks of the managers, and etcd.
+
+      - alert: WeftBackupOverdue
+        expr: weft_store_backup_overdue == 1 and on (cluster, job) last_over_time(weft_manager_leading[1m]) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The manager at {{ $labels.instance }} cannot write its automatic backup.
+          runbook: Search the manager's log for "cannot back up". Check manager/backups in the state directory.
+
+  - name: weft-services
+    rules:
+      - record: weft:service_tasks_running
+        expr: max by (cluster, job, service) (last_over_time(weft_service_tasks_running[1m]))
+
+      - record: weft:service_tasks_desired
+        expr: max by (cluster, job, service) (last_over_time(weft_service_tasks_desired[1m]))
+
+      - alert: WeftServiceDown
+        expr: weft:service_tasks_running == 0 and weft:service_tasks_desired > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Service {{ $labels.service }} has no running task, and thus no backend.
+          runbook: Run "weft service ps --no-trunc {{ $labels.service }}". Roll back a bad update.
+
+      # An update lacks replicas all the time, so only an update without progress counts.
+      - alert: WeftServiceDegraded
+        expr: |
+          0 < weft:service_tasks_running < weft:service_tasks_desired
+          unless on (cluster, job, service) changes(weft_service_tasks_updated[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Service {{ $labels.service }} runs fewer tasks than desired.
+          runbook: Run "weft service ps --no-trunc {{ $labels.service }}" to see why tasks are pending.
+
+      # The window is shorter than "for", so a single burst of failures does not fire.
+      - alert: WeftTasksFailing
+        expr: sum by (cluster, job, service) (increase(weft_service_task_failures_total[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Tasks of service {{ $labels.service }} keep failing.
+          runbook: Run "weft service ps --no-trunc {{ $labels.service }}" and "weft service logs {{ $labels.service }}".
+
+      - alert: WeftAddressPoolNearlyFull
+        expr: max by (cluster, job, network) (weft_pool_addresses_used / weft_pool_addresses) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Network {{ $labels.network }} uses {{ $value | humanizePercentage }} of its addresses.
+          runbook: Remove unused services, or move services to a network with a larger subnet.
+
+  - name: weft-network
+    rules:
+      # A path that never answered has no round-trip time and reports no loss. Kernel VTEPs never
+      # answer, and have no weft_node_info. An idle path has few probes, so its loss may be old.
+      - alert: WeftPeerLoss
+        expr: |
+          count by (cluster, job) (
+            (weft_peer_probe_loss_ratio > 0.2 and rate(weft_peer_tx_datagrams_total[5m]) > 0)
+            or
+            ((weft_peer_path_mtu_bytes unless weft_peer_rtt_seconds) and on (cluster, job, node) weft_node_info)
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 20% of the probes are lost on {{ $value }} of the paths between nodes.
+          runbook: Find the paths under "Peers" in the dashboard. Check the links, and the data path port in firewalls.
+
+      # The second comparison excludes an underlay whose interfaces have the low MTU, such as a VPN.
+      - alert: WeftPathMtuLow
+        expr: |
+          count by (cluster, job) (
+            weft_peer_path_mtu_bytes < 1400 < on (cluster, job, instance) group_left weft_overlay_mtu_bytes
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The MTU is below 1400 bytes on {{ $value }} of the paths between nodes.
+          runbook: Find the paths under "Peers" in the dashboard. Correct the MTU of the links or of the hosts.
+
+      # Applications cause the excluded drops in a healthy cluster.
+      - alert: WeftPacketDrops
+        expr: |
+          sum by (cluster, job, reason) (
+            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow)|backend-gone"}[5m])
+          ) > 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster drops {{ $value | humanize }} packets per second as {{ $labels.reason }}.
+          runbook: Find the node under "Traffic" in the dashboard, and the reason in docs/data-plane.md.
+
+      - alert: WeftFlowTableFull
+        expr: rate(weft_flow_evictions_total[5m]) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The flow table at {{ $labels.instance }} is full, and evicts flows.
+          runbook: Find the source with "weft flows". Reuse connections, or spread clients over more nodes.
+
+      - alert: WeftFastPathFull
+        expr: rate(weft_fast_path_full_total[5m]) > 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The fast path at {{ $labels.instance }} is full, so flows take the slower userspace path.
+          runbook: Spread the tasks and clients over more nodes, or raise --packet-threads.
+
+      - alert: WeftDnsUpstreamFailing
+        expr: |
+          count by (cluster, job) (
+            sum by (cluster, job, instance) (rate(weft_dns_upstream_faults_total[5m]))
+            / sum by (cluster, job, instance) (rate(weft_dns_upstream_queries_total[5m]) > 0)
+            > 0.5
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Most upstream DNS queries fail on {{ $value }} of the nodes.
+          runbook: Find the nodes under "DNS" in the dashboard. Check their resolvers, or --dns-upstream.
+
+  - name: weft-hosts
+    rules:
+      - alert: WeftPortConflict
+        expr: count by (cluster, job) (weft_published_port_conflicts > 0 or weft_dns_taken_addresses > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Another process holds a published port or the DNS port on {{ $value }} of the nodes.
+          runbook: Find the nodes under "Services" in the dashboard. "weft status" there names the port.
+
+      - alert: WeftHostRepairsRepeat
+        expr: |
+          sum by (cluster, job, instance) (increase(weft_host_repairs_total[10m])) > 0
+          or sum by (cluster, job, instance) (weft_host_repairs_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The agent at {{ $labels.instance }} keeps repairing the host's network configuration.
+          runbook: Read the log and "weft status". Stop the program that flushes nftables or resets routes.
+
+      - alert: WeftCertificateExpiring
+        expr: weft_certificate_expiry_seconds - time() and weft_certificate_renewal_deadline_seconds < time()
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate at {{ $labels.instance }} was not renewed, and has {{ $value | humanizeDuration }} left.
+          runbook: Search the log for "certificate cannot be renewed". Check the clock. After the expiry, run "weft join".
+
+      - alert: WeftDiskNearlyFull
+        expr: weft_directory_available_bytes < 2 * 1024^3 < 0.1 * weft_directory_size_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.directory }} directory at {{ $labels.instance }} has {{ $value | humanize1024 }}B left.
+          runbook: Free space, or make the file system writable again.

@@ -1,0 +1,17 @@
+# Prometheus configuration for one weft cluster. See docs/production.md.
+global:
+  scrape_interval: 15s # The rules need an interval of at most 30s.
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  # The name of the job must begin with "weft". Each cluster needs its own job, or its own value of
+  # the label "cluster".
+  - job_name: weft
+    static_configs:
+      # List every node. An agent serves other hosts only with --metrics-addr ADDRESS:9477.
+      - targets: [host1:9477, host2:9477, host3:9477]
+        labels:
+          cluster: production
