@@ -49,3 +49,13 @@ test('a job has no desired number of running tasks', async (t) => {
     { name: 'job', running: undefined, desired: undefined, updated: undefined, failures: 0 },
   ]);
 });
+
+test('a failure of the store counts as a failed commit, and a refused change does not', async (t) => {
+  const { lab } = await cluster(t, 1);
+  await lab.post('/services/create', serviceSpec('web', 0));
+  t.equal((await lab.post('/services/create', serviceSpec('web', 0))).status, 409);
+  t.equal(lab.manager.failedCommits, 0);
+  t.capture(lab.store, 'transact', () => Promise.reject(new Error('The disk is full')));
+  t.equal((await lab.post('/services/create', serviceSpec('db', 0))).status, 500);
+  t.equal(lab.manager.failedCommits, 1);
+});
