@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
-# sha256: f9df4dd37e7280302cb13d68bcfbba3ddf720073ea17e80b08094db5b65329c7
+# sha256: eee131402d3109192f416f45bc0ea25a53186aebbbe3fec5e20e03814b54812c
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -42,7 +42,12 @@ spec:
         - name: remove-cni
           image: "localhost/weft:0.1.0"
           imagePullPolicy: IfNotPresent
-          args: [cni, uninstall, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d]
+          args:
+            - cni
+            - uninstall
+            - --bin-dir=/host/cni/bin
+            - --chain=/host/cni/net.d
+            - --keep-plugin=false
           securityContext:
             # SELinux lets only privileged containers write to these directories.
             privileged: true

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
-# sha256: 9976944c99dc435e7ee7705fc72d8f60a4e86fa297a80fd4e3620a7be0a8f0e5
+# sha256: 88a91e9351c40843b65a6ad0e7e657d5250a6f3001ca67037fe6fc6508449ad2
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -98,6 +98,15 @@ spec:
           image: "localhost/weft:0.1.0"
           imagePullPolicy: IfNotPresent
           args: [cni, install, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d, --watch]
+          # The pod is ready only while the runtime calls the plugin.
+          readinessProbe:
+            exec:
+              command:
+                - sh
+                - -c
+                - case $(cat /host/cni/net.d/*.conflist) in *'"weft-cni"'*) ;; *) exit 1 ;; esac
+            periodSeconds: 5
+            timeoutSeconds: 10
           resources:
             requests:
               cpu: 10m

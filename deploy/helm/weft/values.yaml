@@ -31,6 +31,8 @@ cni:
   # Directories in which the nodes' container runtime finds plugins and network configurations.
   binDir: /opt/cni/bin
   confDir: /etc/cni/net.d
+  # True makes `uninstall` keep the plugin's files. CRI-O needs them to delete the pods that exist.
+  keepPlugin: false
   resources:
     requests:
       cpu: 10m

@@ -50,7 +50,12 @@ spec:
       initContainers:
         - name: remove-cni
           {{- include "weft.image" . | nindent 10 }}
-          args: [cni, uninstall, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d]
+          args:
+            - cni
+            - uninstall
+            - --bin-dir=/host/cni/bin
+            - --chain=/host/cni/net.d
+            - --keep-plugin={{ .Values.cni.keepPlugin }}
           {{- include "weft.cniAccess" . | nindent 10 }}
         - name: remove-network
           {{- include "weft.image" . | nindent 10 }}
@@ -120,6 +125,15 @@ spec:
         - name: cni
           {{- include "weft.image" . | nindent 10 }}
           args: [cni, install, --bin-dir=/host/cni/bin, --chain=/host/cni/net.d, --watch]
+          # The pod is ready only while the runtime calls the plugin.
+          readinessProbe:
+            exec:
+              command:
+                - sh
+                - -c
+                - case $(cat /host/cni/net.d/*.conflist) in *'"weft-cni"'*) ;; *) exit 1 ;; esac
+            periodSeconds: 5
+            timeoutSeconds: 10
           resources:
             {{- toYaml .Values.cni.resources | nindent 12 }}
           {{- include "weft.cniAccess" . | nindent 10 }}
