@@ -6,15 +6,18 @@ import { type Test, test } from 'tap';
 import { packageVersion } from '../../src/io/package-version.ts';
 import { eventually, LabAgent } from '../support/cluster.ts';
 import {
+  buildForm,
   type Installation,
   installDependency,
   installFromGit,
   installTarball,
+  packageInstallation,
   unpackDeb,
   unpackRpm,
   unpackTar,
 } from '../support/installed-forms.ts';
 import { canMakeLab, Lab, type LabHost, type Output } from '../support/lab.ts';
+import { PodmanHost } from '../support/podman-host.ts';
 
 const OPTIONS = { skip: !canMakeLab() && 'needs root', timeout: 800_000 };
 const HAS_ALL_FORMS = process.env.WEFT_FORMS === 'all';
@@ -63,6 +66,31 @@ for (const [name, install] of Object.entries({ ...NPM_FORMS, ...PACKAGE_FORMS })
     await first.exec(installation.weft, 'cni', 'install', '--bin-dir', plugins);
     const versions = await cniVersions(first, 'PATH=/nonexistent', join(plugins, 'weft-cni'));
     t.ok(versions.includes('1.1.0'), 'the installed copy of weft-cni needs no PATH');
+  });
+}
+
+if (HAS_ALL_FORMS) {
+  test('weft runs a service on two hosts from the image', OPTIONS, async (t) => {
+    const lab = new Lab();
+    const hosts: PodmanHost[] = [];
+    t.teardown(async () => {
+      for (const host of hosts) await host.close();
+      await lab.close();
+    });
+    const archive = await buildForm(lab.folder, 'oci');
+    const start = async (name: string): Promise<FormHost> => {
+      const podman = await PodmanHost.start(lab, name);
+      hosts.push(podman);
+      await podman.runAgent('weft', await podman.load(archive));
+      return {
+        host: podman.system.host,
+        pid: Number(await podman.podman('inspect', '--format={{.State.Pid}}', 'weft')),
+        weft: (...args) => podman.weft('weft', ...args),
+        exec: (...command) => podman.system.exec(['podman', 'exec', 'weft', ...command]),
+      };
+    };
+    const pair = [await start('host1'), await start('host2')] as const;
+    await runMainJob(t, lab, packageInstallation('/usr'), pair);
   });
 }
 
