@@ -150,10 +150,11 @@ function renderExempt({ address6, stub }: Uplink): string[] {
   return [...gateways, `    ${family} daddr ${formatIp(stub.address)} ${ports} return`];
 }
 
-function renderDnat({ protocol, family, name }: PortMap): string {
+function renderDnat({ protocol, family, name, isByAddress }: PortMap): string {
   const [match, target] =
     family === 'ipv4' ? ['meta nfproto ipv4', 'ip'] : ['ip6 saddr != fe80::/10', 'ip6'];
-  return `    fib daddr type local ${match} dnat ${target} to ${protocol} dport map @${name}`;
+  const key = `${isByAddress ? `${target} daddr . ` : ''}${protocol} dport`;
+  return `    fib daddr type local ${match} dnat ${target} to ${key} map @${name}`;
 }
 
 /**

@@ -1,5 +1,6 @@
 import { formatIpv4, parseIpv4 } from '../../core/address.ts';
-import { parseIpv6 } from '../../core/ip.ts';
+import { ipBits } from '../../core/cidr.ts';
+import { formatIp, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/ip.ts';
 
 /** Port of this host that forwards to a service. */
 export interface PublishedPort {
@@ -12,6 +13,8 @@ export interface PublishedPort {
    */
   readonly vip6?: string;
   readonly targetPort: number;
+  /** Only address on which the port is open. `0.0.0.0` and `::` select all addresses of one family. */
+  readonly hostIp?: string;
 }
 
 /**
@@ -23,9 +26,16 @@ export interface PortMap {
   readonly family: 'ipv4' | 'ipv6';
   /** Name by which nftables rules refer to the DNAT map. */
   readonly name: string;
+  /** True if a key consists of an address of the host and a port. Other maps have only the port. */
+  readonly isByAddress?: true;
 }
 
+/** DNAT maps in the order of their rules. A port on one address precedes a port on all addresses. */
 const PORT_MAPS: readonly PortMap[] = [
+  { protocol: 'tcp', family: 'ipv4', name: 'tcp-addresses', isByAddress: true },
+  { protocol: 'udp', family: 'ipv4', name: 'udp-addresses', isByAddress: true },
+  { protocol: 'tcp', family: 'ipv6', name: 'tcp6-addresses', isByAddress: true },
+  { protocol: 'udp', family: 'ipv6', name: 'udp6-addresses', isByAddress: true },
   { protocol: 'tcp', family: 'ipv4', name: 'tcp-ports' },
   { protocol: 'udp', family: 'ipv4', name: 'udp-ports' },
   { protocol: 'tcp', family: 'ipv6', name: 'tcp6-ports' },
@@ -120,21 +130,40 @@ function listOf(elements: readonly string[]): string {
 }
 
 function portElements(map: PortMap, ports: readonly PublishedPort[]): ElementSet {
-  const { protocol, family, name } = map;
+  const { protocol, family, name, isByAddress } = map;
   const mine = ports
     .filter((port) => port.protocol === protocol)
     .sort((a, b) => a.publishedPort - b.publishedPort);
-  const elements = mine.flatMap((port, index) => {
-    if (mine[index - 1]?.publishedPort === port.publishedPort) {
+  const keys = new Set<string>();
+  const elements = mine.flatMap((port) => {
+    const key = keyIn(map, port);
+    if (key === undefined) return [];
+    if (keys.has(key)) {
       throw new RangeError(
         `Cannot publish ${port.publishedPort}/${protocol} twice: expected one service per port`,
       );
     }
+    keys.add(key);
     const vip = vipOf(port, family);
-    if (vip === undefined) return [];
-    return [`${toPort(port.publishedPort)} : ${vip} . ${toPort(port.targetPort)}`];
+    return vip === undefined ? [] : [`${key} : ${vip} . ${toPort(port.targetPort)}`];
   });
-  return { kind: 'map', name, type: `inet_service : ${family}_addr . inet_service`, elements };
+  const pair = `${family}_addr . inet_service`;
+  return { kind: 'map', name, type: `${isByAddress ? pair : 'inet_service'} : ${pair}`, elements };
+}
+
+/** Returns the key of a port in a DNAT map, or undefined if the port belongs in other maps. */
+function keyIn({ family, isByAddress }: PortMap, port: PublishedPort): string | undefined {
+  const number = String(toPort(port.publishedPort));
+  if (port.hostIp === undefined) return isByAddress ? undefined : number;
+  const ip = parseIp(port.hostIp);
+  if (isIpv6(ip) !== (family === 'ipv6')) return undefined;
+  if (isUnspecified(ip)) return isByAddress ? undefined : number;
+  return isByAddress ? `${formatIp(ip)} . ${number}` : undefined;
+}
+
+/** Checks whether an address is `0.0.0.0` or `::`. */
+export function isUnspecified(ip: Ip): boolean {
+  return ipBits(ip) === 0n;
 }
 
 function vipOf({ vip, vip6 }: PublishedPort, family: PortMap['family']): string | undefined {

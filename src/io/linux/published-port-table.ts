@@ -2,7 +2,7 @@ import { networkInterfaces } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
 import { parseCidr } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { type IpCidr, ipCidrContains } from '../../core/cidr.ts';
+import { type IpCidr, ipCidrContains, isSameFamily } from '../../core/cidr.ts';
 import { type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { forgetUdpFlows, type TrackedFlow } from './conntrack.ts';
@@ -18,6 +18,7 @@ import {
   type ElementSet,
   elementChanges,
   elementSets,
+  isUnspecified,
   type PublishedPort,
 } from './published-port-elements.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
@@ -314,7 +315,7 @@ function changedUdpPorts(
       ports
         .filter(({ protocol }) => protocol === 'udp')
         .map((port) => [
-          [port.publishedPort, port.vip, port.vip6, port.targetPort].join(),
+          [port.publishedPort, port.vip, port.vip6, port.targetPort, port.hostIp].join(),
           port.publishedPort,
         ]),
     );
@@ -339,11 +340,11 @@ export function staleFlowTest(
   local: ReadonlySet<Ip>,
 ): (flow: TrackedFlow) => boolean {
   const udp = (published?.ports ?? []).filter(({ protocol }) => protocol === 'udp');
-  const ports = new Map(udp.map((port) => [port.publishedPort, port]));
+  const ports = Map.groupBy(udp, ({ publishedPort }) => publishedPort);
   const gateways = new Set((published?.gateways ?? []).map(parseIp));
   return ({ original, reply }) => {
     const { destination, destinationPort } = original;
-    const port = ports.get(destinationPort);
+    const port = portAt(destination, ports.get(destinationPort) ?? []);
     const vip = isIpv6(destination) ? port?.vip6 : port?.vip;
     const wanted = vip === undefined ? undefined : parseIp(vip);
     if (reply.source !== destination) {
@@ -355,6 +356,16 @@ export function staleFlowTest(
     const isLoopback = !isIpv6(destination) && ipCidrContains(LOOPBACK, destination);
     return isLoopback || local.has(destination);
   };
+}
+
+/** Selects the port that the DNAT rules apply to an address, among ports of one number. */
+function portAt(address: Ip, ports: readonly PublishedPort[]): PublishedPort | undefined {
+  const isOpenOnAll = ({ hostIp }: PublishedPort): boolean =>
+    hostIp === undefined ||
+    (isUnspecified(parseIp(hostIp)) && isSameFamily(parseIp(hostIp), address));
+  return (
+    ports.find(({ hostIp }) => hostIp && parseIp(hostIp) === address) ?? ports.find(isOpenOnAll)
+  );
 }
 
 function localAddresses(): ReadonlySet<Ip> {

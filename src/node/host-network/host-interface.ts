@@ -26,7 +26,7 @@ import {
   type PortHolders,
   type TaskPort,
 } from '../tables/task-ports.ts';
-import { hostParts, PortRules } from './host-parts.ts';
+import { hostParts, PortRules, type WantedPorts } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
 import { HostRoutes } from './host-routes.ts';
@@ -266,7 +266,7 @@ export class HostInterface {
       ingress: services.filter(({ id }) => isServed(id)).flatMap(ingressPorts),
       ofTasks: taskPorts
         .filter(({ serviceId }) => isServed(serviceId))
-        .map((port) => ({ port: this.#ofTask(port), taskName: port.taskName })),
+        .flatMap((port) => this.#ofTask(port)),
       takenOver: [
         ...services.filter(({ id }) => takesOver(id)).flatMap(({ ports }) => ports),
         ...taskPorts.filter(({ serviceId }) => takesOver(serviceId)),
@@ -277,12 +277,16 @@ export class HostInterface {
     await fastPath.reclaim();
   }
 
-  #ofTask(port: TaskPort): PublishedPort {
-    const { protocol, publishedPort, targetPort, hasIpv6 } = port;
+  #ofTask(port: TaskPort): WantedPorts['ofTasks'] {
+    const { protocol, publishedPort, targetPort, hasIpv6, taskName, mapped } = port;
     const subnet6 = this.#options.ipv6?.subnet;
     const vip6 = subnet6 === undefined || !hasIpv6 ? undefined : taskPortAddress6(port, subnet6);
     const vips = { vip: formatIp(taskPortAddress(port)), ...(vip6 === undefined ? {} : { vip6 }) };
-    return { protocol, publishedPort, targetPort, ...vips };
+    return (mapped?.bindings ?? [{ targetPort }]).map((binding) => ({
+      port: { protocol, publishedPort, ...binding, ...vips },
+      taskName,
+      isMapped: mapped !== undefined,
+    }));
   }
 
   /** Removes the firewall rules, the routes and the host interface. */

@@ -65,7 +65,12 @@ export interface WantedPorts {
   /** Ingress-mode ports, which every node publishes. */
   readonly ingress: readonly PublishedPort[];
   /** Host-mode ports, each with the name of the local task that receives its traffic. */
-  readonly ofTasks: readonly { readonly port: PublishedPort; readonly taskName: string }[];
+  readonly ofTasks: readonly {
+    readonly port: PublishedPort;
+    readonly taskName: string;
+    /** True for a port mapping, on whose port the container's runtime may listen to reserve it. */
+    readonly isMapped?: boolean;
+  }[];
   /** Ports to publish even if the Docker Engine listens on them for a Swarm service. */
   readonly takenOver?: readonly PortName[];
   /** Gateway addresses of the overlay networks that are assigned to the host interface. */
@@ -221,15 +226,17 @@ export class PortRules {
     // Recheck while port conflicts exist: a busy port may have become free although the desired
     // ports are unchanged.
     if (key === this.#applied && this.#conflicts.length === 0) return;
-    const tasks = new Map(ofTasks.map(({ port, taskName }) => [nameOf(port), taskName]));
-    const held = new Map(await this.#deps.portHolders(wanted.map(nameOf)));
+    const tasks = new Map(ofTasks.map((one) => [nameOf(one.port), one]));
+    const checked = wanted.map(nameOf).filter((name) => tasks.get(name)?.isMapped !== true);
+    const held = new Map(await this.#deps.portHolders(checked));
     this.#takenOver = new Set(
       [...takenOver, ...this.#takenOver].filter((name) => isEngineProcess(held.get(name) ?? '')),
     );
     for (const name of this.#takenOver) held.delete(name);
     const holders = wanted.map((port, index) => {
       const task = index < ingress.length ? tasks.get(nameOf(port)) : undefined;
-      return task === undefined ? held.get(nameOf(port)) : `task ${task}`;
+      if (task === undefined) return held.get(nameOf(port));
+      return `${task.isMapped ? 'container' : 'task'} ${task.taskName}`;
     });
     this.#recordConflicts(wanted, holders);
     const free = wanted.filter((_, index) => holders[index] === undefined);

@@ -220,6 +220,18 @@ export class PortPublisher implements HostPorts {
     return ports;
   }
 
+  /**
+   * Allocates and publishes the ports of an attached container. {@link release} ends the mappings.
+   *
+   * @param isKept - True if the container already had the ports, which then need no check.
+   * @throws {PortTakenError} if a port is in use
+   */
+  async map(ports: readonly TaskPort[], isKept: boolean): Promise<void> {
+    if (ports.length === 0) return;
+    await this.#taskPorts.map(ports, isKept);
+    if (this.#deps.tables.isBalancing) await this.#publishTaskPorts();
+  }
+
   /** Releases a task's host-mode ports and stops publishing them. */
   async release(taskId: string): Promise<void> {
     const { signal, failed } = this.#deps;

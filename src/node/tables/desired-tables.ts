@@ -1,5 +1,5 @@
 import type { Ipv4 } from '../../core/address.ts';
-import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
+import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { MeshBackend, MeshService } from '../../routing-mesh/service-table.ts';
 import type { EndpointRecord } from './announcements.ts';
@@ -215,8 +215,10 @@ export class DesiredTables {
       changes.remove({ kind: 'removeService', scope: before.scope, vip: before.vip });
       return;
     }
-    const announced = this.#view.ofService(definition.serviceId);
-    const service = meshService(definition, announced, this.#definitions.networks);
+    const { networks } = this.#definitions;
+    const service =
+      mappedService(definition, networks) ??
+      meshService(definition, this.#view.ofService(definition.serviceId), networks);
     if (before !== undefined && isSameService(before, service)) return;
     this.#services.set(key, service);
     changes.set({ kind: 'setService', service });
@@ -328,6 +330,21 @@ function isSameBackend(a: MeshBackend, b: MeshBackend | undefined): boolean {
     a.state === b.state &&
     JSON.stringify(a.closedPorts) === JSON.stringify(b.closedPorts)
   );
+}
+
+/** Returns the service behind the VIP of a port mapping, or undefined for any other VIP. */
+function mappedService(
+  definition: VipDefinition,
+  networks: ReadonlyMap<string, SetNetwork>,
+): MeshService | undefined {
+  const { vip, endpoint, taskId: id = '' } = definition;
+  if (endpoint === undefined) return undefined;
+  const service = meshService(definition, [], networks);
+  const scope = networks.get(endpoint.networkId)?.vni;
+  const text = isIpv6(vip) ? endpoint.address6 : endpoint.address;
+  if (scope === undefined || text === undefined) return service;
+  const backend = { id, address: parseIp(text), scope, weight: 1, state: 'active' } as const;
+  return { ...service, backends: [backend] };
 }
 
 function inOrder(a: Candidate, b: Candidate): number {

@@ -9,7 +9,7 @@ import type {
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { toVni } from '../../vxlan/header.ts';
 import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
-import type { TaskPort } from './task-ports.ts';
+import type { MappedEndpoint, TaskPort } from './task-ports.ts';
 
 /**
  * Networks, services and host-mode published ports from which this node builds its forwarding
@@ -49,6 +49,8 @@ export interface VipDefinition {
    * Id of the only task that can be the VIP's backend. If absent, all of the service's tasks can.
    */
   readonly taskId?: string;
+  /** Only backend of a port mapping's VIP. The backend then needs no announcement. */
+  readonly endpoint?: MappedEndpoint;
 }
 
 /**
@@ -169,11 +171,16 @@ function ingressVips(
 }
 
 function taskPortVips(port: TaskPort, networks: readonly NetworkAssignment[]): VipDefinition[] {
-  const { serviceId, taskId, hasIpv6 } = port;
+  const { serviceId, taskId, hasIpv6, mapped } = port;
   const ingress = networks.find((network) => network.ingress);
   if (ingress === undefined) return [];
   const { gateway, subnet6, gateway6 } = ingress;
-  const common = { serviceId, taskId, scope: HOST_SCOPE };
+  const common = {
+    serviceId,
+    taskId,
+    scope: HOST_SCOPE,
+    ...(mapped && { endpoint: mapped.endpoint }),
+  };
   const vips = [vipDefinition({ ...common, vip: formatIp(taskPortAddress(port)), gateway })];
   const vip6 = subnet6 === undefined ? undefined : taskPortAddress6(port, subnet6);
   if (!hasIpv6 || vip6 === undefined || gateway6 === undefined) return vips;

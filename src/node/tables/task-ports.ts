@@ -10,7 +10,31 @@ export interface TaskPort extends PortAssignment {
   readonly serviceId: string;
   /** True if the task is also reachable over IPv6. */
   readonly hasIpv6: boolean;
+  /** Set if the port leads to a container that the CNI plugin attached. */
+  readonly mapped?: MappedTarget;
 }
+
+/** Local endpoint behind a port mapping, regardless of the endpoint's service and state. */
+export interface MappedEndpoint {
+  readonly networkId: string;
+  readonly address: string;
+  readonly address6?: string;
+}
+
+/** Destination of all mappings of one port. */
+export interface MappedTarget {
+  readonly endpoint: MappedEndpoint;
+  /** Target port for each address of the host. Without `hostIp`, the port is open on all addresses. */
+  readonly bindings: readonly { readonly hostIp?: string; readonly targetPort: number }[];
+}
+
+/** Error for a port of this host that is in use. */
+export class PortTakenError extends Error {
+  override readonly name = 'PortTakenError';
+}
+
+/** Processes of podman and CRI-O that listen on a container's mapped ports only to reserve them. */
+const RESERVING_PROCESS = /^(conmon|crio) /;
 
 /** Published port that this host cannot serve, because the port is already in use. */
 export interface PortConflict {
@@ -119,6 +143,31 @@ export class TaskPorts {
   }
 
   /**
+   * Allocates the ports of an attached container's mappings: all of them, or none. Idempotent.
+   *
+   * @param isKept - True if the container already had the ports, which then need no check.
+   * @throws {PortTakenError} if a process, a service, a task or another container has a port
+   */
+  async map(ports: readonly TaskPort[], isKept: boolean): Promise<void> {
+    if (!isKept) {
+      const holders = await this.#deps.portHolders(ports.map(nameOf));
+      const published = new Set(this.#deps.published().map(nameOf));
+      for (const port of ports) {
+        this.#requireFree(port, port.taskId);
+        if (published.has(nameOf(port))) throw refusal(port, 'a service');
+        const holder = holders.get(nameOf(port));
+        if (holder !== undefined && !RESERVING_PROCESS.test(holder)) throw refusal(port, holder);
+      }
+    }
+    for (const port of ports) this.#ports.set(nameOf(port), port);
+  }
+
+  #requireFree(port: TaskPortName, taskId: string): void {
+    const known = this.#ports.get(nameOf(port));
+    if (known !== undefined && known.taskId !== taskId) throw refusal(port, holderOf(known));
+  }
+
+  /**
    * Releases a task's host-mode ports.
    *
    * @returns true if the task held any port
@@ -194,10 +243,7 @@ export class TaskPorts {
 
   #take(task: TaskAssignment, { protocol, targetPort, publishedPort }: PortAssignment) {
     const port: PortAssignment = { protocol, targetPort, publishedPort };
-    const known = this.#ports.get(nameOf(port));
-    if (known !== undefined && known.taskId !== task.id) {
-      throw refusal(port, `task ${known.taskName}`);
-    }
+    this.#requireFree(port, task.id);
     const { id: taskId, name: taskName, serviceId } = task;
     const hasIpv6 = task.attachments[0]?.address6 !== undefined;
     this.#ports.set(nameOf(port), { ...port, taskId, taskName, serviceId, hasIpv6 });
@@ -214,9 +260,14 @@ function matchesRequest(port: PortAssignment, requested: PortAssignment): boolea
 }
 
 function refusal({ protocol, publishedPort }: TaskPortName, holder: string): Error {
-  return new Error(
+  return new PortTakenError(
     `Cannot publish port ${publishedPort}/${protocol} of this host: ${holder} has it`,
   );
+}
+
+/** Describes the task or container that has a port, such as `task web.1.kq5`. */
+function holderOf({ taskName, mapped }: TaskPort): string {
+  return `${mapped === undefined ? 'task' : 'container'} ${taskName}`;
 }
 
 /** Checks whether a port request leaves the choice of the published port number to the node. */
