@@ -102,7 +102,7 @@ export function placeContainer(
     ports: membership.ports,
     serves,
   });
-  const reason = missing(membership.service, service, networkName, known);
+  const reason = whyWaiting(membership.service, service, networkName, known);
   if (reason !== undefined || service === undefined || known === undefined) {
     return { kind: 'waiting', reason: reason ?? '', report: reportAs(false) };
   }
@@ -249,7 +249,7 @@ function interfaceObstacle({ name, networkMode, sandboxKey }: EngineContainer): 
  * Describes the missing service or network that a container waits for. Returns undefined if nothing
  * is missing.
  */
-function missing(
+export function whyWaiting(
   serviceName: string,
   service: ServiceAssignment | undefined,
   networkName: string,

@@ -32,6 +32,7 @@ import {
   DiscoveredEndpoints,
   type DiscoveredRecord,
   type DiscoveredStatus,
+  savedReports,
 } from './discovered-endpoints.ts';
 import {
   type AddedInterface,
@@ -155,11 +156,11 @@ export class ContainerDiscovery {
   }
 
   /**
-   * Containers that join services by label, as reported to the manager. Undefined until Docker has
-   * listed its containers.
+   * Containers that join services by label, as reported to the manager. Until Docker has listed
+   * its containers, the previous agent's report applies. Undefined if that report is unknown.
    */
   get reports(): readonly DiscoveredContainer[] | undefined {
-    return this.#endpoints.reports;
+    return this.#endpoints.reports ?? savedReports(this.#records);
   }
 
   /** Status of every container that joins a service by label, for display to operators. */

@@ -10,15 +10,10 @@ import { NetworkResolver } from '../../docker/network-resolver.ts';
 import { enginePid, pathInEngine } from '../../io/docker/engine-process.ts';
 import { canHaveIpv6 } from '../../io/linux/netns.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
-import type {
-  AddressRequest,
-  AddressResponse,
-  NetworkAssignment,
-  NetworkRequest,
-} from '../../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment, NetworkRequest } from '../../manager/protocol/session-protocol.ts';
 import type { HostEngine } from '../common/shared-deps.ts';
 import type { Names } from '../names/names.ts';
-import { AddressLeases } from '../session/address-leases.ts';
+import type { AddressLeases } from '../session/address-leases.ts';
 import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
 import { ContainerEndpoints } from './container-endpoints.ts';
@@ -32,13 +27,8 @@ export interface ContainerNetworksDeps {
   readonly ports: EndpointPorts;
   /** Returns the networks that the leader last assigned to this node. */
   readonly networks: () => readonly NetworkAssignment[];
-  /**
-   * Returns the id of the cluster's last recovery (`--force-new-cluster` or `--restore`), or
-   * undefined if there was none.
-   */
-  readonly recoveryId: () => string | undefined;
-  /** Sends a request about IP address leases to a manager. */
-  readonly addresses: (request: AddressRequest) => Promise<AddressResponse>;
+  readonly leases: AddressLeases;
+  /** Looks up or creates a network, and waits until this node can use the network. */
   readonly network: (request: NetworkRequest) => Promise<NetworkAssignment>;
   readonly mtuBytes: (network: NetworkAssignment) => number;
   /** Returns the endpoint of the local task to which an address is assigned, if any. */
@@ -50,12 +40,6 @@ export interface ContainerNetworksDeps {
    */
   readonly names: Pick<Names, 'setEngineResolver'> | undefined;
 }
-
-/**
- * Timeout for the leader to assign a network to this node after the node has requested that
- * network.
- */
-const ASSIGNMENT_TIMEOUT_MS = 10_000;
 
 /**
  * Local Docker networks that represent cluster networks, and the containers attached to them.
@@ -76,24 +60,12 @@ export class ContainerNetworks {
   readonly #follower: EngineFollower;
   readonly #engineNames: EngineNames;
   #unfollow = async (): Promise<void> => {};
-  /**
-   * Callbacks that wait for the leader to assign a requested network to this node. The set is
-   * BOUNDED by the number of pending requests from Docker.
-   */
-  readonly #waiters = new Set<() => void>();
 
   private constructor(deps: ContainerNetworksDeps, stateDir: string, records: DriverRecords) {
     this.#deps = deps;
     const { log, random, engine, ports, expected } = deps;
     const find = (id: string) => deps.networks().find((network) => network.id === id);
-    this.#leases = new AddressLeases({
-      log,
-      random,
-      file: leasesFileIn(stateDir),
-      request: deps.addresses,
-      network: find,
-      recoveryId: deps.recoveryId,
-    });
+    this.#leases = deps.leases;
     this.resolvers = this.#makeResolvers(records);
     this.#engineNames = new EngineNames({
       log,
@@ -122,7 +94,7 @@ export class ContainerNetworks {
     const saved = this.#file;
     this.#resolver = new NetworkResolver({
       log,
-      cluster: { find, named, request: (request) => this.#request(request) },
+      cluster: { find, named, request: deps.network },
       engineNetwork: (id) => engine.client.network(id),
       record: (id) => driverState.networks.get(id),
       save: async (record) => {
@@ -142,8 +114,7 @@ export class ContainerNetworks {
   }
 
   /**
-   * Loads the network driver's state and the address leases that the agent saved before its
-   * restart.
+   * Loads the network driver's state that the agent saved before its restart.
    *
    * @throws {Error} if a file is damaged
    */
@@ -157,9 +128,7 @@ export class ContainerNetworks {
       saved === undefined
         ? { pools: [], networks: [], endpoints: [] }
         : driverRecordsSchema.parse(saved);
-    const networks = new ContainerNetworks(deps, stateDir, records);
-    await networks.#leases.loadSaved();
-    return networks;
+    return new ContainerNetworks(deps, stateDir, records);
   }
 
   /** Network driver that serves the engine's requests. */
@@ -229,34 +198,14 @@ export class ContainerNetworks {
     };
   }
 
-  /**
-   * Wakes the driver requests that wait for a network, and updates the address leases. Called when
-   * the assigned networks change.
-   */
-  networksChanged(): void {
-    for (const check of this.#waiters) check();
-    void this.#leases.tend();
-  }
-
-  /**
-   * Updates this node's IP address leases for containers. Called when a manager becomes reachable.
-   */
-  managerAnswers(): void {
-    void this.#leases.tend();
-  }
-
-  /**
-   * Stops watching Docker events and stops managing the address leases. Containers keep their
-   * interfaces across an agent restart.
-   */
+  /** Stops watching Docker events. Containers keep their interfaces across an agent restart. */
   async close(): Promise<void> {
     await this.#unfollow();
-    await this.#leases.close();
     this.#endpoints.detach();
   }
 
   /**
-   * Removes all endpoints, leases and saved state when this host leaves its cluster. Containers
+   * Removes all endpoints and the saved state when this host leaves its cluster. Containers
    * lose their cluster networks.
    */
   async remove(): Promise<void> {
@@ -264,7 +213,6 @@ export class ContainerNetworks {
     for (const endpoint of [...this.#state.endpoints.values()]) {
       await this.#driver.removeEndpoint(endpoint);
     }
-    await this.#leases.remove();
     await this.#file.remove();
   }
 
@@ -286,40 +234,6 @@ export class ContainerNetworks {
     );
   }
 
-  async #request(request: NetworkRequest): Promise<NetworkAssignment> {
-    const { id } = await this.#deps.network(request);
-    return await this.#whenAssigned(id);
-  }
-
-  /**
-   * Waits until the leader has assigned a network to this node. A network is unusable until the
-   * data plane knows it.
-   */
-  #whenAssigned(id: string): Promise<NetworkAssignment> {
-    return new Promise((resolve, reject) => {
-      const check = (): void => {
-        const network = this.#deps.networks().find((one) => one.id === id);
-        if (network === undefined) return;
-        end();
-        resolve(network);
-      };
-      const timer = setTimeout(() => {
-        end();
-        reject(
-          new Error(
-            'the manager created the network but has not assigned it to this node: try again',
-          ),
-        );
-      }, ASSIGNMENT_TIMEOUT_MS);
-      const end = (): void => {
-        clearTimeout(timer);
-        this.#waiters.delete(check);
-      };
-      this.#waiters.add(check);
-      check();
-    });
-  }
-
   /**
    * Translates a path in the engine's mount namespace to a path that this process can open.
    *
@@ -332,8 +246,4 @@ export class ContainerNetworks {
 
 function driverFileIn(stateDir: string): string {
   return `${stateDir}/docker-networks.json`;
-}
-
-function leasesFileIn(stateDir: string): string {
-  return `${stateDir}/address-leases.json`;
 }

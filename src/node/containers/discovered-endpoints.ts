@@ -31,6 +31,17 @@ export interface DiscoveredRecord {
   readonly made?: AddedInterface;
   /** Further added interfaces. */
   readonly others?: readonly AddedInterface[];
+  /** Last report of the container. Absent for a task of Docker Swarm, and from earlier versions. */
+  readonly report?: DiscoveredContainer;
+}
+
+/** Returns the saved reports, or undefined if an earlier version saved containers without them. */
+export function savedReports(
+  records: readonly DiscoveredRecord[],
+): readonly DiscoveredContainer[] | undefined {
+  const members = records.filter(({ membership, made }) => membership && !made?.isSwarmTask);
+  const reports = members.flatMap(({ report }) => report ?? []);
+  return reports.length === members.length ? reports : undefined;
 }
 
 /** Status of a container that joins a service by label, for display to operators. */
@@ -72,7 +83,7 @@ export interface DiscoveredEndpointsDeps {
 }
 
 /** Length of a short container id, as Docker displays it. */
-const SHORT_ID_CHARS = 12;
+export const SHORT_ID_CHARS = 12;
 
 /** Desired and observed state of one container that joins a service by label. */
 interface DiscoveredEntry {
@@ -132,6 +143,7 @@ export class DiscoveredEndpoints {
    * that no longer exist.
    */
   async restore(records: readonly DiscoveredRecord[]): Promise<void> {
+    this.#reported = JSON.stringify(savedReports(records) ?? null);
     for (const { id, membership, listeningPid, made: first, others = [] } of records) {
       const made = first === undefined ? [] : [first, ...others];
       const entry = { ...newEntry(), made, listeningPid };
@@ -195,13 +207,15 @@ export class DiscoveredEndpoints {
    */
   get reports(): readonly DiscoveredContainer[] | undefined {
     if (this.#deps.containers() === undefined) return undefined;
-    return [...this.#entries].flatMap(([id, entry]): DiscoveredContainer[] => {
-      const { placement } = entry;
-      if (placement === undefined || placement.kind === 'refused') return [];
-      if (placement.kind === 'member' && placement.isSwarmTask) return [];
-      const { report } = placement;
-      return [{ ...report, serves: report.serves && this.#isServing(id, entry) }];
-    });
+    return [...this.#entries].flatMap(([id, entry]) => this.#reportOf(id, entry) ?? []);
+  }
+
+  #reportOf(id: string, entry: DiscoveredEntry): DiscoveredContainer | undefined {
+    const { placement } = entry;
+    if (placement === undefined || placement.kind === 'refused') return undefined;
+    if (placement.kind === 'member' && placement.isSwarmTask) return undefined;
+    const { report } = placement;
+    return { ...report, serves: report.serves && this.#isServing(id, entry) };
   }
 
   /** Status of every container that joins a service by label, for display to operators. */
@@ -402,9 +416,11 @@ export class DiscoveredEndpoints {
       const { placement, listeningPid } = entry;
       const [made, ...others] = entry.made;
       if (made === undefined && placement?.kind !== 'member') return [];
+      const report = this.#reportOf(id, entry);
       return [
         {
           id,
+          ...(report === undefined ? {} : { report }),
           ...(made === undefined ? {} : { made }),
           ...(others.length === 0 ? {} : { others }),
           ...(listeningPid === undefined ? {} : { listeningPid }),

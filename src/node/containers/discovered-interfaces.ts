@@ -1,11 +1,9 @@
-import { macOfIpv4, parseCidr, parseIpv4 } from '../../core/address.ts';
+import { parseIpv4 } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { parseIpv6Cidr } from '../../core/cidr.ts';
-import { parseIpv6 } from '../../core/ip.ts';
 import type { InterfaceConfig } from '../../io/linux/netns.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
-import type { EndpointOwner, EndpointPlace, EndpointPorts } from '../tasks/endpoint-ports.ts';
+import type { EndpointOwner, EndpointPorts } from '../tasks/endpoint-ports.ts';
+import { type LeasedInterface, leasedInterface } from './leased-interface.ts';
 
 /**
  * Number in the name of the first overlay interface that the agent adds to a container. The number
@@ -158,41 +156,16 @@ export class DiscoveredInterfaces {
     ports.announce(made.id, 'active');
   }
 
-  async #placeOf(made: AddedInterface): Promise<{
-    readonly network: NetworkAssignment;
-    readonly place: Omit<EndpointPlace, 'netnsPath'>;
-    readonly config: InterfaceConfig;
-  }> {
+  async #placeOf(made: AddedInterface): Promise<LeasedInterface> {
     const network = this.#deps.network(made.networkId);
     if (network === undefined) {
       throw new Error(`Cannot attach to network ${made.networkId}: this node does not know it`);
     }
-    const address = parseIpv4(made.address);
     const mtuBytes = this.#deps.mtuBytes(network);
     const canHaveIpv6 = await this.#deps.inside.canHaveIpv6(mtuBytes);
-    const ipv6 = canHaveIpv6 ? ipv6Of(network, made) : undefined;
-    const mac = macOfIpv4(address);
     const device = deviceOf(made);
-    return {
-      network,
-      place: {
-        network,
-        address,
-        ...(ipv6 && { address6: ipv6.address }),
-        mac,
-        device,
-        keptAs: `label ${made.sandboxKey}${made.position === undefined ? '' : ` ${device}`}`,
-      },
-      config: {
-        name: device,
-        address,
-        prefix: parseCidr(network.subnet).prefix,
-        mac,
-        mtuBytes,
-        gsoMaxBytes: GSO_BYTES_MAX,
-        ...(ipv6 && { ipv6 }),
-      },
-    };
+    const keptAs = `label ${made.sandboxKey}${made.position === undefined ? '' : ` ${device}`}`;
+    return leasedInterface(network, made, { device, keptAs, mtuBytes, canHaveIpv6 });
   }
 
   /** Removes an interface and releases its address. */
@@ -216,13 +189,4 @@ export class DiscoveredInterfaces {
 /** Returns the container id and DNS names to announce for an interface that the agent added. */
 export function ownerOf({ id, name, names }: WantedInterface): EndpointOwner {
   return { named: { id, name, aliases: [] }, serviceId: '', names };
-}
-
-/** Returns an interface's IPv6 address and prefix, or undefined if its network has no IPv6. */
-function ipv6Of(
-  { subnet6 }: NetworkAssignment,
-  { address6 }: LabelLease,
-): InterfaceConfig['ipv6'] | undefined {
-  if (subnet6 === undefined || address6 === undefined) return undefined;
-  return { address: parseIpv6(address6), prefix: parseIpv6Cidr(subnet6).prefix };
 }

@@ -13,7 +13,8 @@ import type { HostEngine } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Identity } from '../files/identity.ts';
 import type { Names } from '../names/names.ts';
-import type { ManagerRequests } from '../session/manager-requests.ts';
+import type { AddressLeases } from '../session/address-leases.ts';
+import type { NetworkRequests } from '../session/network-requests.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
 import type { UnderlayTransport } from '../tables/underlay.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
@@ -43,7 +44,8 @@ export interface DockerIntegrationDeps {
   readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
-  readonly requests: ManagerRequests;
+  readonly leases: AddressLeases;
+  readonly networkRequests: Pick<NetworkRequests, 'request'>;
   /**
    * Returns this node's tasks. This is a function because `NodeTasks` is constructed after
    * {@link DockerIntegration}.
@@ -117,14 +119,9 @@ export class DockerIntegration {
     return this.#networks?.driver;
   }
 
-  /** Ids of this node's address leases. Undefined while the leases are unknown. */
-  get leases(): readonly string[] | undefined {
-    return this.#networks?.leases.ids;
-  }
-
   /**
-   * Containers that join services by label, as reported to the manager. Undefined until Docker has
-   * listed its containers.
+   * Containers that join services by label, as reported to the manager. Until Docker has listed
+   * its containers, the previous agent's report applies. Undefined if that report is unknown.
    */
   get labelReports(): readonly DiscoveredContainer[] | undefined {
     return this.#discovery?.reports;
@@ -144,13 +141,12 @@ export class DockerIntegration {
   }
 
   /**
-   * Loads the network driver's state and the address leases that the agent saved before its
-   * restart.
+   * Loads the network driver's state that the agent saved before its restart.
    *
    * @throws {Error} if a file is damaged
    */
   async loadSaved(): Promise<void> {
-    const { known, transport, requests, tasks, names, ...deps } = this.#deps;
+    const { known, transport, leases, networkRequests, tasks, names, ...deps } = this.#deps;
     const { log, clock, random, engine, ports, view, events, signal } = deps;
     const { stateDir, runDir } = this.#options;
     const mtuBytes = (network: NetworkAssignment) => transport.mtuBytesOn(network);
@@ -163,9 +159,8 @@ export class DockerIntegration {
         mtuBytes,
         names,
         networks: () => known.networks,
-        recoveryId: () => known.current?.recovery?.id,
-        addresses: (request) => requests.addresses(request),
-        network: (request) => requests.network(request),
+        leases,
+        network: (request) => networkRequests.request(request),
         expected: (networkId, address) => tasks().expected(networkId, address),
         taskState: (taskId) => (tasks().isRunning(taskId) ? 'active' : 'warm'),
       },
@@ -207,15 +202,7 @@ export class DockerIntegration {
    */
   assignmentsChanged(): void {
     this.#devices.update();
-    this.#networks?.networksChanged();
     this.#discovery?.changed();
-  }
-
-  /**
-   * Updates this node's IP address leases for containers. Called when a manager becomes reachable.
-   */
-  managerAnswers(): void {
-    this.#networks?.managerAnswers();
   }
 
   /** Records the manager's reasons for rejecting the `weft.*` labels of containers. */

@@ -28,6 +28,8 @@ export interface AddressLeasesDeps {
   readonly network: (networkId: string) => NetworkAssignment | undefined;
   /** Returns the ID of the cluster's last recovery, or undefined if there was none. */
   readonly recoveryId?: () => string | undefined;
+  /** Returns the networks that need spare addresses, besides those of {@link AddressLeases.use}. */
+  readonly alsoUsed?: () => Iterable<string>;
 }
 
 interface Lease extends LeasedAddress {
@@ -35,11 +37,8 @@ interface Lease extends LeasedAddress {
   readonly networkId: string;
   /** Display name of the container that holds the address. Absent while the address is spare. */
   readonly holder?: string;
-  /**
-   * Set if the address is for a container that joins a service by `weft.*` labels. Absent if the
-   * Docker Engine requested the address.
-   */
-  readonly purpose?: typeof LABELLED;
+  /** User of the address. Absent if the Docker Engine requested the address. */
+  readonly purpose?: LeaseUse['purpose'];
   /** Name of the service that the container joins through its `weft.*` labels. */
   readonly service?: string;
   /**
@@ -55,12 +54,20 @@ interface Lease extends LeasedAddress {
  */
 export const LABELLED = 'labels';
 
-/** Extra fields in the address lease of a container that joins a service by `weft.*` labels. */
-export interface LeaseUse {
-  readonly purpose: typeof LABELLED;
-  /** Name of the service that the container joins. */
-  readonly service: string;
-}
+/** Marker for the address lease of a container that the CNI plugin attached. */
+export const ATTACHED = 'cni';
+
+/** Extra fields in the address lease of an interface that the agent creates without the engine. */
+export type LeaseUse =
+  | {
+      readonly purpose: typeof LABELLED;
+      /** Name of the service that the container joins. */
+      readonly service: string;
+    }
+  | { readonly purpose: typeof ATTACHED };
+
+/** Request for a lease, with the fields that this node records once the lease is granted. */
+type Claim = LeaseClaim & Pick<Lease, 'holder' | 'purpose'>;
 
 /**
  * Number of spare IP addresses that a node leases per network. New containers then need not wait
@@ -97,7 +104,22 @@ const leaseSchema = z.object({
   purpose: z.literal('labels').exactOptional(),
   service: z.string().exactOptional(),
   isReused: z.literal(true).exactOptional(),
+  isAttached: z.literal(true).exactOptional(),
 });
+
+/**
+ * Converts a lease to its saved form. Earlier versions refuse the purpose {@link ATTACHED}, so the
+ * file has {@link LABELLED} and a flag instead. Those versions ignore the flag and release the lease.
+ */
+function toSaved({ purpose, ...lease }: Lease): z.infer<typeof leaseSchema> {
+  if (purpose === undefined) return lease;
+  return { ...lease, purpose: LABELLED, ...(purpose === ATTACHED ? { isAttached: true } : {}) };
+}
+
+function fromSaved({ isAttached, ...lease }: z.infer<typeof leaseSchema>): Lease {
+  return isAttached ? { ...lease, purpose: ATTACHED } : lease;
+}
+
 const savedSchema = z.object({
   leases: z.array(leaseSchema).max(LEASES_MAX),
   returned: z.array(leaseSchema).max(LEASES_MAX + UNANSWERED_MAX),
@@ -147,8 +169,8 @@ export class AddressLeases implements Leases {
   constructor(deps: AddressLeasesDeps) {
     this.#deps = deps;
     this.#saved = new SavedValue(deps.file, () => ({
-      leases: [...this.#leases.values()],
-      returned: [...this.#returned.values()],
+      leases: Array.from(this.#leases.values(), toSaved),
+      returned: Array.from(this.#returned.values(), toSaved),
       recoveryId: this.#recoveryId,
     }));
   }
@@ -163,8 +185,8 @@ export class AddressLeases implements Leases {
     if (saved === undefined) return;
     const { leases, returned, recoveryId } = savedSchema.parse(saved);
     this.#recoveryId = recoveryId;
-    for (const lease of leases) this.#leases.set(lease.leaseId, lease);
-    for (const lease of returned) this.#returned.set(lease.leaseId, lease);
+    for (const lease of leases) this.#put(fromSaved(lease));
+    for (const lease of returned) this.#returned.set(lease.leaseId, fromSaved(lease));
   }
 
   /**
@@ -175,7 +197,7 @@ export class AddressLeases implements Leases {
     return [...this.#leases.keys()];
   }
 
-  find(networkId: string, address: string): LeasedAddress | undefined {
+  find(networkId: string, address: string): (LeasedAddress & Pick<Lease, 'purpose'>) | undefined {
     return this.#held(networkId, address);
   }
 
@@ -183,8 +205,7 @@ export class AddressLeases implements Leases {
    * Gives a container a spare IP address, or leases a new address from a manager. While another
    * spare remains, {@link name} replaces the spare, because a request would delay the container.
    *
-   * @param use - Set for a container that joins a service by labels. Absent if the Docker Engine
-   *   requests the address.
+   * @param use - Absent if the Docker Engine requests the address.
    */
   async take(
     network: NetworkAssignment,
@@ -223,8 +244,8 @@ export class AddressLeases implements Leases {
   /**
    * Releases the leased IP addresses that no container uses any longer.
    *
-   * @param purpose - Set to check the leases of containers that join a service by labels. If
-   *   omitted, checks the leases that the Docker Engine requested.
+   * @param purpose - Purpose of the leases to check. If omitted, checks the leases that the Docker
+   *   Engine requested.
    */
   async keepOnly(
     isUsed: (networkId: string, address: string) => boolean,
@@ -331,8 +352,12 @@ export class AddressLeases implements Leases {
     }
   }
 
+  #usedNetworks(): ReadonlySet<string> {
+    return new Set([...this.#used, ...(this.#deps.alsoUsed?.() ?? [])]);
+  }
+
   #isUsed(networkId: string): boolean {
-    return this.#used.has(networkId) && this.#deps.network(networkId)?.removed !== true;
+    return this.#usedNetworks().has(networkId) && this.#deps.network(networkId)?.removed !== true;
   }
 
   /** Checks whether any IP address still has to be released to a manager or requested again. */
@@ -346,7 +371,7 @@ export class AddressLeases implements Leases {
 
   /** Returns a lease request for each spare IP address that this node is missing. */
   #missingSpares(): readonly LeaseClaim[] {
-    return [...this.#used].flatMap((networkId) => {
+    return [...this.#usedNetworks()].flatMap((networkId) => {
       const network = this.#deps.network(networkId);
       if (network?.attachable !== true || network.removed === true) return [];
       const missing = Math.max(0, SPARES - this.#spares(networkId).length);
@@ -366,8 +391,7 @@ export class AddressLeases implements Leases {
     use: LeaseUse | undefined,
   ): Promise<Lease> {
     const leaseId = this.#newId();
-    const service = use === undefined ? {} : { service: use.service };
-    const claim = { leaseId, networkId: network.id, ...certain, ...service, holder: UNNAMED };
+    const claim = { leaseId, networkId: network.id, ...certain, ...use, holder: UNNAMED };
     let refusal: string | undefined;
     try {
       refusal = (await this.#request([claim])).get(leaseId);
@@ -380,7 +404,10 @@ export class AddressLeases implements Leases {
         this.#returned.delete(returned.leaseId);
         return { ...returned, isReused: true };
       }
-      refusal = `there is no spare address of network ${network.name} on this host, and no manager grants one: ${error.message}`;
+      throw new DriverError(
+        `there is no spare address of network ${network.name} on this host, and no manager grants one: ${error.message}`,
+        { cause: error },
+      );
     }
     const lease = this.#leases.get(leaseId);
     if (lease !== undefined) return lease;
@@ -393,17 +420,13 @@ export class AddressLeases implements Leases {
    *
    * @returns the reason for each refused request, by lease ID
    */
-  #request(
-    claims: readonly (LeaseClaim & { readonly holder?: string })[],
-  ): Promise<ReadonlyMap<string, string>> {
+  #request(claims: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
     const done = this.#tail.then(() => this.#send(claims));
     this.#tail = done.catch(() => undefined);
     return done;
   }
 
-  async #send(
-    newClaims: readonly (LeaseClaim & { readonly holder?: string })[],
-  ): Promise<ReadonlyMap<string, string>> {
+  async #send(newClaims: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
     const ids = new Set(newClaims.map(({ leaseId }) => leaseId));
     // First request the addresses that containers already use. Otherwise the manager could grant
     // those addresses to the new requests.
@@ -441,7 +464,7 @@ export class AddressLeases implements Leases {
   }
 
   async #granted(
-    claims: readonly (LeaseClaim & { readonly holder?: string })[],
+    claims: readonly Claim[],
     answer: AddressResponse,
   ): Promise<ReadonlyMap<string, string>> {
     const refused = new Map<string, string>();
@@ -460,13 +483,14 @@ export class AddressLeases implements Leases {
       if (known === undefined && claim.address !== undefined && this.#returned.has(leaseId))
         continue;
       const { address, address6 } = outcome;
+      const { purpose } = known ?? claim;
       this.#put({
         leaseId,
         networkId,
         address,
         ...(address6 === undefined ? {} : { address6 }),
         ...(holder === undefined ? {} : { holder: known?.holder ?? holder }),
-        ...(known?.purpose === undefined ? {} : { purpose: known.purpose }),
+        ...(purpose === undefined ? {} : { purpose }),
         ...(known?.service === undefined ? {} : { service: known.service }),
       });
     }
@@ -496,7 +520,7 @@ export class AddressLeases implements Leases {
 }
 
 /** Converts a new or existing IP address lease to the request format that managers accept. */
-function claimOf(claim: LeaseClaim & { readonly holder?: string }): LeaseClaim {
+function claimOf(claim: Claim): LeaseClaim {
   const { leaseId, networkId, address, address6, holder, service } = claim;
   return {
     leaseId,

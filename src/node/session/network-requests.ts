@@ -1,0 +1,66 @@
+import type { NetworkAssignment, NetworkRequest } from '../../manager/protocol/session-protocol.ts';
+
+/**
+ * Timeout for the leader to assign a network to this node after the node has requested that
+ * network.
+ */
+const ASSIGNMENT_TIMEOUT_MS = 10_000;
+
+export interface NetworkRequestsDeps {
+  /** Asks a manager to look up or create a network. */
+  readonly request: (request: NetworkRequest) => Promise<NetworkAssignment>;
+  /** Returns the network with this id from the node's assignments. */
+  readonly network: (networkId: string) => NetworkAssignment | undefined;
+}
+
+/** Requests for networks that the leader has not assigned to this node yet. */
+export class NetworkRequests {
+  readonly #deps: NetworkRequestsDeps;
+  /** Callbacks that wait for an assignment. The set is BOUNDED by the pending requests. */
+  readonly #waiters = new Set<() => void>();
+
+  constructor(deps: NetworkRequestsDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * Asks a manager for a network, and waits until the leader has assigned the network to this node.
+   * A network is unusable until the data plane knows it.
+   *
+   * @throws {HttpError} if no manager responds, or the manager refuses
+   */
+  async request(request: NetworkRequest): Promise<NetworkAssignment> {
+    const { id } = await this.#deps.request(request);
+    return await this.#whenAssigned(id);
+  }
+
+  /** Wakes the waiting requests. Call this method when the assigned networks change. */
+  networksChanged(): void {
+    for (const check of this.#waiters) check();
+  }
+
+  #whenAssigned(id: string): Promise<NetworkAssignment> {
+    return new Promise((resolve, reject) => {
+      const check = (): void => {
+        const network = this.#deps.network(id);
+        if (network === undefined) return;
+        end();
+        resolve(network);
+      };
+      const timer = setTimeout(() => {
+        end();
+        reject(
+          new Error(
+            'the manager created the network but has not assigned it to this node: try again',
+          ),
+        );
+      }, ASSIGNMENT_TIMEOUT_MS);
+      const end = (): void => {
+        clearTimeout(timer);
+        this.#waiters.delete(check);
+      };
+      this.#waiters.add(check);
+      check();
+    });
+  }
+}
