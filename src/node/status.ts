@@ -91,7 +91,7 @@ export async function nodeStatus(
       pid,
       closedPorts: closedPorts.get(taskId),
     })),
-    labelled: node.dockerIntegration?.labelled ?? [],
+    labelled: [...(node.dockerIntegration?.labelled ?? []), ...node.attachments.members.status],
     portConflicts: node.publishedPorts.conflicts,
     networkConflicts: node.publishedPorts.networkConflicts,
     names: node.names === undefined ? undefined : namesAddresses(node.names),

@@ -1,5 +1,6 @@
 import { test } from 'tap';
 import { ApiLab, type ApiRequest, type HostRole } from '../support/api-lab.ts';
+import { ATTACH_REQUEST, ATTACHMENT_KEY } from '../support/attachment-samples.ts';
 import { serviceSpec } from '../support/manager-lab.ts';
 import { ApiDocument } from '../support/openapi.ts';
 
@@ -211,6 +212,14 @@ const STEPS: readonly Step[] = [
   { operation: 'Names', status: 200 },
   { operation: 'NameLookup', query: { name: 'web' }, status: 200 },
   { operation: 'NameLookup', query: { name: 'web', type: 'any' }, status: 400 },
+  { operation: 'AttachmentList', status: 200 },
+  { operation: 'AttachmentCreate', body: ATTACH_REQUEST, status: 200 },
+  { operation: 'AttachmentCreate', body: { ...ATTACH_REQUEST, ifName: 'a b' }, status: 400 },
+  { operation: 'AttachmentCheck', body: ATTACHMENT_KEY, status: 200 },
+  { operation: 'AttachmentDelete', body: ATTACHMENT_KEY, status: 204 },
+  { operation: 'AttachmentPrune', body: { cniNetwork: 'podman', keep: [] }, status: 200 },
+  { operation: 'AttachmentReady', query: { network: 'app' }, status: 204 },
+  { operation: 'AttachmentReady', query: { network: '' }, status: 400 },
   { operation: 'GossipMembers', status: 200 },
   { operation: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },
   { operation: 'GossipKeyInstall', body: { Key: GOSSIP_KEY }, status: 201 },

@@ -2,10 +2,13 @@ import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { readApiDocument } from '../../src/io/api-document.ts';
 import { readClusterSpec } from '../../src/manager/spec/cluster-spec.ts';
 import { ManagerError } from '../../src/manager/spec/manager-error.ts';
+import type { AttachmentService } from '../../src/node/cni/attachment-api.ts';
+import { describeAttachment } from '../../src/node/cni/attachment-record.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import type { Diagnostics } from '../../src/node/diagnostics/diagnostics.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 import type { StoreReport } from '../../src/node/manager/store-maintenance.ts';
+import { attachmentRecord } from './attachment-samples.ts';
 import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
 import type { ApiDocument, Operation } from './openapi.ts';
@@ -97,6 +100,17 @@ const INSIGHT = {
   }),
   lookUp: async () => [NAME_ANSWER],
 } as unknown as Diagnostics;
+
+const ATTACHMENT = describeAttachment(attachmentRecord());
+const ATTACHMENTS: AttachmentService = {
+  isClosed: false,
+  list: () => [ATTACHMENT],
+  attach: async () => ATTACHMENT,
+  detach: async () => {},
+  check: async () => ATTACHMENT,
+  prune: async () => [ATTACHMENT],
+  requireNetwork: async () => {},
+};
 
 const STORE: StoreReport = {
   kind: 'etcd',
@@ -249,6 +263,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     version: () => version,
     status: async () => ({ version: '0.1.0', node: { hostname: 'host' } }),
     diagnostics: () => (isInCluster ? INSIGHT : undefined),
+    attachments: () => (isInCluster ? ATTACHMENTS : undefined),
   };
 }
 

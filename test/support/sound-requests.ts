@@ -1,4 +1,5 @@
 import type { ApiRequest } from './api-lab.ts';
+import { ATTACH_REQUEST, ATTACHMENT_KEY } from './attachment-samples.ts';
 
 /** Placeholders for the IDs of a lab's secret and config. */
 export const SECRET_ID = '@secret';
@@ -64,6 +65,10 @@ export const BODIES: Readonly<Record<string, unknown>> = {
   DryRun: { Changes: [{ Action: 'create', Kind: 'network', ID: 'a', Spec: { Name: 'a' } }] },
   StoreMigrate: { Etcd: ETCD },
   StoreBackup: { Path: '/var/backups/weft', Secret: 'SWMKEY-1-x' },
+  AttachmentCreate: ATTACH_REQUEST,
+  AttachmentDelete: ATTACHMENT_KEY,
+  AttachmentCheck: ATTACHMENT_KEY,
+  AttachmentPrune: { cniNetwork: 'podman', keep: [{ containerId: 'c1', ifName: 'eth0' }] },
   GossipKeyInstall: { Key: btoa('0123456789abcdef') },
 };
 

@@ -80,17 +80,23 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
   const { name, address, address6, gateway, gateway6, hasManyQueues } = link;
   const index = (await getLink(name, netnsPath))?.index;
   if (index === undefined) throw new Error(`Cannot configure ${name}: the interface is missing`);
-  // Disable reverse-path filtering, because client packets arrive on the overlay interface while
-  // the default route may use another interface.
-  const disabled = ['ipv4/conf/all/rp_filter', `ipv4/conf/${name}/rp_filter`];
-  if (address6 !== undefined) disabled.push(...AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`));
-  writeSettings(netnsPath, disabled, '0');
+  acceptClients(netnsPath, name);
+  const autoconf = AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`);
+  if (address6 !== undefined) writeSettings(netnsPath, autoconf, '0');
   const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
   await routeReplies(netnsPath, address, { gateway, index, table });
   if (address6 !== undefined && gateway6 !== undefined) {
     await routeReplies(netnsPath, address6, { gateway: gateway6, index, table });
   }
   if (hasManyQueues) await setNoqueue(index, netnsPath);
+}
+
+/**
+ * Disables reverse-path filtering, because client packets arrive on the overlay interface while
+ * the default route may use another interface.
+ */
+export function acceptClients(netnsPath: string, device: string): void {
+  writeSettings(netnsPath, ['ipv4/conf/all/rp_filter', `ipv4/conf/${device}/rp_filter`], '0');
 }
 
 async function routeReplies(netnsPath: string, from: Ip, route: GatewayRoute): Promise<void> {
@@ -171,7 +177,8 @@ export function renderRedirect(redirect: NameRedirect | undefined): string {
 
 const DNS = 'meta l4proto { tcp, udp } th dport 53';
 
-function chain(name: string, hook: string, rules: readonly string[]): string {
+/** Renders an nftables base chain. */
+export function chain(name: string, hook: string, rules: readonly string[]): string {
   const lines = [`type ${hook};`, ...rules].map((line) => `    ${line}\n`);
   return `  chain ${name} {\n${lines.join('')}  }\n`;
 }

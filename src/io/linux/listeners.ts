@@ -1,6 +1,9 @@
+import { closeSync, existsSync, openSync, readFile as readDescriptor } from 'node:fs';
 import { readdir, readFile, readlink } from 'node:fs/promises';
+import { promisify } from 'node:util';
 import type { PortName } from '../../core/service-spec.ts';
 import { withNetlink } from './netlink.ts';
+import { runInNetns } from './run-in-netns.ts';
 
 /** TCP states in which the local side is still open: ESTABLISHED, SYN_RECV and CLOSE_WAIT. */
 const SYN_RECV = '03';
@@ -145,6 +148,23 @@ export async function listeningPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlyS
   return new Set((await allListeners(protocol)).map(({ port }) => port));
 }
 
+/** Returns the ports that have a listening socket in another network namespace. */
+export async function listeningPortsIn(
+  netnsPath: string,
+  protocol: 'tcp' | 'udp',
+): Promise<ReadonlySet<number>> {
+  const known = protocol === 'tcp' ? await tcpListeningPorts(netnsPath).catch(() => {}) : undefined;
+  if (known !== undefined) return new Set(known);
+  const readTable: ReadTable = async (name) => {
+    const path = `/proc/thread-self/net/${name}`;
+    if (!existsSync(path)) return '';
+    // The open file stays in the namespace in which it was opened.
+    const fd = runInNetns(netnsPath, () => openSync(path, 'r'));
+    return await promisify(readDescriptor)(fd, 'utf8').finally(() => closeSync(fd));
+  };
+  return new Set((await allListeners(protocol, readTable)).map(({ port }) => port));
+}
+
 /**
  * Reads a socket table from /proc/net. Returns an empty string for a missing table, such as tcp6
  * without IPv6.
@@ -202,23 +222,27 @@ async function processesWithSockets(
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */
-async function tcpListeningPorts(): Promise<readonly number[]> {
-  return await withNetlink(NETLINK_SOCK_DIAG, async (socket) => {
-    const ports: number[] = [];
-    for (const family of [AF_INET, AF_INET6]) {
-      const request = Buffer.alloc(REQUEST_BYTES);
-      request.set([family, IPPROTO_TCP]);
-      request.writeUInt32LE(1 << TCP_LISTEN, STATES_OFFSET);
-      const what = 'list listening sockets';
-      const found = await socket.ask({
-        what,
-        type: SOCK_DIAG_BY_FAMILY,
-        isDump: true,
-        body: [request],
-      });
-      for (const { body } of found)
-        ports.push(new DataView(body.buffer, body.byteOffset).getUint16(PORT_OFFSET));
-    }
-    return ports;
-  });
+async function tcpListeningPorts(netnsPath?: string): Promise<readonly number[]> {
+  return await withNetlink(
+    NETLINK_SOCK_DIAG,
+    async (socket) => {
+      const ports: number[] = [];
+      for (const family of [AF_INET, AF_INET6]) {
+        const request = Buffer.alloc(REQUEST_BYTES);
+        request.set([family, IPPROTO_TCP]);
+        request.writeUInt32LE(1 << TCP_LISTEN, STATES_OFFSET);
+        const what = 'list listening sockets';
+        const found = await socket.ask({
+          what,
+          type: SOCK_DIAG_BY_FAMILY,
+          isDump: true,
+          body: [request],
+        });
+        for (const { body } of found)
+          ports.push(new DataView(body.buffer, body.byteOffset).getUint16(PORT_OFFSET));
+      }
+      return ports;
+    },
+    netnsPath,
+  );
 }

@@ -193,8 +193,10 @@ export class NetlinkSocket {
 export async function withNetlink<Result>(
   family: number,
   work: (socket: NetlinkSocket) => Promise<Result>,
+  netnsPath?: string,
 ): Promise<Result> {
-  const socket = NetlinkSocket.open(family);
+  const open = () => NetlinkSocket.open(family);
+  const socket = netnsPath === undefined ? open() : runInNetns(netnsPath, open);
   try {
     return await work(socket);
   } finally {
@@ -212,13 +214,8 @@ export async function askRoute(
   request: NetlinkRequest,
   netnsPath?: string,
 ): Promise<readonly NetlinkMessage[]> {
-  const open = () => NetlinkSocket.open(NETLINK_ROUTE);
-  const socket = netnsPath === undefined ? open() : runInNetns(netnsPath, open);
-  try {
-    return await socket.ask({ ...request, mayBlock: true });
-  } finally {
-    socket.close();
-  }
+  const ask = (socket: NetlinkSocket) => socket.ask({ ...request, mayBlock: true });
+  return await withNetlink(NETLINK_ROUTE, ask, netnsPath);
 }
 
 /** Returns a rejection handler that yields no messages for these errno names, such as `ENODEV`. */

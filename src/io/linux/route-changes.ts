@@ -2,6 +2,7 @@
  * Routes and routing rules of another network namespace, through rtnetlink(7). No function starts a
  * process or blocks the thread. Each throws a `SyscallError` if the kernel refuses.
  */
+import type { IpCidr } from '../../core/cidr.ts';
 import { IPV6_BYTES, type Ip, isIpv6, writeIp16 } from '../../core/ip.ts';
 import { SyscallError } from './ffi.ts';
 import {
@@ -26,8 +27,10 @@ const RTN_UNICAST = 1;
 const RTA_DST = 1;
 const RTA_OIF = 4;
 const RTA_GATEWAY = 5;
+const RTA_PRIORITY = 6;
 const RTA_TABLE = 15;
 const FR_ACT_TO_TBL = 1;
+const FRA_DST = 1;
 const FRA_SRC = 2;
 const FRA_PRIORITY = 6;
 const FRA_SUPPRESS_PREFIXLEN = 14;
@@ -46,6 +49,7 @@ export interface GatewayRoute {
   /** Index of the outgoing interface. The default is the interface of the gateway's subnet. */
   readonly index?: number;
   readonly table: number;
+  readonly metric?: number;
 }
 
 /** Rule that selects a routing table for the packets from one address. */
@@ -59,14 +63,37 @@ export interface SourceRule {
 
 /** Adds a route, or replaces the table's route to the same destination. */
 export async function replaceRoute(netnsPath: string, route: GatewayRoute): Promise<void> {
-  const { to, gateway, index, table } = route;
+  const { to, gateway, index, table, metric } = route;
   const body = [
     header(gateway, { hasDestination: to !== undefined, protocol: RTPROT_BOOT, type: RTN_UNICAST }),
     attribute32(RTA_TABLE, table),
     attributeIp(RTA_GATEWAY, gateway),
     ...(to === undefined ? [] : [attributeIp(RTA_DST, to)]),
     ...(index === undefined ? [] : [attribute32(RTA_OIF, index)]),
+    ...(metric === undefined ? [] : [attribute32(RTA_PRIORITY, metric)]),
   ];
+  await putRoute(netnsPath, table, body);
+}
+
+/** Adds or replaces the route to a subnet whose addresses are neighbors on an interface. */
+export async function replaceSubnetRoute(
+  netnsPath: string,
+  {
+    subnet,
+    index,
+    table,
+  }: { readonly subnet: IpCidr; readonly index: number; readonly table: number },
+): Promise<void> {
+  const fields = { prefix: subnet.prefix, protocol: RTPROT_BOOT, type: RTN_UNICAST };
+  await putRoute(netnsPath, table, [
+    header(subnet.address, { hasDestination: true, ...fields }),
+    attribute32(RTA_TABLE, table),
+    attributeIp(RTA_DST, subnet.address),
+    attribute32(RTA_OIF, index),
+  ]);
+}
+
+async function putRoute(netnsPath: string, table: number, body: Uint8Array[]): Promise<void> {
   const flags = NLM_F_CREATE | NLM_F_REPLACE;
   const what = `add a route to table ${table}`;
   await askRoute({ what, type: RTM_NEWROUTE, flags, body }, netnsPath);
@@ -106,18 +133,52 @@ export async function deleteSourceRules(netnsPath: string, from: Ip): Promise<vo
   }
 }
 
+/** Adds a rule that selects the main table for the packets to one address. Allows duplicates. */
+export async function addDestinationRule(
+  netnsPath: string,
+  to: Ip,
+  priority: number,
+): Promise<void> {
+  const body = destinationRule(to, priority);
+  const request = { what: 'add a routing rule', type: RTM_NEWRULE, flags: NLM_F_CREATE, body };
+  await askRoute(request, netnsPath);
+}
+
+/** Deletes one rule of {@link addDestinationRule}, if there is any. */
+export async function deleteDestinationRule(
+  netnsPath: string,
+  to: Ip,
+  priority: number,
+): Promise<void> {
+  const body = destinationRule(to, priority);
+  const request = { what: 'delete a routing rule', type: RTM_DELRULE, body };
+  await askRoute(request, netnsPath).catch(ignoring('ENOENT'));
+}
+
+function destinationRule(to: Ip, priority: number): readonly Uint8Array[] {
+  return [
+    header(to, { hasDestination: true, type: FR_ACT_TO_TBL }),
+    attributeIp(FRA_DST, to),
+    attribute32(FRA_TABLE, MAIN_TABLE),
+    attribute32(FRA_PRIORITY, priority),
+  ];
+}
+
 interface HeaderFields {
   readonly hasDestination?: boolean;
   readonly hasSource?: boolean;
+  /** Length of the prefixes in bits. The default selects one address. */
+  readonly prefix?: number;
   readonly protocol?: number;
   /** Type of a route, or action of a rule. */
   readonly type?: number;
 }
 
-/** Encodes the header of a route or rule in the family of `ip`. Each prefix is one address. */
+/** Encodes the header of a route or rule in the family of `ip`. */
 function header(ip: Ip, fields: HeaderFields): Uint8Array {
   const { hasDestination, hasSource, protocol = 0, type = 0 } = fields;
-  const [family, bits] = isIpv6(ip) ? [AF_INET6, 128] : [AF_INET, 32];
+  const [family, width] = isIpv6(ip) ? [AF_INET6, 128] : [AF_INET, 32];
+  const bits = fields.prefix ?? width;
   const bytes = new Uint8Array(HEADER_BYTES);
   bytes.set([family, hasDestination ? bits : 0, hasSource ? bits : 0, 0, 0, protocol, 0, type]);
   return bytes;

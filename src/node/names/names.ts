@@ -142,6 +142,14 @@ export class Names {
     this.#server.setEngineResolver(address, resolver);
   }
 
+  /**
+   * Lets a client resolve the names of several networks, although its endpoints have different
+   * owners. An empty list restores the default.
+   */
+  setVisible(address: Ip, networkIds: readonly string[]): void {
+    this.#server.setVisible(address, networkIds);
+  }
+
   /** Returns the state of each address on which the DNS server should listen. */
   listening(): readonly NameListen[] {
     return this.#server.listening().map((state) => {
