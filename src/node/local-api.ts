@@ -11,6 +11,7 @@ import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/versi
 import { boundedMessage, engineMessage, limitBody } from '../manager/http/http-errors.ts';
 import { parseBody, parseDockerBody } from '../manager/http/request-body.ts';
 import { httpStatusOf, ManagerError } from '../manager/spec/manager-error.ts';
+import { type AttachmentHost, attachmentApi } from './cni/attachment-api.ts';
 import { LocalApiError } from './common/local-api-error.ts';
 import {
   type BackupRequest,
@@ -36,7 +37,7 @@ const BODY_BYTES_MAX = 1024 * 1024;
  * Agent operations behind the HTTP API on the agent's Unix socket. Available whether or not the
  * host is in a cluster.
  */
-export interface LocalAgent {
+export interface LocalAgent extends AttachmentHost {
   /** Version of weft. */
   readonly weftVersion: string;
   /** Returns the OpenAPI document of the whole API. */
@@ -50,7 +51,6 @@ export interface LocalAgent {
   ) => ((request: Request) => Response | Promise<Response>) | undefined;
   /** Waits until this host's node and manager have started. Returns false after a timeout. */
   readonly hasStarted: () => Promise<boolean>;
-  readonly isInCluster: () => boolean;
   /**
    * Returns the reason why this host is not in a cluster, although its state directory still holds
    * cluster files. Returns undefined if there are no such files.
@@ -148,6 +148,7 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
     });
     app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
     app.route(`${prefix}/weft`, diagnosticsApi(agent.diagnostics));
+    app.route(prefix, attachmentApi(agent));
   }
   app.all('*', async (context) => {
     const path = withoutVersion(context.req.path);

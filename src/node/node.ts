@@ -13,9 +13,10 @@ import {
   type GossipSettings,
   LEGACY_GOSSIP_SETTINGS,
 } from '../manager/protocol/gossip-protocol.ts';
-import type { AssignmentSet } from '../manager/protocol/session-protocol.ts';
+import type { AssignmentSet, DiscoveredContainer } from '../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
+import { CniAttachments } from './cni/cni-attachments.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import { DockerIntegration } from './containers/docker-integration.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
@@ -26,7 +27,9 @@ import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
+import { AddressLeases } from './session/address-leases.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
+import { NetworkRequests } from './session/network-requests.ts';
 import { SessionClient } from './session/session-client.ts';
 import type { ClusterGossip } from './tables/cluster-gossip.ts';
 import { type Encryption, encryptedPeers } from './tables/encryption.ts';
@@ -58,6 +61,8 @@ export class Node {
   readonly publishedPorts: PortPublisher;
   /** Integration with this host's Docker Engine. Undefined if the agent uses no engine. */
   readonly dockerIntegration: DockerIntegration | undefined;
+  /** Containers that the CNI plugin has attached to networks. */
+  readonly attachments: CniAttachments;
   /**
    * Network diagnostics for operators, such as packet captures and lists of tracked connections.
    */
@@ -71,6 +76,8 @@ export class Node {
   readonly #opener: TapOpener;
   readonly #tables: NodeTables;
   readonly #ports: EndpointPorts;
+  readonly #leases: AddressLeases;
+  readonly #networkRequests: NetworkRequests;
   readonly #unwatchPorts: () => Promise<void>;
   readonly #tasks: NodeTasks;
   readonly #session: SessionClient;
@@ -120,11 +127,22 @@ export class Node {
       nextPortId: () => this.#nextPortId++,
       fastPath: transport.fastPath,
       onGone: ({ id, name }) => {
+        if (this.attachments.interfaceGone(id)) return;
         log.warn({ task: name }, 'interface of a task is gone');
         this.#tasks.executor.cutOff(id);
       },
     });
     this.#unwatchPorts = deps.reconciler.add(this.#ports.hostPart);
+    const requests = new ManagerRequests({
+      trust: () => deps.certificate.identity,
+      managers: () => this.likelyManagers,
+    });
+    this.#leases = this.#makeLeases(requests);
+    this.#networkRequests = new NetworkRequests({
+      request: (request) => requests.network(request),
+      network: (id) => known.network(id),
+    });
+    this.attachments = this.#makeAttachments();
     this.dockerIntegration = this.#createDockerIntegration();
     this.#tasks = this.#makeTasks();
     this.#assignments = new NewestOnly((newest) =>
@@ -279,7 +297,9 @@ export class Node {
   async leave(): Promise<void> {
     await this.#session.close();
     await this.#removeTasks();
+    await this.attachments.removeAll();
     await this.dockerIntegration?.remove();
+    await this.#leases.remove();
     await this.#work;
     await this.#tasks.forget();
     await this.peers.leave();
@@ -311,6 +331,7 @@ export class Node {
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#stopped.abort();
+    await this.attachments.close();
     await this.#session.close();
     await this.#work;
     await this.publishedPorts.endWatch();
@@ -318,6 +339,7 @@ export class Node {
     await this.#unwatchPorts();
     await this.#tasks.close();
     await this.dockerIntegration?.close();
+    await this.#leases.close();
     await this.peers.close();
     this.diagnostics.captures.close();
     await this.#transport.close();
@@ -385,6 +407,36 @@ export class Node {
     );
   }
 
+  #makeLeases(requests: ManagerRequests): AddressLeases {
+    return new AddressLeases({
+      log: this.#deps.log,
+      random: this.#deps.random,
+      file: `${this.#options.stateDir}/address-leases.json`,
+      request: (request) => requests.addresses(request),
+      network: (id) => this.#cache.network(id),
+      recoveryId: () => this.assignments?.recovery?.id,
+      alsoUsed: () => this.attachments.networkIds,
+    });
+  }
+
+  #makeAttachments(): CniAttachments {
+    return new CniAttachments(
+      {
+        log: this.#deps.log,
+        random: this.#deps.random,
+        known: this.#cache,
+        leases: this.#leases,
+        networkRequests: this.#networkRequests,
+        ports: this.#ports,
+        hostPorts: this.publishedPorts,
+        names: this.names,
+        mtuBytes: (network) => this.#transport.mtuBytesOn(network),
+        reported: () => this.#session.labelsChanged(),
+      },
+      this.#options.runDir,
+    );
+  }
+
   #createDockerIntegration(): DockerIntegration | undefined {
     const { clock, random, log, engine } = this.#deps;
     if (engine === undefined) return undefined;
@@ -399,10 +451,8 @@ export class Node {
         ports: this.#ports,
         view: this.peers.view,
         signal: this.#stopped.signal,
-        requests: new ManagerRequests({
-          trust: () => this.#deps.certificate.identity,
-          managers: () => this.likelyManagers,
-        }),
+        leases: this.#leases,
+        networkRequests: this.#networkRequests,
         tasks: () => this.#tasks,
         names: this.names,
         events: {
@@ -453,7 +503,10 @@ export class Node {
           connected: (manager) => this.#connected(manager),
           removed: onRemoved,
           recovered: (side) => void recoveries.follow(side),
-          labelsRefused: (refusals) => this.dockerIntegration?.labelsRefused(refusals),
+          labelsRefused: (refusals) => {
+            this.dockerIntegration?.labelsRefused(refusals);
+            this.attachments.members.refused(refusals);
+          },
         },
         advertised: () => ({
           address: identity.advertiseAddress,
@@ -463,8 +516,8 @@ export class Node {
         allStatuses: () => this.tasks.statuses(),
         portConflicts: () => this.publishedPorts.conflicts,
         gossipKeys: () => this.gossipKeys.report,
-        leases: () => this.dockerIntegration?.leases,
-        labelled: () => this.dockerIntegration?.labelReports,
+        leases: () => this.#leases.ids,
+        labelled: () => this.#labelReports(),
         taskLog: (taskId, logOptions) => this.taskLogs(taskId, logOptions),
         followed: () => recoveries.followed,
         managerState: this.#deps.managerState,
@@ -472,6 +525,15 @@ export class Node {
       },
       identity.managers,
     );
+  }
+
+  /** Returns the containers that join services by label, or undefined while they are unknown. */
+  #labelReports(): readonly DiscoveredContainer[] | undefined {
+    const attached = this.attachments.members.reports;
+    const ofEngine =
+      this.dockerIntegration === undefined ? [] : this.dockerIntegration.labelReports;
+    if (ofEngine === undefined && attached.length === 0) return undefined;
+    return [...(ofEngine ?? []), ...attached];
   }
 
   #createDiagnostics(): Diagnostics {
@@ -506,10 +568,13 @@ export class Node {
     await this.#tasks.loadSaved();
     const cached = await this.#cache.read();
     if (cached !== undefined) await this.#define(cached);
+    await this.#leases.loadSaved();
+    await this.attachments.loadSaved();
     await this.dockerIntegration?.loadSaved();
     await Promise.all([
       this.#tasks.restore(),
       this.dockerIntegration?.restore(),
+      this.attachments.restore(),
       cached && this.publishedPorts.open(cached),
     ]);
     await this.#tables.balance();
@@ -523,6 +588,7 @@ export class Node {
     await this.#gossip.start();
     this.peers.join(cached?.gossipSeeds ?? []);
     this.dockerIntegration?.start();
+    this.attachments.start();
     if (!this.fastPath.report.isActive) return;
     this.#endFastPathWatch = this.#deps.reconciler.add(fastPathPart(this.fastPath));
   }
@@ -562,7 +628,7 @@ export class Node {
     this.#manager = manager;
     if (manager === undefined) return;
     this.#deps.log.info({ manager }, 'connected to a manager');
-    this.dockerIntegration?.managerAnswers();
+    void this.#leases.tend();
   }
 
   /** Addresses of the managers, with the connected manager first. */
@@ -600,6 +666,7 @@ export class Node {
     this.#gossip.compareSettings(assignments.gossip);
     // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
     await this.#define(assignments);
+    void this.#leases.tend();
     await this.#defineNames(assignments);
     await this.publishedPorts.prepare(assignments);
     this.peers.join(assignments.gossipSeeds);
@@ -622,7 +689,9 @@ export class Node {
     this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();
+    this.#networkRequests.networksChanged();
     this.dockerIntegration?.assignmentsChanged();
+    this.attachments.assignmentsChanged();
   }
 
   /**
