@@ -26,6 +26,9 @@ const isClone = process.env._PACOTE_NO_PREPARE_ !== undefined;
 /**
  * Replaces a global link to this clone with the folder that the link displaced. The outer npm has
  * already unpacked koffi into that folder, and would otherwise leave a link to a deleted clone.
+ *
+ * A download that ends while the link exists fails, and npm then reports a corrupted tarball. No
+ * script runs early enough to prevent that.
  */
 function restoreGlobalFolder() {
   const modules = join(process.env.npm_config_global_prefix ?? '', 'lib/node_modules');
