@@ -27,6 +27,13 @@ export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): 
     read: () => countBy(node()?.tasks.statuses() ?? [], ({ state }) => ({ state })),
   });
   metrics.add({
+    name: 'weft_cni_attachments',
+    kind: 'gauge',
+    help: 'Interfaces that the CNI plugin has added to containers on this node.',
+    labels: [],
+    read: () => [{ labels: {}, value: node()?.attachments.list().length ?? 0 }],
+  });
+  metrics.add({
     name: 'weft_published_port_conflicts',
     kind: 'gauge',
     help: 'Published ports that this host cannot serve because a local process listens on them.',
