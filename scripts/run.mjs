@@ -3,6 +3,7 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { bundleWeft } from './bundle.mjs';
+import { installCnitool } from './cnitool.mjs';
 import { CURRENT_ENGINE, installCurrentEngine } from './current-engine.mjs';
 import {
   BENCH_PROGRAMS,
@@ -92,6 +93,11 @@ const TASKS = {
     return await runTests([{ concurrency: 1, jobs }]);
   },
   chart: () => node('scripts/render-chart.ts'),
+  cni: () => {
+    if (!installPrograms()) return 1;
+    process.env.WEFT_TEST_CNITOOL = installCnitool();
+    return runTests(planPools(['test/e2e/cni-plugin.test.ts']));
+  },
   check: () => {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.
     const hasClang = spawnSync('clang', ['--version']).status === 0;
