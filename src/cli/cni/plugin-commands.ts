@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import {
   concernsWeft,
   followsPlugin,
@@ -21,7 +22,7 @@ import {
   readRuntimeKey,
   readVersion,
 } from '../../cni/cni-call.ts';
-import { CniError } from '../../cni/cni-error.ts';
+import { CniError, invalidValue } from '../../cni/cni-error.ts';
 import {
   checkAgainstResult,
   extendResult,
@@ -65,6 +66,10 @@ async function add(call: CniCall, warn: Warn): Promise<JsonObject> {
   const config = readPluginConfig(call.config);
   const previous = readPreviousResult(call.config);
   const requests = planAttachments(call, config);
+  const netnsPath = readNetnsPath(call.env);
+  if (!existsSync(netnsPath)) {
+    throw invalidValue('CNI_NETNS', netnsPath, 'an existing namespace', 'invalidEnvironment');
+  }
   const agent = new AttachmentClient(config.socketPath, { ...config, shouldRetry: true });
   const attachments: Attachment[] = [];
   try {

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
+import { dirname } from 'node:path';
 import { json } from 'node:stream/consumers';
 import { type Test, test } from 'tap';
 import { type PluginOutcome, runPlugin } from '../../../src/cli/cni/weft-cni.ts';
@@ -48,7 +49,7 @@ class ScriptedAgent {
   run(command: string, keys: JsonObject, variables: Environment = {}): Promise<PluginOutcome> {
     const { env, config } = callWith(
       { socket: this.socket, ...keys },
-      { CNI_COMMAND: command, CNI_NETNS: `${this.socket}.netns`, ...variables },
+      { CNI_COMMAND: command, CNI_NETNS: dirname(this.socket), ...variables },
     );
     return runPlugin(
       env,
@@ -83,6 +84,7 @@ test('ADD refuses bad input with a code and the field, and DEL accepts that inpu
     [{}, { CNI_CONTAINERID: '' }, 4, /without CNI_CONTAINERID/],
     [{}, { CNI_IFNAME: 'a/b' }, 4, /CNI_IFNAME "a\/b"/],
     [{}, { CNI_NETNS: 'c1' }, 4, /CNI_NETNS "c1": expected the absolute path/],
+    [{}, { CNI_NETNS: `${agent.socket}.gone` }, 4, /CNI_NETNS .*: expected an existing namespace/],
     [{ name: '../x' }, {}, 7, /name "..\/x"/],
     [{ socket: 'weft.sock' }, {}, 7, /socket "weft.sock": expected an absolute path/],
     [{ timeoutSeconds: '5' }, {}, 7, /timeoutSeconds "5": expected a whole number from 1 to 600/],
