@@ -26,7 +26,7 @@ The package includes Node.js and the CNI plugin weft-cni.
 
 %post
 #INCLUDE link-plugin.sh
-#INCLUDE reset-cache.sh
+#INCLUDE create-cache.sh
 #INCLUDE warn-of-copies.sh
 if [ "$1" -eq 1 ] && command -v systemctl >/dev/null; then
   systemctl --quiet preset weft.service || true

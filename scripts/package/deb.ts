@@ -47,8 +47,8 @@ export function buildDeb({ tree, architecture, work, output, isFast }: PackageJo
   }
   normalizeTree(root);
   const file = join(output, `weft_${SYSTEM_VERSION}_${architecture}.deb`);
-  // The dpkg of Debian 11 cannot unpack zstd.
-  const compression = isFast ? ['-Znone'] : ['-Zxz', '-z6'];
+  // The dpkg of Debian 11 cannot unpack zstd. Higher levels of xz take four times as long.
+  const compression = isFast ? ['-Znone'] : ['-Zxz', '-z2'];
   run('dpkg-deb', ['--root-owner-group', ...compression, '--build', root, file], {
     env: { SOURCE_DATE_EPOCH: String(sourceDateSeconds()) },
   });
@@ -63,12 +63,8 @@ function followDebianPolicy(root: string): void {
   rmSync(join(root, 'usr/libexec'), { recursive: true });
   link(join(root, 'usr/lib/cni/weft-cni'), '../weft/weft-cni');
   const documents = join(root, 'usr/share/doc/weft');
-  const notices = join(documents, 'THIRD-PARTY-LICENSES');
-  put(
-    join(documents, 'copyright'),
-    `${readSource('packaging/deb/copyright')}\n${readFileSync(notices)}`,
-  );
-  for (const file of [notices, join(documents, 'LICENSE')]) rmSync(file);
+  rmSync(join(documents, 'LICENSE'));
+  put(join(documents, 'copyright'), readSource('packaging/deb/copyright'));
   const date = new Date(sourceDateSeconds() * 1000).toUTCString().replace('GMT', '+0000');
   const entry = `weft (${SYSTEM_VERSION}) stable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- ${PACKAGER}  ${date}\n`;
   put(join(documents, 'changelog.gz'), gzipSync(entry, { level: 9 }));

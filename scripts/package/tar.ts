@@ -17,7 +17,7 @@ export function buildTar({ tree, architecture, work, output, isFast }: PackageJo
   run('tar', [
     ...['--create', '--file', archive, '--format=gnu', '--sort=name'],
     ...['--owner=0', '--group=0', '--numeric-owner'],
-    `--use-compress-program=gzip --no-name ${isFast ? '-1' : '-9'}`,
+    `--use-compress-program=gzip --no-name ${isFast ? '-1' : '-6'}`,
     ...['--directory', work, name],
   ]);
   return archive;

@@ -1,5 +1,5 @@
 // Stages the files that every package format installs.
-import { cpSync, mkdirSync, readFileSync } from 'node:fs';
+import { chmodSync, cpSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { ARCHITECTURES, type Architecture, fetchLocked, fetchNode } from './binaries.ts';
 import { link, MANIFEST, normalizeTree, put, ROOT, readSource, run } from './files.ts';
@@ -52,7 +52,10 @@ export function copyTree(tree: string, copy: string): void {
 function stageProgram(home: string): void {
   run(process.execPath, ['scripts/build.mjs', join(home, 'dist')]);
   copy('api', join(home, 'api'));
-  copy('bin', join(home, 'bin'));
+  for (const name of readdirSync(join(ROOT, 'bin'))) {
+    // Only launcher.sh starts these files, so that no other Node runs them.
+    put(join(home, 'bin', name), readSource(`bin/${name}`).replace(/^#!.*\n/, ''));
+  }
   const { version, license } = MANIFEST;
   const manifest = { name: 'weft', version, license, type: 'module' };
   put(join(home, 'package.json'), `${JSON.stringify(manifest, null, 2)}\n`);
@@ -77,6 +80,7 @@ function stageBinaries(home: string, architecture: Architecture): void {
   // The npm package also has a module for musl, on which this Node does not run.
   const native = `linux_${npm}/koffi.node`;
   strip(join(from, native), join(to, native));
+  chmodSync(join(to, native), 0o644);
 }
 
 function stageShellFiles(share: string, home: string): void {
