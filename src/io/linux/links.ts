@@ -133,9 +133,13 @@ async function addLink(name: string, body: readonly Uint8Array[]): Promise<void>
 }
 
 /** Changes an interface, given by index or name. Fails with ENODEV if the interface is missing. */
-export async function setLink(link: number | string, settings: LinkSettings): Promise<void> {
+export async function setLink(
+  link: number | string,
+  settings: LinkSettings,
+  netnsPath?: string,
+): Promise<void> {
   const body = select(link, settings);
-  await askRoute({ what: `configure the interface ${link}`, type: RTM_NEWLINK, body });
+  await askRoute({ what: `configure the interface ${link}`, type: RTM_NEWLINK, body }, netnsPath);
 }
 
 /**
