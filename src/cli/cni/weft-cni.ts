@@ -10,6 +10,7 @@ import {
 } from '../../cni/cni-call.ts';
 import { CNI_CODES, CniError } from '../../cni/cni-error.ts';
 import type { JsonObject } from '../../cni/json-fields.ts';
+import { runNetavarkPlugin } from './netavark-plugin.ts';
 import { PLUGIN_COMMANDS, type Warn } from './plugin-commands.ts';
 
 /** Output of one run of the plugin. */
@@ -59,10 +60,12 @@ export async function runPlugin(
  * Runs the plugin with the standard streams of this process, and sets the exit code. Uses the
  * descriptors directly, because `process.stdin` and `process.stdout` are slow to load.
  */
-export async function runProcess(_args: readonly string[], env: Environment): Promise<void> {
-  if (!env.CNI_COMMAND) return writeFileSync(STDERR, ABOUT);
+export async function runProcess(args: readonly string[], env: Environment): Promise<void> {
+  if (!env.CNI_COMMAND && (args[0] ?? '-').startsWith('-')) return writeFileSync(STDERR, ABOUT);
   const warn: Warn = ({ message }) => writeFileSync(STDERR, `weft-cni: warning: ${message}\n`);
-  const { exitCode, output } = await runPlugin(env, readInput, warn);
+  const { exitCode, output } = env.CNI_COMMAND
+    ? await runPlugin(env, readInput, warn)
+    : await runNetavarkPlugin(args, readInput, warn);
   if (output !== undefined) writeFileSync(STDOUT, `${JSON.stringify(output)}\n`);
   process.exitCode = exitCode;
 }
