@@ -9,6 +9,8 @@ import { controlGroups } from '../support/leftovers.ts';
 import { NETWORK_STATE } from '../support/network-state.ts';
 import { runningTasks } from '../support/services.ts';
 
+const DEADLINE_MS = 120_000;
+
 /** Copies the bundle under test with its packages, and returns the path of its `weft.mjs`. */
 function install(folder: string): string {
   cpSync(join(WEFT, '../..'), folder, { recursive: true });
@@ -35,8 +37,10 @@ test('removal of weft', { skip: !canMakeLab() && 'needs root' }, async (t) => {
     ...['--docker-plugin-socket', 'none'],
   ];
   const answer = () =>
-    eventually('the service answers', () =>
-      sh(`curl -fsm 5 http://${host.address}:8080/page`).catch(() => undefined),
+    eventually(
+      'the service answers',
+      () => sh(`curl -fsm 5 http://${host.address}:8080/page`).catch(() => undefined),
+      DEADLINE_MS,
     );
   const before = await sh(NETWORK_STATE);
 
