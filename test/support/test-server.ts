@@ -37,7 +37,8 @@ createHttpServer(async (request, response) => {
   }
 }).listen(httpPort, () => console.log(`serving on port ${httpPort}`));
 
-const udp = createSocket('udp6'); // The socket also accepts IPv4.
+// The socket also accepts IPv4. Its buffer holds the burst that follows a slow agent restart.
+const udp = createSocket({ type: 'udp6', recvBufferSize: 4 * 1024 * 1024 });
 udp.on('message', (message, peer) => {
   const answer = message.toString('latin1') === 'who' ? identity(peer.address) : message;
   udp.send(answer, peer.port, peer.address);
