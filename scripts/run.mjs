@@ -13,6 +13,7 @@ import {
   installPackages,
   installPrograms,
   PACKAGE_PROGRAMS,
+  PACKAGE_TEST_PROGRAMS,
   PINNED_NODE,
   requireNode,
   say,
@@ -33,6 +34,8 @@ const MATRIX_FLAG = '--matrix';
 const ANSIBLE_TIMEOUT_SECONDS = 1_800;
 /** Timeout of one run on a Kubernetes cluster, including the installation of Kubernetes. */
 const KUBERNETES_TIMEOUT_SECONDS = 1_800;
+/** Timeout of each test of the packages, including downloads and debootstrap. */
+const PACKAGES_TIMEOUT_SECONDS = 1_800;
 /** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
 const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
 
@@ -97,6 +100,15 @@ const TASKS = {
     if (!installPrograms()) return 1;
     process.env.WEFT_TEST_CNITOOL = installCnitool();
     return runTests(planPools(['test/e2e/cni-plugin.test.ts']));
+  },
+  packages: async () => {
+    if (!installPrograms({ ...PACKAGE_PROGRAMS, ...PACKAGE_TEST_PROGRAMS })) return 1;
+    const job = { timeoutSeconds: PACKAGES_TIMEOUT_SECONDS };
+    const jobs = [
+      { ...job, files: ['test/e2e/installed-forms.test.ts'], env: { WEFT_FORMS: 'all' } },
+      { ...job, files: ['test/e2e/debian-package.ts'] },
+    ];
+    return await runTests([{ concurrency: 1, jobs }]);
   },
   check: () => {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.

@@ -54,6 +54,14 @@ export const PACKAGE_PROGRAMS = {
   'x86_64-linux-gnu-strip': { package: 'binutils-x86-64-linux-gnu', for: 'packages for amd64' },
   'aarch64-linux-gnu-strip': { package: 'binutils-aarch64-linux-gnu', for: 'packages for arm64' },
 };
+/** Debian package of each further program that `npm run test:packages` calls. */
+export const PACKAGE_TEST_PROGRAMS = {
+  debootstrap: { package: 'debootstrap', for: 'tests of the packages' },
+  'systemd-nspawn': { package: 'systemd-container', for: 'tests of the packages' },
+  rpm2cpio: { package: 'rpm2cpio', for: 'tests of the packages' },
+  podman: { package: 'podman', for: 'tests of the packages' },
+  catatonit: { package: 'catatonit', for: 'tests of the packages' },
+};
 /** Debian's program directories that are missing from a regular user's PATH. */
 const EXTRA_PATH = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 const STAMP = 'node_modules/.weft-setup';
