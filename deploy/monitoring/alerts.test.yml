@@ -48,11 +48,13 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeftAgentDown", job="weft", instance="b"}', value: 1}
 
-  - name: a node that only the leader cannot reach
+  - name: a manager that only the leader cannot reach is one alert
     interval: 1m
     input_series:
       - *up
       - *leader
+      - {series: 'weft_store_backup_overdue{job="weft", instance="b"}', values: 0x4 1x55}
+      - {series: 'weft_manager_state{job="weft", instance="b", state="waiting"}', values: 0x4 1x55}
       - {series: 'up{job="weft", instance="b"}', values: 1x60}
       - {series: 'weft_node_info{job="weft", instance="b", node="B"}', values: 1x60}
       - {series: 'weft_session_connected{job="weft", instance="b"}', values: 1x4 0x55}
@@ -60,7 +62,7 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 9m, exp_samples: []}
       - expr: *firing
-        eval_time: 15m
+        eval_time: 30m
         exp_samples:
           - {labels: '{alertname="WeftNodeWithoutSession", job="weft", instance="b"}', value: 1}
 
@@ -211,6 +213,7 @@ tests:
     input_series:
       - *up
       - *leader
+      - {series: 'weft_session_connected{job="weft", instance="a"}', values: 1x60}
       - {series: 'weft_store_backup_overdue{job="weft", instance="a"}', values: 1x19 0x40}
     promql_expr_test:
       - {expr: *firing, eval_time: 14m, exp_samples: []}

@@ -103,8 +103,12 @@ groups:
           summary: Writes to the cluster store keep failing.
           runbook: Read the leader's log. Check the disks of the managers, and etcd.
 
+      # A manager without the cluster store cannot write backups either, but fires another alert.
       - alert: WeftBackupOverdue
-        expr: weft_store_backup_overdue == 1 and on (cluster, job) last_over_time(weft_manager_leading[1m]) == 1
+        expr: |
+          weft_store_backup_overdue == 1
+          and weft_session_connected == 1
+          unless on (cluster, job, instance) weft_manager_state{state=~"starting|waiting|locked"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
