@@ -8,13 +8,13 @@ import { LocalApiError } from '../common/local-api-error.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import { type AddressLeases, ATTACHED } from '../session/address-leases.ts';
 import { isRefusal } from '../session/manager-requests.ts';
-import type { NetworkRequests } from '../session/network-requests.ts';
+import type { NetworkLookups } from '../session/network-lookups.ts';
 import { containerNameOf } from './attachment-record.ts';
 
 /** Sources of the networks that containers may join. */
 export interface NetworkSources {
   readonly known: Pick<AssignmentCache, 'networks'>;
-  readonly networkRequests: Pick<NetworkRequests, 'request'>;
+  readonly networkLookups: Pick<NetworkLookups, 'request'>;
 }
 
 /**
@@ -23,13 +23,13 @@ export interface NetworkSources {
  * @throws {LocalApiError} 404 if the network does not exist, 400 if it accepts no containers, or 503
  */
 export async function attachableNetwork(
-  { known, networkRequests }: NetworkSources,
+  { known, networkLookups }: NetworkSources,
   name: string,
 ): Promise<NetworkAssignment> {
   const what = `Cannot attach to network ${name}`;
   const find = () => known.networks.find((one) => one.name === name && one.removed !== true);
   let cause: unknown;
-  if (find() === undefined) cause = await networkRequests.request({ name }).catch((error) => error);
+  if (find() === undefined) cause = await networkLookups.request({ name }).catch((error) => error);
   const network = find();
   if (network?.attachable === true && !network.ingress) return network;
   const advice = 'expected a network from "weft network create --attachable"';

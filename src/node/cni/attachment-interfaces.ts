@@ -1,4 +1,5 @@
 import { formatMac } from '../../core/address.ts';
+import type { Log } from '../../core/capabilities.ts';
 import { ipCidrContains, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
 import {
@@ -16,7 +17,12 @@ import { LocalApiError } from '../common/local-api-error.ts';
 import { type LeasedInterface, leasedInterface } from '../containers/leased-interface.ts';
 import type { EndpointPorts, OpenedPort } from '../tasks/endpoint-ports.ts';
 import { vethNamesOf } from '../tasks/veth-pair.ts';
-import { type AttachmentRecord, endpointOwnerOf, familiesOf } from './attachment-record.ts';
+import {
+  type AttachmentRecord,
+  containerNameOf,
+  endpointOwnerOf,
+  familiesOf,
+} from './attachment-record.ts';
 
 /**
  * Runs a function in which the namespace of an attachment is open.
@@ -63,14 +69,19 @@ export async function requireRoom(
   }
 }
 
+export interface AttachmentInterfacesDeps {
+  readonly log: Log;
+  readonly ports: Pick<EndpointPorts, 'open' | 'adopt' | 'close'>;
+}
+
 /** Interfaces of the attachments, with their switch ports and their settings in the containers. */
 export class AttachmentInterfaces {
-  readonly #ports: Pick<EndpointPorts, 'open' | 'adopt' | 'close'>;
+  readonly #deps: AttachmentInterfacesDeps;
   /** Open interfaces, keyed by attachment ID. The map is BOUNDED by the number of attachments. */
   readonly #opened = new Map<string, OpenedPort>();
 
-  constructor(ports: Pick<EndpointPorts, 'open' | 'adopt' | 'close'>) {
-    this.#ports = ports;
+  constructor(deps: AttachmentInterfacesDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -80,7 +91,7 @@ export class AttachmentInterfaces {
    */
   async create(record: AttachmentRecord, netnsPath: string): Promise<number> {
     const { place, config } = interfaceOf(record);
-    const opened = await this.#ports.open(endpointOwnerOf(record), { ...place, netnsPath });
+    const opened = await this.#deps.ports.open(endpointOwnerOf(record), { ...place, netnsPath });
     this.#opened.set(record.id, opened);
     await configureInterface(netnsPath, { ...config, hasManyQueues: opened.hasManyQueues });
     const index = (await getLink(config.name, netnsPath))?.index;
@@ -98,12 +109,12 @@ export class AttachmentInterfaces {
     const { place } = interfaceOf(record);
     const owner = endpointOwnerOf(record);
     const opened =
-      (await this.#ports.adopt(owner, { ...place, netnsPath: '' })) ??
+      (await this.#deps.ports.adopt(owner, { ...place, netnsPath: '' })) ??
       (await inNetnsOf(record, async (netnsPath) => {
         // A TAP outlives the fd store.
         const link = await getLink(record.index ?? place.device, netnsPath);
         if (link?.kind !== 'tun') return undefined;
-        return await this.#ports.open(owner, { ...place, device: link.name, netnsPath });
+        return await this.#deps.ports.open(owner, { ...place, device: link.name, netnsPath });
       }));
     if (opened !== undefined) this.#opened.set(record.id, opened);
     return opened !== undefined;
@@ -120,11 +131,14 @@ export class AttachmentInterfaces {
         if (opened !== undefined) await deleteLink(record.index ?? request.ifName, netnsPath);
         await removeRouting(netnsPath, { table: tableOf(record), families: familiesOf(record) });
       });
-    } finally {
-      opened?.release();
-      await this.#ports.close(id);
-      if (opened === undefined) await deleteLink(vethNamesOf(keptAsOf(record)).veth);
+    } catch (error) {
+      // The remains vanish with the namespace, and must not keep the address allocated.
+      const fields = { container: containerNameOf(request), error: String(error) };
+      this.#deps.log.warn(fields, 'cannot clean the namespace of a container');
     }
+    opened?.release();
+    await this.#deps.ports.close(id);
+    if (opened === undefined) await deleteLink(vethNamesOf(keptAsOf(record)).veth);
   }
 
   /** Compares the kernel's state with a complete attachment, and describes each difference. */

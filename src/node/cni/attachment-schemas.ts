@@ -35,7 +35,10 @@ const ip = z
   .refine(isIpAddress, { error: 'expected an IP address', abort: true })
   .transform((address) => formatIp(parseIp(address)));
 
-export const networkNameSchema = text(/^[A-Za-z0-9][\w.-]{0,62}$/, 'the name of a network');
+export const networkNameSchema: z.ZodString = text(
+  /^[A-Za-z0-9][\w.-]{0,62}$/,
+  'the name of a network',
+);
 
 const mappingSchema = z.strictObject(
   {

@@ -18,7 +18,7 @@ import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { PortPublisher } from '../host-network/port-publisher.ts';
 import type { Names } from '../names/names.ts';
 import { type AddressLeases, ATTACHED } from '../session/address-leases.ts';
-import { nameOf, PortTakenError } from '../tables/task-ports.ts';
+import { nameOf, PortTakenError, type TaskPort } from '../tables/task-ports.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
 import { attachableNetwork, leaseAddresses, type NetworkSources } from './attachment-addresses.ts';
 import { AttachmentInterfaces, inNetnsOf, requireRoom } from './attachment-interfaces.ts';
@@ -86,7 +86,7 @@ export class CniAttachments {
   constructor(deps: CniAttachmentsDeps, runDir: string) {
     const { ports, known, reported } = deps;
     this.#deps = deps;
-    this.#interfaces = new AttachmentInterfaces(ports);
+    this.#interfaces = new AttachmentInterfaces({ ports, log: deps.log });
     this.members = new AttachmentMembers({ ports, reported, services: () => known.services });
     this.#file = new SavedValue(`${runDir}/attachments.json`, () => ({
       attachments: [...this.#records.values()],
@@ -253,14 +253,15 @@ export class CniAttachments {
   }
 
   /**
-   * Publishes an attachment's ports, except those of an older attachment in the same namespace.
+   * Publishes an attachment's ports, except those that an older attachment of the namespace maps alike.
    * podman passes a container's mappings to each of its networks.
    */
   async #mapPorts(record: AttachmentRecord, isKept: boolean): Promise<void> {
     const all = this.#complete(record.netnsId);
     const older = all.includes(record) ? all.slice(0, all.indexOf(record)) : all;
-    const taken = new Set(older.flatMap(mappedPortsOf).map(nameOf));
-    const own = mappedPortsOf(record).filter((port) => !taken.has(nameOf(port)));
+    const keyOf = (port: TaskPort) => JSON.stringify([nameOf(port), port.mapped?.bindings]);
+    const shared = new Set(older.flatMap(mappedPortsOf).map(keyOf));
+    const own = mappedPortsOf(record).filter((port) => !shared.has(keyOf(port)));
     await this.#deps.hostPorts.map(own, isKept);
   }
 
@@ -413,7 +414,7 @@ export class CniAttachments {
     return this.#deps.known.network(network.id) !== undefined;
   }
 
-  /** Checks whether an attachment has its lease. An earlier version of weft releases such leases. */
+  /** Checks whether an attachment has its lease, which a rollback to an earlier weft releases. */
   #hasLease({ network, address }: AttachmentRecord): boolean {
     return this.#deps.leases.find(network.id, address)?.purpose === ATTACHED;
   }

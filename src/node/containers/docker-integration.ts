@@ -14,7 +14,7 @@ import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Identity } from '../files/identity.ts';
 import type { Names } from '../names/names.ts';
 import type { AddressLeases } from '../session/address-leases.ts';
-import type { NetworkRequests } from '../session/network-requests.ts';
+import type { NetworkLookups } from '../session/network-lookups.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
 import type { UnderlayTransport } from '../tables/underlay.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
@@ -45,7 +45,7 @@ export interface DockerIntegrationDeps {
   readonly ports: EndpointPorts;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly leases: AddressLeases;
-  readonly networkRequests: Pick<NetworkRequests, 'request'>;
+  readonly networkLookups: Pick<NetworkLookups, 'request'>;
   /**
    * Returns this node's tasks. This is a function because `NodeTasks` is constructed after
    * {@link DockerIntegration}.
@@ -146,7 +146,7 @@ export class DockerIntegration {
    * @throws {Error} if a file is damaged
    */
   async loadSaved(): Promise<void> {
-    const { known, transport, leases, networkRequests, tasks, names, ...deps } = this.#deps;
+    const { known, transport, leases, networkLookups, tasks, names, ...deps } = this.#deps;
     const { log, clock, random, engine, ports, view, events, signal } = deps;
     const { stateDir, runDir } = this.#options;
     const mtuBytes = (network: NetworkAssignment) => transport.mtuBytesOn(network);
@@ -160,7 +160,7 @@ export class DockerIntegration {
         names,
         networks: () => known.networks,
         leases,
-        network: (request) => networkRequests.request(request),
+        network: (request) => networkLookups.request(request),
         expected: (networkId, address) => tasks().expected(networkId, address),
         taskState: (taskId) => (tasks().isRunning(taskId) ? 'active' : 'warm'),
       },

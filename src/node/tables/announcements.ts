@@ -87,7 +87,7 @@ const addressText = z.string().max(ADDRESS_CHARS_MAX);
  * Pattern of host names (RFC 1123). Other characters are rejected because the names are printed on
  * terminals.
  */
-export const HOSTNAME = /^[A-Za-z0-9._-]{1,253}$/;
+export const HOSTNAME: RegExp = /^[A-Za-z0-9._-]{1,253}$/;
 const portSchema = z.int().min(1).max(65_535);
 const vtepSchema = z.object({
   address: addressText,

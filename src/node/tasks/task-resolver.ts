@@ -6,7 +6,7 @@ import type { NetworkAssignment, TaskAssignment } from '../../manager/protocol/s
  * all, so the timeout is shorter than the 5 s default (resolv.conf(5)). A query lost during an
  * agent restart is thus retried sooner.
  */
-export const RESOLVER_OPTIONS = ['timeout:2', 'attempts:3'];
+export const RESOLVER_OPTIONS: readonly string[] = ['timeout:2', 'attempts:3'];
 /**
  * Maximum number of search domains in resolv.conf. `SEARCH_CHARS_MAX` limits their total length.
  * Larger lists exceed the limits of musl, and of glibc before 2.26 (resolv.conf(5)).

@@ -6,7 +6,7 @@ import type { NetworkAssignment, NetworkRequest } from '../../manager/protocol/s
  */
 const ASSIGNMENT_TIMEOUT_MS = 10_000;
 
-export interface NetworkRequestsDeps {
+export interface NetworkLookupsDeps {
   /** Asks a manager to look up or create a network. */
   readonly request: (request: NetworkRequest) => Promise<NetworkAssignment>;
   /** Returns the network with this id from the node's assignments. */
@@ -14,12 +14,12 @@ export interface NetworkRequestsDeps {
 }
 
 /** Requests for networks that the leader has not assigned to this node yet. */
-export class NetworkRequests {
-  readonly #deps: NetworkRequestsDeps;
+export class NetworkLookups {
+  readonly #deps: NetworkLookupsDeps;
   /** Callbacks that wait for an assignment. The set is BOUNDED by the pending requests. */
   readonly #waiters = new Set<() => void>();
 
-  constructor(deps: NetworkRequestsDeps) {
+  constructor(deps: NetworkLookupsDeps) {
     this.#deps = deps;
   }
 
