@@ -10,6 +10,7 @@ import type {
 import {
   DiscoveredEndpoints,
   type DiscoveredRecord,
+  savedReports,
 } from '../../../src/node/containers/discovered-endpoints.ts';
 import type {
   AddedInterface,
@@ -447,4 +448,14 @@ test('a task of Docker Swarm has an interface on each network, also after an age
   world.endpoints.changed();
   await settle();
   t.same(world.made, [], 'the end of the migration removes the interfaces');
+});
+
+test('the saved state has the reports that apply until the engine lists its containers', async (t) => {
+  const world = startWorld(t);
+  world.put({ id: 'c1' });
+  await settle();
+  t.match(world.endpoints.reports, [{ id: 'c1', serves: true }]);
+  t.same(savedReports(world.saved), world.endpoints.reports);
+  const earlier = world.saved.map(({ report: _, ...record }) => record);
+  t.equal(savedReports(earlier), undefined, 'the reports of an earlier version are unknown');
 });

@@ -1,4 +1,4 @@
-import { writeFile } from 'node:fs/promises';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
@@ -11,7 +11,12 @@ import type {
   LeaseClaim,
   NetworkAssignment,
 } from '../../../src/manager/protocol/session-protocol.ts';
-import { AddressLeases, LABELLED, SPARES } from '../../../src/node/session/address-leases.ts';
+import {
+  AddressLeases,
+  ATTACHED,
+  LABELLED,
+  SPARES,
+} from '../../../src/node/session/address-leases.ts';
 import { seededRandom } from '../../support/manager-lab.ts';
 
 const NET: NetworkAssignment = {
@@ -453,4 +458,20 @@ test("after a cluster recovery, a node reports its containers' addresses to the 
     manager.held(true).filter((id) => before.ids.includes(id)),
     [],
   );
+});
+
+test('the lease of an attachment keeps its purpose in a file that earlier versions can read', async (t) => {
+  const world = worldOf(t);
+  const first = await world.agent();
+  const { address } = await first.take(NET, {}, { purpose: ATTACHED });
+  await first.close();
+  const saved = JSON.parse(await readFile(world.file, 'utf8'));
+  t.match(saved, { version: 1, leases: [{ address, purpose: LABELLED }] });
+  const leases = await world.agent();
+  await leases.keepOnly(() => false);
+  await leases.keepOnly(() => false, LABELLED);
+  t.ok(leases.find(NET.id, address), 'the Docker integration leaves the lease alone');
+  await leases.keepOnly(() => false, ATTACHED);
+  t.equal(leases.find(NET.id, address), undefined);
+  await leases.close();
 });

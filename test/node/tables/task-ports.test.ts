@@ -8,12 +8,14 @@ import type {
   PortAssignment,
   TaskAssignment,
 } from '../../../src/manager/protocol/session-protocol.ts';
+import { mappedPortsOf } from '../../../src/node/cni/attachment-record.ts';
 import {
   TASK_PORT_SUBNET,
   taskPortAddress,
   taskPortAddress6,
 } from '../../../src/node/tables/task-port-address.ts';
 import { TaskPorts } from '../../../src/node/tables/task-ports.ts';
+import { attachmentRecord } from '../../support/attachment-samples.ts';
 
 const TASK: TaskAssignment = {
   id: 't1',
@@ -152,4 +154,21 @@ test('each host-mode port has unique internal IPv4 and IPv6 VIPs', (t) => {
   t.equal(taskPortAddress6(web, subnet6), 'fd12:3456:789a:1:ffff::1f90');
   t.equal(taskPortAddress6(web, 'fd12:3456::/96'), undefined, 'a /96 subnet is too small');
   t.end();
+});
+
+test('a container gets all its mapped ports or none, and may have a runtime that reserves them', async (t) => {
+  const { ports, holders } = host();
+  const portMappings = [80, 81].map((hostPort) => ({
+    protocol: 'tcp' as const,
+    hostPort,
+    containerPort: 80,
+  }));
+  const mapped = mappedPortsOf(attachmentRecord({ portMappings }));
+  holders.set('tcp/81', 'nginx (pid 7)');
+  await t.rejects(ports.map(mapped, false), /81\/tcp of this host: nginx \(pid 7\) has it/);
+  t.same(ports.all, []);
+  holders.set('tcp/81', 'conmon (pid 8)');
+  await ports.map(mapped, false);
+  t.same(ports.all, mapped);
+  await t.rejects(ports.claim(taskOf('t1', port(80)), []), /container web-1 has it/);
 });
