@@ -29,7 +29,7 @@ import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { AddressLeases } from './session/address-leases.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
-import { NetworkRequests } from './session/network-requests.ts';
+import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient } from './session/session-client.ts';
 import type { ClusterGossip } from './tables/cluster-gossip.ts';
 import { type Encryption, encryptedPeers } from './tables/encryption.ts';
@@ -77,7 +77,7 @@ export class Node {
   readonly #tables: NodeTables;
   readonly #ports: EndpointPorts;
   readonly #leases: AddressLeases;
-  readonly #networkRequests: NetworkRequests;
+  readonly #networkLookups: NetworkLookups;
   readonly #unwatchPorts: () => Promise<void>;
   readonly #tasks: NodeTasks;
   readonly #session: SessionClient;
@@ -138,7 +138,7 @@ export class Node {
       managers: () => this.likelyManagers,
     });
     this.#leases = this.#makeLeases(requests);
-    this.#networkRequests = new NetworkRequests({
+    this.#networkLookups = new NetworkLookups({
       request: (request) => requests.network(request),
       network: (id) => known.network(id),
     });
@@ -426,7 +426,7 @@ export class Node {
         random: this.#deps.random,
         known: this.#cache,
         leases: this.#leases,
-        networkRequests: this.#networkRequests,
+        networkLookups: this.#networkLookups,
         ports: this.#ports,
         hostPorts: this.publishedPorts,
         names: this.names,
@@ -452,7 +452,7 @@ export class Node {
         view: this.peers.view,
         signal: this.#stopped.signal,
         leases: this.#leases,
-        networkRequests: this.#networkRequests,
+        networkLookups: this.#networkLookups,
         tasks: () => this.#tasks,
         names: this.names,
         events: {
@@ -689,7 +689,7 @@ export class Node {
     this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();
-    this.#networkRequests.networksChanged();
+    this.#networkLookups.networksChanged();
     this.dockerIntegration?.assignmentsChanged();
     this.attachments.assignmentsChanged();
   }
