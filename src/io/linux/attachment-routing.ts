@@ -6,7 +6,7 @@ import {
   renderAttachmentRuleset,
   renderTableRemoval,
 } from './attachment-ruleset.ts';
-import { ANSWER_TABLE, acceptClients } from './container-rules.ts';
+import { ANSWER_TABLE, acceptClients, enableLoopback } from './container-rules.ts';
 import {
   addDestinationRule,
   addSourceRule,
@@ -57,6 +57,10 @@ export async function addRouting(netnsPath: string, routing: AttachmentRouting):
   const { device, index, families, hasDefaultRoutes } = routing;
   const number = routingNumberOf(index);
   acceptClients(netnsPath, device);
+  await enableLoopback(
+    netnsPath,
+    families.some(({ address }) => isIpv6(address)),
+  );
   for (const { address, subnet, gateway } of families) {
     await replaceSubnetRoute(netnsPath, { subnet, index, table: number });
     await replaceRoute(netnsPath, { gateway, index, table: number });

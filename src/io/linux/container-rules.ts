@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
-import { getLink } from './links.ts';
+import { getLink, setLink } from './links.ts';
 import {
   addSourceRule,
   deleteSourceRules,
@@ -97,6 +97,15 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
  */
 export function acceptClients(netnsPath: string, device: string): void {
   writeSettings(netnsPath, ['ipv4/conf/all/rp_filter', `ipv4/conf/${device}/rp_filter`], '0');
+}
+
+/**
+ * Lets a container reach its own addresses. Nomad leaves `lo` down for tasks without a container
+ * engine, and Docker turns off IPv6 on `lo` in a container without networks.
+ */
+export async function enableLoopback(netnsPath: string, hasIpv6: boolean): Promise<void> {
+  await setLink('lo', { isUp: true }, netnsPath);
+  if (hasIpv6) writeSettings(netnsPath, ['ipv6/conf/lo/disable_ipv6'], '0');
 }
 
 async function routeReplies(netnsPath: string, from: Ip, route: GatewayRoute): Promise<void> {
