@@ -34,7 +34,7 @@ export class PortTakenError extends Error {
 }
 
 /** Processes of podman and CRI-O that listen on a container's mapped ports only to reserve them. */
-const RESERVING_PROCESS = /^(conmon|crio) /;
+const RESERVING_PROCESS = /^(conmon|crio|podman) /;
 
 /** Published port that this host cannot serve, because the port is already in use. */
 export interface PortConflict {
