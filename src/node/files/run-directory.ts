@@ -4,7 +4,7 @@ import type { Log } from '../../core/capabilities.ts';
 
 /** Names of the entries that can outlast the node. A partly written file has a suffix. */
 const OWN_ENTRY =
-  /^(?:(?:contents|etcd|task-files)$|flows$|generation|endpoints\.jsonl|labelled-containers\.json|published-ports\.nft)/;
+  /^(?:(?:contents|etcd|task-files)$|flows$|generation|attachments\.json|endpoints\.jsonl|labelled-containers\.json|published-ports\.nft)/;
 
 /**
  * Deletes the run directory of a node that was cleaned up. Keeps the directory if it has other
