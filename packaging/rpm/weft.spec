@@ -61,6 +61,8 @@ fi
 /usr/lib/systemd/system-preset/80-weft.preset
 %dir /usr/libexec/cni
 /usr/libexec/cni/weft-cni
+%dir /usr/libexec/netavark
+/usr/libexec/netavark/weft
 /usr/share/bash-completion
 /usr/share/fish
 /usr/share/zsh

@@ -62,6 +62,7 @@ function followDebianPolicy(root: string): void {
   // Debian's podman and containerd both look in /usr/lib/cni.
   rmSync(join(root, 'usr/libexec'), { recursive: true });
   link(join(root, 'usr/lib/cni/weft-cni'), '../weft/weft-cni');
+  link(join(root, 'usr/lib/netavark/weft'), '../weft/weft-cni');
   const documents = join(root, 'usr/share/doc/weft');
   rmSync(join(documents, 'LICENSE'));
   put(join(documents, 'copyright'), readSource('packaging/deb/copyright'));

@@ -39,6 +39,7 @@ export function stageTree(tree: string, architecture: Architecture): void {
   stageDocuments(join(tree, 'usr/share/doc/weft'), home, architecture);
   link(join(tree, 'usr/bin/weft'), '../lib/weft/weft');
   link(join(tree, 'usr/libexec/cni/weft-cni'), '../../lib/weft/weft-cni');
+  link(join(tree, 'usr/libexec/netavark/weft'), '../../lib/weft/weft-cni');
   copy('packaging/weft.service', join(tree, 'usr/lib/systemd/system/weft.service'));
   copy('packaging/agent.yaml', join(tree, 'etc/weft/agent.yaml'));
   normalizeTree(tree);
