@@ -6,6 +6,7 @@ import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
 import { Engine, EngineError } from '../engine.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
+import { isInContainer } from '../linux/container-host.ts';
 import { findExecutable, runCommand, SYSTEM_PATH } from '../process.ts';
 import { callEngine, dial, EngineRefusal, negotiateApiVersion } from './dockerode.ts';
 
@@ -129,6 +130,11 @@ function toHttpError(error: unknown, { socketPath }: Engine): unknown {
  * to the same paths as on this host.
  */
 async function fillRoot(root: string): Promise<void> {
+  if (isInContainer()) {
+    throw new Error(
+      "Cannot create the plugin in weft's image: expected weft installed on the host",
+    );
+  }
   await mkdir(join(root, PLUGIN_DIRECTORY), { recursive: true });
   for (const program of PROGRAMS) {
     const found = await findExecutable(program, SYSTEM_PATH, '/');
