@@ -14,6 +14,13 @@ import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';
 
 const CGROUPS = '/sys/fs/cgroup';
+/** Timeout for the processes of an interrupted test to exit. */
+const EXIT_TIMEOUT_MS = 10_000;
+/**
+ * CPU weight of ten processes, in cgroup v1 and v2. By default, all processes of a host would share
+ * the time of one process on a busy machine.
+ */
+const CPU_WEIGHTS = { 'cpu.shares': 10_240, 'cpu.weight': 1_000 };
 
 /** Shell script that joins the cgroups listed before `--`, then executes the command after `--`. */
 const ENTER_GROUPS =
@@ -57,6 +64,7 @@ export class IsolatedHost {
   readonly #roots: readonly string[];
   readonly #unshare: ChildProcess;
   readonly #pid: number;
+  readonly #exitHook = (): void => this.#removeNow();
 
   private constructor(lab: Lab, host: LabHost, roots: readonly string[], unshare: ChildProcess) {
     this.#lab = lab;
@@ -65,6 +73,7 @@ export class IsolatedHost {
     this.#unshare = unshare;
     const { pid } = unshare;
     this.#pid = Number(readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8'));
+    process.once('exit', this.#exitHook);
   }
 
   /**
@@ -82,6 +91,11 @@ export class IsolatedHost {
     const all = hierarchies();
     const own = layout === 'native' ? all : all.filter(({ type }) => type === 'cgroup2');
     const roots = own.map(({ path }) => makeGroup(path, host.netns));
+    for (const [file, weight] of Object.entries(CPU_WEIGHTS)) {
+      for (const path of roots.map((root) => join(root, file)).filter(existsSync)) {
+        writeFileSync(path, String(weight));
+      }
+    }
     const unshare = lab.spawn(host, [
       ...['sh', '-c', ENTER_GROUPS, 'sh', ...roots, '--'],
       ...['unshare', '--pid', '--kill-child', '--mount-proc', '--uts', '--cgroup'],
@@ -144,6 +158,15 @@ export class IsolatedHost {
       await ended;
     }
     await removeGroups(this.#roots);
+    process.removeListener('exit', this.#exitHook);
+  }
+
+  /** Removes the cgroups after the lab's exit hook has killed the processes. Cannot await. */
+  #removeNow(): void {
+    const deadlineMs = performance.now() + EXIT_TIMEOUT_MS;
+    while (!tryRemoveGroups(this.#roots) && performance.now() < deadlineMs) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    }
   }
 }
 
@@ -154,21 +177,25 @@ export function processesOf(group: string): readonly number[] {
 
 /** Removes cgroups with their children, as soon as their last processes have exited. */
 export async function removeGroups(groups: readonly string[]): Promise<void> {
+  const areRemoved = async () => tryRemoveGroups(groups) || undefined;
+  await eventually(`${groups[0]} and its siblings are empty`, areRemoved);
+}
+
+/** Removes cgroups with their children. Returns false if one of them still has a process. */
+function tryRemoveGroups(groups: readonly string[]): boolean {
   const remove = (group: string): void => {
     for (const entry of readdirSync(group, { withFileTypes: true })) {
       if (entry.isDirectory()) remove(join(group, entry.name));
     }
     rmdirSync(group);
   };
-  await eventually(`${groups[0]} and its siblings are empty`, async () => {
-    try {
-      for (const group of groups.filter(existsSync)) remove(group);
-      return true;
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EBUSY') return undefined;
-      throw error;
-    }
-  });
+  try {
+    for (const group of groups.filter(existsSync)) remove(group);
+    return true;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EBUSY') return false;
+    throw error;
+  }
 }
 
 function makeGroup(parent: string, name: string): string {

@@ -55,8 +55,8 @@ export class PodmanHost {
     const system = await IsolatedHost.start(lab, lab.addHost(name));
     system.write('/etc/containers/containers.conf', CONTAINERS_CONF);
     system.write('/etc/containers/storage.conf', STORAGE_CONF);
-    // The machine's resolvers are outside the lab.
-    system.write('/etc/resolv.conf', '');
+    // The machine's resolvers are outside the lab, and so are podman's defaults for an empty file.
+    system.write('/etc/resolv.conf', `nameserver ${system.host.address}\n`);
     return new PodmanHost(lab, system);
   }
 
