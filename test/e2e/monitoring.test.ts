@@ -274,7 +274,7 @@ async function expectAlerts(
     t.notMatch(
       Object.values(annotations).join(),
       /<error|<no value>| {2}| \./,
-      annotations.summary,
+      `${annotations.summary}`,
     );
   }
 }
