@@ -21,7 +21,7 @@ interface FastPathStatus {
 }
 
 /** Returns the parts of an agent's status that describe the fast path. */
-export async function fastPathStatusOf({ api }: LabAgent): Promise<FastPathStatus> {
+export async function fastPathStatusOf({ api }: Pick<LabAgent, 'api'>): Promise<FastPathStatus> {
   return (await api.json('GET', '/weft/status')) as FastPathStatus;
 }
 
