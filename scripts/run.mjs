@@ -107,6 +107,7 @@ const TASKS = {
     const jobs = [
       { ...job, files: ['test/e2e/installed-forms.test.ts'], env: { WEFT_FORMS: 'all' } },
       { ...job, files: ['test/e2e/debian-package.ts'] },
+      { ...job, files: ['test/e2e/daemon-set.ts'] },
     ];
     return await runTests([{ concurrency: 1, jobs }]);
   },
