@@ -59,7 +59,8 @@ function installBuildPackages() {
   copyFileSync('package-lock.json', join(folder, 'package-lock.json'));
   const local = ['--global=false', '--location=project', `--prefix=${folder}`];
   const quick = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund'];
-  node(process.env.npm_execpath, 'ci', ...local, ...quick);
+  // Override the user's `--omit`. The binary of esbuild is an optional package.
+  node(process.env.npm_execpath, 'ci', ...local, ...quick, '--include=dev', '--include=optional');
   renameSync(join(folder, 'node_modules'), 'node_modules');
 }
 
