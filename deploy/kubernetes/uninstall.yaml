@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
-# sha256: eee131402d3109192f416f45bc0ea25a53186aebbbe3fec5e20e03814b54812c
+# sha256: 71624dcd4885ae8eadd1a85968441b20f44c976ef2febc989e6115ba752afa2e
 ---
 apiVersion: apps/v1
 kind: DaemonSet

@@ -1,5 +1,5 @@
 # Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
-# sha256: 88a91e9351c40843b65a6ad0e7e657d5250a6f3001ca67037fe6fc6508449ad2
+# sha256: 22373a8565a7a2e351d46c0f4fc046af946f1b2c001639994efa9a45f4634968
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -79,7 +79,7 @@ spec:
             timeoutSeconds: 10
           resources:
             requests:
-              cpu: 100m
+              cpu: 250m
               memory: 192Mi
           securityContext:
             privileged: true

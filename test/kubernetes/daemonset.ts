@@ -4,7 +4,7 @@
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, afterEach, before, test } from 'tap';
+import tap, { afterEach, before, test } from 'tap';
 import { parseAllDocuments } from 'yaml';
 import { installKubernetes } from '../../scripts/kubernetes-tools.ts';
 import { CHART } from '../../scripts/render-chart.ts';
@@ -12,7 +12,7 @@ import { eventually } from '../support/cluster.ts';
 import { readWho, type Who } from '../support/docker-images.ts';
 import type { IsolatedHost } from '../support/isolated-host.ts';
 import { Lab } from '../support/lab.ts';
-import { SteadyLoad } from '../support/steady-load.ts';
+import { Load } from '../support/load.ts';
 import {
   bracketed,
   KubernetesCluster,
@@ -40,14 +40,14 @@ before(async () => {
 
 afterEach(async (t) => {
   if (t.passing()) return;
-  t.comment(await cluster.kubectl('get', 'events', '--all-namespaces'));
+  tap.comment(await cluster.kubectl('get', 'events', '--all-namespaces'));
   const selector = '--selector=app.kubernetes.io/name=weft';
-  t.comment(
+  tap.comment(
     await system('logs', selector, '--all-containers', '--prefix', '--tail=40').catch(String),
   );
 });
 
-after(async () => {
+tap.teardown(async () => {
   await cluster.stop();
   await lab.close();
 });
@@ -129,6 +129,12 @@ async function linksOf(node: IsolatedHost): Promise<string[]> {
   return links.map(({ ifname }: { ifname: string }) => ifname);
 }
 
+/** Lists the interfaces of a node that belong neither to the host, the agent, nor the plugin ptp. */
+async function attachedLinks(node: IsolatedHost): Promise<string[]> {
+  const others = /^(?:lo|eth0|weft0|weft-miss|weft-vxlan|veth[0-9a-f]{8})$/;
+  return (await linksOf(node)).filter((name) => !others.test(name));
+}
+
 async function footprint(node: IsolatedHost): Promise<object> {
   const lines = async (...command: string[]) => (await node.exec(command)).stdout.split('\n');
   const processes = await lines('sh', '-c', 'cat /proc/[0-9]*/comm 2>/dev/null; true');
@@ -198,8 +204,8 @@ test("the example's pods reach each other by name and by a published port", asyn
   await Promise.all([startPod('web', two, web), startPod('client', one, client)]);
   t.strictSame(await interfacesOf('client'), ['eth0', 'lo', 'weft0']);
   await reaches('client', 'web', 'web');
-  await reaches('web', 'client.default', 'client');
-  t.match((await ask('client', 'web.default')).client, /^(?:10\.213\.|fd00:213:)/);
+  await reaches('web', 'client.default.backend.weft', 'client');
+  t.match((await ask('client', 'web.default.backend.weft')).client, /^(?:10\.213\.|fd00:213:)/);
   for (const node of cluster.nodes) {
     const get = () => lab.exec(cluster.control, ['busybox', 'wget', '-qO-', published(node)]);
     await until('the port answers', async () => readWho((await get()).stdout).hostname === 'web');
@@ -216,24 +222,27 @@ test("Kubernetes' addresses, Services and DNS are unchanged for all pods", async
   await t.rejects(ask('later', 'web'), /bad address/);
 });
 
-test('the entry returns after the primary plugin has rewritten its file', async () => {
+test('the entry returns after the primary plugin has rewritten its file', async (t) => {
   one.write(PRIMARY_CONFIGURATION, cluster.primaryConfiguration(one));
   await until('the entry is back', async () => chainOf(one) === 'ptp portmap weft-cni');
+  await startPod('again', one, { annotations: { 'weft.network': 'backend' } });
+  t.equal((await ask('again', 'web')).hostname, 'web');
 });
 
 test('an upgrade loses no packet and no request', async (t) => {
   const old = await weftPods();
-  const load = new SteadyLoad(lab, cluster.control, published(one), 10);
-  await load.steady();
-  const ping = inPod('client', 'ping', '-i', '0.05', 'web.default');
+  await inPod('web', 'sh', '-c', `mkdir /www/load && echo '{"version":"1"}' >/www/load/index.html`);
+  const urls = cluster.nodes.map((node) => `${published(node)}/load`);
+  const load = await Load.start(lab, cluster.control, urls, { rate: 10 });
+  const ping = inPod('client', 'ping', '-i', '0.05', 'web.default.backend.weft');
   await until('ping runs', async () => (await inPod('client', 'pidof', 'ping')) !== '');
   await upgrade('--set=logLevel=debug');
   await system('wait', '--for=delete', `--timeout=${STEP_MS}ms`, ...old);
   for (const node of cluster.nodes) {
     await until('the new agent answers', async () => (await weft(node, 'status')) !== '');
   }
-  t.equal((await load.steady()).failed, 0, 'requests to the published port');
-  load.stop();
+  const { requests, errors } = await load.stop();
+  t.strictSame(errors, [], `${requests} requests to the published port`);
   await inPod('client', 'killall', '-INT', 'ping');
   const output = await ping;
   const answered = new Set([...output.matchAll(/seq=(\d+)/g)].map(([, seq]) => Number(seq)));
@@ -262,15 +271,20 @@ test("other pods start, work and end while weft's pod is down", async (t) => {
   await rolledOut();
 });
 
-test('deleted pods leave no endpoint, service or interface', async (t) => {
-  t.match(await weft(one, 'endpoints'), /10\.213\.1\./);
-  await cluster.kubectl('delete', 'pod', 'web', 'client', 'waiting');
+test('deleted pods leave no endpoint, backend or interface', async (t) => {
+  const hasEndpoint = async (node: IsolatedHost) =>
+    /^backend /m.test(await weft(node, 'endpoints'));
+  t.ok(await hasEndpoint(one));
+  t.not((await attachedLinks(one)).length, 0);
+  await cluster.kubectl('delete', 'pod', 'web', 'client', 'again', 'waiting');
   for (const node of cluster.nodes) {
-    const hasEndpoint = async () => /10\.213\.1\./.test(await weft(node, 'endpoints'));
-    await until('no endpoint is left', async () => !(await hasEndpoint()));
-    t.comment(String(await linksOf(node)));
+    await until('no endpoint is left', async () => !(await hasEndpoint(node)));
+    t.strictSame(await attachedLinks(node), []);
   }
-  await until('no service is left', async () => (await weft(one, 'service', 'ls', '-q')) === '');
+  const replicas = () => weft(one, 'service', 'ls', '--format={{.Replicas}}');
+  await until('no backend is left', async () => (await replicas()) === '0/0\n');
+  await weft(one, 'service', 'rm', 'web');
+  // The manager refuses to remove a network that has a leased address.
   await until(
     'the network is free',
     async () => (await weft(one, 'network', 'rm', 'backend')) !== '',
@@ -286,4 +300,21 @@ test('the removal restores the nodes', async (t) => {
   for (const node of cluster.nodes) t.strictSame(readdirSync(node.path('/var/lib/weft')), []);
   await startPod('last', one);
   t.strictSame(await kubernetesView('last'), await expectedView('last'));
+  await cluster.kubectl('delete', 'pod', 'last');
+});
+
+test('the plain manifests install and remove weft', async (t) => {
+  await system('delete', 'secret', 'weft-join-token');
+  await system('create', 'configmap', 'weft', `--from-literal=manager=${two.host.address}`);
+  await system('apply', '--filename=deploy/kubernetes/weft.yaml');
+  await rolledOut();
+  const create = () => weft(two, 'network', 'create', '--attachable', 'shop');
+  await until('the manager runs', async () => (await create()) !== '');
+  await startPod('shop', two, { annotations: { 'weft.network': 'shop', 'weft.alias': 'till' } });
+  await reaches('shop', 'till', 'shop');
+  await cluster.kubectl('delete', 'pod', 'shop');
+  await system('apply', '--filename=deploy/kubernetes/uninstall.yaml');
+  await rolledOut();
+  t.strictSame(await Promise.all(cluster.nodes.map(footprint)), pristine);
+  t.ok(readdirSync(two.path('/var/lib/weft')).includes('node.json'), 'the state stays');
 });

@@ -38,10 +38,11 @@ cni:
       cpu: 10m
       memory: 64Mi
 
-# A CPU limit would delay packets. During an update, a node needs room for two pods.
+# A CPU limit would delay packets, and a small request slows the takeover on a busy node. During an
+# update, a node needs room for two pods.
 resources:
   requests:
-    cpu: 100m
+    cpu: 250m
     memory: 192Mi
 priorityClassName: system-node-critical
 nodeSelector:
