@@ -3,6 +3,10 @@ import type { ConnectionOptions } from 'node:tls';
 import { sendRequest } from './http-request.ts';
 
 const SWITCHING_PROTOCOLS = 101;
+/** Timeout for the TCP connection. The server's kernel accepts it even if the server is busy. */
+const CONNECT_TIMEOUT_MS = 1_000;
+/** Timeout for the TLS handshake and the server's response together. */
+const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** Server, path and protocol of an HTTP upgrade (RFC 9110 7.8). */
 export interface UpgradeTarget {
@@ -16,7 +20,7 @@ export interface UpgradeTarget {
 /**
  * Opens an HTTPS connection and upgrades the connection to another protocol.
  *
- * @throws {Error} if the server is unreachable or refuses the upgrade
+ * @throws {Error} if the server is unreachable, stays silent or refuses the upgrade
  */
 export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
   const { host, port, options, path, protocol } = target;
@@ -25,6 +29,9 @@ export async function connectUpgraded(target: UpgradeTarget): Promise<Duplex> {
     method: 'GET',
     path,
     headers: { connection: 'Upgrade', upgrade: protocol },
+    connectTimeoutMs: CONNECT_TIMEOUT_MS,
+    handshakeTimeoutMs: RESPONSE_TIMEOUT_MS,
+    responseTimeoutMs: RESPONSE_TIMEOUT_MS,
   });
   const { statusCode, headers, socket } = response;
   if (statusCode === SWITCHING_PROTOCOLS && headers.upgrade !== undefined) return socket;

@@ -24,6 +24,13 @@ const CONNECT_TIMEOUT_MS = 1_000;
  */
 const RETRY_MS = 250;
 /**
+ * Maximum number of unfinished attempts to reach an unreachable etcd peer. Further TLS handshakes
+ * would only queue up on a peer that lacks CPU time.
+ */
+const ATTEMPTS_MAX = 6;
+/** Timeout for etcd to use a tunnel that opened after {@link CONNECT_TIMEOUT_MS}. */
+const SPARE_MS = 1_000;
+/**
  * Timeout for a half-closed etcd peer connection. etcd never uses one direction alone, so the other
  * direction closes soon or never.
  */
@@ -57,7 +64,7 @@ export interface PeerTunnelsOptions {
   readonly name: string;
   /**
    * Opens a tunnel for etcd traffic to another manager, which passes the stream to its
-   * {@link PeerTunnels.accept}.
+   * {@link PeerTunnels.accept}. Must settle, also if the manager never responds.
    */
   readonly connect: (peer: string) => Promise<Duplex>;
   readonly log: Log;
@@ -70,6 +77,10 @@ interface PeerListener {
   isReachable: boolean;
   /** Earliest time for the next connection attempt while the etcd peer is unreachable. */
   retryAtMs: number;
+  /** Number of unfinished connection attempts, including those that etcd no longer waits for. */
+  attempts: number;
+  /** Tunnels that opened too late for their connection. The set is BOUNDED by CONNECTIONS_MAX. */
+  readonly spares: Set<Duplex>;
 }
 
 /**
@@ -199,7 +210,13 @@ export class PeerTunnels {
   async #listen(name: string): Promise<void> {
     const server = createServer({ allowHalfOpen: true, pauseOnConnect: true });
     server.maxConnections = CONNECTIONS_MAX;
-    const listener: PeerListener = { server, isReachable: true, retryAtMs: 0 };
+    const listener: PeerListener = {
+      server,
+      isReachable: true,
+      retryAtMs: 0,
+      attempts: 0,
+      spares: new Set(),
+    };
     server.on('connection', (socket) => void this.#carry(socket, name, listener));
     await new Promise<void>((resolve, reject) => {
       server.once('error', reject);
@@ -213,7 +230,9 @@ export class PeerTunnels {
     const { log } = this.#options;
     const nowMs = SYSTEM_CLOCK.nowMs();
     socket.on('error', () => {}); // The 'close' handler cleans up after a socket error.
-    if (!listener.isReachable && nowMs < listener.retryAtMs) {
+    const spare = takeSpare(listener);
+    const mustWait = nowMs < listener.retryAtMs || listener.attempts >= ATTEMPTS_MAX;
+    if (spare === undefined && !listener.isReachable && mustWait) {
       socket.destroy();
       return;
     }
@@ -222,7 +241,7 @@ export class PeerTunnels {
     this.#outgoing.add(socket);
     socket.once('close', () => this.#outgoing.delete(socket));
     try {
-      const stream = await this.#reach(name);
+      const stream = spare ?? (await this.#reach(name, listener));
       if (!listener.isReachable) log.info({ peer: name }, 'a manager is reachable again');
       listener.isReachable = true;
       socket.setTimeout(SILENCE_MS, () => socket.destroy());
@@ -234,24 +253,39 @@ export class PeerTunnels {
     }
   }
 
-  /** Connects to the manager of an etcd peer, with a timeout shorter than etcd's dial timeout. */
-  async #reach(name: string): Promise<Duplex> {
+  /**
+   * Connects to the manager of an etcd peer, with a timeout shorter than etcd's dial timeout. A
+   * late tunnel serves etcd's next connection. Otherwise a slow peer would never be reached.
+   */
+  async #reach(name: string, listener: PeerListener): Promise<Duplex> {
     const { promise: late, reject } = Promise.withResolvers<never>();
     let isLate = false;
     const timer = setTimeout(() => {
       isLate = true;
       reject(new Error(`No connection within ${CONNECT_TIMEOUT_MS} ms`));
     }, CONNECT_TIMEOUT_MS);
-    const connecting = this.#options.connect(name).then((stream) => {
-      stream.on('error', () => {}); // The 'close' handler cleans up after a stream error.
-      if (isLate) stream.destroy();
-      return stream;
-    });
+    listener.attempts += 1;
+    const connecting = this.#options
+      .connect(name)
+      .finally(() => {
+        listener.attempts -= 1;
+      })
+      .then((stream) => {
+        stream.on('error', () => {}); // The 'close' handler cleans up after a stream error.
+        if (isLate) this.#keepSpare(stream, listener);
+        return stream;
+      });
     try {
       return await Promise.race([connecting, late]);
     } finally {
       clearTimeout(timer);
     }
+  }
+
+  #keepSpare(stream: Duplex, { spares }: PeerListener): void {
+    this.#hold(stream);
+    spares.add(stream);
+    setTimeout(() => spares.delete(stream) && stream.destroy(), SPARE_MS).unref();
   }
 
   /**
@@ -288,4 +322,10 @@ export class PeerTunnels {
   #path(name: string): string {
     return join(this.#options.socketDirectory, peerSocket(name));
   }
+}
+
+function takeSpare({ spares }: PeerListener): Duplex | undefined {
+  const spare = [...spares].find((stream) => !stream.destroyed);
+  if (spare !== undefined) spares.delete(spare);
+  return spare;
 }

@@ -12,6 +12,7 @@ import {
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { PeerTunnels } from '../../../src/io/etcd/peer-tunnels.ts';
@@ -189,6 +190,33 @@ test('an etcd peer tunnel closes connections to an unreachable or unresponsive p
     const socket = pair.dial().on('error', () => {});
     socket.end('hello');
     return (await readAll(socket).catch(() => '')).toString() === 'hello' ? true : undefined;
+  });
+});
+
+test('an etcd peer tunnel reaches a peer whose handshakes all take too long', async (t) => {
+  const pair = new Pair(t);
+  await pair.open();
+  await pair.serve(t, (socket) => socket.pipe(socket));
+  const { reach } = pair;
+  const handshakes: (() => void)[] = [];
+  pair.reach = () => new Promise<void>((finish) => handshakes.push(finish)).then(reach);
+  const echo = async (): Promise<string> => {
+    const socket = pair.dial().on('error', () => {});
+    socket.end('hello');
+    return (await readAll(socket).catch(() => '')).toString();
+  };
+  t.equal(await echo(), '', 'the first attempt times out');
+  // Each round is longer than the delay between attempts, so only the limit prevents an attempt.
+  const rounds = [];
+  for (let round = 0; round < 8; round += 1) rounds.push(delay(round * 300).then(echo));
+  await Promise.all(rounds);
+  t.ok(handshakes.length <= 6, `${handshakes.length} handshakes wait for the peer`);
+
+  await eventually('a late tunnel serves the next connection', async () => {
+    const count = pair.carriers.length + handshakes.length;
+    for (const finish of handshakes.splice(0)) finish();
+    await eventually('the handshakes end', () => pair.carriers.length === count || undefined);
+    return (await echo()) === 'hello' || undefined;
   });
 });
 
