@@ -1,0 +1,20 @@
+import type { JsonObject } from '../../src/cni/json-fields.ts';
+
+/** File with calls of a real Nomad. To renew it, run `WEFT_RECORD=1 npm run test:nomad` and Biome. */
+export const RECORDED_CALLS: URL = new URL('./recorded-calls.json', import.meta.url);
+
+/** One run of the plugin. */
+export interface PluginCall {
+  /** Variables whose names begin with `CNI_`. */
+  readonly env: Readonly<Record<string, string>>;
+  readonly stdin: JsonObject;
+  readonly stdout: JsonObject | null;
+  readonly status: number;
+}
+
+/** Content of {@link RECORDED_CALLS}: the life of one allocation for each group of the job. */
+export interface Recording {
+  readonly version: string;
+  readonly web: readonly PluginCall[];
+  readonly client: readonly PluginCall[];
+}
