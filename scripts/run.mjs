@@ -36,6 +36,8 @@ const ANSIBLE_TIMEOUT_SECONDS = 1_800;
 const KUBERNETES_TIMEOUT_SECONDS = 1_800;
 /** Timeout of each test of the packages, including downloads and debootstrap. */
 const PACKAGES_TIMEOUT_SECONDS = 1_800;
+/** Timeout of one run with podman or Nomad, including the installation. */
+const RUNTIME_TIMEOUT_SECONDS = 3_000;
 /** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
 const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
 
@@ -94,6 +96,21 @@ const TASKS = {
     };
     const jobs = [job, { ...job, env: { WEFT_TEST_FAMILY: 'ipv6' } }];
     return await runTests([{ concurrency: 1, jobs }]);
+  },
+  podman: async () => {
+    if (!installPrograms()) return 1;
+    const jobs = [{}, { PODMAN_VERSION: '5.8.2' }].map((env) => ({
+      files: ['test/e2e/runtimes.test.ts'],
+      env: { PODMAN_CONTAINERS: '200', ...env },
+      timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
+    }));
+    return await runTests([{ concurrency: 1, jobs }]);
+  },
+  nomad: async () => {
+    if (!installPrograms()) return 1;
+    process.env.WEFT_PROGRAM = await bundleWeft();
+    const job = { files: ['test/nomad/job.ts'], timeoutSeconds: RUNTIME_TIMEOUT_SECONDS };
+    return await runTests([{ concurrency: 1, jobs: [job] }]);
   },
   chart: () => node('scripts/render-chart.ts'),
   cni: () => {

@@ -37,7 +37,9 @@ const PROGRAMS = {
   modprobe: { package: 'kmod', for: 'tests under other kernels' },
   cpio: { package: 'cpio', for: 'tests under other kernels' },
   '/usr/lib/cni/bridge': { package: 'containernetworking-plugins', for: 'tests' },
-  dnsmasq: { package: 'dnsmasq-base', for: 'bench' },
+  podman: { package: 'podman', for: 'tests' },
+  catatonit: { package: 'catatonit', for: 'tests' },
+  dnsmasq: { package: 'dnsmasq-base', for: 'tests and bench' },
   unbound: { package: 'unbound', for: 'bench' },
 };
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */
