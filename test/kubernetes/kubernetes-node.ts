@@ -1,4 +1,3 @@
-import { existsSync, writeFileSync } from 'node:fs';
 import { eventually } from '../support/cluster.ts';
 import { IsolatedHost } from '../support/isolated-host.ts';
 import type { Lab, LabHost } from '../support/lab.ts';
@@ -28,9 +27,6 @@ const CONFINE = `
   echo nameserver 127.0.0.1 >/etc/resolv.conf
   sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1`;
 
-/** Number of threads whose share of the CPU a node gets. */
-const NODE_THREADS = 8;
-
 const CONTAINERD_SETTINGS = `version = 2
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "${POD_IMAGE}"
@@ -58,9 +54,6 @@ export async function createNode(lab: Lab, host: LabHost): Promise<IsolatedHost>
   const node = await IsolatedHost.start(lab, host);
   try {
     await node.exec(['sh', '-ec', CONFINE]);
-    // By default, a whole node gets as much of a busy machine's CPU as one thread.
-    const shares = node.path('/sys/fs/cgroup/cpu/cpu.shares');
-    if (existsSync(shares)) writeFileSync(shares, String(NODE_THREADS * 1024));
     return node;
   } catch (error) {
     await node.close();

@@ -71,7 +71,7 @@ async function rolledOut(): Promise<void> {
 }
 
 async function upgrade(...values: string[]): Promise<void> {
-  await release('upgrade', 'weft', CHART, '--reuse-values', ...values);
+  await release('upgrade', 'weft', CHART, '--reset-then-reuse-values', ...values);
   await rolledOut();
 }
 
@@ -292,7 +292,7 @@ test('deleted pods leave no endpoint, backend or interface', async (t) => {
 });
 
 test('the removal restores the nodes', async (t) => {
-  await release('upgrade', 'weft', CHART, '--set=uninstall=true,purge=true');
+  await release('upgrade', 'weft', CHART, '--reuse-values', '--set=uninstall=true,purge=true');
   await rolledOut();
   await release('uninstall', 'weft');
   await until('no pod is left', async () => (await weftPods()).length === 0);
