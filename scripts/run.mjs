@@ -91,7 +91,7 @@ const TASKS = {
   kubernetes: async () => {
     if (!installPrograms()) return 1;
     const job = {
-      files: ['test/kubernetes/daemonset.ts'],
+      files: ['test/kubernetes/helm-release.ts'],
       timeoutSeconds: KUBERNETES_TIMEOUT_SECONDS,
     };
     const jobs = [job, { ...job, env: { WEFT_TEST_FAMILY: 'ipv6' } }];
