@@ -22,6 +22,8 @@ import {
 import { POD_IMAGE, STEP_MS } from './kubernetes-node.ts';
 
 const isIpv6 = process.env.WEFT_TEST_FAMILY === 'ipv6';
+/** Flags of a network. weft sees a pod's DNS queries only in the families of the pod's network. */
+const NETWORK_FLAGS = ['--attachable', ...(isIpv6 ? ['--ipv6'] : [])];
 const lab = new Lab({ ipv4: !isIpv6 });
 const cluster = new KubernetesCluster(lab, installKubernetes());
 const system = (...args: string[]) => cluster.kubectl('--namespace=kube-system', ...args);
@@ -192,7 +194,7 @@ test('the nodes form a cluster under their own names and addresses', { bail: tru
   for (const node of cluster.nodes) {
     await until('the plugin is chained', async () => chainOf(node) === 'ptp portmap weft-cni');
   }
-  await weft(one, 'network', 'create', '--attachable', ...(isIpv6 ? ['--ipv6'] : []), 'backend');
+  await weft(one, 'network', 'create', ...NETWORK_FLAGS, 'backend');
 });
 
 /** Returns the URL of the example's published port on a node. */
@@ -308,7 +310,7 @@ test('the plain manifests install and remove weft', async (t) => {
   await system('create', 'configmap', 'weft', `--from-literal=manager=${two.host.address}`);
   await system('apply', '--filename=deploy/kubernetes/weft.yaml');
   await rolledOut();
-  const create = () => weft(two, 'network', 'create', '--attachable', 'shop');
+  const create = () => weft(two, 'network', 'create', ...NETWORK_FLAGS, 'shop');
   await until('the manager runs', async () => (await create()) !== '');
   await startPod('shop', two, { annotations: { 'weft.network': 'shop', 'weft.alias': 'till' } });
   await reaches('shop', 'till', 'shop');
