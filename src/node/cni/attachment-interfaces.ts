@@ -122,23 +122,32 @@ export class AttachmentInterfaces {
 
   /** Removes whatever exists of an interface, also if its namespace has lost its path. */
   async remove(record: AttachmentRecord): Promise<void> {
-    const { id, request } = record;
+    const { id, request, netnsId } = record;
+    const netns = openNetns(request.netnsPath, netnsId);
     const opened = this.#opened.get(id);
     this.#opened.delete(id);
     try {
-      await inNetnsOf(record, async (netnsPath) => {
-        // Without an open interface, the name or index could belong to another plugin's interface.
-        if (opened !== undefined) await deleteLink(record.index ?? request.ifName, netnsPath);
-        await removeRouting(netnsPath, { table: tableOf(record), families: familiesOf(record) });
-      });
+      if (netns === undefined) opened?.release();
+      // Close the endpoint first. The host reconciler would try to repair a half-deleted veth.
+      await this.#deps.ports.close(id);
+      if (opened === undefined) await deleteLink(vethNamesOf(keptAsOf(record)).veth);
+      if (netns !== undefined) await this.#clean(record, netns.path, opened !== undefined);
+    } finally {
+      netns?.close();
+    }
+  }
+
+  /** @param hasInterface - False if the name or index may belong to another plugin's interface. */
+  async #clean(record: AttachmentRecord, netnsPath: string, hasInterface: boolean): Promise<void> {
+    const { request, index = request.ifName } = record;
+    try {
+      if (hasInterface) await deleteLink(index, netnsPath);
+      await removeRouting(netnsPath, { table: tableOf(record), families: familiesOf(record) });
     } catch (error) {
       // The remains vanish with the namespace, and must not keep the address allocated.
       const fields = { container: containerNameOf(request), error: String(error) };
       this.#deps.log.warn(fields, 'cannot clean the namespace of a container');
     }
-    opened?.release();
-    await this.#deps.ports.close(id);
-    if (opened === undefined) await deleteLink(vethNamesOf(keptAsOf(record)).veth);
   }
 
   /** Compares the kernel's state with a complete attachment, and describes each difference. */
