@@ -207,7 +207,7 @@ test('an etcd peer tunnel reaches a peer whose handshakes all take too long', as
   };
   t.equal(await echo(), '', 'the first attempt times out');
   // Each round is longer than the delay between attempts, so only the limit prevents an attempt.
-  const rounds = [];
+  const rounds: Promise<string>[] = [];
   for (let round = 0; round < 8; round += 1) rounds.push(delay(round * 300).then(echo));
   await Promise.all(rounds);
   t.ok(handshakes.length <= 6, `${handshakes.length} handshakes wait for the peer`);
@@ -215,7 +215,7 @@ test('an etcd peer tunnel reaches a peer whose handshakes all take too long', as
   await eventually('a late tunnel serves the next connection', async () => {
     const count = pair.carriers.length + handshakes.length;
     for (const finish of handshakes.splice(0)) finish();
-    await eventually('the handshakes end', () => pair.carriers.length === count || undefined);
+    await eventually('the handshakes end', async () => pair.carriers.length === count || undefined);
     return (await echo()) === 'hello' || undefined;
   });
 });
