@@ -83,7 +83,10 @@ async function tryBody(
   const sent = operation.path.startsWith('/weft/')
     ? whole
     : documented(operation.body ?? {}, whole);
-  campaign.note(operation, about, acceptanceProblems(operation, withoutZeros(sent, fields)));
+  // A valid body needs its zero values, because a required list may be empty.
+  if (acceptanceProblems(operation, sent).length > 0) {
+    campaign.note(operation, about, acceptanceProblems(operation, withoutZeros(sent, fields)));
+  }
   campaign.note(
     operation,
     about,
