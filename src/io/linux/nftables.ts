@@ -154,7 +154,8 @@ function renderDnat({ protocol, family, name, isByAddress }: PortMap): string {
   const [match, target] =
     family === 'ipv4' ? ['meta nfproto ipv4', 'ip'] : ['ip6 saddr != fe80::/10', 'ip6'];
   const key = `${isByAddress ? `${target} daddr . ` : ''}${protocol} dport`;
-  return `    fib daddr type local ${match} dnat ${target} to ${key} map @${name}`;
+  // The nft of Debian 11 needs "addr . port" for a map whose values include a port.
+  return `    fib daddr type local ${match} dnat ${target} addr . port to ${key} map @${name}`;
 }
 
 /**
