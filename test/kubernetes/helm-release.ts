@@ -264,10 +264,8 @@ test("other pods start, work and end while weft's pod is down", async (t) => {
   }
   await cluster.kubectl('delete', 'pod', 'alone', 'later');
   const waiting = startPod('waiting', one, { annotations: { 'weft.network': 'backend' } });
-  await system(
-    ...['patch', 'daemonset/weft', '--field-manager=helm', '--type=json'],
-    '--patch=[{"op":"remove","path":"/spec/template/spec/nodeSelector/kubernetes.io~1hostname"}]',
-  );
+  await cluster.wait('create', 'pod/waiting');
+  await release('rollback', 'weft');
   await waiting;
   await reaches('waiting', 'web', 'web');
   await rolledOut();
