@@ -1,10 +1,23 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../../core/capabilities.ts';
+import { peerSocket } from '../../io/etcd/peer-socket.ts';
+import { unfinishedPath } from '../../io/replace-file.ts';
 
-/** Names of the entries that can outlast the node. A partly written file has a suffix. */
-const OWN_ENTRY =
-  /^(?:(?:contents|etcd|task-files)$|flows$|generation|attachments\.json|endpoints\.jsonl|labelled-containers\.json|published-ports\.nft)/;
+/** Files that can outlast the node. */
+const OWN_FILES: readonly string[] = [
+  'agent.lock',
+  'attachments.json',
+  'endpoints.jsonl',
+  'flows',
+  'generation',
+  'keeper.pid',
+  'labelled-containers.json',
+  'published-ports.nft',
+  'published-ports.nft.timeouts',
+].flatMap((name) => [name, unfinishedPath(name)]);
+/** Directories with the secrets and configs of tasks. */
+const OWN_DIRECTORIES: readonly string[] = ['contents', 'task-files'];
 
 /**
  * Deletes the run directory of a node that was cleaned up. Keeps the directory if it has other
@@ -13,11 +26,23 @@ const OWN_ENTRY =
 export async function removeRunDirectory(directory: string, log: Log): Promise<void> {
   try {
     for (const name of await readdir(directory)) {
-      if (OWN_ENTRY.test(name)) await rm(join(directory, name), { recursive: true, force: true });
+      const path = join(directory, name);
+      if (OWN_FILES.includes(name)) await rm(path);
+      else if (OWN_DIRECTORIES.includes(name)) await rm(path, { recursive: true });
+      else if (name === 'etcd') await removeEtcdSockets(path);
     }
     await rmdir(directory);
   } catch (error) {
-    const files = await readdir(directory).catch(() => []);
+    const files = await readdir(directory).catch(() => undefined);
+    if (files?.length === 0) return; // The directory is a mount point, as in a container.
     log.warn({ directory, files, error: String(error) }, 'cannot remove the run directory');
   }
+}
+
+/** Deletes the sockets of managed etcd. The directory may also belong to the host's own etcd. */
+async function removeEtcdSockets(directory: string): Promise<void> {
+  const names = await readdir(directory);
+  const sockets = names.filter((name) => name.endsWith(peerSocket('')));
+  for (const name of sockets) await rm(join(directory, name));
+  if (sockets.length === names.length) await rmdir(directory);
 }
