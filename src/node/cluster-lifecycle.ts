@@ -3,6 +3,7 @@ import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
 import { hostRoutes, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
+import { FdStore } from '../io/linux/fd-store.ts';
 import { IpCommand } from '../io/linux/ip-command.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
@@ -216,21 +217,27 @@ export class ClusterLifecycle {
    * Stops everything that an earlier agent left running, as a reboot would, and keeps the
    * membership. Call this method instead of {@link resume}. No manager starts or is contacted.
    *
-   * @throws {Error} if a saved file is unusable, or a port is in use
+   * @throws {Error} if a saved file is unusable, a port is in use, or the state directory is wrong
    */
   async cleanUp(): Promise<void> {
     const recalled = await this.#recalled.catch(async (error: unknown) => {
       if (error instanceof FileError) await (await this.#orphan()).endProcesses();
       throw error;
     });
-    if (recalled !== undefined) {
-      // Keep the records of the tasks. The next agent then reports that the tasks have ended, and
-      // does not run them a second time.
-      const tasks = new TaskStore(this.#deps, `${this.#options.stateDirectory}/assigned-tasks`);
-      const records = await tasks.list();
-      await (await this.#enterAgain(recalled)).node?.leave();
-      for (const record of records) await tasks.save(record);
+    const { stateDirectory, runDirectory } = this.#options;
+    if (recalled === undefined) {
+      // Any tasks and interfaces on this host belong to an agent with another state directory.
+      if (!(await FdStore.hasKeeper(runDirectory))) return;
+      throw new Error(
+        `Cannot clean up: a node has run in ${runDirectory}, but ${stateDirectory} has no node, expected the --state-dir of its agent`,
+      );
     }
+    // Keep the records of the tasks. The next agent then reports that the tasks have ended, and
+    // does not run them a second time.
+    const tasks = new TaskStore(this.#deps, `${stateDirectory}/assigned-tasks`);
+    const records = await tasks.list();
+    await (await this.#enterAgain(recalled)).node?.leave();
+    for (const record of records) await tasks.save(record);
     await (await this.#orphan()).endProcesses();
   }
 

@@ -1,6 +1,6 @@
 // Tests the agent's part in upgrades and removals: an agent needs none of its files once it runs,
 // and `weft cleanup` leaves only the state.
-import { cpSync, existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
 import { eventually, LabAgent, WEFT } from '../support/cluster.ts';
@@ -32,7 +32,8 @@ test('removal of weft', { skip: !canMakeLab() && 'needs root' }, async (t) => {
   const cluster = { lab, agents: [agent], manager: agent };
   const sh = async (script: string) => (await lab.exec(host, ['sh', '-c', script])).stdout;
   const cleanup = [
-    ...['cleanup', '--state-dir', agent.stateDirectory, '--run-dir', agent.runDirectory],
+    ...['cleanup', '--config', 'none'],
+    ...['--state-dir', agent.stateDirectory, '--run-dir', agent.runDirectory],
     ...['--netns-prefix', `${lab.prefix}host-`, '--engine-socket', 'none'],
     ...['--docker-plugin-socket', 'none'],
   ];
@@ -68,8 +69,19 @@ test('removal of weft', { skip: !canMakeLab() && 'needs root' }, async (t) => {
 
   const [task] = await runningTasks(cluster, 'web', 1);
 
-  await t.test('weft cleanup leaves only the state', async (t) => {
+  await t.test("weft cleanup with other directories spares the agent's tasks", async (t) => {
+    const [otherState, otherRun] = [join(lab.folder, 'state'), join(lab.folder, 'run')];
+    const groups = controlGroups(lab.prefix);
+    mkdirSync(otherRun);
+    await agent.weft(...cleanup, '--state-dir', otherState, '--run-dir', otherRun);
+    t.same(controlGroups(lab.prefix), groups, 'a second agent, which never was a node');
+    t.notOk(existsSync(otherState));
     await installed.stop();
+    t.match(await agent.refused(...cleanup, '--state-dir', otherState), /expected the --state-dir/);
+    t.same(controlGroups(lab.prefix), groups, 'a wrong state directory');
+  });
+
+  await t.test('weft cleanup leaves only the state', async (t) => {
     t.notMatch(installed.log, /"level":(50|"error")/);
     t.not(controlGroups(lab.prefix).length, 0);
     t.match(await agent.weft(...cleanup), { stdout: /state stays in/, stderr: /^$/ });

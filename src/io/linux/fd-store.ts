@@ -52,6 +52,11 @@ export class FdStore {
     this.#offered = new Map(offered);
   }
 
+  /** Checks whether a keeper process runs for the run directory. */
+  static async hasKeeper(directory: string): Promise<boolean> {
+    return (await findKeeper(pidFileIn(directory), directory)) !== undefined;
+  }
+
   /**
    * Attaches to the keeper process that holds the previous agent's file descriptors, or starts a
    * new keeper. No other agent may use the same directory.
@@ -61,7 +66,7 @@ export class FdStore {
    * @throws {Error} if the keeper cannot be started
    */
   static async open(log: Log, directory: string): Promise<FdStore> {
-    const file = `${directory}/keeper.pid`;
+    const file = pidFileIn(directory);
     const pid = await findKeeper(file, directory);
     const found = pid === undefined ? undefined : reach(pid);
     if (pid !== undefined && found !== undefined) {
@@ -266,4 +271,8 @@ async function startKeeper(queue: FdQueue, directory: string): Promise<number> {
     close(stdin);
     close(stdout);
   }
+}
+
+function pidFileIn(directory: string): string {
+  return `${directory}/keeper.pid`;
 }
