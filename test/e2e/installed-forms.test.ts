@@ -96,7 +96,9 @@ if (HAS_ALL_FORMS) {
 
 async function startHost(lab: Lab, name: string, { weft, path }: Installation): Promise<FormHost> {
   const host = lab.addHost(name);
-  const clean = ['env', '-i', `PATH=${path}`, `HOME=${lab.folder}`];
+  // The machine may have its own /etc/weft/agent.yaml and /var/cache/weft.
+  const own = [`HOME=${lab.folder}`, 'WEFT_CONFIG=none', `NODE_COMPILE_CACHE=${lab.folder}/cache`];
+  const clean = ['env', '-i', `PATH=${path}`, ...own];
   const agent = new LabAgent(lab, host, [...clean, weft]);
   await agent.start();
   return {

@@ -74,7 +74,13 @@ export async function unpackTar(folder: string): Promise<Installation> {
 export async function buildForm(folder: string, format: string): Promise<string> {
   const output = mkdtempSync(join(folder, 'packages-'));
   const flags = ['--fast', '--arch', ARCHITECTURE, '--format', format, '--output', output];
-  await run(ROOT, [process.execPath, 'scripts/package/main.ts', ...flags]);
+  // The checkout may have no history, or belong to another user, whose history git refuses to read.
+  await run(ROOT, [
+    'SOURCE_DATE_EPOCH=86400',
+    process.execPath,
+    'scripts/package/main.ts',
+    ...flags,
+  ]);
   return join(output, readdirSync(output).find((name) => name.startsWith('weft'))!);
 }
 
