@@ -1,5 +1,5 @@
 // Tests the replacement of an agent's container. A mount namespace, a cgroup namespace and cgroups
-// stand in for the container. test/packaging/daemon-set.ts uses the real image.
+// stand in for the container. test/packages/daemon-set.ts uses the real image.
 import { once } from 'node:events';
 import { existsSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

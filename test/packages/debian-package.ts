@@ -14,11 +14,11 @@ import {
 import { join, resolve } from 'node:path';
 import { test } from 'tap';
 import { eventually } from '../support/cluster.ts';
-import { DebianHost, debianRoot } from '../support/debian-host.ts';
 import { Lab } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import { Load } from '../support/load.ts';
 import { NETWORK_STATE } from '../support/network-state.ts';
+import { DebianHost, debianRoot } from './debian-host.ts';
 
 const NEXT_VERSION = '99.0.0';
 const DEADLINE_MS = 180_000;

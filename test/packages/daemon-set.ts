@@ -8,14 +8,9 @@ import { fastPathStatusOf } from '../support/established-flows.ts';
 import { Lab } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import type { TrafficReport } from '../support/numbered-traffic.ts';
-import {
-  DAEMON_SET,
-  deletePod,
-  type OperatorInput,
-  playPod,
-} from '../support/podman-daemon-set.ts';
 import { PodmanHost } from '../support/podman-host.ts';
 import { ECHO_PORT, HTTP_PORT, UDP_PORT } from '../support/services.ts';
+import { DAEMON_SET, deletePod, type OperatorInput, playPod } from './podman-daemon-set.ts';
 
 const SUPPORT = new URL('../support', import.meta.url).pathname;
 const NEXT_IMAGE = 'localhost/weft:next';
