@@ -31,6 +31,7 @@ const PROGRAMS = {
   fish: { package: 'fish', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
   gcc: { package: 'gcc', for: 'tests' },
+  strip: { package: 'binutils', for: 'tests' },
   'musl-gcc': { package: 'musl-tools', for: 'tests' },
   busybox: { package: 'busybox-static', for: 'tests and bench' },
   'qemu-system-x86_64': { package: 'qemu-system-x86', for: 'tests under other kernels' },
@@ -61,14 +62,14 @@ export const PACKAGE_TEST_PROGRAMS = {
   debootstrap: { package: 'debootstrap', for: 'tests of the packages' },
   'systemd-nspawn': { package: 'systemd-container', for: 'tests of the packages' },
   rpm2cpio: { package: 'rpm2cpio', for: 'tests of the packages' },
-  podman: { package: 'podman', for: 'tests of the packages' },
-  catatonit: { package: 'catatonit', for: 'tests of the packages' },
 };
 /** Debian's program directories that are missing from a regular user's PATH. */
 const EXTRA_PATH = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 const STAMP = 'node_modules/.weft-setup';
 const POLICY = '/usr/sbin/policy-rc.d';
 
+/** Folder of the npm packages' commands. */
+export const BIN = 'node_modules/.bin';
 /** Path of the Node binary that runs all tasks. package.json pins its version. */
 export const PINNED_NODE = join(process.cwd(), 'node_modules/node/bin/node');
 
@@ -134,15 +135,25 @@ export function installDebianPackages(packages) {
  */
 const COMPILE_CACHE = join(process.cwd(), 'node_modules/.cache/weft');
 
-/** Returns the environment for child processes, with the pinned Node first in PATH. */
+/**
+ * Returns the environment for child processes, with the pinned Node first in PATH. Agents of tests,
+ * demo and bench ignore the machine's /etc/weft/agent.yaml, which could join them to a real cluster.
+ */
 export function environment() {
   const path = [
     join(process.cwd(), 'node_modules/node/bin'),
-    join(process.cwd(), 'node_modules/.bin'),
+    join(process.cwd(), BIN),
     process.env.PATH ?? '',
     ...EXTRA_PATH,
   ].join(delimiter);
-  return { NODE_COMPILE_CACHE: COMPILE_CACHE, ...process.env, PATH: path };
+  return { NODE_COMPILE_CACHE: COMPILE_CACHE, ...process.env, PATH: path, WEFT_CONFIG: 'none' };
+}
+
+/** Runs a script with the pinned Node, and returns the exit status. */
+export function runNode(...args) {
+  const { status, error } = spawnSync(PINNED_NODE, args, { stdio: 'inherit', env: environment() });
+  if (error !== undefined) throw error;
+  return status ?? 1;
 }
 
 /**
