@@ -68,7 +68,9 @@ export async function cleanUpAgent(options: AgentOptions): Promise<boolean> {
   const { HostAgent } = await import('./host-agent.ts');
   const failed = Promise.withResolvers<never>();
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
-  const agent = new HostAgent({ ...options, packetThreads }, systemLog('warn'), failed.reject);
+  const log = systemLog('warn');
+  const agent = new HostAgent({ ...options, packetThreads }, log, failed.reject);
+  await setUpContainer(log, []);
   await Promise.race([agent.cleanUp(), failed.promise]).catch((error: unknown) => {
     throw withAction(error, 'clean up');
   });
