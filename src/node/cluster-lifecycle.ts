@@ -5,6 +5,7 @@ import { hostRoutes, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { IpCommand } from '../io/linux/ip-command.ts';
+import { getLink } from '../io/linux/links.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { digestOfToken } from '../manager/objects/join-tokens.ts';
@@ -224,21 +225,29 @@ export class ClusterLifecycle {
       if (error instanceof FileError) await (await this.#orphan()).endProcesses();
       throw error;
     });
-    const { stateDirectory, runDirectory } = this.#options;
-    if (recalled === undefined) {
-      // Any tasks and interfaces on this host belong to an agent with another state directory.
-      if (!(await FdStore.hasKeeper(runDirectory))) return;
-      throw new Error(
-        `Cannot clean up: a node has run in ${runDirectory}, but ${stateDirectory} has no node, expected the --state-dir of its agent`,
-      );
-    }
+    if (recalled === undefined) return await this.#cleanUpWithoutNode();
     // Keep the records of the tasks. The next agent then reports that the tasks have ended, and
     // does not run them a second time.
-    const tasks = new TaskStore(this.#deps, `${stateDirectory}/assigned-tasks`);
+    const tasks = new TaskStore(this.#deps, `${this.#options.stateDirectory}/assigned-tasks`);
     const records = await tasks.list();
     await (await this.#enterAgain(recalled)).node?.leave();
     for (const record of records) await tasks.save(record);
     await (await this.#orphan()).endProcesses();
+  }
+
+  /**
+   * Ends the fd store that a failed `init` or `join` left. Any tasks and interfaces on this host
+   * belong to an agent with another state directory, and stay.
+   */
+  async #cleanUpWithoutNode(): Promise<void> {
+    const { stateDirectory, runDirectory } = this.#options;
+    if (!(await FdStore.hasKeeper(runDirectory))) return;
+    if ((await getLink(HOST_DEVICE)) !== undefined) {
+      throw new Error(
+        `Cannot clean up: a node has run in ${runDirectory}, but ${stateDirectory} has no node, expected the --state-dir of its agent`,
+      );
+    }
+    await (await FdStore.open(this.#deps.log, runDirectory)).end();
   }
 
   async #resume(recalled: RecalledMember): Promise<void> {

@@ -45,6 +45,17 @@ test('removal of weft', { skip: !canMakeLab() && 'needs root' }, async (t) => {
     );
   const before = await sh(NETWORK_STATE);
 
+  await t.test('weft cleanup ends the keeper of a node that failed to start', async (t) => {
+    await agent.start({ 'gossip-port': '4789' }); // VXLAN takes this port first.
+    await agent.refused('init');
+    await agent.stop();
+    t.equal(lab.pids(host).length, 1);
+    await agent.weft(...cleanup);
+    await eventually('no process is left', async () => lab.pids(host).length === 0 || undefined);
+    t.equal(await sh(NETWORK_STATE), before);
+    t.notOk(existsSync(agent.runDirectory));
+  });
+
   await t.test('an agent loads threads, modules and api/ after their deletion', async (t) => {
     await installed.start();
     rmSync(installation, { recursive: true });
