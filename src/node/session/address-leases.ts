@@ -216,7 +216,7 @@ export class AddressLeases implements Leases {
     const lease = spare ?? (await this.#claimOrReuse(network, certain, use));
     const { purpose: _, service: __, ...bare } = lease; // Clear the fields of the address lease that described the previous container.
     this.#put({ ...bare, holder: UNNAMED, ...use });
-    await this.#saved.save();
+    await this.#saved.save().catch((error: unknown) => this.#abandon(lease.leaseId, error));
     if (this.#spares(network.id).length === 0) this.#tendSoon();
     return lease;
   }
@@ -237,8 +237,7 @@ export class AddressLeases implements Leases {
     const lease = this.#held(networkId, address);
     if (lease === undefined) return;
     this.#return(lease);
-    await this.#saved.save();
-    this.#tendSoon();
+    await this.#saved.save().finally(() => this.#tendSoon());
   }
 
   /**
@@ -251,11 +250,19 @@ export class AddressLeases implements Leases {
     isUsed: (networkId: string, address: string) => boolean,
     purpose?: LeaseUse['purpose'],
   ): Promise<void> {
-    for (const { networkId, address, holder, ...lease } of [...this.#leases.values()]) {
-      if (holder === undefined || lease.purpose !== purpose || isUsed(networkId, address)) continue;
-      this.#deps.log.info({ networkId, address }, 'releasing an address that no container uses');
-      await this.giveBack(networkId, address);
-    }
+    const { log } = this.#deps;
+    const unused = [...this.#leases.values()].filter(
+      (one) =>
+        one.holder !== undefined && one.purpose === purpose && !isUsed(one.networkId, one.address),
+    );
+    const releases = unused.map(({ networkId, address }) => {
+      log.info({ networkId, address }, 'releasing an address that no container uses');
+      return this.giveBack(networkId, address);
+    });
+    // A full disk must not stop the agent's start. The next agent finds the same unused leases.
+    await Promise.all(releases).catch((error: unknown) => {
+      log.warn({ error: String(error) }, 'cannot save the address leases');
+    });
   }
 
   use(networkIds: ReadonlySet<string>): void {
@@ -315,6 +322,14 @@ export class AddressLeases implements Leases {
   #return(lease: Lease): void {
     this.#leases.delete(lease.leaseId);
     this.#returned.set(lease.leaseId, lease);
+  }
+
+  /** Releases a lease that no container will learn of, and throws the reason. */
+  #abandon(leaseId: string, reason: unknown): never {
+    const lease = this.#leases.get(leaseId);
+    if (lease !== undefined) this.#return(lease);
+    this.#tendSoon();
+    throw reason;
   }
 
   #held(networkId: string, address: string): Lease | undefined {
@@ -396,7 +411,7 @@ export class AddressLeases implements Leases {
     try {
       refusal = (await this.#request([claim])).get(leaseId);
     } catch (error) {
-      if (!(error instanceof HttpError)) throw error;
+      if (!(error instanceof HttpError)) this.#abandon(leaseId, error);
       const returned = [...this.#returned.values()].find(
         (lease) => lease.networkId === network.id && fits(lease, certain),
       );
@@ -436,17 +451,15 @@ export class AddressLeases implements Leases {
     const returned = [...this.#returned].slice(0, LEASES_MAX);
     const releases = returned.map(([leaseId]) => leaseId);
     for (const leaseId of releases) this.#returned.delete(leaseId);
+    let answer: AddressResponse;
     try {
-      const answer = await this.#deps.request({
-        claims: claims.map(claimOf),
-        releases,
-      });
-      return await this.#granted(claims, answer);
+      answer = await this.#deps.request({ claims: claims.map(claimOf), releases });
     } catch (error) {
       for (const [leaseId, lease] of returned) this.#returned.set(leaseId, lease);
       this.#queueUnanswered(claims);
       throw error;
     }
+    return await this.#granted(claims, answer);
   }
 
   /**

@@ -1,4 +1,4 @@
-import { readFile, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
@@ -475,3 +475,34 @@ test('the lease of an attachment keeps its purpose in a file that earlier versio
   t.equal(leases.find(NET.id, address), undefined);
   await leases.close();
 });
+
+test('a request that cannot be saved leaves no address leased', async (t) => {
+  const world = worldOf(t);
+  const leases = await withSpares(world);
+  await blockFile(world.file);
+  // NET has spare addresses, and DUAL needs the manager.
+  for (const network of [NET, DUAL, NET, DUAL]) {
+    await t.rejects(leases.take(network, {}, { purpose: ATTACHED }), { message: /EISDIR/ });
+  }
+  await until(() => world.manager.leases.size === SPARES && isAgreed(world, leases));
+  t.same(world.manager.held(false), []);
+  await leases.close();
+});
+
+test('all unused addresses are released even if the file cannot be written', async (t) => {
+  const world = worldOf(t);
+  const leases = await world.agent();
+  for (const network of [NET, DUAL]) await leases.take(network, {}, { purpose: ATTACHED });
+  await blockFile(world.file);
+  await leases.keepOnly(() => false, ATTACHED);
+  t.same(leases.ids, []);
+  await until(() => world.manager.leases.size === 0);
+  await leases.close();
+});
+
+/** Makes all writes of a file fail, as on a full disk. */
+async function blockFile(path: string): Promise<void> {
+  const block = () => rm(path, { force: true }).then(() => mkdir(path));
+  // A write in the background may recreate the file once.
+  await block().catch(block);
+}
