@@ -68,7 +68,7 @@ const PROBE_RULES = `table inet weft-probe {
   map targets { type inet_service : ipv4_addr . inet_service; }
   chain prerouting {
     type nat hook prerouting priority -100;
-    fib daddr type local dnat ip to tcp dport map @targets;
+    fib daddr type local dnat ip addr . port to tcp dport map @targets;
   }
 }`;
 
