@@ -10,7 +10,10 @@
  */
 
 export const ATTACHMENT_PATHS = {
-  /** `GET` returns all {@link Attachment}s of the node. */
+  /**
+   * `GET` returns all {@link Attachment}s of the node. The optional parameter `containerId` selects
+   * one container, and waits for that container's pending requests.
+   */
   list: '/weft/attachments',
   /** `POST` takes an {@link AttachRequest}, and returns the {@link Attachment}. Idempotent. */
   attach: '/weft/attachments/attach',

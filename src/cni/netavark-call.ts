@@ -11,9 +11,9 @@ import {
   valueAt,
 } from './json-fields.ts';
 import { readPluginConfig } from './plugin-config.ts';
+import { PORT_MAX } from './runtime-values.ts';
 import { readWorkloadLabels } from './workload-labels.ts';
 
-const PORT_MAX = 65_535;
 /** Options of a network other than labels. They mean the same as the keys of a CNI configuration. */
 const SETTINGS: readonly string[] = ['network', 'socket', 'timeoutSeconds'];
 /** Fields of a network that weft's own network decides, with their flags in podman. */

@@ -11,7 +11,7 @@ import {
   valueAt,
 } from './json-fields.ts';
 
-const PORT_MAX = 65_535;
+export const PORT_MAX = 65_535;
 /** Pattern of a name that DNS can carry (RFC 1035 2.3.4), with the "_" of container names. */
 const DNS_NAME = /^(?=.{1,253}$)[\w-]{1,63}(?:\.[\w-]{1,63})*$/;
 const SHORT_ALLOCATION_ID_CHARS = 8;

@@ -65,6 +65,16 @@ class Container {
     );
   }
 
+  /** Returns the output of `ip monitor link`. */
+  async monitorLinks(): Promise<Lines> {
+    const monitor = new Lines(this.#lab.spawn(this.netns, ['ip', '-oneline', 'monitor', 'link']));
+    // The monitor has subscribed once it reports a change.
+    const changes = ['link set lo mtu 65000', 'link set lo mtu 65536'];
+    const poke = setInterval(() => this.#lab.ip(changes, this.netns), 100);
+    await monitor.until(/lo:/).finally(() => clearInterval(poke));
+    return monitor;
+  }
+
   async serve() {
     const env = { ...process.env, WEFT_TASK_NAME: this.key.containerId };
     const server = this.#lab.spawn(this.netns, SERVER_COMMAND, { env });
@@ -335,16 +345,22 @@ test('attachments', { skip: !canMakeLab() && 'needs root', timeout: 900_000 }, a
     await holdsOnly(t, lab, worker, ['pod', 'web'], 1);
   });
 
+  await t.test("a container's list includes an attachment that is still in progress", async (t) => {
+    const slow = new Container(lab, worker, 'slow');
+    const monitor = await slow.monitorLinks();
+    const pending = slow.attach(FAST);
+    await monitor.until(/eth0/);
+    const query = { containerId: 'slow' };
+    t.same(await worker.api.json('GET', ATTACHMENT_PATHS.list, { query }), [await pending]);
+    await slow.ask('detach');
+  });
+
   await t.test('attachments survive a crash, also in the middle of a request', async (t) => {
     const ended = new Container(lab, worker, 'ended');
     const cut = new Container(lab, worker, 'cut');
     await ended.attach(SLOW, { portMappings: mappings(9380, 9353) });
     await client.open('kept', ipsOf(ofWeb)[0], ECHO_PORT);
-    const monitor = new Lines(lab.spawn(cut.netns, ['ip', '-oneline', 'monitor', 'link']));
-    // The monitor has subscribed once it reports a change.
-    const changes = ['link set lo mtu 65000', 'link set lo mtu 65536'];
-    const poke = setInterval(() => lab.ip(changes, cut.netns), 100);
-    await monitor.until(/lo:/).finally(() => clearInterval(poke));
+    const monitor = await cut.monitorLinks();
     const interrupted = cut.attach(FAST).catch(() => {});
     await monitor.until(/eth0/);
     await worker.kill();

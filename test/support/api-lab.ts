@@ -105,6 +105,7 @@ const ATTACHMENT = describeAttachment(attachmentRecord());
 const ATTACHMENTS: AttachmentService = {
   isClosed: false,
   list: () => [ATTACHMENT],
+  listOf: async () => [ATTACHMENT],
   attach: async () => ATTACHMENT,
   detach: async () => {},
   check: async () => ATTACHMENT,

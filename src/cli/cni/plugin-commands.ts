@@ -172,7 +172,8 @@ async function findAttachments(
   { containerId, ifName }: RuntimeKey,
 ): Promise<Attachment[]> {
   const names = interfaceNames(ifName);
-  return (await agent.send<Attachment[]>(ATTACHMENT_PATHS.list)).filter(
+  const path = `${ATTACHMENT_PATHS.list}?${new URLSearchParams({ containerId })}`;
+  return (await agent.send<Attachment[]>(path)).filter(
     (attachment) =>
       attachment.cniNetwork === cniNetwork &&
       attachment.containerId === containerId &&

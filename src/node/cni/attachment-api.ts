@@ -7,6 +7,7 @@ import { parseBody } from '../../manager/http/request-body.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import {
   attachSchema,
+  identifierSchema,
   keySchema,
   networkNameSchema,
   pruneSchema,
@@ -20,7 +21,7 @@ const BODY_BYTES_MAX = 1024 * 1024;
 /** Operations behind the routes of {@link ATTACHMENT_PATHS}. */
 export type AttachmentService = Pick<
   CniAttachments,
-  'isClosed' | 'list' | 'attach' | 'detach' | 'check' | 'prune' | 'requireNetwork'
+  'isClosed' | 'list' | 'listOf' | 'attach' | 'detach' | 'check' | 'prune' | 'requireNetwork'
 >;
 
 export interface AttachmentHost {
@@ -50,7 +51,12 @@ export function attachmentApi(host: AttachmentHost): Hono {
       'This node is in no cluster: use "weft init" or "weft join" first',
     );
   };
-  app.get(ATTACHMENT_PATHS.list, (context) => context.json(find(context)?.list() ?? []));
+  app.get(ATTACHMENT_PATHS.list, async (context) => {
+    const containerId = readQuery(context, 'containerId', identifierSchema);
+    const attachments = find(context);
+    if (containerId === undefined) return context.json(attachments?.list() ?? []);
+    return context.json((await attachments?.listOf(containerId)) ?? []);
+  });
   app.post(ATTACHMENT_PATHS.attach, limit, requireJson, async (context) => {
     const request = await read(context, attachSchema);
     return context.json(await need(context).attach(request));
@@ -69,17 +75,19 @@ export function attachmentApi(host: AttachmentHost): Hono {
     return context.json((await find(context)?.prune(request)) ?? []);
   });
   app.get(ATTACHMENT_PATHS.ready, async (context) => {
-    const network = context.req.query('network');
-    if (!networkNameSchema.optional().safeParse(network).success) {
-      const given = JSON.stringify(network);
-      throw new LocalApiError(
-        400,
-        `Invalid network: expected the name of a network, received ${given}`,
-      );
-    }
+    const network = readQuery(context, 'network', networkNameSchema);
     const attachments = need(context);
     if (network !== undefined) await attachments.requireNetwork(network);
     return context.body(null, 204);
   });
   return app;
+}
+
+/** @throws {LocalApiError} 400 if the optional parameter is invalid */
+function readQuery({ req }: Context, name: string, schema: z.ZodString): string | undefined {
+  const value = req.query(name);
+  const [issue] = schema.optional().safeParse(value).error?.issues ?? [];
+  if (issue === undefined) return value;
+  const given = JSON.stringify(value);
+  throw new LocalApiError(400, `Invalid ${name}: ${issue.message}, received ${given}`);
 }

@@ -7,9 +7,25 @@ import type {
   LabelRefusal,
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
+import { pause } from '../common/pause.ts';
 import type { DiscoveredStatus } from '../containers/discovered-endpoints.ts';
 import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
+import { inNetnsOf } from './attachment-interfaces.ts';
 import { type AttachmentRecord, containerNameOf, membershipOf } from './attachment-record.ts';
+
+/** Interval between checks of the listeners, per member. One member's check takes about 0.1 ms. */
+const PROBE_INTERVAL_PER_MEMBER_MS = 10;
+const PROBE_INTERVAL_MIN_MS = 100;
+const PROBE_INTERVAL_MAX_MS = 1_000;
+
+/**
+ * Returns the interval between checks of the listeners. Linux reports no closed listener, and a
+ * member refuses its share of new connections until the next check.
+ */
+export function probeIntervalMs(members: number): number {
+  const wantedMs = Math.max(members * PROBE_INTERVAL_PER_MEMBER_MS, PROBE_INTERVAL_MIN_MS);
+  return Math.min(wantedMs, PROBE_INTERVAL_MAX_MS);
+}
 
 export interface AttachmentMembersDeps {
   readonly ports: Pick<EndpointPorts, 'join' | 'closePorts'>;
@@ -17,6 +33,11 @@ export interface AttachmentMembersDeps {
   readonly services: () => readonly ServiceAssignment[];
   /** Called when the manager needs a new report of the containers that join services by label. */
   readonly reported: () => void;
+  /** Saves the attachments after a member has listened for the first time. */
+  readonly save: () => Promise<void>;
+  readonly probeFailed: (record: AttachmentRecord, error: unknown) => void;
+  /** Signal that ends the checks of the listeners. */
+  readonly closed: AbortSignal;
 }
 
 interface Member {
@@ -38,6 +59,7 @@ export class AttachmentMembers {
   /** Manager's reasons for rejecting labels. The list is BOUNDED by the manager's response. */
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
+  #watching: Promise<void> | undefined;
 
   constructor(deps: AttachmentMembersDeps) {
     this.#deps = deps;
@@ -47,17 +69,13 @@ export class AttachmentMembers {
   async add(record: AttachmentRecord, netnsPath: string): Promise<void> {
     const membership = membershipOf(record.request);
     if (membership === undefined) return;
-    this.#members.set(record.id, {
-      record,
-      membership,
-      isListening: membership.ports.length === 0,
-    });
-    await this.probe(record, netnsPath);
+    const member = { record, membership, isListening: membership.ports.length === 0 };
+    this.#members.set(record.id, member);
+    if (membership.ports.length > 0) {
+      await this.#probe(member, netnsPath);
+      this.#watching ??= this.#watch();
+    }
     this.update();
-  }
-
-  has({ id }: AttachmentRecord): boolean {
-    return this.#members.has(id);
   }
 
   remove({ id }: AttachmentRecord): void {
@@ -66,10 +84,35 @@ export class AttachmentMembers {
     this.update();
   }
 
+  /** Waits for the last check of the listeners. Call this method after the signal `closed`. */
+  async whenClosed(): Promise<void> {
+    await this.#watching;
+  }
+
+  /** Checks the listeners periodically while any member has ports. */
+  async #watch(): Promise<void> {
+    const { closed, probeFailed } = this.#deps;
+    const probed = () => [...this.#members.values()].filter((one) => one.membership.ports.length);
+    do {
+      await pause(probeIntervalMs(probed().length), closed);
+      for (const member of closed.aborted ? [] : probed()) {
+        await this.#follow(member).catch((error: unknown) => probeFailed(member.record, error));
+      }
+    } while (probed().length > 0 && !closed.aborted);
+    this.#watching = undefined;
+  }
+
+  async #follow(member: Member): Promise<void> {
+    const { record, isListening } = member;
+    const { hasListened } = record;
+    await inNetnsOf(record, (netnsPath) => this.#probe(member, netnsPath));
+    if (member.isListening !== isListening) this.update();
+    if (record.hasListened !== hasListened) await this.#deps.save();
+  }
+
   /** Reads on which of its ports a member listens. Call {@link update} afterwards. */
-  async probe(record: AttachmentRecord, netnsPath: string): Promise<void> {
-    const member = this.#members.get(record.id);
-    if (member === undefined || member.membership.ports.length === 0) return;
+  async #probe(member: Member, netnsPath: string): Promise<void> {
+    const { record } = member;
     const { ports } = member.membership;
     const closed = [];
     for (const [protocol, some] of Map.groupBy(ports, (port) => port.protocol)) {

@@ -21,7 +21,7 @@ function text(pattern: RegExp, expected: string): z.ZodString {
 }
 
 /** Schema of a container ID or a configuration's name, as in the CNI specification. */
-const identifier = text(
+export const identifierSchema: z.ZodString = text(
   /^[A-Za-z0-9][\w.-]{0,254}$/,
   'up to 255 letters, digits, "_", "." and "-", beginning with a letter or digit',
 );
@@ -76,8 +76,8 @@ const labelsSchema = z
     return Object.fromEntries(Object.entries(labels).filter(([key]) => key.startsWith('weft.')));
   });
 
-const key = { cniNetwork: identifier, containerId: identifier, ifName };
-const container = { containerId: identifier, ifName: ifName.exactOptional() };
+const key = { cniNetwork: identifierSchema, containerId: identifierSchema, ifName };
+const container = { containerId: identifierSchema, ifName: ifName.exactOptional() };
 
 export const keySchema: z.ZodType<AttachmentKey> = z.strictObject(key);
 
@@ -87,7 +87,7 @@ export const selectorSchema: z.ZodType<AttachmentSelector> = z.strictObject({
 });
 
 export const pruneSchema: z.ZodType<PruneRequest> = z.strictObject({
-  cniNetwork: identifier,
+  cniNetwork: identifierSchema,
   keep: z.array(z.strictObject(container, 'expected a container'), 'expected a list'),
 });
 

@@ -33,7 +33,7 @@ import {
   mappedPortsOf,
 } from './attachment-record.ts';
 
-/** Interval between checks of the namespaces and their listeners, for which no events exist. */
+/** Interval between checks of the namespaces' paths, for which no events exist. */
 const WATCH_INTERVAL_MS = 1_000;
 /** Number of random bytes in the ID of an attachment. */
 const ID_BYTES = 12;
@@ -87,7 +87,14 @@ export class CniAttachments {
     const { ports, known, reported } = deps;
     this.#deps = deps;
     this.#interfaces = new AttachmentInterfaces({ ports, log: deps.log });
-    this.members = new AttachmentMembers({ ports, reported, services: () => known.services });
+    this.members = new AttachmentMembers({
+      ports,
+      reported,
+      services: () => known.services,
+      save: () => this.#file.save(),
+      probeFailed: (record, error) => this.#warn(record, 'probe')(error),
+      closed: this.#closed.signal,
+    });
     this.#file = new SavedValue(`${runDir}/attachments.json`, () => ({
       attachments: [...this.#records.values()],
       networkIds: [...this.#networkIds],
@@ -167,6 +174,18 @@ export class CniAttachments {
 
   list(): readonly Attachment[] {
     return this.#complete().map(describeAttachment);
+  }
+
+  /**
+   * Lists a container's attachments after its pending operations. A DEL thus finds the result of an
+   * ADD whose plugin was killed.
+   */
+  async listOf(containerId: string): Promise<readonly Attachment[]> {
+    return await this.#inTurn(containerId, async () =>
+      this.#complete()
+        .filter(({ request }) => request.containerId === containerId)
+        .map(describeAttachment),
+    );
   }
 
   /**
@@ -322,6 +341,7 @@ export class CniAttachments {
     this.#closed.abort();
     await this.#watching;
     await Promise.all(this.#turns.values());
+    await this.members.whenClosed();
   }
 
   /** Removes all attachments, because this host leaves its cluster. */
@@ -376,24 +396,11 @@ export class CniAttachments {
       await this.#removeGone();
       while (this.#records.size > 0 && !this.isClosed) {
         await pause(WATCH_INTERVAL_MS, this.#closed.signal);
-        if (this.isClosed) break;
-        await this.#probeMembers().catch(this.#warn(undefined, 'save'));
-        await this.#removeGone();
+        if (!this.isClosed) await this.#removeGone();
       }
       this.#watching = undefined;
     };
     this.#watching ??= watch();
-  }
-
-  async #probeMembers(): Promise<void> {
-    const records = this.#complete().filter((record) => this.members.has(record));
-    const unheard = records.filter(({ hasListened }) => !hasListened);
-    for (const record of records) {
-      const probe = (netnsPath: string) => this.members.probe(record, netnsPath);
-      await inNetnsOf(record, probe).catch(this.#warn(record, 'probe'));
-    }
-    this.members.update();
-    if (unheard.some(({ hasListened }) => hasListened)) await this.#file.save();
   }
 
   /** Returns the working attachments, optionally those of one namespace. */
@@ -431,9 +438,9 @@ export class CniAttachments {
   }
 
   /** Returns a rejection handler that logs the failure of a step that nobody waits for. */
-  #warn(record: AttachmentRecord | undefined, step: string): (error: unknown) => void {
+  #warn(record: AttachmentRecord, step: string): (error: unknown) => void {
     return (error) => {
-      const fields = { ...(record && fieldsOf(record)), step, error: String(error) };
+      const fields = { ...fieldsOf(record), step, error: String(error) };
       this.#deps.log.warn(fields, 'cannot maintain an attachment');
     };
   }

@@ -98,7 +98,7 @@ export interface SessionClientDeps {
   readonly leases?: () => readonly string[] | undefined;
   /**
    * Returns this node's containers that join a service by `weft.*` labels. Returns undefined if
-   * they are unknown or the node has no Docker Engine.
+   * they are unknown.
    */
   readonly labelled?: () => readonly DiscoveredContainer[] | undefined;
   readonly taskLog: ReadTaskLog;

@@ -157,7 +157,7 @@ test('DEL leaves the other attachments of the container', async (t) => {
   ].map((fields) => attachmentOf({ ...base, ...fields }));
   const agent = await new ScriptedAgent(t).listen([200, attachments], [204]);
   await agent.run('DEL', { network: 'shop', sockets: 'a mistake' }, { CNI_IFNAME: 'net1' });
-  t.strictSame(agent.requests, ['attachments', 'detach net1-weft0', 'detach net1']);
+  t.strictSame(agent.requests, ['attachments?containerId=c1', 'detach net1-weft0', 'detach net1']);
 });
 
 test("STATUS and GC fail without an agent, except in a Kubernetes node's chain", async (t) => {
