@@ -13,7 +13,7 @@ import type { EndpointPorts } from '../tasks/endpoint-ports.ts';
 import { inNetnsOf } from './attachment-interfaces.ts';
 import { type AttachmentRecord, containerNameOf, membershipOf } from './attachment-record.ts';
 
-/** Interval between checks of the listeners, per member. One member's check takes about 0.1 ms. */
+/** Interval between checks of the listeners, per member. One member's check takes about 0.2 ms. */
 const PROBE_INTERVAL_PER_MEMBER_MS = 10;
 const PROBE_INTERVAL_MIN_MS = 100;
 const PROBE_INTERVAL_MAX_MS = 1_000;
