@@ -105,8 +105,7 @@ test('the Debian package', { timeout: 0 }, async (t) => {
     t.same(await onBoth('command -v node nodejs || true'), ['', '']);
     const startMs = performance.now();
     await onBoth('apt-get install -y /mnt/first/weft_*.deb');
-    // A restart on a busy machine can outlast the failure detection of the `lan` profile.
-    const [join] = /weft join --token .*/.exec(await one.sh('weft init --gossip-profile wan'))!;
+    const [join] = /weft join --token .*/.exec(await one.sh('weft init'))!;
     await two.sh(join);
     await one.sh(
       'weft service create --name web --runtime process -p 8080:80 busybox httpd -f -h /etc',
@@ -138,8 +137,7 @@ test('the Debian package', { timeout: 0 }, async (t) => {
     const deleted = changes(old, await chunks()).filter((line) => line.startsWith('-'));
     t.ok(deleted.length > old.length * 0.9, `${deleted.length} of ${old.length} chunks are gone`);
     await two.sh(/weft join --token .*/.exec(await one.sh('weft join-token worker'))![0]);
-    await one.sh(`weft update --dispatcher-heartbeat 1m
-      weft network create app
+    await one.sh(`weft network create app
       echo text | weft secret create word -
       weft service create --name echo --runtime process --replicas 2 --network app --secret word \
         -p 8081:80 -p 5353:5353/udp /usr/lib/weft/node /mnt/test-server.mts 80 5353 7`);
