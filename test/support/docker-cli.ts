@@ -106,7 +106,9 @@ export class DockerCliRunner {
     for (;;) {
       const raw = await this.#once(step);
       const isDone = step.until === undefined || step.until.test(raw.stdout + raw.stderr);
-      if (!isDone && performance.now() < deadlineMs) {
+      // The CLI reads an object, then updates it. A running update may change the version between.
+      const hasConflict = raw.stderr.includes('update out of sequence');
+      if ((!isDone || hasConflict) && performance.now() < deadlineMs) {
         await delay(PAUSE_MS);
         continue;
       }
