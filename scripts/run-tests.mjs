@@ -52,11 +52,16 @@ async function runPool(pool) {
   await drawn;
   const summary = /^# \{ total: \d+(?:, pass: (\d+))?(?:, fail: (\d+))?/m;
   const [, passed = '0', failed = '0'] = summary.exec(text) ?? [];
+  // tap counts a file as skipped if the file exits with code 0 before it has printed a plan.
+  const unfinished = Array.from(
+    text.matchAll(/^ *ok \d+ - (.*) # SKIP no tests found/gm),
+    ([, name]) => `${name}: the output ended before the result`,
+  );
   return {
-    status: status ?? 1,
+    status: (status ?? 1) || Math.min(unfinished.length, 1),
     passed: Number(passed),
-    failed: Number(failed),
-    failures: Number(failed) > 0 ? await failuresIn(text) : [],
+    failed: Number(failed) + unfinished.length,
+    failures: [...(Number(failed) > 0 ? await failuresIn(text) : []), ...unfinished],
   };
 }
 

@@ -58,7 +58,9 @@ export class DebianHost {
     const command = ['sh', '-ec', `${enter.join('; ')}; exec "$@"`, 'sh', ...nspawn];
     // Only the settings of the host's own network namespaces become writable.
     const env = { ...process.env, SYSTEMD_NSPAWN_API_VFS_WRITABLE: 'network' };
-    const child = lab.spawn(host, command, { env, stdio: 'inherit' });
+    // The system must not share this process's standard output, which carries the test's results.
+    const child = lab.spawn(host, command, { env });
+    for (const stream of [child.stdout, child.stderr]) stream?.pipe(process.stderr, { end: false });
     // This hook runs after the lab has killed its processes, also after a failure.
     process.once('exit', () => spawnSync('find', [...groups, '-depth', '-type', 'd', '-delete']));
     const exited = once(child, 'exit');
