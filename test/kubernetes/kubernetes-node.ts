@@ -3,7 +3,7 @@ import { IsolatedHost } from '../support/isolated-host.ts';
 import type { Lab, LabHost } from '../support/lab.ts';
 
 /** Image with busybox. Its default command sleeps, so it also serves as the sandbox image. */
-export const POD_IMAGE = 'docker.io/weft/busybox:test';
+export const POD_IMAGE = 'localhost/busybox:test';
 /** Deadline of every step of the cluster, which starts slowly on a busy machine. */
 export const STEP_MS = 300_000;
 
