@@ -1,10 +1,11 @@
 import { type Context, Hono } from 'hono';
-import type { z } from 'zod';
+import { z } from 'zod';
 import { ATTACHMENT_PATHS } from '../../cni/attachment-protocol.ts';
 import { requireJson } from '../../manager/api/json-content.ts';
 import { limitBody } from '../../manager/http/http-errors.ts';
 import { parseBody } from '../../manager/http/request-body.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
+import { readQuery } from '../common/read-query.ts';
 import {
   attachSchema,
   identifierSchema,
@@ -14,6 +15,9 @@ import {
   selectorSchema,
 } from './attachment-schemas.ts';
 import type { CniAttachments } from './cni-attachments.ts';
+
+const listQuerySchema = z.object({ containerId: identifierSchema.optional() });
+const readyQuerySchema = z.object({ network: networkNameSchema.optional() });
 
 /** Maximum size of a request body. */
 const BODY_BYTES_MAX = 1024 * 1024;
@@ -52,7 +56,7 @@ export function attachmentApi(host: AttachmentHost): Hono {
     );
   };
   app.get(ATTACHMENT_PATHS.list, async (context) => {
-    const containerId = readQuery(context, 'containerId', identifierSchema);
+    const { containerId } = readQuery(context.req.query(), listQuerySchema);
     const attachments = find(context);
     if (containerId === undefined) return context.json(attachments?.list() ?? []);
     return context.json((await attachments?.listOf(containerId)) ?? []);
@@ -75,19 +79,10 @@ export function attachmentApi(host: AttachmentHost): Hono {
     return context.json((await find(context)?.prune(request)) ?? []);
   });
   app.get(ATTACHMENT_PATHS.ready, async (context) => {
-    const network = readQuery(context, 'network', networkNameSchema);
+    const { network } = readQuery(context.req.query(), readyQuerySchema);
     const attachments = need(context);
     if (network !== undefined) await attachments.requireNetwork(network);
     return context.body(null, 204);
   });
   return app;
-}
-
-/** @throws {LocalApiError} 400 if the optional parameter is invalid */
-function readQuery({ req }: Context, name: string, schema: z.ZodString): string | undefined {
-  const value = req.query(name);
-  const [issue] = schema.optional().safeParse(value).error?.issues ?? [];
-  if (issue === undefined) return value;
-  const given = JSON.stringify(value);
-  throw new LocalApiError(400, `Invalid ${name}: ${issue.message}, received ${given}`);
 }

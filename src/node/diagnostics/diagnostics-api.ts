@@ -1,6 +1,7 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
 import { LocalApiError } from '../common/local-api-error.ts';
+import { readQuery } from '../common/read-query.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
@@ -109,16 +110,4 @@ function integer(min: number, max: number): z.ZodType<number, string> {
       error: `expected a whole number from ${min} to ${max}`,
     })
     .transform(Number);
-}
-
-function readQuery<Query>(
-  query: Readonly<Record<string, string>>,
-  schema: z.ZodType<Query>,
-): Query {
-  const parsed = schema.safeParse(query);
-  if (parsed.success) return parsed.data;
-  const issue = parsed.error.issues[0];
-  const field = issue?.path.join('.') ?? '';
-  const given = query[field] === undefined ? 'nothing' : JSON.stringify(query[field]);
-  throw new LocalApiError(400, `Invalid ${field}: ${issue?.message}, received ${given}`);
 }
