@@ -4,7 +4,7 @@ import { PacketThread } from './dataplane/packet-thread.ts';
 import { packetThreadsFor } from './dataplane/packet-thread-count.ts';
 import { usableCores } from './io/host-facts.ts';
 import { collectWhenIdle, limitFreeMemory } from './io/idle-gc.ts';
-import { setUpContainer } from './io/linux/container-setup.ts';
+import { prepareContainerizedAgent } from './io/linux/containerized-agent.ts';
 import { NETNS_DIRECTORY } from './io/linux/netns.ts';
 import { holdProgramFiles } from './io/program-files.ts';
 import { ReadyFile } from './io/ready-file.ts';
@@ -38,7 +38,11 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   try {
     try {
       await readyFile.remove();
-      await setUpContainer(log, [options.stateDirectory, options.runDirectory, NETNS_DIRECTORY]);
+      await prepareContainerizedAgent(log, [
+        options.stateDirectory,
+        options.runDirectory,
+        NETNS_DIRECTORY,
+      ]);
       if (options.standby) await agent.standBy(() => readyFile.create(), stopping.signal);
       if (stopping.signal.aborted) return;
       await agent.start(threads);
@@ -70,7 +74,7 @@ export async function cleanUpAgent(options: AgentOptions): Promise<boolean> {
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const log = systemLog('warn');
   const agent = new HostAgent({ ...options, packetThreads }, log, failed.reject);
-  await setUpContainer(log, []);
+  await prepareContainerizedAgent(log, []);
   await Promise.race([agent.cleanUp(), failed.promise]).catch((error: unknown) => {
     throw withAction(error, 'clean up');
   });

@@ -16,7 +16,10 @@ const CLONE_NEWCGROUP = 0x200_0000;
  * @param directories - Directories whose content must outlive the container.
  * @throws {Error} if processes cannot leave the container's cgroups
  */
-export async function setUpContainer(log: Log, directories: readonly string[]): Promise<void> {
+export async function prepareContainerizedAgent(
+  log: Log,
+  directories: readonly string[],
+): Promise<void> {
   if (!isInContainer()) return;
   const mounts = parseMounts(await readFile('/proc/self/mountinfo', 'utf8'));
   for (const directory of directories) {
