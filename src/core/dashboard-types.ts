@@ -1,0 +1,238 @@
+/**
+ * JSON that the dashboard's page reads from its agent. Every route accepts only GET. Routes below
+ * `/api` need the header `Authorization: Bearer TOKEN`. The URL of `weft dashboard` carries the token
+ * in its fragment: `/#token=TOKEN`. Errors have the body `{"message": …}`.
+ *
+ * - `/api/state` -> newline-delimited {@link StateUpdate}, about once a second, without end
+ * - `/api/node?id=ID` -> {@link NodeDetails}. 404 before the first report of the node.
+ * - `/api/flows?q=TERMS` -> {@link FlowSearch}. 400 for terms that `weft flows` would refuse.
+ * - `/api/refusal?from=NAME&to=NAME&port=5432/tcp` -> {@link RefusalExplanation}
+ * - `/api/logs?service=NAME` -> newline-delimited {@link LogMessage}, without end
+ *
+ * Times that end in `AtMs` are milliseconds since the Unix epoch, by the serving agent's clock.
+ * Every text may come from a user.
+ */
+
+import type { TaskState } from './docker-api.ts';
+
+/** Everything that the first screen and the pages of services and nodes show. */
+export interface DashboardState {
+  readonly viewer: Viewer;
+  readonly health: Health;
+  readonly nodes: readonly NodeRow[];
+  readonly tasks: readonly TaskRow[];
+  readonly services: readonly ServiceRow[];
+  readonly edges: readonly Edge[];
+  readonly refusals: readonly Refusal[];
+  /** The last 20 events, newest first. */
+  readonly events: readonly DashboardEvent[];
+  readonly ages: Ages;
+}
+
+/** Parts of the state that have changed. The first update of a stream has all parts. */
+export interface StateUpdate extends Partial<DashboardState> {
+  /** Current time of the agent. The page computes ages from this time, not from its own clock. */
+  readonly nowMs: number;
+}
+
+/** The node that serves the page. */
+export interface Viewer {
+  readonly hostname: string;
+  readonly version: string;
+  /** Absent outside a cluster, like `role`. */
+  readonly nodeId?: string;
+  readonly role?: 'manager' | 'worker';
+}
+
+/** Times at which the sources last answered. A time is absent if its source has never answered. */
+export interface Ages {
+  /** Time of the oldest report among the nodes that answer. Applies to load, tasks and traffic. */
+  readonly nodesAtMs?: number;
+  /** Time of a manager's last report. Applies to desired replicas and pending tasks. */
+  readonly managerAtMs?: number;
+}
+
+/** Answer to the question whether everything is all right. */
+export interface Health {
+  readonly level: 'ok' | 'warning' | 'fault';
+  /** One sentence, such as `All 3 nodes answer, and all 5 services have their replicas.` */
+  readonly summary: string;
+  /** Faults first, then warnings. */
+  readonly findings: readonly HealthFinding[];
+}
+
+/** A fault or warning, with its cause and a command. */
+export interface HealthFinding {
+  readonly severity: 'fault' | 'warning';
+  /** Sentences that state the problem and its cause. */
+  readonly text: string;
+  /** Shell command that repairs the problem or shows more. */
+  readonly command?: string;
+  /** Host name of the affected node, for a link to its page. */
+  readonly node?: string;
+  /** Name of the affected service, for a link to its page. */
+  readonly service?: string;
+}
+
+/**
+ * State of a node.
+ *
+ * - `silent`: the node does not answer, but gossip has not declared it dead.
+ * - `down`: gossip or the leader has declared the node dead.
+ * - `unknown`: the first answer is pending, or the node's weft is too old to answer.
+ */
+export type NodeState = 'ready' | 'silent' | 'down' | 'unknown';
+
+/** A node. A node that does not answer keeps the values of its last report. */
+export interface NodeRow {
+  readonly id: string;
+  readonly name: string;
+  readonly address: string;
+  readonly state: NodeState;
+  /** Reason for a state other than `ready`. */
+  readonly reason?: string;
+  readonly role?: 'leader' | 'manager' | 'worker';
+  readonly availability?: 'active' | 'pause' | 'drain';
+  readonly version?: string;
+  /** Time of the node's last report. */
+  readonly reportedAtMs?: number;
+  readonly load?: NodeLoad;
+  /** Highest loss ratio of the node's paths to nodes that answer, from 0 to 1. */
+  readonly lossRatio?: number;
+}
+
+/** Use of a host's processors and memory. */
+export interface NodeLoad {
+  readonly cpus: number;
+  /** Load average of the last minute. */
+  readonly average: number;
+  readonly memoryUsedBytes: number;
+  readonly memoryBytes: number;
+}
+
+/** Details that only the page of a node shows. */
+export interface NodeDetails {
+  readonly reportedAtMs: number;
+  /** Packet path in use, such as `fast path` or `userspace: turned off`. */
+  readonly packetPath: string;
+  readonly paths: readonly PathRow[];
+  /** Packets that the node has dropped since its agent started, by reason. */
+  readonly drops: Readonly<Record<string, number>>;
+}
+
+/** The underlay path from a node to a peer. */
+export interface PathRow {
+  /** Host name of the peer. */
+  readonly peer: string;
+  readonly state: string;
+  readonly mtuBytes?: number;
+  readonly rttMs?: number;
+  readonly lossRatio?: number;
+}
+
+/** A task or a container. Includes the tasks that failed in the last five minutes. */
+export interface TaskRow {
+  readonly id: string;
+  /** Name such as `web.1`. */
+  readonly name: string;
+  /** Name of the service. Absent for a container without a service. */
+  readonly service?: string;
+  /** Absent while no node suits the task. */
+  readonly nodeId?: string;
+  /** Last known state. The state is uncertain while the task's node is not `ready`. */
+  readonly state: TaskState;
+  readonly error?: string;
+  /** Time at which the task entered its state. */
+  readonly changedAtMs?: number;
+  readonly addresses: readonly string[];
+}
+
+/** A service. */
+export interface ServiceRow {
+  readonly name: string;
+  readonly running: number;
+  /** Absent for a job, and if no manager has answered. */
+  readonly desired?: number;
+  readonly networks: readonly string[];
+  readonly vips: readonly string[];
+  /** Published ports, such as `8080:80/tcp`. */
+  readonly ports: readonly string[];
+  /** Traffic rules that protect the service, as `weft rules` prints them. */
+  readonly rules: readonly string[];
+}
+
+/** One end of an edge. Only a party of the kind `service` has a page. */
+export interface Party {
+  readonly kind: 'service' | 'container' | 'host' | 'outside' | 'other';
+  readonly name: string;
+}
+
+/** Accepted traffic from one party to another: open flows, and flows of the last minute. */
+export interface Edge {
+  readonly from: Party;
+  readonly to: Party;
+  /** Destination ports, such as `5432/tcp`, or `icmp`. */
+  readonly ports: readonly string[];
+  readonly openFlows: number;
+  readonly flowsPerSecond: number;
+  readonly bytesPerSecond: number;
+  /** Mean time of the TCP handshakes. Absent without a handshake. */
+  readonly connectMs?: number;
+  /** Flows of the last minute that the server reset or did not answer. */
+  readonly failures: number;
+}
+
+/** Refused flows with the same parties, port and reason. */
+export interface Refusal {
+  readonly from: Party;
+  readonly to: Party;
+  /** Destination port, such as `5432/tcp`, or `icmp`. */
+  readonly port: string;
+  readonly reason: string;
+  /** Name of the rule. Absent if no rule has caused the refusal. */
+  readonly rule?: string;
+  /** True if a rule on trial would have refused the flows, which passed. */
+  readonly isTrial: boolean;
+  readonly count: number;
+  readonly lastAtMs: number;
+}
+
+/** Verdict of the current rules for the parties and the port of a {@link Refusal}. */
+export interface RefusalExplanation {
+  readonly isAllowed: boolean;
+  readonly rule?: string;
+  /** Sentences, as `weft rules check` prints them. */
+  readonly explanation: readonly string[];
+  /** Shell command that would allow the flow. */
+  readonly command?: string;
+}
+
+/** A change in the cluster. */
+export interface DashboardEvent {
+  readonly atMs: number;
+  readonly severity: 'info' | 'warning' | 'fault';
+  /** One sentence, such as `Task web.1 failed on node-b: exit code 137`. */
+  readonly text: string;
+  /** Host name of the affected node. */
+  readonly node?: string;
+  readonly service?: string;
+}
+
+/** Flow records of the whole cluster that match a search, newest first. */
+export interface FlowSearch<FlowRecord = unknown> {
+  readonly flows: readonly FlowRecord[];
+  /** Nodes whose records are missing from the result. */
+  readonly missing: readonly { readonly node: string; readonly reason: string }[];
+}
+
+/** A line of a task's output, or a notice about the log itself, such as its scope on a worker. */
+export type LogMessage =
+  | {
+      readonly kind: 'line';
+      readonly atMs: number;
+      /** Name of the task, such as `web.1`. */
+      readonly task: string;
+      readonly stream: 'stdout' | 'stderr';
+      readonly text: string;
+    }
+  | { readonly kind: 'notice'; readonly text: string };
