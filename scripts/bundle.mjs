@@ -1,8 +1,9 @@
 // Bundles src/ and its dependencies into a few files, for the npm package and the system tests.
 // Compared with about 1,500 separate modules, a bundled agent starts in two thirds of the time and
 // uses less memory.
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { bundlePage } from './bundle-page.mjs';
 
 /**
  * Output folder of the test package. The folder lies under node_modules, so that Node can resolve
@@ -13,6 +14,8 @@ const FOLDER = 'node_modules/.cache/weft/package';
 const EXTERNAL = ['koffi'];
 /** Entry points of the programs `weft` and `weft-cni`. */
 const PROGRAMS = ['src/cli/main.ts', 'src/cli/cni/weft-cni.ts'];
+/** Folder of the dashboard's page, below `dist`. `src/io/dashboard-page.ts` reads the folder. */
+const PAGE_FOLDER = 'src/dashboard';
 /** Preamble that defines `require` for the CommonJS packages in the ES module bundle. */
 const BANNER =
   "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);";
@@ -95,7 +98,10 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
     metafile: true,
     logLevel: 'warning',
   });
-  return Object.keys(metafile.inputs);
+  const page = await bundlePage(source);
+  mkdirSync(join(dist, PAGE_FOLDER), { recursive: true });
+  for (const [name, bytes] of page.files) writeFileSync(join(dist, PAGE_FOLDER, name), bytes);
+  return [...Object.keys(metafile.inputs), ...page.inputs];
 }
 
 /** Lists the modules that run as worker threads. Each of them needs its own entry point. */

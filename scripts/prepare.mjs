@@ -45,7 +45,7 @@ function restoreGlobalFolder() {
 /** Installs the locked versions of the bundler and of the packages that src/ imports. */
 function installBuildPackages() {
   const sources = readdirSync('src', { recursive: true, encoding: 'utf8' })
-    .filter((file) => file.endsWith('.ts'))
+    .filter((file) => /\.tsx?$/.test(file))
     .map((file) => readFileSync(join('src', file), 'utf8'))
     .join('\n');
   const imports = sources.matchAll(/(?:from |import[ (])'((?:@[\w.-]+\/)?[\w.-]+)/g);

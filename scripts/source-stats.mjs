@@ -9,13 +9,13 @@ const SMALL_FILE_LINES = 50;
 const root = join(process.argv[2] ?? '.', 'src');
 const sources = new Map(
   readdirSync(root, { recursive: true, encoding: 'utf8' })
-    .filter((file) => file.endsWith('.ts'))
+    .filter((file) => /\.tsx?$/.test(file))
     .map((file) => [file, readFileSync(join(root, file), 'utf8')]),
 );
 
 /** Lists the source files that `file` imports, including types. */
 function importsOf(file) {
-  const paths = sources.get(file).matchAll(/^(?:import|export)\b[^;']*from '(\.[^']+\.ts)'/gm);
+  const paths = sources.get(file).matchAll(/^(?:import|export)\b[^;']*from '(\.[^']+\.tsx?)'/gm);
   return [...paths].map(([, path]) => join(dirname(file), path));
 }
 

@@ -1,6 +1,6 @@
 // Makes a running agent independent of its installation. dpkg, rpm and npm replace the files long
-// before the agent restarts, but the agent loads modules, threads and `api/` on demand. The agent
-// therefore holds all these files open, and reads them through /proc/self/fd.
+// before the agent restarts, but the agent loads modules, threads, `api/` and the dashboard on
+// demand. The agent therefore holds all these files open, and reads them through /proc/self/fd.
 import { existsSync, openSync, readdirSync } from 'node:fs';
 import nodeModule from 'node:module';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
 
 /** Key of {@link HeldProgram} in the environment data, which every new thread inherits. */
 const KEY = 'weft.program';
-const PROGRAM_FILE = /\.(js|node|json|proto)$/;
+const PROGRAM_FILE = /\.(js|node|json|proto|html|css|svg)$/;
 /** Package with koffi's native module. */
 const NATIVE_PACKAGE = `@koromix/koffi-linux-${process.arch}`;
 
@@ -31,6 +31,7 @@ export function holdProgramFiles(): void {
   const program: HeldProgram = {
     files: new Map([
       ...openFolder(new URL('.', import.meta.url), 'module'),
+      ...openFolder(new URL('../dashboard/', import.meta.url), 'module'),
       ...openFolder(new URL('../../../api/', import.meta.url), 'json'),
       ...openFolder(new URL('.', koffi), 'module'),
       ...(native === undefined ? [] : openFolder(new URL('.', native), 'commonjs')),

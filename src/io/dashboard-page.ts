@@ -1,0 +1,49 @@
+import { readFile } from 'node:fs/promises';
+import { fileURLToPath } from 'node:url';
+import { heldFile } from './program-files.ts';
+
+/** Media type of each file of the page. */
+const MEDIA_TYPES = {
+  'index.html': 'text/html; charset=utf-8',
+  'page.js': 'text/javascript; charset=utf-8',
+  'page.css': 'text/css; charset=utf-8',
+  'icon.svg': 'image/svg+xml',
+};
+
+/** Static file of the dashboard's page. */
+export interface PageFile {
+  /** Value of the `Content-Type` header. */
+  readonly type: string;
+  readonly body: Uint8Array<ArrayBuffer>;
+}
+
+/**
+ * Reads the files of the dashboard's page. A checkout bundles them from the sources.
+ *
+ * @returns each file by its name, such as `index.html`
+ * @throws {Error} if a file is missing from the installation
+ */
+export async function loadDashboardPage(): Promise<ReadonlyMap<string, PageFile>> {
+  const built = import.meta.url.endsWith('.ts') ? await bundleFromSources() : undefined;
+  const files = new Map<string, PageFile>();
+  for (const [name, type] of Object.entries(MEDIA_TYPES)) {
+    files.set(name, { type, body: built?.get(name) ?? (await readInstalled(name)) });
+  }
+  return files;
+}
+
+async function readInstalled(name: string): Promise<PageFile['body']> {
+  const url = new URL(`../dashboard/${name}`, import.meta.url);
+  try {
+    return await readFile(heldFile(url) ?? url);
+  } catch (cause) {
+    throw new Error(`Cannot read ${name} of the dashboard: install weft again`, { cause });
+  }
+}
+
+async function bundleFromSources(): Promise<ReadonlyMap<string, PageFile['body']>> {
+  const root = new URL('../../', import.meta.url);
+  // The computed URL keeps the bundler out of the installed program.
+  const { bundlePage } = await import(new URL('scripts/bundle-page.mjs', root).href);
+  return (await bundlePage(fileURLToPath(root))).files;
+}

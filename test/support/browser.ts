@@ -1,0 +1,76 @@
+// Runs Debian's chromium for tests of the dashboard.
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import axe from 'axe-core';
+import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
+
+/** Timeout of the browser's start, and of each wait for the page. */
+const TIMEOUT_MS = 90_000;
+/** Flag that makes every host name except loopback unknown to the browser. */
+const LOOPBACK_ONLY =
+  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE ::1';
+
+/** Open page, with the problems that the browser has reported so far. */
+export interface Tab {
+  readonly page: Page;
+  /** Uncaught errors, violations of the Content Security Policy, and requests to other origins. */
+  readonly problems: readonly string[];
+}
+
+/** Checks whether chromium is installed. */
+export function hasBrowser(): boolean {
+  return spawnSync('sh', ['-c', 'command -v chromium']).status === 0;
+}
+
+/**
+ * Starts a headless browser. The caller closes the browser.
+ *
+ * @param netns - Network namespace of the browser, such as a lab host with an agent on loopback.
+ */
+export async function launchBrowser(netns?: string): Promise<Browser> {
+  const folder = mkdtempSync(join(tmpdir(), 'weft-browser-'));
+  const executablePath = join(folder, 'chromium');
+  const enter = netns === undefined ? '' : `nsenter --net=/run/netns/${netns}`;
+  writeFileSync(executablePath, `#!/bin/sh\nexec ${enter} chromium "$@"\n`, { mode: 0o755 });
+  try {
+    // Playwright adds --no-sandbox, which root needs, and talks to the browser through a pipe.
+    const args = [LOOPBACK_ONLY, '--disable-gpu'];
+    return await chromium.launch({ executablePath, args, timeout: TIMEOUT_MS });
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
+}
+
+/** Opens `url` in a window of 1440 × 900 pixels that shares no storage with other windows. */
+export async function openTab(
+  browser: Browser,
+  url: string,
+  options: BrowserContextOptions = {},
+): Promise<Tab> {
+  const page = await browser.newPage({ viewport: { width: 1440, height: 900 }, ...options });
+  page.setDefaultTimeout(TIMEOUT_MS);
+  const problems: string[] = [];
+  page.on('pageerror', (error) => problems.push(error.stack ?? error.message));
+  page.on('console', (message) => {
+    if (message.text().includes('Content Security Policy')) problems.push(message.text());
+  });
+  page.on('request', (request) => {
+    if (new URL(request.url()).origin !== new URL(url).origin) problems.push(request.url());
+  });
+  await page.goto(url);
+  return { page, problems };
+}
+
+/** Runs axe-core on the page, and lists each violated rule with the elements that violate it. */
+export async function findAccessibilityProblems(page: Page): Promise<string[]> {
+  if (!(await page.evaluate('"axe" in window'))) await page.evaluate(axe.source);
+  const { violations } = await page.evaluate<axe.AxeResults>(
+    'axe.run({ resultTypes: ["violations"], preload: false })',
+  );
+  return violations.map(({ impact, id, nodes }) => {
+    const examples = nodes.slice(0, 3).map((node) => `${node.html} ${node.failureSummary}`);
+    return `${impact}: ${id}: ${examples.join('; ')}`;
+  });
+}
