@@ -52,7 +52,7 @@ const TASKS = {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.
     const hasClang = spawnSync('clang', ['--version']).status === 0;
     if (!hasClang && process.geteuid?.() === 0) installDebianPackages(['clang', 'linux-libc-dev']);
-    return check('tsconfig.json');
+    return check('tsconfig.json', 'src/dashboard/tsconfig.json');
   },
   ok: async () => {
     const quick = listTests().filter(isQuickTest);
@@ -72,11 +72,11 @@ const TASKS = {
 /**
  * Checks types, lint, generated code, imports and comments in parallel. Prints only failures.
  *
- * @param project - TypeScript configuration that selects the files for the type check.
+ * @param projects - TypeScript configurations that select the files for the type check.
  */
-async function check(project) {
+async function check(...projects) {
   const commands = [
-    [`${BIN}/tsc`, '--noEmit', '--project', project],
+    ...projects.map((project) => [`${BIN}/tsc`, '--noEmit', '--project', project]),
     [`${BIN}/biome`, 'check', '--error-on-warnings'],
     ['scripts/build-wasm.mjs', '--check'],
     ['scripts/build-bpf.mjs', '--check'],

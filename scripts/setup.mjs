@@ -26,6 +26,8 @@ const PROGRAMS = {
   dig: { package: 'bind9-dnsutils', for: 'tests' },
   openssl: { package: 'openssl', for: 'tests' },
   tshark: { package: 'tshark', for: 'tests' },
+  chromium: { package: 'chromium', for: 'tests' },
+  '/usr/share/fonts/truetype/liberation': { package: 'fonts-liberation', for: 'tests' },
   mandoc: { package: 'mandoc', for: 'tests' },
   zsh: { package: 'zsh', for: 'tests' },
   fish: { package: 'fish', for: 'tests' },

@@ -28,7 +28,7 @@ function findRejected(file: string, text: string): string[] {
 test('no comment begins with a rejected word', (t) => {
   const files = FOLDERS.flatMap((folder) =>
     readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((file) => join(folder, file)),
-  ).filter((file) => /\.(ts|mjs|c|go)$/.test(file) && !file.startsWith('test/fixtures/'));
+  ).filter((file) => /\.(tsx?|css|mjs|c|go)$/.test(file) && !file.startsWith('test/fixtures/'));
   t.ok(files.length > 500, 'finds the sources');
   t.same(
     files.flatMap((file) => findRejected(file, readFileSync(file, 'utf8'))),

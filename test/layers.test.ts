@@ -17,6 +17,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   dns: { may: 'core', node: false },
   pki: { may: 'core', node: false },
   cni: { may: 'core', node: false },
+  dashboard: { may: 'core', node: false },
   io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki manager', node: true },
   dataplane: { may: 'core vxlan routing-mesh fast-path noise io', node: true },
   manager: { may: 'core ipam routing-mesh pki', node: false },
@@ -51,6 +52,9 @@ const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   'prom-client': 'io',
   '@hono/node-server': 'io',
   '@peculiar/x509': 'io',
+  preact: 'dashboard',
+  '@preact/signals': 'dashboard',
+  '@dagrejs/dagre': 'dashboard',
 };
 /**
  * Other npm packages of the program, which every layer may load. package.json cannot tell them from
@@ -159,7 +163,7 @@ function findCycles(imports: readonly Import[]): string[] {
 }
 
 const files = readdirSync('src', { recursive: true, encoding: 'utf8' })
-  .filter((file) => file.endsWith('.ts') && !file.endsWith('.as.ts'))
+  .filter((file) => /\.tsx?$/.test(file) && !file.endsWith('.as.ts'))
   .map((file) => join('src', file));
 const imports = files.flatMap((file) => importsOf(file, readFileSync(file, 'utf8')));
 
