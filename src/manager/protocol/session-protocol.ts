@@ -44,6 +44,7 @@ import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.
 import type { TaskState } from '../../core/docker-api.ts';
 import type { HostConfig } from '../../core/host-config-labels.ts';
 import type { Migration } from '../../core/swarm-migration.ts';
+import type { DenyByDefault, ServiceRules } from '../../core/traffic-rules.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
 
@@ -214,6 +215,8 @@ export interface NetworkAssignment {
   readonly hostReach?: boolean;
   /** False if all packets of the network must take the userspace path. */
   readonly fastPath?: false;
+  /** Present if the network refuses, or counts, the flows that no rule allows. */
+  readonly denyByDefault?: DenyByDefault;
   /**
    * True if containers that weft did not start may attach to the network (Docker `Attachable`).
    * Always true for a network that a {@link NetworkRequest} created. If absent, only tasks may
@@ -283,6 +286,8 @@ export interface ServiceAssignment {
   readonly names?: readonly ServiceNames[];
   /** Link to the service's predecessor in a Docker Swarm. Absent unless the service migrates. */
   readonly migration?: Migration;
+  /** Traffic rules of the service. Absent if the service has none. */
+  readonly rules?: ServiceRules;
 }
 
 /** DNS names of a service on one network. */
