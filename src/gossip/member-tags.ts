@@ -14,6 +14,8 @@ const WEFT_ROLE = 'weft';
  * Name of the serf tag that holds the time of a node's last address change, in epoch milliseconds.
  */
 export const MOVED_TAG = 'moved';
+/** Name of the serf tag of a node that answers queries with TLS on its gossip port. */
+export const QUERIES_TAG = 'queries';
 /** MessagePack encoding of the tag `role=weft`. */
 const WEFT_ROLE_ENTRY: Uint8Array = roleEntry();
 

@@ -33,6 +33,9 @@ const TIMER_SLACK_MS = 1;
 /** Maximum total size of the partly received messages on all gossip TCP connections. */
 const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
 
+/** First byte of a TLS handshake (RFC 8446 section 5.1). No memberlist message has this type. */
+const TLS_HANDSHAKE = 22;
+
 export interface GossipTransportDeps {
   readonly gossip: Gossip;
   readonly clock: Clock;
@@ -50,13 +53,15 @@ export interface GossipTransportOptions {
    * throw.
    */
   readonly onEvent: (event: GossipEvent) => void;
+  /** Takes over an inbound connection that begins with a TLS handshake, which is still unread. */
+  readonly onTls?: (socket: Socket) => void;
 }
 
 /**
  * Reason why no message could be read from a gossip TCP connection. Each reason has its own
  * counter.
  */
-type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory';
+type StreamFault = StreamDrop | 'closed' | 'timeout' | 'no-memory' | 'tls';
 
 /** Parser, timeout and memory budget for reading one message from a gossip TCP connection. */
 interface StreamReading {
@@ -73,6 +78,8 @@ interface StreamReading {
    * can send an error response.
    */
   readonly keepRefused?: (reason: StreamFault) => boolean;
+  /** True if a connection that begins with a TLS handshake stays open and unread. */
+  readonly allowsTls?: boolean;
 }
 
 /**
@@ -379,8 +386,15 @@ export class GossipTransport {
     const reader = wire.streamReader('request');
     const keepRefused = (reason: StreamFault): boolean => REFUSALS.has(reason);
     const budget = this.#budget;
-    const request = await readStream(socket, { reader, timeoutMs, budget, keepRefused });
+    const { onTls } = this.#options;
+    const allowsTls = onTls !== undefined;
+    const request = await readStream(socket, { reader, timeoutMs, budget, keepRefused, allowsTls });
     if (this.#udp === undefined) return;
+    if (request === 'tls') {
+      this.#streamsIn.delete(socket);
+      onTls?.(socket);
+      return;
+    }
     if (typeof request === 'string') this.#streamFault(request, peer);
     const reply =
       typeof request === 'string' ? wire.refusal(request) : this.#replyTo(request, peer);
@@ -463,12 +477,17 @@ class StreamBudget {
  */
 function readStream(
   socket: Socket,
-  { reader, timeoutMs, budget, keepRefused }: StreamReading,
+  { reader, timeoutMs, budget, keepRefused, allowsTls = false }: StreamReading,
 ): Promise<StreamMessage | StreamFault> {
   return new Promise((resolve) => {
     const timer = setTimeout(() => finish('timeout'), timeoutMs);
     const onClose = (): void => finish('closed');
     const onData = (chunk: Uint8Array): void => {
+      if (allowsTls && taken === 0 && chunk[0] === TLS_HANDSHAKE) {
+        socket.pause().unshift(chunk);
+        finish('tls');
+        return;
+      }
       if (!budget.take(chunk.length)) {
         finish('no-memory');
         return;
@@ -483,7 +502,8 @@ function readStream(
       clearTimeout(timer);
       socket.off('data', onData).off('end', onClose).off('close', onClose);
       budget.release(taken);
-      if (typeof outcome === 'string' && keepRefused?.(outcome) !== true) socket.destroy();
+      const hasFailed = typeof outcome === 'string' && outcome !== 'tls';
+      if (hasFailed && keepRefused?.(outcome) !== true) socket.destroy();
       resolve(outcome);
     };
     socket.on('data', onData).on('end', onClose).on('close', onClose);

@@ -345,7 +345,8 @@ function isSuccess(status: number | undefined): boolean {
   return status !== undefined && status >= 200 && status < 300;
 }
 
-function formatQuery(query: Readonly<Record<string, string | number | undefined>>): string {
+/** Formats query parameters with their leading `?`. Omits undefined values. */
+export function formatQuery(query: Readonly<Record<string, string | number | undefined>>): string {
   const parameters = new URLSearchParams();
   for (const [name, value] of Object.entries(query)) {
     if (value !== undefined) parameters.set(name, String(value));

@@ -115,9 +115,14 @@ export interface TlsServer extends Pick<HttpServer, 'port' | 'close'> {
   setIdentity(identity: TlsIdentity): void;
 }
 
+/** HTTPS server for connections that another listener has accepted. */
+export interface TlsAcceptor extends Pick<TlsServer, 'setIdentity' | 'close'> {
+  /** Serves a connection whose TLS handshake is still unread. */
+  accept(socket: Socket): void;
+}
+
 /**
- * Starts a manager's HTTPS server. Client certificates are optional, and
- * {@link UnauthenticatedClients} limits the clients without a valid certificate.
+ * Starts a manager's HTTPS server.
  *
  * @param onUpgrade - Takes over a node's connection that requests a protocol upgrade.
  * @throws {Error} if the address is in use or not permitted
@@ -128,6 +133,31 @@ export async function serveTls(
   identity: TlsIdentity,
   onUpgrade: (request: IncomingMessage, socket: TLSSocket, peer: Peer) => void,
 ): Promise<TlsServer> {
+  const { server, peerBehind, close, setIdentity } = tlsServer(handler, identity);
+  server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
+    socket.on('error', () => {}); // Ignore socket errors: cleanup runs on the 'close' event.
+    const peer = peerBehind(socket);
+    if (peer.kind === 'node') onUpgrade(request, socket, peer);
+    else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
+  });
+  await listen(server, { kind: 'tcp', ...address });
+  return { port: portOf(server), close, setIdentity };
+}
+
+/** Creates an HTTPS server without a port of its own. */
+export function tlsAcceptor(handler: PeerHandler, identity: TlsIdentity): TlsAcceptor {
+  const { server, close, setIdentity } = tlsServer(handler, identity);
+  return { accept: (socket) => void server.emit('connection', socket), close, setIdentity };
+}
+
+/**
+ * Creates an HTTPS server for the nodes of a cluster. Client certificates are optional, and
+ * {@link UnauthenticatedClients} limits the clients without a valid certificate.
+ */
+function tlsServer(
+  handler: PeerHandler,
+  identity: TlsIdentity,
+): Omit<TlsServer, 'port'> & { server: Server; peerBehind: (socket: Socket) => Peer } {
   const peers = new ConnectionPeers(identity.trust);
   const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
   const answer = getRequestListener((request, bindings) => {
@@ -150,16 +180,10 @@ export async function serveTls(
   server.requestTimeout = 0; // No timeout: node sessions and `logs --follow` run indefinitely.
   server.keepAliveTimeout = IDLE_TIMEOUT_MS;
   server.headersTimeout = HEADERS_TIMEOUT_MS;
-  server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
-    socket.on('error', () => {}); // Ignore socket errors: cleanup runs on the 'close' event.
-    const peer = peerBehind(socket);
-    if (peer.kind === 'node') onUpgrade(request, socket, peer);
-    else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
-  });
   const connections = trackConnections(server);
-  await listen(server, { kind: 'tcp', ...address });
   return {
-    port: portOf(server),
+    server,
+    peerBehind,
     close: () => closeServer(server, connections),
     setIdentity: (next) => {
       peers.trust = next.trust;

@@ -19,6 +19,7 @@ import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
 import { CniAttachments } from './cni/cni-attachments.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import { DockerIntegration } from './containers/docker-integration.ts';
+import { ClusterQueries } from './diagnostics/cluster-queries.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
 import { flowFileIn } from './files/flow-file.ts';
@@ -67,6 +68,8 @@ export class Node {
    * Network diagnostics for operators, such as packet captures and lists of tracked connections.
    */
   readonly diagnostics: Diagnostics;
+  /** Queries between this node and the others. */
+  readonly queries: ClusterQueries;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
@@ -110,6 +113,12 @@ export class Node {
     this.#transport = transport;
     this.#opener = new TapOpener(fdStore);
     this.#gossip = this.#makeGossip(settings);
+    this.queries = new ClusterQueries({
+      log,
+      certificate: deps.certificate,
+      members: () => this.peers.members(),
+      assigned: () => this.assignments?.nodes ?? [],
+    });
     this.#tables = new NodeTables({
       log,
       transport,
@@ -302,6 +311,7 @@ export class Node {
     await this.#leases.remove();
     await this.#work;
     await this.#tasks.forget();
+    await this.queries.close();
     await this.peers.leave();
     await this.publishedPorts.remove();
     await this.#endFastPathWatch?.();
@@ -340,6 +350,7 @@ export class Node {
     await this.#tasks.close();
     await this.dockerIntegration?.close();
     await this.#leases.close();
+    await this.queries.close();
     await this.peers.close();
     this.diagnostics.captures.close();
     await this.#transport.close();
@@ -363,6 +374,7 @@ export class Node {
         log,
         onFailed: onPeerFailed,
         onSide: (nodeId, announced) => recoveries.receiveAnnouncement(nodeId, announced),
+        onQuery: (socket) => this.queries.accept(socket),
         onChanged: () => this.#viewChanged(),
         onMoved: () => this.#session.managersMoved(),
         applied: () => this.#applied(),
@@ -542,6 +554,7 @@ export class Node {
       clock: this.#deps.clock,
       dataPlane,
       names,
+      queries: this.queries,
       view: peers.view,
       flowFile: flowFileIn(this.#options.runDir),
       slots: this.#tables.slots,

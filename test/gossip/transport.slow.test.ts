@@ -201,6 +201,19 @@ test('a gossip ping over TCP gets an ack, and binding a port in use causes a des
   });
 });
 
+test('A connection with a TLS handshake leaves gossip unread', async (t) => {
+  const config = { name: 'a', address: HOST, port: await freePort(), generation: 1 };
+  const gossip = new Gossip({ random: seededRandom(1) }, config, clock.nowMs());
+  const transport = new GossipTransport(
+    { gossip, clock, log: SILENT_LOG },
+    { onEvent: () => {}, onTls: (socket) => socket.pipe(socket) },
+  );
+  await transport.start();
+  t.teardown(() => transport.close());
+  const client = connect(config.port, HOST).end(Uint8Array.of(22, 3, 1));
+  t.same([...Buffer.concat(await client.toArray())], [22, 3, 1]);
+});
+
 test('Gossip refuses an invalid node configuration or seed address', (t) => {
   const config = { name: 'a', address: HOST, port: 1, generation: 1 };
   for (const change of [

@@ -9,6 +9,7 @@ import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
 import { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
 import { type NamedPort, namedTask } from '../common/find-named.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
+import type { NodeQueries } from '../common/node-queries.ts';
 import { hostResolver } from '../names/host-resolver.ts';
 import type { Names } from '../names/names.ts';
 import type { EndpointIndex, VisibleEntry } from '../tables/endpoint-index.ts';
@@ -55,6 +56,7 @@ import {
 export interface DiagnosticsDeps {
   readonly clock: Clock;
   readonly dataPlane: DataPlane;
+  readonly queries: NodeQueries;
   /** Path of the memory-mapped file that holds the data plane's flow table. */
   readonly flowFile: string;
   readonly slots: PeerSlots;

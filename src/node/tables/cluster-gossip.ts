@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net';
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
@@ -8,7 +9,7 @@ import type { SyncStats } from '../../gossip/endpoint-sync.ts';
 import { Gossip } from '../../gossip/gossip.ts';
 import { PROFILE_TUNINGS } from '../../gossip/gossip-config.ts';
 import type { MemberView } from '../../gossip/member.ts';
-import { MOVED_TAG } from '../../gossip/member-tags.ts';
+import { MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import { NodeGossipCipher } from '../../io/gossip-cipher.ts';
 import { GossipTransport } from '../../io/gossip-transport.ts';
@@ -49,6 +50,8 @@ export interface ClusterGossipDeps {
    * the announcement.
    */
   readonly onSide: (nodeId: string, announced: Json | undefined) => void;
+  /** Takes over a TLS connection to the gossip port, which carries queries of another node. */
+  readonly onQuery?: (socket: Socket) => void;
 }
 
 /** Identity and gossip settings of this node. */
@@ -121,7 +124,7 @@ export class ClusterGossip {
   #closed = false;
 
   constructor(deps: ClusterGossipDeps, options: ClusterGossipOptions) {
-    const { clock, random, log } = deps;
+    const { clock, random, log, onQuery } = deps;
     const { identity, settings, description, memoryFile } = options;
     const { hostname, agentVersion } = description;
     const { label, compression, profile } = settings;
@@ -142,6 +145,7 @@ export class ClusterGossip {
         tags: new Map([
           ['hostname', hostname],
           ['version', agentVersion],
+          ...(onQuery === undefined ? [] : [[QUERIES_TAG, '1'] as const]),
           ...(movedAtMs === undefined ? [] : [[MOVED_TAG, `${movedAtMs}`] as const]),
         ]),
       },
@@ -149,7 +153,7 @@ export class ClusterGossip {
     );
     this.#transport = new GossipTransport(
       { clock, log, gossip: this.#gossip },
-      { onEvent: (event) => this.#handleEvent(event) },
+      { onEvent: (event) => this.#handleEvent(event), ...(onQuery && { onTls: onQuery }) },
     );
     const { nodeId, advertiseAddress, dataPathPort } = identity;
     this.view = new EndpointIndex(nodeId);

@@ -1,0 +1,121 @@
+import type { Hono } from 'hono';
+import type { z } from 'zod';
+import type { MemberState } from '../../gossip/member.ts';
+import type { NodeIdentity } from '../../pki/node-identity.ts';
+
+/** Node of the cluster, as a target of queries. */
+export interface QueriedNode {
+  readonly id: string;
+  /** Host name of the node, or its address if gossip does not know the node. */
+  readonly name: string;
+  readonly address: string;
+  /** Gossip port of the node, which also carries the queries. */
+  readonly port: number;
+  readonly isSelf: boolean;
+  /** State in gossip. `unknown` marks a node that only the managers have reported. */
+  readonly state: MemberState | 'unknown';
+  /** Version of the node's agent. Absent if gossip does not know the node. */
+  readonly version?: string;
+  /** True if the node runs a weft that answers no queries. */
+  readonly isTooOld: boolean;
+}
+
+/** Routes that other nodes query. A handler finds the verified caller in `context.env.caller`. */
+export type QueryRoutes = Hono<{ Bindings: { readonly caller: NodeIdentity } }>;
+
+export interface QueryOptions {
+  /** HTTP method. Default: POST with a body, else GET. */
+  readonly method?: string;
+  /** Query parameters. Undefined values are omitted. */
+  readonly query?: Readonly<Record<string, string | number | undefined>>;
+  /** Request body, which is sent as JSON. */
+  readonly body?: unknown;
+  /** Timeout of the whole JSON response, or of the headers of a stream. Default: 10 s. */
+  readonly timeoutMs?: number;
+  readonly signal?: AbortSignal;
+}
+
+/**
+ * Kind of a failed query:
+ * - `down`: gossip has declared the node dead, so nothing was sent
+ * - `too-old`: the node's weft answers no queries
+ * - `unreachable`: the connection or its TLS handshake failed
+ * - `timeout`: the node did not answer in time
+ * - `refused`: the node answered with an error status
+ * - `bad-reply`: the answer has an unexpected form
+ */
+export type QueryFault = 'down' | 'too-old' | 'unreachable' | 'timeout' | 'refused' | 'bad-reply';
+
+export interface QueryErrorDetail {
+  readonly code: QueryFault;
+  /** Error code of the system or of OpenSSL, such as ECONNREFUSED or CERT_NOT_YET_VALID. */
+  readonly systemCode?: string;
+  /** HTTP status of a refusal. */
+  readonly status?: number;
+}
+
+/** Error of a query. The message completes "node NAME is missing: …", and is safe on a terminal. */
+export class QueryError extends Error {
+  override readonly name = 'QueryError';
+  readonly detail: QueryErrorDetail;
+
+  constructor(detail: QueryErrorDetail, message: string, options?: ErrorOptions) {
+    super(message, options);
+    this.detail = detail;
+  }
+}
+
+/** Node whose answer is missing from a result of the whole cluster. */
+export interface MissingNode {
+  readonly id: string;
+  readonly name: string;
+  readonly code: QueryFault;
+  readonly reason: string;
+}
+
+/** Answers of all nodes to one query, in the order of {@link NodeQueries.nodes}. */
+export interface Answers<Value> {
+  readonly answers: readonly { readonly node: QueriedNode; readonly value: Value }[];
+  readonly missing: readonly MissingNode[];
+}
+
+/**
+ * HTTP queries between the nodes of a cluster, with mutual TLS and without a manager. A query must
+ * be safe to repeat, because a request on a stale connection is sent again.
+ */
+export interface NodeQueries {
+  /** Returns this node, then the other nodes by name. Omits the nodes that have left. */
+  nodes(): readonly QueriedNode[];
+  /** Answers the queries below `prefix`. A thrown `LocalApiError` becomes a refusal. */
+  serve(prefix: string, routes: QueryRoutes): void;
+  /**
+   * Queries one node, even a dead one, and streams the answer. Canceling the body ends the query.
+   *
+   * @throws {QueryError} if the node does not answer with success. The body fails with the same
+   *   error if the connection breaks.
+   */
+  ask(nodeId: string, path: string, options?: QueryOptions): Promise<Response>;
+  /**
+   * Queries one node, even a dead one, and validates its JSON answer.
+   *
+   * @throws {QueryError} if no valid answer arrives
+   */
+  json<Value>(
+    nodeId: string,
+    path: string,
+    schema: z.ZodType<Value>,
+    options?: QueryOptions,
+  ): Promise<Value>;
+  /** Queries all live nodes for JSON. Rejects only after an abort. */
+  askAll<Value>(
+    path: string,
+    schema: z.ZodType<Value>,
+    options?: QueryOptions,
+  ): Promise<Answers<Value>>;
+}
+
+/** Describes a node whose query has failed with `error`. */
+export function missingNode({ id, name }: QueriedNode, error: unknown): MissingNode {
+  const code = error instanceof QueryError ? error.detail.code : 'bad-reply';
+  return { id, name, code, reason: error instanceof Error ? error.message : String(error) };
+}
