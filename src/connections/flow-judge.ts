@@ -23,6 +23,8 @@ export class FlowParties {
   isOrigin = false;
   /** True if the flow entered through this node's host interface, as for a published port. */
   isFromHost = false;
+  /** True if a peer routed the client's packets, as it does for clients outside the overlay. */
+  isRouted = false;
   /** True if the flow was picked up in mid-stream, and only its ports tell client from server. */
   isGuessed = false;
 }
@@ -30,6 +32,11 @@ export class FlowParties {
 /** Result of a {@link FlowJudge}. The object is reused. */
 export class Judgment {
   isAllowed = true;
+  /**
+   * True if the judge cannot decide yet, as for a client that gossip has not announced. The packet
+   * of a new flow is dropped without a reset or an event. An open flow continues.
+   */
+  isPending = false;
   /** Number of the rule that allows or refuses the flow: any signed 32-bit integer. */
   rule: number = NO_RULE;
   /** Number of the trial rule that would refuse the flow. */
@@ -38,6 +45,7 @@ export class Judgment {
   /** Allows the flow without naming a rule. */
   reset(): void {
     this.isAllowed = true;
+    this.isPending = false;
     this.rule = NO_RULE;
     this.trialRule = NO_RULE;
   }
