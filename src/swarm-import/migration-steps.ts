@@ -1,5 +1,6 @@
 import { escapeControls } from '../core/control-characters.ts';
 import { isGlobal, isJob, replicasOf } from '../core/service-spec.ts';
+import { shellCommand } from '../core/shell-words.ts';
 import { MIGRATION_LABEL } from '../core/swarm-migration.ts';
 import { JOBS_PROFILE } from './compose-service.ts';
 import { type ImportedService, type ImportedStack, STANDBY_CONSTRAINT } from './imported-stack.ts';
@@ -138,12 +139,5 @@ function finalLines({ name, services }: ImportedStack): Line[] {
 
 /** Formats a line of the steps. Commands are indented, and quoted for a shell. */
 function formatLine(line: Line): string {
-  return typeof line === 'string' ? escapeControls(line) : `    ${line.map(quote).join(' ')}`;
-}
-
-function quote(word: string): string {
-  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
-  if (escapeControls(word) === word) return `'${word.replaceAll("'", "'\\''")}'`;
-  // Only ANSI-C quotes keep a control character without printing it.
-  return `$'${escapeControls(word.replace(/['\\]/g, '\\$&'))}'`;
+  return typeof line === 'string' ? escapeControls(line) : `    ${shellCommand(line)}`;
 }
