@@ -1,5 +1,6 @@
 // Defines the terms that select flow records, for `weft flows` and the dashboard's search field.
-import { cidrAround, type IpCidr, ipCidrContains, parseIpCidr, widthOf } from './cidr.ts';
+import { AddressWords } from './address-words.ts';
+import { cidrAround, type IpCidr, parseIpCidr, widthOf } from './cidr.ts';
 import { NANOSECONDS_PER_MS } from './durations.ts';
 import { parseIp } from './ip.ts';
 import { nearestName } from './nearest-name.ts';
@@ -11,6 +12,7 @@ import {
   type PartyNames,
   type RecordedFlow,
 } from './recorded-flow.ts';
+import { SubnetMap } from './subnet-map.ts';
 import { parseDurationNs } from './units.ts';
 
 /** Terms that take values. `with` selects either side of a flow. */
@@ -149,6 +151,11 @@ export type FlowFacts = Omit<
   RecordedFlow,
   'time' | 'sentBytes' | 'receivedBytes' | 'connectMs' | 'durationMs'
 >;
+/** Holder of an address. A holder that has `words` saves the parsing of the text. */
+interface Addressed {
+  readonly address?: string | undefined;
+  readonly words?: AddressWords | undefined;
+}
 type Test<Subject> = (subject: Subject) => boolean;
 
 /** Returns a function that checks a record against all terms except `since`. */
@@ -201,13 +208,13 @@ function sourceMatcher(values: readonly string[]): Test<FlowFacts> {
 function destinationMatcher(values: readonly string[]): Test<FlowFacts> {
   const isWanted = partyMatcher(values);
   const isVip = addressMatcher(values);
-  return (flow) => isWanted(flow.destination) || isVip?.(flow.via?.address) === true;
+  return (flow) => isWanted(flow.destination) || isVip(flow.via);
 }
 
 function partyMatcher(values: readonly string[]): Test<FlowParty> {
   const isNamed = partyNameMatcher(values);
   const isAddress = addressMatcher(values);
-  return (party) => isNamed(party) || isAddress?.(party.address) === true;
+  return (party) => isNamed(party) || isAddress(party);
 }
 
 /** Returns a function that checks the names of a party against values of `from`, `to` or `with`. */
@@ -242,13 +249,14 @@ function fits(parts: readonly string[], name: string): boolean {
   return name.length - last.length >= at && name.endsWith(last);
 }
 
-function addressMatcher(values: readonly string[]): Test<string | undefined> | undefined {
+function addressMatcher(values: readonly string[]): Test<Addressed | undefined> {
   const subnets = values.flatMap((value) => subnetOf(value) ?? []);
-  if (subnets.length === 0) return undefined;
-  return (text) => {
-    if (text === undefined) return false;
-    const address = parseIp(text);
-    return subnets.some((subnet) => ipCidrContains(subnet, address));
+  if (subnets.length === 0) return () => false;
+  const wanted = new SubnetMap<true>();
+  for (const subnet of subnets) wanted.set(subnet, true);
+  return (at) => {
+    const words = at?.words ?? (at?.address ? AddressWords.of(parseIp(at.address)) : undefined);
+    return words !== undefined && wanted.find(words) === true;
   };
 }
 

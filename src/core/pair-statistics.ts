@@ -1,18 +1,19 @@
 import type { PartyNames } from './recorded-flow.ts';
 
-/** Side of a pair: a service, a container, a host, `outside`, `unknown`, or `other` on overflow. */
+/**
+ * Side of a pair: a service, a host, `containers` without a service, `outside`, `unknown`, or
+ * `other` for the pairs beyond a node's limit.
+ */
 export type PairSide = Pick<PartyNames, 'kind' | 'name' | 'serviceId'>;
 
-/** Recent flows of a pair that were refused, or that failed, for one reason. */
+/** Recent flows of a pair that were refused, or that failed, for one reason and port. */
 export interface PairProblem {
   /** `refused`: by weft. `failed`: by the server. `trial`: accepted against a trial rule. */
   readonly outcome: 'refused' | 'failed' | 'trial';
   /** Reason of a refusal, or the end of a failed flow (`rejected`, `unanswered`). */
   readonly reason: string;
   readonly rule?: string | undefined;
-  /** Protocol of the newest flow. */
   readonly protocol: string;
-  /** Server port of the newest flow. */
   readonly port?: number | undefined;
   /** Number of flows since the problem began. A problem ends after a minute without a flow. */
   readonly count: number;
@@ -70,8 +71,8 @@ export function mergePairs(pairs: readonly PairStatistics[]): PairStatistics[] {
 }
 
 function addPairs(a: PairStatistics, b: PairStatistics): PairStatistics {
-  const problems = Map.groupBy([...a.problems, ...b.problems], ({ outcome, reason, rule }) =>
-    JSON.stringify([outcome, reason, rule]),
+  const problems = Map.groupBy([...a.problems, ...b.problems], (one) =>
+    JSON.stringify([one.outcome, one.reason, one.rule, one.protocol, one.port]),
   );
   return {
     ...a,

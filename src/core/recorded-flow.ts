@@ -32,27 +32,33 @@ export interface FlowParty extends PartyNames {
   readonly port?: number | undefined;
 }
 
-/** Ways in which an accepted flow ends, after `open` for a flow that has not ended. */
+/** Ways in which a flow ends, after `open` for a flow that has not ended. */
 export const FLOW_ENDS = [
   'open',
   'closed',
-  'reset',
+  'client-reset',
+  'server-reset',
   'rejected',
   'unanswered',
   'idle',
   'cut',
+  'client-gone',
+  'server-gone',
+  'replaced',
   'evicted',
 ] as const;
 
 /**
- * End of an accepted flow:
+ * End of a flow:
  * - `open`: the flow had not ended at the record's time
  * - `closed`: both sides closed the connection
- * - `reset`: one side reset the established connection
- * - `rejected`: the server reset the connection attempt, usually because nothing listens
- * - `unanswered`: the server never answered the connection attempt
+ * - `client-reset`, `server-reset`: that side reset the connection
+ * - `rejected`: the server rejected the first packet, usually because nothing listens
+ * - `unanswered`: the server has not answered a SYN or a ping within a second
  * - `idle`: the flow timed out, which is the normal end of UDP and ICMP flows
- * - `cut`: a new rule ended the flow
+ * - `cut`: a new rule ended the flow, which then counts as refused
+ * - `client-gone`, `server-gone`: that endpoint was removed
+ * - `replaced`: a new connection took the same addresses and ports
  * - `evicted`: the node's connection table was full
  */
 export type FlowEnd = (typeof FLOW_ENDS)[number];
@@ -64,7 +70,7 @@ export function isFailure(end: FlowEnd | undefined): boolean {
 
 /** Record of a flow, as `weft flows --format json` prints it. */
 export interface RecordedFlow {
-  /** Id of the record, unique in the cluster. The term `id:` selects the record. */
+  /** Id of the flow, unique in the cluster. All records of a flow have the same id. */
   readonly id: string;
   /** Time of the refusal, of the start of an open flow, or of the end, in RFC 3339 format. */
   readonly time: string;
@@ -80,13 +86,13 @@ export interface RecordedFlow {
   /** VIP to which the client connected, or only the port if the port is a published port. */
   readonly via?: { readonly address?: string | undefined; readonly port?: number } | undefined;
   readonly verdict: 'accepted' | 'refused';
-  /** Reason for the verdict, such as `rule` or `no-backend`. */
+  /** Reason for the verdict: `rule`, `no-rule`, or a refusal such as `no-backend`. */
   readonly reason: string;
   /** Name of the rule that decided. */
   readonly rule?: string | undefined;
   /** Name of the trial rule that would have refused the flow. */
   readonly trialRule?: string | undefined;
-  /** Absent for a refused flow. */
+  /** Absent if the flow was refused from its start. */
   readonly end?: FlowEnd | undefined;
   /** Bytes from the client to the server, with headers. */
   readonly sentBytes: number;
@@ -94,6 +100,8 @@ export interface RecordedFlow {
   /** Time from the client's first packet to the server's first packet. */
   readonly connectMs?: number | undefined;
   readonly durationMs: number;
+  /** True if the flow has used the fast path on the recording node. */
+  readonly fastPath?: boolean | undefined;
 }
 
 /** Message about the completeness of a query's result. */
