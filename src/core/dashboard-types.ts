@@ -4,7 +4,7 @@
  * in its fragment: `/#token=TOKEN`. Errors have the body `{"message": …}`.
  *
  * - `/api/state` -> newline-delimited {@link StateUpdate}, about once a second, without end
- * - `/api/node?id=ID` -> {@link NodeDetails}. 404 before the first report of the node.
+ * - `/api/node?id=ID` -> {@link NodeDetails}. 503 if the node does not answer.
  * - `/api/flows?q=TERMS` -> {@link FlowSearch}. 400 for terms that `weft flows` would refuse.
  * - `/api/refusal?from=NAME&to=NAME&port=5432/tcp` -> {@link RefusalExplanation}
  * - `/api/logs?service=NAME` -> newline-delimited {@link LogMessage}, without end
@@ -14,6 +14,8 @@
  */
 
 import type { TaskState } from './docker-api.ts';
+import type { Finding } from './finding.ts';
+import type { RecordedFlow } from './recorded-flow.ts';
 
 /** Everything that the first screen and the pages of services and nodes show. */
 export interface DashboardState {
@@ -27,6 +29,8 @@ export interface DashboardState {
   /** The last 20 events, newest first. */
   readonly events: readonly DashboardEvent[];
   readonly ages: Ages;
+  /** Sentences about gaps in the data that are no faults, such as a node with an older weft. */
+  readonly notes?: readonly string[];
 }
 
 /** Parts of the state that have changed. The first update of a stream has all parts. */
@@ -62,17 +66,7 @@ export interface Health {
 }
 
 /** A fault or warning, with its cause and a command. */
-export interface HealthFinding {
-  readonly severity: 'fault' | 'warning';
-  /** Sentences that state the problem and its cause. */
-  readonly text: string;
-  /** Shell command that repairs the problem or shows more. */
-  readonly command?: string;
-  /** Host name of the affected node, for a link to its page. */
-  readonly node?: string;
-  /** Name of the affected service, for a link to its page. */
-  readonly service?: string;
-}
+export type HealthFinding = Finding;
 
 /**
  * State of a node.
@@ -174,20 +168,24 @@ export interface Edge {
   /** Destination ports, such as `5432/tcp`, or `icmp`. */
   readonly ports: readonly string[];
   readonly openFlows: number;
+  /** Established TCP connections among the open flows. */
+  readonly openConnections?: number;
   readonly flowsPerSecond: number;
   readonly bytesPerSecond: number;
   /** Mean time of the TCP handshakes. Absent without a handshake. */
   readonly connectMs?: number;
-  /** Flows of the last minute that the server reset or did not answer. */
+  /** Recent flows that the server rejected or did not answer. */
   readonly failures: number;
 }
 
-/** Refused flows with the same parties, port and reason. */
+/** Recently refused flows with the same parties, reason and rule. */
 export interface Refusal {
   readonly from: Party;
   readonly to: Party;
-  /** Destination port, such as `5432/tcp`, or `icmp`. */
+  /** Destination port of the newest flow, such as `5432/tcp`, or `icmp`. */
   readonly port: string;
+  /** ID of the newest flow's record, for the search term `id:`. */
+  readonly flowId?: string;
   readonly reason: string;
   /** Name of the rule. Absent if no rule has caused the refusal. */
   readonly rule?: string;
@@ -219,8 +217,10 @@ export interface DashboardEvent {
 }
 
 /** Flow records of the whole cluster that match a search, newest first. */
-export interface FlowSearch<FlowRecord = unknown> {
+export interface FlowSearch<FlowRecord = RecordedFlow> {
   readonly flows: readonly FlowRecord[];
+  /** True if older records match too. */
+  readonly hasMore?: boolean;
   /** Nodes whose records are missing from the result. */
   readonly missing: readonly { readonly node: string; readonly reason: string }[];
 }

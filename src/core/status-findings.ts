@@ -1,0 +1,143 @@
+import type { Finding } from './finding.ts';
+import { shellCommand } from './shell-words.ts';
+
+/** Object whose fields may be missing, because an agent of another version wrote it. */
+type Loose<Fields> = { readonly [Field in keyof Fields]?: Fields[Field] | undefined };
+
+/** Parts of `GET /weft/status` that can reveal a problem. */
+export type StatusFacts = Loose<{
+  problems: readonly string[];
+  node: Loose<{ hostname: string; advertiseAddress: string; isAddressMissing: boolean }>;
+  certificate: Loose<{ notAfter: string }>;
+  manager: Loose<{ state: string; reason: string }>;
+  cluster: Loose<{ connected: boolean; reason: string }>;
+  paths: readonly Loose<{
+    node: string;
+    fastPath: Loose<{ state: string; port: number; blockedAt: string }>;
+  }>[];
+  peers: readonly Loose<{ id: string; name: string }>[];
+  tasks: readonly Loose<{ name: string; closedPorts: readonly string[] }>[];
+  labelled: readonly Loose<{ name: string; problems: readonly string[] }>[];
+  portConflicts: readonly Loose<{ protocol: string; port: number; holder: string }>[];
+  networkConflicts: readonly Loose<{ network: string; subnet: string; holder: string }>[];
+  failedRepairs: readonly Loose<{ part: string; error: string }>[];
+  names: readonly Loose<{ address: string; failure: string }>[];
+}>;
+
+/** Advice for a blocked fast path port, by the likely place of the loss. */
+export const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
+  path: "open the port in the peer's firewall and in the network between the hosts",
+  output: "open the port in this host's output firewall",
+  program: "check this host's routes: the BPF program's packets do not arrive",
+};
+
+/**
+ * Lists the problems in the status of one agent. Each command must run on that agent's host.
+ *
+ * @param now - Current time in the format of `toISOString`. Without it, no certificate counts as expired.
+ */
+export function statusFindings(status: StatusFacts, now = ''): Finding[] {
+  const node = status.node?.hostname ?? 'this host';
+  return [
+    ...membershipFindings(status, node, now),
+    ...hostFindings(status, node),
+    ...blockedPortFindings(status, node),
+    ...containerFindings(status, node),
+  ].map((finding) => ({ ...finding, node }));
+}
+
+function membershipFindings(status: StatusFacts, node: string, now: string): Finding[] {
+  const { problems = [], certificate, manager, cluster } = status;
+  const findings = problems.map((text) => warning('status', `On ${node}: ${text}`, 'weft status'));
+  if (status.node?.isAddressMissing === true) {
+    const text = `No interface of ${node} has its advertised address ${status.node.advertiseAddress}, so other nodes cannot reach it.`;
+    findings.push(fault('address-missing', text, 'ip address'));
+  }
+  if ((certificate?.notAfter ?? now) < now) {
+    const text = `The certificate of ${node} has expired. Run the join command of a manager on ${node}.`;
+    findings.push(fault('certificate-expired', text, 'weft join-token worker'));
+  }
+  if (manager?.state === 'locked') {
+    findings.push(fault('manager-locked', `The manager on ${node} is locked.`, 'weft unlock'));
+  } else if (manager?.reason !== undefined) {
+    const text = `The manager on ${node} is ${manager.state}: ${manager.reason}`;
+    findings.push(fault('manager-waiting', text, 'weft store status'));
+  }
+  if (cluster?.connected === false) {
+    const reason = cluster.reason === undefined ? '.' : `: ${cluster.reason}`;
+    const text = `Node ${node} has no session with the leader${reason}`;
+    findings.push(warning('no-session', text, 'weft status'));
+  }
+  return findings;
+}
+
+function hostFindings(status: StatusFacts, node: string): Finding[] {
+  const { portConflicts = [], networkConflicts = [], failedRepairs = [], names = [] } = status;
+  return [
+    ...portConflicts.map(({ protocol, port, holder }) =>
+      fault(
+        'port-conflict',
+        `Node ${node} cannot serve the published port ${port}/${protocol}, because ${holder} holds it.`,
+        shellCommand(['ss', protocol === 'udp' ? '-ulpn' : '-tlpn', `sport = :${port}`]),
+      ),
+    ),
+    ...networkConflicts.map(({ network, subnet = '', holder }) =>
+      warning(
+        'subnet-overlap',
+        `The host ${node} cannot reach the network ${network}, because ${subnet} overlaps ${holder}.`,
+        shellCommand([
+          'ip',
+          ...(subnet.includes(':') ? ['-6'] : []),
+          'route',
+          'show',
+          'table',
+          'all',
+        ]),
+      ),
+    ),
+    ...failedRepairs.map(({ part, error }) =>
+      fault('repair-failed', `Node ${node} cannot restore ${part}: ${error}`, 'journalctl -u weft'),
+    ),
+    ...names
+      .filter(({ failure }) => failure !== undefined)
+      .map(({ address, failure }) =>
+        fault('dns-address', `Node ${node} cannot serve DNS on ${address}: ${failure}`, 'ss -ulpn'),
+      ),
+  ];
+}
+
+/** Returns one finding for all peers whose fast path port is blocked at the same place. */
+function blockedPortFindings({ paths = [], peers = [] }: StatusFacts, node: string): Finding[] {
+  const names = new Map(peers.map(({ id, name }) => [id, name]));
+  const blocked = paths.filter(({ fastPath }) => fastPath?.state === 'blocked');
+  const places = Map.groupBy(blocked, ({ fastPath }) => fastPath?.blockedAt ?? 'path');
+  return Array.from(places, ([place, group]) => {
+    const targets = group.map((path) => names.get(path.node) ?? path.node).join(', ');
+    const port = `${group[0]?.fastPath?.port}/udp`;
+    const text = `The fast path port ${port} is blocked from ${node} to ${targets}: ${BLOCKED_ADVICE[place]}.`;
+    return warning('fast-path-blocked', text, 'weft doctor');
+  });
+}
+
+function containerFindings({ tasks = [], labelled = [] }: StatusFacts, node: string): Finding[] {
+  return [
+    ...tasks.flatMap(({ name, closedPorts = [] }) => {
+      if (closedPorts.length === 0) return [];
+      const text = `Task ${name} on ${node} has no listener on port ${closedPorts.join(', ')}/tcp.`;
+      return [warning('no-listener', text, 'weft status')];
+    }),
+    ...labelled.flatMap(({ name, problems = [] }) =>
+      problems.map((text) =>
+        warning('label', `Container ${name} on ${node}: ${text}`, 'weft status'),
+      ),
+    ),
+  ];
+}
+
+function fault(code: string, text: string, command: string): Finding {
+  return { severity: 'fault', code, text, command };
+}
+
+function warning(code: string, text: string, command: string): Finding {
+  return { severity: 'warning', code, text, command };
+}
