@@ -38,7 +38,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
 const FOLDER_ORDER: Readonly<Record<string, string>> = {
   cli: 'cni common output spec service stack cluster host',
   manager: 'protocol spec http state objects orchestration session events api',
-  node: 'common files session tables names host-network tasks containers cni diagnostics manager',
+  node: 'common files session tables names host-network tasks containers cni diagnostics manager dashboard',
 };
 
 /** Pairs of layers that share types, such as the session protocol, but no code. */
