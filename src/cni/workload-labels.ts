@@ -1,10 +1,16 @@
+import { ACCESS_LABELS } from '../core/access-labels.ts';
 import { type CniCall, cniArguments } from './cni-call.ts';
 import { invalidValue, unknownName } from './cni-error.ts';
 import { isJsonObject, readObject, valueAt } from './json-fields.ts';
 import { ANNOTATIONS_CAPABILITY } from './plugin-config.ts';
 
 /** Labels that the plugin passes to the agent, which validates their values. */
-export const SERVICE_LABELS: readonly string[] = ['weft.service', 'weft.port', 'weft.weight'];
+export const SERVICE_LABELS: readonly string[] = [
+  'weft.service',
+  'weft.port',
+  'weft.weight',
+  ...ACCESS_LABELS,
+];
 const LABELS: readonly string[] = ['weft.network', 'weft.alias', ...SERVICE_LABELS];
 
 export type WorkloadLabels = Readonly<Record<string, string>>;

@@ -1,3 +1,5 @@
+import { DENY_BY_DEFAULT_OPTION } from './traffic-rules.ts';
+
 /** Docker's option that lists the VNIs of an overlay. A weft network has exactly one VNI. */
 export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
 
@@ -23,6 +25,7 @@ export const FAST_PATH_OPTION = 'fast-path';
 export const NETWORK_OPTIONS: readonly string[] = [
   ENCRYPTED_OPTION,
   FAST_PATH_OPTION,
+  DENY_BY_DEFAULT_OPTION,
   HOST_REACH_OPTION,
   VNI_OPTION,
 ];
@@ -44,5 +47,5 @@ export const TASK_NETWORK_LABEL = 'weft.made-for-tasks';
  * Such an option is refused, because a warning would leave the network open or in plaintext.
  */
 export function isMistypedOption(name: string): boolean {
-  return !NETWORK_OPTIONS.includes(name) && /^weft\.|^encr|cry?pt/i.test(name);
+  return !NETWORK_OPTIONS.includes(name) && /^weft\.|^encr|cry?pt|^deny.?by/i.test(name);
 }

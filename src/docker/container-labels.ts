@@ -1,3 +1,4 @@
+import { accessLabelsOf, invalidAccessLabel } from '../core/access-labels.ts';
 import type { PortAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** Service membership that a container declares with its `weft.*` labels. */
@@ -13,6 +14,8 @@ export interface DiscoveredMembership {
   readonly ports: readonly PortAssignment[];
   /** Load-balancing weight from the label `weft.weight`. */
   readonly weight?: number;
+  /** Labels for traffic rules and port restrictions, such as `weft.allow-from`. Absent if none. */
+  readonly access?: Readonly<Record<string, string>>;
 }
 
 /** Result of parsing a container's `weft.*` labels: a service membership or an error message. */
@@ -73,12 +76,16 @@ export function readContainerLabels(
   if (weight !== undefined && !(WEIGHT.test(weight) && Number(weight) <= WEIGHT_MAX)) {
     return problem(WEIGHT_LABEL, weight, `a whole number from 0 to ${WEIGHT_MAX}`);
   }
+  const access = accessLabelsOf(labels);
+  const wrong = invalidAccessLabel(access);
+  if (wrong !== undefined) return { problem: `Invalid label ${wrong.name}: ${wrong.reason}` };
   return {
     membership: {
       service,
       ...(network === undefined ? {} : { network }),
       ports: ports ?? [],
       ...(weight === undefined ? {} : { weight: Number(weight) }),
+      ...(Object.keys(access).length === 0 ? {} : { access }),
     },
   };
 }

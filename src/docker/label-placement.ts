@@ -100,6 +100,7 @@ export function placeContainer(
     service: membership.service,
     network: networkName,
     ports: membership.ports,
+    ...(membership.access && { access: membership.access }),
     serves,
   });
   const reason = whyWaiting(membership.service, service, networkName, known);

@@ -10,10 +10,16 @@ import {
   passesLabels,
   requireValues,
 } from '../http/query-filters.ts';
-import { parseDockerBody } from '../http/request-body.ts';
-import { createNetwork, deleteNetwork, userOf, visibleNetworks } from '../objects/networks.ts';
+import { parseBody, parseDockerBody } from '../http/request-body.ts';
+import {
+  createNetwork,
+  deleteNetwork,
+  setDenyByDefault,
+  userOf,
+  visibleNetworks,
+} from '../objects/networks.ts';
 import { malformed, notFound } from '../spec/manager-error.ts';
-import { networkCreateSchema, networkWarnings } from '../spec/network-spec.ts';
+import { networkCreateSchema, networkUpdateSchema, networkWarnings } from '../spec/network-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNetwork } from '../state/lookup.ts';
@@ -54,6 +60,15 @@ export function networkRoutes(app: Hono, context: ApiContext): void {
       createNetwork(draft, spec, { random, nowMs: clock.epochMs(), hostRoutes }),
     );
     return c.json({ Id: network.id, Warning: networkWarnings(spec).join('; ') }, 201);
+  });
+
+  app.post('/weft/networks/:id/update', async (c) => {
+    const { DenyByDefault } = parseBody(networkUpdateSchema, await c.req.text());
+    await writer.write((draft) => {
+      const network = findNetwork(draft, c.req.param('id'));
+      setDenyByDefault(draft, network, DenyByDefault, clock.epochMs());
+    });
+    return c.body(null, 204);
   });
 
   app.post('/networks/prune', async (c) => {

@@ -8,6 +8,7 @@ import {
 } from '../../core/service-spec.ts';
 import { parseFilters, passes, passesSwarmLabels } from '../http/query-filters.ts';
 import { parseDockerBody } from '../http/request-body.ts';
+import { accessWarnings } from '../objects/access-warnings.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
@@ -130,7 +131,7 @@ async function handleUpdate(
     const cause = { kind: 'manual', message: 'manually requested rollback' } as const;
     return revertService(draft, service, serviceContext, cause);
   });
-  return c.json({ Warnings: warningsOf(state, updated) });
+  return c.json({ Warnings: warningsOf(state, updated, known) });
 }
 
 /** Parses the `rollback` parameter. Returns true if the update should restore the previous spec. */
@@ -144,11 +145,11 @@ function readRollback(text = ''): boolean {
 }
 
 /** Returns the warnings for the response to an accepted service create or update. */
-function warningsOf(view: StateView, service: ServiceRecord): string[] {
+function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRecord): string[] {
   const ignored = newDriverOptions(service.spec, service.previous?.spec).map(
     (name) => `the driver option ${name} of a network attachment has no effect`,
   );
-  return [...ignored, ...runtimeWarnings(view, service)];
+  return [...ignored, ...runtimeWarnings(view, service), ...accessWarnings(view, service, before)];
 }
 
 function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {

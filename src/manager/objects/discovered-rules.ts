@@ -1,7 +1,10 @@
+import { hasSameAccess } from '../../core/access-labels.ts';
 import { type PortConfig, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
 import { invalid } from '../spec/manager-error.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
+import { findOverridingContainer } from './discovered-access.ts';
 
 /**
  * Checks whether a service created from container labels keeps that status after an update to
@@ -19,7 +22,11 @@ export function staysDiscovered({ labelled }: ServiceRecord, requested: ServiceS
  * @param requested - New spec, with network IDs instead of names.
  * @throws {ManagerError} INVALID if the update changes one of those settings
  */
-export function checkDiscoveredUpdate({ spec }: ServiceRecord, requested: ServiceSpec): void {
+export function checkDiscoveredUpdate(
+  view: StateView,
+  { spec }: ServiceRecord,
+  requested: ServiceSpec,
+): void {
   const name = spec.Name ?? '';
   const what = `service ${name} exists for containers with the label weft.service=${name}`;
   if (replicasOf(requested) > 0) {
@@ -38,6 +45,13 @@ export function checkDiscoveredUpdate({ spec }: ServiceRecord, requested: Servic
     throw invalid(
       `Cannot change the networks of service ${name}: ${what}, and their label weft.network sets the networks`,
       'TaskTemplate.Networks',
+    );
+  }
+  const container = findOverridingContainer(view, name, requested.Labels);
+  if (container !== undefined && !hasSameAccess(spec.Labels, requested.Labels)) {
+    throw invalid(
+      `Cannot change who reaches service ${name}: ${what}, and the labels of container ${container.name} set the rules`,
+      'Labels',
     );
   }
 }

@@ -12,6 +12,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { hasRequestedAccess, withRequestedAccess } from './discovered-access.ts';
 import { nodeNetworkOf } from './ingress-network.ts';
 import { visibleNetworks } from './networks.ts';
 import { portName, portOwner } from './port-allocation.ts';
@@ -82,6 +83,12 @@ export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): 
     const service = serviceNamed(draft, name);
     if (service !== undefined && service.labelled === undefined) {
       refuseOtherPorts(service, requests, refusals);
+      refuseOtherAccess(
+        service.spec,
+        requests,
+        refusals,
+        'was not created by labels, so only its spec can set them',
+      );
     } else {
       notices.push(...shapeService(draft, { name, service, requests }, refusals, pass));
     }
@@ -148,6 +155,19 @@ function refuseOtherPorts(
   }
 }
 
+/** Refuses the access labels of the containers that differ from those of the service. */
+function refuseOtherAccess(
+  { Name, Labels }: ServiceSpec,
+  requests: readonly LabelRequest[],
+  refusals: LabelRefusals,
+  reason: string,
+): void {
+  refusals.addAll(
+    requests.filter(({ container }) => !hasRequestedAccess(Labels, container)),
+    `the container's rules and port restrictions are not applied: service ${Name} ${reason}`,
+  );
+}
+
 function shapeService(
   draft: Draft,
   { name, service, requests }: NamedByLabels,
@@ -161,7 +181,10 @@ function shapeService(
   const { networkIds, placed } = chooseNetworks(draft, service, requests, refusals);
   const ports = choosePorts(draft, { name, service, requests: placed }, refusals);
   if (networkIds.length === 0) return [];
-  const spec = specFor(name, networkIds, ports, service?.spec);
+  const shaped = specFor(name, networkIds, ports, service?.spec);
+  const containers = placed.map(({ container }) => container);
+  const spec = { ...shaped, Labels: withRequestedAccess(shaped.Labels ?? {}, containers) };
+  refuseOtherAccess(spec, placed, refusals, 'has those of another container');
   try {
     const context = { random, nowMs, heldPorts: new Set<never>() };
     if (service === undefined) {

@@ -1,5 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { IpamConfig } from '../../core/docker-api.ts';
+import { DENY_BY_DEFAULT_OPTION, denyByDefaultOf } from '../../core/traffic-rules.ts';
 import { type HostRoute, POOL_SUBNET_PREFIX_IPV6 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
@@ -30,6 +31,7 @@ import {
   requireUnusedIngress,
 } from './ingress-network.ts';
 import { containerOn, hasLeases } from './leases.ts';
+import { requireFeature } from './node-features.ts';
 
 /** Network names that every Docker Engine reserves. */
 const PREDEFINED_NAMES: readonly string[] = ['bridge', 'host', 'none', 'default'];
@@ -61,6 +63,7 @@ export function createNetwork(
   const spec = withoutUnusedSubnets(request);
   const name = spec.Name;
   refuseKinds(draft, spec);
+  admitDefault(draft, spec);
   if (PREDEFINED_NAMES.includes(name)) {
     throw new ManagerError(
       { code: 'FORBIDDEN' },
@@ -89,6 +92,29 @@ export function createNetwork(
   draft.save('networks', record);
   if (replacesIngress) moveNodes(draft, context.nowMs);
   return record;
+}
+
+/**
+ * Sets whether a network refuses the flows that no rule allows.
+ *
+ * @param value - Value of the option `weft.deny-by-default`.
+ * @throws {ManagerError} PRECONDITION if a node is too old to refuse such flows
+ */
+export function setDenyByDefault(
+  draft: Draft,
+  network: NetworkRecord,
+  value: string,
+  nowMs: number,
+): void {
+  const Options = { ...network.spec.Options, [DENY_BY_DEFAULT_OPTION]: value };
+  const spec = { ...network.spec, Options };
+  admitDefault(draft, spec);
+  draft.save('networks', { ...network, spec, updatedAtMs: nowMs });
+}
+
+function admitDefault(view: StateView, { Name, Options }: NetworkCreate): void {
+  if (denyByDefaultOf(Options) === undefined) return;
+  requireFeature(view.all('nodes'), 'traffic-rules', `make network ${Name} deny by default`);
 }
 
 /**

@@ -7,6 +7,7 @@ import { preconditionFailed } from '../spec/manager-error.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
+import { findAccessLimit } from './access-limits.ts';
 import { hasHostConfig } from './granted-options.ts';
 import { managersOf } from './managers.ts';
 
@@ -16,6 +17,7 @@ const NAMES: Readonly<Record<NodeFeature, string>> = {
   'ingress-replacement': 'the replacement of the ingress network',
   'swarm-migration': 'the migration from Docker Swarm',
   templates: 'template functions and drivers',
+  'traffic-rules': 'traffic rules and restricted ports',
 };
 
 /** Checks whether a node's version of weft has a feature. */
@@ -66,7 +68,24 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
     if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) check('templates', user);
     if (hasHostConfig({ spec: spec.TaskTemplate, hasHostOptions })) check('host-options', user);
   }
+  const limit = findAccessLimit(view);
+  if (limit !== undefined) check('traffic-rules', limit);
   for (const { spec } of [...view.all('secrets'), ...view.all('configs')]) {
     if (isTemplate(spec)) check('templates', `template ${spec.Name}`);
   }
+}
+
+/**
+ * Checks that a new node would enforce the cluster's traffic rules and port restrictions.
+ *
+ * @throws {ManagerError} PRECONDITION if the cluster has any, and the node is too old
+ */
+export function requireAbleToEnforce(view: StateView, description: NodeDescription): void {
+  const limit = findAccessLimit(view);
+  if (limit === undefined) return;
+  requireFeature(
+    [{ description }],
+    'traffic-rules',
+    `join a cluster that limits the access to ${limit}`,
+  );
 }

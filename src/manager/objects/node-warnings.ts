@@ -3,7 +3,9 @@ import { describeRecovery, type Recovery } from '../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
+import { findAccessLimit } from './access-limits.ts';
 import { managerAddress } from './managers.ts';
+import { hasFeature } from './node-features.ts';
 import { possibleRivals } from './recover-cluster.ts';
 
 /**
@@ -19,6 +21,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
     .flatMap((node) => [
       recovery && absent.has(managerAddress(node)) ? absenceWarning(node, recovery) : undefined,
       clockWarning(node),
+      enforcementWarning(view, node),
     ])
     .filter((warning) => warning !== undefined)
     .sort();
@@ -46,4 +49,10 @@ function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefine
 function clockWarning({ clockOffsetMs, state, description }: NodeRecord): string | undefined {
   if (clockOffsetMs === undefined || state !== 'ready') return undefined;
   return `The clock of ${description.hostname} is ${describeOffset(clockOffsetMs)} the leading manager's: synchronise the clocks, for example by NTP`;
+}
+
+function enforcementWarning(view: StateView, { description }: NodeRecord): string | undefined {
+  const limit = hasFeature(description, 'traffic-rules') ? undefined : findAccessLimit(view);
+  if (limit === undefined) return undefined;
+  return `Node ${description.hostname} runs an older weft, which cannot limit the access to ${limit}. The node runs no protected task and publishes no restricted port: upgrade weft there`;
 }

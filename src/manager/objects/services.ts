@@ -34,6 +34,7 @@ import { ingressNetworkOf } from './ingress-network.ts';
 import { requireFeature, requireManagerFeature } from './node-features.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
+import { admitAccess, refuseLostRestrictions, restrictTaskPorts } from './service-access.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
 
@@ -108,12 +109,14 @@ function addService(
   }
   const id = newId(context.random);
   const auth = chooseRegistryAuth(undefined, context.registryAuth ?? KEPT, context.random);
+  const spec = storedSpec(requested, name);
   const created: ServiceRecord = {
     id,
     createdAtMs: nowMs,
     updatedAtMs: nowMs,
     taskVersion: 1,
-    ...claimParts(draft, { id, vips: [] }, storedSpec(requested, name), context),
+    ...admitAccess(draft, withNetworkIds(draft, spec)),
+    ...claimParts(draft, { id, vips: [] }, spec, context),
     ...(isJob(requested) ? { job: { iteration: 0, startedAtMs: nowMs } } : {}),
     ...mark,
   };
@@ -146,9 +149,11 @@ export function updateService(
   const { registryAuth: authChange = KEPT, random } = context;
   const registryAuth = chooseRegistryAuth(service, authChange, random);
   const spec = storedSpec(requested, service.spec.Name ?? '');
-  if (isDiscovered) checkDiscoveredUpdate(service, withNetworkIds(draft, spec));
+  if (isDiscovered) checkDiscoveredUpdate(draft, service, withNetworkIds(draft, spec));
+  refuseLostRestrictions(service, spec);
+  const access = admitAccess(draft, withNetworkIds(draft, spec), service);
   const mark = isDiscovered && labelled !== undefined ? { labelled } : {};
-  const changed = { ...kept, ...mark, ...claimParts(draft, service, spec, context) };
+  const changed = { ...kept, ...mark, ...access, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);
   // If an update returns to the service's previous task definition, reuse that definition's version
@@ -181,7 +186,7 @@ export function revertService(
   context: ServiceContext,
   cause: { readonly kind: 'manual' | 'automatic'; readonly message: string },
 ): ServiceRecord {
-  const { previous, update, ...kept } = service;
+  const { previous, update, hasAccessLabels: _, ...kept } = service;
   if (previous === undefined) {
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
@@ -198,6 +203,7 @@ export function revertService(
   const record: ServiceRecord = {
     ...kept,
     ...parts,
+    ...(previous.hasAccessLabels === true ? { hasAccessLabels: true } : {}),
     taskVersion: previous.taskVersion,
     lastTaskVersion: Math.max(kept.lastTaskVersion ?? 0, service.taskVersion),
     ...(isManual ? { previous: rollbackTargetOf(service) } : {}),
@@ -209,8 +215,13 @@ export function revertService(
 
 /** Returns the parts of a service that a later rollback restores. */
 function rollbackTargetOf(service: ServiceRecord): NonNullable<ServiceRecord['previous']> {
-  const { spec, taskVersion, registryAuthId } = service;
-  return { spec, taskVersion, ...(registryAuthId === undefined ? {} : { registryAuthId }) };
+  const { spec, taskVersion, registryAuthId, hasAccessLabels } = service;
+  return {
+    spec,
+    taskVersion,
+    ...(registryAuthId === undefined ? {} : { registryAuthId }),
+    ...(hasAccessLabels === true ? { hasAccessLabels } : {}),
+  };
 }
 
 function saveChange(
@@ -227,12 +238,13 @@ function saveChange(
     ...(job === undefined ? {} : { job: { iteration: job.iteration + 1, startedAtMs: nowMs } }),
   };
   claimPorts(draft, record, before);
+  restrictTaskPorts(draft, record, before);
   draft.save('services', record);
   return record;
 }
 
 /**
- * Changes the networks and ports of a service that was created from container labels and has no
+ * Changes the networks, ports and rules of a service that was created from container labels and has no
  * tasks. Writes nothing on failure.
  *
  * @param service - Current record in `draft`, except that `labelled` may differ.
@@ -244,8 +256,9 @@ export function reshapeService(
   spec: ServiceSpec,
   context: ServiceContext,
 ): void {
+  const access = admitAccess(draft, spec, service);
   const parts = claimParts(draft, service, spec, context);
-  const record = { ...service, ...parts, updatedAtMs: context.nowMs };
+  const record = { ...service, ...access, ...parts, updatedAtMs: context.nowMs };
   claimPorts(draft, record, service);
   draft.save('services', record);
 }

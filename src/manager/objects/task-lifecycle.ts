@@ -4,6 +4,7 @@ import type { DesiredState, ServiceRecord, TaskRecord } from '../state/records.t
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isNodeBound, wasDispatched, withStatus } from '../state/task-states.ts';
 import { releaseTaskAddresses } from './addresses.ts';
+import { hostPortsOf } from './service-access.ts';
 
 /** Service slot of a new task, and the task's relation to the task that it replaces. */
 export interface TaskPlace {
@@ -68,7 +69,7 @@ export function createTask(
     spec: service.spec.TaskTemplate,
     ...(service.registryAuthId === undefined ? {} : { registryAuthId: service.registryAuthId }),
     taskVersion: service.taskVersion,
-    hostPorts: service.ports.filter((port) => port.PublishMode === 'host'),
+    hostPorts: hostPortsOf(service),
     ...(service.hasHostOptions === true ? { hasHostOptions: true } : {}),
     networkIds: service.networkIds,
     attachments: [],

@@ -1,3 +1,5 @@
+import { isProtected } from '../objects/access-limits.ts';
+import { hasFeature } from '../objects/node-features.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -22,8 +24,11 @@ export function evictedTasks(
   const reserving = new Map<string, TaskRecord[]>();
   for (const task of draft.all('tasks')) {
     const node = task.nodeId === undefined ? undefined : nodes.get(task.nodeId);
-    if (node === undefined || node.availability !== 'active' || node.state === 'down') continue;
-    if (!isLive(task) || !isOnNode(task)) continue;
+    if (node === undefined || node.state === 'down' || !isLive(task) || !isOnNode(task)) continue;
+    // A node that was downgraded would let every client reach the task.
+    if (!hasFeature(node.description, 'traffic-rules') && isProtected(draft, task))
+      evicted.add(task.id);
+    if (node.availability !== 'active') continue;
     if (!mayStay(services.get(task.serviceId), task, node)) evicted.add(task.id);
     else if (task.spec.Resources?.Reservations !== undefined) add(reserving, node.id, task);
   }

@@ -1,10 +1,12 @@
 import type { Placement } from '../../core/service-spec.ts';
+import { isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { portName } from '../objects/port-allocation.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { hasRuntime } from '../state/cluster.ts';
+import type { StateView } from '../state/cluster-state.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { Candidate } from './candidates.ts';
 import { describeDevices, hasDevices } from './device-placement.ts';
@@ -13,7 +15,7 @@ import { claimGeneric } from './generic-resources.ts';
 /** One requirement that a node must meet to run a task. */
 interface NodeFilter {
   /** Selects the tasks that have this requirement. Without the function, all tasks have it. */
-  readonly appliesTo?: (task: TaskRecord) => boolean;
+  readonly appliesTo?: (task: TaskRecord, view: StateView) => boolean;
   readonly fits: (candidate: Candidate, task: TaskRecord) => boolean;
   /**
    * Explains why this scheduling filter rejected nodes, in swarmkit's wording. `nodes` is text such
@@ -48,6 +50,11 @@ const FILTERS: readonly NodeFilter[] = [
     appliesTo: hasHostConfig,
     fits: ({ node }, task) => hasDevices(node, task),
     explain: (nodes, task) => `missing ${describeDevices(task)} on ${nodes}`,
+  },
+  {
+    appliesTo: (task, view) => isProtected(view, task),
+    fits: ({ node }) => hasFeature(node.description, 'traffic-rules'),
+    explain: (nodes) => `weft is too old for traffic rules or restricted ports on ${nodes}`,
   },
   { fits: hasPlatform, explain: (nodes) => `unsupported platform on ${nodes}` },
   {
@@ -98,9 +105,9 @@ export class Refusals {
   readonly #filters: readonly NodeFilter[];
   readonly #counts: number[];
 
-  constructor(task: TaskRecord) {
+  constructor(view: StateView, task: TaskRecord) {
     this.#task = task;
-    this.#filters = FILTERS.filter(({ appliesTo }) => appliesTo?.(task) ?? true);
+    this.#filters = FILTERS.filter(({ appliesTo }) => appliesTo?.(task, view) ?? true);
     this.#counts = this.#filters.map(() => 0);
   }
 

@@ -54,7 +54,7 @@ function spread(
   candidates: ReadonlyMap<string, Candidate>,
   pass: ReconcilePass,
 ): void {
-  const refusals = new Refusals(task);
+  const refusals = new Refusals(draft, task);
   const fitting = [...candidates.values()].filter((candidate) => refusals.accepts(candidate));
   const best = chooseNode(task, fitting, candidates.values());
   if (best === undefined) postpone(draft, task, refusals, pass);
@@ -71,7 +71,7 @@ function confirm(
   candidate: Candidate | undefined,
   pass: ReconcilePass,
 ): void {
-  const refusals = new Refusals(task);
+  const refusals = new Refusals(draft, task);
   if (candidate === undefined || !refusals.accepts(candidate)) {
     postpone(draft, task, refusals, pass);
   } else {

@@ -7,7 +7,7 @@ import { authorityOf, certify } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
-import { requireAbleToLead } from '../objects/node-features.ts';
+import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
 import type {
   CertificateRequest,
@@ -200,6 +200,7 @@ export class Admission {
       requireSharedState(this.#deps.isStateShared());
       requireAbleToLead(state, request.description);
     }
+    requireAbleToEnforce(state, request.description);
     const cluster = clusterOf(state);
     const identity = { clusterId: cluster.id, nodeId, role };
     const { certifiedKey, ...certificate } = await this.#certify(identity, request);

@@ -3,19 +3,22 @@ import type { NodeRole } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { migrationOf } from '../../core/swarm-migration.ts';
+import { denyByDefaultOf } from '../../core/traffic-rules.ts';
+import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
 import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../protocol/gossip-protocol.ts';
 import type { Recovery } from '../protocol/recovery.ts';
-import type {
-  AssignmentChange,
-  AssignmentSet,
-  CertificateAssignment,
-  ContentAssignment,
-  NetworkAssignment,
-  NodeAssignment,
-  ServiceAssignment,
-  TaskAssignment,
+import {
+  type AssignmentChange,
+  type AssignmentSet,
+  type CertificateAssignment,
+  type ContentAssignment,
+  type NetworkAssignment,
+  NODE_FEATURES,
+  type NodeAssignment,
+  type ServiceAssignment,
+  type TaskAssignment,
 } from '../protocol/session-protocol.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
@@ -231,6 +234,7 @@ export function networkAssignment(
   const ipv6 = subnet6 === undefined || gateway6 === undefined ? {} : { subnet6, gateway6 };
   const encryption = isEncrypted(spec) ? { encrypted: true } : {};
   const hostReach = isReachedByHosts(spec, hostReachOf(cluster));
+  const denyByDefault = denyByDefaultOf(spec.Options);
   return {
     id,
     name,
@@ -242,6 +246,7 @@ export function networkAssignment(
     ...encryption,
     hostReach,
     ...(isFastPathOff(spec) ? { fastPath: false } : {}),
+    ...(denyByDefault === undefined ? {} : { denyByDefault }),
     ...(spec.Internal === true && !ingress ? { internal: true } : {}),
     ...(spec.Attachable === true ? { attachable: true } : {}),
     ...(isRemoved === true ? { removed: true } : {}),
@@ -280,19 +285,35 @@ function serviceAssignment(
   const servesIpv6 = view.find('networks', service.networkIds[0] ?? '')?.subnet6 !== undefined;
   const ingressVip6 = servesIpv6 ? ingressVip?.address6 : undefined;
   const migration = migrationOf(service.spec);
+  const rules = rulesOf(service);
   return {
     id: service.id,
     name: service.spec.Name ?? '',
     vips: service.vips.filter((vip) => vip.networkId !== ingressId),
     ...(ingressVip === undefined ? {} : { ingressVip: ingressVip.address }),
     ...(ingressVip6 === undefined ? {} : { ingressVip6 }),
-    ports: service.ports.filter(isIngressPort).map(portAssignment),
+    ...ingressPorts(service),
     ...wantedDevices(service),
     names: service.networkIds
       .filter((networkId) => networkId !== ingressId)
       .map((networkId) => ({ networkId, aliases: aliasesOf(service, networkId) })),
     ...(migration === undefined ? {} : { migration }),
+    ...(rules === undefined ? {} : { rules }),
   };
+}
+
+function ingressPorts(
+  service: ServiceRecord,
+): Pick<ServiceAssignment, 'ports' | 'restrictedPorts'> {
+  const restrictionOf = restrictionsOf(service);
+  const all = service.ports.filter(isIngressPort).map((port) => {
+    const restriction = restrictionOf(port);
+    return portAssignment({ ...port, ...(restriction && { restriction }) });
+  });
+  const { ports = [], restrictedPorts } = Object.groupBy(all, ({ restriction }) =>
+    restriction === undefined ? 'ports' : 'restrictedPorts',
+  );
+  return { ports, ...(restrictedPorts && { restrictedPorts }) };
 }
 
 function aliasesOf({ spec }: ServiceRecord, networkId: string): readonly string[] {
@@ -332,6 +353,7 @@ export function completeSet(
   clusterId: string,
 ): AssignmentSet {
   return {
+    leaderFeatures: NODE_FEATURES,
     clusterId,
     nodeId: node.id,
     ingressAddress: node.ingressAddress,

@@ -1,5 +1,6 @@
 import { type Context, Hono } from 'hono';
 import { z } from 'zod';
+import { accessLabelsOf } from '../../core/access-labels.ts';
 import type { Log } from '../../core/capabilities.ts';
 import type { TaskState } from '../../core/docker-api.ts';
 import { DEVICES_MAX } from '../../core/host-config-devices.ts';
@@ -152,6 +153,10 @@ const discoveredContainerSchema = z.object({
       }),
     )
     .transform((ports) => ports.slice(0, DISCOVERED_PORTS_MAX)),
+  access: z
+    .record(z.string(), z.string())
+    .transform((labels) => accessLabelsOf(labels))
+    .exactOptional(),
   serves: z.boolean('expected true or false'),
 });
 

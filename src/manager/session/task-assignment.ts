@@ -1,5 +1,5 @@
 import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
-import { argvOf, type PortConfig, type TaskSpec } from '../../core/service-spec.ts';
+import { argvOf, type TaskSpec } from '../../core/service-spec.ts';
 import type {
   ContainerAssignment,
   HealthCheckAssignment,
@@ -13,7 +13,7 @@ import { runtimeOf } from '../spec/runtimes.ts';
 import { parseSignal } from '../spec/signals.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { taskName } from '../state/lookup.ts';
-import type { TaskRecord } from '../state/records.ts';
+import type { TaskPortRecord, TaskRecord } from '../state/records.ts';
 import { hostAssignment, resourceVariables } from './host-assignment.ts';
 
 /** Docker's default stop signal and stop grace period. */
@@ -83,8 +83,14 @@ export function portAssignment({
   Protocol,
   TargetPort,
   PublishedPort,
-}: PortConfig): PortAssignment {
-  return { protocol: Protocol, targetPort: TargetPort, publishedPort: PublishedPort };
+  restriction,
+}: TaskPortRecord): PortAssignment {
+  return {
+    protocol: Protocol,
+    targetPort: TargetPort,
+    publishedPort: PublishedPort,
+    ...(restriction && { restriction }),
+  };
 }
 
 /** Builds the container settings that the leader sends to a task's node. */

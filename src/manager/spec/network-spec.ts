@@ -17,6 +17,8 @@ import {
   NETWORK_OPTIONS,
   VNI_OPTION,
 } from '../../core/network-options.ts';
+import { DENY_BY_DEFAULT_OPTION, DENY_BY_DEFAULT_VALUES } from '../../core/traffic-rules.ts';
+import { closedObject } from './closed-object.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-spec.ts';
 import { refusedAs } from './engine-messages.ts';
 
@@ -87,6 +89,13 @@ const ipamConfigSchema = z.strictObject({
     .exactOptional(),
 });
 
+const denyByDefaultSchema = z.enum(DENY_BY_DEFAULT_VALUES, 'expected "true", "false" or "trial"');
+
+/** Schema of the body of `POST /weft/networks/{id}/update`. */
+export const networkUpdateSchema: z.ZodType<{ readonly DenyByDefault: string }> = closedObject({
+  DenyByDefault: denyByDefaultSchema,
+});
+
 /**
  * Schema of a network's driver options. As in Swarm, a network also stores unknown options.
  * Only a mistyped option of weft is refused.
@@ -99,6 +108,7 @@ const optionsSchema = z
         .regex(/^(?:\d{1,8}(?:,\d{1,8})*)?$/, 'expected a VXLAN network identifier, such as "4100"')
         .exactOptional(),
       [ENCRYPTED_OPTION]: z.string('expected a string').exactOptional(),
+      [DENY_BY_DEFAULT_OPTION]: denyByDefaultSchema.exactOptional(),
       [FAST_PATH_OPTION]: z.enum(FAST_PATH_VALUES, 'expected "auto" or "off"').exactOptional(),
       [HOST_REACH_OPTION]: z.enum(HOST_REACH_VALUES, 'expected "true" or "false"').exactOptional(),
     },

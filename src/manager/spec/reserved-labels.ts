@@ -1,3 +1,4 @@
+import { ACCESS_LABELS } from '../../core/access-labels.ts';
 import type { Labels } from '../../core/docker-api.ts';
 import {
   HOST_CONFIG_LABELS,
@@ -6,6 +7,7 @@ import {
 } from '../../core/host-config-labels.ts';
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
 import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
@@ -30,7 +32,13 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
     'weft.weight',
     ...Object.values(HOST_CONFIG_LABELS),
   ],
-  service: [RUNTIME_LABEL, LABELLED_LABEL, MIGRATION_LABEL, MIGRATION_SOURCE_LABEL],
+  service: [
+    RUNTIME_LABEL,
+    LABELLED_LABEL,
+    MIGRATION_LABEL,
+    MIGRATION_SOURCE_LABEL,
+    ...ACCESS_LABELS,
+  ],
 };
 
 /**
@@ -54,10 +62,10 @@ export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: 
 }
 
 function expectedFor(kind: Kind, name: string): string {
-  if (kind === 'network' && name === HOST_REACH_OPTION) {
+  if (kind === 'network' && (name === HOST_REACH_OPTION || name === DENY_BY_DEFAULT_OPTION)) {
     return 'a driver option of that name (--opt, or driver_opts)';
   }
-  if (kind === 'container' && name === RUNTIME_LABEL) {
+  if (kind === 'container' && (name === RUNTIME_LABEL || ACCESS_LABELS.includes(name))) {
     return 'a service label of that name (--label, or deploy.labels)';
   }
   if (kind === 'service' && isHostConfigLabel(name)) {

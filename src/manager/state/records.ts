@@ -6,6 +6,7 @@ import type {
   TaskState,
   UpdateState,
 } from '../../core/docker-api.ts';
+import type { PortRestriction } from '../../core/port-restrictions.ts';
 import type {
   GenericResourceSpec,
   PortConfig,
@@ -342,13 +343,21 @@ export interface ServiceRecord extends ObjectRecord {
    * versions stored such labels without checking the cluster setting.
    */
   readonly hasHostOptions?: boolean;
+  /**
+   * True if the labels for traffic rules and port restrictions take effect. Older versions stored
+   * such labels as plain text.
+   */
+  readonly hasAccessLabels?: boolean;
   /** Networks that the service's tasks attach to. The first network is on `eth0`. */
   readonly networkIds: readonly string[];
   /**
    * Service spec, task version and registry credentials before the last update, which a rollback
    * restores. Absent if there is nothing to roll back to.
    */
-  readonly previous?: Pick<ServiceRecord, 'spec' | 'taskVersion' | 'registryAuthId'>;
+  readonly previous?: Pick<
+    ServiceRecord,
+    'spec' | 'taskVersion' | 'registryAuthId' | 'hasAccessLabels'
+  >;
   /**
    * Highest version that the service's task definition has had. If absent, the current
    * `taskVersion` is the highest.
@@ -449,6 +458,12 @@ export interface TaskStatus {
  */
 export type DesiredState = 'ready' | 'running' | 'complete' | 'shutdown' | 'remove';
 
+/** Port that a task publishes in host mode. */
+export interface TaskPortRecord extends PortConfig {
+  /** Restriction from the last spec of the service that had this port. */
+  readonly restriction?: PortRestriction;
+}
+
 /** One run of a service's command, on one node. */
 export interface TaskRecord extends ObjectRecord {
   readonly serviceId: string;
@@ -470,7 +485,7 @@ export interface TaskRecord extends ObjectRecord {
   readonly registryAuthId?: string;
   readonly taskVersion: number;
   /** Ports that the task publishes in host mode. */
-  readonly hostPorts: readonly PortConfig[];
+  readonly hostPorts: readonly TaskPortRecord[];
   /** Copy of {@link ServiceRecord.hasHostOptions}. */
   readonly hasHostOptions?: boolean;
   readonly networkIds: readonly string[];

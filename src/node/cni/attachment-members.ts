@@ -153,6 +153,7 @@ export class AttachmentMembers {
       service: member.membership.service,
       network: member.record.network.name,
       ports: member.membership.ports,
+      ...(member.membership.access && { access: member.membership.access }),
       serves: member.isListening && this.#placeOf(member).serviceId !== undefined,
     }));
   }

@@ -1,0 +1,113 @@
+// Warnings about traffic rules and port restrictions that are valid, but probably not intended.
+
+import { accessLabelsOf, hasSameAccess } from '../../core/access-labels.ts';
+import { formatRestriction, restrictionKey } from '../../core/port-restrictions.ts';
+import {
+  parseRules,
+  RULE_LABELS,
+  type RuleList,
+  type RuleSource,
+} from '../../core/traffic-rules.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import { nameKey } from '../state/record-keys.ts';
+import type { ServiceRecord } from '../state/records.ts';
+import { deniesByDefault, restrictionsOf, rulesOf } from './access-limits.ts';
+import { isSuccessor } from './service-access.ts';
+
+/**
+ * Returns the warnings for an accepted change of a service.
+ *
+ * @param before - Service before an update or a rollback.
+ */
+export function accessWarnings(
+  view: StateView,
+  service: ServiceRecord,
+  before?: ServiceRecord,
+): string[] {
+  const hasSameLabels = before && hasSameAccess(service.spec.Labels, before.spec.Labels);
+  const hasSamePorts = service.ports.length <= (before?.ports.length ?? 0);
+  return [
+    ...inactiveLabels(service),
+    ...(before === undefined
+      ? []
+      : [...openedPorts(service, before), ...lostRules(service, before)]),
+    ...(hasSameLabels ? [] : unknownNames(view, service)),
+    ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
+  ];
+}
+
+function inactiveLabels({ spec, hasAccessLabels }: ServiceRecord): string[] {
+  if (hasAccessLabels === true) return [];
+  return Object.keys(accessLabelsOf(spec.Labels)).map(
+    (name) =>
+      `the label ${name} has no effect until you change it, because an older weft stored it`,
+  );
+}
+
+/** Describes the first restricted port that now accepts all sources, or all interfaces. */
+function openedPorts(service: ServiceRecord, before: ServiceRecord): string[] {
+  const [was, is] = [restrictionsOf(before), restrictionsOf(service)];
+  const known = new Set(before.ports.map(restrictionKey));
+  for (const old of before.ports) {
+    const restriction = was(old);
+    if (restriction === undefined) continue;
+    for (const port of service.ports.filter((one) => isSuccessor(old, one))) {
+      const key = restrictionKey(port);
+      if (key !== restrictionKey(old) && known.has(key)) continue;
+      const { from = [], on = [] } = is(port) ?? {};
+      const lost = formatRestriction({
+        from: from.length === 0 ? restriction.from : [],
+        on: on.length === 0 ? restriction.on : [],
+      });
+      if (lost !== '')
+        return [`port ${key} of service ${service.spec.Name} is no longer restricted by ${lost}`];
+    }
+  }
+  return [];
+}
+
+function lostRules(service: ServiceRecord, before: ServiceRecord): string[] {
+  const [was, is] = [rulesOf(before), rulesOf(service)];
+  return (['allowFrom', 'denyFrom'] as const)
+    .filter((list) => was?.[list]?.trim() && !is?.[list]?.trim())
+    .map(
+      (list) =>
+        `service ${service.spec.Name} no longer has the rules ${RULE_LABELS[list]}=${was?.[list]}`,
+    );
+}
+
+/**
+ * Describes the names in rules that match nothing. Skips the services of a stack, because a
+ * deployment creates them one by one, and `stack deploy` checks the names itself.
+ */
+function unknownNames(view: StateView, service: ServiceRecord): string[] {
+  const { stack, ...lists } = rulesOf(service) ?? {};
+  if (stack !== undefined) return [];
+  const exists = (table: 'services' | 'networks', name: string): boolean =>
+    view.get(nameKey(table, name)) !== undefined;
+  const warnings = sourcesOf(service, Object.keys(lists) as RuleList[]).flatMap((source) => {
+    if (!('name' in source) || exists(`${source.kind}s`, source.name)) return [];
+    const { kind, name } = source;
+    const hint = exists('networks', name) ? `; for the network, use network:${name}` : '';
+    return [`there is no ${kind} ${name}: the rule matches nothing until there is one${hint}`];
+  });
+  return [...new Set(warnings)];
+}
+
+/** Describes published ports whose clients no rule allows. */
+function refusedPorts(view: StateView, service: ServiceRecord): string[] {
+  if (service.ports.length === 0) return [];
+  const kinds = sourcesOf(service, ['allowFrom']).map(({ kind }) => kind);
+  const isOpen =
+    kinds.length === 0 && !deniesByDefault(view.find('networks', service.networkIds[0] ?? ''));
+  if (isOpen || kinds.some((kind) => ['any', 'outside', 'hosts', 'address'].includes(kind)))
+    return [];
+  return [
+    `no rule allows the clients of the published ports of service ${service.spec.Name}: allow "outside" or their addresses`,
+  ];
+}
+
+function sourcesOf(service: ServiceRecord, lists: readonly RuleList[]): RuleSource[] {
+  const rules = rulesOf(service);
+  return lists.flatMap((list) => parseRules(rules?.[list] ?? '')).map(({ source }) => source);
+}
