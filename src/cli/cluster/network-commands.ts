@@ -2,6 +2,7 @@ import type { Command } from 'commander';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/cidr.ts';
 import type { IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
 import { parseIp } from '../../core/ip.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
 import { isNotFound } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import {
@@ -37,7 +38,12 @@ const NETWORK_COLUMNS: readonly Column[] = [
 ];
 const RAW_FIELDS = { network_id: 'ID', name: 'Name', driver: 'Driver', scope: 'Scope' };
 
-interface CreateOptions {
+interface DefaultFlags {
+  readonly denyByDefault?: boolean;
+  readonly trial?: boolean;
+}
+
+interface CreateOptions extends DefaultFlags {
   readonly driver: string;
   readonly scope?: string;
   readonly ipamDriver: string;
@@ -69,6 +75,7 @@ interface PruneOptions {
 /** Defines `weft network` and its subcommands. */
 export function fillNetwork(network: WeftCommand, cli: Cli): void {
   addCreateCommand(network, cli);
+  addUpdateCommand(network, cli);
   addListOptions(network.command('ls').alias('list').description('List networks'), RAW_FIELDS)
     .addOption(filterOption(['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']))
     .option('--no-trunc', 'Do not truncate IDs')
@@ -165,13 +172,41 @@ function addCreateCommand(network: Command, cli: Cli): void {
         label,
       ),
     );
-  addEngineOptions(create).action(async (name: string, options: CreateOptions) => {
+  addEngineOptions(addDefaultFlags(create)).action(async (name: string, options: CreateOptions) => {
     const { Id: id, Warning: warning } = await cli
       .client()
       .createNetwork(toNetworkRequest(name, options));
     if (warning) cli.terminal.writeError(`Warning: ${warning}\n`);
     cli.terminal.write(`${id ?? ''}\n`);
   });
+}
+
+function addUpdateCommand(network: Command, cli: Cli): void {
+  const update = network
+    .command('update')
+    .description('Change whether a network denies by default')
+    .argument('<network>', 'Name or ID');
+  addDefaultFlags(update).action(async (reference: string, options: DefaultFlags) => {
+    const value = defaultOf(options);
+    if (value === undefined) {
+      throw usageError('No change given: expected --deny-by-default or --deny-by-default=false');
+    }
+    await cli.client().updateNetwork(reference, value);
+    cli.terminal.write(`${reference}\n`);
+  });
+}
+
+function addDefaultFlags(command: Command): Command {
+  return command
+    .option('--deny-by-default', 'Refuse the flows that no traffic rule allows')
+    .option('--trial', 'With --deny-by-default, only count those flows');
+}
+
+/** Returns the value of the option `weft.deny-by-default`, or undefined if no flag sets it. */
+function defaultOf({ denyByDefault, trial }: DefaultFlags): string | undefined {
+  if (trial !== true) return denyByDefault?.toString();
+  if (denyByDefault === true) return 'trial';
+  throw usageError('Cannot use --trial alone: expected --deny-by-default with it');
 }
 
 /**
@@ -195,6 +230,7 @@ function auxAddress(text: string): Pair {
 }
 
 function toNetworkRequest(name: string, options: CreateOptions): NetworkCreateRequest {
+  const deny = defaultOf(options);
   return {
     Name: name,
     Driver: options.driver,
@@ -213,7 +249,10 @@ function toNetworkRequest(name: string, options: CreateOptions): NetworkCreateRe
       Config: toIpamConfigs(options),
       ...(options.ipamOpt.length === 0 ? {} : { Options: Object.fromEntries(options.ipamOpt) }),
     },
-    Options: Object.fromEntries(options.opt),
+    Options: {
+      ...Object.fromEntries(options.opt),
+      ...(deny === undefined ? {} : { [DENY_BY_DEFAULT_OPTION]: deny }),
+    },
     Labels: Object.fromEntries(options.label),
   };
 }

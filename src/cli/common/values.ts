@@ -103,14 +103,20 @@ export function ipAddress(text: string): string {
 /**
  * Runs an address parser and converts its RangeError to an invalid-argument error. Drops the
  * message's prefix, because the flag parser (commander) already quotes the invalid value.
+ *
+ * @param part - `whole` keeps the prefix, which names the invalid item of a list.
  */
-function rangeChecked<T>(read: () => T): T {
+export function rangeChecked<T>(read: () => T, part: 'reason' | 'whole' = 'reason'): T {
   let reason: string;
   try {
     return read();
   } catch (error) {
     if (!(error instanceof RangeError)) throw error;
-    reason = error.message.slice(error.message.indexOf(': ') + 2);
+    const { message } = error;
+    reason =
+      part === 'whole'
+        ? message.replace(/^Cannot/, 'cannot')
+        : message.slice(message.indexOf(': ') + 2);
   }
   throw new InvalidArgumentError(reason);
 }

@@ -19,11 +19,12 @@ import { type NetworkFlag, networkFlag, withNetworks } from '../spec/network-fla
 import { publishedPorts } from '../spec/publish-flags.ts';
 import { addGenericResourceFlag, addResourceFlags } from '../spec/resource-flags.ts';
 import { addRestartFlags, addRolloutFlags } from '../spec/rollout-flags.ts';
+import { addRuleFlags, type RuleFlags, withRules } from '../spec/rule-flags.ts';
 import { SERVICE_MODES } from '../spec/service-mode.ts';
 import { waitForService } from './service-progress.ts';
 import { addWaitFlags, type WaitFlags } from './wait-flags.ts';
 
-interface CreateOptions extends CreateFlags, HostFlags, ImageFlags, WaitFlags {
+interface CreateOptions extends CreateFlags, HostFlags, ImageFlags, RuleFlags, WaitFlags {
   readonly network: readonly NetworkFlag[];
   readonly envFile: readonly string[];
   readonly secret: readonly FileFlag[];
@@ -48,6 +49,7 @@ export function addCreateCommand(service: Command, cli: Cli): void {
   addHealthFlags(create);
   addRolloutFlags(create);
   addHostFlags(create);
+  addRuleFlags(create);
   create.action((argv: string[], options: CreateOptions) => createService(cli, argv, options));
 }
 
@@ -142,7 +144,8 @@ async function createService(
   const client = cli.client();
   const { env: environment, directory } = cli.terminal;
   const env = [...(await readEnvironmentFiles(cli.terminal, options.envFile)), ...options.env];
-  const spec = toServiceSpec({ ...options, env }, { argv, environment, directory });
+  const plain = toServiceSpec({ ...options, env }, { argv, environment, directory });
+  const spec = await withRules(client, plain, options);
   const { secret, config } = options;
   const template = await withNetworks(client, spec.TaskTemplate ?? {}, options.network);
   const withOptions = await withHostOptions(cli, template.ContainerSpec ?? {}, options);

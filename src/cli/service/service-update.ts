@@ -13,6 +13,7 @@ import {
   toImageOptions,
 } from '../spec/image-resolver.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from '../spec/network-flags.ts';
+import { addRuleChangeFlags, type RuleFlags, withRules } from '../spec/rule-flags.ts';
 import { addChangeFlags, type ChangeFlags, changeServiceSpec } from '../spec/service-changes.ts';
 import { withReplicas } from '../spec/service-mode.ts';
 import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
@@ -28,7 +29,13 @@ interface ReferenceFlags {
   readonly configRm: readonly string[];
 }
 
-interface UpdateOptions extends ChangeFlags, ReferenceFlags, HostFlags, ImageFlags, WaitFlags {
+interface UpdateOptions
+  extends ChangeFlags,
+    ReferenceFlags,
+    HostFlags,
+    ImageFlags,
+    RuleFlags,
+    WaitFlags {
   readonly rollback?: boolean;
 }
 
@@ -69,6 +76,7 @@ function addUpdateCommand(service: Command, cli: Cli): void {
     .option('--rollback', 'Revert the service to its previous spec');
   addChangeFlags(update);
   addHostChangeFlags(update);
+  addRuleChangeFlags(update);
   addImageFlags(update);
   addWaitFlags(update);
   update.action(async (reference: string, options: UpdateOptions) => {
@@ -86,7 +94,8 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
   const images = new ImageResolver(cli.client(), terminal, toImageOptions(options));
   const context = { environment: terminal.env, directory: terminal.directory };
   const change = async (stored: ServiceSpec): Promise<ServiceSpec> => {
-    const spec = await withReferences(cli, changeServiceSpec(stored, options, context), options);
+    const changed = await withReferences(cli, changeServiceSpec(stored, options, context), options);
+    const spec = await withRules(cli.client(), changed, options);
     if (options.image === undefined) return spec;
     const { TaskTemplate = {} } = stored;
     // An unchanged image normally stays as it is, so that the tasks keep running. `--force` replaces

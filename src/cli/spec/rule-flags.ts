@@ -1,0 +1,201 @@
+/** Flags for the traffic rules of a service, which the service's labels store. */
+
+import { type Command, Option } from 'commander';
+import {
+  formatRule,
+  formatRules,
+  parseRules,
+  RULE_LABELS,
+  type TrafficRule,
+} from '../../core/traffic-rules.ts';
+import { NAMESPACE_LABEL, scopedName } from '../../stack/namespace.ts';
+import type { AgentClient } from '../common/agent-client.ts';
+import { refused, usageError } from '../common/cli-error.ts';
+import type { ServiceSpec } from '../common/docker-types.ts';
+import { rangeChecked } from '../common/values.ts';
+
+/** List of rules, with its flag, its label and the label of its trial. */
+interface List {
+  readonly name: 'allowFrom' | 'denyFrom';
+  readonly flag: string;
+  readonly label: string;
+  readonly trial: string;
+}
+
+const LISTS: readonly List[] = [
+  {
+    name: 'allowFrom',
+    flag: '--allow-from',
+    label: RULE_LABELS.allowFrom,
+    trial: RULE_LABELS.trialAllowFrom,
+  },
+  {
+    name: 'denyFrom',
+    flag: '--deny-from',
+    label: RULE_LABELS.denyFrom,
+    trial: RULE_LABELS.trialDenyFrom,
+  },
+];
+
+type Rules = readonly TrafficRule[];
+
+/** Parsed flags for rules. Each list is absent unless its flag is given. */
+export interface RuleFlags extends Partial<Record<`${List['name']}${'' | 'Add' | 'Rm'}`, Rules>> {
+  readonly trial?: boolean;
+  readonly trialEnforce?: boolean;
+  readonly trialDiscard?: boolean;
+}
+
+const NONE: TrafficRule = { source: { kind: 'none' } };
+
+/** Adds the flags for rules to `service create`. */
+export function addRuleFlags(command: Command): void {
+  command
+    .addOption(
+      rulesOption(
+        '--allow-from',
+        'Accept only these clients, such as web,traefik:80,10.8.0.0/16,outside',
+      ),
+    )
+    .addOption(rulesOption('--deny-from', 'Refuse these clients, such as web:22,network:guests'))
+    .option('--trial', 'Only count the flows that the given rules would refuse');
+}
+
+/** Adds the flags for rules to `service update`. */
+export function addRuleChangeFlags(update: Command): void {
+  addRuleFlags(update);
+  update
+    .addOption(rulesOption('--allow-from-add', 'Add rules to the allowed clients'))
+    .addOption(rulesOption('--allow-from-rm', 'Remove rules from the allowed clients'))
+    .addOption(rulesOption('--deny-from-add', 'Add rules to the refused clients'))
+    .addOption(rulesOption('--deny-from-rm', 'Remove rules from the refused clients'))
+    .addOption(
+      new Option('--trial-enforce', 'Enforce the rules that are on trial').conflicts([
+        'trial',
+        'trialDiscard',
+      ]),
+    )
+    .addOption(
+      new Option('--trial-discard', 'Discard the rules that are on trial').conflicts('trial'),
+    );
+}
+
+function ruleList(text: string): Rules {
+  return rangeChecked(() => parseRules(text), 'whole');
+}
+
+function rulesOption(flag: string, description: string): Option {
+  return new Option(`${flag} <service|rule>`, `${description} (repeatable)`).argParser(
+    (text, previous: Rules = []) => [...previous, ...ruleList(text)],
+  );
+}
+
+/**
+ * Returns a service spec with the flags for rules applied.
+ *
+ * @throws {CliError} if a flag has nothing to act on
+ */
+export async function withRules(
+  client: Pick<AgentClient, 'services' | 'networks'>,
+  spec: ServiceSpec,
+  flags: RuleFlags,
+): Promise<ServiceSpec> {
+  const changed = LISTS.filter(
+    ({ name }) => flags[name] ?? flags[`${name}Add`] ?? flags[`${name}Rm`],
+  );
+  if (changed.length === 0 && flags.trial === true) {
+    throw usageError('Cannot use --trial alone: expected --allow-from or --deny-from with it');
+  }
+  const endsTrial = flags.trialEnforce === true || flags.trialDiscard === true;
+  if (changed.length === 0 && !endsTrial) return spec;
+  const labels = new Map(Object.entries(spec.Labels ?? {}));
+  if (endsTrial) endTrial(labels, flags.trialEnforce === true, spec.Name);
+  const resolve = await nameResolver(client, spec);
+  for (const list of changed) {
+    const change = (text = ''): string => changeList(text, list, flags, resolve);
+    if (flags.trial === true) {
+      labels.set(list.trial, change(labels.get(list.trial) ?? labels.get(list.label)));
+      continue;
+    }
+    store(labels, list.label, change(labels.get(list.label)));
+    if (flags[list.name] !== undefined) labels.delete(list.trial);
+  }
+  return { ...spec, Labels: Object.fromEntries(labels) };
+}
+
+function endTrial(labels: Map<string, string>, isEnforced: boolean, service = ''): void {
+  const lists = LISTS.filter(({ trial }) => labels.has(trial));
+  if (lists.length === 0) {
+    throw refused(`Cannot end the trial of service ${service}: it has no rules on trial`);
+  }
+  for (const { label, trial } of lists) {
+    if (isEnforced) store(labels, label, labels.get(trial) ?? '');
+    labels.delete(trial);
+  }
+}
+
+function store(labels: Map<string, string>, label: string, text: string): void {
+  if (text === '') labels.delete(label);
+  else labels.set(label, text);
+}
+
+type Resolve = (rule: TrafficRule) => TrafficRule;
+
+function changeList(
+  stored: string,
+  { name, flag }: List,
+  flags: RuleFlags,
+  resolve: Resolve,
+): string {
+  const before = flags[name]?.map(resolve) ?? storedRules(stored, flag);
+  const keyOf = (rule: TrafficRule): string => formatRule(resolve(rule));
+  const rules = new Map(before.map((rule) => [keyOf(rule), rule]));
+  for (const rule of flags[`${name}Rm`] ?? []) {
+    if (rules.delete(keyOf(rule))) continue;
+    const expected =
+      before.length === 0 ? 'the list is empty' : `expected one of ${formatRules(before)}`;
+    throw refused(`Cannot use ${flag}-rm ${formatRule(rule)}: ${expected}`);
+  }
+  const added = flags[`${name}Add`] ?? [];
+  if (added.length > 0) rules.delete(formatRule(NONE));
+  for (const rule of added) rules.set(keyOf(rule), resolve(rule));
+  // Without an allow list, the service would accept every client.
+  const isEmptied = name === 'allowFrom' && before.length > 0 && rules.size === 0;
+  return formatRules(isEmptied ? [NONE] : [...rules.values()]);
+}
+
+function storedRules(text: string, flag: string): Rules {
+  try {
+    return parseRules(text);
+  } catch (error) {
+    throw refused(
+      `Cannot change the stored rules ${JSON.stringify(text)}: they are invalid, expected ${flag} to replace them`,
+      { cause: error },
+    );
+  }
+}
+
+/**
+ * Returns a function that gives a rule the full name of its service or network. A bare name means
+ * a network only if no service has the name.
+ */
+async function nameResolver(
+  client: Pick<AgentClient, 'services' | 'networks'>,
+  { Name, Labels }: ServiceSpec,
+): Promise<Resolve> {
+  const [services, networks] = await Promise.all([client.services(), client.networks()]);
+  const names = {
+    service: new Set([Name, ...services.map(({ Spec }) => Spec?.Name)]),
+    network: new Set(networks.filter(({ Scope }) => Scope === 'swarm').map((one) => one.Name)),
+  };
+  const stack = Labels?.[NAMESPACE_LABEL];
+  return (rule) => {
+    const { source } = rule;
+    if (!('name' in source)) return rule;
+    const spellings = [...(stack ? [scopedName(stack, source.name)] : []), source.name];
+    const found = ([source.kind, 'network'] as const)
+      .flatMap((kind) => spellings.map((name) => ({ kind, name })))
+      .find(({ kind, name }) => names[kind].has(name));
+    return { ...rule, source: found ?? source };
+  };
+}
