@@ -315,6 +315,12 @@ export class AgentClient {
     return asObject(await this.#http.json('POST', '/networks/create', { body: request }));
   }
 
+  /** Sets the option `weft.deny-by-default` of a network. */
+  async updateNetwork(reference: string, DenyByDefault: string): Promise<void> {
+    const route = `/weft${path('networks', reference)}/update`;
+    await this.#http.json('POST', route, { body: { DenyByDefault } });
+  }
+
   async removeNetwork(reference: string): Promise<void> {
     await this.#http.json('DELETE', path('networks', reference));
   }

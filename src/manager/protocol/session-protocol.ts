@@ -43,6 +43,7 @@
 import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.ts';
 import type { TaskState } from '../../core/docker-api.ts';
 import type { HostConfig } from '../../core/host-config-labels.ts';
+import type { PortRestriction } from '../../core/port-restrictions.ts';
 import type { Migration } from '../../core/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../../core/traffic-rules.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
@@ -76,12 +77,14 @@ export const TASK_STATES = [
  * - `ingress-replacement`: the running agent can move to a new ingress network.
  * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
  * - `templates`: as a leader, the node renders all Go templates.
+ * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
  */
 export const NODE_FEATURES = [
   'host-options',
   'ingress-replacement',
   'swarm-migration',
   'templates',
+  'traffic-rules',
 ] as const;
 export type NodeFeature = (typeof NODE_FEATURES)[number];
 
@@ -260,6 +263,8 @@ export interface PortAssignment {
    * number.
    */
   readonly publishedPort: number;
+  /** Clients that may use the port. Absent if all may. */
+  readonly restriction?: PortRestriction;
 }
 
 /** A service that the node must load-balance. Every node receives every service. */
@@ -277,8 +282,10 @@ export interface ServiceAssignment {
   readonly ingressVip6?: string;
   /** Devices that the service's containers need. Each node reports which of them it has. */
   readonly devices?: readonly string[];
-  /** Ports published in `ingress` mode. */
+  /** Ports published in `ingress` mode without a restriction. */
   readonly ports: readonly PortAssignment[];
+  /** Ports published in `ingress` mode with a restriction. An older agent leaves them closed. */
+  readonly restrictedPorts?: readonly PortAssignment[];
   /**
    * DNS names of the service on each of its networks, including networks without a VIP. Absent from
    * older managers.
@@ -477,6 +484,8 @@ export interface ContainerAssignment {
  * everything that the leader sent earlier.
  */
 export interface AssignmentSet {
+  /** {@link NODE_FEATURES} of the leader. Older leaders omit the field. */
+  readonly leaderFeatures?: readonly string[];
   readonly clusterId: string;
   readonly nodeId: string;
   /** This node's own address on the ingress network, `a.b.c.d`. */
@@ -727,6 +736,8 @@ export interface DiscoveredContainer {
    * Ports from the `weft.port` label. A `publishedPort` of 0 means that the port is not published.
    */
   readonly ports: readonly PortAssignment[];
+  /** Labels for traffic rules and port restrictions, such as `weft.allow-from`. Absent if none. */
+  readonly access?: Readonly<Record<string, string>>;
   /**
    * True if the container may get new flows: it is running, not paused, and passes its health
    * check, if any.
