@@ -10,11 +10,11 @@ const WORD_BITS = 32;
 class Length<Value> {
   readonly bits: number;
   readonly subnets = new AddressMap<Value>();
-  readonly #mask = new AddressWords();
+  readonly #mask: AddressWords;
 
   constructor(bits: number) {
     this.bits = bits;
-    this.#mask.set(maskWord(bits, 0), maskWord(bits, 1), maskWord(bits, 2), maskWord(bits, 3));
+    this.#mask = maskOf(bits);
   }
 
   /**
@@ -91,4 +91,41 @@ function bitsOf(subnet: IpCidr): number {
 function maskWord(bits: number, index: number): number {
   const here = Math.min(Math.max(bits - index * WORD_BITS, 0), WORD_BITS);
   return here === 0 ? 0 : -1 << (WORD_BITS - here);
+}
+
+/** IPv4 or IPv6 subnet whose tests allocate no memory. */
+export class SubnetWords {
+  readonly #bits: number;
+  readonly #base: AddressWords;
+  readonly #mask: AddressWords;
+
+  constructor(subnet: IpCidr) {
+    this.#bits = bitsOf(subnet);
+    this.#base = AddressWords.of(subnet.address);
+    this.#mask = maskOf(this.#bits);
+  }
+
+  /** Checks whether the subnet contains `address`. An IPv6 subnet contains no IPv4 address. */
+  contains(address: AddressWords): boolean {
+    const base = this.#base;
+    const mask = this.#mask;
+    return (
+      (address.w3 & mask.w3) === base.w3 &&
+      (address.w2 & mask.w2) === base.w2 &&
+      (address.w1 & mask.w1) === base.w1 &&
+      (address.w0 & mask.w0) === base.w0 &&
+      address.isIpv4 === base.isIpv4
+    );
+  }
+
+  /** Checks whether the subnet contains every address of `other`. */
+  covers(other: SubnetWords): boolean {
+    return other.#bits >= this.#bits && this.contains(other.#base);
+  }
+}
+
+function maskOf(bits: number): AddressWords {
+  const mask = new AddressWords();
+  mask.set(maskWord(bits, 0), maskWord(bits, 1), maskWord(bits, 2), maskWord(bits, 3));
+  return mask;
 }

@@ -26,17 +26,23 @@ export class Endpoint<Port, Peer> implements EndpointNames, MacWords {
   readonly address6?: Ipv6;
   readonly macHigh: number;
   readonly macLow: number;
+  /** Id of the service as which traffic rules see the endpoint. Empty without a service. */
+  serviceId: string;
   /** Switch port of a local endpoint. Undefined for a remote endpoint. */
   readonly port: Port | undefined;
   /** VTEP of a remote endpoint. Undefined for a local endpoint. */
   readonly peer: Peer | undefined;
 
-  constructor(names: EndpointNames, where: { readonly port: Port } | { readonly peer: Peer }) {
+  constructor(
+    names: EndpointNames & { readonly serviceId?: string },
+    where: { readonly port: Port } | { readonly peer: Peer },
+  ) {
     this.address = names.address;
     if (names.address6 !== undefined) this.address6 = names.address6;
     const { macHigh, macLow } = macWords(names.mac);
     this.macHigh = macHigh;
     this.macLow = macLow;
+    this.serviceId = names.serviceId ?? '';
     this.port = 'port' in where ? where.port : undefined;
     this.peer = 'peer' in where ? where.peer : undefined;
   }

@@ -201,9 +201,17 @@ export class DesiredTables {
     const announced = this.#view.remoteAt(networkId, address);
     const vtep = announced?.by.vtep?.address;
     if (announced === undefined || vtep === undefined) return undefined;
-    const { address6, mac } = announced.record;
+    const { address6, mac, memberOf, serviceId } = announced.record;
     const ipv6 = address6 === undefined ? {} : { address6 };
-    return { kind: 'setEndpoint', vni, address, ...ipv6, mac, vtep };
+    return {
+      kind: 'setEndpoint',
+      vni,
+      address,
+      ...ipv6,
+      mac,
+      vtep,
+      serviceId: memberOf ?? serviceId,
+    };
   }
 
   #changeService(key: string, changes: Changes): void {
@@ -261,7 +269,9 @@ function isSameVip(a: VipDefinition | undefined, b: VipDefinition): boolean {
 }
 
 function isSameEndpoint(a: SetEndpoint, b: SetEndpoint): boolean {
-  return a.mac === b.mac && a.vtep === b.vtep && a.address6 === b.address6;
+  return (
+    a.mac === b.mac && a.vtep === b.vtep && a.address6 === b.address6 && a.serviceId === b.serviceId
+  );
 }
 
 /** Candidate backend: an endpoint and its address in the VIP's address family. */

@@ -4,6 +4,7 @@ import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { ClusterGossip } from './cluster-gossip.ts';
 import { DesiredTables } from './desired-tables.ts';
+import { NodeRules } from './node-rules.ts';
 import type { PeerSlots } from './peer-slots.ts';
 import type { TaskPort } from './task-ports.ts';
 import type { UnderlayTransport } from './underlay.ts';
@@ -46,6 +47,7 @@ type SyncedPlane = Pick<DataPlane, 'apply' | 'notify' | 'isServing'>;
 export class NodeTables {
   /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
+  readonly rules: NodeRules;
   readonly #deps: NodeTablesDeps;
   readonly #desired: DesiredTables;
   readonly #sync: TableSync;
@@ -59,7 +61,12 @@ export class NodeTables {
     const { dataPlane } = transport;
     this.slots = transport.slots;
     this.#desired = new DesiredTables(peers.view, (vteps) => this.slots.place(vteps));
-    this.#sync = new TableSync(dataPlane, log, () => this.#desired.changes());
+    this.rules = new NodeRules(deps.known, peers.view);
+    // Rules come first, so that no new network or VIP is usable before its rules apply.
+    this.#sync = new TableSync(dataPlane, log, () => [
+      ...this.rules.changes(),
+      ...this.#desired.changes(),
+    ]);
   }
 
   /** True once load balancing of services has started. */

@@ -86,6 +86,8 @@ interface Port extends EndpointPlace {
    */
   names: readonly string[];
   portId: number;
+  /** Service as which the packet threads know the switch port. */
+  serviceId: string;
   readonly link: EndpointInterface;
 }
 
@@ -223,7 +225,8 @@ export class EndpointPorts {
     place: EndpointPlace,
     link: EndpointInterface,
   ): Promise<OpenedPort> {
-    const port = { ...place, names: [], portId: this.#deps.nextPortId(), link };
+    const serviceId = this.#serviceOf(this.#entries.get(owner.named.id)?.owner ?? owner);
+    const port = { ...place, names: [], portId: this.#deps.nextPortId(), serviceId, link };
     try {
       await this.#deps.dataPlane.apply([addPortOf(port)]);
     } catch (error) {
@@ -368,7 +371,21 @@ export class EndpointPorts {
     this.#entries.clear();
   }
 
+  /** Returns the service whose traffic rules apply to a task or container, on all its networks. */
+  #serviceOf(owner: EndpointOwner): string {
+    return this.#memberships.get(owner.named.id)?.serviceId ?? owner.serviceId;
+  }
+
+  /** Tells the packet threads about the switch ports whose service has changed. */
+  #setService(ports: readonly Port[], serviceId: string): void {
+    for (const port of ports.filter((one) => one.serviceId !== serviceId)) {
+      port.serviceId = serviceId;
+      this.#deps.dataPlane.notify([{ kind: 'setPortService', id: port.portId, serviceId }]);
+    }
+  }
+
   #publish({ owner, state, reserve, closedPorts, ports }: Entry): void {
+    this.#setService(ports, this.#serviceOf(owner));
     if (state === undefined) return;
     const joined = this.#memberships.get(owner.named.id);
     const primaryId = joined?.networkId ?? owner.primaryNetworkId ?? ports[0]?.network.id;
@@ -384,6 +401,7 @@ export class EndpointPorts {
         ...(address6 === undefined ? {} : { address6 }),
         mac,
         serviceId: membership?.serviceId ?? owner.serviceId,
+        ...(joined === undefined || isJoined ? {} : { memberOf: joined.serviceId }),
         taskId: owner.named.id,
         state: state === 'active' ? (membership?.state ?? state) : state,
         primary: network.id === primaryId,
@@ -400,7 +418,8 @@ export class EndpointPorts {
   }
 }
 
-function addPortOf({ portId, link, network, address, address6, mac }: Port): DataPlaneCommand {
+function addPortOf(port: Port): DataPlaneCommand {
+  const { portId, link, network, address, address6, mac, serviceId } = port;
   const { tap, ifindex } = link;
   return {
     kind: 'addPort',
@@ -411,6 +430,7 @@ function addPortOf({ portId, link, network, address, address6, mac }: Port): Dat
     address,
     ...(address6 === undefined ? {} : { address6 }),
     mac,
+    serviceId,
     ...(ifindex === undefined ? {} : { ifindex }),
   };
 }

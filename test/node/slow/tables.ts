@@ -80,6 +80,7 @@ export function desiredTables(sources: TableSources): DesiredTables {
       ...(address6 === undefined ? {} : { address6 }),
       mac,
       vtep: vtep.address,
+      serviceId: record.memberOf ?? record.serviceId,
     });
   }
   for (const service of meshServices(sources, networks)) {

@@ -185,6 +185,7 @@ test('forwarding table commands set networks, VTEPs, remote endpoints and servic
       address: parseIpv4('10.0.1.6'),
       mac: macOfIpv4(parseIpv4('10.0.1.6')),
       vtep: VTEP_B.address,
+      serviceId: 'web',
     },
     {
       kind: 'setService',

@@ -1,0 +1,111 @@
+import {
+  type FlowJudge,
+  type FlowParties,
+  type Judgment,
+  NO_RULE,
+} from '../connections/flow-judge.ts';
+import { AddressWords } from '../core/address-words.ts';
+import type { Endpoint, Network } from '../vxlan/fdb.ts';
+import { type CompiledNetwork, type RuleChange, RuleQuestion, RuleTable } from './rule-table.ts';
+
+type AnyNetwork = Network<unknown, unknown>;
+type AnyEndpoint = Endpoint<unknown, unknown>;
+
+/** Judge that applies the traffic rules to the flows of one packet thread. */
+export class RuleJudge implements FlowJudge {
+  generation = 0;
+  readonly #networks: ReadonlyMap<number, AnyNetwork>;
+  readonly #table = new RuleTable();
+  readonly #question = new RuleQuestion();
+  /** IPv6 addresses of the clients. The map is BOUNDED by the number of endpoints. */
+  readonly #words6 = new WeakMap<AnyEndpoint, AddressWords>();
+
+  /** @param networks - FDBs by VNI, which give each address its service. */
+  constructor(networks: ReadonlyMap<number, AnyNetwork>) {
+    this.#networks = networks;
+  }
+
+  apply(change: RuleChange): void {
+    this.#table.apply(change);
+    this.generation += 1;
+  }
+
+  /** Notes that an address has a new endpoint or service, which may inherit the address's flows. */
+  endpointChanged(): void {
+    if (!this.#table.isEmpty) this.generation += 1;
+  }
+
+  judge(flow: FlowParties, judgment: Judgment): void {
+    const table = this.#table;
+    if (table.isEmpty) return;
+    const network = table.network(flow.scope);
+    const fdb = this.#networks.get(flow.scope);
+    if (network === undefined || fdb === undefined) return;
+    const target = fdb.find(flow.server);
+    const server =
+      target === undefined ? table.serviceAt(flow.server) : table.service(target.serviceId);
+    // The switch delivers by MAC, so a frame for a foreign address could still reach any task.
+    if (target === undefined && server === undefined) {
+      postpone(judgment);
+      return;
+    }
+    if (network.trial === undefined && server?.hasRules !== true) return;
+
+    const isClientKnown = this.#describeClient(flow, fdb, network);
+    const isKnown = isClientKnown && (server !== undefined || target?.serviceId === '');
+    const rule = network.decide(this.#question, server, false);
+    // Gossip and the session race. A party that is still unknown may turn out to be allowed.
+    if (rule?.allows === false && !isKnown) {
+      postpone(judgment);
+      return;
+    }
+    judgment.isAllowed = rule?.allows !== false;
+    judgment.rule = rule?.number ?? NO_RULE;
+    if (!judgment.isAllowed || !isKnown) return;
+    const trial = network.decide(this.#question, server, true);
+    if (trial?.allows === false) judgment.trialRule = trial.number;
+  }
+
+  /** Fills the question. Returns false if the client's endpoint or service is not known yet. */
+  #describeClient(flow: FlowParties, fdb: AnyNetwork, network: CompiledNetwork): boolean {
+    const { client } = flow;
+    const question = this.#question;
+    question.protocol = flow.protocol;
+    question.port = flow.serverPort;
+    // An outside client can claim any address, but never gets the rights of that address's task.
+    const endpoint = flow.isFromHost ? undefined : fdb.find(client);
+    if (endpoint !== undefined) {
+      question.kind = 'endpoint';
+      question.service = this.#table.service(endpoint.serviceId);
+      question.address.setIpv4(endpoint.address | 0);
+      question.address6.copy(this.#address6Of(endpoint) ?? question.address);
+      return question.service !== undefined || endpoint.serviceId === '';
+    }
+    question.service = undefined;
+    question.address.copy(client);
+    question.address6.copy(client);
+    const isHost = (flow.isFromHost || flow.isRouted) && this.#table.isOnIngress(client);
+    if (!isHost && !flow.isFromHost && (network.contains(client) || client.isLinkLocal)) {
+      question.kind = 'endpoint';
+      return false;
+    }
+    question.kind = isHost ? 'host' : 'outside';
+    return true;
+  }
+
+  /** Returns an endpoint's IPv6 address. Allocates only at the first call for an endpoint. */
+  #address6Of(endpoint: AnyEndpoint): AddressWords | undefined {
+    if (endpoint.address6 === undefined) return undefined;
+    let words = this.#words6.get(endpoint);
+    if (words === undefined) {
+      words = AddressWords.of(endpoint.address6);
+      this.#words6.set(endpoint, words);
+    }
+    return words;
+  }
+}
+
+function postpone(judgment: Judgment): void {
+  judgment.isAllowed = false;
+  judgment.isPending = true;
+}
