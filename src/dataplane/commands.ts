@@ -4,6 +4,7 @@ import type { TapOffloads } from '../io/linux/tap.ts';
 import type { Keypair } from '../noise/keypairs.ts';
 import type { SessionActivity } from '../noise/secure-peer.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
+import type { RuleChange } from '../rules/rule-table.ts';
 import type { CaptureFilter } from './capture-hooks.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 
@@ -49,7 +50,11 @@ export type DataPlaneCommand =
       readonly address: Ipv4;
       readonly address6?: Ipv6;
       readonly mac: Mac;
+      /** Service as which traffic rules see the endpoint. Absent or empty without a service. */
+      readonly serviceId?: string;
     }
+  /** Changes the service of a local endpoint. Ignored if the switch port is unknown. */
+  | { readonly kind: 'setPortService'; readonly id: number; readonly serviceId: string }
   /** Adds the TAP of the host interface as a switch port. */
   | {
       readonly kind: 'addHostPort';
@@ -76,6 +81,7 @@ export type DataPlaneCommand =
       readonly address6?: Ipv6;
       readonly mac: Mac;
       readonly vtep: Ip;
+      readonly serviceId?: string;
     }
   /** Removes a remote endpoint, if it is still behind `vtep`. */
   | {
@@ -119,6 +125,8 @@ export type DataPlaneCommand =
       /** Fast path port to probe, through the BPF program or through a socket. */
       readonly fastPath?: { readonly port: number; readonly via: 'program' | 'socket' };
     }
+  /** Changes the traffic rules, also for open flows. */
+  | { readonly kind: 'changeRules'; readonly change: RuleChange }
   | { readonly kind: 'setService'; readonly service: MeshService }
   | { readonly kind: 'removeService'; readonly scope: number; readonly vip: Ip }
   /**

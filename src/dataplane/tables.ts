@@ -6,6 +6,7 @@ import { TableChanges } from '../fast-path/table-changes.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
+import { RuleJudge } from '../rules/rule-judge.ts';
 import { Endpoint, Network } from '../vxlan/fdb.ts';
 import type { CaptureHooks } from './capture-hooks.ts';
 import type { DataPlaneCommand, SecureCommand, ThreadPlace, ThreadStatus } from './commands.ts';
@@ -55,6 +56,7 @@ export interface TablesDeps {
 export class Tables {
   /** Changes that can outdate entries of the fast path. The caller clears them after each batch. */
   readonly changes: TableChanges = new TableChanges();
+  readonly rules: RuleJudge;
   readonly #switch: Switch;
   readonly #mesh: Mesh;
   readonly #peers: Peers;
@@ -72,6 +74,7 @@ export class Tables {
 
   constructor(deps: TablesDeps) {
     this.#switch = deps.decide;
+    this.rules = new RuleJudge(deps.decide.networks);
     this.#mesh = deps.mesh;
     this.#peers = deps.peers;
     this.#secure = deps.secure;
@@ -114,6 +117,12 @@ export class Tables {
         return;
       case 'removePort':
         this.#removePort(command.id);
+        return;
+      case 'setPortService':
+        this.#setPortService(command);
+        return;
+      case 'changeRules':
+        this.rules.apply(command.change);
         return;
       case 'setEndpoint':
         this.#setEndpoint(command);
@@ -227,7 +236,16 @@ export class Tables {
     const conflicts = network.conflicts(command);
     network.set(new Endpoint<Port, Peer>(command, { port }));
     for (const conflict of conflicts) this.#released(conflict);
+    this.rules.endpointChanged();
     this.#serve(port);
+  }
+
+  #setPortService({ id, serviceId }: Command<'setPortService'>): void {
+    const port = this.#ports.get(id);
+    const endpoint = port && this.#switch.networks.get(port.scope)?.byAddress(port.address);
+    if (endpoint === undefined || endpoint.port !== port) return;
+    endpoint.serviceId = serviceId;
+    this.rules.endpointChanged();
   }
 
   #addHostInterface(command: Command<'addHostPort'>): void {
@@ -265,6 +283,7 @@ export class Tables {
     peer.endpoints += 1;
     const endpoint = new Endpoint<Port, Peer>(command, { peer });
     network.set(endpoint);
+    this.rules.endpointChanged();
     this.changes.endpoint(endpoint);
     for (const conflict of conflicts) this.#released(conflict);
   }

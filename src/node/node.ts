@@ -36,6 +36,7 @@ import type { ClusterGossip } from './tables/cluster-gossip.ts';
 import { type Encryption, encryptedPeers } from './tables/encryption.ts';
 import type { FastPath } from './tables/fast-path.ts';
 import { type GossipKeys, NodeGossip } from './tables/node-gossip.ts';
+import type { NodeRules } from './tables/node-rules.ts';
 import { NodeTables } from './tables/node-tables.ts';
 import type { PathMonitor } from './tables/path-monitor.ts';
 import { UnderlayTransport } from './tables/underlay.ts';
@@ -212,6 +213,10 @@ export class Node {
   /** Keys that encrypt this node's gossip. */
   get gossipKeys(): GossipKeys {
     return this.#gossip.keys;
+  }
+
+  get rules(): NodeRules {
+    return this.#tables.rules;
   }
 
   get dataPlane(): DataPlane {

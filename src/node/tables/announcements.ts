@@ -42,6 +42,8 @@ export interface EndpointRecord {
   readonly address6?: Ipv6;
   readonly mac: Mac;
   readonly serviceId: string;
+  /** Service of a container that is not a backend on this network. Traffic rules use the field. */
+  readonly memberOf?: string;
   readonly taskId: string;
   readonly state: EndpointState;
   /**
@@ -101,6 +103,7 @@ const endpointSchema = z.object({
   address6: addressText.exactOptional(), // Agents without IPv6 support omit `address6`.
   mac: z.string(),
   serviceId: z.string(),
+  memberOf: z.string().exactOptional(),
   taskId: z.string(),
   state: z.enum(['warm', 'active', 'draining']),
   primary: z.boolean(),
@@ -178,13 +181,14 @@ export function writeVtepRecord({ address, port, hostname, fastPathPort }: VtepR
 /** Serializes an endpoint for announcement. The inverse of {@link readEndpointRecord}. */
 export function writeEndpointRecord(record: EndpointRecord): Json {
   const { networkId, address, address6, mac, serviceId, taskId, state, primary, reserve } = record;
-  const { names, weight, closedPorts = [] } = record;
+  const { names, weight, closedPorts = [], memberOf } = record;
   return {
     networkId,
     address: formatIpv4(address),
     ...(address6 === undefined ? {} : { address6 }),
     mac: formatMac(mac),
     serviceId,
+    ...(memberOf === undefined ? {} : { memberOf }),
     taskId,
     state,
     primary,
