@@ -1,6 +1,10 @@
 import type { Clock } from '../core/capabilities.ts';
+import { IPV6_HEADER_BYTES } from '../core/ipv6-headers.ts';
+import { Packet, PROTO_TCP, PROTO_UDP, parseFrame } from '../core/packet.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
+import type { PacketRecorder } from './capture-recorder.ts';
 import { CaptureRingWriter } from './capture-ring.ts';
+import type { Decision } from './decision.ts';
 
 // The `CROSSING_` constants identify where a captured frame enters or leaves the virtual switch.
 // Their low two bits are the pcapng direction: 1 is into the switch, 2 is out of it.
@@ -39,8 +43,18 @@ export interface CaptureFilter {
   readonly port?: number;
   /** Index in `PeerCounters` of the only peer node whose traffic is captured. */
   readonly peer?: number;
+  /**
+   * Port or echo identifier of the only flow to capture, together with ICMP errors about that flow.
+   * Such a capture leaves the fast path alone, and omits coalesced frames.
+   */
+  readonly clientPort?: number;
   /** Maximum number of bytes to keep of each frame. */
   readonly snaplen: number;
+}
+
+/** Returns the size of a capture's ring buffers, or undefined for the default size. */
+export function ringBytesFor({ clientPort }: CaptureFilter): number | undefined {
+  return clientPort === undefined ? undefined : 64 * 1024;
 }
 
 interface Tap {
@@ -52,6 +66,8 @@ interface Tap {
    */
   readonly kind: number;
   readonly point: number;
+  /** {@link CaptureFilter.clientPort}, or ANY. */
+  readonly clientPort: number;
   readonly snaplen: number;
   readonly ring: CaptureRingWriter;
   /**
@@ -62,11 +78,13 @@ interface Tap {
 }
 
 const ANY = -1;
+/** Minimum size of the quote in an ICMP error: an IPv4 header and 8 bytes (RFC 792). */
+const QUOTE_BYTES_MIN = 28;
 
 /**
  * Packet capture on a packet thread: copies matching frames into each capture's ring buffer.
- * Without a capture, a frame costs only the check of {@link active}. With a capture, a matching
- * frame costs one copy and one clock read. No method blocks.
+ * A matching frame costs one copy and one clock read. The hooks also pass every frame that enters
+ * the switch to the recorder. No method blocks.
  */
 export class CaptureHooks {
   /**
@@ -78,8 +96,13 @@ export class CaptureHooks {
   readonly #clock: Clock;
   /** Running captures. The list is BOUNDED by {@link CAPTURES_MAX}. */
   #hooks: readonly Tap[] = [];
+  readonly #packet = new Packet();
+  readonly #recorder: PacketRecorder | undefined;
+  /** True between {@link arrived} and {@link decided}. Captured frames then wait for the decision. */
+  #isDeciding = false;
 
-  constructor(arena: Arena, clock: Clock) {
+  constructor(arena: Arena, clock: Clock, recorder?: PacketRecorder) {
+    this.#recorder = recorder;
     this.#arena = arena;
     this.#clock = clock;
   }
@@ -102,6 +125,7 @@ export class CaptureHooks {
       scopes: Int32Array.from(scopes),
       kind,
       point: port ?? peer ?? 0,
+      clientPort: filter.clientPort ?? ANY,
       snaplen,
       ring: new CaptureRingWriter(ring),
       clockOffsetMs: this.#clock.epochMs() - this.#clock.nowMs(),
@@ -119,9 +143,41 @@ export class CaptureHooks {
   /** Checks whether a capture may want frames of a VNI or of HOST_SCOPE. */
   covers(scope: number): boolean {
     for (let index = 0; index < this.#hooks.length; index++) {
-      if (this.#hooks[index]?.scopes.includes(scope) === true) return true;
+      const tap = this.#hooks[index];
+      if (tap?.clientPort === ANY && tap.scopes.includes(scope)) return true;
     }
     return false;
+  }
+
+  /**
+   * Announces a frame before the switch changes it. Call {@link decided} directly after the switch.
+   *
+   * @param crossing - {@link CROSSING_PORT_IN} or {@link CROSSING_PEER_IN}.
+   */
+  arrived(crossing: number, scope: number, start: number, bytes: number): void {
+    this.#isDeciding = this.active;
+    this.#recorder?.arrived(isPeerCrossing(crossing), scope, start, bytes);
+  }
+
+  /** Adds the switch's decision to the frame that has arrived. */
+  decided(decision: Decision & { rule?: number }, nowMs: number): void {
+    this.#recorder?.decided(decision, nowMs);
+    if (!this.#isDeciding) return;
+    this.#isDeciding = false;
+    const drop = decision.action === 'drop' ? decision.drop + 1 : 0;
+    for (let index = 0; index < this.#hooks.length; index++) {
+      this.#hooks[index]?.ring.commit(drop, decision.rule);
+    }
+  }
+
+  /**
+   * Tells the recorder that the frame was dropped after the switch's decision.
+   *
+   * @param reason - Index for `Counters.drop`.
+   * @param answer - Decision about an ICMP error to the sender.
+   */
+  dropped(reason: number, answer?: Decision): void {
+    this.#recorder?.dropped(reason, answer);
   }
 
   /**
@@ -137,10 +193,11 @@ export class CaptureHooks {
     for (let index = 0; index < hooks.length; index++) {
       const tap = hooks[index];
       if (tap === undefined || !matches(tap, crossing, scope, point)) continue;
+      if (tap.clientPort !== ANY && !this.#hasPort(start, bytes, tap.clientPort)) continue;
       const captured = Math.min(bytes, tap.snaplen);
       if (!tap.ring.begin(point, crossing, captured, bytes, this.#timeUs(tap))) continue;
       tap.ring.append(this.#arena.view, start, captured);
-      tap.ring.commit();
+      if (!this.#isDeciding) tap.ring.commit();
     }
   }
 
@@ -162,11 +219,31 @@ export class CaptureHooks {
     for (let index = 0; index < hooks.length; index++) {
       const tap = hooks[index];
       if (tap === undefined || !matches(tap, crossing, scope, point)) continue;
+      if (tap.clientPort !== ANY) continue;
       const captured = Math.min(bytes, tap.snaplen);
       if (!tap.ring.begin(point, crossing, captured, bytes, this.#timeUs(tap))) continue;
       this.#gather(tap.ring, iovecs, count, bytes, captured);
-      tap.ring.commit();
+      if (!this.#isDeciding) tap.ring.commit();
     }
+  }
+
+  /** Checks whether a frame, or the packet that its ICMP error quotes, has a port or echo ID. */
+  #hasPort(start: number, bytes: number, port: number): boolean {
+    const { view } = this.#arena;
+    const packet = this.#packet;
+    if (parseFrame(view, start, bytes, packet) !== 'none') return false;
+    if (packet.sourcePort !== 0 || !packet.isIcmp || packet.isLaterFragment) {
+      return packet.sourcePort === port || packet.destinationPort === port;
+    }
+    const quote = packet.l4Start + packet.l4HeaderBytes;
+    const end = packet.ipStart + packet.ipTotalBytes;
+    if (quote + QUOTE_BYTES_MIN > end || view.getUint8(quote) >>> 4 !== packet.family) return false;
+    const isIpv4 = packet.family === 4;
+    const l4 = quote + (isIpv4 ? (view.getUint8(quote) & 15) * 4 : IPV6_HEADER_BYTES);
+    if (l4 + 8 > end) return false;
+    const protocol = view.getUint8(quote + (isIpv4 ? 9 : 6));
+    if (protocol !== PROTO_TCP && protocol !== PROTO_UDP) return view.getUint16(l4 + 4) === port;
+    return view.getUint16(l4) === port || view.getUint16(l4 + 2) === port;
   }
 
   #timeUs(tap: Tap): number {

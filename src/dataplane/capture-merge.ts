@@ -42,6 +42,14 @@ export class MergedCapture implements CaptureRecords {
     return this.#current.timeUs;
   }
 
+  get drop(): number {
+    return this.#current.drop;
+  }
+
+  get rule(): number {
+    return this.#current.rule;
+  }
+
   get frame(): Uint8Array {
     return this.#current.frame;
   }

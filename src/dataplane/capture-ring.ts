@@ -6,9 +6,9 @@
  * use. Records are contiguous. A record that does not fit before the end of the ring starts at
  * offset 0.
  *
- *     | record bytes i32, or SKIP | point i32 | crossing i32 | captured i32 |
- *     | original i32 | lost i32   | time, microseconds f64                  |
- *     | captured bytes of the frame, padded to 8                            |
+ *     | captured i32, or SKIP | point i32 | crossing u16 | drop u16 | rule i32 |
+ *     | original i32          | lost i32  | time, microseconds f64             |
+ *     | captured bytes of the frame, padded to 8                               |
  */
 
 // Indexes of the ring header's 32-bit words. Writer and reader write to separate cache lines.
@@ -18,10 +18,11 @@ const READ = 16;
 const HEADER_BYTES = 128;
 
 // Byte offsets of the fields in the header of a captured frame's record.
-const RECORD_BYTES = 0;
+const CAPTURED = 0;
 const POINT = 4;
 const CROSSING = 8;
-const CAPTURED = 12;
+const DROP = 10;
+const RULE = 12;
 const ORIGINAL = 16;
 const LOST_BEFORE = 20;
 const TIME = 24;
@@ -56,6 +57,8 @@ export class CaptureRingWriter {
   #write: number;
   /** Ring buffer offset for the next byte of the frame being captured. */
   #next = 0;
+  /** Ring buffer offset of the record that waits for {@link commit}, or -1. */
+  #open = -1;
   /** Number of captured frames dropped since the last frame that fit in the ring buffer. */
   #lost = 0;
 
@@ -95,10 +98,10 @@ export class CaptureRingWriter {
     if (skipped > 0) view.setInt32(at, SKIP, true);
     const start = skipped > 0 ? 0 : at;
     this.#write = (this.#write + skipped + bytes) | 0;
+    this.#open = start;
     this.#next = start + RECORD_HEADER_BYTES;
-    view.setInt32(start + RECORD_BYTES, bytes, true);
     view.setInt32(start + POINT, point, true);
-    view.setInt32(start + CROSSING, crossing, true);
+    view.setUint16(start + CROSSING, crossing, true);
     view.setInt32(start + CAPTURED, captured, true);
     view.setInt32(start + ORIGINAL, original, true);
     view.setInt32(start + LOST_BEFORE, this.#lost, true);
@@ -124,8 +127,17 @@ export class CaptureRingWriter {
     this.#next = target + bytes;
   }
 
-  /** Makes the captured frame visible to the ring buffer's reader. */
-  commit(): void {
+  /**
+   * Makes the captured frame visible to the ring buffer's reader. Does nothing without such a frame.
+   *
+   * @param drop - Index of the frame's drop reason plus one, or 0.
+   * @param rule - Number of the rule that refused the frame, or 0.
+   */
+  commit(drop = 0, rule = 0): void {
+    if (this.#open < 0) return;
+    this.#view.setUint16(this.#open + DROP, drop, true);
+    this.#view.setInt32(this.#open + RULE, rule, true);
+    this.#open = -1;
     Atomics.store(this.#header, WRITE, this.#write);
   }
 }
@@ -143,6 +155,10 @@ export interface CaptureRecords {
   readonly lostBefore: number;
   /** Capture time in microseconds since the Unix epoch. */
   readonly timeUs: number;
+  /** Index of the reason for which the switch dropped the frame, plus one. Otherwise 0. */
+  readonly drop: number;
+  /** Number of the rule that refused the frame, or 0. */
+  readonly rule: number;
   /** Captured bytes of the frame. Valid until {@link release}. */
   readonly frame: Uint8Array;
   /** Total number of frames that the capture lost because a ring buffer was full, modulo 2^32. */
@@ -165,6 +181,8 @@ export class CaptureRingReader implements CaptureRecords {
   originalBytes = 0;
   lostBefore = 0;
   timeUs = 0;
+  drop = 0;
+  rule = 0;
   readonly #header: Int32Array;
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
@@ -202,13 +220,15 @@ export class CaptureRingReader implements CaptureRecords {
     }
     const view = this.#view;
     this.#current = this.#read;
-    this.#read = (this.#read + view.getInt32(at + RECORD_BYTES, true)) | 0;
-    this.point = view.getInt32(at + POINT, true);
-    this.crossing = view.getInt32(at + CROSSING, true);
     this.#captured = view.getInt32(at + CAPTURED, true);
+    this.#read = (this.#read + aligned(RECORD_HEADER_BYTES + this.#captured)) | 0;
+    this.point = view.getInt32(at + POINT, true);
+    this.crossing = view.getUint16(at + CROSSING, true);
     this.originalBytes = view.getInt32(at + ORIGINAL, true);
     this.lostBefore = view.getInt32(at + LOST_BEFORE, true) >>> 0;
     this.timeUs = view.getFloat64(at + TIME, true);
+    this.drop = view.getUint16(at + DROP, true);
+    this.rule = view.getInt32(at + RULE, true);
     this.#data = at + RECORD_HEADER_BYTES;
     return true;
   }

@@ -2,6 +2,7 @@ import { release } from 'node:os';
 import { type Ip, ipWords } from '../core/ip.ts';
 import { BYTECODE, LAYOUT } from '../fast-path/bytecode.ts';
 import { ENTRY_SETS, ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
+import { METERS, recordSlots } from '../fast-path/record-rings.ts';
 import {
   BPF_F_MMAPABLE,
   BPF_F_NO_PREALLOC,
@@ -16,6 +17,7 @@ import {
 import type { FdStore } from '../io/linux/fd-store.ts';
 import { close } from '../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
+import { recordsFormat } from './capture-memory.ts';
 
 /** Name of a BPF program. programs.bpf.c describes where each program runs. */
 export type ProgramName = keyof typeof BYTECODE;
@@ -33,6 +35,8 @@ const MAPS = {
     flags: BPF_F_MMAPABLE,
   },
   links: { type: 'hash', valueBytes: 4, elements: LINKS_MAX, flags: BPF_F_NO_PREALLOC },
+  meters: { type: 'array', valueBytes: LAYOUT.meterBytes, elements: METERS },
+  records: { type: 'array', valueBytes: LAYOUT.recordBytes, elements: 1, flags: BPF_F_MMAPABLE },
   routes: { type: 'per-cpu-array', valueBytes: LAYOUT.routeBytes, elements: LAYOUT.routes },
   settings: { type: 'array', valueBytes: LAYOUT.settingsBytes, elements: 1 },
 } as const satisfies Record<string, Omit<MapDefinition, 'name' | 'keyBytes'>>;
@@ -73,16 +77,19 @@ export class FastPathPrograms {
    * Loads the programs. Reuses the maps of the previous agent, whose attached programs share them.
    *
    * @param store - Store that keeps the maps for the next agent.
+   * @param recorderBytes - Size of the recorder, or 0 to record nothing.
    * @param isDirect - False to behave as on a kernel without direct delivery.
    * @throws {Error} if the kernel refuses a map or a program; the message says why
    */
   static load(
     store: MapStore | undefined,
+    recorderBytes = 0,
     isDirect: boolean = hasDirectDelivery(release()),
   ): FastPathPrograms {
     const programs = new FastPathPrograms(isDirect);
     try {
-      for (const name of Object.keys(MAPS) as MapName[]) programs.#openMap(name, store);
+      for (const name of Object.keys(MAPS) as MapName[])
+        programs.#openMap(name, store, recorderBytes);
       for (const name of Object.keys(BYTECODE) as ProgramName[]) programs.#loadProgram(name);
       return programs;
     } catch (error) {
@@ -99,6 +106,11 @@ export class FastPathPrograms {
   /** Descriptor of the map that holds the {@link EntryTable}. */
   get entriesFd(): number {
     return this.#fdOf('entries');
+  }
+
+  /** Descriptor of the map that holds the recorder's rings. */
+  get recordsFd(): number {
+    return this.#fdOf('records');
   }
 
   /** Returns the descriptor of a program, or -1 after {@link close}. */
@@ -152,10 +164,13 @@ export class FastPathPrograms {
     return this.#fds.get(name) ?? -1;
   }
 
-  #openMap(name: MapName, store: MapStore | undefined): void {
-    const keptAs = `bpf map ${name}, version ${LAYOUT.mapsVersion}`;
+  #openMap(name: MapName, store: MapStore | undefined, recorderBytes: number): void {
+    const isSized = name === 'records';
+    const format = isSized ? recordsFormat(recorderBytes) : `version ${LAYOUT.mapsVersion}`;
+    const elements = isSized ? recordSlots(recorderBytes) : MAPS[name].elements;
+    const keptAs = `bpf map ${name}, ${format}`;
     const kept = store?.take(keptAs);
-    const fd = kept ?? createMap({ name: `weft_${name}`, keyBytes: 4, ...MAPS[name] });
+    const fd = kept ?? createMap({ name: `weft_${name}`, keyBytes: 4, ...MAPS[name], elements });
     this.#fds.set(name, fd);
     if (kept === undefined) store?.keep(keptAs, fd);
   }

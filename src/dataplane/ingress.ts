@@ -282,7 +282,7 @@ export class Ingress {
     size: number,
     nowMs: number,
   ): number {
-    const { arena, counters, decide, probes, secure } = this.#deps;
+    const { arena, counters, decide, hooks, probes, secure } = this.#deps;
     const length = Math.min(size, end - at);
     const vni = readVxlanVni(arena.view, at, length);
     const network = decide.networks.get(vni);
@@ -301,11 +301,13 @@ export class Ingress {
     const frameBytes = isSuperframe
       ? joined.headerBytes + joined.payloadBytes
       : length - VXLAN_HEADER_BYTES;
-    if (this.#deps.hooks.active) this.#capture(peer, vni, frame, frameBytes);
+    hooks.arrived(CROSSING_PEER_IN, vni, frame, frameBytes);
+    if (hooks.active) this.#capture(peer, vni, frame, frameBytes);
     const partialStart = isSuperframe
       ? joined.checksumStart
       : partialChecksumStart(arena.view, this.#deps.checksum, frame, frameBytes);
     const decision = decide.fromVtep(network, frame, frameBytes, partialStart !== 0, nowMs);
+    hooks.decided(decision, nowMs);
     if (decision.action === 'drop') {
       counters.drop(decision.drop);
       peer.count(PEER_DROPS_IN, joined.segments);

@@ -188,7 +188,9 @@ export class PortWriter {
   #count(written: number, frameBytes: number): void {
     if (written < 0) {
       // EIO means that the interface is down, for example while its task starts or stops.
-      this.#counters.drop(this.#calls.errno() === EIO ? PORT_DOWN : PORT_WRITE_FAILED);
+      const reason = this.#calls.errno() === EIO ? PORT_DOWN : PORT_WRITE_FAILED;
+      this.#counters.drop(reason);
+      this.#hooks.dropped(reason);
       return;
     }
     this.#counters.add(FRAMES_OUT, 1);

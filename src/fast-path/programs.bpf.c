@@ -24,6 +24,7 @@
 #define TCP_ACK 0x10
 #define TCP_EVENTS 0x27 // FIN, SYN, RST and URG.
 #define VXLAN_HAS_VNI 0x08000000
+#define NS_PER_SECOND 1000000000
 #define SOURCE_PORT_MIN 49152 // RFC 7348, section 5.
 // Flags of bpf_skb_adjust_room since Linux 6.3.
 #define DECAP_TO_IPV4 (1ULL << 7)
@@ -60,6 +61,7 @@ struct frame {
 	struct match match;
 	struct action action;
 	__u32 hash;
+	__u32 way; // Position of the entry in its set.
 	__u32 ip_bytes;
 	__u32 header_bytes; // IP and transport headers.
 };
@@ -264,6 +266,7 @@ INLINE struct entry *find(struct frame *frame)
 		if (!are_equal(&entry->match, &frame->match, sizeof(frame->match)))
 			continue;
 		frame->action = entry->action;
+		frame->way = way;
 		return __sync_fetch_and_add(&set->tags[way], 0) == tag ? entry : NULL;
 	}
 	return NULL;
@@ -277,6 +280,93 @@ INLINE void count(struct __sk_buff *skb, const struct frame *frame, struct entry
 
 	__sync_fetch_and_add(&entry->packets, segments);
 	__sync_fetch_and_add(&entry->bytes, payload + segments * (ETH_HLEN + frame->header_bytes));
+}
+
+// Adds a packet to its flow's load, as `FlowMeters` in flow-meters.ts does. Returns the ring for the
+// packet, or RINGS to omit the packet. A race between CPUs only miscounts.
+INLINE __u32 choose_ring(struct meter *meter, __u32 tick)
+{
+	__u32 leak = (__u16)(tick - meter->tick) * LOAD_LEAK;
+	__u32 load = meter->load > leak ? meter->load - leak : 0;
+
+	meter->tick = tick;
+	meter->load = load < LOAD_MAX ? load + 1 : LOAD_MAX;
+	if (load < LOAD_BURST)
+		return load < LOAD_QUIET ? RING_QUIET : RING_BURST;
+	return leak ? RING_SAMPLE : RINGS;
+}
+
+// Returns the oldest record of a ring, or NULL if the ring takes no record now.
+INLINE struct record *claim_record(__u32 index, __u32 tick)
+{
+	struct recorder *recorder = bpf_map_lookup_elem(&records, &(__u32){0});
+
+	if (!recorder)
+		return NULL;
+	struct ring *ring = &recorder->rings[RING_QUIET];
+
+	if (index == RING_BURST)
+		ring = &recorder->rings[RING_BURST];
+	if (index == RING_SAMPLE) {
+		ring = &recorder->rings[RING_SAMPLE];
+		if ((__s32)(tick - recorder->sample_tick) > 0) {
+			recorder->sample_tick = tick;
+			recorder->samples = 0;
+		}
+		if (recorder->samples++ >= recorder->samples_max)
+			return NULL;
+	}
+	__u32 slots = ring->slots;
+
+	if (!slots)
+		return NULL;
+	return bpf_map_lookup_elem(&records,
+				   &(__u32){ring->first + __sync_fetch_and_add(&ring->written, 1) % slots});
+}
+
+// Records the headers of the packet whose IP header is at the offset `at`. Call this function before
+// NAT and before `count`. Most packets of a heavy flow only update the flow's meter.
+INLINE void record(struct __sk_buff *skb, __u32 at, const struct frame *frame,
+		   const struct entry *entry)
+{
+	__u32 slot = (frame->hash >> (32 - SET_BITS)) * WAYS + frame->way;
+	struct meter *meter = bpf_map_lookup_elem(&meters, &slot);
+	__u32 scope = entry->scope ?: entry->out_scope;
+
+	if (!meter || !scope) // Only the probes of the fast path port have no network.
+		return;
+	if (!entry->packets)
+		*meter = (struct meter){};
+	__u32 tick = bpf_ktime_get_coarse_ns() >> TICK_BITS;
+	__u32 ring = choose_ring(meter, tick);
+	struct record *record = ring == RINGS ? NULL : claim_record(ring, tick);
+
+	if (!record) {
+		meter->omitted++;
+		return;
+	}
+	__u64 now = bpf_ktime_get_ns();
+	__u32 sender = frame->match.vni ? FROM_PEER : entry->scope ? FROM_TASK : FROM_HOST;
+	__u64 bytes = frame->header_bytes;
+
+	// Keeps the compiler from checking a copy of the register, which older verifiers cannot follow.
+	asm volatile("" : "+r"(bytes));
+	if (bytes > RECORD_HEADERS_MAX - ETH_HLEN)
+		bytes = RECORD_HEADERS_MAX - ETH_HLEN;
+	__sync_lock_test_and_set(&record->stamp, 0);
+	if (bytes < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, at, record->headers + ETH_HLEN, bytes))
+		return;
+	copy(record->headers, &frame->match.ethernet, ETH_HLEN);
+	copy(record->receiver, frame->action.macs, ETH_ALEN);
+	record->seconds = now / NS_PER_SECOND;
+	record->place = sender << 24 | scope;
+	record->frame_bytes = ETH_HLEN + frame->ip_bytes;
+	record->omitted = meter->omitted;
+	record->rule = 0;
+	record->drop = 0;
+	record->header_bytes = ETH_HLEN + bytes;
+	meter->omitted = 0;
+	__sync_lock_test_and_set(&record->stamp, STAMP_USED | now % NS_PER_SECOND);
 }
 
 // Applies NAT to the TCP or UDP packet whose IP header is at the offset `at`.
@@ -450,7 +540,7 @@ INLINE const struct route *route_to_vtep(struct __sk_buff *skb, const struct fra
 }
 
 // Encapsulates the frame and sends it to a VTEP. The agent handles packets above the path MTU.
-INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame)
+INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame, const struct entry *entry)
 {
 	const struct action *action = &frame->action;
 	const struct settings *own = read_settings();
@@ -469,6 +559,7 @@ INLINE int to_vtep(struct __sk_buff *skb, const struct frame *frame)
 	// The helper refuses a packet that is already a tunnel packet of the task.
 	if (!route || bpf_skb_adjust_room(skb, overhead, BPF_ADJ_ROOM_MAC, flags))
 		return MISS;
+	record(skb, ETH_HLEN + overhead, frame, entry);
 
 	__u32 udp_bytes = sizeof(struct tunnel) + ETH_HLEN + frame->ip_bytes;
 	struct ethhdr *ethernet = bytes_at(skb, 0, ETH_HLEN);
@@ -499,7 +590,9 @@ INLINE int from_port(struct __sk_buff *skb, bool is_ingress)
 	if (!entry)
 		return MISS;
 	entry->action.is_from_socket = skb->sk != NULL;
-	int verdict = frame.action.target == TO_VTEP ? to_vtep(skb, &frame) :
+	if (frame.action.target != TO_VTEP)
+		record(skb, ETH_HLEN, &frame, entry);
+	int verdict = frame.action.target == TO_VTEP ? to_vtep(skb, &frame, entry) :
 						       to_port(skb, &frame, is_ingress);
 
 	if (verdict != MISS)
@@ -561,6 +654,7 @@ PROGRAM(from_tunnel)
 	struct entry *entry = parse(skb, 0, &frame) ? find(&frame) : NULL;
 
 	if (entry) {
+		record(skb, ETH_HLEN, &frame, entry);
 		count(skb, &frame, entry);
 		return to_port(skb, &frame, true);
 	}
@@ -647,6 +741,7 @@ PROGRAM(from_underlay)
 
 	if (bpf_skb_adjust_room(skb, -inner, BPF_ADJ_ROOM_MAC, flags))
 		return MISS;
+	record(skb, ETH_HLEN, &frame, entry);
 	count(skb, &frame, entry);
 	return to_port(skb, &frame, true);
 }

@@ -72,7 +72,7 @@ struct entry {
 	// The programs count each segment of a superframe, with its headers.
 	__u64 packets;
 	__u64 bytes;
-	// Only the agent uses these fields.
+	// Only the agent writes these fields.
 	double reported_bytes;
 	__u32 reported_packets;
 	__u32 scope;
@@ -112,9 +112,66 @@ struct miss {
 	__u32 vni;
 };
 
+// The recorder keeps each kind of packet in a ring of its own, so that no kind displaces another.
+enum ring_index { RING_QUIET, RING_BURST, RING_SAMPLE, RING_CONTROL, RING_DROP, RINGS };
+
+// A tick of the recorder lasts 2^27 ns, or 134 ms.
+#define TICK_BITS 27
+// Each packet adds one to the load of its flow, and each tick subtracts LOAD_LEAK. The recorder
+// samples a flow whose load exceeds LOAD_BURST. LOAD_MAX keeps such a flow above that limit.
+#define LOAD_LEAK 8
+#define LOAD_QUIET 16
+#define LOAD_BURST 128
+#define LOAD_MAX (LOAD_BURST + 3 * LOAD_LEAK)
+
+// Recent traffic of one entry.
+struct meter {
+	__u16 tick;
+	__u16 load;
+	__u32 omitted; // Packets since the last recorded packet.
+};
+
+// Sender of a recorded packet. FROM_SWITCH marks an answer of the agent to such a sender.
+enum sender { FROM_TASK, FROM_HOST, FROM_PEER, FROM_SWITCH = 4 };
+
+#define RECORD_HEADERS_MAX 96
+#define STAMP_USED 0x80000000
+
+// Headers of one packet, as they were before NAT.
+struct record {
+	__u32 stamp;   // STAMP_USED and the nanoseconds. Zero while a writer fills the record.
+	__u32 seconds; // CLOCK_MONOTONIC.
+	__u32 place;   // VNI, with the sender in the high byte.
+	__u32 frame_bytes;
+	__u32 omitted;
+	__u32 rule;              // Number of the rule that refused the packet, or 0.
+	__u8 receiver[ETH_ALEN]; // Destination MAC after the switch.
+	__u8 drop;               // Index of the drop reason plus one, or 0.
+	__u8 header_bytes;
+	__u8 headers[RECORD_HEADERS_MAX];
+};
+
+struct ring {
+	__u32 written; // Number of records so far. All CPUs and packet threads add to it.
+	__u32 first;   // Index of the ring's first element.
+	__u32 slots;
+};
+
+// First element of the recorder's map.
+struct recorder {
+	struct ring rings[RINGS];
+	// All flows share a budget of samples per tick, so that their ring always lasts a minute.
+	__u32 sample_tick;
+	__u32 samples;
+	__u32 samples_max;
+	__u32 start_seconds;
+};
+
 // The loader replaces these symbols with descriptors of maps.
 extern char entries;  // Array of struct set, which the agent maps into its memory.
 extern char links;    // Hash table from an interface index to the interface that gets its misses.
+extern char meters;   // Array of struct meter, one per entry.
+extern char records;  // Array of a struct recorder and many struct record, which the agent maps.
 extern char routes;   // Per-CPU array of struct route.
 extern char settings; // Array of one struct settings.
 
@@ -165,12 +222,49 @@ EXPORT(routes, ROUTES);
 EXPORT(routeBytes, sizeof(struct route));
 EXPORT(missBytes, sizeof(struct miss));
 EXPORT(missVni, offsetof(struct miss, vni));
+EXPORT(ringQuiet, RING_QUIET);
+EXPORT(ringBurst, RING_BURST);
+EXPORT(ringSample, RING_SAMPLE);
+EXPORT(ringControl, RING_CONTROL);
+EXPORT(ringDrop, RING_DROP);
+EXPORT(tickBits, TICK_BITS);
+EXPORT(loadLeak, LOAD_LEAK);
+EXPORT(loadQuiet, LOAD_QUIET);
+EXPORT(loadBurst, LOAD_BURST);
+EXPORT(loadMax, LOAD_MAX);
+EXPORT(meterBytes, sizeof(struct meter));
+EXPORT(fromTask, FROM_TASK);
+EXPORT(fromHost, FROM_HOST);
+EXPORT(fromPeer, FROM_PEER);
+EXPORT(fromSwitch, FROM_SWITCH);
+EXPORT(stampUsed, STAMP_USED);
+EXPORT(recordBytes, sizeof(struct record));
+EXPORT(recordHeadersMax, RECORD_HEADERS_MAX);
+EXPORT(recordSeconds, offsetof(struct record, seconds));
+EXPORT(recordPlace, offsetof(struct record, place));
+EXPORT(recordFrameBytes, offsetof(struct record, frame_bytes));
+EXPORT(recordOmitted, offsetof(struct record, omitted));
+EXPORT(recordRule, offsetof(struct record, rule));
+EXPORT(recordReceiver, offsetof(struct record, receiver));
+EXPORT(recordDrop, offsetof(struct record, drop));
+EXPORT(recordHeaderBytes, offsetof(struct record, header_bytes));
+EXPORT(recordHeaders, offsetof(struct record, headers));
+EXPORT(ringBytes, sizeof(struct ring));
+EXPORT(ringFirst, offsetof(struct ring, first));
+EXPORT(ringSlots, offsetof(struct ring, slots));
+EXPORT(recorderSampleTick, offsetof(struct recorder, sample_tick));
+EXPORT(recorderSamples, offsetof(struct recorder, samples));
+EXPORT(recorderSamplesMax, offsetof(struct recorder, samples_max));
+EXPORT(recorderStartSeconds, offsetof(struct recorder, start_seconds));
 
 // Helpers of bpf-helpers(7). Linux 5.15 has all of them.
 #define HELPER(result, name, ...) static result (*const bpf_##name)(__VA_ARGS__) = (void *)BPF_FUNC_##name
 
 HELPER(void *, map_lookup_elem, void *map, const void *key);
 HELPER(__u64, jiffies64, void);
+HELPER(__u64, ktime_get_ns, void);
+HELPER(__u64, ktime_get_coarse_ns, void);
+HELPER(long, skb_load_bytes, void *skb, __u32 offset, void *to, __u32 length);
 HELPER(long, skb_pull_data, void *skb, __u32 length);
 HELPER(long, skb_store_bytes, void *skb, __u32 offset, const void *from, __u32 length, __u64 flags);
 HELPER(__s64, csum_diff, const void *from, __u32 from_size, const void *to, __u32 to_size, __u32 seed);

@@ -37,6 +37,8 @@ export interface HostOptions {
   readonly fastPath: 'auto' | 'off';
   /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
   readonly fastPathPort?: number;
+  /** Size of the recorder of packet headers. 0 turns the recorder off. */
+  readonly recorderBytes: number;
   readonly netnsPrefix: string;
   /** Labels that the node reports to the managers. */
   readonly labels: Readonly<Record<string, string>>;

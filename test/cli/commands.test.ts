@@ -597,6 +597,7 @@ test('`agent` validates its flags before it starts the agent', async (t) => {
     dataPathPort: 4789,
     udpSegmentation: true,
     fastPath: 'auto',
+    recorderBytes: 4 * 1024 * 1024,
     metricsAddress: { host: '127.0.0.1', port: 9477 },
     dns: { stub: { host: '127.0.0.89', port: 53 }, upstreams: [] },
     logLevel: 'info',

@@ -65,6 +65,8 @@ export interface FastPathOptions {
   /** True if no interface has the advertised address. */
   readonly isAddressMissing: boolean;
   readonly packetThreads: number;
+  /** Size of the recorder. Defaults to 0, which records nothing. */
+  readonly recorderBytes?: number;
 }
 
 /**
@@ -255,7 +257,7 @@ export class FastPath {
 
   async #activate(): Promise<void> {
     const { log, fdStore } = this.#deps;
-    const programs = FastPathPrograms.load(fdStore);
+    const programs = FastPathPrograms.load(fdStore, this.#options.recorderBytes);
     this.#programs = programs;
     this.#tunnel = new FastPathTunnel(
       {
@@ -276,7 +278,7 @@ export class FastPath {
     const { log, fdStore } = this.#deps;
     try {
       const hasVeths = (await ownLinks()).some(({ kind }) => kind === 'veth');
-      if (hasVeths) this.#programs = FastPathPrograms.load(fdStore);
+      if (hasVeths) this.#programs = FastPathPrograms.load(fdStore, this.#options.recorderBytes);
     } catch (error) {
       log.warn({ error: String(error) }, 'cannot load the BPF programs for existing veths');
     }

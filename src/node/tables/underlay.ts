@@ -1,5 +1,6 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import { formatIpPort, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/ip.ts';
+import { RecorderMemory } from '../../dataplane/capture-memory.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { DataPlane } from '../../dataplane/data-plane.ts';
 import type { PacketThread } from '../../dataplane/packet-thread.ts';
@@ -47,6 +48,8 @@ export interface UnderlayTransportOptions extends FastPathOptions {
 export class UnderlayTransport {
   readonly dataPlane: DataPlane;
   readonly fastPath: FastPath;
+  /** Rings of the recorder. Undefined if the recorder is off. */
+  readonly recorder: RecorderMemory | undefined;
   /** Index of each peer in the data plane's traffic counters. */
   readonly slots: PeerSlots;
   /** Monitor of the MTU and quality of the underlay paths to the peers' VTEPs. */
@@ -59,14 +62,18 @@ export class UnderlayTransport {
   private constructor(
     deps: UnderlayTransportDeps,
     options: UnderlayTransportOptions,
-    dataPlane: DataPlane,
-    fastPath: FastPath,
+    {
+      dataPlane,
+      fastPath,
+      recorder,
+    }: Pick<UnderlayTransport, 'dataPlane' | 'fastPath' | 'recorder'>,
   ) {
     const { clock, random, log, failed } = deps;
     const { identity, encryptionKey: privateKey, underlayMtuBytes } = options;
     const { clusterId, generation, advertiseAddress } = identity;
     this.dataPlane = dataPlane;
     this.fastPath = fastPath;
+    this.recorder = recorder;
     this.#underlayMtuBytes = underlayMtuBytes;
     this.#ipv6 = isIpv6(parseIp(advertiseAddress));
     const apply = (commands: readonly DataPlaneCommand[]) => dataPlane.apply(commands);
@@ -100,9 +107,15 @@ export class UnderlayTransport {
     threads?: readonly PacketThread[],
   ): Promise<UnderlayTransport> {
     const fastPath = await FastPath.open(deps, options);
+    const { recorderBytes = 0 } = options;
+    let recorder: RecorderMemory | undefined;
     try {
-      return await UnderlayTransport.#start(deps, options, fastPath, threads);
+      if (recorderBytes > 0) {
+        recorder = new RecorderMemory(deps.fdStore, recorderBytes, fastPath.programs?.recordsFd);
+      }
+      return await UnderlayTransport.#start(deps, options, { fastPath, recorder }, threads);
     } catch (error) {
+      recorder?.close();
       await fastPath.abandon();
       await fastPath.close();
       throw error;
@@ -112,7 +125,7 @@ export class UnderlayTransport {
   static async #start(
     deps: UnderlayTransportDeps,
     options: UnderlayTransportOptions,
-    fastPath: FastPath,
+    { fastPath, recorder }: Pick<UnderlayTransport, 'fastPath' | 'recorder'>,
     threads: readonly PacketThread[] | undefined,
   ): Promise<UnderlayTransport> {
     const { random, fdStore, onFailure, onPortGone } = deps;
@@ -132,6 +145,7 @@ export class UnderlayTransport {
         linkMtuBytes,
         udpSegmentation,
         fastPathEntriesFd: fastPath.entriesFd,
+        recorder: recorder?.place,
         onFailure,
         onPortGone,
         sockets: underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads),
@@ -142,7 +156,7 @@ export class UnderlayTransport {
       },
       threads,
     );
-    transport = new UnderlayTransport(deps, options, dataPlane, fastPath);
+    transport = new UnderlayTransport(deps, options, { dataPlane, fastPath, recorder });
     await fastPath.connect(dataPlane);
     return transport;
   }
@@ -165,6 +179,7 @@ export class UnderlayTransport {
     this.paths.close();
     this.encryption.close();
     await this.dataPlane.close();
+    this.recorder?.close();
     await this.fastPath.close();
   }
 }
