@@ -54,6 +54,9 @@
 # UDP port for VXLAN traffic of the fast path. The default is the cluster's data path port plus one. Example:
 #fast-path-port: 4790
 
+# Memory for the packet headers of the last minute: 1MiB to 64MiB, or off.
+#recorder: 4MiB
+
 # Address of the Prometheus metrics endpoint. "none" disables the endpoint.
 #metrics-addr: 127.0.0.1:9477
 

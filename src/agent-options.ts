@@ -77,6 +77,8 @@ export interface AgentOptions {
   readonly fastPath: 'auto' | 'off';
   /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
   readonly fastPathPort?: number;
+  /** Size of the recorder of packet headers. 0 turns the recorder off. */
+  readonly recorderBytes: number;
   /** Address that serves `/metrics`. Absent if metrics are off. */
   readonly metricsAddress?: ListenAddress;
   /** DNS options. Absent if the agent serves no DNS. */

@@ -6,6 +6,7 @@ import type { SessionActivity } from '../noise/secure-peer.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
 import type { RuleChange } from '../rules/rule-table.ts';
 import type { CaptureFilter } from './capture-hooks.ts';
+import type { RecorderPlace } from './capture-memory.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 
 /**
@@ -334,4 +335,6 @@ export interface DataPlaneWorkerData {
   readonly fragments: SharedArrayBuffer;
   /** Memory address of the fast path's mapped entry table. Absent without a fast path. */
   readonly entriesAddress?: number;
+  /** Rings of the recorder. Undefined if the recorder is off. */
+  readonly recorder?: RecorderPlace | undefined;
 }

@@ -6,7 +6,8 @@ import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
 import { addressOf, close } from '../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
-import type { CaptureFilter } from './capture-hooks.ts';
+import { type CaptureFilter, ringBytesFor } from './capture-hooks.ts';
+import type { RecorderPlace } from './capture-memory.ts';
 import { MergedCapture } from './capture-merge.ts';
 import { type CaptureRecords, CaptureRingReader, makeCaptureRing } from './capture-ring.ts';
 import type {
@@ -53,6 +54,8 @@ export interface DataPlaneOptions {
   readonly flowFile: string;
   /** Descriptor of the BPF map with the fast path's entries. Absent without a fast path. */
   readonly fastPathEntriesFd?: number | undefined;
+  /** Rings of the recorder, which must outlive the data plane. Absent if the recorder is off. */
+  readonly recorder?: RecorderPlace | undefined;
   /** Called when the TAP of a switch port has disappeared. */
   readonly onPortGone: (portId: number) => void;
   /** Called with each event for path MTU discovery. */
@@ -150,6 +153,7 @@ export class DataPlane {
       hashKey: random.bytes(8),
       flowCapacity: FLOW_CAPACITY,
       flowFile,
+      recorder: options.recorder,
       fragments: new SharedArrayBuffer(FRAGMENT_TABLE_BYTES),
     };
     const dataPlane = new DataPlane(options, shared, threads);
@@ -229,7 +233,7 @@ export class DataPlane {
    */
   async capture(filter: CaptureFilter): Promise<RunningCapture> {
     const id = this.#nextCapture++;
-    const rings = this.#threads.map(() => makeCaptureRing());
+    const rings = this.#threads.map(() => makeCaptureRing(ringBytesFor(filter)));
     await this.apply([{ kind: 'setCapture', id, filter, rings }]);
     const stop = async (): Promise<void> => {
       // A capture needs no stopping once the packet threads have exited.

@@ -14,6 +14,7 @@ import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
 import { type FlowSharing, flowHeaderBytes, flowTableBytes } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
+import { openRecorder } from './capture-recorder.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
@@ -91,6 +92,7 @@ const BYTES_IN = trafficIndex('port-bytes-in');
 const WAKEUPS = trafficIndex('wakeups');
 const EVICTED = trafficIndex('flows-evicted');
 const RUNT = dropIndex('runt');
+const TOO_BIG = dropIndex('too-big');
 const SEND_FAILED = dropIndex('send-failed');
 
 /**
@@ -146,7 +148,7 @@ export class PacketLoop {
     this.#counters = new Counters(data.counters, place.index);
     const checksum = loadChecksumKernel(arena.memory);
     this.#receiver = new VxlanReceiver(arena, data.socket, isIpv6(data.vtepAddress));
-    this.#hooks = new CaptureHooks(arena, CLOCK);
+    this.#hooks = new CaptureHooks(arena, CLOCK, openRecorder(arena.view, data.recorder));
     this.#peers = new Peers(data.linkMtuBytes, new PeerCounters(data.peerCounters, place.index));
     const peers = this.#peers;
     const secure = this.#makeSessions(peers);
@@ -357,6 +359,7 @@ export class PacketLoop {
       return;
     }
     this.#counters.add(BYTES_IN, length);
+    this.#hooks.arrived(CROSSING_PORT_IN, port.scope, frame, length);
     if (this.#hooks.active) {
       this.#hooks.frame(CROSSING_PORT_IN, port.scope, port.id, frame, length);
     }
@@ -365,6 +368,7 @@ export class PacketLoop {
     const flows = port.ifindex === 0 ? undefined : this.#fastPath?.flows;
     flows?.arriving(frame);
     const decision = this.#switch.fromPort(port, frame, length, offload.needsChecksum, nowMs);
+    this.#hooks.decided(decision, nowMs);
     flows?.fromPort(port, nowMs);
     switch (decision.action) {
       case 'port':
@@ -377,7 +381,10 @@ export class PacketLoop {
         const { packet } = this.#switch;
         const mtuBytes = this.#egress.send(packet, offload, decision.vni, decision.peer);
         if (mtuBytes === 0) this.#keepFrame(length);
-        else this.#answer(port, this.#switch.tooBig(port, mtuBytes, nowMs));
+        else {
+          this.#hooks.dropped(TOO_BIG, this.#switch.tooBig(port, mtuBytes, nowMs));
+          this.#answer(port, decision);
+        }
         return;
       }
       case 'back':

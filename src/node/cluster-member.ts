@@ -276,7 +276,7 @@ export class ClusterMember {
   async #startNode(threads: readonly PacketThread[] | undefined): Promise<void> {
     const { log, engine, reconciler, files, onFailure, onRemoved } = this.#deps;
     const { stateDirectory, runDirectory, netnsPrefix, packetThreads, dns } = this.#options;
-    const { udpSegmentation, fastPath, fastPathPort } = this.#options;
+    const { udpSegmentation, fastPath, fastPathPort, recorderBytes } = this.#options;
     const encryptionKey = await files.encryptionKey.load();
     this.#node = await Node.start(
       {
@@ -303,6 +303,7 @@ export class ClusterMember {
         netnsPrefix,
         udpSegmentation,
         fastPath,
+        recorderBytes,
         ...(fastPathPort === undefined ? {} : { fastPathPort }),
         description: describeHost(this.#options, encryptionKey),
         gossipKeyFile: files.gossipKeys,

@@ -74,6 +74,8 @@ export interface NodeOptions {
   readonly fastPath: 'auto' | 'off';
   /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
   readonly fastPathPort?: number;
+  /** Size of the recorder of packet headers. 0 turns the recorder off. */
+  readonly recorderBytes: number;
   /** Name prefix of the tasks' network namespaces. */
   readonly netnsPrefix: string;
   /** DNS options. Absent if the node serves no DNS. */

@@ -165,6 +165,7 @@ function addNetworkFlags(command: WeftCommand): void {
       '--fast-path-port <port>',
       "UDP port for VXLAN traffic of the fast path (default: the cluster's data path port plus one)",
     )
+    .option('--recorder <size|off>', 'Memory for the packet headers of the last minute', '4MiB')
     .option(
       '--metrics-addr <host:port>',
       'Address of the Prometheus metrics endpoint; "none" disables it',

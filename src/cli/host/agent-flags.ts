@@ -8,6 +8,7 @@ import {
   type NodeResource,
 } from '../../agent-options.ts';
 import { parseIp } from '../../core/ip.ts';
+import { parseSizeBytes } from '../../core/units.ts';
 import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Pair, PORT_MAX, parseHostAndPort } from '../common/values.ts';
@@ -110,6 +111,12 @@ const agentFlags = z.object({
   udpSegmentation: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPath: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPathPort: portNumber.optional(),
+  recorder: z
+    .string()
+    .transform((text) => (text === 'off' ? 0 : parseSizeBytes(text) || Number.NaN))
+    .refine((bytes) => bytes === 0 || (bytes >= 2 ** 20 && bytes <= 2 ** 26), {
+      error: 'a size from 1MiB to 64MiB, or off',
+    }),
   metricsAddr: z.union([z.literal('none').transform(() => undefined), listenAddress], {
     error: 'host:port, or none',
   }),
@@ -230,6 +237,7 @@ export function toAgentOptions(
     ...(data.packetThreads === undefined ? {} : { packetThreads: data.packetThreads }),
     udpSegmentation: data.udpSegmentation === 'auto',
     fastPath: data.fastPath,
+    recorderBytes: data.recorder,
     ...(data.fastPathPort === undefined ? {} : { fastPathPort: data.fastPathPort }),
     ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
     ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
