@@ -22,6 +22,7 @@ export async function bundlePage(source) {
     absWorkingDir: source,
     entryPoints: [
       { in: `${FOLDER}/page.tsx`, out: 'page' },
+      { in: `${FOLDER}/map/map-worker.ts`, out: 'map-worker' },
       { in: `${FOLDER}/styles/page.css`, out: 'page' },
     ],
     outdir: 'page',

@@ -1,0 +1,47 @@
+// Formats numbers so that they are short, and so that a small value never looks like zero.
+
+const PREFIXES = ['', 'k', 'M', 'G', 'T', 'P'];
+const NAME_ORDER = new Intl.Collator('en', { numeric: true });
+
+/** Compares names in natural order, so `web.2` sorts before `web.10`. */
+export const byName: (a: string, b: string) => number = NAME_ORDER.compare;
+
+function round(value: number): string {
+  if (value > 0 && value < 0.01) return '<0.01';
+  return String(Number(value.toFixed(value < 1 ? 2 : value < 10 ? 1 : 0)));
+}
+
+function scale(value: number): readonly [digits: string, prefix: string] {
+  const power = PREFIXES.findLastIndex((_, at) => at === 0 || value >= 999.5 * 1_000 ** (at - 1));
+  return [round(value / 1_000 ** power), PREFIXES[power] ?? ''];
+}
+
+/** Formats a count: `12`, `1.2k`. */
+export function formatCount(count: number): string {
+  return scale(count).join('');
+}
+
+/** Formats a size with decimal prefixes: `1.2 MB`. */
+export function formatBytes(bytes: number): string {
+  return `${scale(Math.round(bytes)).join(' ')}B`;
+}
+
+/** Formats a short duration: `0.42 ms`, `1.5 s`. */
+export function formatMs(ms: number): string {
+  return ms < 999.5 ? `${round(ms)} ms` : `${round(ms / 1_000)} s`;
+}
+
+/** Formats a ratio from 0 to 1: `2.5%`. */
+export function formatPercent(ratio: number): string {
+  return `${round(ratio * 100)}%`;
+}
+
+/** Formats the time of day in the browser's time zone: `14:03:09`. */
+export function formatTime(atMs: number): string {
+  return new Date(atMs).toTimeString().slice(0, 8);
+}
+
+/** Formats a count with a regular noun: `1 node`, `3 nodes`. */
+export function countOf(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}

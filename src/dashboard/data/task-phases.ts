@@ -1,0 +1,14 @@
+import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
+
+/** Groups of task states that look different, in the order of a legend. */
+export const TASK_PHASES = ['running', 'starting', 'failed', 'unknown', 'stopped'] as const;
+
+export type TaskPhase = (typeof TASK_PHASES)[number];
+
+/** Returns the phase of a task. A task on a node that does not answer is `unknown`. */
+export function phaseOf({ state }: TaskRow, node: NodeRow | undefined): TaskPhase {
+  if (state === 'failed' || state === 'rejected') return 'failed';
+  if (state === 'complete' || state === 'shutdown' || state === 'remove') return 'stopped';
+  if (state === 'orphaned' || node?.state === 'down' || node?.state === 'silent') return 'unknown';
+  return state === 'running' ? 'running' : 'starting';
+}

@@ -1,0 +1,155 @@
+import type { VNode } from 'preact';
+import type { DashboardState, NodeDetails, NodeRow, PathRow } from '../../core/dashboard-types.ts';
+import { byName, countOf, formatBytes, formatCount, formatMs } from '../data/figures.ts';
+import { useAnswer } from '../data/live-cluster.ts';
+import { hrefOf } from '../data/page-routes.ts';
+import { EventsPanel } from '../panels/events-panel.tsx';
+import { OwnFindings } from '../panels/health-panel.tsx';
+import { Loss, NODE_ICONS } from '../panels/nodes-panel.tsx';
+import { TasksPanel } from '../panels/tasks-panel.tsx';
+import { type Column, DataTable } from '../widgets/data-table.tsx';
+import {
+  Ago,
+  Command,
+  Empty,
+  Facts,
+  NodeLink,
+  Notice,
+  PageTitle,
+  Panel,
+} from '../widgets/elements.tsx';
+import { Icon } from '../widgets/icons.tsx';
+
+/** Interval between two requests for a node's details. */
+const REFRESH_MS = 2_000;
+
+const PATH_COLUMNS: readonly Column<PathRow>[] = [
+  {
+    title: 'Peer',
+    kind: 'key',
+    value: ({ peer }) => peer,
+    cell: ({ peer }) => <NodeLink name={peer} />,
+  },
+  { title: 'State', value: ({ state }) => state },
+  { title: 'MTU', kind: 'number', value: ({ mtuBytes }) => mtuBytes },
+  {
+    title: 'Round trip',
+    kind: 'number',
+    value: ({ rttMs }) => rttMs,
+    cell: ({ rttMs }) => (rttMs === undefined ? undefined : formatMs(rttMs)),
+  },
+  {
+    title: 'Loss',
+    kind: 'number',
+    value: ({ lossRatio }) => lossRatio,
+    cell: ({ lossRatio }) => <Loss ratio={lossRatio} />,
+  },
+];
+const DROP_COLUMNS: readonly Column<readonly [string, number]>[] = [
+  { title: 'Reason', kind: 'key', value: ([reason]) => reason },
+  {
+    title: 'Packets',
+    kind: 'number',
+    value: ([, count]) => count,
+    cell: ([, count]) => formatCount(count),
+  },
+];
+
+/** Shows a node with its tasks, its paths to other nodes and its dropped packets. */
+export function NodePage({
+  state,
+  name,
+}: {
+  readonly state: DashboardState;
+  readonly name: string;
+}): VNode {
+  const node = findNode(state, name);
+  if (node !== undefined) return <KnownNode state={state} node={node} />;
+  return (
+    <>
+      <PageTitle kind="Node" title={name} />
+      <Empty>
+        The cluster has no node with this name or id.
+        <Command text="weft node ls" />
+      </Empty>
+    </>
+  );
+}
+
+/** Finds a node by its id or its host name. */
+export function findNode({ nodes }: DashboardState, key: string): NodeRow | undefined {
+  return nodes.find(({ id }) => id === key) ?? nodes.find(({ name }) => name === key);
+}
+
+function KnownNode({
+  state,
+  node,
+}: {
+  readonly state: DashboardState;
+  readonly node: NodeRow;
+}): VNode {
+  const { id, name, load } = node;
+  const { body, error } = useAnswer<NodeDetails>(`node?${new URLSearchParams({ id })}`, REFRESH_MS);
+  const isAbout = (item: { readonly node?: string }): boolean => item.node === name;
+  const paths = body?.paths.toSorted((a, b) => byName(a.peer, b.peer)) ?? [];
+  const drops = Object.entries(body?.drops ?? {}).filter(([, count]) => count > 0);
+  const empty = (text: string) => <Empty>{body ? text : 'No report from this node.'}</Empty>;
+  return (
+    <>
+      <PageTitle kind="Node" title={name}>
+        <span class="status">
+          <Icon name={NODE_ICONS[node.state]} /> {[node.state, node.reason ?? []].flat().join(': ')}
+        </span>
+        <a href={hrefOf({ page: 'flows', q: `node:${id}` })}>Flows of this node</a>
+      </PageTitle>
+      <OwnFindings findings={state.health.findings.filter(isAbout)} />
+      {error && <Notice>{error}</Notice>}
+      <Facts
+        facts={{
+          Address: node.address,
+          Role: node.role,
+          Availability: node.availability,
+          Load: load && `${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`,
+          Memory:
+            load && `${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`,
+          'Packet path': body?.packetPath,
+          Version: node.version,
+          'Last report': node.reportedAtMs && <Ago atMs={node.reportedAtMs} />,
+          Id: id,
+        }}
+      />
+      <div class="columns">
+        <TasksPanel
+          tasks={state.tasks.filter(({ nodeId }) => nodeId === id)}
+          nodes={state.nodes}
+          without="Node"
+        />
+        <Panel title="Paths" note="to other nodes">
+          {paths.length === 0 ? (
+            empty('This node has no peers.')
+          ) : (
+            <DataTable
+              label="Paths"
+              columns={PATH_COLUMNS}
+              rows={paths}
+              keyOf={({ peer }) => peer}
+            />
+          )}
+        </Panel>
+        <EventsPanel events={state.events.filter(isAbout)} />
+        <Panel title="Dropped packets" note="since the agent started">
+          {drops.length === 0 ? (
+            empty('This node has dropped no packets.')
+          ) : (
+            <DataTable
+              label="Dropped packets"
+              columns={DROP_COLUMNS}
+              rows={drops}
+              keyOf={([reason]) => reason}
+            />
+          )}
+        </Panel>
+      </div>
+    </>
+  );
+}

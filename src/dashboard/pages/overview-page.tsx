@@ -1,0 +1,26 @@
+import type { VNode } from 'preact';
+import type { DashboardState } from '../../core/dashboard-types.ts';
+import { EventsPanel } from '../panels/events-panel.tsx';
+import { HealthPanel } from '../panels/health-panel.tsx';
+import { NodesPanel } from '../panels/nodes-panel.tsx';
+import { TrafficPanel } from '../panels/traffic-panel.tsx';
+
+/** Maximum number of nodes that leave room for the events in their column. */
+const FEW_NODES_MAX = 10;
+
+/** Shows the cluster's health, its nodes, its traffic and its changes on one screen. */
+export function OverviewPage({ state }: { readonly state: DashboardState }): VNode {
+  const { health, nodes, tasks, edges, refusals, services, events, notes = [] } = state;
+  return (
+    <>
+      <h1 class="unseen">Overview</h1>
+      <HealthPanel health={health} />
+      <div class={`overview ${nodes.length > FEW_NODES_MAX ? 'many-nodes' : ''}`}>
+        <NodesPanel nodes={nodes} tasks={tasks} />
+        <TrafficPanel edges={edges} refusals={refusals} services={services} />
+        <EventsPanel events={events} />
+      </div>
+      {notes.length > 0 && <p class="quiet">{notes.join(' ')}</p>}
+    </>
+  );
+}

@@ -1,0 +1,198 @@
+// Answers where the tasks run.
+import type { VNode } from 'preact';
+import { useMemo } from 'preact/hooks';
+import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
+import { byName, countOf, formatBytes, formatPercent } from '../data/figures.ts';
+import { useCluster } from '../data/live-cluster.ts';
+
+import { phaseOf, TASK_PHASES } from '../data/task-phases.ts';
+import { Command, Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
+import { Icon, type IconName } from '../widgets/icons.tsx';
+
+/** Maximum number of tasks whose squares have names. */
+const NAMED_TASKS_MAX = 24;
+/** Ratio from which a meter warns. */
+const HIGH_USE = 0.9;
+/** Loss ratio from which a path counts as lossy. */
+const HIGH_LOSS = 0.01;
+
+/** Symbol of each state of a node. */
+export const NODE_ICONS: Readonly<Record<NodeRow['state'], IconName>> = {
+  ready: 'ok',
+  silent: 'warning',
+  down: 'fault',
+  unknown: 'unknown',
+};
+
+/** Shows a row per node, with its load, its loss and a square for each task. */
+export function NodesPanel(props: {
+  readonly nodes: readonly NodeRow[];
+  readonly tasks: readonly TaskRow[];
+}): VNode {
+  const { nodes, tasks } = props;
+  const tasksOf = useMemo(() => {
+    const sorted = tasks.toSorted((a, b) => byName(a.name, b.name));
+    return Map.groupBy(sorted, ({ nodeId }) => nodeId);
+  }, [tasks]);
+  const unplaced = tasks.filter(({ nodeId }) => !nodes.some(({ id }) => id === nodeId));
+  const isNamed = tasks.length <= NAMED_TASKS_MAX;
+  const note = `${countOf(nodes.length, 'node')}, ${countOf(tasks.length, 'task')}`;
+  if (nodes.length === 0) {
+    return (
+      <Panel title="Nodes" class="nodes">
+        <Empty>
+          This host is in no cluster. Start one, or run weft join.
+          <Command text="weft init" />
+        </Empty>
+      </Panel>
+    );
+  }
+  return (
+    <Panel title="Nodes" class={`nodes ${isNamed ? 'named' : ''}`} note={note}>
+      <Scroller label="Nodes and their tasks">
+        <table>
+          <thead>
+            <tr>
+              <th>Node</th>
+              <th class="number" title="Load average per processor">
+                Load
+              </th>
+              <th class="number">Memory</th>
+              <th class="number" title="Highest packet loss to another node">
+                Loss
+              </th>
+              <th>Tasks</th>
+            </tr>
+          </thead>
+          <tbody>
+            {unplaced.length > 0 && (
+              <tr>
+                <th scope="row" colSpan={4} class="quiet">
+                  <Icon name="unknown" /> Without a node
+                </th>
+                <Squares tasks={unplaced} node={undefined} isNamed={isNamed} />
+              </tr>
+            )}
+            {nodes
+              .toSorted((a, b) => byName(a.name, b.name))
+              .map((node) => (
+                <tr key={node.id} data-node={node.name} data-state={node.state}>
+                  <NodeCells node={node} />
+                  <Squares tasks={tasksOf.get(node.id) ?? []} node={node} isNamed={isNamed} />
+                </tr>
+              ))}
+          </tbody>
+        </table>
+      </Scroller>
+      <footer class="legend">
+        {TASK_PHASES.map((phase) => (
+          <span key={phase}>
+            <i class={`square ${phase}`} /> {phase}
+          </span>
+        ))}
+      </footer>
+    </Panel>
+  );
+}
+
+function NodeCells({ node }: { readonly node: NodeRow }): VNode {
+  const { state, role = 'worker', availability = 'active', load, lossRatio } = node;
+  const tag = availability !== 'active' ? availability : role !== 'worker' && role;
+  return (
+    <>
+      <th scope="row">
+        <div>
+          <Icon name={NODE_ICONS[state]} label={state} />
+          <NodeLink name={node.name} id={node.id} />
+          {tag && <small>{tag}</small>}
+        </div>
+      </th>
+      {state !== 'ready' || load === undefined ? (
+        <td colSpan={3} class="absent" title={node.reason}>
+          {state === 'ready' ? 'no report' : state}
+        </td>
+      ) : (
+        <>
+          <Meter
+            ratio={load.average / load.cpus}
+            title={`${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`}
+          />
+          <Meter
+            ratio={load.memoryUsedBytes / load.memoryBytes}
+            title={`${formatBytes(load.memoryUsedBytes)} of ${formatBytes(load.memoryBytes)}`}
+          />
+          <td class="number">
+            <Loss ratio={lossRatio} />
+          </td>
+        </>
+      )}
+    </>
+  );
+}
+
+/** Shows a loss ratio, with a warning if the ratio is high. */
+export function Loss({ ratio }: { readonly ratio: number | undefined }): VNode {
+  if (ratio === undefined) return <span class="quiet">–</span>;
+  if (ratio < HIGH_LOSS) return <span class="quiet">{formatPercent(ratio)}</span>;
+  return (
+    <strong class="warning">
+      <Icon name="warning" /> {formatPercent(ratio)}
+    </strong>
+  );
+}
+
+function Meter({ ratio, title }: { readonly ratio: number; readonly title: string }): VNode {
+  const percent = Math.round(ratio * 100);
+  return (
+    <td class="number" title={title}>
+      <span
+        class={`meter ${ratio >= HIGH_USE ? 'high' : ''}`}
+        style={{ backgroundSize: `${Math.min(percent, 100)}% 100%` }}
+      >
+        {percent}%
+      </span>
+    </td>
+  );
+}
+
+/** Shows tasks as squares. The keyboard skips the squares, because the node's page lists them. */
+function Squares(props: {
+  readonly tasks: readonly TaskRow[];
+  readonly node: NodeRow | undefined;
+  readonly isNamed: boolean;
+}): VNode {
+  const { tasks, node, isNamed } = props;
+  const { pointed } = useCluster();
+  const phases = Map.groupBy(tasks, (task) => phaseOf(task, node));
+  const summary = [...phases].map(([phase, { length }]) => `${length} ${phase}`).join(', ');
+  const point = (service: string | undefined) => () => {
+    pointed.value = service;
+  };
+  return (
+    <td class="tasks">
+      <span class="unseen">{summary || 'none'}</span>
+      <div aria-hidden="true" onPointerLeave={point(undefined)}>
+        {tasks.map((task) => (
+          <a
+            key={task.id}
+            class={
+              pointed.value !== undefined && pointed.value === task.service ? 'pointed' : undefined
+            }
+            href={partyHref({
+              kind: task.service ? 'service' : 'container',
+              name: task.service ?? task.name,
+            })}
+            tabIndex={-1}
+            title={[task.name, task.state, task.error ?? []].flat().join(': ')}
+            data-task={task.name}
+            data-state={task.state}
+            onPointerEnter={point(task.service)}
+          >
+            <i class={`square ${phaseOf(task, node)}`} />
+            {isNamed && <span class="name">{task.name}</span>}
+          </a>
+        ))}
+      </div>
+    </td>
+  );
+}
