@@ -25,6 +25,7 @@ export interface RuledNetwork {
   readonly subnet: string;
   readonly subnet6?: string;
   readonly ingress: boolean;
+  readonly hostReach?: boolean;
   readonly removed?: boolean;
   readonly denyByDefault?: DenyByDefault;
 }
@@ -99,6 +100,12 @@ export class RuleBook {
       if (!(error instanceof RangeError)) throw error;
       return [refuseAll('invalid-rules')];
     }
+  }
+
+  /** Returns a service's networks, in order. A service without networks is on the ingress network. */
+  networksOf({ names = [] }: RuledService): RuledNetwork[] {
+    if (names.length === 0) return this.networks.filter(({ ingress }) => ingress);
+    return names.flatMap(({ networkId }) => this.networks.filter(({ id }) => id === networkId));
   }
 
   /** Checks whether the service or network that a rule names exists. Other sources always exist. */

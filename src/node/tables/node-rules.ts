@@ -1,10 +1,21 @@
+import type { FlowEvent } from '../../connections/flow-event.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { ServiceAssignment } from '../../manager/protocol/session-protocol.ts';
-import { RuleBook } from '../../rules/rule-book.ts';
+import { RuleBook, type RuleMode } from '../../rules/rule-book.ts';
 import { RuleCompiler } from '../../rules/rule-compiler.ts';
 import { RuleNames } from '../../rules/rule-names.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { EndpointIndex } from './endpoint-index.ts';
+
+/** Maximum number of rules per mode that have their own counter. */
+const COUNTED_RULES_MAX = 512;
+
+/** Number of flows that a rule has refused on this node, or would have refused. */
+export interface RuleRefusals {
+  readonly rule: string;
+  readonly mode: RuleMode;
+  readonly count: number;
+}
 
 /** Traffic rules of this node, from its assignments. */
 export class NodeRules {
@@ -12,6 +23,8 @@ export class NodeRules {
   readonly #view: Pick<EndpointIndex, 'ofService'>;
   readonly #names = new RuleNames();
   readonly #compiler = new RuleCompiler(this.#names);
+  /** Refusals by the rule's name, least recent first. Each map is BOUNDED by COUNTED_RULES_MAX. */
+  readonly #refusals = { enforced: new Map<string, number>(), trial: new Map<string, number>() };
   #assigned: readonly ServiceAssignment[] = [];
   /**
    * Removed services whose tasks have not stopped yet. Such a task keeps its protection, and its
@@ -36,6 +49,26 @@ export class NodeRules {
   /** Returns the name of a current or recently removed rule, by its number in a record. */
   nameOf(number: number): string | undefined {
     return this.#names.nameOf(number);
+  }
+
+  /** Counts an event if a rule refused or ended the flow, or if a rule on trial would refuse it. */
+  count({ kind, refusal, end, rule, trialRule }: FlowEvent): void {
+    const isTrial = kind === 'would-refuse';
+    if (!isTrial && refusal !== 'rule' && end !== 'rule') return;
+    const name = this.nameOf(isTrial ? trialRule : rule);
+    if (name === undefined) return;
+    const counts = this.#refusals[isTrial ? 'trial' : 'enforced'];
+    const count = counts.get(name) ?? 0;
+    counts.delete(name);
+    counts.set(name, count + 1);
+    if (counts.size > COUNTED_RULES_MAX) counts.delete(counts.keys().next().value ?? '');
+  }
+
+  /** Returns the counters of the rules that refused a flow most recently. */
+  refusals(): RuleRefusals[] {
+    return (['enforced', 'trial'] as const).flatMap((mode) =>
+      Array.from(this.#refusals[mode], ([rule, count]) => ({ rule, mode, count })),
+    );
   }
 
   /** Returns the data plane commands for the changes of the assignments since the last call. */

@@ -1,0 +1,66 @@
+import { CommanderError } from 'commander';
+import type { ListedRule, RuleCheck } from '../../core/rule-reports.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { listFormat, printRecords } from '../output/output.ts';
+import { formatTable } from '../output/table.ts';
+
+/** Exit codes of `weft rules check`. 1 remains the code of an error. */
+const EXIT_CODES: Readonly<Record<RuleCheck['result'], number>> = {
+  allowed: 0,
+  refused: 2,
+  unreachable: 2,
+  partly: 3,
+};
+
+interface Flags {
+  readonly format?: string;
+}
+
+/** Defines `weft rules`. */
+export function fillRules(command: WeftCommand, cli: Cli): void {
+  command
+    .command('ls')
+    .alias('list')
+    .description("List the traffic rules; a service's first matching rule decides")
+    .argument('[service]', 'Show only the rules that protect this service')
+    .addOption(listFormat())
+    .action(async (service: string | undefined, { format }: Flags) => {
+      const { rules = [] } = await cli.client().rules(service);
+      await printRecords(cli.terminal, rules, format, formatRuleList);
+    });
+  command
+    .command('check')
+    .description('Explain whether a client may reach a service')
+    .argument('<from>', 'Service, task, container, address, outside or hosts')
+    .argument('<to>', 'Service, with optional ports: db, db:5432, db:53/udp or db:ping')
+    .addOption(listFormat())
+    .addHelpText(
+      'after',
+      '\nExit code: 0 allowed, 2 refused or no shared network, 3 partly allowed, 1 error',
+    )
+    .action(async (from: string, target: string, { format }: Flags) => {
+      const [, to = target, ports] = /^([^:]*):(.*)$/s.exec(target) ?? [];
+      const check = await cli.client().checkRules({ from, to, ports });
+      await printRecords(cli.terminal, [check], format, () => formatCheck(check));
+      const code = EXIT_CODES[check.result];
+      if (code !== 0) throw new CommanderError(code, 'weft.rules', check.result);
+    });
+}
+
+function formatRuleList(rules: readonly ListedRule[]): string {
+  const rows = rules.map(({ to, mode, action, from, isUnmatched, ports, name }) => [
+    ...[to, mode, action, isUnmatched ? `${from} (not found)` : from, ports, name],
+  ]);
+  return formatTable(['TO', 'MODE', 'ACTION', 'FROM', 'PORTS', 'NAME'], rows);
+}
+
+function formatCheck({ result, explanation, command }: RuleCheck): string {
+  const goal = {
+    allowed: 'refuse',
+    refused: 'allow',
+    partly: 'allow all of',
+    unreachable: 'carry',
+  }[result];
+  const advice = command === undefined ? [] : ['', `To ${goal} this traffic:`, `  ${command}`];
+  return [...explanation, ...advice].map((line) => `${line}\n`).join('');
+}

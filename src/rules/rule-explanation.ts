@@ -1,0 +1,157 @@
+import { ipCidrsOverlap } from '../core/cidr.ts';
+import type { RuleCheck, RuleOutcome } from '../core/rule-reports.ts';
+import { shellCommand } from '../core/shell-words.ts';
+import { formatRule, formatRulePorts, type RuleSource } from '../core/traffic-rules.ts';
+import { type NamedRule, type RuleBook, subnetsOf } from './rule-book.ts';
+import { isWithin, OTHER_PROTOCOLS, outcomesOf, type RulePair } from './rule-outcomes.ts';
+
+/** Pair to explain, with the client as the user named it and as a new rule would name it. */
+export interface ExplainedPair extends RulePair {
+  readonly from: string;
+  readonly source: RuleSource;
+}
+
+/** Entries to add to and remove from a service's lists, by the flag of `weft service update`. */
+type Edit = Partial<Record<`${'allow' | 'deny'}-from-${'add' | 'rm'}`, readonly string[]>>;
+
+/** Evaluates the rules for a pair, and explains the result. */
+export function explainPair(book: RuleBook, pair: ExplainedPair): RuleCheck {
+  if (pair.networks.length === 0) return unreachable(book, pair);
+  const { from, server, traffic } = pair;
+  const outcomes = outcomesOf(book, pair);
+  const result = resultOf(outcomes);
+  const ports = formatRulePorts(traffic);
+  const to = ports === '' ? server.name : `${server.name}:${ports}`;
+  const verdict = result === 'partly' ? 'partly allowed' : result;
+  const command = commandFor(book, pair, outcomes);
+  const explanation = [
+    `Traffic from ${from} to ${to} is ${verdict}.`,
+    ...sentencesOf(outcomes, pair),
+    ...remarksOf(book, pair),
+  ];
+  return { result, outcomes, explanation, ...(command === undefined ? {} : { command }) };
+}
+
+function unreachable(book: RuleBook, { from, server, client }: ExplainedPair): RuleCheck {
+  const explanation = [`Traffic from ${from} cannot reach ${server.name}: they share no network.`];
+  const network = book.networksOf(server).find(({ ingress }) => !ingress);
+  if (network === undefined || client.service === undefined) {
+    return { result: 'unreachable', outcomes: [], explanation };
+  }
+  const update = ['weft', 'service', 'update', '--network-add', network.name, client.service.name];
+  return { result: 'unreachable', outcomes: [], explanation, command: shellCommand(update) };
+}
+
+function resultOf(outcomes: readonly RuleOutcome[]): 'allowed' | 'refused' | 'partly' {
+  if (outcomes.every(({ isAllowed }) => isAllowed)) return 'allowed';
+  return outcomes.some(({ isAllowed }) => isAllowed) ? 'partly' : 'refused';
+}
+
+function sentencesOf(outcomes: readonly RuleOutcome[], pair: RulePair): string[] {
+  const byRule = Map.groupBy(outcomes, ({ networks, rule }) => `${networks} ${rule}`);
+  const enforced = [...byRule.values()].flatMap((group) => {
+    const [{ rule, isAllowed } = { isAllowed: true }] = group;
+    const what = describePart(group, outcomes, pair);
+    if (rule === undefined) return `The open network allows ${what}, because no rule matches.`;
+    const decision = `Rule ${rule} ${isAllowed ? 'allows' : 'refuses'} ${what}.`;
+    const beaten = [...new Set(group.flatMap(({ beats }) => beats))].join(', ');
+    return beaten === '' ? decision : [decision, `That rule takes precedence over ${beaten}.`];
+  });
+  const onTrial = outcomes.flatMap((outcome) => {
+    if (outcome.trial === undefined) return [];
+    const { rule, isAllowed } = outcome.trial;
+    const what = `${isAllowed ? 'allow' : 'refuse'} ${describePart([outcome], outcomes, pair)}`;
+    return `${rule === undefined ? 'The trial' : `On trial, rule ${rule}`} would ${what}.`;
+  });
+  return [...enforced, ...onTrial];
+}
+
+/** Names the traffic of some outcomes, all of which concern the same networks. */
+function describePart(
+  part: readonly RuleOutcome[],
+  all: readonly RuleOutcome[],
+  pair: RulePair,
+): string {
+  const networks = part[0]?.networks ?? [];
+  const place = networks.length < pair.networks.length ? ` on network ${networks.join(', ')}` : '';
+  const own = part.flatMap(({ traffic }) => traffic);
+  const rest = all
+    .filter((one) => !part.includes(one) && one.networks.some((name) => networks.includes(name)))
+    .flatMap(({ traffic }) => traffic);
+  if (rest.length === 0) return `this traffic${place}`;
+  if (!own.includes(OTHER_PROTOCOLS)) return `${own.join(', ')}${place}`;
+  return `all traffic except ${[...new Set(rest)].join(', ')}${place}`;
+}
+
+/** Describes the rules that a user may expect to match: those for single clients, or with a typo. */
+function remarksOf(book: RuleBook, { client, server, networks }: RulePair): string[] {
+  const own = networks.flatMap(subnetsOf);
+  return book.rulesOf(server, 'enforced').flatMap((rule) => {
+    const { source, name } = rule;
+    if (!book.hasSource(rule))
+      return `Rule ${name} matches nothing: no ${source.kind} has that name.`;
+    if (source.kind !== 'address') return [];
+    const isInside = own.some((subnet) => isWithin(source.subnet, subnet));
+    if (client.kind === 'endpoint' && !isInside) {
+      const overlaps = own.some((subnet) => ipCidrsOverlap(subnet, source.subnet));
+      return overlaps
+        ? `Rule ${name} matches no tasks: its subnet is larger than their network.`
+        : [];
+    }
+    const isWhole = own.some((subnet) => isWithin(subnet, source.subnet));
+    const mayMatch = client.kind === 'endpoint' ? !isWhole : !isInside;
+    if (client.addresses !== undefined || !mayMatch) return [];
+    return `Rule ${name} can change the result for some addresses: check an address instead.`;
+  });
+}
+
+/** Finds the smallest change of the service's lists that reverses the result. */
+function commandFor(
+  book: RuleBook,
+  pair: ExplainedPair,
+  outcomes: readonly RuleOutcome[],
+): string | undefined {
+  const { server, source, traffic } = pair;
+  const wanted = resultOf(outcomes) === 'allowed' ? 'refused' : 'allowed';
+  const rules = book.rulesOf(server, 'enforced');
+  const entry = [formatRule({ source, ...traffic })];
+  const obstacles = rules
+    .filter(
+      ({ name, allows }) =>
+        allows === (wanted === 'refused') && outcomes.some(({ rule }) => rule === name),
+    )
+    .flatMap((rule) => rule.entry ?? []);
+  // A first allow rule on an open network would lock out all other clients.
+  const mayAdd =
+    Boolean(server.rules?.allowFrom) ||
+    pair.networks.some(({ denyByDefault }) => denyByDefault === 'enforced');
+  const edits: Edit[] =
+    wanted === 'refused'
+      ? [{ 'deny-from-add': entry }, { 'deny-from-add': entry, 'allow-from-rm': obstacles }]
+      : [
+          ...(mayAdd ? [{ 'allow-from-add': entry }] : []),
+          { 'deny-from-rm': obstacles },
+          ...(mayAdd ? [{ 'allow-from-add': entry, 'deny-from-rm': obstacles }] : []),
+        ];
+  const edit = edits.find((one) => {
+    const changed = { ...server, rules: { ...server.rules, ...editedLists(rules, one) } };
+    return resultOf(outcomesOf(book, { ...pair, server: changed })) === wanted;
+  });
+  if (edit === undefined) return undefined;
+  const flags = Object.entries(edit).flatMap(([flag, entries]) => [`--${flag}`, entries.join(',')]);
+  return shellCommand(['weft', 'service', 'update', ...flags, server.name]);
+}
+
+function editedLists(
+  rules: readonly NamedRule[],
+  edit: Edit,
+): { allowFrom: string; denyFrom: string } {
+  const edited = (list: 'allow' | 'deny'): string =>
+    rules
+      .flatMap(({ allows, entry }) => (allows === (list === 'allow') ? (entry ?? []) : []))
+      .filter((entry) => edit[`${list}-from-rm`]?.includes(entry) !== true)
+      .concat(edit[`${list}-from-add`] ?? [])
+      .join(',');
+  const hasAllowList = rules.some(({ entry }) => entry === undefined);
+  return { allowFrom: edited('allow') || (hasAllowList ? 'none' : ''), denyFrom: edited('deny') };
+}
