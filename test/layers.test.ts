@@ -37,7 +37,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
 
 /** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */
 const FOLDER_ORDER: Readonly<Record<string, string>> = {
-  cli: 'cni common output spec service stack cluster host',
+  cli: 'cni common output spec service stack cluster host diagnose',
   dashboard: 'data widgets map panels pages',
   manager: 'protocol spec http state objects orchestration session events api',
   node: 'common files session tables names host-network tasks containers cni diagnostics manager dashboard',

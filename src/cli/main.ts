@@ -224,6 +224,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./host/flows-command.ts')).fillFlows,
   },
   {
+    name: 'rules',
+    description: 'List the traffic rules, or explain their result for two services',
+    load: async () => (await import('./diagnose/rules-commands.ts')).fillRules,
+  },
+  {
     name: 'endpoints',
     description: 'List the network endpoints that this node knows',
     load: async () => (await import('./host/endpoints-command.ts')).fillEndpoints,

@@ -98,6 +98,14 @@ function addDropMetrics(metrics: Metrics, node: () => Node | undefined): void {
     read: () => byName(node()?.dataPlane.counters.drops() ?? {}, 'reason'),
   });
   metrics.add({
+    name: 'weft_rule_refusals_total',
+    kind: 'counter',
+    help: 'Flows that a traffic rule refused or ended (enforced), or would refuse (trial).',
+    labels: ['rule', 'mode'],
+    read: () =>
+      (node()?.rules.refusals() ?? []).map(({ count, ...labels }) => ({ labels, value: count })),
+  });
+  metrics.add({
     name: 'weft_answers_total',
     kind: 'counter',
     help: 'Frames that the agent answered itself: ARP, pings of a VIP or gateway, TCP resets, packets too big, SYNs to and from other nodes whose source port is taken.',

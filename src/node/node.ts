@@ -563,6 +563,7 @@ export class Node {
       view: peers.view,
       flowFile: flowFileIn(this.#options.runDir),
       slots: this.#tables.slots,
+      rules: this.rules,
       assignments: () => this.assignments,
       ports: () => this.#ports.ports(),
       taskPorts: () => publishedPorts.ofTasks,

@@ -88,6 +88,7 @@ export const REQUESTS: Readonly<Record<string, ApiRequest>> = {
   ConfigUpdate: { id: 'conf' },
   TaskLogs: { query: { stdout: '1' } },
   Capture: { query: { id: 'a', network: 'app' } },
+  RulesCheck: { query: { from: 'web', to: 'db' } },
   NameLookup: { query: { name: 'web' } },
 };
 

@@ -6,6 +6,7 @@ import type {
   SwarmSpec,
 } from '../../core/docker-api.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
+import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
@@ -171,6 +172,14 @@ export class AgentClient {
     readonly type?: string | undefined;
   }): Promise<{ readonly answers?: readonly NameAnswer[] }> {
     return this.#object('/weft/names/lookup', { ...query });
+  }
+
+  rules(service: string | undefined): Promise<{ readonly rules?: readonly ListedRule[] }> {
+    return this.#object('/weft/rules', { service });
+  }
+
+  checkRules(query: RuleQuery): Promise<RuleCheck> {
+    return this.#object('/weft/rules/check', { ...query });
   }
 
   gossipMembers(): Promise<{ readonly members?: readonly GossipMember[] }> {

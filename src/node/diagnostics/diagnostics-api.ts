@@ -38,6 +38,8 @@ const flowsSchema = z.object({
 });
 
 const lookupSchema = z.object({ name, network: text, type: z.enum(LOOKUP_TYPES).optional() });
+const rulesSchema = z.object({ service: text });
+const checkSchema = z.object({ from: name, to: name, ports: z.string().optional() });
 const confirmSchema = z.object({ service: name });
 const endpointsSchema = z.object({ network: text, service: text, node: text });
 
@@ -53,6 +55,7 @@ const endpointsSchema = z.object({ network: text, service: text, node: text });
  * - `POST /endpoints/confirm?service=…` waits until all nodes have applied a service's endpoints
  * - `GET /names` lists the addresses of the DNS server
  * - `GET /names/lookup?name=…` resolves a name
+ * - `GET /rules` lists the traffic rules, and `GET /rules/check?from=…&to=…` explains their result
  * - `GET /gossip/members` lists the gossip members
  */
 export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono {
@@ -86,6 +89,14 @@ export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono
   app.get('/names/lookup', async (context) => {
     const request = readQuery(context.req.query(), lookupSchema);
     return context.json({ answers: await inCluster(diagnostics).lookUp(request) });
+  });
+  app.get('/rules', (context) => {
+    const { service } = readQuery(context.req.query(), rulesSchema);
+    return context.json({ rules: inCluster(diagnostics).rules(service) });
+  });
+  app.get('/rules/check', (context) => {
+    const query = readQuery(context.req.query(), checkSchema);
+    return context.json(inCluster(diagnostics).checkRules(query));
   });
   app.get('/gossip/members', (context) =>
     context.json({ members: inCluster(diagnostics).members() }),

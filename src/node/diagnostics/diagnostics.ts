@@ -1,5 +1,6 @@
 import type { Clock } from '../../core/capabilities.ts';
 import { formatIp } from '../../core/ip.ts';
+import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import { type DataPlane, FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import { mapFile } from '../../io/linux/mapped-file.ts';
@@ -14,6 +15,7 @@ import { hostResolver } from '../names/host-resolver.ts';
 import type { Names } from '../names/names.ts';
 import type { EndpointIndex, VisibleEntry } from '../tables/endpoint-index.ts';
 import type { FastPath } from '../tables/fast-path.ts';
+import type { NodeRules } from '../tables/node-rules.ts';
 import type { PeerSlots } from '../tables/peer-slots.ts';
 import { taskPortVips } from '../tables/task-port-address.ts';
 import type { TaskPort } from '../tables/task-ports.ts';
@@ -51,6 +53,7 @@ import {
   peerName,
   peerReports,
 } from './peer-report.ts';
+import { checkRules, listRules } from './rule-report.ts';
 
 /** Data sources of {@link Diagnostics}. The functions' results are never cached. */
 export interface DiagnosticsDeps {
@@ -60,6 +63,7 @@ export interface DiagnosticsDeps {
   /** Path of the memory-mapped file that holds the data plane's flow table. */
   readonly flowFile: string;
   readonly slots: PeerSlots;
+  readonly rules: NodeRules;
   readonly assignments: () => AssignmentSet | undefined;
   /** Returns the switch ports of this node's tasks. */
   readonly ports: () => readonly NamedPort[];
@@ -71,7 +75,7 @@ export interface DiagnosticsDeps {
   /** Returns the entries of all live nodes in the gossiped endpoint table. */
   readonly entries: () => readonly VisibleEntry[];
   /** Index of the endpoints and VTEPs that the nodes announce. */
-  readonly view: Pick<EndpointIndex, 'endpoints' | 'vteps'>;
+  readonly view: Pick<EndpointIndex, 'announced' | 'endpoints' | 'vteps'>;
   /**
    * Waits until all live nodes have applied the endpoint announcements of this node and of `nodes`.
    * See {@link DrainingDeps.settled}.
@@ -98,6 +102,16 @@ export class Diagnostics {
       names: () => this.#captureNames(),
       application: `weft ${packageVersion()}`,
     });
+  }
+
+  /** Lists the traffic rules. See {@link listRules}. */
+  rules(service?: string): ListedRule[] {
+    return listRules(this.#deps.rules.book, service);
+  }
+
+  /** Explains what the traffic rules do with a client's traffic. See {@link checkRules}. */
+  checkRules(query: RuleQuery): RuleCheck {
+    return checkRules(this.#deps.rules.book, this.#deps.view, query);
   }
 
   /** Returns the traffic counters of each peer. */
