@@ -6,8 +6,11 @@ import type { AttachmentService } from '../../src/node/cni/attachment-api.ts';
 import { describeAttachment } from '../../src/node/cni/attachment-record.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import type { Diagnostics } from '../../src/node/diagnostics/diagnostics.ts';
+import { checkRules, listRules } from '../../src/node/diagnostics/rule-report.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 import type { StoreReport } from '../../src/node/manager/store-maintenance.ts';
+import { EndpointIndex } from '../../src/node/tables/endpoint-index.ts';
+import { SAMPLE_BOOK } from '../rules/sample-cluster.ts';
 import { attachmentRecord } from './attachment-samples.ts';
 import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
@@ -98,6 +101,8 @@ const INSIGHT = {
     addresses: [{ address: '127.0.0.89:53', failure: 'it is taken' }],
     host: { nameservers: ['127.0.0.53'], has: ['systemd-resolved'] },
   }),
+  rules: () => listRules(SAMPLE_BOOK),
+  checkRules: () => checkRules(SAMPLE_BOOK, new EndpointIndex('self'), { from: 'web', to: 'db' }),
   lookUp: async () => [NAME_ANSWER],
 } as unknown as Diagnostics;
 
