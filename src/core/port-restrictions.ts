@@ -24,6 +24,7 @@ export interface KeyedPort {
   readonly Protocol?: string;
   readonly TargetPort?: number;
   readonly PublishedPort?: number;
+  readonly PublishMode?: string;
 }
 
 /** Parts of a service spec that define its restricted ports. */
@@ -45,6 +46,15 @@ const PORTS = /^(0:)?(\d{1,5})(?:-(\d{1,5}))?(?:\/(tcp|udp))?$/;
 /** Returns `8080/tcp`, or `0:80/tcp` for a port whose published number weft chooses. */
 export function restrictionKey({ Protocol, TargetPort, PublishedPort }: KeyedPort): string {
   return `${PublishedPort || `0:${TargetPort}`}/${Protocol || 'tcp'}`;
+}
+
+/** Checks whether two ports have the same numbers, protocol and mode. */
+export function isSameMapping(a: KeyedPort, b: KeyedPort): boolean {
+  return (
+    restrictionKey(a) === restrictionKey(b) &&
+    a.TargetPort === b.TargetPort &&
+    (a.PublishMode || 'ingress') === (b.PublishMode || 'ingress')
+  );
 }
 
 /** Checks whether a restriction excludes any client. */

@@ -11,6 +11,7 @@ import {
   NETWORK_OPTIONS,
 } from '../core/network-options.ts';
 import type { NetworkAttachment } from '../core/service-spec.ts';
+import { DENY_BY_DEFAULT_OPTION, DENY_BY_DEFAULT_VALUES } from '../core/traffic-rules.ts';
 import type { NetworkRequest } from './api-objects.ts';
 import type { External } from './convert-data.ts';
 import { dnsNameProblem, scopedName, stackLabels } from './namespace.ts';
@@ -128,6 +129,11 @@ function supportedOptions(
       network.fail('driver_opts', `${given} is ${shown}: expected "true" or "false"`);
     } else if (name === FAST_PATH_OPTION && !FAST_PATH_VALUES.some((each) => each === value)) {
       network.fail('driver_opts', `${given} is ${shown}: expected "auto" or "off"`);
+    } else if (
+      name === DENY_BY_DEFAULT_OPTION &&
+      !DENY_BY_DEFAULT_VALUES.some((each) => each === value)
+    ) {
+      network.fail('driver_opts', `${given} is ${shown}: expected "true", "false" or "trial"`);
     } else if (NETWORK_OPTIONS.includes(name)) {
       supported[name] = value;
     } else if (isMistypedOption(name)) {

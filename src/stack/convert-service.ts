@@ -14,6 +14,7 @@ import { convertHostConfig, ignoreHostConfig, networkModeOf } from './convert-ho
 import { convertMounts, type VolumeDefinition } from './convert-mounts.ts';
 import { convertAttachments, type Networks } from './convert-networks.ts';
 import { convertPorts, type PortHolders } from './convert-ports.ts';
+import { convertRules } from './convert-rules.ts';
 import {
   dnsNameProblem,
   IMAGE_LABEL,
@@ -39,6 +40,8 @@ export type Runtime = (typeof RUNTIMES)[number];
 /** Networks, secrets, configs and volumes of a stack that its services may refer to. */
 export interface StackObjects {
   readonly stack: string;
+  /** Names of the services in the Compose file. */
+  readonly services: ReadonlySet<string>;
   readonly networks: Networks;
   readonly secrets: Definitions;
   readonly configs: Definitions;
@@ -93,7 +96,9 @@ export async function convertService(
   checkCommand(service, runtime, container);
   const isAttached = hasNetworks(service, settings);
   if (!isAttached) checkDetached(service);
-  const ports = isAttached ? convertPorts(service, objects.ports) : [];
+  const { ports, labels: restrictions } = isAttached
+    ? convertPorts(service, objects.ports, ownLabels)
+    : { ports: [], labels: {} };
   const endpointMode = deploy?.choice('endpoint_mode', ['vip', 'dnsrr'], 'any-case');
   if (endpointMode === 'dnsrr' && ports.some((port) => port.PublishMode === 'ingress')) {
     deploy?.fail('endpoint_mode', 'dnsrr allows published ports only in host mode');
@@ -112,6 +117,8 @@ export async function convertService(
     Name: name,
     Labels: {
       ...stackLabels(stack, ownLabels),
+      ...convertRules(service, ownLabels, { ...objects, networks: objects.networks.names }),
+      ...restrictions,
       ...(container.Image === undefined ? {} : { [IMAGE_LABEL]: container.Image }),
       ...(runtime === 'process' ? { [RUNTIME_LABEL]: 'process' } : {}),
     },

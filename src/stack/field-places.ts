@@ -71,6 +71,11 @@ const SOURCES: Readonly<Record<PlannedKind, Sources>> = {
   service: {
     ...prefixed('TaskTemplate', TASK),
     Labels: 'deploy.labels',
+    'Labels.weft.allow-from': 'x-weft-allow-from',
+    'Labels.weft.deny-from': 'x-weft-deny-from',
+    'Labels.weft.trial.allow-from': 'x-weft-trial-allow-from',
+    'Labels.weft.trial.deny-from': 'x-weft-trial-deny-from',
+    'Labels.weft.publish': 'ports',
     Mode: 'deploy.mode',
     'Mode.Replicated': 'deploy.replicas scale',
     'Mode.ReplicatedJob': 'deploy.replicas scale',
@@ -127,6 +132,10 @@ export interface PlannedObject {
 export function locateField(model: MapNode, object: PlannedObject, field = ''): Referrer {
   const own = [`${object.kind}s`, object.key];
   const dotted = field.replaceAll(/\["?(.*?)"?\]/g, '.$1');
+  const label = [...own, 'deploy', 'labels', dotted.replace(/^Labels\./, '')];
+  const given = label.reduce<TreeNode | undefined>(entryOf, model);
+  if (given !== undefined && dotted.startsWith('Labels.'))
+    return { place: given.place, path: label };
   const [known = '', keys = ''] =
     Object.entries(SOURCES[object.kind])
       .filter(([name]) => `${dotted}.`.startsWith(`${name}.`))

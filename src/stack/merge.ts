@@ -181,6 +181,16 @@ function uniqueItems(node: ListNode, path: TreePath): ListNode {
   const key = ITEM_KEYS.find(path);
   if (key === undefined) return node;
   const items = new Map<string, TreeNode>(); // A duplicate item in a Compose list replaces the earlier item but keeps its position.
-  for (const item of node.items) items.set(key(item), item);
+  for (const item of node.items) {
+    const earlier = key === port ? items.get(key(item)) : undefined;
+    items.set(key(item), earlier === undefined ? item : withExtensions(item, earlier));
+  }
   return { ...node, items: [...items.values()] };
+}
+
+/** Keeps the `x-weft-*` fields of a replaced entry of `ports`, which restrict the port. */
+function withExtensions(item: TreeNode, earlier: TreeNode): TreeNode {
+  if (item.kind !== 'map' || earlier.kind !== 'map') return item;
+  const kept = [...earlier.entries].filter(([key]) => key.startsWith('x-weft-'));
+  return { ...item, entries: new Map([...kept, ...item.entries]) };
 }

@@ -132,6 +132,27 @@ export class Section {
     return this.items(key).flatMap((item) => textOf(item) ?? []);
   }
 
+  /**
+   * Parses a Compose field that holds a string or a list of strings. Reports the RangeError of an
+   * invalid item at the item's line.
+   */
+  parsedItems<T>(key: string, parse: (text: string) => T): T[] {
+    const value = this.#take(key);
+    if (value === undefined || !this.has(key)) return [];
+    return (value.kind === 'list' ? value.items : [value]).flatMap((item, index) => {
+      const steps = value.kind === 'list' ? [key, index] : [key];
+      const text = textOf(item);
+      try {
+        if (text === undefined) throw new RangeError('expected a string or a list of strings');
+        return [parse(text)];
+      } catch (error) {
+        if (!(error instanceof RangeError)) throw error;
+        this.#report(this.#problem(steps, error.message.replace(/^Cannot/, 'cannot')));
+        return [];
+      }
+    });
+  }
+
   items(key: string): readonly TreeNode[] {
     const value = this.#take(key);
     return value?.kind === 'list' ? value.items : [];

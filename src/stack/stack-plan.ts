@@ -1,7 +1,10 @@
+import { DENY_BY_DEFAULT_OPTION } from '../core/traffic-rules.ts';
 import type { DataSpec, NetworkRequest } from './api-objects.ts';
 import { type External, readDefinitions } from './convert-data.ts';
 import { readVolume } from './convert-mounts.ts';
 import { networksOf, readNetworks } from './convert-networks.ts';
+import { FROM_KEY, ON_KEY } from './convert-ports.ts';
+import { RULE_KEYS } from './convert-rules.ts';
 import {
   convertService,
   hasNetworks,
@@ -15,7 +18,7 @@ import type { Project } from './project.ts';
 import { Section } from './section.ts';
 import type { Referrer } from './source-files.ts';
 import { type Problem, sortProblems } from './stack-error.ts';
-import { type MapNode, textOf } from './tree.ts';
+import { type MapNode, type TreePath, textOf } from './tree.ts';
 import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
 /**
@@ -91,7 +94,8 @@ export async function planStack(
     place: model.place,
     report,
   });
-  const objects = { stack, networks, secrets, configs, volumes, ports: new Map() };
+  const keys = new Set(sections.map(([key]) => key));
+  const objects = { stack, services: keys, networks, secrets, configs, volumes, ports: new Map() };
   const services: ServicePlan[] = [];
   for (const [key, section] of sections) {
     services.push(await convertService(key, section, objects, settings));
@@ -164,6 +168,19 @@ function locatorOf(
 
 /** Finds the `x-weft-*` extension fields of a Compose file that are mistyped or misplaced. */
 function unknownExtensions(root: Section): Problem[] {
-  const message = `is not an extension of weft here: expected ${RUNTIME_KEY}, at the top level or in a service`;
-  return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({ place, path, message }));
+  return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({
+    place,
+    path,
+    message: `is not an extension of weft here: expected ${expectedExtensions(path)}`,
+  }));
+}
+
+function expectedExtensions(path: TreePath): string {
+  const name = String(path.at(-1));
+  if (path[2] === 'ports') return `${FROM_KEY} or ${ON_KEY}`;
+  if (path[0] === 'networks' && /deny/i.test(name))
+    return `${DENY_BY_DEFAULT_OPTION} in driver_opts`;
+  if (/allow|deny|from|trial/i.test(name))
+    return `one of ${Object.values(RULE_KEYS).join(', ')}, in a service`;
+  return `${RUNTIME_KEY}, at the top level or in a service`;
 }

@@ -61,7 +61,6 @@ const REASONS = new PathTable<string>([
   ...['', '.capabilities', '.count', '.device_ids', '.driver', '.options'].map(
     (key) => [`services.*.deploy.resources.reservations.devices.[]${key}`, DEVICES] as const,
   ),
-  ['services.*.ports.[].host_ip', 'published ports listen on all addresses of every node'],
   ['networks.*.driver', DRIVER],
   ['networks.*.enable_ipv4', 'every network has IPv4'],
   ['networks.*.ipam.driver', 'the cluster allocates the addresses'],

@@ -3,6 +3,8 @@
  * Docker's layout.
  */
 
+import { restrictionFinder } from '../../core/port-restrictions.ts';
+import { serviceRulesOf } from '../../core/traffic-rules.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { binarySize, goDuration } from './go-values.ts';
 import { age, capitalize } from './output.ts';
@@ -22,11 +24,14 @@ export function prettyService(
   const task = spec.TaskTemplate ?? {};
   const container = task.ContainerSpec ?? {};
   const networks = (task.Networks ?? []).map(({ Target }) => networkNames.get(Target) ?? Target);
+  const restrictionOf = restrictionFinder(spec);
   const ports = (service.Endpoint?.Ports ?? []).flatMap((port) => [
     ` PublishedPort = ${port.PublishedPort ?? 0}`,
     `  Protocol = ${port.Protocol ?? ''}`,
     `  TargetPort = ${port.TargetPort ?? 0}`,
     `  PublishMode = ${port.PublishMode ?? ''}`,
+    ...(restrictionOf(port)?.from ?? []).map((clients) => `  From = ${clients}`),
+    ...(restrictionOf(port)?.on ?? []).map((place) => `  On = ${place}`),
   ]);
   return joinLines([
     '',
@@ -46,7 +51,18 @@ export function prettyService(
     `Endpoint Mode:\t${spec.EndpointSpec?.Mode ?? ''}`,
     section('Ports:', withFinalSpace(ports)),
     healthLines(container),
+    ruleLines(spec),
     '',
+  ]);
+}
+
+function ruleLines({ Labels }: ServiceSpec): Lines {
+  const { allowFrom, denyFrom, trialAllowFrom, trialDenyFrom } = serviceRulesOf(Labels) ?? {};
+  return section('Traffic Rules:', [
+    lineIfSet(' Allow from:\t', allowFrom),
+    lineIfSet(' Deny from:\t', denyFrom),
+    trialAllowFrom !== undefined && ` On trial, allow from:\t${trialAllowFrom || 'any'}`,
+    trialDenyFrom !== undefined && ` On trial, deny from:\t${trialDenyFrom || 'none'}`,
   ]);
 }
 

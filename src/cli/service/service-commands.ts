@@ -172,7 +172,7 @@ function serviceRow(
     Image: imageOf(service.Spec?.TaskTemplate, options.trunc),
     Mode: modeOf(service.Spec),
     Name: service.Spec?.Name ?? '',
-    Ports: formatPorts(service.Endpoint?.Ports ?? [], 'ingress'),
+    Ports: formatPorts(service.Endpoint?.Ports ?? [], 'ingress', service.Spec),
     Replicas: formatReplicas(service, status),
   };
 }

@@ -71,7 +71,7 @@ function addServiceFlags(create: Command): void {
     .addOption(
       repeatable(
         '-p, --publish <port>',
-        'Publish a port, such as 8080:80, 53:53/udp or published=8080,target=80,protocol=udp,mode=host',
+        'Publish a port, such as 8080:80, 53:53/udp, 127.0.0.1:5432:5432, 8080:80,from=10.0.0.0/8,on=eth1 or published=8080,target=80,protocol=udp,mode=host',
         publishedPorts,
       ),
     )

@@ -105,6 +105,8 @@ interface TaskRowOptions {
 export interface Names {
   node(id: string): string;
   service(id: string): string;
+  /** Returns the current spec of a service. Absent with `--no-resolve`. */
+  spec?(id: string): Service['Spec'];
 }
 
 /**
@@ -114,10 +116,11 @@ export async function readNames(client: AgentClient, resolve: boolean): Promise<
   if (!resolve) return { node: (id) => id, service: (id) => id };
   const [nodes, services] = await Promise.all([client.nodes(), client.services()]);
   const nodeNames = new Map(nodes.map((node) => [node.ID, node.Description?.Hostname]));
-  const serviceNames = new Map(services.map((service) => [service.ID, service.Spec?.Name]));
+  const specs = new Map(services.map((service) => [service.ID, service.Spec]));
   return {
     node: (id) => nodeNames.get(id) ?? id,
-    service: (id) => serviceNames.get(id) ?? id,
+    service: (id) => specs.get(id)?.Name ?? id,
+    spec: (id) => specs.get(id),
   };
 }
 
@@ -153,7 +156,11 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
       DesiredState: capitalize(task.DesiredState ?? ''),
       CurrentState: `${state} ${age(task.Status?.Timestamp, options.nowMs)}`.trim(),
       Error: task.Status?.Err ? `"${task.Status.Err}"` : '',
-      Ports: formatPorts(task.Status?.PortStatus?.Ports ?? [], 'host'),
+      Ports: formatPorts(
+        task.Status?.PortStatus?.Ports ?? [],
+        'host',
+        names.spec?.(task.ServiceID ?? ''),
+      ),
       ...closedPortsOf(task, options),
     };
   });

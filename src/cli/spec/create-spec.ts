@@ -1,10 +1,11 @@
 import { usageError } from '../common/cli-error.ts';
-import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import type { Pair } from '../common/values.ts';
 import { type ContainerFlags, withContainerFlags, withLogDriver } from './container-flags.ts';
 import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { type HealthFlags, withHealth } from './health-flags.ts';
+import { joinPorts, type PortFlag, restrictionLabel, withoutRestriction } from './publish-flags.ts';
 import { type ResourceFlags, withResources } from './resource-flags.ts';
 import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
 import { type ModeFlags, toMode } from './service-mode.ts';
@@ -25,7 +26,7 @@ export interface CreateFlags
   /**
    * Published ports, with one inner list per `--publish` flag. A port range yields several ports.
    */
-  readonly publish: readonly (readonly PortConfig[])[];
+  readonly publish: readonly (readonly PortFlag[])[];
   readonly env: readonly string[];
   readonly label: readonly Pair[];
   readonly constraint: readonly string[];
@@ -70,12 +71,15 @@ export function toServiceSpec(flags: CreateFlags, context: SpecContext): Service
   checkFlags(flags);
   const labels = new Map(flags.label);
   if (flags.runtime === 'process') labels.set(RUNTIME_LABEL, 'process');
+  const given = joinPorts(flags.publish.flat());
+  const Ports = given.map(withoutRestriction);
+  const Labels = Object.fromEntries(labels);
   const spec = {
     ...(flags.name ? { Name: flags.name } : {}),
-    Labels: Object.fromEntries(labels),
+    Labels: { ...Labels, ...restrictionLabel({ Labels }, Ports, given) },
     TaskTemplate: toTaskSpec(flags, context),
     Mode: toMode(flags),
-    EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports: flags.publish.flat() },
+    EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports },
   };
   return withRollout(spec, flags);
 }

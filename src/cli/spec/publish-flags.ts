@@ -1,32 +1,85 @@
 import { InvalidArgumentError } from 'commander';
+import { isIpAddress } from '../../core/ip.ts';
+import {
+  formatPortRestrictions,
+  formatRestriction,
+  isRestricted,
+  isSameMapping,
+  joinRestrictions,
+  type PortRestriction,
+  PUBLISH_LABEL,
+  type PublishingSpec,
+  restrictionFinder,
+  restrictionKey,
+  storedRestrictions,
+  toRestriction,
+} from '../../core/port-restrictions.ts';
+import { usageError } from '../common/cli-error.ts';
 import type { PortConfig } from '../common/docker-types.ts';
-import { PORT_MAX } from '../common/values.ts';
+import { PORT_MAX, rangeChecked } from '../common/values.ts';
 
 const SHORT_FORM = /^(?:(\d+)(?:-(\d+))?:)?(\d+)(?:-(\d+))?(?:\/(\w+))?$/;
+/** Pattern of a host address before the ports of the short syntax. */
+const ADDRESS = /^(\[[^\]]*\]|\d+\.[\d.]*):(?::|(?=.*:))(.*)$/;
+const RESTRICTING_FIELD = /^(from|on)=(.*)$/i;
 const EXPECTED =
-  'expected [published:]target[/tcp|udp] such as 8080:80, ' +
+  'expected [[address:]published:]target[/tcp|udp] such as 8080:80, ' +
   'or target=80,published=8080,protocol=tcp,mode=ingress';
 
+/** Published port from a flag. */
+export interface PortFlag extends PortConfig {
+  /** Absent if the flag has no address, `from` or `on`. Empty for `from=any`. */
+  readonly restriction?: PortRestriction;
+}
+
 /**
- * Parses one `--publish` in Docker's short or long syntax. Without a published port, the cluster
- * assigns one.
+ * Parses one `--publish` in Docker's short or long syntax, with the optional fields `from` and `on`.
+ * Without a published port, the cluster assigns one.
  *
  * @returns one entry per port of a range
  * @throws {InvalidArgumentError} if the value is invalid
  */
-export function publishedPorts(text: string): PortConfig[] {
-  return /target=/i.test(text) || text.includes(',') ? [longForm(text)] : shortForm(text);
+export function publishedPorts(text: string): PortFlag[] {
+  const {
+    from = [],
+    on = [],
+    rest = [],
+  } = Object.groupBy(
+    text.split(','),
+    (field) => RESTRICTING_FIELD.exec(field)?.[1]?.toLowerCase() ?? 'rest',
+  );
+  const [first = '', ...others] = rest;
+  const [, address, mapping = first] = ADDRESS.exec(first) ?? [];
+  const ports = first.includes('=') ? [longForm(rest)] : withMode(shortForm(mapping), others);
+  if (address === undefined && from.length + on.length === 0) return ports;
+  if (address !== undefined && on.length > 0) {
+    throw new InvalidArgumentError(
+      `expected either the address or on=, such as ${mapping},on=${address},${on}`,
+    );
+  }
+  const values = (fields: string[]) => fields.map((field) => field.slice(field.indexOf('=') + 1));
+  const restriction = rangeChecked(
+    () => toRestriction(values(from), address === undefined ? values(on) : [address]),
+    'whole',
+  );
+  return ports.map((port) => ({ ...port, restriction }));
+}
+
+/** Applies the field `mode`, which may follow the short syntax. */
+function withMode(ports: PortConfig[], fields: readonly string[]): PortConfig[] {
+  const unknown = fields.find((field, index) => index > 0 || !/^mode=/i.test(field));
+  if (unknown !== undefined) {
+    throw new InvalidArgumentError(
+      `${JSON.stringify(unknown)} is not a field of a port: expected mode=, from= or on= before each value`,
+    );
+  }
+  const PublishMode = toMode(fields[0]?.slice('mode='.length).toLowerCase());
+  return ports.map((port) => ({ ...port, PublishMode }));
 }
 
 function shortForm(text: string): PortConfig[] {
   const match = SHORT_FORM.exec(text);
-  if (match === null) {
-    throw new InvalidArgumentError(
-      /^[\d.]+:\d+:\d+|^\[/.test(text)
-        ? 'a host address is not supported here: expected [published:]target[/tcp|udp]'
-        : EXPECTED,
-    );
-  }
+  if (match === null) throw new InvalidArgumentError(EXPECTED);
   const [, publishedFrom, publishedTo, targetFrom, targetTo, protocolText] = match;
   const protocol = toProtocol(protocolText ?? 'tcp');
   const targets = range(targetFrom, targetTo);
@@ -47,9 +100,9 @@ function shortForm(text: string): PortConfig[] {
   return published.map((port, index) => toConfig(targets[index] ?? toPort(targetFrom), port));
 }
 
-function longForm(text: string): PortConfig {
+function longForm(given: readonly string[]): PortConfig {
   const fields = new Map<string, string>(); // The map is BOUNDED by the four field names.
-  for (const field of text.split(',')) {
+  for (const field of given) {
     const [, key, value] =
       /^(target|published|protocol|mode)=(.*)$/.exec(field.toLowerCase()) ?? [];
     if (key === undefined || value === undefined || fields.has(key)) {
@@ -62,18 +115,17 @@ function longForm(text: string): PortConfig {
   const target = fields.get('target');
   if (target === undefined) throw new InvalidArgumentError(`target is missing: ${EXPECTED}`);
   const published = fields.get('published');
-  const mode = fields.get('mode') ?? 'ingress';
-  if (mode !== 'ingress' && mode !== 'host') {
-    throw new InvalidArgumentError(
-      `${JSON.stringify(mode)} is not a mode: expected ingress or host`,
-    );
-  }
   return {
     Protocol: toProtocol(fields.get('protocol') ?? 'tcp'),
     TargetPort: toPort(target),
     PublishedPort: published === undefined || published === '0' ? 0 : toPort(published),
-    PublishMode: mode,
+    PublishMode: toMode(fields.get('mode')),
   };
+}
+
+function toMode(mode = 'ingress'): 'ingress' | 'host' {
+  if (mode === 'ingress' || mode === 'host') return mode;
+  throw new InvalidArgumentError(`${JSON.stringify(mode)} is not a mode: expected ingress or host`);
 }
 
 function range(from: string | undefined, to: string | undefined): number[] {
@@ -141,13 +193,65 @@ export function changePorts(
         (other.PublishedPort !== 0 || isSameTarget(other, port)),
     );
   const gone = new Set(removed.flatMap((removal) => findRemoved(current, removal)));
-  const isSame = (a: PortConfig, b: PortConfig): boolean =>
-    isSameTarget(a, b) && (a.PublishedPort ?? 0) === (b.PublishedPort ?? 0);
   // A port that is added again keeps its position. Another order would replace host-mode tasks.
   const kept = current.filter(
-    (port) => added.some((other) => isSame(other, port)) || !(gone.has(port) || isReplaced(port)),
+    (port) =>
+      added.some((other) => isSameMapping(other, port)) || !(gone.has(port) || isReplaced(port)),
   );
-  return [...kept, ...added.filter((port) => !kept.some((other) => isSame(other, port)))];
+  return [...kept, ...added.filter((port) => !kept.some((other) => isSameMapping(other, port)))];
+}
+
+/** Combines the flags for one port, such as `127.0.0.1:80:80` and `[::1]:80:80`. */
+export function joinPorts(flags: readonly PortFlag[]): PortFlag[] {
+  const ports: PortFlag[] = [];
+  for (const port of flags) {
+    const at = ports.findIndex((other) => restrictionKey(other) === restrictionKey(port));
+    const other = ports[at];
+    if (other === undefined || !isRestricted(port.restriction ?? other.restriction)) {
+      ports.push(port);
+      continue;
+    }
+    const restriction = joinRestrictions(other.restriction, port.restriction);
+    if (restriction === undefined || !isSameMapping(other, port)) {
+      throw usageError(
+        `Cannot publish port ${restrictionKey(port)} twice: expected one flag with all values of from and on`,
+      );
+    }
+    ports[at] = { ...port, restriction };
+  }
+  return ports;
+}
+
+/** Returns the port of a flag as the API expects it. */
+export function withoutRestriction({ restriction: _, ...port }: PortFlag): PortConfig {
+  return port;
+}
+
+/**
+ * Returns the service label with the restrictions after a change of the ports. A port that is added
+ * without `from`, `on` or an address keeps the restriction of its published number.
+ *
+ * @param ports - Ports of the service after the change.
+ * @returns no label if no restriction changes
+ */
+export function restrictionLabel(
+  spec: PublishingSpec,
+  ports: readonly PortConfig[],
+  added: readonly PortFlag[],
+): Record<string, string> {
+  const stored = storedRestrictions(spec);
+  const before = formatPortRestrictions(stored);
+  const given = new Map(added.map((port) => [restrictionKey(port), port.restriction]));
+  const text = formatPortRestrictions(
+    new Map(
+      ports.flatMap((port) => {
+        const key = restrictionKey(port);
+        const restriction = given.get(key) ?? stored.get(key);
+        return restriction === undefined ? [] : [[key, restriction]];
+      }),
+    ),
+  );
+  return text === before ? {} : { [PUBLISH_LABEL]: text };
 }
 
 function findRemoved(current: readonly PortConfig[], removal: PortRemoval): PortConfig[] {
@@ -177,44 +281,70 @@ interface PortRange {
    * of one port.
    */
   readonly step: number | undefined;
+  /** Restriction of the ports, as fields of `--publish`. Empty for open ports. */
+  readonly limits: string;
+  /** Address on which the ports are open, or `*`. */
+  readonly address: string;
 }
 
 /**
  * Formats the ports of one publish mode for a table, such as `*:8080->80/tcp` or
- * `*:8080-8082->80-82/tcp`.
+ * `*:8080-8082->80-82/tcp`, or `127.0.0.1:53->53/udp (from=127.0.0.2)` for a restricted port.
+ *
+ * @param spec - Spec of the service, with the restrictions.
  */
-export function formatPorts(ports: readonly PortConfig[], mode: 'ingress' | 'host'): string {
+export function formatPorts(
+  ports: readonly PortConfig[],
+  mode: 'ingress' | 'host',
+  spec: PublishingSpec = {},
+): string {
+  const restrictionOf = restrictionFinder(spec);
   const ranges: PortRange[] = []; // The list is BOUNDED by the number of published ports.
   const chosen = ports
     .filter((port) => (port.PublishMode ?? 'ingress') === mode)
-    .map(
-      ({ Protocol: protocol = 'tcp', PublishedPort: published = 0, TargetPort: target = 0 }) => ({
-        protocol,
-        published,
-        target,
-      }),
-    )
+    .map((port) => ({
+      protocol: port.Protocol ?? 'tcp',
+      published: port.PublishedPort ?? 0,
+      target: port.TargetPort ?? 0,
+      ...describeRestriction(restrictionOf(port)),
+    }))
     .sort((a, b) => a.protocol.localeCompare(b.protocol) || a.published - b.published);
-  for (const { protocol, published, target } of chosen) {
+  for (const port of chosen) {
+    const { protocol, published, target, address, limits } = port;
     const last = ranges.at(-1);
     const step = last === undefined ? undefined : target - lastTarget(last);
     if (
       last?.protocol === protocol &&
+      last.address === address &&
+      last.limits === limits &&
       published === last.published + last.length &&
       (step === 0 || step === 1) &&
       step === (last.step ?? step)
     ) {
       ranges[ranges.length - 1] = { ...last, length: last.length + 1, step };
     } else {
-      ranges.push({ protocol, published, target, length: 1, step: undefined });
+      ranges.push({ ...port, length: 1, step: undefined });
     }
   }
   return ranges
     .map((range) => {
       const published = formatRange(range.published, range.published + range.length - 1);
-      return `*:${published}->${formatRange(range.target, lastTarget(range))}/${range.protocol}`;
+      const target = formatRange(range.target, lastTarget(range));
+      const limits = range.limits === '' ? '' : ` (${range.limits})`;
+      return `${range.address}:${published}->${target}/${range.protocol}${limits}`;
     })
     .join(', ');
+}
+
+/** Splits a restriction into its only address, as Docker shows a bound port, and the other fields. */
+function describeRestriction(
+  restriction: PortRestriction = { from: [], on: [] },
+): Pick<PortRange, 'address' | 'limits'> {
+  const [only = '', ...others] = restriction.on;
+  if (others.length > 0 || !isIpAddress(only))
+    return { address: '*', limits: formatRestriction(restriction) };
+  const address = only.includes(':') ? `[${only}]` : only;
+  return { address, limits: formatRestriction({ ...restriction, on: [] }) };
 }
 
 function lastTarget({ target, length, step = 0 }: PortRange): number {

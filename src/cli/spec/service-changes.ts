@@ -3,7 +3,7 @@ import { incremented } from '../../core/int64.ts';
 import { refused } from '../common/cli-error.ts';
 import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
-import type { ContainerSpec, PortConfig, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { constraint, integer, label, nonEmpty, type Pair, spread } from '../common/values.ts';
 import { splitWords } from '../common/words.ts';
 import {
@@ -20,7 +20,16 @@ import {
 import { RUNTIME_LABEL, type SpecContext } from './create-spec.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
-import { changePorts, type PortRemoval, publishedPorts, removedPorts } from './publish-flags.ts';
+import {
+  changePorts,
+  joinPorts,
+  type PortFlag,
+  type PortRemoval,
+  publishedPorts,
+  removedPorts,
+  restrictionLabel,
+  withoutRestriction,
+} from './publish-flags.ts';
 import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
 import {
   addRestartFlags,
@@ -54,7 +63,7 @@ export interface ChangeFlags
   readonly placementPrefRm: readonly string[];
   readonly replicasMaxPerNode?: number;
   readonly endpointMode?: 'vip' | 'dnsrr';
-  readonly publishAdd: readonly (readonly PortConfig[])[];
+  readonly publishAdd: readonly (readonly PortFlag[])[];
   readonly publishRm: readonly PortRemoval[];
   readonly force?: boolean;
 }
@@ -93,7 +102,13 @@ export function addChangeFlags(update: Command): void {
       'Maximum number of tasks per node (0 for unlimited)',
       integer(0),
     )
-    .addOption(repeatable('--publish-add <port>', 'Add or update a published port', publishedPorts))
+    .addOption(
+      repeatable(
+        '--publish-add <port>',
+        'Add or update a published port; from=any lifts its restriction',
+        publishedPorts,
+      ),
+    )
     .addOption(
       repeatable(
         '--publish-rm <target port>',
@@ -132,11 +147,12 @@ export function changeServiceSpec(
   context: Omit<SpecContext, 'argv'>,
 ): ServiceSpec {
   const scaled = flags.replicas === undefined ? spec : withReplicas(spec, flags.replicas);
+  const Labels = withLabels(spec.Labels ?? {}, flags);
   const changed = {
     ...withConcurrency(scaled, flags.maxConcurrent),
-    Labels: withLabels(spec.Labels ?? {}, flags),
+    Labels,
     TaskTemplate: changeTaskSpec(spec, flags, context),
-    ...withEndpoint(spec.EndpointSpec, flags),
+    ...withEndpoint({ ...spec, Labels }, flags),
   };
   return withRollout(changed, flags);
 }
@@ -233,14 +249,13 @@ function normalize(expression: string): string {
   return expression.replaceAll(/\s+/g, '');
 }
 
-function withEndpoint(endpoint: ServiceSpec['EndpointSpec'], flags: ChangeFlags) {
+function withEndpoint({ EndpointSpec: endpoint, Labels = {} }: ServiceSpec, flags: ChangeFlags) {
   const { publishAdd, publishRm, endpointMode: Mode } = flags;
   if (publishAdd.length + publishRm.length === 0 && Mode === undefined) return {};
+  const added = joinPorts(publishAdd.flat());
+  const Ports = changePorts(endpoint?.Ports ?? [], added.map(withoutRestriction), publishRm);
   return {
-    EndpointSpec: {
-      ...endpoint,
-      ...definedFields({ Mode }),
-      Ports: changePorts(endpoint?.Ports ?? [], publishAdd.flat(), publishRm),
-    },
+    Labels: { ...Labels, ...restrictionLabel({ Labels }, Ports, added) },
+    EndpointSpec: { ...endpoint, ...definedFields({ Mode }), Ports },
   };
 }

@@ -1,3 +1,4 @@
+import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
 import type { External } from '../../stack/convert-data.ts';
 import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import { compareTexts, type Problem, StackError } from '../../stack/stack-error.ts';
@@ -118,7 +119,7 @@ export function networkDifferences(
     (configs ?? []).map((config) => config.Subnet).sort();
   const requested = subnets(request.IPAM.Config);
   const hasOtherOption = Object.entries(request.Options).some(
-    ([name, value]) => existing.Options?.[name] !== value,
+    ([name, value]) => name !== DENY_BY_DEFAULT_OPTION && existing.Options?.[name] !== value,
   );
   return [
     ...((existing.EnableIPv6 ?? false) === request.EnableIPv6 ? [] : ['IPv6']),

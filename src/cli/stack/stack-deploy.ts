@@ -6,6 +6,7 @@ import { mapInBatches } from '../common/batches.ts';
 import { isExpected, refused } from '../common/cli-error.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { ImageResolver } from '../spec/image-resolver.ts';
+import { changedDefaults, unknownRuleNames, withLiftedRestrictions } from './stack-access.ts';
 import { adoptExisting } from './stack-adoption.ts';
 import { existingIds, listChanges, type ObjectIds, type StackChange } from './stack-changes.ts';
 import {
@@ -20,13 +21,16 @@ import { tryChanges } from './stack-dry-run.ts';
 import { showWarnings } from './stack-files.ts';
 import { removeStack } from './stack-remove.ts';
 
+/** Part of the manager's warning about a service that no node can run. */
+const PENDING = 'stay pending';
+
 /** Result of creating or updating one service of a stack. */
 export interface Deployed {
   readonly id: string;
   readonly name: string;
   /**
-   * False if the manager returned a warning for the service. Such a service may never converge, so
-   * `stack deploy` does not wait for it.
+   * False if the manager warned that the service's tasks stay pending. `stack deploy` does not wait
+   * for such a service.
    */
   readonly isExpectedToRun: boolean;
 }
@@ -58,14 +62,21 @@ export class StackDeployment {
   async run(prune: boolean): Promise<Deployed[]> {
     const found = await findObjects(this.#client);
     checkStack(this.#plan, found);
-    const { plan, warnings } = adoptExisting(await this.#withImages(found), found);
-    showWarnings(this.#terminal, warnings);
+    const lifted = withLiftedRestrictions(await this.#withImages(found), found);
+    const { plan, warnings } = adoptExisting(lifted, found);
+    showWarnings(this.#terminal, [...warnings, ...unknownRuleNames(plan, found)]);
     const changes = listChanges(plan, found, prune ? outdatedServices(plan, found) : []);
     const obstacle = await tryChanges(this.#client, plan, changes, existingIds(found));
     if (obstacle !== undefined) this.#warn(`Cannot check the stack in advance: ${obstacle}`);
     this.#warnAboutNetworks(found);
     try {
-      return await this.#apply(changes, existingIds(found));
+      const deployed = await this.#apply(changes, existingIds(found));
+      // A network begins to deny only after the services have their rules.
+      for (const { name, value } of changedDefaults(plan, found)) {
+        this.#print(`Updating network ${name}`);
+        await this.#client.updateNetwork(name, value);
+      }
+      return deployed;
     } catch (error) {
       // A name conflict suggests that another client is deploying the same stack. Skip the cleanup,
       // which would remove that client's objects.
@@ -168,10 +179,10 @@ export class StackDeployment {
     return { id, name, isExpectedToRun: this.#warnAll(warnings) };
   }
 
-  /** Prints the given warnings. Returns true if there are no warnings. */
+  /** Prints the given warnings. Returns false if one says that the tasks cannot run. */
   #warnAll(warnings: readonly string[] | null | undefined): boolean {
     for (const warning of warnings ?? []) this.#warn(warning);
-    return (warnings ?? []).length === 0;
+    return !warnings?.some((warning) => warning.includes(PENDING));
   }
 
   #print(text: string): void {

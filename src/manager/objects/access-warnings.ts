@@ -77,14 +77,18 @@ function lostRules(service: ServiceRecord, before: ServiceRecord): string[] {
 }
 
 /**
- * Describes the names in rules that match nothing. Skips the services of a stack, because a
- * deployment creates them one by one, and `stack deploy` checks the names itself.
+ * Describes the names in rules that match nothing. Skips the new services of a stack, because a
+ * deployment creates them one by one.
  */
 function unknownNames(view: StateView, service: ServiceRecord): string[] {
   const { stack, ...lists } = rulesOf(service) ?? {};
-  if (stack !== undefined) return [];
+  if (stack !== undefined && service.previous === undefined) return [];
   const exists = (table: 'services' | 'networks', name: string): boolean =>
-    view.get(nameKey(table, name)) !== undefined;
+    [name, ...(stack === undefined ? [] : [`${stack}_${name}`])].some(
+      (one) =>
+        view.get(nameKey(table, one)) !== undefined ||
+        (table === 'services' && one === service.spec.Name),
+    );
   const warnings = sourcesOf(service, Object.keys(lists) as RuleList[]).flatMap((source) => {
     if (!('name' in source) || exists(`${source.kind}s`, source.name)) return [];
     const { kind, name } = source;
