@@ -9,6 +9,7 @@ import { getLink } from '../io/linux/links.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { digestOfToken } from '../manager/objects/join-tokens.ts';
+import { ingressPortsOf } from '../manager/protocol/ingress-ports.ts';
 import type { JoinResponse } from '../manager/protocol/session-protocol.ts';
 import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
 import { ManagerError, malformed } from '../manager/spec/manager-error.ts';
@@ -143,7 +144,7 @@ export class ClusterLifecycle {
    */
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
-    const hasPorts = this.node?.assignments?.services.some(({ ports }) => ports.length > 0);
+    const hasPorts = this.node?.assignments?.services.some((one) => ingressPortsOf(one).length > 0);
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
     const others = this.manager?.warnings ?? [];
     const clock = this.node?.session.clock.warning;

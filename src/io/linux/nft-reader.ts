@@ -38,6 +38,11 @@ const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
 const NFTA_SET_ELEM_KEY = 1;
 const NFTA_SET_ELEM_DATA = 2;
 const NFTA_DATA_VALUE = 1;
+const NFTA_OBJ_NAME = 2;
+const NFTA_OBJ_TYPE = 3;
+const NFTA_OBJ_DATA = 4;
+const NFTA_COUNTER_PACKETS = 2;
+const NFT_OBJECT_COUNTER = 1;
 /**
  * Netlink attribute types that define the behavior of each nftables object. Other attributes, such
  * as handles and counters, change whenever the ruleset is loaded.
@@ -47,6 +52,7 @@ const DEFINING_ATTRIBUTES = {
   rule: [2, 4], // An nftables rule's chain and expressions.
   set: [2, 3, 4, 5, 6, 7], // An nftables set's name, flags, and type and length of key and data.
   object: [2, 3, 4], // A stateful nftables object's name, type and data.
+  counter: [2, 3], // A counter's name and type. Its data changes with every counted packet.
 } as const;
 const FAMILIES = { inet: 1, ip: 2, ip6: 10 } as const;
 const NOTHING = new Uint8Array();
@@ -101,7 +107,11 @@ export async function readNftTable(
         .map(definitionOf(DEFINING_ATTRIBUTES.chain)),
       ...(await dump(NFT_MSG_GETRULE)).filter(ofTable).map(definitionOf(DEFINING_ATTRIBUTES.rule)),
       ...sets.map(definitionOf(DEFINING_ATTRIBUTES.set)),
-      ...(await dump(NFT_MSG_GETOBJ)).filter(ofTable).map(definitionOf(DEFINING_ATTRIBUTES.object)),
+      ...(await dump(NFT_MSG_GETOBJ))
+        .filter(ofTable)
+        .map((one) =>
+          definitionOf(DEFINING_ATTRIBUTES[isCounter(one) ? 'counter' : 'object'])(one),
+        ),
     ];
     const elements = new Map<string, readonly Uint8Array[]>();
     for (const { body } of sets) {
@@ -139,6 +149,34 @@ export async function readNftRules(
     const rules = (await find(socket, NFT_MSG_GETRULE, ofChain, true)) ?? [];
     return rules.map(definitionOf([NFTA_RULE_EXPRESSIONS]));
   });
+}
+
+/**
+ * Reads the named counters of an `inet` table.
+ *
+ * @returns the number of packets by counter name
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNftCounters(table: string): Promise<ReadonlyMap<string, number>> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const names = [headerOf('inet'), attributeText(NFTA_TABLE, table)];
+    const objects = (await find(socket, NFT_MSG_GETOBJ, names, true)) ?? [];
+    return new Map(
+      objects.filter(isCounter).map(({ body }) => {
+        const attributes = attributesOf(body, NFGENMSG_BYTES);
+        const packets = attributesOf(attributes.get(NFTA_OBJ_DATA) ?? NOTHING).get(
+          NFTA_COUNTER_PACKETS,
+        );
+        const count = packets === undefined ? 0 : Number(viewOf(packets).getBigUint64(0));
+        return [textOf(attributes.get(NFTA_OBJ_NAME)), count];
+      }),
+    );
+  });
+}
+
+function isCounter({ body }: NetlinkMessage): boolean {
+  const type = attributesOf(body, NFGENMSG_BYTES).get(NFTA_OBJ_TYPE);
+  return type !== undefined && viewOf(type).getUint32(0) === NFT_OBJECT_COUNTER;
 }
 
 /** Sends an nftables read request. Returns undefined if the table or chain does not exist. */

@@ -1,6 +1,7 @@
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { FAST_PATH_GROUP } from './links.ts';
+import { ADMIT_RULE, renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
 import {
   elementSets,
   type PortMap,
@@ -84,7 +85,9 @@ export function renderPublishedPorts(
     );
   }
   const hasIpv6 = address6 !== undefined;
-  const dnat = [...renderExempt(uplink), ...portMaps(hasIpv6).map(renderDnat)].join('\n');
+  const restricted = restrictedGroups(ports);
+  const admit = restricted.length === 0 ? [] : [ADMIT_RULE];
+  const dnat = [...renderExempt(uplink), ...admit, ...portMaps(hasIpv6).map(renderDnat)].join('\n');
   const snat6 =
     address6 === undefined ? '' : `\n    oifname "${device}" ip6 saddr ::1 snat ip6 to ${address6}`;
   const dropForeign = `iifname != { "lo", "${device}" } drop`;
@@ -93,7 +96,7 @@ table inet weft
 delete table inet weft
 table inet weft {
 ${elementSets(hasIpv6, ports, gateways).map(renderElementSet).join('\n')}
-  chain prerouting {
+${renderRestrictions(restricted)}  chain prerouting {
     type nat hook prerouting priority ${DSTNAT_PRIORITY}; policy accept;
 ${dnat}
   }

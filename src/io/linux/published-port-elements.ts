@@ -1,6 +1,7 @@
 import { formatIpv4, parseIpv4 } from '../../core/address.ts';
 import { ipBits } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/ip.ts';
+import type { PortRestriction } from '../../core/port-restrictions.ts';
 
 /** Port of this host that forwards to a service. */
 export interface PublishedPort {
@@ -15,6 +16,10 @@ export interface PublishedPort {
   readonly targetPort: number;
   /** Only address on which the port is open. `0.0.0.0` and `::` select all addresses of one family. */
   readonly hostIp?: string;
+  /** Clients that may use the port. Absent if all may. */
+  readonly restriction?: PortRestriction;
+  /** Name of the service of a restricted port, for the count of its refusals. */
+  readonly service?: string;
 }
 
 /**

@@ -3,10 +3,12 @@ import { isDeepStrictEqual } from 'node:util';
 import { parseCidr } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { type IpCidr, ipCidrContains, isSameFamily } from '../../core/cidr.ts';
-import { type Ip, isIpv6, parseIp } from '../../core/ip.ts';
+import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
+import { formatRestriction } from '../../core/port-restrictions.ts';
 import { type RunCommand, runCommand } from '../process.ts';
-import { forgetUdpFlows, type TrackedFlow } from './conntrack.ts';
+import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from './conntrack.ts';
 import { readOwnSysctl, readSysctl, type Sysctls, writeSysctls } from './netns.ts';
+import { readNftCounters } from './nft-reader.ts';
 import { NftTable } from './nft-table.ts';
 import {
   type FastPathVtep,
@@ -14,6 +16,12 @@ import {
   renderPublishedPorts,
   type Uplink,
 } from './nftables.ts';
+import {
+  formatGroupPorts,
+  type RestrictedGroup,
+  restrictedGroups,
+  subnetOf,
+} from './port-restriction-rules.ts';
 import {
   type ElementSet,
   elementChanges,
@@ -53,6 +61,15 @@ interface Published {
   readonly fastPath: FastPathVtep | undefined;
   /** Published ports and gateway addresses, converted to elements of nftables maps and sets. */
   readonly elements: readonly ElementSet[];
+  readonly restricted: readonly RestrictedGroup[];
+}
+
+/** Count of the connections and packets that a restriction of published ports has refused. */
+export interface PortRefusals {
+  readonly service: string;
+  /** Ports with the restriction, such as `8080-8082/tcp`. */
+  readonly ports: string;
+  readonly count: number;
 }
 
 /** Forwarding sysctl whose value another program has changed. */
@@ -83,6 +100,11 @@ export class PublishedPortTable {
    * the contents of the kernel's table are unknown.
    */
   #published: Published | undefined;
+  /**
+   * Refusals that earlier versions of the table counted, by counter name. The map is BOUNDED by the
+   * restricted ports.
+   */
+  #earlierRefusals: ReadonlyMap<string, number> = new Map();
   /** Last queued nftables operation. Operations run one at a time, so the latest change wins. */
   #tail: Promise<void> = Promise.resolve();
 
@@ -190,11 +212,37 @@ export class PublishedPortTable {
     const elements = elementSets(this.#uplink.address6 !== undefined, ports, gateways);
     await this.#serially(async () => {
       const before = this.#published;
-      const wanted = { ports, gateways, fastPath, elements };
+      const wanted = { ports, gateways, fastPath, elements, restricted: restrictedGroups(ports) };
       if (!(await this.#change(wanted))) await this.#load(wanted);
       const changed = changedUdpPorts(before?.ports, ports);
       if (changed === undefined || changed.size > 0) await this.#forgetStaleFlows(changed);
     });
+  }
+
+  /** Returns the refusals of each restriction. */
+  async refusals(): Promise<readonly PortRefusals[]> {
+    let refusals: readonly PortRefusals[] = [];
+    if (!this.#published?.restricted.length) return refusals;
+    await this.#serially(async () => {
+      const counts = await this.#countRefusals();
+      refusals = (this.#published?.restricted ?? []).map((group) => ({
+        service: group.service,
+        ports: formatGroupPorts(group),
+        count: counts.get(group.name) ?? 0,
+      }));
+    });
+    return refusals;
+  }
+
+  async #countRefusals(): Promise<ReadonlyMap<string, number>> {
+    const names = (this.#published?.restricted ?? []).map(({ name }) => name);
+    const counts = names.length === 0 ? undefined : await readNftCounters(this.#rules.name);
+    return new Map(
+      names.map((name) => [
+        name,
+        (this.#earlierRefusals.get(name) ?? 0) + (counts?.get(name) ?? 0),
+      ]),
+    );
   }
 
   /**
@@ -215,7 +263,9 @@ export class PublishedPortTable {
 
   async #load(wanted: Published): Promise<void> {
     const { ports, gateways, fastPath } = wanted;
+    const refusals = await this.#countRefusals(); // Loading the table resets its counters.
     await this.#rules.load(renderPublishedPorts(this.#uplink, ports, gateways, fastPath));
+    this.#earlierRefusals = refusals;
     this.#published = wanted;
   }
 
@@ -226,6 +276,7 @@ export class PublishedPortTable {
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
     if (!isDeepStrictEqual(this.#published.fastPath, wanted.fastPath)) return false;
+    if (!isDeepStrictEqual(this.#published.restricted, wanted.restricted)) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
     try {
       if (changes.length > 0) await this.#rules.change(changes, [this.#timeouts]);
@@ -273,7 +324,7 @@ export class PublishedPortTable {
    * ports. Checks only flows to `ports`, or all flows if `ports` is undefined.
    */
   async #forgetStaleFlows(ports: ReadonlySet<number> | undefined): Promise<void> {
-    const isStale = staleFlowTest(this.#targets, this.#published, localAddresses());
+    const isStale = staleFlowTest(this.#targets, this.#published, localAddresses(), ports);
     try {
       const flows = await forgetUdpFlows(ports, isStale);
       if (flows > 0) this.#log.info({ flows }, 'deleted conntrack entries of stale UDP flows');
@@ -302,7 +353,7 @@ function settingsOf({ device, address6 }: Uplink): Sysctls {
 }
 
 /**
- * Returns the published UDP ports whose DNAT destination has changed. Returns undefined if the
+ * Returns the published UDP ports whose DNAT destination or restriction has changed. Returns undefined if the
  * previously published ports are unknown.
  */
 function changedUdpPorts(
@@ -315,7 +366,14 @@ function changedUdpPorts(
       ports
         .filter(({ protocol }) => protocol === 'udp')
         .map((port) => [
-          [port.publishedPort, port.vip, port.vip6, port.targetPort, port.hostIp].join(),
+          [
+            port.publishedPort,
+            port.vip,
+            port.vip6,
+            port.targetPort,
+            port.hostIp,
+            port.restriction && formatRestriction(port.restriction),
+          ].join(),
           port.publishedPort,
         ]),
     );
@@ -333,11 +391,13 @@ function changedUdpPorts(
  *
  * @param targets - Subnets of the addresses to which DNAT forwards published ports.
  * @param local - Addresses of this host.
+ * @param changed - Ports whose flows are also stale if a restriction may forbid them.
  */
 export function staleFlowTest(
   targets: readonly IpCidr[],
   published: Pick<Published, 'ports' | 'gateways'> | undefined,
   local: ReadonlySet<Ip>,
+  changed?: ReadonlySet<number>,
 ): (flow: TrackedFlow) => boolean {
   const udp = (published?.ports ?? []).filter(({ protocol }) => protocol === 'udp');
   const ports = Map.groupBy(udp, ({ publishedPort }) => publishedPort);
@@ -350,12 +410,19 @@ export function staleFlowTest(
     if (reply.source !== destination) {
       if (!targets.some((subnet) => ipCidrContains(subnet, reply.source))) return false;
       const isRight = reply.source === wanted && reply.sourcePort === port?.targetPort;
-      return !isRight;
+      return !isRight || (changed?.has(destinationPort) === true && mayRefuse(port, original));
     }
     if (wanted === undefined || gateways.has(destination)) return false;
     const isLoopback = !isIpv6(destination) && ipCidrContains(LOOPBACK, destination);
     return isLoopback || local.has(destination);
   };
+}
+
+/** Checks whether a port's restriction may forbid a flow. Conntrack does not know the interface. */
+function mayRefuse(port: PublishedPort | undefined, { source, destination }: FlowEnds): boolean {
+  const { from = [], on = [] } = port?.restriction ?? {};
+  if (on.length > 0 && !on.includes(formatIp(destination))) return true;
+  return from.length > 0 && !from.some((text) => ipCidrContains(subnetOf(text), source));
 }
 
 /** Selects the port that the DNAT rules apply to an address, among ports of one number. */

@@ -7,9 +7,10 @@ import { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
 import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
-import { PublishedPortTable } from '../../io/linux/published-port-table.ts';
+import { type PortRefusals, PublishedPortTable } from '../../io/linux/published-port-table.ts';
 import { closeTap, releaseTap } from '../../io/linux/tap.ts';
 import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
@@ -245,6 +246,11 @@ export class HostInterface {
     return this.#rules.conflicts;
   }
 
+  /** Returns the refusals of each port restriction. */
+  refusals(): Promise<readonly PortRefusals[]> {
+    return this.#table.refusals();
+  }
+
   /**
    * Publishes exactly the ports of `services` and `taskPorts`. Skips ports that a local process
    * uses. Also skips ingress ports that a local task publishes in host mode, and the ports of
@@ -261,14 +267,14 @@ export class HostInterface {
     const isServed = (serviceId: string) => phases.get(serviceId) !== 'standby';
     const takesOver = (serviceId: string) => phases.get(serviceId) === 'takeover';
     const { fastPath } = this.#deps;
-    await fastPath.yieldTo([...services.flatMap(({ ports }) => ports), ...taskPorts].map(nameOf));
+    await fastPath.yieldTo([...services.flatMap(ingressPortsOf), ...taskPorts].map(nameOf));
     await this.#rules.apply({
       ingress: services.filter(({ id }) => isServed(id)).flatMap(ingressPorts),
       ofTasks: taskPorts
         .filter(({ serviceId }) => isServed(serviceId))
         .flatMap((port) => this.#ofTask(port)),
       takenOver: [
-        ...services.filter(({ id }) => takesOver(id)).flatMap(({ ports }) => ports),
+        ...services.filter(({ id }) => takesOver(id)).flatMap(ingressPortsOf),
         ...taskPorts.filter(({ serviceId }) => takesOver(serviceId)),
       ].map(nameOf),
       gateways: this.gateways,
@@ -278,12 +284,13 @@ export class HostInterface {
   }
 
   #ofTask(port: TaskPort): WantedPorts['ofTasks'] {
-    const { protocol, publishedPort, targetPort, hasIpv6, taskName, mapped } = port;
+    const { protocol, publishedPort, targetPort, hasIpv6, taskName, mapped, restriction } = port;
+    const restricted = restriction && { restriction, service: taskName.split('.')[0] ?? '' };
     const subnet6 = this.#options.ipv6?.subnet;
     const vip6 = subnet6 === undefined || !hasIpv6 ? undefined : taskPortAddress6(port, subnet6);
     const vips = { vip: formatIp(taskPortAddress(port)), ...(vip6 === undefined ? {} : { vip6 }) };
     return (mapped?.bindings ?? [{ targetPort }]).map((binding) => ({
-      port: { protocol, publishedPort, ...binding, ...vips },
+      port: { protocol, publishedPort, ...binding, ...vips, ...restricted },
       taskName,
       isMapped: mapped !== undefined,
     }));
@@ -314,10 +321,15 @@ export class HostInterface {
   }
 }
 
-function ingressPorts({ ingressVip, ingressVip6, ports }: ServiceAssignment): PublishedPort[] {
+function ingressPorts(service: ServiceAssignment): PublishedPort[] {
+  const { name, ingressVip, ingressVip6 } = service;
   if (ingressVip === undefined) return [];
   const vips = { vip: ingressVip, ...(ingressVip6 === undefined ? {} : { vip6: ingressVip6 }) };
-  return ports.map((port) => ({ ...port, ...vips }));
+  return ingressPortsOf(service).map((port) => ({
+    ...port,
+    ...vips,
+    ...(port.restriction && { service: name }),
+  }));
 }
 
 /** Opens or creates the host interface and adds it to the data plane. */

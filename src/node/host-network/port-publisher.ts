@@ -1,5 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
+import type { PortRefusals } from '../../io/linux/published-port-table.ts';
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,
@@ -9,7 +11,12 @@ import type {
 import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { NodeTables } from '../tables/node-tables.ts';
-import { type PortConflict, type TaskPort, TaskPorts } from '../tables/task-ports.ts';
+import {
+  type PortConflict,
+  type TaskPort,
+  TaskPorts,
+  withAssignedRestrictions,
+} from '../tables/task-ports.ts';
 import {
   HOST_DEVICE,
   HostInterface,
@@ -20,7 +27,7 @@ import type { HostReconciler } from './host-reconciler.ts';
 import type { NetworkConflict } from './host-route-plan.ts';
 
 export interface PortPublisherDeps extends HostInterfaceDeps {
-  readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
+  readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
   /**
    * Reconciler that repairs the routes, sysctls and firewall rules on which published ports depend.
@@ -93,7 +100,7 @@ export class PortPublisher implements HostPorts {
       portHolders,
       listeningPorts,
       portRange: dynamicPortRange,
-      published: () => known.services.flatMap(({ ports }) => ports),
+      published: () => known.services.flatMap(ingressPortsOf),
       isMigrating: (serviceId) =>
         known.services.some(({ id, migration }) => id === serviceId && migration !== undefined),
     });
@@ -118,6 +125,11 @@ export class PortPublisher implements HostPorts {
   /** Networks whose subnets overlap the host's own addresses or routes. */
   get networkConflicts(): readonly NetworkConflict[] {
     return this.#hostInterface?.networkConflicts ?? [];
+  }
+
+  /** Returns the refusals of each port restriction. */
+  async refusals(): Promise<readonly PortRefusals[]> {
+    return (await this.#hostInterface?.refusals()) ?? [];
   }
 
   /** Id of the data plane's switch port for the host interface `weft0`. */
@@ -280,7 +292,11 @@ export class PortPublisher implements HostPorts {
     services,
   }: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
     await this.#hostInterface?.reach(networks);
-    await this.#hostInterface?.publish(services, this.#taskPorts.all);
+    await this.#hostInterface?.publish(services, this.#servedTaskPorts());
+  }
+
+  #servedTaskPorts(): readonly TaskPort[] {
+    return withAssignedRestrictions(this.#taskPorts.all, (id) => this.#deps.known.task(id));
   }
 
   /**
@@ -294,7 +310,7 @@ export class PortPublisher implements HostPorts {
     if (this.#hostInterface === undefined) {
       throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
-    await this.#hostInterface.publish(this.#deps.known.services, this.#taskPorts.all);
+    await this.#hostInterface.publish(this.#deps.known.services, this.#servedTaskPorts());
   }
 }
 

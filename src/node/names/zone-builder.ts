@@ -2,6 +2,7 @@ import { formatIpv4, parseCidr } from '../../core/address.ts';
 import { parseIpv6Cidr } from '../../core/cidr.ts';
 import { type Ip, parseIp } from '../../core/ip.ts';
 import type { ZoneEndpoint, ZoneNetwork, ZoneNode, ZoneService } from '../../dns/zone.ts';
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
@@ -260,7 +261,7 @@ function networkFrame(
 }
 
 function serviceFrame(service: ServiceAssignment, networkId: string): ServiceFrame {
-  const { name, vips, names = [], ports } = service;
+  const { name, vips, names = [] } = service;
   const vip = vips.find((one) => one.networkId === networkId);
   const own = names.find((one) => one.networkId === networkId);
   const texts = vip === undefined ? [] : [vip.address, ...(vip.address6 ? [vip.address6] : [])];
@@ -268,7 +269,10 @@ function serviceFrame(service: ServiceAssignment, networkId: string): ServiceFra
     name,
     aliases: own?.aliases ?? [],
     vips: texts.map(parseIp),
-    ports: ports.map(({ protocol, targetPort }) => ({ protocol, port: targetPort })),
+    ports: ingressPortsOf(service).map(({ protocol, targetPort }) => ({
+      protocol,
+      port: targetPort,
+    })),
   };
 }
 

@@ -251,6 +251,25 @@ export class TaskPorts {
   }
 }
 
+/**
+ * Gives host-mode ports the current restrictions of their tasks. Omits the ports of a task that is
+ * no longer assigned, because its restrictions are unknown.
+ */
+export function withAssignedRestrictions(
+  ports: readonly TaskPort[],
+  taskOf: (id: string) => TaskAssignment | undefined,
+): TaskPort[] {
+  return ports.flatMap((port) => {
+    if (port.mapped !== undefined) return [port];
+    const requests = taskOf(port.taskId)?.hostPorts?.filter((one) => matchesRequest(port, one));
+    const request = requests?.find((one) => !isDynamic(one)) ?? requests?.[0];
+    if (request === undefined) return [];
+    return [
+      request.restriction === undefined ? port : { ...port, restriction: request.restriction },
+    ];
+  });
+}
+
 function matchesRequest(port: PortAssignment, requested: PortAssignment): boolean {
   return (
     port.protocol === requested.protocol &&

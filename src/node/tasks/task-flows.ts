@@ -4,6 +4,7 @@ import type { Log } from '../../core/capabilities.ts';
 import { portRanges } from '../../core/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { type Connection, parseConnections } from '../../io/linux/listeners.ts';
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type { TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
@@ -155,7 +156,8 @@ export class TaskFlows {
 
   /** Returns the TCP target ports of a task's ingress-mode and host-mode published ports. */
   #publishedTargets({ serviceId, hostPorts = [] }: TaskAssignment): number[] {
-    const ports = [...(this.#deps.known.service(serviceId)?.ports ?? []), ...hostPorts];
+    const service = this.#deps.known.service(serviceId);
+    const ports = [...(service === undefined ? [] : ingressPortsOf(service)), ...hostPorts];
     return ports.filter(({ protocol }) => protocol === 'tcp').map(({ targetPort }) => targetPort);
   }
 }

@@ -1,0 +1,65 @@
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
+import type {
+  AssignmentSet,
+  PortAssignment,
+  ServiceAssignment,
+} from '../../manager/protocol/session-protocol.ts';
+
+/**
+ * Copies the known traffic rules and port restrictions into the assignments of a leader that is too
+ * old to send them. A downgraded manager thus opens nothing on this node.
+ */
+export function withKeptAccess<Assignments extends AssignmentSet>(
+  next: Assignments,
+  known: AssignmentSet | undefined,
+): Assignments {
+  if (known === undefined || next.leaderFeatures?.includes('traffic-rules') === true) return next;
+  const networks = new Map(known.networks.map((network) => [network.id, network]));
+  const services = new Map(known.services.map((service) => [service.id, service]));
+  const tasks = Map.groupBy(known.tasks, ({ serviceId }) => serviceId);
+  return {
+    ...next,
+    networks: next.networks.map((network) => {
+      const { denyByDefault } = networks.get(network.id) ?? {};
+      return denyByDefault === undefined ? network : { ...network, denyByDefault };
+    }),
+    services: next.services.map((service) => keptService(service, services.get(service.id))),
+    tasks: next.tasks.map((task) => {
+      if (task.hostPorts === undefined) return task;
+      const earlier = tasks.get(task.serviceId)?.flatMap(({ hostPorts = [] }) => hostPorts);
+      return { ...task, hostPorts: keptPorts(task.hostPorts, earlier ?? []) };
+    }),
+  };
+}
+
+function keptService(
+  service: ServiceAssignment,
+  known: ServiceAssignment | undefined,
+): ServiceAssignment {
+  const { rules, restrictedPorts } = known ?? {};
+  if (rules === undefined && restrictedPorts === undefined) return service;
+  const ports = keptPorts(ingressPortsOf(service), restrictedPorts ?? []);
+  return {
+    ...service,
+    ...(rules && { rules }),
+    ports: ports.filter(({ restriction }) => restriction === undefined),
+    restrictedPorts: ports.filter(({ restriction }) => restriction !== undefined),
+  };
+}
+
+function keptPorts(
+  ports: readonly PortAssignment[],
+  known: readonly PortAssignment[],
+): PortAssignment[] {
+  const restricted = known.filter(({ restriction }) => restriction !== undefined);
+  return ports.map((port) => {
+    const { restriction } =
+      restricted.find(
+        ({ protocol, publishedPort, targetPort }) =>
+          protocol === port.protocol &&
+          publishedPort === port.publishedPort &&
+          (publishedPort !== 0 || targetPort === port.targetPort),
+      ) ?? {};
+    return restriction === undefined ? port : { ...port, restriction };
+  });
+}
