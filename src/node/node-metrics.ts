@@ -40,6 +40,17 @@ export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): 
     labels: [],
     read: () => [{ labels: {}, value: node()?.publishedPorts.conflicts.length ?? 0 }],
   });
+  metrics.add({
+    name: 'weft_published_port_refusals_total',
+    kind: 'counter',
+    help: 'Connection attempts that a restricted published port refused, and packets of the connections that it ended.',
+    labels: ['service', 'ports'],
+    read: async () =>
+      ((await node()?.publishedPorts.refusals()) ?? []).map(({ count, ...labels }) => ({
+        labels,
+        value: count,
+      })),
+  });
 }
 
 function addTrafficMetrics(metrics: Metrics, node: () => Node | undefined): void {

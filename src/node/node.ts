@@ -29,6 +29,7 @@ import { PortPublisher } from './host-network/port-publisher.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { AddressLeases } from './session/address-leases.ts';
+import { withKeptAccess } from './session/kept-access.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
 import { NetworkLookups } from './session/network-lookups.ts';
 import { SessionClient } from './session/session-client.ts';
@@ -677,8 +678,9 @@ export class Node {
    * Applies the leader's assignments to this node. Keeps gossip keys, secrets and configs out of
    * the copy that is cached on disk.
    */
-  async #assigned({ gossipKeys, contents = [], ...assignments }: AssignmentSet): Promise<void> {
+  async #assigned({ gossipKeys, contents = [], ...given }: AssignmentSet): Promise<void> {
     if (this.#isClosed) return;
+    const assignments = withKeptAccess(given, this.assignments);
     this.#deps.certificate.expect(assignments.certificate);
     await this.#deps.onAssigned(assignments, this.assignments);
     await this.#gossip.takeKeys(gossipKeys);
