@@ -39,12 +39,12 @@ function DataAge(): VNode | null {
   const isLive = connection.value.state === 'live';
   const isFresh = isLive && ageMs < OLD_MS;
   return (
-    <span class="age" data-connection={connection.value.state}>
+    <span class="age" title="Age of the data" data-connection={connection.value.state}>
       <Icon name={isFresh ? 'ok' : 'warning'} />
       {isFresh ? 'Live' : isLive ? 'Delayed' : 'Offline'}
       <span class="quiet">
-        data {shortDuration(ageMs)} old
-        {isLive && managerAgeMs >= OLD_MS && `, manager’s ${shortDuration(managerAgeMs)}`}
+        · {shortDuration(ageMs)} old
+        {isLive && managerAgeMs >= OLD_MS && `, manager’s data ${shortDuration(managerAgeMs)}`}
       </span>
     </span>
   );
@@ -60,7 +60,7 @@ function ThemeButton(): VNode {
     writeSetting('theme', next);
   };
   return (
-    <button type="button" class="theme" title={label} aria-label={label} onClick={onClick}>
+    <button type="button" class="theme-button" title={label} aria-label={label} onClick={onClick}>
       <Icon name="theme" />
     </button>
   );

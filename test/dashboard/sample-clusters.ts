@@ -43,7 +43,7 @@ const LARGE = {
   indexer: 'search-index catalog-db',
   etl: 'warehouse orders-db',
   grafana: 'prometheus logs',
-  collector: 'logs',
+
   'orders-db': 'orders-db',
 };
 

@@ -1,5 +1,7 @@
 // Formats numbers so that they are short, and so that a small value never looks like zero.
 
+import { shortDuration } from '../../core/durations.ts';
+
 const PREFIXES = ['', 'k', 'M', 'G', 'T', 'P'];
 const NAME_ORDER = new Intl.Collator('en', { numeric: true });
 
@@ -29,6 +31,11 @@ export function formatBytes(bytes: number): string {
 /** Formats a short duration: `0.42 ms`, `1.5 s`. */
 export function formatMs(ms: number): string {
   return ms < 999.5 ? `${round(ms)} ms` : `${round(ms / 1_000)} s`;
+}
+
+/** Formats an age with only its largest unit, so that lists do not flicker: `7s`, `2m`, `3h`. */
+export function formatAge(ms: number): string {
+  return shortDuration(ms).replace(/(?<=\D).+/, '');
 }
 
 /** Formats a ratio from 0 to 1: `2.5%`. */

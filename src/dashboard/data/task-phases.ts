@@ -5,10 +5,15 @@ export const TASK_PHASES = ['running', 'starting', 'failed', 'unknown', 'stopped
 
 export type TaskPhase = (typeof TASK_PHASES)[number];
 
+/** Checks whether a node has stopped answering. */
+export function isLost({ state }: NodeRow): boolean {
+  return state === 'down' || state === 'silent';
+}
+
 /** Returns the phase of a task. A task on a node that does not answer is `unknown`. */
 export function phaseOf({ state }: TaskRow, node: NodeRow | undefined): TaskPhase {
   if (state === 'failed' || state === 'rejected') return 'failed';
   if (state === 'complete' || state === 'shutdown' || state === 'remove') return 'stopped';
-  if (state === 'orphaned' || node?.state === 'down' || node?.state === 'silent') return 'unknown';
+  if (state === 'orphaned' || (node && isLost(node))) return 'unknown';
   return state === 'running' ? 'running' : 'starting';
 }

@@ -43,9 +43,9 @@ export function fitMap(layouts: readonly MapLayout[], room: Size): FittedMap | u
     height: layout.height * y,
     boxes: new Map([...layout.boxes].map(([id, box]) => [id, move(box)])),
     courses: new Map(
-      [...layout.courses].map(([id, { bends, label }]) => [
+      [...layout.courses].map(([id, { bends, label, levels }]) => [
         id,
-        { bends: bends.map(move), label: move(label) },
+        { levels, bends: bends.map(move), ...(label && { label: move(label) }) },
       ]),
     ),
   };
@@ -104,5 +104,7 @@ export function curveOf(map: MapLayout, link: Link): Curve | undefined {
   const end = portOf(to, course.bends.at(-1) ?? from);
   const direction = Math.sign(to.x - from.x);
   const line = smoothLine([start, ...course.bends, { x: end.x - direction * HEAD, y: end.y }]);
-  return { line, head: headAt(end, direction), start, end, label: course.label };
+  const last = course.bends.at(-1) ?? start;
+  const label = course.label ?? { x: (last.x + end.x) / 2, y: (last.y + end.y) / 2 };
+  return { line, head: headAt(end, direction), start, end, label };
 }

@@ -22,7 +22,10 @@ export interface Box extends Point, Size {
 /** Course of a link, without its ends. */
 export interface Course {
   readonly bends: readonly Point[];
-  readonly label: Point;
+  /** Center of the room for a label. Absent in a compact layout. */
+  readonly label?: Point;
+  /** Height of the link in each column and gap that it passes, for the next layout. */
+  readonly levels: readonly number[];
 }
 
 /** Level of detail. Only a `detailed` map has room for the figures of every link. */
@@ -37,62 +40,148 @@ export interface MapLayout extends Size {
 
 /** Maximum number of links for which a detailed layout can fit on a screen. */
 const DETAILED_LINKS_MAX = 60;
+/** Maximum share of new links with which a map keeps its order. More need a fresh start. */
+const NEW_SHARE_MAX = 0.35;
 /** Mean width of a letter in a party's name. */
-const LETTER_WIDTH = 7;
+const LETTER_WIDTH = 7.6;
 const SPACING = {
-  detailed: { nodesep: 14, edgesep: 4, ranksep: 28, marginx: 20, marginy: 12 },
-  compact: { nodesep: 5, edgesep: 1, ranksep: 26, marginx: 16, marginy: 8 },
+  detailed: { nodesep: 14, edgesep: 4, ranksep: 24, marginx: 20, marginy: 12 },
+  compact: { nodesep: 4, edgesep: 1, ranksep: 54, marginx: 16, marginy: 6 },
 };
 
-function boxSize({ name }: Party, density: Density): Size {
+function boxSize({ kind, name }: Party, density: Density): Size {
   const text = name.length * LETTER_WIDTH;
   return density === 'detailed'
-    ? { width: Math.max(84, Math.min(text + 26, 170)), height: 42 }
-    : { width: Math.min(text + 52, 160), height: 21 };
+    ? { width: Math.max(96, Math.min(text * 1.1 + 20, 170)), height: 42 }
+    : { width: Math.min(text + (kind === 'outside' ? 16 : 58), 146), height: 21 };
 }
 
 function labelSize({ isRefused }: Link, density: Density): Size {
-  if (density === 'detailed') return { width: isRefused ? 108 : 84, height: 32 };
-  return isRefused ? { width: 12, height: 14 } : { width: 1, height: 1 };
+  if (density === 'detailed') return { width: isRefused ? 108 : 92, height: 32 };
+  return { width: 1, height: 1 };
 }
 
-function arrange(links: readonly Link[], density: Density): MapLayout {
-  const graph = new Graph<GraphLabel, NodeLabel, EdgeLabel>({ multigraph: true });
+type Dagre = Graph<GraphLabel, NodeLabel, EdgeLabel>;
+
+/** Link as an edge of dagre, which sees only numbers. Users' names could collide with its keys. */
+interface Wire {
+  readonly link: Link;
+  readonly v: string;
+  readonly w: string;
+  readonly name: string;
+}
+
+/**
+ * Orders each column as in the `previous` layout. Dagre's own order can turn the whole map upside
+ * down for one new link.
+ *
+ * @param graph - Dagre's working graph, in which a chain of nodes stands for each edge.
+ */
+function keepOrder(graph: Dagre, wires: readonly Wire[], previous: MapLayout): void {
+  const heights = new Map<string, number>();
+  for (const { link, v, w } of wires) {
+    for (const [key, party] of [
+      [v, link.from],
+      [w, link.to],
+    ] as const) {
+      const y = previous.boxes.get(partyId(party))?.y;
+      if (y !== undefined) heights.set(key, y);
+    }
+  }
+  // A new party goes beside a party that it talks to.
+  for (const { v, w } of wires) {
+    const y = heights.get(v) ?? heights.get(w) ?? previous.height;
+    for (const key of [v, w]) if (!heights.has(key)) heights.set(key, y + 1);
+  }
+  const wireOf = new Map(wires.map((wire) => [wire.name, wire]));
+  const heightOf = (key: string): number => {
+    const { rank = 0, edgeObj } = graph.node(key);
+    // Dagre renames an edge that it reverses, and keeps the name in the edge's label.
+    const wire = wireOf.get(graph.node(key).edgeLabel?.forwardName ?? edgeObj?.name ?? '');
+    if (wire === undefined) return heights.get(key) ?? previous.height;
+    const [first = 0, last = 0] = [graph.node(wire.v).rank, graph.node(wire.w).rank];
+    const [start = 0, end = 0] = [heights.get(wire.v), heights.get(wire.w)];
+    const known = previous.courses.get(wire.link.id)?.levels ?? [];
+    if (known.length === Math.abs(last - first) - 1) return known[Math.abs(rank - first) - 1] ?? 0;
+    return start + ((end - start) * (rank - first)) / (last - first);
+  };
+  for (const keys of Map.groupBy(graph.nodes(), (key) => graph.node(key).rank).values()) {
+    keys.sort((a, b) => heightOf(a) - heightOf(b));
+    for (const [order, key] of keys.entries()) graph.node(key).order = order;
+  }
+}
+
+/** Keeps only the bends that lead a link past a column. The others would zigzag in narrow gaps. */
+function pastColumns(points: readonly Point[], widths: ReadonlyMap<number, number>): Point[] {
+  const direction = Math.sign((points.at(-1)?.x ?? 0) - (points[0]?.x ?? 0));
+  return points.flatMap(({ x, y }) => {
+    const half = (direction * (widths.get(x) ?? 0)) / 2;
+    return half === 0
+      ? []
+      : [
+          { x: x - half, y },
+          { x: x + half, y },
+        ];
+  });
+}
+
+function arrange(links: readonly Link[], density: Density, previous?: MapLayout): MapLayout {
+  const graph: Dagre = new Graph({ multigraph: true });
   graph.setGraph({ rankdir: 'LR', ...SPACING[density] });
   const parties = new Map(
     links.flatMap(({ from, to }) => [from, to]).map((one) => [partyId(one), one]),
   );
-  // Dagre sees only numbers, because users' names could collide with its own keys.
   const keys = new Map([...parties.keys()].map((id, index) => [id, `p${index}`]));
   const keyOf = (party: Party): string => keys.get(partyId(party)) ?? '';
   for (const party of parties.values()) graph.setNode(keyOf(party), { ...boxSize(party, density) });
-  const edges = links
+  const wires = links
     .map((link, index) => ({ link, v: keyOf(link.from), w: keyOf(link.to), name: `l${index}` }))
     .filter(({ v, w }) => v !== w);
-  for (const { link, ...edge } of edges) {
+  for (const { link, ...edge } of wires) {
     // A refused link has little weight, so that its appearance moves few parties.
-    graph.setEdge(edge, {
-      ...labelSize(link, density),
-      labelpos: 'c',
-      weight: link.isRefused ? 1 : 8,
-    });
+    const weight = link.isRefused ? 1 : 8;
+    graph.setEdge(edge, { ...labelSize(link, density), labelpos: 'c', weight });
   }
-  layout(graph);
+  const added = links.filter((link) => !previous?.courses.has(link.id)).length;
+  const isFamiliar = previous !== undefined && added <= links.length * NEW_SHARE_MAX;
+  layout(graph, isFamiliar ? { customOrder: (inner) => keepOrder(inner, wires, previous) } : {});
+  // All boxes of a column get one width, so that no arrow passes behind a wider neighbor.
+  const widths = new Map<number, number>();
+  for (const { x = 0, width } of graph.nodes().map((key) => graph.node(key))) {
+    widths.set(x, Math.max(width, widths.get(x) ?? 0));
+  }
   const boxes = [...parties].map(([id, party]): [string, Box] => {
-    const { x = 0, y = 0, width, height } = graph.node(keyOf(party));
-    return [id, { party, x, y, width, height }];
+    const { x = 0, y = 0, height } = graph.node(keyOf(party));
+    return [id, { party, x, y, width: widths.get(x) ?? 0, height }];
   });
-  const courses = edges.map(({ link, ...edge }): [string, Course] => {
+  const courses = wires.map(({ link, ...edge }): [string, Course] => {
     const { points = [], x = 0, y = 0 } = graph.edge(edge);
-    return [link.id, { bends: points.slice(1, -1), label: { x, y } }];
+    const inner = points.slice(1, -1);
+    const levels = inner.map((point) => point.y);
+    if (density === 'compact') return [link.id, { levels, bends: pastColumns(inner, widths) }];
+    return [link.id, { levels, bends: inner, label: { x, y } }];
   });
   const { width = 0, height = 0 } = graph.graph();
   return { density, width, height, boxes: new Map(boxes), courses: new Map(courses) };
 }
 
-/** Returns the possible layouts, the most detailed first. The order of `links` has no effect. */
-export function layOutMap(links: readonly Link[]): MapLayout[] {
+/**
+ * Returns the possible layouts, the most detailed first. The order of `links` has no effect.
+ *
+ * @param previous - Earlier result, whose parties keep their order.
+ */
+export function layOutMap(
+  links: readonly Link[],
+  previous: readonly MapLayout[] = [],
+): MapLayout[] {
   const sorted = links.toSorted((a, b) => +a.isRefused - +b.isRefused || (a.id < b.id ? -1 : 1));
-  const compact = arrange(sorted, 'compact');
-  return links.length > DETAILED_LINKS_MAX ? [compact] : [arrange(sorted, 'detailed'), compact];
+  const densities: Density[] =
+    links.length > DETAILED_LINKS_MAX ? ['compact'] : ['detailed', 'compact'];
+  return densities.map((density) =>
+    arrange(
+      sorted,
+      density,
+      previous.find((one) => one.density === density),
+    ),
+  );
 }

@@ -1,7 +1,9 @@
 // Computes layouts in a thread of the browser. A large map takes longer than a frame.
-import { layOutMap } from './map-layout.ts';
+import { layOutMap, type MapLayout } from './map-layout.ts';
 import type { Link } from './map-links.ts';
 
-addEventListener('message', ({ data }: MessageEvent<readonly Link[]>) =>
-  postMessage(layOutMap(data)),
-);
+let layouts: MapLayout[] = [];
+addEventListener('message', ({ data }: MessageEvent<readonly Link[]>) => {
+  layouts = layOutMap(data, layouts);
+  postMessage(layouts);
+});

@@ -62,7 +62,7 @@ export function SearchField({ current }: { readonly current: string }): VNode {
           aria-label="Search flows"
           aria-describedby={helpId}
           aria-invalid={error !== undefined}
-          placeholder="from:web to:db refused"
+          placeholder="Search, such as from:web to:db refused"
           autocomplete="off"
           autocapitalize="off"
           spellcheck={false}

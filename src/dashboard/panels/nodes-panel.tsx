@@ -5,12 +5,15 @@ import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
 import { byName, countOf, formatBytes, formatPercent } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 
-import { phaseOf, TASK_PHASES } from '../data/task-phases.ts';
+import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';
 import { Command, Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
 import { Icon, type IconName } from '../widgets/icons.tsx';
 
-/** Maximum number of tasks whose squares have names. */
-const NAMED_TASKS_MAX = 24;
+import { useIsNarrow } from '../widgets/narrow-screen.ts';
+
+/** Maximum numbers of nodes and of tasks with which the squares have names. */
+const NAMED_NODES_MAX = 6;
+const NAMED_TASKS_MAX = 30;
 /** Ratio from which a meter warns. */
 const HIGH_USE = 0.9;
 /** Loss ratio from which a path counts as lossy. */
@@ -24,7 +27,7 @@ export const NODE_ICONS: Readonly<Record<NodeRow['state'], IconName>> = {
   unknown: 'unknown',
 };
 
-/** Shows a row per node, with its load, its loss and a square for each task. */
+/** Shows a row per node, with its load, its loss and a square for each task. Lost nodes come first. */
 export function NodesPanel(props: {
   readonly nodes: readonly NodeRow[];
   readonly tasks: readonly TaskRow[];
@@ -35,7 +38,8 @@ export function NodesPanel(props: {
     return Map.groupBy(sorted, ({ nodeId }) => nodeId);
   }, [tasks]);
   const unplaced = tasks.filter(({ nodeId }) => !nodes.some(({ id }) => id === nodeId));
-  const isNamed = tasks.length <= NAMED_TASKS_MAX;
+  const isNamed = tasks.length <= NAMED_TASKS_MAX && nodes.length <= NAMED_NODES_MAX;
+  const isStacked = useIsNarrow() || isNamed;
   const note = `${countOf(nodes.length, 'node')}, ${countOf(tasks.length, 'task')}`;
   if (nodes.length === 0) {
     return (
@@ -48,20 +52,28 @@ export function NodesPanel(props: {
     );
   }
   return (
-    <Panel title="Nodes" class={`nodes ${isNamed ? 'named' : ''}`} note={note}>
+    <Panel
+      title="Nodes"
+      class={`nodes ${isStacked ? 'stacked' : 'dense'} ${isNamed ? 'named' : ''}`}
+      note={note}
+    >
       <Scroller label="Nodes and their tasks">
-        <table>
+        <table style={{ '--rows': nodes.length }}>
           <thead>
             <tr>
               <th>Node</th>
               <th class="number" title="Load average per processor">
                 Load
               </th>
-              <th class="number">Memory</th>
+              <th class="number" title="Memory in use">
+                Mem
+              </th>
               <th class="number" title="Highest packet loss to another node">
                 Loss
               </th>
-              <th>Tasks</th>
+              <th class="tasks">
+                <span class={isStacked ? 'unseen' : undefined}>Tasks</span>
+              </th>
             </tr>
           </thead>
           <tbody>
@@ -74,7 +86,7 @@ export function NodesPanel(props: {
               </tr>
             )}
             {nodes
-              .toSorted((a, b) => byName(a.name, b.name))
+              .toSorted((a, b) => +isLost(b) - +isLost(a) || byName(a.name, b.name))
               .map((node) => (
                 <tr key={node.id} data-node={node.name} data-state={node.state}>
                   <NodeCells node={node} />

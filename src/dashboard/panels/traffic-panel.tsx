@@ -1,32 +1,20 @@
 // Answers what talks to what.
 import type { VNode } from 'preact';
-import { useCallback, useEffect, useState } from 'preact/hooks';
+import { useCallback, useState } from 'preact/hooks';
 import type { DashboardState, ServiceRow } from '../../core/dashboard-types.ts';
 import { byName, countOf } from '../data/figures.ts';
 import { readSetting, writeSetting } from '../data/stored-settings.ts';
 import { ServiceMap } from '../map/service-map.tsx';
 import { Command, Empty, Panel, ServiceLink } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
+import { useIsNarrow } from '../widgets/narrow-screen.ts';
 import { EdgeTable, RefusalList } from './traffic-tables.tsx';
 
 /** Maximum number of arrows on a map. More arrows are unreadable, and take long to arrange. */
 const MAP_LINKS_MAX = 250;
-/** Screens on which the table is the default. */
-const NARROW_SCREEN = '(max-width: 44rem)';
 const FORMS = ['Map', 'Table'] as const;
 
 type Traffic = Pick<DashboardState, 'edges' | 'refusals' | 'services'>;
-
-function useIsNarrow(): boolean {
-  const [isNarrow, setNarrow] = useState(matchMedia(NARROW_SCREEN).matches);
-  useEffect(() => {
-    const query = matchMedia(NARROW_SCREEN);
-    const update = (): void => setNarrow(query.matches);
-    query.addEventListener('change', update);
-    return () => query.removeEventListener('change', update);
-  }, []);
-  return isNarrow;
-}
 
 /** Shows the traffic between services as a map or as a table, and lists refused traffic. */
 export function TrafficPanel({ edges, refusals, services }: Traffic): VNode {
@@ -50,7 +38,7 @@ export function TrafficPanel({ edges, refusals, services }: Traffic): VNode {
       ))}
     </span>
   );
-  const note = `${countOf(services.length, 'service')}, last minute`;
+  const note = `${countOf(services.length, 'service')}, last minute${form === 'Map' && links > 0 ? ' · rates count new flows' : ''}`;
   return (
     <Panel title="Traffic" class="traffic" note={note} tools={tools}>
       {links === 0 && <NoTraffic hasServices={services.length > 0} />}

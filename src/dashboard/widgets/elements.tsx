@@ -2,8 +2,8 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useId, useRef, useState } from 'preact/hooks';
 import type { Party } from '../../core/dashboard-types.ts';
-import { shortDuration } from '../../core/durations.ts';
-import { formatTime } from '../data/figures.ts';
+
+import { formatAge, formatTime } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { Icon } from './icons.tsx';
@@ -94,10 +94,10 @@ export function Command({ text }: { readonly text: string }): VNode {
   );
 }
 
-/** Shows the time since `atMs`, such as `2m05s ago`. */
+/** Shows the time since `atMs`, such as `2m ago`. */
 export function Ago({ atMs }: { readonly atMs: number }): VNode {
   const { nowMs } = useCluster();
-  return <span title={formatTime(atMs)}>{shortDuration(nowMs.value - atMs)} ago</span>;
+  return <span title={formatTime(atMs)}>{formatAge(nowMs.value - atMs)} ago</span>;
 }
 
 /** Links to the page of a service. */

@@ -12,7 +12,7 @@ const PATHS = {
   search: 'M7 2.5a4.5 4.5 0 1 0 0 9a4.5 4.5 0 0 0 0-9zM10.5 10.5l3.5 3.5',
   copy: 'M5.5 5.5h8v8h-8zM10.5 3v-.5h-8v8h.5',
   copied: 'M3 8.5l3.5 3.5l6.5-8',
-  theme: `${CIRCLE}M8 1.5v13M8 5h5.5M8 8h6.5M8 11h5.5`,
+  theme: 'M13.5 9.6a5.8 5.8 0 1 1-7.1-7.1a5.2 5.2 0 0 0 7.1 7.1z',
 };
 
 export type IconName = keyof typeof PATHS;

@@ -1,8 +1,8 @@
 import type { VNode } from 'preact';
 import { hrefOf } from '../data/page-routes.ts';
 
-/** Pattern of a name. `web.1` yields `web`, and a host name keeps its domain. */
-const NAME = /([\w-]+(?:\.[a-z][\w-]*)*)/i;
+/** Pattern of a name, which includes a task's slot and a host's domain. */
+const NAME = /([\w-]+(?:\.[\w-]+)*)/;
 
 interface Sentence {
   readonly text: string;
@@ -13,19 +13,22 @@ interface Sentence {
 /** Shows a sentence in which the first mention of its node and of its service is a link. */
 export function LinkedText({ text, node, service }: Sentence): VNode {
   const parts = text.split(NAME);
-  const pieces: (string | VNode)[] = [''];
-  for (const [index, name] of parts.entries()) {
-    const page = name === node ? 'node' : name === service ? 'service' : undefined;
-    if (page !== undefined && parts.indexOf(name) === index) {
-      pieces.push(
-        <a key={page} href={hrefOf({ page, name })}>
-          {name}
-        </a>,
-        '',
-      );
-    } else {
-      pieces.push(`${pieces.pop()}${name}`);
-    }
-  }
-  return <>{pieces}</>;
+  const nodeAt = node === undefined ? -1 : parts.indexOf(node);
+  const serviceAt = parts.findIndex(
+    (part) => part === service || part.replace(/\.\w+$/, '') === service,
+  );
+  return (
+    <>
+      {parts.map((part, index) => {
+        if (index !== nodeAt && index !== serviceAt) return part;
+        const page = index === nodeAt ? 'node' : 'service';
+        const name = (index === nodeAt ? node : service) ?? part;
+        return (
+          <a key={page} href={hrefOf({ page, name })}>
+            {part}
+          </a>
+        );
+      })}
+    </>
+  );
 }
