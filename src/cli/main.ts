@@ -229,6 +229,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./diagnose/rules-commands.ts')).fillRules,
   },
   {
+    name: 'trace',
+    description: 'Send one packet from a task, and show what each node does with it',
+    load: async () => (await import('./diagnose/trace-command.ts')).fillTrace,
+  },
+  {
     name: 'endpoints',
     description: 'List the network endpoints that this node knows',
     load: async () => (await import('./host/endpoints-command.ts')).fillEndpoints,

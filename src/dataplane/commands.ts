@@ -140,6 +140,8 @@ export type DataPlaneCommand =
       readonly rings: readonly SharedArrayBuffer[];
     }
   | { readonly kind: 'clearCapture'; readonly id: number }
+  /** Forwards a small frame as if a switch port had sent it. Ignored if the port is unknown. */
+  | { readonly kind: 'inject'; readonly portId: number; readonly frame: Uint8Array }
   | SecureCommand;
 
 /** TAP that passes the misses of the fast path's VXLAN device to the packet threads. */

@@ -484,8 +484,19 @@ export class PacketLoop {
     for (const command of commands) {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
+      else if (command.kind === 'inject') this.#inject(command.portId, command.frame);
       else this.#tables.apply(command);
     }
+  }
+
+  #inject(portId: number, frame: Uint8Array): void {
+    const port = this.#tables.port(portId);
+    if (port === undefined || this.#place.index !== 0) return;
+    const { view } = this.#arena;
+    writePlain(view, this.#frame - VNET_HEADER_BYTES);
+    new Uint8Array(view.buffer).set(frame, this.#frame);
+    this.#forward(port, frame.length, Date.now());
+    this.#flush();
   }
 
   #sweep(nowMs: number): void {

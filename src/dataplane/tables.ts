@@ -31,7 +31,10 @@ export interface ProbeSender {
  * Commands that update the forwarding tables: all data plane commands except those about encryption
  * sessions and the TAP of the fast path.
  */
-export type TableCommand = Exclude<DataPlaneCommand, SecureCommand | { kind: 'setMissTap' }>;
+export type TableCommand = Exclude<
+  DataPlaneCommand,
+  SecureCommand | { kind: 'setMissTap' | 'inject' }
+>;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<
   DataPlaneCommand,

@@ -558,6 +558,7 @@ export class Node {
     const { dataPlane, names, peers, publishedPorts } = this;
     return new Diagnostics({
       clock: this.#deps.clock,
+      random: this.#deps.random,
       dataPlane,
       names,
       queries: this.queries,

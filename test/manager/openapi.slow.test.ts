@@ -203,6 +203,8 @@ const STEPS: readonly Step[] = [
   { operation: 'StoreBackup', body: { Path: '/var/backups/weft' }, status: 204 },
   { operation: 'StoreBackup', body: { Path: 'weft' }, status: 400 },
   { operation: 'Capture', query: { id: 'a', network: 'app' }, status: 200 },
+  { operation: 'Trace', body: { source: 'a', destination: 'b', protocol: 'ping' }, status: 200 },
+  { operation: 'Trace', body: { source: 'a', destination: 'b', protocol: 'tcp' }, status: 400 },
   { operation: 'EndpointsConfirm', query: { service: 'web' }, status: 200 },
   { operation: 'EndpointsConfirm', query: { service: '' }, status: 400 },
   { operation: 'Capture', query: { id: 'a' }, status: 400 },

@@ -1,4 +1,5 @@
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import type { Trace } from '../../src/core/trace-types.ts';
 import { readApiDocument } from '../../src/io/api-document.ts';
 import { readClusterSpec } from '../../src/manager/spec/cluster-spec.ts';
 import { ManagerError } from '../../src/manager/spec/manager-error.ts';
@@ -87,7 +88,30 @@ const NAME_ANSWER = {
   isOwn: true,
   records: [{ name: 'web', type: 'A', ttlSeconds: 5, data: '10.0.1.2', network: 'app' }],
 };
+const TRACE: Trace = {
+  source: 'web.1',
+  destination: 'db',
+  network: 'app',
+  protocol: 'tcp',
+  steps: [
+    {
+      node: 'alpha',
+      elapsedUs: 0,
+      action: 'dropped',
+      side: 'task',
+      name: 'web.1',
+      packet: 'SYN',
+      from: '10.0.1.3:61000',
+      to: '10.0.1.2:5432',
+      reason: 'no-route',
+    },
+  ],
+  outcome: 'dropped',
+  summary: 'Node alpha dropped the SYN.',
+  missing: [{ name: 'beta', reason: 'it is down' }],
+};
 const INSIGHT = {
+  tracer: { trace: async () => TRACE },
   captures: {
     start: () => Promise.resolve(ReadableStream.from([Uint8Array.of(1, 2, 3)])),
     end: (id: string) => id === 'runs',

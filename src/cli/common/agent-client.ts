@@ -7,6 +7,7 @@ import type {
 } from '../../core/docker-api.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
+import type { Trace, TraceRequest } from '../../core/trace-types.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
@@ -138,6 +139,11 @@ export class AgentClient {
 
   flows(query: FlowsQuery): Promise<FlowPage> {
     return this.#object('/weft/flows', { ...query });
+  }
+
+  /** Sends one packet from a task, and returns the steps of the nodes on its path. */
+  async trace(request: TraceRequest): Promise<Trace> {
+    return asObject(await this.#http.json('POST', '/weft/trace', { body: request })) as Trace;
   }
 
   /** Lists the network endpoints that the agent knows. The filters accept names or IDs. */

@@ -1,10 +1,14 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
+import { requireJson } from '../../manager/api/json-content.ts';
+import { limitBody } from '../../manager/http/http-errors.ts';
+import { parseBody } from '../../manager/http/request-body.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { readQuery } from '../common/read-query.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
+import { traceRequestSchema } from './trace/tracer.ts';
 
 /**
  * Default number of bytes to capture of each frame. The default covers whole frames, as in tcpdump.
@@ -14,6 +18,8 @@ const SNAPLEN_DEFAULT = 262_144;
 const SNAPLEN_MIN = 14;
 /** Maximum duration of a packet capture: the longest delay of a Node.js timer, about 24 days. */
 const DURATION_MS_MAX = 0x7fff_ffff;
+/** Maximum size of the request for a trace. */
+const TRACE_BYTES_MAX = 1024 * 1024;
 
 const name = z.string({ error: 'expected a name or an id' }).min(1, 'expected a name or an id');
 const text = name.optional();
@@ -50,6 +56,7 @@ const endpointsSchema = z.object({ network: text, service: text, node: text });
  *   it
  * - `POST /capture/<id>/end` stops the capture with that id and closes its stream
  * - `GET /flows` returns a page of flows and the cursor of the next page
+ * - `POST /trace` sends one packet from a task and reports its way
  * - `GET /endpoints` lists the endpoints in the endpoint table
  * - `GET /endpoints/digest` returns digests of the endpoint table
  * - `POST /endpoints/confirm?service=…` waits until all nodes have applied a service's endpoints
@@ -73,6 +80,10 @@ export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono
   app.get('/flows', (context) => {
     const request = readQuery(context.req.query(), flowsSchema);
     return context.json(inCluster(diagnostics).flows(request));
+  });
+  app.post('/trace', limitBody(TRACE_BYTES_MAX), requireJson, async (context) => {
+    const request = parseBody(traceRequestSchema, await context.req.text());
+    return context.json(await inCluster(diagnostics).tracer.trace(request));
   });
   app.get('/endpoints', (context) => {
     const request = readQuery(context.req.query(), endpointsSchema);

@@ -1,4 +1,4 @@
-import type { Clock } from '../../core/capabilities.ts';
+import type { Clock, Random } from '../../core/capabilities.ts';
 import { formatIp } from '../../core/ip.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import { type DataPlane, FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
@@ -54,10 +54,12 @@ import {
   peerReports,
 } from './peer-report.ts';
 import { checkRules, listRules } from './rule-report.ts';
+import { Tracer } from './trace/tracer.ts';
 
 /** Data sources of {@link Diagnostics}. The functions' results are never cached. */
 export interface DiagnosticsDeps {
   readonly clock: Clock;
+  readonly random: Random;
   readonly dataPlane: DataPlane;
   readonly queries: NodeQueries;
   /** Path of the memory-mapped file that holds the data plane's flow table. */
@@ -91,11 +93,17 @@ export interface DiagnosticsDeps {
 /** Operator's view of this node's packets, flows, gossip and DNS, with ids resolved to names. */
 export class Diagnostics {
   readonly captures: Captures;
+  readonly tracer: Tracer;
   readonly #deps: DiagnosticsDeps;
   #flows: FlowTableReader | undefined;
 
   constructor(deps: DiagnosticsDeps) {
     this.#deps = deps;
+    this.tracer = new Tracer({
+      ...deps,
+      names: () => this.#captureNames(),
+      ruleName: (rule) => deps.rules.nameOf(rule) ?? 'a removed rule',
+    });
     this.captures = new Captures({
       clock: deps.clock,
       capture: (filter) => deps.dataPlane.capture(filter),

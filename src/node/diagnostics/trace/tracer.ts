@@ -1,0 +1,233 @@
+import { Hono } from 'hono';
+import { z } from 'zod';
+import { GATEWAY_MAC } from '../../../core/address.ts';
+import type { Random } from '../../../core/capabilities.ts';
+import { escapeControls } from '../../../core/control-characters.ts';
+import { isIpAddress, isIpv6, parseIp } from '../../../core/ip.ts';
+import {
+  TRACE_ACTIONS,
+  TRACE_PROTOCOLS,
+  TRACE_SIDES,
+  type Trace,
+  type TraceRequest,
+  type TraceStep,
+} from '../../../core/trace-types.ts';
+import type { DataPlane } from '../../../dataplane/data-plane.ts';
+import { parseBody } from '../../../manager/http/request-body.ts';
+import type { AssignmentSet } from '../../../manager/protocol/session-protocol.ts';
+import { LocalApiError } from '../../common/local-api-error.ts';
+import {
+  type MissingNode,
+  missingNode,
+  type NodeQueries,
+  type QueriedNode,
+  type QueryRoutes,
+} from '../../common/node-queries.ts';
+import type { EndpointIndex } from '../../tables/endpoint-index.ts';
+import { traceFrame } from './trace-frame.ts';
+import { orderSteps, outcomeOf } from './trace-outcome.ts';
+import { planTrace } from './trace-plan.ts';
+import {
+  REPLY_TIMEOUT_MS_MAX,
+  STEPS_MAX,
+  TraceWatches,
+  type TraceWatchesDeps,
+} from './trace-watches.ts';
+
+/** Timeout of the reply, unless the request sets one. */
+const REPLY_TIMEOUT_MS_DEFAULT = 2_000;
+/** Timeout of a query, on top of the time that the node waits for the reply. */
+const QUERY_TIMEOUT_MS = 10_000;
+/** First source port of a trace. The ports lie above Linux's ephemeral ports, which tasks use. */
+const FIRST_PORT = 61_000;
+const PORT_MAX = 65_535;
+
+const name = z.string().min(1).max(512);
+const port = z.int().min(1).max(PORT_MAX);
+const timeoutMs = z.int().min(1).max(REPLY_TIMEOUT_MS_MAX);
+const text = z.string().max(512).transform(escapeControls);
+
+/** Schema of the body of `POST /weft/trace`. */
+export const traceRequestSchema: z.ZodType<TraceRequest> = z
+  .strictObject({
+    source: name,
+    destination: name,
+    protocol: z.enum(TRACE_PROTOCOLS),
+    port: port.optional(),
+    network: name.optional(),
+    ipv6: z.boolean().optional(),
+    timeoutMs: timeoutMs.optional(),
+  })
+  .refine((request) => (request.protocol === 'ping') === (request.port === undefined), {
+    path: ['port'],
+    error: 'expected a port for TCP and UDP, and none for a ping',
+  });
+const watchSchema = z.object({ vni: z.int().min(1).max(0xff_ffff), clientPort: port });
+const sendSchema = z.object({
+  networkId: name,
+  taskId: name,
+  address: z.string().refine(isIpAddress),
+  protocol: z.enum(TRACE_PROTOCOLS),
+  clientPort: port,
+  port: port.optional(),
+  timeoutMs,
+});
+const stepsSchema = z
+  .array(
+    z.object({
+      elapsedUs: z.int(),
+      action: z.enum(TRACE_ACTIONS),
+      side: z.enum(TRACE_SIDES),
+      name: text,
+      packet: text,
+      from: text,
+      to: text,
+      reason: text.optional(),
+      rule: text.optional(),
+    }),
+  )
+  .max(STEPS_MAX);
+
+export interface TracerDeps extends TraceWatchesDeps {
+  readonly dataPlane: Pick<DataPlane, 'capture' | 'apply'>;
+  readonly random: Random;
+  readonly queries: NodeQueries;
+  readonly view: Pick<EndpointIndex, 'announced'>;
+  readonly assignments: () => AssignmentSet | undefined;
+}
+
+/**
+ * Both sides of `weft trace`. The tracing node starts a watch on each node that may be on the path.
+ * The source's node then passes one packet to its switch, as if the task had sent the packet.
+ */
+export class Tracer {
+  readonly #deps: TracerDeps;
+  readonly #watches: TraceWatches;
+
+  constructor(deps: TracerDeps) {
+    this.#deps = deps;
+    this.#watches = new TraceWatches(deps);
+    deps.queries.serve('/trace', this.#routes());
+  }
+
+  /**
+   * Sends a packet, and collects the steps of the nodes.
+   *
+   * @throws {LocalApiError} if a name is unknown, or the source's node cannot send
+   */
+  async trace(request: TraceRequest): Promise<Trace> {
+    const { random, queries, view, assignments } = this.#deps;
+    const { networks = [], services = [] } = assignments() ?? {};
+    const plan = planTrace(request, { networks, services, endpoints: [...view.announced()] });
+    const { network, address, sourceName } = plan;
+    const { protocol, port, timeoutMs = REPLY_TIMEOUT_MS_DEFAULT } = request;
+    const path = `/trace/${Buffer.from(random.bytes(8)).toString('hex')}`;
+    const clientPort =
+      FIRST_PORT + (Buffer.from(random.bytes(2)).readUInt16LE() % (PORT_MAX + 1 - FIRST_PORT));
+    const nodes = queries.nodes().filter(({ id }) => plan.nodeIds.includes(id));
+    const missing = new Map<string, MissingNode>();
+    /** Queries a node that has not failed yet. */
+    const ask = async <Value>(
+      node: QueriedNode,
+      step: string,
+      schema: z.ZodType<Value>,
+      body: object,
+      waitMs = 0,
+    ): Promise<Value | undefined> => {
+      const options = { body, timeoutMs: QUERY_TIMEOUT_MS + waitMs };
+      return await queries
+        .json(node.id, `${path}/${step}`, schema, options)
+        .catch((error: unknown) => {
+          if (!missing.has(node.id)) missing.set(node.id, missingNode(node, error));
+          return undefined;
+        });
+    };
+    await Promise.all(
+      nodes.map((node) => ask(node, 'watch', z.unknown(), { vni: network.vni, clientPort })),
+    );
+    const watching = nodes.filter(({ id }) => !missing.has(id));
+    const origin = watching.find(({ id }) => id === plan.source.by.node);
+    const { taskId } = plan.source.record;
+    const packet = {
+      networkId: network.id,
+      taskId,
+      address,
+      protocol,
+      clientPort,
+      port,
+      timeoutMs,
+    };
+    if (origin !== undefined) await ask(origin, 'send', z.unknown(), packet, timeoutMs);
+    const reports = await Promise.all(
+      watching.map(async (node): Promise<TraceStep[]> => {
+        const steps = (await ask(node, 'end', stepsSchema, {})) ?? [];
+        return steps.map((step) => ({ node: node.name, ...step }));
+      }),
+    );
+    const failure = missing.get(plan.source.by.node);
+    if (origin === undefined || failure !== undefined) {
+      const reason =
+        failure === undefined ? 'its node is unknown' : `node ${failure.name}: ${failure.reason}`;
+      throw new LocalApiError(503, `Cannot send from ${sourceName}: ${reason}`);
+    }
+    const [own = []] = reports.splice(watching.indexOf(origin), 1);
+    const steps = orderSteps(own, reports);
+    const absent = [...missing.values()].map(({ name, reason }) => ({ name, reason }));
+    const { destination } = request;
+    const outcome = outcomeOf(
+      steps,
+      absent.map(({ name }) => name),
+    );
+    return {
+      source: sourceName,
+      destination,
+      network: network.name,
+      protocol,
+      steps,
+      ...outcome,
+      missing: absent,
+    };
+  }
+
+  #routes(): QueryRoutes {
+    const routes: QueryRoutes = new Hono();
+    routes.post('/:id/watch', async ({ req, body }) => {
+      await this.#watches.start(req.param('id'), parseBody(watchSchema, await req.text()));
+      return body(null, 204);
+    });
+    routes.post('/:id/send', async ({ req, body }) => {
+      const packet = parseBody(sendSchema, await req.text());
+      await this.#send(packet);
+      await this.#watches.complete(req.param('id'), packet.timeoutMs);
+      return body(null, 204);
+    });
+    routes.post('/:id/end', async ({ req, json }) =>
+      json(await this.#watches.end(req.param('id'))),
+    );
+    return routes;
+  }
+
+  /** Builds the packet on this node, so that no caller can choose its source or add a payload. */
+  async #send(packet: z.infer<typeof sendSchema>): Promise<void> {
+    const { dataPlane, names, random, view } = this.#deps;
+    const { networkId, taskId, protocol, clientPort, port = 0 } = packet;
+    const address = parseIp(packet.address);
+    const endpoints = [...view.announced()].filter(({ record }) => record.networkId === networkId);
+    const own = endpoints.find(({ by, record }) => by.isSelf && record.taskId === taskId)?.record;
+    const source = isIpv6(address) ? own?.address6 : own?.address;
+    const switchPort = names().ports.find(
+      (one) => one.id === taskId && one.networkId === networkId,
+    );
+    if (own === undefined || source === undefined || switchPort === undefined) {
+      throw new LocalApiError(409, 'the task has ended');
+    }
+    // ARP and Neighbor Discovery answer with the gateway's MAC for a VIP.
+    const { mac = GATEWAY_MAC } =
+      endpoints.find(({ record }) => record.address === address || record.address6 === address)
+        ?.record ?? {};
+    const from = { mac: own.mac, address: source, port: clientPort };
+    const sequence = Buffer.from(random.bytes(4)).readUInt32LE();
+    const frame = traceFrame(protocol, from, { mac, address, port }, sequence);
+    await dataPlane.apply([{ kind: 'inject', portId: switchPort.portId, frame }]);
+  }
+}
