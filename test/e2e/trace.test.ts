@@ -32,9 +32,8 @@ test('weft trace follows a packet through the cluster', {
   await create('db', 'host2', '--network', 'secret');
   await create('cache', 'host1', '--allow-from', 'db');
   await create('empty', 'host1', '--replicas', '0');
-  const [[web], [db]] = await Promise.all(
-    ['web', 'db', 'cache'].map((name) => runningTasks(cluster, name, 1)),
-  );
+  const [web] = await runningTasks(cluster, 'web', 1);
+  const [db] = await runningTasks(cluster, 'db', 1);
   const trace = async (request: Partial<TraceRequest>): Promise<Trace> => {
     const port = request.protocol === 'ping' ? {} : { port: ECHO_PORT };
     const defaults = {

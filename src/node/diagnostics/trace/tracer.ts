@@ -21,6 +21,7 @@ import {
   missingNode,
   type NodeQueries,
   type QueriedNode,
+  type QueryOptions,
   type QueryRoutes,
 } from '../../common/node-queries.ts';
 import type { EndpointIndex } from '../../tables/endpoint-index.ts';
@@ -32,12 +33,13 @@ import {
   STEPS_MAX,
   TraceWatches,
   type TraceWatchesDeps,
+  type WatchedFlow,
 } from './trace-watches.ts';
 
 /** Timeout of the reply, unless the request sets one. */
 const REPLY_TIMEOUT_MS_DEFAULT = 2_000;
-/** Timeout of a query, on top of the time that the node waits for the reply. */
-const QUERY_TIMEOUT_MS = 10_000;
+/** Timeout of the query that sends the packet, on top of the timeout of the reply. */
+const QUERY_MARGIN_MS = 10_000;
 /** First source port of a trace. The ports lie above Linux's ephemeral ports, which tasks use. */
 const FIRST_PORT = 61_000;
 const PORT_MAX = 65_535;
@@ -72,6 +74,7 @@ const sendSchema = z.object({
   port: port.optional(),
   timeoutMs,
 });
+type TracedPacket = z.infer<typeof sendSchema>;
 const stepsSchema = z
   .array(
     z.object({
@@ -119,73 +122,33 @@ export class Tracer {
     const { random, queries, view, assignments } = this.#deps;
     const { networks = [], services = [] } = assignments() ?? {};
     const plan = planTrace(request, { networks, services, endpoints: [...view.announced()] });
-    const { network, address, sourceName } = plan;
-    const { protocol, port, timeoutMs = REPLY_TIMEOUT_MS_DEFAULT } = request;
-    const path = `/trace/${Buffer.from(random.bytes(8)).toString('hex')}`;
-    const clientPort =
-      FIRST_PORT + (Buffer.from(random.bytes(2)).readUInt16LE() % (PORT_MAX + 1 - FIRST_PORT));
+    const { network, address, source, sourceName } = plan;
+    const { destination, protocol, port, timeoutMs = REPLY_TIMEOUT_MS_DEFAULT } = request;
+    const clientPort = FIRST_PORT + Math.floor(random.next() * (PORT_MAX + 1 - FIRST_PORT));
     const nodes = queries.nodes().filter(({ id }) => plan.nodeIds.includes(id));
-    const missing = new Map<string, MissingNode>();
-    /** Queries a node that has not failed yet. */
-    const ask = async <Value>(
-      node: QueriedNode,
-      step: string,
-      schema: z.ZodType<Value>,
-      body: object,
-      waitMs = 0,
-    ): Promise<Value | undefined> => {
-      const options = { body, timeoutMs: QUERY_TIMEOUT_MS + waitMs };
-      return await queries
-        .json(node.id, `${path}/${step}`, schema, options)
-        .catch((error: unknown) => {
-          if (!missing.has(node.id)) missing.set(node.id, missingNode(node, error));
-          return undefined;
-        });
-    };
-    await Promise.all(
-      nodes.map((node) => ask(node, 'watch', z.unknown(), { vni: network.vni, clientPort })),
-    );
-    const watching = nodes.filter(({ id }) => !missing.has(id));
-    const origin = watching.find(({ id }) => id === plan.source.by.node);
-    const { taskId } = plan.source.record;
-    const packet = {
-      networkId: network.id,
-      taskId,
-      address,
-      protocol,
-      clientPort,
-      port,
-      timeoutMs,
-    };
-    if (origin !== undefined) await ask(origin, 'send', z.unknown(), packet, timeoutMs);
-    const reports = await Promise.all(
-      watching.map(async (node): Promise<TraceStep[]> => {
-        const steps = (await ask(node, 'end', stepsSchema, {})) ?? [];
-        return steps.map((step) => ({ node: node.name, ...step }));
-      }),
-    );
-    const failure = missing.get(plan.source.by.node);
+    const calls = new TraceCalls(queries, Buffer.from(random.bytes(8)).toString('hex'));
+    const watching = await calls.watch(nodes, { vni: network.vni, clientPort });
+    const origin = watching.find(({ id }) => id === source.by.node);
+    const sender = { networkId: network.id, taskId: source.record.taskId, clientPort };
+    if (origin) await calls.send(origin, { ...sender, address, protocol, port, timeoutMs });
+    const reports = await Promise.all(watching.map((node) => calls.end(node)));
+    const failure = calls.missing.get(source.by.node);
     if (origin === undefined || failure !== undefined) {
-      const reason =
-        failure === undefined ? 'its node is unknown' : `node ${failure.name}: ${failure.reason}`;
+      const reason = failure ? `node ${failure.name}: ${failure.reason}` : 'its node is unknown';
       throw new LocalApiError(503, `Cannot send from ${sourceName}: ${reason}`);
     }
     const [own = []] = reports.splice(watching.indexOf(origin), 1);
     const steps = orderSteps(own, reports);
-    const absent = [...missing.values()].map(({ name, reason }) => ({ name, reason }));
-    const { destination } = request;
-    const outcome = outcomeOf(
-      steps,
-      absent.map(({ name }) => name),
-    );
+    const missing = Array.from(calls.missing.values(), ({ name, reason }) => ({ name, reason }));
+    const route = { source: sourceName, destination, network: network.name, protocol };
     return {
-      source: sourceName,
-      destination,
-      network: network.name,
-      protocol,
+      ...route,
       steps,
-      ...outcome,
-      missing: absent,
+      ...outcomeOf(
+        steps,
+        missing.map(({ name }) => name),
+      ),
+      missing,
     };
   }
 
@@ -208,7 +171,7 @@ export class Tracer {
   }
 
   /** Builds the packet on this node, so that no caller can choose its source or add a payload. */
-  async #send(packet: z.infer<typeof sendSchema>): Promise<void> {
+  async #send(packet: TracedPacket): Promise<void> {
     const { dataPlane, names, random, view } = this.#deps;
     const { networkId, taskId, protocol, clientPort, port = 0 } = packet;
     const address = parseIp(packet.address);
@@ -229,5 +192,50 @@ export class Tracer {
     const sequence = Buffer.from(random.bytes(4)).readUInt32LE();
     const frame = traceFrame(protocol, from, { mac, address, port }, sequence);
     await dataPlane.apply([{ kind: 'inject', portId: switchPort.portId, frame }]);
+  }
+}
+
+/** Queries of one trace. A failed query marks its node as missing, and never rejects. */
+class TraceCalls {
+  /** First failure of each node, by node ID. The map is BOUNDED by the number of nodes. */
+  readonly missing = new Map<string, MissingNode>();
+  readonly #queries: NodeQueries;
+  readonly #id: string;
+
+  constructor(queries: NodeQueries, id: string) {
+    this.#queries = queries;
+    this.#id = id;
+  }
+
+  /** Starts the watches, and returns the nodes that have one. */
+  async watch(nodes: readonly QueriedNode[], flow: WatchedFlow): Promise<QueriedNode[]> {
+    await Promise.all(nodes.map((node) => this.#ask(node, 'watch', z.unknown(), { body: flow })));
+    return nodes.filter(({ id }) => !this.missing.has(id));
+  }
+
+  /** Sends the packet from a node, and waits for the reply or its timeout. */
+  async send(node: QueriedNode, body: TracedPacket): Promise<void> {
+    const timeoutMs = body.timeoutMs + QUERY_MARGIN_MS;
+    await this.#ask(node, 'send', z.unknown(), { body, timeoutMs });
+  }
+
+  /** Ends a node's watch, and returns the node's steps. */
+  async end(node: QueriedNode): Promise<TraceStep[]> {
+    const steps = (await this.#ask(node, 'end', stepsSchema, { method: 'POST' })) ?? [];
+    return steps.map((step) => ({ node: node.name, ...step }));
+  }
+
+  async #ask<Value>(
+    node: QueriedNode,
+    step: string,
+    schema: z.ZodType<Value>,
+    options: QueryOptions,
+  ): Promise<Value | undefined> {
+    try {
+      return await this.#queries.json(node.id, `/trace/${this.#id}/${step}`, schema, options);
+    } catch (error) {
+      if (!this.missing.has(node.id)) this.missing.set(node.id, missingNode(node, error));
+      return undefined;
+    }
   }
 }
