@@ -5,14 +5,14 @@ import { FlowParties, NO_RULE } from './flow-judge.ts';
  * - `open`: the server answered, or a flow without a handshake has had no reply for a second
  * - `unanswered`: a SYN or a ping has had no reply for a second; `open` or `end` follows
  * - `refused`: weft refused a new flow; no other event follows, but repeated packets cause one
- *   event per 10 s
+ *   event per 10 s. A node other than the origin also reports in this way that its rule ended a flow.
  * - `would-refuse`: a trial rule would refuse the flow, which continues
  * - `end`: the flow ended; a flow that was never answered can end without an earlier event
  */
 export const FLOW_EVENT_KINDS = ['open', 'unanswered', 'refused', 'would-refuse', 'end'] as const;
 export type FlowEventKind = (typeof FLOW_EVENT_KINDS)[number];
 
-/** Reasons for refusing a flow. The connection table stores the positions: only append. */
+/** Reasons for refusing a flow. */
 export const FLOW_REFUSALS = [
   'none',
   'rule',
@@ -25,7 +25,7 @@ export const FLOW_REFUSALS = [
 export type FlowRefusal = (typeof FLOW_REFUSALS)[number];
 
 /**
- * Ways in which a flow ends. The connection table stores the positions: only append.
+ * Ways in which a flow ends.
  * - `fin`: both sides closed the connection
  * - `client-reset`, `server-reset`: that side sent a TCP reset
  * - `port-closed`: the server answered the first packet with a reset or an ICMP error
@@ -58,12 +58,14 @@ export const NO_CONNECT_TIME = -1;
 /** State of a flow at one moment. The object is reused, so reading events allocates nothing. */
 export class FlowEvent extends FlowParties {
   kind: FlowEventKind = 'open';
-  /** Number that is unique among this node's open flows. With `startMs`, it identifies the flow. */
+  /** Number that is unique among this node's open flows, or 0 for a flow without an entry. */
   id = 0;
   /** Wall-clock time of the first packet that this node saw. */
   startMs = 0;
-  /** Wall-clock time of the event. In a listing of open flows, the time of the last packet. */
+  /** Wall-clock time of the event or of the listing. */
   timeMs = 0;
+  /** Time from the last packet to `timeMs`, in steps of 10 ms. */
+  idleMs = 0;
   /** Time from the first packet to the first reply, or {@link NO_CONNECT_TIME}. */
   connectUs: number = NO_CONNECT_TIME;
   /** Reason of a `refused` event, else 'none'. */

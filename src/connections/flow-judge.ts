@@ -27,6 +27,8 @@ export class FlowParties {
   isRouted = false;
   /** True if the flow was picked up in mid-stream, and only its ports tell client from server. */
   isGuessed = false;
+  /** True if the guessed server sent the packet that is being judged. False for an open flow. */
+  isReversed = false;
 }
 
 /** Result of a {@link FlowJudge}. The object is reused. */

@@ -98,6 +98,11 @@ export function isEchoRequest(packet: Packet): boolean {
   return packet.icmpType === (packet.family === 6 ? ICMPV6_ECHO_REQUEST : ICMP_ECHO_REQUEST);
 }
 
+/** Checks whether `packet` is an ICMP echo reply, or its first fragment. */
+export function isEchoReply(packet: Packet): boolean {
+  return packet.icmpType === (packet.family === 6 ? ICMPV6_ECHO_REPLY : ICMP_ECHO_REPLY);
+}
+
 /** Writes a MAC address into a buffer at `offset`. */
 export function writeMacWords(view: DataView, offset: number, mac: MacWords): void {
   view.setUint16(offset, mac.macHigh);

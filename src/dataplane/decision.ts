@@ -1,3 +1,5 @@
+import type { FlowRefusal } from '../connections/flow-event.ts';
+import { NO_RULE } from '../connections/flow-judge.ts';
 import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 
@@ -40,6 +42,25 @@ export class Decision {
   answerBytes = 0;
   /** True if the routing mesh has seen the frame, so that its `key` is the frame's flow key. */
   hasFlowKey = false;
+  /** True if the frame is subject to connection tracking, and no rule has stopped the frame. */
+  isTracked = false;
+  /** Reason for which the frame's flow is refused. The action is then `drop`, or a reset. */
+  refusal: FlowRefusal = 'none';
+  /** Number of the rule that refused the frame. */
+  rule: number = NO_RULE;
+  /** Numbers of the rule that allows the frame's flow, and of a trial rule that would refuse it. */
+  allowRule: number = NO_RULE;
+  trialRule: number = NO_RULE;
+
+  /** Forgets what is known about the previous frame's flow. */
+  begin(): void {
+    this.hasFlowKey = false;
+    this.isTracked = false;
+    this.refusal = 'none';
+    this.rule = NO_RULE;
+    this.allowRule = NO_RULE;
+    this.trialRule = NO_RULE;
+  }
 
   toPort(port: Port): this {
     this.action = 'port';

@@ -1,5 +1,12 @@
-import { PROTO_TCP } from '../core/packet.ts';
-import { Entry, EntryCounts, type EntrySide, type EntryTable } from '../fast-path/entry-table.ts';
+import { type ConnectionTracker, pingPorts } from '../connections/connection-tracker.ts';
+import { ICMP_ECHO_REQUEST, ICMPV6_ECHO_REQUEST, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
+import {
+  Entry,
+  EntryCounts,
+  type EntrySide,
+  type EntryTable,
+  TO_HOST,
+} from '../fast-path/entry-table.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
 import { NO_SLOT } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, protocolOf } from '../routing-mesh/flow-key.ts';
@@ -7,6 +14,7 @@ import type { Mesh } from '../routing-mesh/mesh.ts';
 import { toTicks } from '../routing-mesh/ticks.ts';
 import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { type Counters, trafficIndex } from './counters.ts';
+import { DNS_PORT } from './host-networks.ts';
 import { peerCounterIndex } from './peer-counters.ts';
 import type { Peers } from './peers.ts';
 
@@ -39,6 +47,8 @@ export interface FastPathEntriesDeps {
   readonly mesh: Mesh;
   readonly peers: Peers;
   readonly counters: Counters;
+  /** Connection tracking, which gets the entries' traffic and can remove entries. */
+  readonly tracker?: ConnectionTracker;
 }
 
 /**
@@ -52,10 +62,19 @@ export class FastPathEntries {
   readonly #deps: FastPathEntriesDeps;
   readonly #entry = new Entry();
   readonly #counts = new EntryCounts();
+  readonly #connectionKey = new FlowKey();
   readonly #replyKey = new FlowKey();
 
   constructor(deps: FastPathEntriesDeps) {
     this.#deps = deps;
+    if (deps.tracker !== undefined) deps.tracker.fastPath = this;
+  }
+
+  /** Does what {@link removeFlow} does, and takes the flow table's lock for that. */
+  lockAndRemove(key: FlowKey): void {
+    this.#deps.mesh.lock();
+    this.removeFlow(key);
+    this.#deps.mesh.unlock();
   }
 
   /**
@@ -123,10 +142,14 @@ export class FastPathEntries {
     const { table, mesh } = this.#deps;
     const { key } = this.#entry.from;
     const now = toTicks(nowMs);
+    this.#deps.tracker?.log.setTime(nowMs);
     for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) {
       mesh.lock();
       if (table.isUsed(slot)) {
-        if (this.#collect(slot, now)) mesh.refresh(key, nowMs);
+        const hadTraffic = this.#collect(slot, now);
+        if (hadTraffic) mesh.refresh(key, nowMs);
+        // Changed rules would not find an entry without a connection.
+        if (hadTraffic && !this.#countForConnection()) table.remove(slot);
         const limit = protocolOf(key.owner) === PROTO_TCP ? TCP_IDLE_TICKS : DATAGRAM_IDLE_TICKS;
         if (table.idleTicks(slot, now) > limit) table.remove(slot);
       }
@@ -138,7 +161,28 @@ export class FastPathEntries {
     const { table } = this.#deps;
     if (slot === NO_SLOT || !table.isUsed(slot)) return;
     table.remove(slot);
-    this.#collect(slot, 0);
+    if (this.#collect(slot, 0)) this.#countForConnection();
+  }
+
+  /** Adds the collected traffic to the entry's connection. Returns false if that is missing. */
+  #countForConnection(): boolean {
+    const { from, to, target } = this.#entry;
+    // DNS queries to the gateway are not tracked.
+    if (target === TO_HOST && (from.key.ports & 0xffff) === DNS_PORT) return true;
+    // A connection has the key of the server's side, which is behind NAT for the client's packets.
+    return this.#countFor(to.key) || this.#countFor(from.key);
+  }
+
+  #countFor(side: FlowKey): boolean {
+    const { icmpType } = this.#entry;
+    const key = this.#connectionKey;
+    const protocol = protocolOf(side.owner);
+    key.copy(side);
+    if (protocol !== PROTO_TCP && protocol !== PROTO_UDP) {
+      const isRequest = icmpType === ICMP_ECHO_REQUEST || icmpType === ICMPV6_ECHO_REQUEST;
+      key.ports = pingPorts(side.ports >>> 16, isRequest);
+    }
+    return this.#deps.tracker?.countFast(key, this.#counts) !== false;
   }
 
   /** Reads an entry into `#entry`, and counts its new traffic. Returns false without traffic. */

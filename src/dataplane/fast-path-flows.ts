@@ -1,8 +1,7 @@
 import { IPV6_HEADER_BYTES } from '../core/ipv6-headers.ts';
 import {
-  ICMP_ECHO_REPLY,
-  ICMPV6_ECHO_REPLY,
   IPV4_HEADER_BYTES_MIN,
+  isEchoReply,
   isEchoRequest,
   type Packet,
   PROTO_TCP,
@@ -127,7 +126,7 @@ export class FastPathFlows {
       entry.vtepPort = peer.fastPathPort;
       entry.mtuBytes = peer.innerMtuBytes;
     }
-    entries.add(entry, nowMs);
+    if (decide.hook?.enterFastPath() !== false) entries.add(entry, nowMs);
   }
 
   /** Sets the entry's key after NAT from the rewritten frame. */
@@ -156,6 +155,5 @@ function isPlain(packet: Packet): boolean {
   const headerBytes = isIpv4 ? IPV4_HEADER_BYTES_MIN : IPV6_HEADER_BYTES;
   if (packet.isFragment || packet.ipHeaderBytes !== headerBytes) return false;
   if (packet.protocol === PROTO_TCP) return (packet.tcpFlags & (TCP_SYN | TCP_ACK)) === TCP_ACK;
-  if (packet.protocol === PROTO_UDP || isEchoRequest(packet)) return true;
-  return packet.icmpType === (isIpv4 ? ICMP_ECHO_REPLY : ICMPV6_ECHO_REPLY);
+  return packet.protocol === PROTO_UDP || isEchoRequest(packet) || isEchoReply(packet);
 }

@@ -8,7 +8,7 @@ import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 
 /** Port on which each network's gateway address serves DNS (RFC 1035 section 4.2). */
-const DNS_PORT = 53;
+export const DNS_PORT = 53;
 
 /** Overlay network as seen from the host interface. */
 type HostNetwork = Network<Port, Peer>;

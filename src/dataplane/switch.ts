@@ -64,6 +64,13 @@ const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
 /** Maximum size of a reply frame that {@link Switch} generates. */
 export const ANSWER_BYTES_MAX: number = TOO_BIG_FRAME_BYTES_MAX;
 
+/** Observer of the decisions for IP packets, except those to the gateway. See `FlowHook`. */
+export interface SwitchHook {
+  check(sender: Port | undefined, nowMs: number): void;
+  portChanged(): void;
+  enterFastPath(): boolean;
+}
+
 export interface SwitchDeps {
   readonly view: DataView;
   readonly mesh: Mesh;
@@ -92,8 +99,15 @@ export class Switch {
   readonly decision: Decision = new Decision();
   /** VTEP that sent the current frame. The caller sets it before {@link Switch.fromVtep}. */
   readonly origin: VtepOrigin = new VtepOrigin();
+  /** Result of the routing mesh for the current frame. */
+  readonly verdict: Verdict = new Verdict();
+  /** VNI of the network that the current frame addresses, or HOST_SCOPE for a published port. */
+  reachedScope = 0;
+  /** True if the current frame's transport checksum is partial. */
+  needsChecksum = false;
+  /** Connection tracking, which can overrule a decision. */
+  hook: SwitchHook | undefined = undefined;
   readonly #deps: SwitchDeps;
-  readonly #verdict = new Verdict();
   readonly #neighbors: Neighbors;
   readonly #address = new AddressWords();
   readonly #hostTarget = new HostTarget();
@@ -143,8 +157,8 @@ export class Switch {
     nowMs: number,
   ): Decision {
     const { packet, decision } = this;
-    const { view, mesh } = this.#deps;
-    decision.hasFlowKey = false;
+    const { view } = this.#deps;
+    decision.begin();
     const fault = parseFrame(view, start, length, packet);
     if (fault !== 'none') return decision.toNowhere(FAULT_DROPS[fault]);
     if (!hasMacAt(view, start + 6, port)) return decision.toNowhere(SPOOFED);
@@ -156,14 +170,30 @@ export class Switch {
     }
     if (isToGroup(view, packet)) return decision.toNowhere(MULTICAST);
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
-    if (port.scope === HOST_SCOPE) return this.#fromHost(needsChecksum, nowMs);
-    if (!this.#isOwnSource(port)) return decision.toNowhere(SPOOFED);
-    const verdict = this.#verdict;
-    decision.hasFlowKey = true;
-    mesh.fromLocal(packet, view, port.scope, needsChecksum, nowMs, verdict);
+    if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);
+    else this.#fromTask(port, needsChecksum, nowMs);
+    if (decision.isTracked) this.hook?.check(port, nowMs);
+    if (decision.action === 'back' && decision.answer === 'echo') writeEchoReply(view, packet);
+    return decision;
+  }
+
+  #fromTask(port: Port, needsChecksum: boolean, nowMs: number): Decision {
+    const { view, mesh } = this.#deps;
+    const { verdict } = this;
+    if (!this.#isOwnSource(port)) return this.decision.toNowhere(SPOOFED);
+    this.#enterMesh(port.scope, needsChecksum);
+    mesh.fromLocal(this.packet, view, port.scope, needsChecksum, nowMs, verdict);
     if (verdict.kind === 'pass') return this.#switchFromPort(port);
     if (verdict.kind === 'viaVtep') return this.#viaVtep(port.scope);
     return this.#balanced(port.scope);
+  }
+
+  /** Notes that the routing mesh sees the current frame. */
+  #enterMesh(reachedScope: number, needsChecksum: boolean): void {
+    this.decision.hasFlowKey = true;
+    this.decision.isTracked = true;
+    this.reachedScope = reachedScope;
+    this.needsChecksum = needsChecksum;
   }
 
   /** Decides how to forward a frame that the VTEP {@link Switch.origin} sent on `network`. */
@@ -176,7 +206,7 @@ export class Switch {
   ): Decision {
     const { packet, decision, origin } = this;
     const { view, mesh } = this.#deps;
-    decision.hasFlowKey = false;
+    decision.begin();
     const fault = parseFrame(view, start, length, packet);
     if (fault !== 'none') return decision.toNowhere(FAULT_DROPS[fault]);
     origin.scope = network.vni;
@@ -190,11 +220,20 @@ export class Switch {
     }
     if (isToGroup(view, packet)) return decision.toNowhere(MULTICAST);
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
-    const verdict = this.#verdict;
-    decision.hasFlowKey = true;
-    mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, verdict);
-    if (verdict.kind === 'port-taken') return this.#sendBack(network);
-    if (verdict.kind !== 'pass') return this.#localOnly(this.#balanced(network.vni));
+    this.#enterMesh(network.vni, needsChecksum);
+    mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);
+    if (this.verdict.kind === 'port-taken') return this.#sendBack(network);
+    this.#deliver(network);
+    this.hook?.check(undefined, nowMs);
+    return decision;
+  }
+
+  /** Finds the local receiver of a frame from a VTEP. */
+  #deliver(network: Network<Port, Peer>): Decision {
+    const { decision } = this;
+    const { view } = this.#deps;
+    const { start } = this.packet;
+    if (this.verdict.kind !== 'pass') return this.#localOnly(this.#balanced(network.vni));
     if (hasMacAt(view, start, GATEWAY_MAC_WORDS)) return decision.toNowhere(NO_FLOW);
     const endpoint = network.byMacAt(view, start);
     if (endpoint?.port === undefined) return decision.toNowhere(NOT_LOCAL);
@@ -236,7 +275,7 @@ export class Switch {
       return this.decision.toNowhere(TOO_BIG);
     }
     this.#answerOrigin.scope = vni;
-    mesh.fromVtep(this.#answer, view, this.#answerOrigin, false, nowMs, this.#verdict);
+    mesh.fromVtep(this.#answer, view, this.#answerOrigin, false, nowMs, this.verdict);
     writeMacWords(view, scratch, port);
     return this.decision.toSender('too-big', scratch, bytes);
   }
@@ -248,15 +287,15 @@ export class Switch {
   #fromHost(needsChecksum: boolean, nowMs: number): Decision {
     const { packet } = this;
     const { view, mesh } = this.#deps;
-    const verdict = this.#verdict;
+    const verdict = this.verdict;
     const target = this.#hostTarget;
     const address = this.#address;
     address.read(view, packet.sourceStart, packet.family);
     const gatewayNetwork = this.#hostNetworks.ofGateway(address);
     address.read(view, packet.destinationStart, packet.family);
     if (gatewayNetwork !== undefined) return this.#dnsResponseFromHost(gatewayNetwork);
-    this.decision.hasFlowKey = true;
     const reached = this.#hostNetworks.reached(address);
+    this.#enterMesh(reached?.vni ?? HOST_SCOPE, needsChecksum);
     if (reached === undefined) {
       mesh.fromLocal(packet, view, HOST_SCOPE, needsChecksum, nowMs, verdict);
     } else {
@@ -299,6 +338,7 @@ export class Switch {
         : this.#toEndpoint(network.vni, endpoint, false);
     }
     if (network.isGateway(this.#address)) {
+      this.decision.isTracked = false; // Names and the gateway stay reachable under any rules.
       if (isDnsQuery(packet)) return this.#toHost();
       const isPing = isEchoRequest(packet) && !packet.isFragment;
       return isPing ? this.#echo() : this.decision.toNowhere(NO_ROUTE);
@@ -314,7 +354,7 @@ export class Switch {
    */
   #balanced(scope: number): Decision {
     const { packet } = this;
-    const verdict = this.#verdict;
+    const verdict = this.verdict;
     switch (verdict.kind) {
       case 'echo':
         return this.#echo();
@@ -354,6 +394,7 @@ export class Switch {
     const endpoint = network.byMacAt(view, packet.start);
     const isHere = endpoint?.port !== undefined;
     if (!isHere && !mesh.changePort()) return decision.toNowhere(NOT_LOCAL);
+    if (!isHere) this.hook?.portChanged();
     return decision.toSender('port-taken', packet.start, packet.length);
   }
 
@@ -365,8 +406,8 @@ export class Switch {
     return decision.action === 'vtep' ? decision.toNowhere(NOT_LOCAL) : decision;
   }
 
+  /** Decides to answer a ping. {@link fromPort} writes the reply, unless the hook refuses. */
   #echo(): Decision {
-    writeEchoReply(this.#deps.view, this.packet);
     return this.decision.toSender('echo', this.packet.start, this.packet.length);
   }
 
@@ -396,7 +437,7 @@ export class Switch {
    */
   #viaVtep(vni: number): Decision {
     const { packet, decision } = this;
-    const peer = this.#deps.peers.find(this.#verdict.vtep);
+    const peer = this.#deps.peers.find(this.verdict.vtep);
     if (peer === undefined) return this.decision.toNowhere(UNKNOWN_VTEP);
     writeMacWords(this.#deps.view, packet.start, GATEWAY_MAC_WORDS);
     this.#setGatewayAsSource();

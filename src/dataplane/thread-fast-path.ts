@@ -1,3 +1,4 @@
+import type { ConnectionTracker } from '../connections/connection-tracker.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
 import { probeEntry } from '../fast-path/probe-frame.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
@@ -18,6 +19,7 @@ const MISSES_PER_TURN = 16;
 
 export interface ThreadFastPathDeps extends Omit<FastPathMissesDeps, 'flows'> {
   readonly mesh: Mesh;
+  readonly tracker: ConnectionTracker;
   readonly epoll: Pick<Epoll, 'add' | 'remove'>;
 }
 

@@ -1,6 +1,8 @@
 import type { MacWords } from '../core/address.ts';
+import { AddressMap } from '../core/address-map.ts';
 import type { AddressWords } from '../core/address-words.ts';
 import { scopeOf } from '../routing-mesh/flow-key.ts';
+import type { EndpointNames } from '../vxlan/fdb.ts';
 import type { Entry, EntrySide } from './entry-table.ts';
 
 /**
@@ -14,6 +16,12 @@ export class TableChanges {
   readonly #destinations = new Set<number>();
   readonly #vteps = new Set<number>();
   readonly #scopes = new Set<number>();
+  /** Addresses of the removed endpoints, by VNI. */
+  readonly #departed = new Map<number, AddressMap<true>>();
+
+  get hasDepartures(): boolean {
+    return this.#departed.size > 0;
+  }
 
   get isEmpty(): boolean {
     return this.#macs.size + this.#destinations.size + this.#vteps.size + this.#scopes.size === 0;
@@ -22,6 +30,18 @@ export class TableChanges {
   /** Records that an endpoint or a switch port has appeared, moved or gone. */
   endpoint({ macLow }: MacWords): void {
     this.#macs.add(macLow);
+  }
+
+  /** Records that an endpoint has gone. Another task may get its addresses. */
+  departed(scope: number, { address, address6 }: EndpointNames): void {
+    const addresses = this.#departed.get(scope) ?? new AddressMap();
+    this.#departed.set(scope, addresses);
+    addresses.set(address, true);
+    if (address6 !== undefined) addresses.set(address6, true);
+  }
+
+  hasDeparted(scope: number, address: AddressWords): boolean {
+    return this.#departed.get(scope)?.find(address) === true;
   }
 
   /** Records that an address has become a VIP. */
@@ -46,6 +66,7 @@ export class TableChanges {
 
   clear(): void {
     for (const set of [this.#macs, this.#destinations, this.#vteps, this.#scopes]) set.clear();
+    if (this.hasDepartures) this.#departed.clear();
   }
 
   #affectSide({ key, macs, ifindex, vtep }: EntrySide): boolean {

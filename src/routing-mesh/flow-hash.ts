@@ -59,6 +59,19 @@ export function keyedAddressHash(key: FlowHashKey, address: AddressWords): numbe
   return keyedFlowHash(key, address.w0, address.w1, address.w2, address.w3);
 }
 
+/** Hashes the fields of a flow key, in either address family, with {@link keyedFlowHash}. */
+export function keyedTupleHash(
+  key: FlowHashKey,
+  owner: number,
+  source: AddressWords,
+  destination: AddressWords,
+  ports: number,
+): number {
+  if (source.isIpv4) return keyedFlowHash(key, owner, source.w3, destination.w3, ports);
+  const from = keyedAddressHash(key, source);
+  return keyedFlowHash(key, owner, from, keyedAddressHash(key, destination), ports);
+}
+
 /**
  * Computes the MurmurHash3 (x86, 32 bits, seed 0) that selects a client's slot in a Maglev table.
  * The hash has no key. Every node, even after a restart, must pick the same backend for a

@@ -48,6 +48,10 @@ export class FlowKey {
     this.ports = ports;
   }
 
+  copy({ owner, source, destination, ports }: FlowKey): void {
+    this.set(owner, source, destination, ports);
+  }
+
   /**
    * Sets this flow key to the reply direction of the given flow key, by swapping addresses and
    * ports.

@@ -8,7 +8,7 @@ import {
   FlowEntries,
   NO_SLOT,
 } from './flow-entry.ts';
-import { type FlowHashKey, keyedAddressHash, keyedFlowHash } from './flow-hash.ts';
+import { type FlowHashKey, keyedTupleHash } from './flow-hash.ts';
 import { FlowKey } from './flow-key.ts';
 import { FlowLock } from './flow-lock.ts';
 import { FreePages, type ReleaseMemory } from './free-pages.ts';
@@ -461,10 +461,7 @@ export class FlowTable {
   }
 
   #hash({ owner, source, destination, ports }: FlowKey): number {
-    const hashKey = this.#hashKey;
-    if (source.isIpv4) return keyedFlowHash(hashKey, owner, source.w3, destination.w3, ports);
-    const from = keyedAddressHash(hashKey, source);
-    return keyedFlowHash(hashKey, owner, from, keyedAddressHash(hashKey, destination), ports);
+    return keyedTupleHash(this.#hashKey, owner, source, destination, ports);
   }
 
   /**

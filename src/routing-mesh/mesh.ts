@@ -243,6 +243,24 @@ export class Mesh {
     return this.#path.key;
   }
 
+  /**
+   * Copy of the entry that decided the last packet. Valid after the verdicts `forward` and
+   * `viaVtep`, and after the reason `backend-gone`.
+   */
+  get flow(): Flow {
+    return this.#path.flow;
+  }
+
+  /** Key of the entry that the last packet matched, if that packet was an ICMP error. */
+  get quotedKey(): FlowKey {
+    return this.#path.quotedKey;
+  }
+
+  /** Removes the flow of the last packet, which the caller has refused. Takes the lock. */
+  removeFlow(): void {
+    this.#path.removeFlow();
+  }
+
   /** Acquires the lock of the flow table, which all packet threads share. */
   lock(): void {
     this.#flows.lock();

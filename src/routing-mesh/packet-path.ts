@@ -161,9 +161,25 @@ export class PacketPath {
     return true;
   }
 
+  /** Removes both directions of the flow that has the current packet's key. */
+  removeFlow(): void {
+    this.#lockAndRemoveFlow();
+    this.#flows.unlock();
+  }
+
   /** Flow key of the current packet before NAT. */
   get key(): FlowKey {
     return this.#key;
+  }
+
+  /** Entry that the current packet matched. See `Mesh.flow`. */
+  get flow(): Flow {
+    return this.#flow;
+  }
+
+  /** Key of the replies to the packet that the current ICMP error quotes. See `Mesh.quotedKey`. */
+  get quotedKey(): FlowKey {
+    return this.#quotedKey;
   }
 
   /** Checks whether further packets of the current packet's flow get its verdict. See `Mesh`. */
@@ -243,10 +259,7 @@ export class PacketPath {
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
     } else if (isGone) {
-      this.#flows.lock();
-      const slot = this.#flows.find(this.#key);
-      if (slot !== NO_SLOT) this.#flows.remove(slot);
-      this.#flows.unlock();
+      this.removeFlow();
       this.#refuse('backend-gone');
     } else {
       this.#flows.observe(this.#key, flow, this.#packet, true);
@@ -329,8 +342,8 @@ export class PacketPath {
   }
 
   /**
-   * Takes the flow table's lock and removes the packet's existing flow. The caller must then call
-   * {@link PacketPath.#opened}, which releases the lock.
+   * Takes the flow table's lock and removes the packet's existing flow. The caller must release the
+   * lock, as {@link PacketPath.#opened} does.
    */
   #lockAndRemoveFlow(): void {
     const flows = this.#flows;

@@ -1,13 +1,10 @@
 import { applyDelta, delta16, fold16, sum16BigEndian } from '../core/checksum.ts';
-import {
-  IPV6_DESTINATION_OFFSET,
-  IPV6_HEADER_BYTES,
-  IPV6_HOP_LIMIT_OFFSET,
-  IPV6_SOURCE_OFFSET,
-} from '../core/ipv6-headers.ts';
+import { IPV6_HEADER_BYTES, IPV6_HOP_LIMIT_OFFSET } from '../core/ipv6-headers.ts';
 import {
   copyMac,
   ETHERNET_HEADER_BYTES,
+  ETHERTYPE_IPV4,
+  ETHERTYPE_IPV6,
   ICMP_ECHO_REPLY,
   ICMP_ECHO_REQUEST,
   ICMPV6_ECHO_REPLY,
@@ -22,6 +19,7 @@ import {
   TCP_RST,
   TCP_SYN,
 } from '../core/packet.ts';
+import type { FlowKey } from './flow-key.ts';
 import { IPV4_CHECKSUM_OFFSET, TCP_CHECKSUM_OFFSET } from './nat.ts';
 
 /**
@@ -35,6 +33,8 @@ export const TCP_RESET_FRAME_BYTES_MAX: number =
 const DEFAULT_TTL = 64;
 const DO_NOT_FRAGMENT = 0x4000;
 const IPV6_VERSION = 0x6000_0000;
+/** Data offset of a TCP header without options, in the 16 bits that also hold the flags. */
+const TCP_HEADER_LENGTH = (TCP_HEADER_BYTES_MIN / 4) << 12;
 
 /**
  * Writes a TCP reset in reply to `packet`, on behalf of its destination (RFC 9293 section
@@ -47,63 +47,93 @@ const IPV6_VERSION = 0x6000_0000;
 export function writeTcpReset(view: DataView, offset: number, packet: Packet): number {
   const answerable = packet.protocol === PROTO_TCP && packet.l4HeaderBytes >= TCP_HEADER_BYTES_MIN;
   if (!answerable || (packet.tcpFlags & TCP_RST) !== 0) return 0;
-  const ip = offset + ETHERNET_HEADER_BYTES;
   copyMac(view, packet.start + 6, offset);
   copyMac(view, packet.start, offset + 6);
-  view.setUint16(offset + 12, packet.etherType);
-  const tcp =
-    packet.family === 6 ? writeIpv6Header(view, ip, packet) : writeIpv4Header(view, ip, packet);
-
+  const tcp = beginSegment(view, offset, packet.family);
+  const addressBytes = packet.family === 6 ? 16 : 4;
+  for (let word = 0; word < addressBytes; word += 4) {
+    view.setInt32(tcp - 2 * addressBytes + word, view.getInt32(packet.destinationStart + word));
+    view.setInt32(tcp - addressBytes + word, view.getInt32(packet.sourceStart + word));
+  }
   view.setUint16(tcp, packet.destinationPort);
   view.setUint16(tcp + 2, packet.sourcePort);
   writeResetNumbers(view, tcp, packet);
+  return finishSegment(view, offset, packet.family);
+}
+
+/**
+ * Writes a TCP segment without data and with the acknowledgment number 0. Leaves the MACs to the
+ * caller.
+ *
+ * @param offset - Start of a buffer of {@link TCP_RESET_FRAME_BYTES_MAX} bytes.
+ * @returns the number of bytes of the frame
+ */
+export function writeEmptySegment(
+  view: DataView,
+  offset: number,
+  key: FlowKey,
+  sequence: number,
+  tcpFlags: number,
+): number {
+  const family = key.source.isIpv4 ? 4 : 6;
+  const addressBytes = family === 6 ? 16 : 4;
+  const tcp = beginSegment(view, offset, family);
+  key.source.replaceAt(view, tcp - 2 * addressBytes, family);
+  key.destination.replaceAt(view, tcp - addressBytes, family);
+  view.setInt32(tcp, key.ports);
+  view.setInt32(tcp + 4, sequence);
+  view.setInt32(tcp + 8, 0);
+  view.setUint16(tcp + 12, TCP_HEADER_LENGTH | tcpFlags);
+  return finishSegment(view, offset, family);
+}
+
+/**
+ * Writes the EtherType and the IP header of an empty TCP segment, without the addresses. Returns
+ * the offset of the TCP header, which the two addresses directly precede.
+ */
+function beginSegment(view: DataView, offset: number, family: number): number {
+  const ip = offset + ETHERNET_HEADER_BYTES;
+  view.setUint16(offset + 12, family === 6 ? ETHERTYPE_IPV6 : ETHERTYPE_IPV4);
+  if (family === 6) {
+    view.setUint32(ip, IPV6_VERSION);
+    view.setUint16(ip + 4, TCP_HEADER_BYTES_MIN);
+    view.setUint16(ip + 6, (PROTO_TCP << 8) | DEFAULT_TTL);
+    return ip + IPV6_HEADER_BYTES;
+  }
+  view.setUint16(ip, 0x4500);
+  view.setUint16(ip + 2, IPV4_HEADER_BYTES_MIN + TCP_HEADER_BYTES_MIN);
+  view.setUint32(ip + 4, DO_NOT_FRAGMENT);
+  view.setUint16(ip + 8, (DEFAULT_TTL << 8) | PROTO_TCP);
+  view.setUint16(ip + IPV4_CHECKSUM_OFFSET, 0);
+  return ip + IPV4_HEADER_BYTES_MIN;
+}
+
+/** Writes the window and the checksums of an empty TCP segment. Returns the frame's size. */
+function finishSegment(view: DataView, offset: number, family: number): number {
+  const ip = offset + ETHERNET_HEADER_BYTES;
+  const tcp = ip + (family === 6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES_MIN);
+  if (family !== 6) {
+    const ipSum = sum16BigEndian(view, ip, IPV4_HEADER_BYTES_MIN);
+    view.setUint16(ip + IPV4_CHECKSUM_OFFSET, ~ipSum & 0xffff);
+  }
   view.setUint32(tcp + 14, 0); // Zero the TCP window and checksum.
   view.setUint16(tcp + 18, 0);
   // The pseudo-header's addresses directly precede the TCP header. Protocol and length are added
   // separately.
-  const addressBytes = packet.family === 6 ? 32 : 8;
+  const addressBytes = family === 6 ? 32 : 8;
   const sum = sum16BigEndian(view, tcp - addressBytes, addressBytes + TCP_HEADER_BYTES_MIN);
   const tcpSum = fold16(sum + PROTO_TCP + TCP_HEADER_BYTES_MIN);
   view.setUint16(tcp + TCP_CHECKSUM_OFFSET, ~tcpSum & 0xffff);
   return tcp + TCP_HEADER_BYTES_MIN - offset;
 }
 
-/** Writes the IPv4 header of a TCP reset for `packet` and returns the header's end offset. */
-function writeIpv4Header(view: DataView, ip: number, packet: Packet): number {
-  view.setUint16(ip, 0x4500);
-  view.setUint16(ip + 2, IPV4_HEADER_BYTES_MIN + TCP_HEADER_BYTES_MIN);
-  view.setUint32(ip + 4, DO_NOT_FRAGMENT);
-  view.setUint16(ip + 8, (DEFAULT_TTL << 8) | PROTO_TCP);
-  view.setUint16(ip + IPV4_CHECKSUM_OFFSET, 0);
-  view.setInt32(ip + 12, view.getInt32(packet.destinationStart));
-  view.setInt32(ip + 16, view.getInt32(packet.sourceStart));
-  const sum = sum16BigEndian(view, ip, IPV4_HEADER_BYTES_MIN);
-  view.setUint16(ip + IPV4_CHECKSUM_OFFSET, ~sum & 0xffff);
-  return ip + IPV4_HEADER_BYTES_MIN;
-}
-
-/** Writes the IPv6 header of a TCP reset for `packet` and returns the header's end offset. */
-function writeIpv6Header(view: DataView, ip: number, packet: Packet): number {
-  view.setUint32(ip, IPV6_VERSION);
-  view.setUint16(ip + 4, TCP_HEADER_BYTES_MIN);
-  view.setUint16(ip + 6, (PROTO_TCP << 8) | DEFAULT_TTL);
-  for (let word = 0; word < 16; word += 4) {
-    const source = view.getInt32(packet.sourceStart + word);
-    const destination = view.getInt32(packet.destinationStart + word);
-    view.setInt32(ip + IPV6_SOURCE_OFFSET + word, destination);
-    view.setInt32(ip + IPV6_DESTINATION_OFFSET + word, source);
-  }
-  return ip + IPV6_HEADER_BYTES;
-}
-
 /** Writes the sequence number, acknowledgment number, header length and flags of a TCP reset. */
 function writeResetNumbers(view: DataView, tcp: number, packet: Packet): void {
   const segment = packet.l4Start;
-  const headerLength = (TCP_HEADER_BYTES_MIN / 4) << 12;
   if ((packet.tcpFlags & TCP_ACK) !== 0) {
     view.setUint32(tcp + 4, view.getUint32(segment + 8));
     view.setUint32(tcp + 8, 0);
-    view.setUint16(tcp + 12, headerLength | TCP_RST);
+    view.setUint16(tcp + 12, TCP_HEADER_LENGTH | TCP_RST);
     return;
   }
   const payload = packet.ipTotalBytes - packet.ipHeaderBytes - packet.l4HeaderBytes;
@@ -111,7 +141,7 @@ function writeResetNumbers(view: DataView, tcp: number, packet: Packet): void {
   const fin = (packet.tcpFlags & TCP_FIN) === 0 ? 0 : 1;
   view.setUint32(tcp + 4, 0);
   view.setUint32(tcp + 8, view.getUint32(segment + 4) + payload + syn + fin);
-  view.setUint16(tcp + 12, headerLength | TCP_RST | TCP_ACK);
+  view.setUint16(tcp + 12, TCP_HEADER_LENGTH | TCP_RST | TCP_ACK);
 }
 
 /**

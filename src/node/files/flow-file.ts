@@ -1,6 +1,8 @@
 import { statfsSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
+import { CONNECTION_FILE_BYTES, connectionFileOf } from '../../dataplane/connection-file.ts';
 import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
+import { removeFile } from '../../io/json-file.ts';
 import { replaceFile } from '../../io/replace-file.ts';
 import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
 
@@ -11,6 +13,12 @@ const BLOCK_BYTES = 512;
 /** Returns the path of the memory-mapped file that holds a node's connection tracking table. */
 export function flowFileIn(runDirectory: string): string {
   return `${runDirectory}/flows`;
+}
+
+/** Deletes the flow table and the connection table. */
+export async function removeFlowFiles(runDirectory: string): Promise<void> {
+  await removeFile(flowFileIn(runDirectory));
+  await removeFile(connectionFileOf(flowFileIn(runDirectory)));
 }
 
 /**
@@ -25,7 +33,11 @@ export function flowFileProblem(runDirectory: string): string | undefined {
   if (file === undefined) return undefined; // A host outside a cluster has no flow table.
   const { blocks, bavail, bsize } = statfsSync(runDirectory);
   const isUnlimited = blocks === 0; // A tmpfs with size=0 has no limit.
-  const neededBytes = flowTableBytes(FLOW_CAPACITY) - file.blocks * BLOCK_BYTES;
+  const connections = statSync(connectionFileOf(path), { throwIfNoEntry: false });
+  const neededBytes =
+    flowTableBytes(FLOW_CAPACITY) -
+    file.blocks * BLOCK_BYTES +
+    (connections === undefined ? 0 : CONNECTION_FILE_BYTES - connections.blocks * BLOCK_BYTES);
   if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
   const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
   return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or the agent may crash`;

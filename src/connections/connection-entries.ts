@@ -1,0 +1,187 @@
+import type { AddressWords } from '../core/address-words.ts';
+import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
+import { TICK_MS, ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
+import {
+  HAS_VIP,
+  IS_FROM_HOST,
+  IS_GUESSED,
+  IS_HAIRPIN,
+  IS_ORIGIN,
+  IS_ROUTED,
+  IS_SERVER_LOCAL,
+  IS_TIMED,
+  USED_FAST_PATH,
+} from './connection-status.ts';
+import { type FlowEvent, NO_CONNECT_TIME } from './flow-event.ts';
+import type { FlowParties } from './flow-judge.ts';
+
+/** Size of an entry. A change of the layout needs a new `CONNECTION_TABLE_VERSION`. */
+export const CONNECTION_BYTES = 128;
+const WORDS = CONNECTION_BYTES / 4;
+const DOUBLES = CONNECTION_BYTES / 8;
+
+// Positions of the key, in 32-bit words. The key is that of the client's packets after NAT.
+const OWNER = 0;
+const PORTS = 1;
+const CLIENT = 2;
+const SERVER = 6;
+// Positions of the other fields, in 32-bit words.
+export const STATUS = 10;
+/** Position of the version of the rules that judged the connection last. */
+export const JUDGED = 11;
+/** Position of the time of the last packet, in ticks. */
+export const LAST_SEEN = 12;
+/** Position of the next slot in the hash bucket. */
+export const NEXT = 13;
+export const RULE = 14;
+export const TRIAL_RULE = 15;
+/** Position of the first packet's time in microseconds. The connect time replaces that time. */
+export const CONNECT = 26;
+/** Position of the client's port before NAT. */
+const CLIENT_PORT = 27;
+const VIP = 28;
+// Positions of doubles. The server's packets and bytes follow those of the client.
+const PACKETS = 8;
+const BYTES = 9;
+const START_MS = 12;
+
+/** Accessors for an array of connections: the entries of the table, or their copies in events. */
+export class ConnectionEntries {
+  readonly #words: Int32Array;
+  readonly #doubles: Float64Array;
+
+  /** @param offset - Start of the array in `buffer`, a multiple of 8. */
+  constructor(buffer: ArrayBufferLike, offset: number, count: number) {
+    this.#words = new Int32Array(buffer, offset, count * WORDS);
+    this.#doubles = new Float64Array(buffer, offset, count * DOUBLES);
+  }
+
+  get(slot: number, field: number): number {
+    return this.#words[slot * WORDS + field] ?? 0;
+  }
+
+  set(slot: number, field: number, value: number): void {
+    this.#words[slot * WORDS + field] = value;
+  }
+
+  protocol(slot: number): number {
+    return protocolOf(this.get(slot, OWNER));
+  }
+
+  startMs(slot: number): number {
+    return this.#doubles[slot * DOUBLES + START_MS] ?? 0;
+  }
+
+  /** Checks whether the client, or the server, of a connection sends packets with `key`. */
+  matches(slot: number, key: FlowKey, isFromClient: boolean): boolean {
+    const at = slot * WORDS;
+    const { ports } = key;
+    return (
+      this.#words[at + PORTS] === (isFromClient ? ports : (ports << 16) | (ports >>> 16)) &&
+      this.#words[at + OWNER] === key.owner &&
+      this.#hasAddress(at + (isFromClient ? CLIENT : SERVER), key.source) &&
+      this.#hasAddress(at + (isFromClient ? SERVER : CLIENT), key.destination)
+    );
+  }
+
+  /** Starts an entry without traffic. `key` is that of the client's packets. */
+  start(slot: number, key: FlowKey, nowMs: number): void {
+    const at = slot * WORDS;
+    for (let field = STATUS; field < WORDS; field++) this.#words[at + field] = 0;
+    this.setKey(slot, key);
+    this.#words[at + LAST_SEEN] = toTicks(nowMs);
+    this.#doubles[slot * DOUBLES + START_MS] = nowMs;
+  }
+
+  setKey(slot: number, key: FlowKey): void {
+    const at = slot * WORDS;
+    this.#words[at + OWNER] = key.owner;
+    this.#words[at + PORTS] = key.ports;
+    this.#writeAddress(at + CLIENT, key.source);
+    this.#writeAddress(at + SERVER, key.destination);
+  }
+
+  /** Stores what NAT has removed from the key. */
+  setOriginal(slot: number, { clientPort, vip }: FlowParties): void {
+    this.set(slot, CLIENT_PORT, clientPort);
+    this.#writeAddress(slot * WORDS + VIP, vip);
+  }
+
+  /** Adds traffic of one side. Two threads that count for the same side can lose an update. */
+  count(slot: number, isFromClient: boolean, packets: number, bytes: number): void {
+    const doubles = this.#doubles;
+    const at = slot * DOUBLES + (isFromClient ? 0 : 2);
+    doubles[at + PACKETS] = (doubles[at + PACKETS] ?? 0) + packets;
+    doubles[at + BYTES] = (doubles[at + BYTES] ?? 0) + bytes;
+  }
+
+  copyTo(slot: number, target: ConnectionEntries, targetSlot: number): void {
+    const from = slot * WORDS;
+    const to = targetSlot * WORDS;
+    const words = target.#words;
+    for (let field = 0; field < WORDS; field++) words[to + field] = this.#words[from + field] ?? 0;
+  }
+
+  /** Reads the key of the client's packets after NAT. */
+  readKey(slot: number, key: FlowKey): void {
+    key.owner = this.get(slot, OWNER);
+    key.ports = this.get(slot, PORTS);
+    this.#readAddress(slot * WORDS + CLIENT, key.source);
+    this.#readAddress(slot * WORDS + SERVER, key.destination);
+  }
+
+  readParties(slot: number, flow: FlowParties): void {
+    const at = slot * WORDS;
+    const status = this.get(slot, STATUS);
+    flow.scope = scopeOf(this.get(slot, OWNER));
+    flow.protocol = this.protocol(slot);
+    this.#readAddress(at + ((status & IS_HAIRPIN) === 0 ? CLIENT : SERVER), flow.client);
+    flow.clientPort = this.get(slot, CLIENT_PORT);
+    this.#readAddress(at + SERVER, flow.server);
+    flow.serverPort = this.get(slot, PORTS) & 0xffff;
+    this.#readAddress(at + VIP, flow.vip);
+    flow.hasVip = (status & HAS_VIP) !== 0;
+    flow.isOrigin = (status & IS_ORIGIN) !== 0;
+    flow.isFromHost = (status & IS_FROM_HOST) !== 0;
+    flow.isRouted = (status & IS_ROUTED) !== 0;
+    flow.isGuessed = (status & IS_GUESSED) !== 0;
+  }
+
+  /** Fills `event`, except for the kind, the ID and the reasons. `event.timeMs` must be set. */
+  readEvent(slot: number, event: FlowEvent): void {
+    const doubles = this.#doubles;
+    const at = slot * DOUBLES;
+    const status = this.get(slot, STATUS);
+    this.readParties(slot, event);
+    event.startMs = this.startMs(slot);
+    const idleTicks = ticksBetween(this.get(slot, LAST_SEEN), toTicks(event.timeMs));
+    event.idleMs = Math.max(0, idleTicks) * TICK_MS;
+    event.rule = this.get(slot, RULE);
+    event.trialRule = this.get(slot, TRIAL_RULE);
+    event.clientPackets = doubles[at + PACKETS] ?? 0;
+    event.clientBytes = doubles[at + BYTES] ?? 0;
+    event.serverPackets = doubles[at + PACKETS + 2] ?? 0;
+    event.serverBytes = doubles[at + BYTES + 2] ?? 0;
+    event.connectUs = (status & IS_TIMED) !== 0 ? this.get(slot, CONNECT) : NO_CONNECT_TIME;
+    event.usedFastPath = (status & USED_FAST_PATH) !== 0;
+    event.isServerLocal = (status & IS_SERVER_LOCAL) !== 0;
+  }
+
+  #hasAddress(at: number, { w0, w1, w2, w3 }: AddressWords): boolean {
+    const words = this.#words;
+    return words[at + 3] === w3 && words[at + 2] === w2 && words[at + 1] === w1 && words[at] === w0;
+  }
+
+  #writeAddress(at: number, { w0, w1, w2, w3 }: AddressWords): void {
+    const words = this.#words;
+    words[at] = w0;
+    words[at + 1] = w1;
+    words[at + 2] = w2;
+    words[at + 3] = w3;
+  }
+
+  #readAddress(at: number, address: AddressWords): void {
+    const words = this.#words;
+    address.set(words[at] ?? 0, words[at + 1] ?? 0, words[at + 2] ?? 0, words[at + 3] ?? 0);
+  }
+}

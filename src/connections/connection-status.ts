@@ -1,0 +1,87 @@
+// Status of a connection: a state in the low byte, and flags above. The connection table stores
+// these numbers: never renumber them.
+import { PROTO_TCP, TCP_FIN, TCP_RST } from '../core/packet.ts';
+import { FLOW_DATAGRAM, FLOW_ESTABLISHED, flowIdleLimit } from '../routing-mesh/tcp-tracking.ts';
+import { toTicks } from '../routing-mesh/ticks.ts';
+
+export const STATE_MASK = 0xff;
+/** State after packets of one side only. */
+export const NEW = 1;
+/** State after the first reply. A SYN flood from forged addresses gets no further. */
+export const ANSWERED = 2;
+/** State after the client has reacted to a reply. Such a connection is never evicted. */
+export const ESTABLISHED = 3;
+/** State of an ended connection, whose last packets may still pass. */
+export const CLOSED = 4;
+/** State of a refused flow. The entry only prevents repeated events. */
+export const REFUSED = 5;
+/** State of a connection that a rule has ended. Both directions are refused. */
+export const FORBIDDEN = 6;
+/** State of an entry that leads the later fragments of a datagram to their connection. */
+export const FRAGMENTS = 7;
+
+const CLIENT_FIN: number = 1 << 8;
+const SERVER_FIN: number = 1 << 9;
+/** Flags for the fields of `FlowParties` and `FlowEvent` with similar names. */
+export const IS_ORIGIN: number = 1 << 10;
+export const IS_FROM_HOST: number = 1 << 11;
+export const IS_ROUTED: number = 1 << 12;
+export const IS_GUESSED: number = 1 << 13;
+export const HAS_VIP: number = 1 << 14;
+export const IS_SERVER_LOCAL: number = 1 << 15;
+export const USED_FAST_PATH: number = 1 << 16;
+/** Flag of a task that reached itself through its VIP. The key has the gateway as the client. */
+export const IS_HAIRPIN: number = 1 << 17;
+/** Flag of a connection whose first packet this node did not see. */
+export const IS_PICKED_UP: number = 1 << 18;
+/** Flag of a picked-up connection whose server sent the packet that created the entry. */
+export const IS_SERVER_FIRST: number = 1 << 19;
+/** Flags of a connection that has had its `open` event, or its `unanswered` event. */
+export const SAID_OPEN: number = 1 << 20;
+export const SAID_UNANSWERED: number = 1 << 21;
+/** Flag of a flow that expects a reply: TCP or ping. */
+export const NEEDS_ANSWER: number = 1 << 22;
+/** Flag of a connection whose entry holds a connect time. */
+export const IS_TIMED: number = 1 << 23;
+
+const BOTH_FINS = CLIENT_FIN | SERVER_FIN;
+/** Timeout of an unanswered SYN, and the time for which closed and refused flows are remembered. */
+const BRIEF_TICKS = toTicks(10_000);
+/** Timeout of a flow that is no stream, equal to Linux's `nf_conntrack_udp_timeout`. */
+const EXCHANGE_TICKS = toTicks(30_000);
+
+/** Checks whether a connection has not ended. */
+export function isLive(status: number): boolean {
+  return (status & STATE_MASK) <= ESTABLISHED;
+}
+
+/** Returns `status` with another state. */
+export function withState(status: number, state: number): number {
+  return (status & ~STATE_MASK) | state;
+}
+
+/**
+ * Advances a live connection by one packet. Sequence numbers are not checked, as in the flow table.
+ *
+ * @param tcpFlags - 0 for other protocols.
+ */
+export function nextStatus(status: number, tcpFlags: number, isFromClient: boolean): number {
+  if ((tcpFlags & TCP_RST) !== 0) return withState(status, CLOSED);
+  let next = status;
+  if ((tcpFlags & TCP_FIN) !== 0) next |= isFromClient ? CLIENT_FIN : SERVER_FIN;
+  if ((next & BOTH_FINS) === BOTH_FINS) return withState(next, CLOSED);
+  const state = status & STATE_MASK;
+  if (state === ANSWERED) return isFromClient ? withState(next, ESTABLISHED) : next;
+  if (state !== NEW || isFromClient !== ((status & IS_SERVER_FIRST) !== 0)) return next;
+  return withState(next, (status & IS_PICKED_UP) === 0 ? ANSWERED : ESTABLISHED);
+}
+
+/** Returns the idle timeout of an entry, in ticks. Streams last as long as their NAT flows. */
+export function idleLimit(status: number, protocol: number): number {
+  const state = status & STATE_MASK;
+  if (state === FORBIDDEN) return flowIdleLimit(FLOW_DATAGRAM);
+  if (state > ESTABLISHED || (state === NEW && protocol === PROTO_TCP)) return BRIEF_TICKS;
+  const isPing = (status & NEEDS_ANSWER) !== 0 && protocol !== PROTO_TCP;
+  if (state !== ESTABLISHED || isPing) return EXCHANGE_TICKS;
+  return flowIdleLimit(protocol === PROTO_TCP ? FLOW_ESTABLISHED : FLOW_DATAGRAM);
+}

@@ -1,0 +1,69 @@
+import { ConnectionReviews } from '../connections/connection-reviews.ts';
+import {
+  ConnectionTracker,
+  type ConnectionTrackerDeps,
+} from '../connections/connection-tracker.ts';
+import type { FlowJudge } from '../connections/flow-judge.ts';
+import type { TableChanges } from '../fast-path/table-changes.ts';
+import { FlowHook } from './flow-hook.ts';
+import { FlowRefuser, type FlowRefuserDeps } from './flow-refuser.ts';
+
+export interface ThreadTrackingDeps extends ConnectionTrackerDeps, FlowRefuserDeps {
+  readonly judge: FlowJudge;
+}
+
+/** A packet thread's part of connection tracking. Installs the hook in the switch. */
+export class ThreadTracking {
+  readonly tracker: ConnectionTracker;
+  readonly #judge: FlowJudge;
+  readonly #refuser: FlowRefuser;
+  readonly #reviews: ConnectionReviews;
+  readonly #isFirst: boolean;
+  /** Generation of the judge at the end of the last batch of commands. */
+  #generation: number;
+  #isServing = false;
+
+  /** @param isFirst - True for the thread that has adopted the table, before the others start. */
+  constructor(deps: ThreadTrackingDeps, isFirst: boolean) {
+    const tracker = new ConnectionTracker(deps);
+    const refuser = new FlowRefuser(deps);
+    this.tracker = tracker;
+    this.#judge = deps.judge;
+    this.#generation = deps.judge.generation;
+    this.#refuser = refuser;
+    this.#reviews = new ConnectionReviews(tracker);
+    this.#isFirst = isFirst;
+    if (isFirst) this.#reviews.forgetJudgments();
+    deps.decide.hook = new FlowHook({ ...deps, tracker, refuser });
+  }
+
+  /** Judges the connections of the previous agent. Call before the first packet. */
+  serve(nowMs: number): void {
+    this.#isServing = true;
+    this.tracker.log.setTime(nowMs);
+    this.#judgeAgain();
+  }
+
+  /** Ends the connections that a batch of commands has forbidden, or whose endpoint has gone. */
+  follow(changes: TableChanges, nowMs: number): void {
+    const hasNewRules = this.#judge.generation !== this.#generation;
+    this.#generation = this.#judge.generation;
+    if (hasNewRules) this.tracker.rulesVersion += 1;
+    if (!this.#isServing) return;
+    this.tracker.log.setTime(nowMs);
+    if (changes.hasDepartures) {
+      this.#reviews.removeEndpoints((scope, address) => changes.hasDeparted(scope, address));
+    }
+    if (hasNewRules) this.#judgeAgain();
+  }
+
+  /** Reports unanswered flows, and removes idle ones. */
+  sweep(nowMs: number): void {
+    this.tracker.log.setTime(nowMs);
+    if (this.#isFirst && this.#isServing) this.#reviews.sweep();
+  }
+
+  #judgeAgain(): void {
+    this.#reviews.judgeAgain(this.#judge, (flow, key) => this.#refuser.provoke(flow, key));
+  }
+}
