@@ -333,6 +333,8 @@ export interface DataPlaneWorkerData {
    * agent restart.
    */
   readonly flowFile: string;
+  /** Shared memory of the ring of flow events. */
+  readonly flowEvents: SharedArrayBuffer;
   /** Shared memory for the table that tracks fragmented datagrams. */
   readonly fragments: SharedArrayBuffer;
   /** Memory address of the fast path's mapped entry table. Absent without a fast path. */

@@ -45,6 +45,9 @@ export const DROP_REASONS = [
   // Reasons for a failed write to a switch port.
   'port-down',
   'port-write-failed',
+  // Reasons for drops by traffic rules.
+  'rule',
+  'rule-pending',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 
@@ -70,6 +73,7 @@ export const TRAFFIC_COUNTERS = [
   'too-big-answers',
   'taken-ports',
   'flows-evicted',
+  'untracked-packets',
   'wakeups',
   'fast-path-packets',
   'fast-path-bytes',

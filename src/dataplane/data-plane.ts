@@ -1,4 +1,5 @@
 import { release } from 'node:os';
+import { makeFlowEventMemory } from '../connections/flow-event-ring.ts';
 import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/ip.ts';
@@ -17,6 +18,7 @@ import type {
   PathEvent,
   SecureEvent,
 } from './commands.ts';
+import { ConnectionReader } from './connection-file.ts';
 import { Counters, makeCounterMemory } from './counters.ts';
 import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
@@ -94,6 +96,8 @@ export class DataPlane {
   readonly peerCounters: PeerCounters;
   /** Entries of the fast path, for reading only. Undefined without a fast path. */
   readonly fastPathEntries: Pick<EntryTable, 'size' | 'capacity' | 'list'> | undefined;
+  /** Flow events and open flows. */
+  readonly flows: ConnectionReader;
   readonly #entryMemory: Uint8Array | undefined;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
@@ -124,6 +128,9 @@ export class DataPlane {
     this.#isServing = options.held !== true;
     this.counters = new Counters(shared.counters);
     this.peerCounters = new PeerCounters(shared.peerCounters);
+    this.flows = new ConnectionReader(shared.flowEvents, options.flowFile, async () =>
+      threads[0]?.request({ kind: 'status' }),
+    );
     const { fastPathEntriesFd: fd } = options;
     this.#entryMemory = fd === undefined ? undefined : mapDescriptor(fd, ENTRY_TABLE_BYTES);
     this.fastPathEntries = this.#entryMemory && new EntryTable(this.#entryMemory);
@@ -154,6 +161,7 @@ export class DataPlane {
       flowCapacity: FLOW_CAPACITY,
       flowFile,
       recorder: options.recorder,
+      flowEvents: makeFlowEventMemory(),
       fragments: new SharedArrayBuffer(FRAGMENT_TABLE_BYTES),
     };
     const dataPlane = new DataPlane(options, shared, threads);
@@ -246,6 +254,7 @@ export class DataPlane {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
+    this.flows.close();
     await this.#applied;
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();

@@ -1,4 +1,5 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { FlowEventRing } from '../connections/flow-event-ring.ts';
 import type { Clock } from '../core/capabilities.ts';
 import { loadChecksumKernel } from '../core/checksum.ts';
 import { isIpv6 } from '../core/ip.ts';
@@ -23,9 +24,11 @@ import type {
   DataPlaneWorkerData,
   ThreadPlace,
 } from './commands.ts';
+import { openConnectionTable } from './connection-file.ts';
 import { Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Decision } from './decision.ts';
 import { Egress } from './egress.ts';
+import { makeFrameOutlet } from './frame-outlet.ts';
 import { Ingress } from './ingress.ts';
 import { Offload, readOffload, writePlain } from './offload.ts';
 import { PathProbes } from './path-probes.ts';
@@ -38,6 +41,7 @@ import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { type PortListener, Tables } from './tables.ts';
 import { ThreadFastPath } from './thread-fast-path.ts';
+import { ThreadTracking } from './thread-tracking.ts';
 
 /**
  * Size of the preallocated memory (arena) that holds all buffers of a packet thread, with room to
@@ -80,6 +84,7 @@ const BURST_BYTES_MAX = 256 * 1024;
 
 /** Monotonic clock and wall clock of a packet thread. */
 const CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
+const TIME_ORIGIN_MS = performance.timeOrigin;
 
 const TOKEN_WAKE_UP = 0;
 const TOKEN_UNDERLAY = 1;
@@ -91,6 +96,7 @@ const FRAMES_IN = trafficIndex('port-frames-in');
 const BYTES_IN = trafficIndex('port-bytes-in');
 const WAKEUPS = trafficIndex('wakeups');
 const EVICTED = trafficIndex('flows-evicted');
+const UNTRACKED = trafficIndex('untracked-packets');
 const RUNT = dropIndex('runt');
 const TOO_BIG = dropIndex('too-big');
 const SEND_FAILED = dropIndex('send-failed');
@@ -122,6 +128,7 @@ export class PacketLoop {
   readonly #secureControl: SecureControl;
   /** This thread's part of the fast path. Undefined without a fast path. */
   readonly #fastPath: ThreadFastPath | undefined;
+  readonly #tracking: ThreadTracking;
   readonly #offload = new Offload();
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
@@ -203,6 +210,7 @@ export class PacketLoop {
       underlay: { segmentation: data.udpSegmentation, gro: this.#receiver.hasGro },
     });
     this.#secureControl = this.#makeSecureControl(data);
+    this.#tracking = this.#makeTracking(data);
     this.#fastPath = this.#makeFastPath(data);
     if (!data.held) this.#startServing();
   }
@@ -222,6 +230,22 @@ export class PacketLoop {
     });
   }
 
+  #makeTracking({ flowFile, flowEvents, hashKey, place }: DataPlaneWorkerData): ThreadTracking {
+    const { view } = this.#arena;
+    const deps = {
+      view,
+      decide: this.#switch,
+      mesh: this.#mesh,
+      scratch: this.#scratch,
+      outlet: makeFrameOutlet(view, this.#ports, this.#egress),
+      judge: this.#tables.rules,
+      table: openConnectionTable(flowFile, hashKey, sharingOf(place)),
+      events: new FlowEventRing(flowEvents),
+      nowUs: () => ((TIME_ORIGIN_MS + performance.now()) * 1000) | 0,
+    };
+    return new ThreadTracking(deps, place.index === 0);
+  }
+
   #makeFastPath({ entriesAddress, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
     if (entriesAddress === undefined) return undefined;
     const fastPath = new ThreadFastPath(
@@ -230,6 +254,7 @@ export class PacketLoop {
         counters: this.#counters,
         decide: this.#switch,
         mesh: this.#mesh,
+        tracker: this.#tracking.tracker,
         ports: this.#ports,
         peers: this.#peers,
         hooks: this.#hooks,
@@ -290,6 +315,7 @@ export class PacketLoop {
     if (this.#isServing) return;
     this.#isServing = true;
     this.#fastPath?.serve(Date.now());
+    this.#tracking.serve(Date.now());
     this.#epoll.add(this.#receiver.fd, TOKEN_UNDERLAY);
     for (const port of this.#tables.ports()) {
       if (port.isRead) this.#epoll.add(port.fd, port.id + TOKEN_PORTS);
@@ -439,6 +465,7 @@ export class PacketLoop {
       this.#mesh.together(apply);
     } finally {
       this.#fastPath?.follow(changes);
+      this.#tracking.follow(changes, Date.now());
       changes.clear();
     }
   }
@@ -503,6 +530,8 @@ export class PacketLoop {
     this.#nextSweepMs = nowMs + IDLE_MS;
     this.#fastPath?.sweep(nowMs); // Refresh the flows of the fast path before they can expire.
     if (this.#place.index === 0) this.#mesh.sweep(SWEEP_ENTRIES, nowMs);
+    this.#tracking.sweep(nowMs);
+    this.#counters.set(UNTRACKED, this.#tracking.tracker.untracked);
     this.#counters.set(EVICTED, this.#mesh.evictions);
     this.#secure.sweep();
     if (nowMs >= this.#nextSegmentRetryMs) {

@@ -275,7 +275,9 @@ export class Tables {
     this.#listener.removed(port);
     if (this.#switch.hostInterface === port) this.#switch.hostInterface = undefined;
     const network = this.#switch.networks.get(port.scope);
-    if (network?.byAddress(port.address)?.port === port) network.delete(port.address);
+    if (network?.byAddress(port.address)?.port !== port) return;
+    network.delete(port.address);
+    this.changes.departed(port.scope, port);
   }
 
   #setEndpoint(command: Command<'setEndpoint'>): void {
@@ -296,6 +298,7 @@ export class Tables {
     const endpoint = network?.byAddress(address);
     if (endpoint?.peer?.address !== vtep) return;
     network?.delete(address);
+    this.changes.departed(vni, endpoint);
     this.#released(endpoint);
   }
 

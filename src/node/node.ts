@@ -2,7 +2,6 @@ import { formatHostPort, isIpAddress } from '../core/ip.ts';
 import type { PortName } from '../core/service-spec.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
-import { removeFile } from '../io/json-file.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
@@ -22,7 +21,7 @@ import { DockerIntegration } from './containers/docker-integration.ts';
 import { ClusterQueries } from './diagnostics/cluster-queries.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
-import { flowFileIn } from './files/flow-file.ts';
+import { flowFileIn, removeFlowFiles } from './files/flow-file.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
@@ -325,7 +324,7 @@ export class Node {
     await this.#cache.removeFile();
     await this.close();
     await this.#fdStore.end();
-    await removeFile(flowFileIn(this.#options.runDir));
+    await removeFlowFiles(this.#options.runDir);
   }
 
   /**
