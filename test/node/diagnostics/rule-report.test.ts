@@ -56,7 +56,7 @@ test('suggests a command that reverses the result', (t) => {
 
 test('names an unknown party and invalid ports', (t) => {
   t.throws(() => check('wbe db'), { status: 404, message: /Cannot find "wbe" among the services/ });
-  t.throws(() => check('web nothing'), { status: 404 });
+  t.throws(() => check('web nothing'), { status: 404, message: /"nothing"/ });
   t.throws(() => check('web db http'), {
     status: 400,
     message: /^Cannot read "db:http": expected a port/,
