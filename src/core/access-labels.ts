@@ -7,6 +7,9 @@ type Labels = Readonly<Record<string, string>>;
 
 export const ACCESS_LABELS: readonly string[] = [...Object.values(RULE_LABELS), PUBLISH_LABEL];
 
+/** Start of the manager's warnings about access labels. Such a warning keeps no task from running. */
+export const ACCESS_WARNING = 'access: ';
+
 /** Returns the access labels among `labels`, in a fixed order. */
 export function accessLabelsOf(labels: Labels = {}): Labels {
   return Object.fromEntries(

@@ -162,7 +162,7 @@ test('an invalid `service create` creates nothing', async (t) => {
     [['-p', '80:x', 'a'], 'expected [published:]target[/tcp|udp]'],
     [['-p', '0:80', 'a'], '0 is not a port: expected a number from 1 to 65535'],
     [['-p', '80:80/sctp', 'a'], '"sctp" is not a protocol: expected tcp or udp'],
-    [['-p', '127.0.0.1:80:80', 'a'], 'a host address is not supported here'],
+    [['-p', '127.0.0.300:80:80', 'a'], 'cannot use on="127.0.0.300": expected an interface'],
     [['-p', '80-82:90-91', 'a'], 'expected as many published ports as target ports'],
     [['-p', '82-80:1-3', 'a'], 'the range 82-80 is empty'],
     [['-p', 'published=80', 'a'], 'expected [published:]target'],

@@ -533,7 +533,6 @@ models: {m: {model: x}}
   t.same(named, [
     'stack.yml:2: name is not honoured',
     'stack.yml:6: services.web.build is not honoured',
-    'stack.yml:8: services.web.ports[0].host_ip is not honoured',
     'stack.yml:9: services.web.ports[1].app_protocol is not honoured',
     'stack.yml:12: services.web.networks.back.ipv4_address is not honoured',
     'stack.yml:12: services.web.networks.back.priority is not honoured',

@@ -23,7 +23,7 @@ const SHORT_FORM = /^(?:(\d+)(?:-(\d+))?:)?(\d+)(?:-(\d+))?(?:\/(\w+))?$/;
 const ADDRESS = /^(\[[^\]]*\]|\d+\.[\d.]*):(?::|(?=.*:))(.*)$/;
 const RESTRICTING_FIELD = /^(from|on)=(.*)$/i;
 const EXPECTED =
-  'expected [[address:]published:]target[/tcp|udp] such as 8080:80, ' +
+  'expected [published:]target[/tcp|udp] such as 8080:80, an address before that such as 127.0.0.1:8080:80, ' +
   'or target=80,published=8080,protocol=tcp,mode=ingress';
 
 /** Published port from a flag. */

@@ -1,3 +1,4 @@
+import { ACCESS_WARNING } from '../../core/access-labels.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import type { ServicePlan } from '../../stack/convert-service.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
@@ -21,16 +22,13 @@ import { tryChanges } from './stack-dry-run.ts';
 import { showWarnings } from './stack-files.ts';
 import { removeStack } from './stack-remove.ts';
 
-/** Part of the manager's warning about a service that no node can run. */
-const PENDING = 'stay pending';
-
 /** Result of creating or updating one service of a stack. */
 export interface Deployed {
   readonly id: string;
   readonly name: string;
   /**
-   * False if the manager warned that the service's tasks stay pending. `stack deploy` does not wait
-   * for such a service.
+   * False if the manager returned a warning for the service, other than about its access. Such a
+   * service may never converge, so `stack deploy` does not wait for it.
    */
   readonly isExpectedToRun: boolean;
 }
@@ -179,10 +177,10 @@ export class StackDeployment {
     return { id, name, isExpectedToRun: this.#warnAll(warnings) };
   }
 
-  /** Prints the given warnings. Returns false if one says that the tasks cannot run. */
+  /** Prints the given warnings. Returns true if all are only about access. */
   #warnAll(warnings: readonly string[] | null | undefined): boolean {
     for (const warning of warnings ?? []) this.#warn(warning);
-    return !warnings?.some((warning) => warning.includes(PENDING));
+    return (warnings ?? []).every((warning) => warning.startsWith(ACCESS_WARNING));
   }
 
   #print(text: string): void {

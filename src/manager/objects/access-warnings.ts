@@ -1,6 +1,6 @@
 // Warnings about traffic rules and port restrictions that are valid, but probably not intended.
 
-import { accessLabelsOf, hasSameAccess } from '../../core/access-labels.ts';
+import { ACCESS_WARNING, accessLabelsOf, hasSameAccess } from '../../core/access-labels.ts';
 import { formatRestriction, restrictionKey } from '../../core/port-restrictions.ts';
 import {
   parseRules,
@@ -33,7 +33,7 @@ export function accessWarnings(
       : [...openedPorts(service, before), ...lostRules(service, before)]),
     ...(hasSameLabels ? [] : unknownNames(view, service)),
     ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
-  ];
+  ].map((warning) => ACCESS_WARNING + warning);
 }
 
 function inactiveLabels({ spec, hasAccessLabels }: ServiceRecord): string[] {
