@@ -73,6 +73,8 @@ test('clients of the Docker API work', { skip, timeout: TIMEOUT_MS }, async (t) 
     await t.rejects(service.update({ version: Version.Index, ...Spec }), /update out of sequence/);
   });
 
+  await t.test('the docker CLI keeps rules and restricted ports', (t) => keepAccess(t, cluster));
+
   await t.test('dockerode updates a node', async (t) => {
     const [worker] = await docker.listNodes({ filters: '{"role":["worker"]}' });
     const node = docker.getNode(worker.ID);
@@ -143,4 +145,30 @@ async function targetsOf({ lab, manager }: EngineCluster): Promise<readonly Targ
   const curl = ['curl', '--fail', '--noproxy', '*', `http://${PROMETHEUS}/api/v1/targets`];
   const output = await lab.exec(manager.host, curl).catch(() => undefined);
   return output === undefined ? [] : JSON.parse(output.stdout).data.activeTargets;
+}
+
+async function keepAccess(t: Test, { lab, manager }: EngineCluster): Promise<void> {
+  const docker = (...args: string[]) =>
+    lab.exec(manager.host, ['docker', '-H', `unix://${manager.socket}`, ...args]);
+  const file = `${lab.folder}/access.yml`;
+  const deploy = (labels: string) => {
+    const db = `{image: ${BUSYBOX_IMAGE}, ports: ["5432:5432"], deploy: {replicas: 0, labels: {${labels}}}}`;
+    writeFileSync(file, `version: "3.8"\nservices: {db: ${db}}`);
+    return docker('stack', 'deploy', '--resolve-image', 'never', '-c', file, 'shop');
+  };
+  await deploy('weft.allow-from: "web,hosts", weft.publish: "5432,on=127.0.0.1"');
+  await docker(
+    'service',
+    'update',
+    '-d',
+    '--env-add',
+    'A=1',
+    '--publish-add',
+    '5433:5433',
+    'shop_db',
+  );
+  await t.rejects(deploy('tier: data'), { stderr: /would open the restricted port 5432\/tcp/ });
+  const { stdout } = await manager.weft('service', 'inspect', '--pretty', 'shop_db');
+  t.match(stdout, /PublishedPort = 5432\n(?: {2}.*\n)* {2}On = 127.0.0.1/);
+  t.match(stdout, /Allow from:\tweb,hosts/);
 }

@@ -1,0 +1,32 @@
+import { test } from 'tap';
+import type { AssignmentSet } from '../../src/manager/protocol/session-protocol.ts';
+import { withKeptAccess } from '../../src/node/session/kept-access.ts';
+
+const PORT = { protocol: 'tcp', targetPort: 80, publishedPort: 8080 };
+const OPEN_PORT = { ...PORT, publishedPort: 8081 };
+const RESTRICTED = { ...PORT, restriction: { from: [], on: ['lo'] } };
+
+const setOf = (fields: object): AssignmentSet => fields as AssignmentSet;
+const KNOWN = setOf({
+  networks: [{ id: 'n', denyByDefault: 'enforced' }],
+  services: [
+    { id: 's', rules: { allowFrom: 'web' }, ports: [OPEN_PORT], restrictedPorts: [RESTRICTED] },
+  ],
+  tasks: [{ id: 't', serviceId: 's', hostPorts: [RESTRICTED] }],
+});
+const OPEN = setOf({
+  networks: [{ id: 'n' }],
+  services: [{ id: 's', ports: [PORT, OPEN_PORT] }],
+  tasks: [{ id: 't', serviceId: 's', hostPorts: [PORT] }],
+});
+
+test('a node keeps its rules and restrictions under a leader that cannot send them', (t) => {
+  t.strictSame(withKeptAccess(OPEN, KNOWN), KNOWN);
+  t.end();
+});
+
+test('a current leader can remove rules and restrictions', (t) => {
+  const next = { ...OPEN, leaderFeatures: ['traffic-rules'] };
+  t.equal(withKeptAccess(next, KNOWN), next);
+  t.end();
+});
