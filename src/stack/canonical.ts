@@ -1,3 +1,4 @@
+import { shellWords } from './command-words.ts';
 import {
   applyForms,
   type Form,
@@ -8,7 +9,6 @@ import {
   pairs,
 } from './forms.ts';
 import { extraHosts, ports, volumes } from './list-forms.ts';
-import { shellWords } from './shell-words.ts';
 import { type Problem, StackError } from './stack-error.ts';
 import {
   list,

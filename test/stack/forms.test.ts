@@ -1,9 +1,9 @@
 import { test } from 'tap';
 import { parseComposeDurationNs, parseNanoCpus, parseSizeBytes } from '../../src/core/units.ts';
+import { shellWords } from '../../src/stack/command-words.ts';
 import { directoryOf, normalizePath, resolvePath, shownPath } from '../../src/stack/file-path.ts';
 import { parseShortVolume } from '../../src/stack/list-forms.ts';
 import { parseShortPort } from '../../src/stack/port-form.ts';
-import { shellWords } from '../../src/stack/shell-words.ts';
 
 test('the Compose loader parses the short syntax of ports', (t) => {
   const ports = (text: string) => {

@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from 'commander';
-import { shellWords } from '../../stack/shell-words.ts';
+import { shellWords } from '../../stack/command-words.ts';
 
 /**
  * Splits a command line into words, with a shell's rules for quotes and backslashes. Performs no
