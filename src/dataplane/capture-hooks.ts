@@ -2,9 +2,8 @@ import type { Clock } from '../core/capabilities.ts';
 import { IPV6_HEADER_BYTES } from '../core/ipv6-headers.ts';
 import { Packet, PROTO_TCP, PROTO_UDP, parseFrame } from '../core/packet.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
-import type { PacketRecorder } from './capture-recorder.ts';
+import type { Outcome, PacketRecorder } from './capture-recorder.ts';
 import { CaptureRingWriter } from './capture-ring.ts';
-import type { Decision } from './decision.ts';
 
 // The `CROSSING_` constants identify where a captured frame enters or leaves the virtual switch.
 // Their low two bits are the pcapng direction: 1 is into the switch, 2 is out of it.
@@ -160,7 +159,7 @@ export class CaptureHooks {
   }
 
   /** Adds the switch's decision to the frame that has arrived. */
-  decided(decision: Decision & { rule?: number }, nowMs: number): void {
+  decided(decision: Outcome, nowMs: number): void {
     this.#recorder?.decided(decision, nowMs);
     if (!this.#isDeciding) return;
     this.#isDeciding = false;
@@ -176,7 +175,7 @@ export class CaptureHooks {
    * @param reason - Index for `Counters.drop`.
    * @param answer - Decision about an ICMP error to the sender.
    */
-  dropped(reason: number, answer?: Decision): void {
+  dropped(reason: number, answer?: Outcome): void {
     this.#recorder?.dropped(reason, answer);
   }
 

@@ -15,13 +15,23 @@ import { viewAt } from '../io/linux/ffi.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { isNeighborDiscovery } from '../vxlan/nd.ts';
 import { monotonicMs, type RecorderPlace } from './capture-memory.ts';
-import type { Decision } from './decision.ts';
 
 /** Size of an ARP packet for Ethernet and IPv4 (RFC 826). */
 const ARP_BYTES = 28;
 /** Size of a Neighbor Solicitation or Advertisement without options (RFC 4861 section 4.3). */
 const ND_BYTES = 24;
 const TCP_CONTROL = TCP_SYN | TCP_FIN | TCP_RST;
+
+/** Fields of the switch's `Decision` that captures and the recorder read. */
+export interface Outcome {
+  readonly action: 'port' | 'vtep' | 'back' | 'drop';
+  readonly port: { readonly scope: number } | undefined;
+  readonly vni: number;
+  readonly drop: number;
+  readonly rule: number;
+  readonly answerStart: number;
+  readonly answerBytes: number;
+}
 
 /**
  * Returns the number of bytes of a parsed frame that the recorder may keep. They never include
@@ -91,8 +101,8 @@ export class PacketRecorder {
     this.#copy(start, bytes);
   }
 
-  decided(decision: Decision & { rule?: number }, nowMs: number): void {
-    const { action, rule = 0 } = decision;
+  decided(decision: Outcome, nowMs: number): void {
+    const { action, rule } = decision;
     const record = this.#record;
     this.#tick = (nowMs / TICK_MS) & 0xffff;
     if (action === 'port' || action === 'vtep') {
@@ -109,7 +119,7 @@ export class PacketRecorder {
   }
 
   /** Moves the current frame to the ring of the drops. A superframe counts once. */
-  dropped(reason: number, answer: Decision | undefined): void {
+  dropped(reason: number, answer: Outcome | undefined): void {
     if (this.#record.getUint8(LAYOUT.recordDrop) !== 0) return;
     if (this.#slot !== NOT_RECORDED) this.#rings.erase(this.#slot);
     else this.#meters.omitted -= 1;
@@ -117,7 +127,7 @@ export class PacketRecorder {
     if (answer?.action === 'back') this.#storeAnswer(answer);
   }
 
-  #storeAnswer({ answerStart, answerBytes, rule = 0 }: Decision & { rule?: number }): void {
+  #storeAnswer({ answerStart, answerBytes, rule }: Outcome): void {
     this.#sender |= LAYOUT.fromSwitch;
     this.#copy(answerStart, answerBytes);
     this.#store(0, rule);

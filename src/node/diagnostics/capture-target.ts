@@ -1,4 +1,5 @@
 import { CAPTURES_MAX, type CaptureFilter, isPeerCrossing } from '../../dataplane/capture-hooks.ts';
+import { DROP_REASONS } from '../../dataplane/counters.ts';
 import { SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { findNamed, type Named, type NamedPort } from '../common/find-named.ts';
@@ -99,6 +100,22 @@ export function captureInterface(
   if (port === undefined) return { name: `port ${point}`, description: 'a task that has ended' };
   const network = names.networks.find(({ id }) => id === port.networkId)?.name ?? port.networkId;
   return { name: port.name, description: `task ${port.id}, ${port.address} on ${network}` };
+}
+
+/** Lookup of the name of a traffic rule by its number. */
+export type RuleNames = (rule: number) => string | undefined;
+
+/**
+ * Says why the switch did not forward a frame. Returns undefined for a forwarded frame.
+ *
+ * @param verdict - Index of the drop reason plus one, and the number of the rule. Each may be 0.
+ */
+export function verdictText(
+  { drop, rule }: { readonly drop: number; readonly rule: number },
+  ruleName: RuleNames,
+): string | undefined {
+  if (rule !== 0) return `refused by rule ${ruleName(rule) ?? `number ${rule}`}`;
+  return drop === 0 ? undefined : `dropped: ${DROP_REASONS[drop - 1] ?? drop}`;
 }
 
 /** Returns the error for a request that exceeds the maximum number of concurrent captures. */

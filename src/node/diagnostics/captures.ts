@@ -14,7 +14,9 @@ import {
   type CaptureRequest,
   captureFilter,
   captureInterface,
+  type RuleNames,
   tooManyCaptures,
+  verdictText,
 } from './capture-target.ts';
 import { PcapngWriter } from './pcapng.ts';
 
@@ -31,6 +33,7 @@ export interface CapturesDeps {
   readonly capture: (filter: CaptureFilter) => Promise<RunningCapture>;
   /** Returns the current names of networks, switch ports and peers. The result is never cached. */
   readonly names: () => CaptureNames;
+  readonly ruleName?: RuleNames;
   /** Name of the capturing application for the pcapng header, such as `weft 1.2.3`. */
   readonly application: string;
 }
@@ -125,8 +128,8 @@ export class Captures {
     request: CaptureRequest,
     over: AbortSignal,
   ): AsyncGenerator<Uint8Array, void> {
-    const { clock, names, application } = this.#deps;
-    const file = new CaptureFile(names, request);
+    const { clock, application } = this.#deps;
+    const file = new CaptureFile(this.#deps, request);
     const deadlineMs = clock.nowMs() + (request.durationMs ?? Number.POSITIVE_INFINITY);
     yield file.begin(application);
     let isStopped = false;
@@ -159,6 +162,7 @@ interface InterfaceTally {
  */
 class CaptureFile {
   readonly #names: () => CaptureNames;
+  readonly #ruleName: RuleNames;
   readonly #snaplen: number;
   readonly #countMax: number;
   readonly #writer = new PcapngWriter();
@@ -172,7 +176,11 @@ class CaptureFile {
   #count = 0;
   #lost = 0;
 
-  constructor(names: () => CaptureNames, { snaplen, count }: CaptureRequest) {
+  constructor(
+    { names, ruleName = () => undefined }: CapturesDeps,
+    { snaplen, count }: CaptureRequest,
+  ) {
+    this.#ruleName = ruleName;
     this.#names = names;
     this.#snaplen = snaplen;
     this.#countMax = count ?? Number.POSITIVE_INFINITY;
@@ -204,6 +212,7 @@ class CaptureFile {
         bytes: ring.frame,
         originalBytes: ring.originalBytes,
         lost: ring.lostBefore,
+        comment: verdictText(ring, this.#ruleName),
       });
     }
     ring.release();

@@ -11,6 +11,7 @@ const ENHANCED_PACKET = 6;
 const BYTE_ORDER_MAGIC = 0x1a2b_3c4d;
 const LINKTYPE_ETHERNET = 1;
 const OPTION_END = 0;
+const OPTION_COMMENT = 1;
 const SHB_OS = 3;
 const SHB_USERAPPL = 4;
 const IF_NAME = 2;
@@ -25,6 +26,8 @@ const MICROSECONDS = 6;
 
 const WORD = 0x1_0000_0000;
 const FIRST_BUFFER_BYTES = 64 * 1024;
+/** Maximum length of a text. An option has at most 65,535 bytes, and a character up to three. */
+const TEXT_CHARS_MAX = 16_384;
 const ENCODER = new TextEncoder();
 
 /** Fields of a pcapng Interface Description Block. */
@@ -48,6 +51,7 @@ export interface PcapngPacket {
   readonly originalBytes: number;
   /** Number of packets dropped since the previous captured packet. */
   readonly lost: number;
+  readonly comment?: string | undefined;
 }
 
 /** Fields of a pcapng Interface Statistics Block. */
@@ -58,6 +62,7 @@ export interface PcapngStatistics {
   /** Number of packets seen, including the dropped packets. */
   readonly received: number;
   readonly dropped: number;
+  readonly comments?: readonly string[];
 }
 
 /** Encoder that buffers pcapng blocks until the caller takes them. */
@@ -83,13 +88,14 @@ export class PcapngWriter {
    * Writes the Section Header Block, which must come first. Leaves the section length unspecified,
    * because the output is a stream.
    */
-  section(application: string, os: string): void {
+  section(application: string, os: string, comments: readonly string[] = []): void {
     this.#begin(SECTION_HEADER);
     this.#uint32(BYTE_ORDER_MAGIC);
     this.#uint16(1); // The pcapng format version is 1.0.
     this.#uint16(0);
     this.#uint32(0xffff_ffff);
     this.#uint32(0xffff_ffff);
+    for (const comment of comments) this.#textOption(OPTION_COMMENT, comment);
     this.#textOption(SHB_OS, os);
     this.#textOption(SHB_USERAPPL, application);
     this.#endOptions();
@@ -110,7 +116,8 @@ export class PcapngWriter {
   }
 
   /** Writes an Enhanced Packet Block. */
-  packet({ interfaceId, timeUs, direction, bytes, originalBytes, lost }: PcapngPacket): void {
+  packet(packet: PcapngPacket): void {
+    const { interfaceId, timeUs, direction, bytes, originalBytes, lost, comment } = packet;
     this.#begin(ENHANCED_PACKET);
     this.#uint32(interfaceId);
     this.#time(timeUs);
@@ -120,16 +127,18 @@ export class PcapngWriter {
     this.#uint16(EPB_FLAGS);
     this.#uint16(4);
     this.#uint32(direction);
+    if (comment) this.#textOption(OPTION_COMMENT, comment);
     if (lost > 0) this.#countOption(EPB_DROPCOUNT, lost);
     this.#endOptions();
     this.#end();
   }
 
   /** Writes an Interface Statistics Block. */
-  statistics({ interfaceId, timeUs, received, dropped }: PcapngStatistics): void {
+  statistics({ interfaceId, timeUs, received, dropped, comments = [] }: PcapngStatistics): void {
     this.#begin(INTERFACE_STATISTICS);
     this.#uint32(interfaceId);
     this.#time(timeUs);
+    for (const comment of comments) this.#textOption(OPTION_COMMENT, comment);
     this.#countOption(ISB_IFRECV, received);
     this.#countOption(ISB_IFDROP, dropped);
     this.#endOptions();
@@ -155,7 +164,7 @@ export class PcapngWriter {
   }
 
   #textOption(code: number, text: string): void {
-    this.#option(code, ENCODER.encode(text));
+    this.#option(code, ENCODER.encode(text.slice(0, TEXT_CHARS_MAX)));
   }
 
   /** Writes a pcapng option whose value is a 64-bit count. */

@@ -107,6 +107,8 @@ export class EndpointIndex {
    * register listeners.
    */
   readonly #followers: EndpointFollower[] = [];
+  /** Listeners for removed endpoints. The list is BOUNDED like that of the followers. */
+  readonly #removalListeners: ((record: EndpointRecord) => void)[] = [];
   #addresses = new Map<string, Set<Ipv4>>();
   #services = new Set<string>();
   #vtepsTouched = false;
@@ -161,6 +163,11 @@ export class EndpointIndex {
    */
   follow(follower: EndpointFollower): void {
     this.#followers.push(follower);
+  }
+
+  /** Calls `listener` with each endpoint that is removed, or replaced by a changed record. */
+  onRemoved(listener: (record: EndpointRecord) => void): void {
+    this.#removalListeners.push(listener);
   }
 
   /**
@@ -311,6 +318,7 @@ export class EndpointIndex {
     owner.endpoints.delete(key);
     this.#unindex(announced);
     this.#touch(announced);
+    for (const listener of this.#removalListeners) listener(announced.record);
   }
 
   #setVtep(owner: Owner, vtep: VtepRecord | undefined): void {

@@ -1,0 +1,230 @@
+import { randomUUID } from 'node:crypto';
+import { stat } from 'node:fs/promises';
+import { dirname, resolve } from 'node:path';
+import { abortable } from '../../core/abortable.ts';
+import { replaceFile } from '../../io/replace-file.ts';
+import type { FailedTaskList } from '../common/api-types.ts';
+import { refused, usageError } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { duration, integer, nonEmpty } from '../common/values.ts';
+import { age, listFormat, printRecords, shortId } from '../output/output.ts';
+import { formatTable } from '../output/table.ts';
+import { CaptureBlocks } from './capture-blocks.ts';
+
+/** Minimum and maximum number of bytes to capture per frame. The minimum is one Ethernet header. */
+const SNAPLEN_MIN = 14;
+const SNAPLEN_MAX = 262_144;
+/** Maximum value of `--since`. */
+const SINCE_MS_MAX = 600_000;
+
+interface CaptureOptions {
+  readonly peer?: string;
+  readonly task?: string;
+  readonly service?: string;
+  readonly node?: string;
+  readonly snaplen?: number;
+  readonly count?: number;
+  /** Duration of the packet capture in nanoseconds. */
+  readonly duration?: number;
+  /** Age of the oldest recorded packet in nanoseconds. */
+  readonly since?: number;
+  readonly failed?: string;
+  readonly listFailed?: true;
+  readonly output?: string;
+  readonly format?: string;
+}
+
+/** Options that each way of using the command accepts. All but `live` are options themselves. */
+const MODES: Readonly<Record<string, readonly string[]>> = {
+  since: ['network', 'task', 'service', 'node', 'output'],
+  failed: ['output'],
+  listFailed: ['format'],
+  live: ['network', 'peer', 'task', 'snaplen', 'count', 'duration', 'output'],
+};
+
+const HELP = `
+Examples:
+  weft capture backend | wireshark -k -i -     whole frames of this host, from now on
+  weft capture --since 60s -w cluster.pcapng   recorded headers of all nodes
+  weft capture --failed web.1 -w web1.pcapng   the last minute of a failed task
+`;
+
+/** Defines `weft capture`. */
+export function fillCapture(command: WeftCommand, cli: Cli): void {
+  command
+    .argument('[network]', 'Network name or ID; optional with --since')
+    .option('--peer <node|address>', 'Capture only frames to or from this node', nonEmpty)
+    .option('--task <task>', 'Capture only frames that this task sends or receives', nonEmpty)
+    .option(
+      '-s, --snaplen <bytes>',
+      'Capture at most this many bytes of each frame',
+      integer(SNAPLEN_MIN, SNAPLEN_MAX),
+    )
+    .option('-c, --count <n>', 'Stop after this many frames', integer(1))
+    .option('--duration <time>', 'Stop after this time, such as 30s', duration)
+    .option('--since <time>', 'Fetch the recorded headers of all nodes, such as 60s', duration)
+    .option('--service <service>', 'With --since: only packets of this service', nonEmpty)
+    .option('--node <node>', 'With --since: only packets that this node has recorded', nonEmpty)
+    .option('--failed <task>', 'Fetch the headers that are kept for a failed task', nonEmpty)
+    .option('--list-failed', 'List the failed tasks whose headers are kept')
+    .option('-w, --output <file>', 'Write to this file instead of standard output', nonEmpty)
+    .addOption(listFormat())
+    .addHelpText('after', HELP)
+    .action(async (network: string | undefined, options: CaptureOptions) => {
+      checkOptions({ ...options, network });
+      if (options.listFailed) await listFailed(cli, options.format);
+      else if (options.since === undefined && network !== undefined) {
+        await captureLive(cli, network, options);
+      } else await fetchRecorded(cli, network, options);
+    });
+}
+
+function checkOptions(options: CaptureOptions & { readonly network: string | undefined }): void {
+  const given = Object.entries(options).flatMap(([name, value]) =>
+    value === undefined ? [] : name,
+  );
+  const mode = Object.keys(MODES).find((name) => given.includes(name)) ?? 'live';
+  const other = given.find((name) => name !== mode && !MODES[mode]?.includes(name));
+  if (other !== undefined && mode !== 'live') {
+    throw usageError(
+      `Cannot use ${flagOf(other)} together with ${flagOf(mode)}: expected one of them`,
+    );
+  }
+  if (other !== undefined) {
+    const needed = other === 'format' ? '--list-failed' : '--since';
+    throw usageError(`Cannot use ${flagOf(other)} in a live capture: expected ${needed}`);
+  }
+  if (mode === 'live' && options.network === undefined) {
+    throw usageError(
+      "Missing required argument 'network': expected a network, --since or --failed",
+    );
+  }
+  if (options.peer !== undefined && options.task !== undefined) {
+    throw usageError('Cannot use --peer together with --task: expected one of them');
+  }
+  if (options.duration === 0) throw usageError('Cannot use --duration 0: expected a longer time');
+  const { since } = options;
+  if (since !== undefined && (since <= 0 || since > SINCE_MS_MAX * 1e6)) {
+    throw usageError(`Cannot use --since ${since / 1e9}s: expected a time from 1ms to 10m`);
+  }
+}
+
+function flagOf(option: string): string {
+  if (option === 'network') return 'a network';
+  return `--${option.replace(/[A-Z]/, (letter) => `-${letter.toLowerCase()}`)}`;
+}
+
+async function captureLive(cli: Cli, network: string, options: CaptureOptions): Promise<void> {
+  const { peer, task, snaplen, count } = options;
+  const path = await outputPath(cli, options, `weft capture ${network}`);
+  const client = cli.client();
+  const id = randomUUID();
+  const durationMs = options.duration === undefined ? undefined : Math.ceil(options.duration / 1e6);
+  const chunks = await client.capture(id, { network, peer, task, snaplen, count, durationMs });
+  const restore = cli.terminal.onInterrupt(() => {
+    restore(); // A second Ctrl-C exits without waiting for the agent.
+    client.endCapture(id).catch(() => {}); // Ignore errors: the capture may have ended.
+  });
+  const blocks = await save(cli, chunks, path).finally(restore);
+  cli.terminal.writeError(`${blocks.frames} frames captured, ${blocks.dropped} dropped\n`);
+}
+
+async function fetchRecorded(
+  cli: Cli,
+  network: string | undefined,
+  options: CaptureOptions,
+): Promise<void> {
+  const { failed, service, task, node, since = 0 } = options;
+  const sinceMs = Math.ceil(since / 1e6);
+  const example = failed === undefined ? `--since ${sinceMs / 1_000}s` : `--failed ${failed}`;
+  const path = await outputPath(cli, options, `weft capture ${example}`);
+  const client = cli.client();
+  const chunks = await (failed === undefined
+    ? client.recordedPackets({ sinceMs, network, service, task, node })
+    : client.failedTaskPackets(failed));
+  const interrupted = new AbortController();
+  const restore = cli.terminal.onInterrupt(() => {
+    restore();
+    interrupted.abort(refused('Cannot complete the capture: it was interrupted'));
+  });
+  const blocks = await save(cli, until(chunks, interrupted.signal), path).finally(restore);
+  cli.terminal.writeError([...blocks.notes, `${blocks.frames} packets`, ''].join('\n'));
+}
+
+/** Yields the chunks, and throws the reason of an abort. */
+async function* until(
+  chunks: AsyncIterable<Uint8Array>,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  const iterator = chunks[Symbol.asyncIterator]();
+  try {
+    for (;;) {
+      const { done, value } = await abortable(iterator.next(), signal);
+      if (done === true) return;
+      yield value;
+    }
+  } finally {
+    iterator.return?.().catch(() => {});
+  }
+}
+
+/** Returns the absolute path of the output file, or undefined for standard output. */
+async function outputPath(
+  { terminal }: Cli,
+  { output = '-' }: CaptureOptions,
+  command: string,
+): Promise<string | undefined> {
+  if (output === '-') {
+    if (!terminal.isInteractive) return undefined;
+    throw refused(
+      'Cannot write a capture to a terminal: send it to a program, as in ' +
+        `"${command} | wireshark -k -i -", or to a file`,
+    );
+  }
+  const path = resolve(terminal.directory, output);
+  const [file, folder] = await Promise.all(
+    [path, dirname(path)].map((one) => stat(one).catch(() => undefined)),
+  );
+  // The finished file replaces the old one, which must not happen to a device or a pipe.
+  if (folder?.isDirectory() === true && file?.isFile() !== false) return path;
+  throw usageError(`Cannot write to ${output}: expected a regular file in an existing directory`);
+}
+
+/** Writes whole pcapng blocks to standard output, or to a file that appears only when complete. */
+async function save(
+  { terminal }: Cli,
+  chunks: AsyncIterable<Uint8Array>,
+  path: string | undefined,
+): Promise<CaptureBlocks> {
+  const blocks = new CaptureBlocks();
+  async function* wholeBlocks(): AsyncGenerator<Uint8Array> {
+    for await (const chunk of chunks) yield blocks.push(chunk);
+  }
+  if (path !== undefined) await replaceFile(path, wholeBlocks());
+  else {
+    for await (const bytes of wholeBlocks()) {
+      terminal.writeBytes(bytes);
+      await terminal.drained();
+    }
+  }
+  return blocks;
+}
+
+async function listFailed(cli: Cli, format: string | undefined): Promise<void> {
+  const { terminal } = cli;
+  const { tasks = [], missing = [] } = await cli.client().failedTasks();
+  await printRecords(terminal, tasks, format, () => formatFailed(tasks, terminal.epochMs()));
+  for (const { name, reason } of missing)
+    terminal.writeError(`Node ${name} is missing: ${reason}\n`);
+}
+
+function formatFailed(tasks: NonNullable<FailedTaskList['tasks']>, nowMs: number): string {
+  const rows = tasks.map(({ taskId = '', task = '', node = '', failedAtMs = 0, packets = 0 }) => [
+    shortId(taskId),
+    task,
+    node,
+    age(new Date(failedAtMs).toISOString(), nowMs),
+    String(packets),
+  ]);
+  return formatTable(['ID', 'NAME', 'NODE', 'FAILED', 'PACKETS'], rows);
+}
