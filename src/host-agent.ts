@@ -225,6 +225,7 @@ export class HostAgent {
         nodeInfo(packageVersion(), host, membership.identity, membership.node, isLocked()),
       version: () => nodeVersion(packageVersion(), host),
       diagnostics: () => membership.node?.diagnostics,
+      recording: () => membership.node?.recorder.cluster,
       attachments: () => membership.node?.attachments,
       status: async () => ({
         ...(await nodeStatus(

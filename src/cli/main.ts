@@ -215,8 +215,8 @@ const HOST_FAMILIES: readonly Family[] = [
   },
   {
     name: 'capture',
-    description: "Capture a network's traffic on this host as pcapng",
-    load: async () => (await import('./host/capture-command.ts')).fillCapture,
+    description: "Capture this host's traffic, or fetch the cluster's recorded packets, as pcapng",
+    load: async () => (await import('./diagnose/capture-command.ts')).fillCapture,
   },
   {
     name: 'flows',

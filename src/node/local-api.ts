@@ -29,6 +29,7 @@ import { diagnosticsApi } from './diagnostics/diagnostics-api.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
 import { promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
+import { type RecordingService, recorderApi } from './recorder/recorder-api.ts';
 
 /** Maximum size of a request body on the agent's own routes, such as init and join. */
 const BODY_BYTES_MAX = 1024 * 1024;
@@ -86,6 +87,8 @@ export interface LocalAgent extends AttachmentHost {
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
   /** Returns the node's network diagnostics, or undefined outside a cluster. */
   readonly diagnostics: () => Diagnostics | undefined;
+  /** Returns the client of the cluster's recorders, or undefined outside a cluster. */
+  readonly recording?: () => RecordingService | undefined;
 }
 
 const STARTING = 'The weft agent is starting: try again in a moment';
@@ -148,6 +151,10 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
     });
     app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
     app.route(`${prefix}/weft`, diagnosticsApi(agent.diagnostics));
+    app.route(
+      `${prefix}/weft`,
+      recorderApi(() => agent.recording?.()),
+    );
     app.route(prefix, attachmentApi(agent));
   }
   app.all('*', async (context) => {

@@ -1,5 +1,6 @@
 import { formatHostPort, isIpAddress } from '../core/ip.ts';
 import type { PortName } from '../core/service-spec.ts';
+import { monotonicMs } from '../dataplane/capture-memory.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
@@ -27,6 +28,7 @@ import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
+import { Recorder } from './recorder/recorder.ts';
 import { AddressLeases } from './session/address-leases.ts';
 import { withKeptAccess } from './session/kept-access.ts';
 import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
@@ -69,6 +71,7 @@ export class Node {
    * Network diagnostics for operators, such as packet captures and lists of tracked connections.
    */
   readonly diagnostics: Diagnostics;
+  readonly recorder: Recorder;
   /** Queries between this node and the others. */
   readonly queries: ClusterQueries;
   readonly #deps: NodeDeps;
@@ -160,6 +163,7 @@ export class Node {
     );
     this.#session = this.#makeSession();
     this.diagnostics = this.#createDiagnostics();
+    this.recorder = this.#makeRecorder();
   }
 
   /**
@@ -316,6 +320,7 @@ export class Node {
     await this.#leases.remove();
     await this.#work;
     await this.#tasks.forget();
+    await this.recorder.failed.remove();
     await this.queries.close();
     await this.peers.leave();
     await this.publishedPorts.remove();
@@ -358,6 +363,7 @@ export class Node {
     await this.queries.close();
     await this.peers.close();
     this.diagnostics.captures.close();
+    await this.recorder.close();
     await this.#transport.close();
     await this.names?.close();
     this.publishedPorts.close();
@@ -497,7 +503,10 @@ export class Node {
         docker: this.dockerIntegration?.docker,
         servesNames: this.names !== undefined,
         settled: (nodes) => this.#settled(nodes),
-        reported: (status) => this.#session.taskChanged(status),
+        reported: (status) => {
+          this.#session.taskChanged(status);
+          this.recorder.taskChanged(status);
+        },
         failed: (error, what) => this.#failed(error, what),
       },
       this.#options,
@@ -553,6 +562,23 @@ export class Node {
     return [...(ofEngine ?? []), ...attached];
   }
 
+  #makeRecorder(): Recorder {
+    return new Recorder(
+      {
+        clock: this.#deps.clock,
+        log: this.#deps.log,
+        schedule: systemSchedule,
+        monotonicMs,
+        queries: this.queries,
+        rings: this.#transport.recorder?.rings,
+        view: this.peers.view,
+        assignments: () => this.assignments,
+        ruleName: (rule) => this.rules.nameOf(rule),
+      },
+      this.#options.stateDir,
+    );
+  }
+
   #createDiagnostics(): Diagnostics {
     const { dataPlane, names, peers, publishedPorts } = this;
     return new Diagnostics({
@@ -584,6 +610,7 @@ export class Node {
    * Tables without those endpoints would break the connections of running tasks.
    */
   async #start(): Promise<void> {
+    void this.recorder.failed.loadSaved();
     await this.#gossip.loadSaved();
     await this.#tasks.loadSaved();
     const cached = await this.#cache.read();

@@ -98,6 +98,8 @@ export const REQUESTS: Readonly<Record<string, ApiRequest>> = {
   TaskLogs: { query: { stdout: '1' } },
   Capture: { query: { id: 'a', network: 'app' } },
   RulesCheck: { query: { from: 'web', to: 'db' } },
+  RecordedPackets: { query: { sinceMs: '60000' } },
+  FailedTaskPackets: { query: { task: 'web.1' } },
   NameLookup: { query: { name: 'web' } },
 };
 

@@ -16,12 +16,14 @@ import type {
   AgentStatus,
   Endpoint,
   EndpointDigest,
+  FailedTaskList,
   FlowPage,
   GossipKeys,
   GossipMember,
   InitRequest,
   NameAnswer,
   NamesReport,
+  RecordedQuery,
   StateRequest,
   StoreStatus,
 } from './api-types.ts';
@@ -128,6 +130,21 @@ export class AgentClient {
    */
   capture(id: string, query: CaptureQuery): Promise<AsyncIterable<Uint8Array>> {
     return this.#http.stream('GET', '/weft/capture', { query: { id, ...query } });
+  }
+
+  /** Streams the packet headers that the nodes have recorded, merged into pcapng. */
+  recordedPackets(query: RecordedQuery): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', '/weft/recorder/packets', { query: { ...query } });
+  }
+
+  /** Lists the failed tasks whose packet headers the nodes keep. */
+  failedTasks(): Promise<FailedTaskList> {
+    return this.#object('/weft/recorder/failed');
+  }
+
+  /** Streams the kept packet headers of a failed task as pcapng. */
+  failedTaskPackets(task: string): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', '/weft/recorder/failed/packets', { query: { task } });
   }
 
   /**

@@ -394,3 +394,24 @@ export interface GossipKeys {
     readonly key?: string;
   }[];
 }
+
+/** Time span and filters of `GET /weft/recorder/packets`. */
+export interface RecordedQuery {
+  readonly sinceMs: number;
+  readonly network: string | undefined;
+  readonly service: string | undefined;
+  readonly task: string | undefined;
+  readonly node: string | undefined;
+}
+
+/** Response of `GET /weft/recorder/failed`. */
+export interface FailedTaskList {
+  readonly tasks?: readonly {
+    readonly taskId?: string;
+    readonly task?: string;
+    readonly node?: string;
+    readonly failedAtMs?: number;
+    readonly packets?: number;
+  }[];
+  readonly missing?: readonly { readonly name?: string; readonly reason?: string }[];
+}

@@ -108,6 +108,7 @@ export class Diagnostics {
       clock: deps.clock,
       capture: (filter) => deps.dataPlane.capture(filter),
       names: () => this.#captureNames(),
+      ruleName: (rule) => deps.rules.nameOf(rule),
       application: `weft ${packageVersion()}`,
     });
   }
