@@ -35,7 +35,7 @@ export function PageShell({
     main.current?.focus({ preventScroll: true });
     scrollTo(0, 0);
   }, [cluster, href]);
-  const title = titleOf(route, state, connection === 'lost');
+  const title = titleOf(route, state);
   useEffect(() => {
     document.title = title;
   }, [title]);
@@ -73,14 +73,11 @@ function CurrentPage({
   }
 }
 
-/** Returns the tab's title. The title begins with the level of any problem. */
-function titleOf(route: Route, state: DashboardState | undefined, isLost: boolean): string {
+function titleOf(route: Route, state: DashboardState | undefined): string {
   if (state === undefined) return 'weft';
-  const problem = isLost ? 'offline' : state.health.level;
-  const subject =
-    (route.page === 'node' && findNode(state, route.name)?.name) ||
-    ('name' in route ? route.name : route.page);
-  return `${problem === 'ok' ? '' : `(${problem}) `}${subject} · weft on ${state.viewer.hostname}`;
+  const name = 'name' in route ? route.name : route.page;
+  const node = route.page === 'node' ? findNode(state, name) : undefined;
+  return `${node?.name ?? name} · weft on ${state.viewer.hostname}`;
 }
 
 function TokenNeeded({ hasToken }: { readonly hasToken: boolean }): VNode {

@@ -20,7 +20,7 @@ export class AgentError extends Error {
 export interface StreamListener<Message> {
   /** Receives the messages of one chunk. `isFirst` marks the first call after each connect. */
   onMessages(messages: readonly Message[], isFirst: boolean): void;
-  /** Receives the reason for the end of a connection. The client then connects again. */
+  /** Receives the error that has ended a connection, if any. The client then connects again. */
   onError(error: unknown): void;
   /** Timeout after which a silent connection counts as lost. */
   readonly silenceMs?: number;

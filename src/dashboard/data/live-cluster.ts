@@ -7,6 +7,8 @@ import { AgentError, DashboardClient, describeError } from './dashboard-client.t
 
 /** Timeout of the state's stream, which sends an update about once a second. */
 const SILENCE_MS = 5_000;
+/** Delay of an update from which the page advances the time by itself. */
+const LATE_MS = 1_500;
 
 /** State of the connection to the agent. */
 export type Connection =
@@ -34,7 +36,8 @@ export class LiveCluster {
   /** Follows the agent's state, and returns a function that stops. */
   start(): () => void {
     const clock = setInterval(() => {
-      if (this.connection.value.state !== 'live') this.nowMs.value = Date.now() + this.#offsetMs;
+      const nowMs = Date.now() + this.#offsetMs;
+      if (nowMs - this.updatedAtMs.value > LATE_MS) this.nowMs.value = nowMs;
     }, 1_000);
     const stop = this.client.follow<StateUpdate>('state', {
       silenceMs: SILENCE_MS,

@@ -24,7 +24,7 @@ export interface Course {
   readonly bends: readonly Point[];
   /** Center of the room for a label. Absent in a compact layout. */
   readonly label?: Point;
-  /** Height of the link in each column and gap that it passes, for the next layout. */
+  /** Height of the link in each column and gap from left to right, for the next layout. */
   readonly levels: readonly number[];
 }
 
@@ -71,6 +71,12 @@ interface Wire {
   readonly name: string;
 }
 
+/** Returns the ends of a link from left to right. A link against the map's direction moves none. */
+function endsOf({ from, to }: Link, previous?: MapLayout): readonly [Party, Party] {
+  const [start, end] = [from, to].map((party) => previous?.boxes.get(partyId(party)));
+  return start && end && start.x > end.x ? [to, from] : [from, to];
+}
+
 /**
  * Orders each column as in the `previous` layout. Dagre's own order can turn the whole map upside
  * down for one new link.
@@ -80,13 +86,9 @@ interface Wire {
 function keepOrder(graph: Dagre, wires: readonly Wire[], previous: MapLayout): void {
   const heights = new Map<string, number>();
   for (const { link, v, w } of wires) {
-    for (const [key, party] of [
-      [v, link.from],
-      [w, link.to],
-    ] as const) {
-      const y = previous.boxes.get(partyId(party))?.y;
-      if (y !== undefined) heights.set(key, y);
-    }
+    const [left, right] = endsOf(link, previous).map((party) => previous.boxes.get(partyId(party)));
+    if (left !== undefined) heights.set(v, left.y);
+    if (right !== undefined) heights.set(w, right.y);
   }
   // A new party goes beside a party that it talks to.
   for (const { v, w } of wires) {
@@ -102,10 +104,11 @@ function keepOrder(graph: Dagre, wires: readonly Wire[], previous: MapLayout): v
     const [first = 0, last = 0] = [graph.node(wire.v).rank, graph.node(wire.w).rank];
     const [start = 0, end = 0] = [heights.get(wire.v), heights.get(wire.w)];
     const known = previous.courses.get(wire.link.id)?.levels ?? [];
-    if (known.length === Math.abs(last - first) - 1) return known[Math.abs(rank - first) - 1] ?? 0;
+    if (known.length === Math.abs(last - first) - 1)
+      return known[rank - Math.min(first, last) - 1] ?? 0;
     return start + ((end - start) * (rank - first)) / (last - first);
   };
-  for (const keys of Map.groupBy(graph.nodes(), (key) => graph.node(key).rank).values()) {
+  for (const keys of Map.groupBy(graph.nodes(), (key: string) => graph.node(key).rank).values()) {
     keys.sort((a, b) => heightOf(a) - heightOf(b));
     for (const [order, key] of keys.entries()) graph.node(key).order = order;
   }
@@ -135,19 +138,23 @@ function arrange(links: readonly Link[], density: Density, previous?: MapLayout)
   const keyOf = (party: Party): string => keys.get(partyId(party)) ?? '';
   for (const party of parties.values()) graph.setNode(keyOf(party), { ...boxSize(party, density) });
   const wires = links
-    .map((link, index) => ({ link, v: keyOf(link.from), w: keyOf(link.to), name: `l${index}` }))
+    .map((link, index) => {
+      const [left, right] = endsOf(link, previous);
+      return { link, v: keyOf(left), w: keyOf(right), name: `l${index}` };
+    })
     .filter(({ v, w }) => v !== w);
   for (const { link, ...edge } of wires) {
     // A refused link has little weight, so that its appearance moves few parties.
     const weight = link.isRefused ? 1 : 8;
     graph.setEdge(edge, { ...labelSize(link, density), labelpos: 'c', weight });
   }
-  const added = links.filter((link) => !previous?.courses.has(link.id)).length;
-  const isFamiliar = previous !== undefined && added <= links.length * NEW_SHARE_MAX;
-  layout(graph, isFamiliar ? { customOrder: (inner) => keepOrder(inner, wires, previous) } : {});
+  layout(
+    graph,
+    previous ? { customOrder: (inner: Dagre) => keepOrder(inner, wires, previous) } : {},
+  );
   // All boxes of a column get one width, so that no arrow passes behind a wider neighbor.
   const widths = new Map<number, number>();
-  for (const { x = 0, width } of graph.nodes().map((key) => graph.node(key))) {
+  for (const { x = 0, width } of graph.nodes().map((key: string) => graph.node(key))) {
     widths.set(x, Math.max(width, widths.get(x) ?? 0));
   }
   const boxes = [...parties].map(([id, party]): [string, Box] => {
@@ -156,13 +163,19 @@ function arrange(links: readonly Link[], density: Density, previous?: MapLayout)
   });
   const courses = wires.map(({ link, ...edge }): [string, Course] => {
     const { points = [], x = 0, y = 0 } = graph.edge(edge);
-    const inner = points.slice(1, -1);
-    const levels = inner.map((point) => point.y);
+    const inner: Point[] = points.slice(1, -1);
+    if (edge.v !== keyOf(link.from)) inner.reverse();
+    const levels = inner.toSorted((a, b) => a.x - b.x).map((point) => point.y);
     if (density === 'compact') return [link.id, { levels, bends: pastColumns(inner, widths) }];
     return [link.id, { levels, bends: inner, label: { x, y } }];
   });
   const { width = 0, height = 0 } = graph.graph();
   return { density, width, height, boxes: new Map(boxes), courses: new Map(courses) };
+}
+
+function isFamiliar({ courses }: MapLayout, links: readonly Link[]): boolean {
+  const added = links.filter(({ id, from, to }) => !courses.has(id) && from.name !== to.name);
+  return added.length <= links.length * NEW_SHARE_MAX;
 }
 
 /**
@@ -181,7 +194,7 @@ export function layOutMap(
     arrange(
       sorted,
       density,
-      previous.find((one) => one.density === density),
+      previous.find((one) => one.density === density && isFamiliar(one, links)),
     ),
   );
 }

@@ -199,7 +199,10 @@ function FullLabel({ link }: { readonly link: DrawnLink }): VNode {
         </small>
       )}
       {refusal && (
-        <a href={refusalHref(refusal)} aria-label={describeLink(link)}>
+        <a href={refusalHref(refusal)}>
+          <span class="unseen">
+            {link.from.name} to {link.to.name}
+          </span>
           <strong>
             <Icon name="refused" /> {refusal.isTrial ? 'on trial' : 'refused'}
           </strong>

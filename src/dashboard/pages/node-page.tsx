@@ -115,7 +115,7 @@ function KnownNode({
           'Packet path': body?.packetPath,
           Version: node.version,
           'Last report': node.reportedAtMs && <Ago atMs={node.reportedAtMs} />,
-          Id: id,
+          ID: id,
         }}
       />
       <div class="columns">

@@ -66,7 +66,7 @@ function useLog(service: string): { readonly lines: readonly Line[]; readonly er
           setLog({ lines });
         }, REDRAW_MS);
       },
-      onError: (error) => setLog({ lines, error: describeError(error) }),
+      onError: (error) => error && setLog({ lines, error: describeError(error) }),
     });
     return () => {
       clearTimeout(redraw);

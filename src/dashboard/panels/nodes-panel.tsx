@@ -6,7 +6,7 @@ import { byName, countOf, formatBytes, formatPercent } from '../data/figures.ts'
 import { useCluster } from '../data/live-cluster.ts';
 
 import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';
-import { Command, Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
+import { Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
 import { Icon, type IconName } from '../widgets/icons.tsx';
 
 import { useIsNarrow } from '../widgets/narrow-screen.ts';
@@ -44,10 +44,7 @@ export function NodesPanel(props: {
   if (nodes.length === 0) {
     return (
       <Panel title="Nodes" class="nodes">
-        <Empty>
-          This host is in no cluster. Start one, or run weft join.
-          <Command text="weft init" />
-        </Empty>
+        <Empty>The nodes appear when this host is in a cluster.</Empty>
       </Panel>
     );
   }

@@ -120,8 +120,9 @@ export function RefusalList({ refusals }: { readonly refusals: readonly Refusal[
               <strong>
                 <Icon name="refused" /> {one.isTrial ? 'On trial' : 'Refused'}
               </strong>
-              <a class="name" href={refusalHref(one)}>
-                {one.from.name} → {one.to.name} {one.port}
+              <a href={refusalHref(one)}>
+                <span class="name">{one.from.name}</span> → <span class="name">{one.to.name}</span>{' '}
+                {one.port}
               </a>
               <span class="name reason" title={describeReason(one)}>
                 {describeReason(one)}

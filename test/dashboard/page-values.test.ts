@@ -1,0 +1,40 @@
+import { test } from 'tap';
+import {
+  formatAge,
+  formatBytes,
+  formatCount,
+  formatMs,
+  formatPercent,
+} from '../../src/dashboard/data/figures.ts';
+import { hrefOf, parseRoute, type Route } from '../../src/dashboard/data/page-routes.ts';
+
+test('figures are short, and a small value does not look like zero', (t) => {
+  t.same([0, 0.001, 0.47, 9.96, 999.4, 999.5, 1_250_000].map(formatCount), [
+    '0',
+    '<0.01',
+    '0.47',
+    '10',
+    '999',
+    '1k',
+    '1.3M',
+  ]);
+  t.same([0, 999, 28_300].map(formatBytes), ['0 B', '999 B', '28 kB']);
+  t.same([0.126, 1_500].map(formatMs), ['0.13 ms', '1.5 s']);
+  t.same([0, 0.000_01, 0.042].map(formatPercent), ['0%', '<0.01%', '4.2%']);
+  t.same([-5, 59_000, 125_000, 90_000_000].map(formatAge), ['0s', '59s', '2m', '1d']);
+  t.end();
+});
+
+test('a URL leads back to its page, whatever the names contain', (t) => {
+  const name = 'a&b=c#d/%e +?\n';
+  const routes: Route[] = [
+    { page: 'overview' },
+    { page: 'service', name },
+    { page: 'node', name },
+    { page: 'refused', from: name, to: 'db', port: '53/udp' },
+    { page: 'flows', q: name },
+  ];
+  t.same(routes.map(hrefOf).map(parseRoute), routes);
+  for (const fragment of ['', '#', '#/nothing', '#%']) t.same(parseRoute(fragment), routes[0]);
+  t.end();
+});
