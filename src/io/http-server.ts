@@ -37,7 +37,13 @@ export type PeerHandler = (
 /** Address that a server listens on. */
 export type ListenAddress =
   | { readonly kind: 'unix'; readonly path: string }
-  | { readonly kind: 'tcp'; readonly host: string; readonly port: number };
+  | {
+      readonly kind: 'tcp';
+      readonly host: string;
+      readonly port: number;
+      /** Maximum number of open connections. The server closes further connections at once. */
+      readonly connectionsMax?: number;
+    };
 
 /** A listening HTTP server. */
 export interface HttpServer {
@@ -88,6 +94,7 @@ export async function serveHttp(
   }
   const connections = trackConnections(server);
   if (address.kind === 'unix') await removeStaleSocket(address.path);
+  else if (address.connectionsMax !== undefined) server.maxConnections = address.connectionsMax;
   const open = async (): Promise<void> => {
     await listen(server, address);
     if (address.kind === 'unix') await chmod(address.path, 0o600);

@@ -8,7 +8,7 @@ import type { CertificateMaker } from '../pki/authority.ts';
 import type { LocalNode, PortHolders } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
 import { ClusterHealth } from './cluster-health.ts';
-import { clusterEvents } from './events/cluster-events.ts';
+import { type ClusterEvent, clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-stream.ts';
 import { poolUsage } from './objects/addresses.ts';
 import { authorityOf } from './objects/cluster-ca.ts';
@@ -260,6 +260,11 @@ export class Manager {
   /** Health of the cluster's services and nodes. Undefined on a follower. */
   get health(): ClusterHealth | undefined {
     return this.#leader?.health;
+  }
+
+  /** Recent Docker events, oldest first. */
+  get events(): readonly ClusterEvent[] {
+    return this.#events.past;
   }
 
   /** Number of transactions that this manager could not commit to the cluster store. */

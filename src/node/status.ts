@@ -1,6 +1,7 @@
 import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
 import { formatIpPort } from '../core/ip.ts';
 import { formatPortRange } from '../core/port-ranges.ts';
+import type { StatusFacts } from '../core/status-findings.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
 import {
   type HostFacts,
@@ -30,20 +31,48 @@ type HostMembership = Pick<
 export async function nodeStatus(
   version: string,
   hostname: string,
-  { identity, node, certificate, condition, problems, recovery }: HostMembership,
+  membership: HostMembership,
   joinProblem?: string,
 ): Promise<Readonly<Record<string, unknown>>> {
-  if (identity === undefined || node === undefined) {
-    const all = joinProblem === undefined ? problems : [...problems, joinProblem];
-    return { version, problems: all, node: { hostname }, cluster: undefined };
-  }
+  const { node } = membership;
+  const status = { version, ...controlStatus(hostname, membership, joinProblem) };
+  if (node === undefined) return status;
   const { ports, vteps, networks, endpoints, services, flows, aead, offloads } =
     await node.dataPlane.status();
   const drops = Object.entries(node.dataPlane.counters.drops()).filter(([, count]) => count > 0);
+  return {
+    ...status,
+    dataPlane: {
+      threads: node.dataPlane.threads,
+      ports,
+      vteps,
+      networks,
+      endpoints,
+      services,
+      flows,
+      mtuBytes: node.overlayMtuBytes,
+      aead,
+      offloads,
+      fastPath: node.diagnostics.fastPath(),
+      packets: node.dataPlane.counters.traffic(),
+      drops: Object.fromEntries(drops),
+    },
+  };
+}
+
+/** Builds the parts of {@link nodeStatus} that need no answer from a packet thread. */
+export function controlStatus(
+  hostname: string,
+  { identity, node, certificate, condition, problems, recovery }: HostMembership,
+  joinProblem?: string,
+): StatusFacts {
+  if (identity === undefined || node === undefined) {
+    const all = joinProblem === undefined ? problems : [...problems, joinProblem];
+    return { problems: all, node: { hostname }, cluster: undefined };
+  }
   const closedPorts = closedPortsOf(node);
   const names = new Map(node.assignments?.tasks.map(({ id, name }) => [id, name]) ?? []);
-  return {
-    version,
+  const status = {
     problems,
     node: {
       id: identity.nodeId,
@@ -61,21 +90,6 @@ export async function nodeStatus(
       reason: node.session.failure,
     },
     recovery,
-    dataPlane: {
-      threads: node.dataPlane.threads,
-      ports,
-      vteps,
-      networks,
-      endpoints,
-      services,
-      flows,
-      mtuBytes: node.overlayMtuBytes,
-      aead,
-      offloads,
-      fastPath: node.diagnostics.fastPath(),
-      packets: node.dataPlane.counters.traffic(),
-      drops: Object.fromEntries(drops),
-    },
     paths: pathStatus(node),
     sessions: sessionStatus(node),
     gossip: {
@@ -96,6 +110,7 @@ export async function nodeStatus(
     networkConflicts: node.publishedPorts.networkConflicts,
     names: node.names === undefined ? undefined : namesAddresses(node.names),
   };
+  return status;
 }
 
 /**
@@ -126,7 +141,7 @@ function certificateStatus({
  * Returns the state, MTU, round-trip time and loss of the underlay path to each peer's VTEP. Times
  * are in milliseconds.
  */
-function pathStatus({ paths }: Node): readonly Readonly<Record<string, unknown>>[] {
+function pathStatus({ paths }: Node): StatusFacts['paths'] {
   return paths.reports().map(({ node, address, port, roundTrips, ...path }) => ({
     node,
     address: formatIpPort(address, port),

@@ -1,3 +1,4 @@
+import { BLOCKED_ADVICE } from '../../core/status-findings.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import { isUnavailable } from '../common/agent-client.ts';
 import type { AgentStatus, ManagerCondition } from '../common/api-types.ts';
@@ -58,7 +59,7 @@ export function formatStatus(status: AgentStatus, nowMs: number): string {
     .join('\n');
 }
 
-function nodeSection({ node, version }: AgentStatus): string {
+function nodeSection({ node, version, dashboard }: AgentStatus): string {
   return section('Node', [
     ['Version', version],
     ['ID', node?.id],
@@ -70,6 +71,7 @@ function nodeSection({ node, version }: AgentStatus): string {
         ? `${node.advertiseAddress}, which no interface has: other nodes cannot reach this one`
         : node?.advertiseAddress,
     ],
+    ['Dashboard', dashboard?.problem ?? dashboard?.address],
   ]);
 }
 
@@ -198,13 +200,6 @@ function pathsSection({ paths = [] }: AgentStatus): string {
   if (paths.some(({ fastPath }) => fastPath !== undefined)) heads.push('FAST PATH');
   return `Paths\n${formatTable(heads, rows)}`;
 }
-
-/** Advice for a blocked fast path port, by the likely place of the loss. */
-const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
-  path: "open the port in the peer's firewall and in the network between the hosts",
-  output: "open the port in this host's output firewall",
-  program: "check this host's routes: the BPF program's packets do not arrive",
-};
 
 /** Formats the peers whose fast path port does not receive this node's packets. */
 function blockedPortsSection({ paths = [], peers = [] }: AgentStatus): string {

@@ -200,8 +200,11 @@ class LineStreams {
     const signal = AbortSignal.any([ended.signal, context.req.raw.signal, context.var.revoked]);
     signal.throwIfAborted();
     this.#open += 1;
-    signal.addEventListener('abort', () => this.#open--);
     const lines = open(signal);
+    signal.addEventListener('abort', () => {
+      this.#open -= 1;
+      lines.return?.().catch(() => {}); // A client that has left asks for no further line.
+    });
     const body = new ReadableStream<Uint8Array>({
       // The empty line sends the headers before the first data exists.
       start: (controller) => controller.enqueue(this.#encoder.encode('\n')),

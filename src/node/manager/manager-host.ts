@@ -9,7 +9,7 @@ import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256 } from '../../io/system.ts';
 import type { ClusterHealth } from '../../manager/cluster-health.ts';
-import type { ManagerSnapshot } from '../../manager/manager.ts';
+import type { Manager, ManagerSnapshot } from '../../manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
@@ -430,6 +430,12 @@ export class ManagerHost {
   /** Health of the cluster's services and nodes. Undefined unless this manager is the leader. */
   get health(): ClusterHealth | undefined {
     return this.#lifecycle.running?.manager.health;
+  }
+
+  /** State, health and events of the cluster. Undefined unless this manager is the leader. */
+  get leader(): Pick<Manager, 'state' | 'health' | 'events'> | undefined {
+    const manager = this.#lifecycle.running?.manager;
+    return manager?.isLeading === true ? manager : undefined;
   }
 
   /** Number of failed transactions since the cluster store was opened. */

@@ -4,7 +4,7 @@ import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { parseIp } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
-import type { EndpointChange, GossipEvent } from '../../gossip/effects.ts';
+import type { EndpointChange, GossipEvent, MemberChange } from '../../gossip/effects.ts';
 import type { SyncStats } from '../../gossip/endpoint-sync.ts';
 import { Gossip } from '../../gossip/gossip.ts';
 import { PROFILE_TUNINGS } from '../../gossip/gossip-config.ts';
@@ -42,6 +42,8 @@ export interface ClusterGossipDeps {
   readonly applied: () => Promise<void>;
   /** Called when a peer's address may have changed. */
   readonly onMoved: () => void;
+  /** Called for each change of a member. */
+  readonly onMember?: (change: MemberChange, member: MemberView) => void;
   /** Called when gossip declares a peer dead. */
   readonly onFailed: (nodeId: string) => void;
   /**
@@ -349,6 +351,7 @@ export class ClusterGossip {
       case 'member': {
         const { name, address, state } = event.member;
         log.info({ node: name, address, change: event.change }, 'member changed');
+        this.#deps.onMember?.(event.change, event.member);
         if (event.change === 'failed') onFailed(name);
         if (state === 'dead' || state === 'left') onSide(name, undefined);
         this.#cache.setMember(name, state);

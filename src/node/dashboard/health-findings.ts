@@ -1,0 +1,197 @@
+import type {
+  DashboardState,
+  Health,
+  NodeRow,
+  Refusal,
+  ServiceRow,
+  TaskRow,
+} from '../../core/dashboard-types.ts';
+import type { Finding } from '../../core/finding.ts';
+import { shellCommand } from '../../core/shell-words.ts';
+import type { Observation } from './report-collector.ts';
+import type { ClusterReport } from './report-schemas.ts';
+
+/** Minimum loss ratio of a path that is reported. One lost probe of 32 stays below it. */
+const LOSS_RATIO_MIN = 0.1;
+/** Maximum number of findings with one code. One further finding counts the rest. */
+const SAME_CODE_MAX = 4;
+/** Maximum number of findings. */
+const FINDINGS_MAX = 100;
+
+/** Data from which the health of a cluster follows. */
+export interface HealthFacts
+  extends Pick<DashboardState, 'viewer' | 'nodes' | 'tasks' | 'services' | 'refusals'> {
+  /** Nodes with a current report. */
+  readonly answering: readonly Observation[];
+  /** Undefined unless a leader answers. */
+  readonly leader: ClusterReport | undefined;
+}
+
+/** Decides whether everything is all right, and lists what is not. */
+export function clusterHealth(facts: HealthFacts): Health {
+  return healthOf(allWell(facts), [
+    ...nodeFindings(facts),
+    ...reportedFindings(facts),
+    ...serviceFindings(facts),
+    ...lossFindings(facts),
+    ...facts.refusals.filter(({ isTrial }) => !isTrial).map(refusalFinding),
+  ]);
+}
+
+/**
+ * Sorts and counts findings.
+ *
+ * @param allWell - Summary for the case without findings.
+ */
+export function healthOf(allWell: string, all: readonly Finding[]): Health {
+  const { fault = [], warning = [] } = Object.groupBy(all, ({ severity }) => severity);
+  if (all.length === 0) return { level: 'ok', summary: allWell, findings: [] };
+  const counts = [
+    ...(fault.length > 0 ? [counted(fault.length, 'fault')] : []),
+    ...(warning.length > 0 ? [counted(warning.length, 'warning')] : []),
+  ];
+  return {
+    level: fault.length > 0 ? 'fault' : 'warning',
+    summary: `${counts.join(' and ')} ${all.length === 1 ? 'needs' : 'need'} attention.`,
+    findings: [...shortened(fault), ...shortened(warning)].slice(0, FINDINGS_MAX),
+  };
+}
+
+/** Replaces the end of each long series of similar findings with one finding. */
+function shortened(findings: readonly Finding[]): Finding[] {
+  return [...Map.groupBy(findings, ({ code }) => code).values()].flatMap((group) => {
+    const [next, ...more] = group.slice(SAME_CODE_MAX);
+    if (next === undefined || more.length === 0) return group;
+    const names = new Set([next, ...more].map(({ service, node }) => service ?? node ?? 'others'));
+    const text = `${more.length + 1} more findings of this kind concern ${[...names].join(', ')}.`;
+    return [...group.slice(0, SAME_CODE_MAX), { severity: next.severity, text }];
+  });
+}
+
+function allWell({ nodes, services, leader }: HealthFacts): string {
+  const answering = nodes.filter(({ state }) => state === 'ready').length;
+  const ofNodes = `${answering} of ${counted(nodes.length, 'node')} ${answering === 1 ? 'answers' : 'answer'}`;
+  if (leader === undefined) return `No fault is known: ${ofNodes}.`;
+  if (services.length === 0) return `All is well: ${ofNodes}, and no service exists yet.`;
+  return `All is well: ${ofNodes}, and every service has its replicas.`;
+}
+
+function counted(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}
+
+function nodeFindings({ viewer, nodes, leader }: HealthFacts): Finding[] {
+  const marked = new Set(leader?.nodes.filter(({ isDown }) => isDown).map(({ id }) => id));
+  const findings = nodes.flatMap((row): Finding[] => {
+    const { id, name: node, address, state, reason, availability } = row;
+    const severity = availability === 'drain' ? 'warning' : 'fault';
+    if (state === 'silent') {
+      const text = `Node ${node} (${address}) does not answer: ${reason}.`;
+      return [{ severity, code: 'node-silent', text, command: 'weft doctor', node }];
+    }
+    if (state !== 'down' && !marked.has(id)) return [];
+    const cause = state === 'down' ? reason : 'it answers, but the leader gets no heartbeats';
+    const text = `Node ${node} (${address}) is down: ${cause}.`;
+    const command = shellCommand(['ssh', address, 'systemctl', 'status', 'weft']);
+    return [{ severity, code: 'node-down', text, command, node }];
+  });
+  const isLost = ({ state }: NodeRow): boolean => state === 'silent' || state === 'down';
+  const others = nodes.filter(({ id }) => id !== viewer.nodeId);
+  if (others.length < 2 || !others.every(isLost)) return findings;
+  const text = `Node ${viewer.hostname}, which serves this page, reaches no other node. Its own network may have failed.`;
+  const alone = { code: 'isolated', text, command: 'ip route', node: viewer.hostname };
+  return [{ severity: 'fault', ...alone }, ...findings];
+}
+
+/** Returns the findings of `weft status` on all nodes, without repetitions. */
+function reportedFindings({ answering, leader }: HealthFacts): Finding[] {
+  // Every manager warns about the same nodes, each after its own name.
+  const keyOf = ({ code, text }: Finding): string =>
+    code === 'status' ? text.slice(text.indexOf(':')) : text;
+  const all = answering.flatMap(({ last }) => last?.report.findings ?? []);
+  const findings = [...Map.groupBy(all, keyOf).values()].flatMap(([first, ...same]) => {
+    if (first === undefined || same.length === 0) return first ?? [];
+    return { ...first, text: `${first.text} (also on ${same.map(({ node }) => node).join(', ')})` };
+  });
+  const { lost = [], rest = [] } = Object.groupBy(findings, ({ code }) =>
+    code === 'no-session' ? 'lost' : 'rest',
+  );
+  if (leader !== undefined || lost.length === 0 || lost.length < answering.length) return findings;
+  const text =
+    'No leader answers. Tasks and networks keep running, but nothing can be changed, and failed tasks are not replaced.';
+  const command = answering.some(({ last }) => last?.report.role === 'manager')
+    ? 'weft store status'
+    : 'weft status';
+  return [{ severity: 'fault', code: 'no-leader', text, command }, ...rest];
+}
+
+function serviceFindings({ services, tasks, nodes, leader }: HealthFacts): Finding[] {
+  const tasksOf = Map.groupBy(tasks, ({ service }) => service);
+  const nodeOf = new Map(nodes.map((node) => [node.id, node]));
+  const updates = new Map(leader?.services.map(({ name, update }) => [name, update]));
+  return services.flatMap((row) => {
+    const found = serviceFinding(row, tasksOf.get(row.name) ?? [], nodeOf, updates.get(row.name));
+    const command = shellCommand(['weft', 'service', 'ps', '--no-trunc', row.name]);
+    return found === undefined ? [] : { ...found, command, service: row.name };
+  });
+}
+
+function serviceFinding(
+  { name, running, desired = running }: ServiceRow,
+  tasks: readonly TaskRow[],
+  nodes: ReadonlyMap<string, NodeRow>,
+  update: string | undefined,
+): Finding | undefined {
+  const [newest, ...earlier] = tasks
+    .filter(({ error }) => error !== undefined)
+    .sort((a, b) => (b.changedAtMs ?? 0) - (a.changedAtMs ?? 0));
+  const cause = newest && errorText(newest, nodes.get(newest.nodeId ?? '')?.name);
+  if (running < desired) {
+    const lost = tasks
+      .map(({ nodeId = '' }) => nodes.get(nodeId))
+      .find((node) => node?.state === 'down');
+    const reason = cause ?? (lost && `Node ${lost.name} is down.`);
+    const text = `Service ${name} runs ${running} of ${counted(desired, 'task')}. ${reason ?? 'Tasks are starting.'}`;
+    return { severity: reason === undefined ? 'warning' : 'fault', code: 'replicas', text };
+  }
+  if (update === 'paused' || update === 'rollback_paused') {
+    const text = `The update of service ${name} is paused. ${cause ?? ''}`.trim();
+    return { severity: 'warning', code: 'update-paused', text };
+  }
+  if (cause === undefined) return undefined;
+  const repeated = earlier.length === 0 ? '' : `Tasks of service ${name} keep failing. `;
+  return { severity: 'warning', code: 'task-failed', text: `${repeated}${cause}` };
+}
+
+function errorText({ name, state, error }: TaskRow, node: string | undefined): string {
+  const verb = state === 'failed' ? 'failed' : 'cannot start';
+  return `Task ${name} ${verb}${node === undefined ? '' : ` on ${node}`}: ${error}`;
+}
+
+/** Returns one finding per node that loses probes to nodes that answer. */
+function lossFindings({ answering }: HealthFacts): Finding[] {
+  const names = new Map(answering.map(({ node }) => [node.id, node.name]));
+  return answering.flatMap(({ node: { name: node }, last }) => {
+    const paths = (last?.report.losses ?? [])
+      .filter(({ nodeId, ratio }) => names.has(nodeId) && ratio >= LOSS_RATIO_MIN)
+      .map(({ nodeId, ratio }) => `${Math.round(ratio * 100)} % to ${names.get(nodeId)}`);
+    if (paths.length === 0) return [];
+    const text = `Node ${node} has lost recent probes: ${paths.join(', ')}.`;
+    return { severity: 'warning', code: 'loss', text, command: 'weft doctor', node } as const;
+  });
+}
+
+function refusalFinding({ from, to, port, reason, rule, count }: Refusal): Finding {
+  const cause = rule === undefined ? reason : `rule ${rule}`;
+  return {
+    severity: 'warning',
+    code: 'refused',
+    text: `weft refused ${counted(count, 'flow')} from ${from.name} to ${to.name} on ${port}: ${cause}.`,
+    command: shellCommand([
+      ...['weft', 'flows', '--refused'],
+      ...(from.kind === 'service' ? ['--from', from.name] : []),
+      ...(to.kind === 'service' ? ['--to', to.name] : []),
+    ]),
+    ...(to.kind === 'service' && { service: to.name }),
+  };
+}
