@@ -245,6 +245,7 @@ async function keep(lab: Lab): Promise<void> {
   print(
     `  ip netns exec ${lab.hosts[0]?.netns} curl http://${hosts[0]?.address}:${PUBLISHED_PORT}/`,
   );
+  print(`  ${weft} dashboard    # the browser must run in the namespace ${hosts[0]?.netns}`);
   for (const host of hosts) print(`  ip netns exec ${host.netns} nft list table inet weft`);
   // Wait forever. The lab cleans itself up when a signal stops the process.
   setInterval(() => {}, 60_000);
