@@ -60,6 +60,9 @@
 # Address of the Prometheus metrics endpoint. "none" disables the endpoint.
 #metrics-addr: 127.0.0.1:9477
 
+# Address of the dashboard. "none" disables the dashboard.
+#dashboard-addr: 127.0.0.1:9478
+
 # Embedded DNS server: on or off.
 #dns: on
 

@@ -81,6 +81,8 @@ export interface AgentOptions {
   readonly recorderBytes: number;
   /** Address that serves `/metrics`. Absent if metrics are off. */
   readonly metricsAddress?: ListenAddress;
+  /** Address that serves the dashboard. Absent if the dashboard is off. */
+  readonly dashboardAddress?: ListenAddress;
   /** DNS options. Absent if the agent serves no DNS. */
   readonly dns?: DnsOptions;
   /** True to wait until the running agent has exited, instead of refusing to start. */

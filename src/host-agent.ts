@@ -17,12 +17,15 @@ import { SYSTEM_CLOCK } from './io/system.ts';
 import { AutoJoin } from './node/auto-join.ts';
 import { ClusterLifecycle } from './node/cluster-lifecycle.ts';
 import { isForEngine, type SwarmRole, withEngine } from './node/containers/engine-api.ts';
+import type { DashboardHost } from './node/dashboard/dashboard-host.ts';
+import { DashboardListener } from './node/dashboard/dashboard-listener.ts';
+import { serveReports } from './node/dashboard/report-routes.ts';
 import { removeRunDirectory } from './node/files/run-directory.ts';
 import { HostReconciler } from './node/host-network/host-reconciler.ts';
 import { hostFacts } from './node/host-options.ts';
 import { type LocalAgent, localApi } from './node/local-api.ts';
 import type { ManagerHost } from './node/manager/manager-host.ts';
-import { nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
+import { controlStatus, nodeInfo, nodeStatus, nodeVersion } from './node/status.ts';
 
 /** Interval between checks that the agent's socket files still exist. */
 const SOCKET_INTERVAL_MS = 2_000;
@@ -52,6 +55,7 @@ export class HostAgent {
   readonly #reconciler: HostReconciler;
   readonly #membership: ClusterLifecycle;
   readonly #autoJoin: AutoJoin | undefined;
+  readonly #dashboard: DashboardListener;
   readonly #servers: HttpServer[] = [];
 
   /** @param onFailure - Called after a fatal failure of the agent. */
@@ -66,7 +70,22 @@ export class HostAgent {
     const takeChanges = () => this.#changes?.take() ?? [];
     const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
     this.#reconciler = reconciler;
-    this.#membership = new ClusterLifecycle({ log, engine, reconciler, onFailure }, options);
+    this.#membership = new ClusterLifecycle(
+      { log, engine, reconciler, onFailure, onNode: (node) => serveReports(host, node) },
+      options,
+    );
+    const host: DashboardHost = {
+      clock: SYSTEM_CLOCK,
+      log,
+      hostname: options.hostname,
+      version: packageVersion(),
+      membership: this.#membership,
+      status: () => ({
+        ...controlStatus(options.hostname, this.#membership, this.#autoJoin?.problem),
+        failedRepairs: reconciler.failures,
+      }),
+    };
+    this.#dashboard = new DashboardListener(host, options);
     const { autoJoin } = options;
     this.#autoJoin = autoJoin && new AutoJoin(this.#membership, log, { ...options, ...autoJoin });
   }
@@ -110,6 +129,7 @@ export class HostAgent {
       await this.#membership.resume(threads);
       await this.#servePlugin();
       if (metricsAddress !== undefined) await this.#publishMetrics(metricsAddress);
+      await this.#dashboard.start();
     } catch (error) {
       await this.stop();
       throw error;
@@ -149,6 +169,7 @@ export class HostAgent {
   async stop(): Promise<void> {
     this.#autoJoin?.close();
     await this.#reconciler.close();
+    await this.#dashboard.close();
     for (const server of this.#servers) await server.close();
     await this.#membership.close();
     await this.#watcher.close();
@@ -226,6 +247,7 @@ export class HostAgent {
       version: () => nodeVersion(packageVersion(), host),
       diagnostics: () => membership.node?.diagnostics,
       recording: () => membership.node?.recorder.cluster,
+      dashboard: (rotate) => this.#dashboard.access(rotate),
       attachments: () => membership.node?.attachments,
       status: async () => ({
         ...(await nodeStatus(
@@ -235,6 +257,7 @@ export class HostAgent {
           this.#autoJoin?.problem,
         )),
         failedRepairs: this.#reconciler.failures,
+        dashboard: this.#dashboard.status,
       }),
     };
     return localApi(agent, this.#log).fetch;

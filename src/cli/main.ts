@@ -214,6 +214,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await status()).fillStatus,
   },
   {
+    name: 'dashboard',
+    description: "Print the URL of this node's dashboard",
+    load: async () => (await import('./diagnose/dashboard-command.ts')).fillDashboard,
+  },
+  {
     name: 'capture',
     description: "Capture this host's traffic, or fetch the cluster's recorded packets, as pcapng",
     load: async () => (await import('./diagnose/capture-command.ts')).fillCapture,

@@ -24,6 +24,7 @@ import {
   stateSchema,
   unlockSchema,
 } from './common/swarm-requests.ts';
+import type { DashboardAccess } from './dashboard/dashboard-listener.ts';
 import type { Diagnostics } from './diagnostics/diagnostics.ts';
 import { diagnosticsApi } from './diagnostics/diagnostics-api.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
@@ -85,6 +86,8 @@ export interface LocalAgent extends AttachmentHost {
   readonly version: () => object;
   /** Returns the data that `weft status` shows. */
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
+  /** Returns the address and the token of the dashboard. */
+  readonly dashboard: (rotate: boolean) => Promise<DashboardAccess>;
   /** Returns the node's network diagnostics, or undefined outside a cluster. */
   readonly diagnostics: () => Diagnostics | undefined;
   /** Returns the client of the cluster's recorders, or undefined outside a cluster. */
@@ -150,6 +153,9 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
       return context.body(null, 204);
     });
     app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
+    app.post(`${prefix}/weft/dashboard`, async (context) =>
+      context.json(await agent.dashboard(isFlagSet(context.req.query('rotate')))),
+    );
     app.route(`${prefix}/weft`, diagnosticsApi(agent.diagnostics));
     app.route(
       `${prefix}/weft`,

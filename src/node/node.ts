@@ -19,6 +19,7 @@ import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
 import { CniAttachments } from './cni/cni-attachments.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import { DockerIntegration } from './containers/docker-integration.ts';
+import { NodeJournal } from './dashboard/node-journal.ts';
 import { ClusterQueries } from './diagnostics/cluster-queries.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
@@ -74,6 +75,8 @@ export class Node {
   readonly recorder: Recorder;
   /** Queries between this node and the others. */
   readonly queries: ClusterQueries;
+  /** Recent changes that this node has observed. */
+  readonly journal: NodeJournal;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
@@ -116,6 +119,7 @@ export class Node {
     this.#cache = known;
     this.#transport = transport;
     this.#opener = new TapOpener(fdStore);
+    this.journal = new NodeJournal(deps.clock);
     this.#gossip = this.#makeGossip(settings);
     this.queries = new ClusterQueries({
       log,
@@ -384,6 +388,7 @@ export class Node {
         random,
         log,
         onFailed: onPeerFailed,
+        onMember: (change, member) => this.journal.memberChanged(change, member),
         onSide: (nodeId, announced) => recoveries.receiveAnnouncement(nodeId, announced),
         onQuery: (socket) => this.queries.accept(socket),
         onChanged: () => this.#viewChanged(),
@@ -673,6 +678,7 @@ export class Node {
 
   #connected(manager: string | undefined): void {
     this.#manager = manager;
+    this.journal.sessionChanged(manager !== undefined);
     if (manager === undefined) return;
     this.#deps.log.info({ manager }, 'connected to a manager');
     void this.#leases.tend();
@@ -734,6 +740,7 @@ export class Node {
 
   async #define(assignments: AssignmentSet): Promise<void> {
     const hasOtherNodes = assignments.nodes !== this.#cache.current?.nodes;
+    this.journal.servicesChanged(this.assignments?.services, assignments.services);
     this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     await this.#tables.define();

@@ -188,6 +188,7 @@ const STEPS: readonly Step[] = [
   { operation: 'NodeDelete', id: 'beta', query: { force: '1' }, status: 200 },
 
   { operation: 'WeftStatus', status: 200 },
+  { operation: 'DashboardAccess', status: 200 },
   {
     operation: 'DryRun',
     body: { Changes: [{ Action: 'create', Kind: 'service', ID: 'a', Spec: { Name: '-' } }] },

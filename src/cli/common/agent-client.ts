@@ -14,6 +14,7 @@ import type { HttpAddress } from '../../io/http-request.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type {
   AgentStatus,
+  DashboardAccess,
   Endpoint,
   EndpointDigest,
   FailedTaskList,
@@ -120,6 +121,12 @@ export class AgentClient {
 
   status(): Promise<AgentStatus> {
     return this.#object('/weft/status');
+  }
+
+  /** Returns the address and the token of the dashboard, after replacing the token if `rotate` is set. */
+  async dashboard(rotate: boolean): Promise<DashboardAccess> {
+    const query = { rotate: String(rotate) };
+    return (await this.#http.json('POST', '/weft/dashboard', { query })) as DashboardAccess;
   }
 
   /**

@@ -198,6 +198,17 @@ export interface AgentStatus {
     readonly hasNames?: boolean;
   }[];
   readonly names?: readonly NamesAddress[];
+  /** Address of the dashboard, and the reason why the agent does not listen there. */
+  readonly dashboard?: { readonly address?: string; readonly problem?: string };
+}
+
+/** Response of `POST /weft/dashboard`. */
+export interface DashboardAccess {
+  readonly host?: string;
+  readonly port?: number;
+  readonly token?: string;
+  /** Address or name under which other hosts reach the agent's host. */
+  readonly reachableAt?: string;
 }
 
 /** Status of the manager that runs on a host. */

@@ -171,6 +171,11 @@ function addNetworkFlags(command: WeftCommand): void {
       'Address of the Prometheus metrics endpoint; "none" disables it',
       '127.0.0.1:9477',
     )
+    .option(
+      '--dashboard-addr <host:port>',
+      'Address of the dashboard; "none" disables it',
+      '127.0.0.1:9478',
+    )
     .option('--dns <on|off>', 'Enable or disable the embedded DNS server', 'on')
     .option(
       '--dns-stub <ip[:port]>',

@@ -62,6 +62,13 @@ const listenAddress = z.string().transform((text, context): ListenAddress => {
   return z.NEVER;
 });
 
+const optionalListenAddress = z.union(
+  [z.literal('none').transform(() => undefined), listenAddress],
+  {
+    error: 'host:port, or none',
+  },
+);
+
 /** Default DNS port (RFC 1035, section 4.2). */
 const DNS_PORT = 53;
 /** Maximum number of upstream resolvers. For comparison, glibc uses at most three. */
@@ -117,9 +124,8 @@ const agentFlags = z.object({
     .refine((bytes) => bytes === 0 || (bytes >= 2 ** 20 && bytes <= 2 ** 26), {
       error: 'a size from 1MiB to 64MiB, or off',
     }),
-  metricsAddr: z.union([z.literal('none').transform(() => undefined), listenAddress], {
-    error: 'host:port, or none',
-  }),
+  metricsAddr: optionalListenAddress,
+  dashboardAddr: optionalListenAddress,
   dns: z.enum(['on', 'off'], { error: 'on or off' }),
   dnsStub: z.union([z.literal('none').transform(() => undefined), dnsAddress], {
     error: 'an IP address, ip:port, or none',
@@ -240,6 +246,7 @@ export function toAgentOptions(
     recorderBytes: data.recorder,
     ...(data.fastPathPort === undefined ? {} : { fastPathPort: data.fastPathPort }),
     ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
+    ...(data.dashboardAddr === undefined ? {} : { dashboardAddress: data.dashboardAddr }),
     ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
     ...(data.standby === true ? { standby: true } : {}),
     ...(data.readyFile === undefined ? {} : { readyFile: data.readyFile }),
