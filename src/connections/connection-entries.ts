@@ -1,6 +1,6 @@
 import type { AddressWords } from '../core/address-words.ts';
 import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
-import { TICK_MS, ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
+import { TICK_MS, ticksBetween } from '../routing-mesh/ticks.ts';
 import {
   HAS_VIP,
   IS_FROM_HOST,
@@ -45,6 +45,12 @@ const PACKETS = 8;
 const BYTES = 9;
 const START_MS = 12;
 
+/** Wall-clock time in two units. Passing milliseconds as a number would allocate. */
+export interface Moment {
+  readonly nowMs: number;
+  readonly nowTicks: number;
+}
+
 /** Accessors for an array of connections: the entries of the table, or their copies in events. */
 export class ConnectionEntries {
   readonly #words: Int32Array;
@@ -85,11 +91,11 @@ export class ConnectionEntries {
   }
 
   /** Starts an entry without traffic. `key` is that of the client's packets. */
-  start(slot: number, key: FlowKey, nowMs: number): void {
+  start(slot: number, key: FlowKey, { nowMs, nowTicks }: Moment): void {
     const at = slot * WORDS;
     for (let field = STATUS; field < WORDS; field++) this.#words[at + field] = 0;
     this.setKey(slot, key);
-    this.#words[at + LAST_SEEN] = toTicks(nowMs);
+    this.#words[at + LAST_SEEN] = nowTicks;
     this.#doubles[slot * DOUBLES + START_MS] = nowMs;
   }
 
@@ -153,8 +159,8 @@ export class ConnectionEntries {
     const at = slot * DOUBLES;
     const status = this.get(slot, STATUS);
     this.readParties(slot, event);
-    event.startMs = this.startMs(slot);
-    const idleTicks = ticksBetween(this.get(slot, LAST_SEEN), toTicks(event.timeMs));
+    event.startMs = doubles[at + START_MS] ?? 0;
+    const idleTicks = ticksBetween(this.get(slot, LAST_SEEN), (event.timeMs / TICK_MS) | 0);
     event.idleMs = Math.max(0, idleTicks) * TICK_MS;
     event.rule = this.get(slot, RULE);
     event.trialRule = this.get(slot, TRIAL_RULE);

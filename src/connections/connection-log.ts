@@ -82,7 +82,7 @@ export class ConnectionLog {
   /** Reports a refusal. */
   refused(slot: number, reason: FlowRefusal): void {
     const code = REFUSAL | (FLOW_REFUSALS.indexOf(reason) << 8);
-    this.#events.write(this.#table.entries, slot, code, this.nowMs);
+    this.#events.write(this.#table.entries, slot, code, this);
   }
 
   /** Stores the connect time at the first reply. `nowUs` is on the clock of the first packet. */
@@ -187,7 +187,7 @@ export class ConnectionLog {
   #sayAtOrigin(slot: number, code: number): void {
     const { entries } = this.#table;
     if ((entries.get(slot, STATUS) & IS_ORIGIN) === 0) return;
-    this.#events.write(entries, slot, code, this.nowMs);
+    this.#events.write(entries, slot, code, this);
   }
 
   #setState(slot: number, state: number): void {

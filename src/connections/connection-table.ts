@@ -3,7 +3,13 @@ import { FlowKey } from '../routing-mesh/flow-key.ts';
 import { FlowLock } from '../routing-mesh/flow-lock.ts';
 import type { FlowTableOptions } from '../routing-mesh/flow-table.ts';
 import { FreePages } from '../routing-mesh/free-pages.ts';
-import { CONNECTION_BYTES, ConnectionEntries, NEXT, STATUS } from './connection-entries.ts';
+import {
+  CONNECTION_BYTES,
+  ConnectionEntries,
+  type Moment,
+  NEXT,
+  STATUS,
+} from './connection-entries.ts';
 import { FRAGMENTS, NEW, STATE_MASK } from './connection-status.ts';
 
 // Memory layout: the header, the seqlock versions, one bit per used slot, the first slot of each
@@ -140,10 +146,10 @@ export class ConnectionTable {
    * @param key - Key of the client's packets.
    * @returns the slot, or {@link NO_CONNECTION} if the table is full
    */
-  insert(key: FlowKey, status: number, nowMs: number): number {
+  insert(key: FlowKey, status: number, time: Moment): number {
     const slot = this.#firstFree();
     if (slot !== NO_CONNECTION) this.#lock.open(slot % STRIPES);
-    this.entries.start(slot, key, nowMs);
+    this.entries.start(slot, key, time);
     this.entries.set(slot, STATUS, status);
     if (slot === NO_CONNECTION) return slot;
     this.#link(slot, key);

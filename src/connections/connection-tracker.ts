@@ -308,14 +308,14 @@ export class ConnectionTracker {
 
   #insertKey(key: FlowKey, status: number): number {
     const { table, log } = this;
-    const slot = table.insert(key, status, log.nowMs);
-    return slot === NO_CONNECTION && log.evict() ? table.insert(key, status, log.nowMs) : slot;
+    const slot = table.insert(key, status, log);
+    return slot === NO_CONNECTION && log.evict() ? table.insert(key, status, log) : slot;
   }
 
   /** Describes a refused flow in the scratch slot, because a connection has the flow's key. */
   #describe(flow: NewFlow): number {
     const { entries } = this.table;
-    entries.start(NO_CONNECTION, flow.key, this.log.nowMs);
+    entries.start(NO_CONNECTION, flow.key, this.log);
     entries.set(NO_CONNECTION, STATUS, REFUSED | flow.flags);
     this.#fill(NO_CONNECTION, flow);
     return NO_CONNECTION;

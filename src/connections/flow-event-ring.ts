@@ -1,6 +1,12 @@
 // Ring of flow events in shared memory. An event is a copy of the connection's entry. The lock of
 // the connection table admits one writer at a time, and the control thread is the only reader.
-import { CONNECTION_BYTES, ConnectionEntries, JUDGED, NEXT } from './connection-entries.ts';
+import {
+  CONNECTION_BYTES,
+  ConnectionEntries,
+  JUDGED,
+  type Moment,
+  NEXT,
+} from './connection-entries.ts';
 import { FLOW_ENDS, FLOW_EVENT_KINDS, FLOW_REFUSALS, type FlowEvent } from './flow-event.ts';
 
 /** Maximum number of unread events. Further events are lost and counted. */
@@ -46,7 +52,7 @@ export class FlowEventRing {
    *
    * @param code - Position in FLOW_EVENT_KINDS, plus 256 times the position of the reason.
    */
-  write(entries: ConnectionEntries, slot: number, code: number, nowMs: number): void {
+  write(entries: ConnectionEntries, slot: number, code: number, { nowMs }: Moment): void {
     const header = this.#header;
     const position = header[WRITE] ?? 0;
     if (((position - Atomics.load(header, READ)) | 0) >= FLOW_EVENTS_MAX) {

@@ -48,7 +48,7 @@ export interface FastPathEntriesDeps {
   readonly peers: Peers;
   readonly counters: Counters;
   /** Connection tracking, which gets the entries' traffic and can remove entries. */
-  readonly tracker?: ConnectionTracker;
+  readonly tracker: ConnectionTracker;
 }
 
 /**
@@ -67,7 +67,7 @@ export class FastPathEntries {
 
   constructor(deps: FastPathEntriesDeps) {
     this.#deps = deps;
-    if (deps.tracker !== undefined) deps.tracker.fastPath = this;
+    deps.tracker.fastPath = this;
   }
 
   /** Does what {@link removeFlow} does, and takes the flow table's lock for that. */
@@ -142,7 +142,7 @@ export class FastPathEntries {
     const { table, mesh } = this.#deps;
     const { key } = this.#entry.from;
     const now = toTicks(nowMs);
-    this.#deps.tracker?.log.setTime(nowMs);
+    this.#deps.tracker.log.setTime(nowMs);
     for (let slot = table.next(0); slot !== NO_SLOT; slot = table.next(slot + 1)) {
       mesh.lock();
       if (table.isUsed(slot)) {
@@ -182,7 +182,7 @@ export class FastPathEntries {
       const isRequest = icmpType === ICMP_ECHO_REQUEST || icmpType === ICMPV6_ECHO_REQUEST;
       key.ports = pingPorts(side.ports >>> 16, isRequest);
     }
-    return this.#deps.tracker?.countFast(key, this.#counts) !== false;
+    return this.#deps.tracker.countFast(key, this.#counts);
   }
 
   /** Reads an entry into `#entry`, and counts its new traffic. Returns false without traffic. */

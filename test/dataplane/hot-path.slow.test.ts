@@ -1,5 +1,6 @@
 import { closeSync, openSync } from 'node:fs';
 import { type Test, test } from 'tap';
+import { FlowEvent } from '../../src/connections/flow-event.ts';
 import { GATEWAY_MAC } from '../../src/core/address.ts';
 import {
   Packet,
@@ -7,6 +8,8 @@ import {
   PROTO_TCP,
   PROTO_UDP,
   parseFrame,
+  TCP_ACK,
+  TCP_FIN,
   TCP_SYN,
 } from '../../src/core/packet.ts';
 import { Coalescer } from '../../src/dataplane/coalesce.ts';
@@ -42,6 +45,7 @@ import {
   vxlanDatagram,
 } from './frames.ts';
 import { secureSessions } from './secure.ts';
+import { refusing, TestTracking } from './test-tracking.ts';
 import {
   arpRequest,
   BLUE,
@@ -109,6 +113,8 @@ function casesOf(family: Family): Record<string, Case> {
     'a ping of the gateway': frameCase('alice', pingGateway, 'back'),
     'a refused connection': frameCase('alice', syn, 'back'),
     'to an unknown address': frameCase('alice', { from: ALICE, to: '240.0.1.99:80' }, 'drop'),
+    'refused by a rule': frameCase('alice', { ...syn, to: `${VIPS.bob}:81` }, 'back'),
+    'a fragment': frameCase('alice', { from: ALICE, to: BOB, moreFragments: true }, 'port'),
     'a spoofed address': frameCase('alice', spoofed, 'drop'),
     'a spoofed VTEP': frameCase('underlay', { from: ALICE, to: BOB }, 'drop'),
     'a broadcast': frameCase('alice', toAll, 'drop'),
@@ -176,6 +182,7 @@ test('the switch allocates no memory for forwarding decisions', (t) => {
   // All cases share one world, so V8's call sites see every kind of frame, as in production.
   const world = new World();
   world.makeBlue({ hostReach: true });
+  new TestTracking(world).judge.rules = refusing(7, ({ serverPort }) => serverPort === 81);
   const run = ({ from, bytes }: Case, calls: number): void => {
     for (let call = 0; call < calls; call++) {
       world.bytes.set(bytes, world.start);
@@ -190,6 +197,29 @@ test('the switch allocates no memory for forwarding decisions', (t) => {
     t.ok(bytes < NOISE_BYTES, `${name}: ${bytes.toFixed(2)} bytes per call`);
     t.equal(world.decide.decision.action, one.outcome, name);
   }
+  t.end();
+});
+
+test('tracking short connections allocates no memory', (t) => {
+  const world = new World();
+  const { ring } = new TestTracking(world);
+  const event = new FlowEvent();
+  const steps = [TCP_SYN, TCP_SYN | TCP_ACK, TCP_FIN | TCP_ACK, TCP_FIN | TCP_ACK].map(
+    (tcpFlags, index) =>
+      index % 2 === 0
+        ? { from: 'alice' as const, bytes: ethernetFrame({ from: ALICE, to: BOB, tcpFlags }) }
+        : { from: 'bob' as const, bytes: ethernetFrame({ from: BOB, to: ALICE, tcpFlags }) },
+  );
+  const bytes = bytesPerCall(CALLS, (calls) => {
+    for (let call = 0; call < calls; call++) {
+      const { from, bytes } = steps[call % steps.length]!;
+      world.bytes.set(bytes, world.start);
+      decideOnce(world, from, bytes.length, call % 8 < 4 ? NOW_MS : LATER_MS);
+      ring.next(event);
+    }
+  });
+  t.ok(bytes < NOISE_BYTES, `${bytes.toFixed(2)} bytes per packet`);
+  t.equal(event.end, 'fin');
   t.end();
 });
 

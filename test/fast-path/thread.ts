@@ -16,6 +16,7 @@ import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
+import { TestTracking } from '../dataplane/test-tracking.ts';
 import { BLUE, type Family, GATEWAY, NOW_MS, namesOf, toIpv6, VIPS } from '../dataplane/world.ts';
 
 export const FAST_PATH_PORT = 4790;
@@ -83,6 +84,7 @@ export class TestThread {
   readonly decide: Switch;
   readonly tables: Tables;
   readonly entries: FastPathEntries;
+  readonly tracking: TestTracking;
   /** Observer of the switch. Undefined if the thread must leave the entries alone. */
   readonly #flows: FastPathFlows | undefined;
   nowMs: number = NOW_MS;
@@ -99,7 +101,10 @@ export class TestThread {
     const { counters, peers, hooks } = this;
     const mesh = new Mesh({ memory: flowMemory, capacity, hashKey: new Uint8Array(8) });
     const decide = new Switch({ view, mesh, peers, scratch: SCRATCH });
-    const entries = new FastPathEntries({ table, mesh, peers, counters });
+    this.tracking = new TestTracking({ view, decide, mesh, scratch: SCRATCH });
+    const { tracker } = this.tracking.thread;
+    this.tracking.thread.serve(this.nowMs);
+    const entries = new FastPathEntries({ table, mesh, peers, counters, tracker });
     this.table = table;
     this.flowMemory = flowMemory;
     this.mesh = mesh;
@@ -128,6 +133,7 @@ export class TestThread {
       for (const command of commands) this.tables.apply(command);
     });
     if (this.#flows !== undefined && !changes.isEmpty) this.entries.removeOutdated(changes);
+    this.tracking.thread.follow(changes, this.nowMs);
     changes.clear();
     return this;
   }
@@ -137,6 +143,7 @@ export class TestThread {
     this.nowMs += ms;
     this.entries.sweep(this.nowMs);
     this.mesh.sweep(4096, this.nowMs);
+    this.tracking.thread.sweep(this.nowMs);
   }
 
   /**
