@@ -50,10 +50,11 @@ import { seekManagers, untilReady } from './seek-managers.ts';
 import { requestJoin } from './session/join-client.ts';
 import { ManagerRequests } from './session/manager-requests.ts';
 
-export type ClusterLifecycleDeps = Pick<
-  ClusterMemberDeps,
-  'log' | 'engine' | 'reconciler' | 'onFailure'
->;
+export interface ClusterLifecycleDeps
+  extends Pick<ClusterMemberDeps, 'log' | 'engine' | 'reconciler' | 'onFailure'> {
+  /** Called with each node that this host has started. */
+  readonly onNode?: (node: Node) => void;
+}
 
 /**
  * Settings with which this host starts its node after `init` or `join`: its addresses, private key
@@ -614,6 +615,7 @@ export class ClusterLifecycle {
       threads,
     );
     this.#member = member;
+    if (member.node !== undefined) this.#deps.onNode?.(member.node);
     this.#obstacle = undefined;
     this.#addressWatch?.close();
     this.#watchAddress(member);
