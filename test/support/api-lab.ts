@@ -10,6 +10,7 @@ import type { Diagnostics } from '../../src/node/diagnostics/diagnostics.ts';
 import { checkRules, listRules } from '../../src/node/diagnostics/rule-report.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 import type { StoreReport } from '../../src/node/manager/store-maintenance.ts';
+import type { RecordingService } from '../../src/node/recorder/recorder-api.ts';
 import { EndpointIndex } from '../../src/node/tables/endpoint-index.ts';
 import { SAMPLE_BOOK } from '../rules/sample-cluster.ts';
 import { attachmentRecord } from './attachment-samples.ts';
@@ -109,6 +110,14 @@ const TRACE: Trace = {
   outcome: 'dropped',
   summary: 'Node alpha dropped the SYN.',
   missing: [{ name: 'beta', reason: 'it is down' }],
+};
+const RECORDING: RecordingService = {
+  capture: async () => ReadableStream.from([Uint8Array.of(1, 2, 3)]),
+  captureFailed: async () => ReadableStream.from([Uint8Array.of(1, 2, 3)]),
+  failedTasks: async () => {
+    const task = { taskId: 't', task: 'web.1', service: 'web', nodeId: 'n', node: 'host' };
+    return { tasks: [{ ...task, failedAtMs: 1, expiresAtMs: 2, packets: 3 }], missing: [] };
+  },
 };
 const INSIGHT = {
   tracer: { trace: async () => TRACE },
@@ -293,6 +302,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     version: () => version,
     status: async () => ({ version: '0.1.0', node: { hostname: 'host' } }),
     diagnostics: () => (isInCluster ? INSIGHT : undefined),
+    recording: () => (isInCluster ? RECORDING : undefined),
     attachments: () => (isInCluster ? ATTACHMENTS : undefined),
   };
 }
