@@ -301,6 +301,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     info: () => ({ ID: '', Name: 'host', ServerVersion: '0.1.0' }),
     version: () => version,
     status: async () => ({ version: '0.1.0', node: { hostname: 'host' } }),
+    dashboard: async () => ({ host: '127.0.0.1', port: 9478, token: 'token', reachableAt: 'host' }),
     diagnostics: () => (isInCluster ? INSIGHT : undefined),
     recording: () => (isInCluster ? RECORDING : undefined),
     attachments: () => (isInCluster ? ATTACHMENTS : undefined),
