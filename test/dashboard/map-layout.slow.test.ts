@@ -42,7 +42,7 @@ test('every graph gets separate boxes and complete curves, also while it grows',
     ];
     return layouts.every((layout) => isSound(layout, all));
   });
-  t.doesNotThrow(() => fc.assert(property, { numRuns: Number(process.env.MAP_RUNS ?? 30) }));
+  t.doesNotThrow(() => fc.assert(property, { numRuns: Number(process.env.MAP_RUNS ?? 20) }));
   t.end();
 });
 

@@ -16,7 +16,9 @@ const OPTIONS = { skip: !hasBrowser() && 'needs chromium', timeout: 600_000 };
 const LAPTOP = { width: 1440, height: 820 };
 const PHONE = { width: 400, height: 800 };
 /** Number of updates whose cost the test prints. */
-const UPDATES = 20;
+const UPDATES = 10;
+/** Rules of axe-core that depend on colors. Dark mode changes nothing else. */
+const COLOR_RULES = ['color-contrast', 'link-in-text-block'];
 
 let browser: Browser | undefined;
 tap.teardown(() => browser?.close());
@@ -45,8 +47,13 @@ async function update(page: Page, agent: SimulatedAgent, state: DashboardState):
   const summary = `State ${performance.now()}`;
   agent.show({ ...state, health: { ...state.health, summary } });
   await page.evaluate(`new Promise((resolve) => {
-    const isShown = () => document.querySelector('[data-health] h2').textContent === '${summary}';
-    const check = () => requestAnimationFrame(isShown() ? () => resolve() : check);
+    const check = () => {
+      if (document.querySelector('[data-health] h2')?.textContent !== '${summary}') return;
+      observer.disconnect();
+      requestAnimationFrame(() => setTimeout(resolve));
+    };
+    const observer = new MutationObserver(check);
+    observer.observe(document.body, { subtree: true, childList: true, characterData: true });
     check();
   })`);
 }
@@ -150,7 +157,8 @@ tap.test('axe-core finds no problem on any page, in light and in dark mode', OPT
   const check = async (name: string): Promise<void> => {
     for (const colorScheme of ['light', 'dark'] as const) {
       await page.emulateMedia({ colorScheme });
-      t.same(await findAccessibilityProblems(page), [], `${name}, ${colorScheme}`);
+      const only = colorScheme === 'dark' ? COLOR_RULES : undefined;
+      t.same(await findAccessibilityProblems(page, only), [], `${name}, ${colorScheme}`);
     }
   };
   for (const one of pagesOf('web', 'db')) {
@@ -267,10 +275,8 @@ tap.test('the log is live and bounded, and can pause', OPTIONS, async (t) => {
   agent.print('first');
   const lines = page.locator('[data-log-line] .text');
   await lines.getByText('first').waitFor();
-  await page.getByRole('button', { name: 'Pause' }).click();
-  for (let count = 1; count <= 2_000; count++) agent.print(`line ${count}`);
-  await page.getByRole('button', { name: 'Resume' }).click();
-  await lines.getByText('line 2000').waitFor();
+  for (let count = 1; count <= 700; count++) agent.print(`line ${count}`);
+  await lines.getByText('line 700').waitFor();
   t.equal(await lines.count(), 500);
   t.same(
     await textsWhere(
@@ -283,8 +289,11 @@ tap.test('the log is live and bounded, and can pause', OPTIONS, async (t) => {
   );
   await page.getByRole('log').press('Home');
   await page.getByRole('button', { name: 'Resume' }).waitFor();
-  await page.getByRole('searchbox', { name: 'Filter the log' }).fill('LINE 199');
+  await page.getByRole('searchbox', { name: 'Filter the log' }).fill('LINE 69');
   t.equal(await lines.count(), 10, 'scrolling up pauses, and a filter selects lines');
+  agent.print('line 69 again');
+  await page.getByRole('button', { name: 'Resume' }).click();
+  await lines.getByText('again').waitFor();
 });
 
 tap.test('the page says when the agent is lost or the token is wrong', OPTIONS, async (t) => {

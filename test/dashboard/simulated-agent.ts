@@ -12,6 +12,7 @@ import { type DashboardSource, dashboardApp } from '../../src/node/dashboard/das
 const TOKEN = 'simulated-token';
 /** Interval of the state's repetition, as in a real agent. */
 const UPDATE_MS = 1_000;
+const FILES = loadDashboardPage();
 
 /** Agent whose cluster is a value. */
 export class SimulatedAgent {
@@ -42,7 +43,7 @@ export class SimulatedAgent {
       clock: SYSTEM_CLOCK,
       log: SILENT_LOG,
       source: this.#source(),
-      files: await loadDashboardPage(),
+      files: await FILES,
       acceptsHost: () => true,
       admit: async (token) => (token === TOKEN ? new AbortController().signal : undefined),
     });

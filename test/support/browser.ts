@@ -63,12 +63,15 @@ export async function openTab(
   return { page, problems };
 }
 
-/** Runs axe-core on the page, and lists each violated rule with the elements that violate it. */
-export async function findAccessibilityProblems(page: Page): Promise<string[]> {
+/**
+ * Runs axe-core on the page, and lists each violated rule with the elements that violate it.
+ *
+ * @param only - Names of the rules to run. All rules by default.
+ */
+export async function findAccessibilityProblems(page: Page, only?: string[]): Promise<string[]> {
+  const options = { resultTypes: ['violations'], preload: false, runOnly: only };
   if (!(await page.evaluate('"axe" in window'))) await page.evaluate(axe.source);
-  const { violations } = await page.evaluate<axe.AxeResults>(
-    'axe.run({ resultTypes: ["violations"], preload: false })',
-  );
+  const { violations } = await page.evaluate<axe.AxeResults>(`axe.run(${JSON.stringify(options)})`);
   return violations.map(({ impact, id, nodes }) => {
     const examples = nodes.slice(0, 3).map((node) => `${node.html} ${node.failureSummary}`);
     return `${impact}: ${id}: ${examples.join('; ')}`;

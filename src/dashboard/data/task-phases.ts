@@ -11,9 +11,9 @@ export function isLost({ state }: NodeRow): boolean {
 }
 
 /** Returns the phase of a task. A task on a node that does not answer is `unknown`. */
-export function phaseOf({ state }: TaskRow, node: NodeRow | undefined): TaskPhase {
+export function phaseOf({ state }: TaskRow, isNodeLost: boolean): TaskPhase {
   if (state === 'failed' || state === 'rejected') return 'failed';
   if (state === 'complete' || state === 'shutdown' || state === 'remove') return 'stopped';
-  if (state === 'orphaned' || (node && isLost(node))) return 'unknown';
+  if (state === 'orphaned' || isNodeLost) return 'unknown';
   return state === 'running' ? 'running' : 'starting';
 }

@@ -79,7 +79,7 @@ export function NodesPanel(props: {
                 <th scope="row" colSpan={4} class="quiet">
                   <Icon name="unknown" /> Without a node
                 </th>
-                <Squares tasks={unplaced} node={undefined} isNamed={isNamed} />
+                <Squares tasks={unplaced} isNodeLost={false} isNamed={isNamed} />
               </tr>
             )}
             {nodes
@@ -87,7 +87,11 @@ export function NodesPanel(props: {
               .map((node) => (
                 <tr key={node.id} data-node={node.name} data-state={node.state}>
                   <NodeCells node={node} />
-                  <Squares tasks={tasksOf.get(node.id) ?? []} node={node} isNamed={isNamed} />
+                  <Squares
+                    tasks={tasksOf.get(node.id) ?? []}
+                    isNodeLost={isLost(node)}
+                    isNamed={isNamed}
+                  />
                 </tr>
               ))}
           </tbody>
@@ -167,12 +171,12 @@ function Meter({ ratio, title }: { readonly ratio: number; readonly title: strin
 /** Shows tasks as squares. The keyboard skips the squares, because the node's page lists them. */
 function Squares(props: {
   readonly tasks: readonly TaskRow[];
-  readonly node: NodeRow | undefined;
+  readonly isNodeLost: boolean;
   readonly isNamed: boolean;
 }): VNode {
-  const { tasks, node, isNamed } = props;
+  const { tasks, isNodeLost, isNamed } = props;
   const { pointed } = useCluster();
-  const phases = Map.groupBy(tasks, (task) => phaseOf(task, node));
+  const phases = Map.groupBy(tasks, (task) => phaseOf(task, isNodeLost));
   const summary = [...phases].map(([phase, { length }]) => `${length} ${phase}`).join(', ');
   const point = (service: string | undefined) => () => {
     pointed.value = service;
@@ -197,7 +201,7 @@ function Squares(props: {
             data-state={task.state}
             onPointerEnter={point(task.service)}
           >
-            <i class={`square ${phaseOf(task, node)}`} />
+            <i class={`square ${phaseOf(task, isNodeLost)}`} />
             {isNamed && <span class="name">{task.name}</span>}
           </a>
         ))}

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
 import { byName } from '../data/figures.ts';
-import { phaseOf } from '../data/task-phases.ts';
+import { isLost, phaseOf } from '../data/task-phases.ts';
 import { type Column, DataTable } from '../widgets/data-table.tsx';
 import { Ago, Empty, NodeLink, Panel, ServiceLink } from '../widgets/elements.tsx';
 
@@ -30,7 +30,8 @@ export function TasksPanel({ tasks, nodes, without }: TasksProps): VNode {
       title: 'State',
       value: ({ state }) => state,
       cell: (task) => {
-        const phase = phaseOf(task, nodeOf(task));
+        const node = nodeOf(task);
+        const phase = phaseOf(task, node !== undefined && isLost(node));
         return (
           <>
             <i class={`square ${phase}`} /> {phase === 'unknown' ? `was ${task.state}` : task.state}
