@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
+import { readLines } from '../../src/core/json-lines.ts';
 import type { ClusterEvent } from '../../src/manager/events/cluster-events.ts';
-import { readLines } from '../../src/manager/http/json-lines.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import {
   type Answer,

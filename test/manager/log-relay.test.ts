@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { readLines } from '../../src/manager/http/json-lines.ts';
+import { readLines } from '../../src/core/json-lines.ts';
 import type { LogSessionMessage } from '../../src/manager/protocol/session-protocol.ts';
 import { Session } from '../../src/manager/session/dispatcher.ts';
 import { LogRelay } from '../../src/manager/session/log-relay.ts';

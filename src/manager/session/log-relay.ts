@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { readLines } from '../http/json-lines.ts';
+import { readLines } from '../../core/json-lines.ts';
 import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import {
   type LogRecord,
