@@ -37,6 +37,16 @@ export interface HistogramSource {
   readonly read: () => HistogramCounts | undefined;
 }
 
+/** Histograms with labels whose counts are read at each scrape. */
+export interface HistogramsSource extends Pick<HistogramSource, 'name' | 'help'> {
+  readonly read: () => Promise<readonly LabeledCounts[]> | readonly LabeledCounts[];
+}
+
+/** Counts of one histogram, and its labels. */
+export interface LabeledCounts extends Pick<Sample, 'labels'> {
+  readonly counts: HistogramCounts;
+}
+
 /** One value of a metric and its labels. */
 export interface Sample {
   readonly labels: Readonly<Record<string, string>>;
@@ -75,7 +85,7 @@ const DELAY_US_MAX = 3_600_000_000;
  */
 export class Metrics {
   readonly #registry = new Registry();
-  readonly #histograms: HistogramSource[] = [];
+  readonly #histograms: HistogramsSource[] = [];
   readonly #lag = new EventLoopLag();
   #lagSummary: LagSummary = this.#lag.take();
 
@@ -133,14 +143,24 @@ export class Metrics {
   }
 
   /** Registers a histogram. */
-  addHistogram(source: HistogramSource): void {
+  addHistogram({ read, ...source }: HistogramSource): void {
+    const readAll = (): LabeledCounts[] => {
+      const counts = read();
+      return counts === undefined ? [] : [{ labels: {}, counts }];
+    };
+    this.addHistograms({ ...source, read: readAll });
+  }
+
+  /** Registers histograms that have labels. */
+  addHistograms(source: HistogramsSource): void {
     this.#histograms.push(source);
   }
 
   /** Renders all metrics in Prometheus' text format. */
   async text(): Promise<string> {
     this.#lagSummary = this.#lag.take();
-    return [await this.#registry.metrics(), ...this.#histograms.map(histogramText)].join('\n');
+    const parts = [this.#registry.metrics(), ...this.#histograms.map(histogramText)];
+    return (await Promise.all(parts)).join('\n');
   }
 
   #replaceLagGauges(): void {
@@ -163,17 +183,24 @@ export class Metrics {
  * histograms cannot be used, because they accept only single observations and not precomputed
  * bucket counts.
  */
-function histogramText({ name, help, read }: HistogramSource): string {
+async function histogramText({ name, help, read }: HistogramsSource): Promise<string> {
   const lines = [`# HELP ${name} ${help}`, `# TYPE ${name} histogram`];
-  const source = read();
-  if (source === undefined) return `${lines.join('\n')}\n`;
-  const { bounds, counts, count, sum } = source;
-  let below = 0;
-  for (const [index, bound] of bounds.entries()) {
-    below += counts[index] ?? 0;
-    lines.push(`${name}_bucket{le="${bound}"} ${below}`);
+  for (const { labels, counts: histogram } of await read()) {
+    const { bounds, counts, count, sum } = histogram;
+    const pairs = Object.entries(labels).map(([key, value]) => `${key}=${JSON.stringify(value)}`);
+    const bucket = (bound: number | string) => `${name}_bucket{${[...pairs, `le="${bound}"`]}}`;
+    const own = pairs.length === 0 ? '' : `{${pairs}}`;
+    let below = 0;
+    for (const [index, bound] of bounds.entries()) {
+      below += counts[index] ?? 0;
+      lines.push(`${bucket(bound)} ${below}`);
+    }
+    lines.push(
+      `${bucket('+Inf')} ${count}`,
+      `${name}_sum${own} ${sum}`,
+      `${name}_count${own} ${count}`,
+    );
   }
-  lines.push(`${name}_bucket{le="+Inf"} ${count}`, `${name}_sum ${sum}`, `${name}_count ${count}`);
   return `${lines.join('\n')}\n`;
 }
 
