@@ -118,6 +118,9 @@ export interface FlowNotice {
   readonly message: string;
 }
 
+/** Maximum number of records that one query returns. */
+export const FLOWS_LIMIT_MAX = 5_000;
+
 /** Newest matching records of a cluster, oldest first. */
 export interface FlowQueryResult {
   readonly flows: readonly RecordedFlow[];
