@@ -1,10 +1,10 @@
-import { type Command, InvalidArgumentError } from 'commander';
+import type { Command } from 'commander';
 import { escapeControls } from '../../core/control-characters.ts';
-import { parseDurationNs } from '../../core/units.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
 import type { Task } from '../common/docker-types.ts';
+import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { integer } from '../common/values.ts';
 import { shortId } from '../output/output.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
@@ -37,7 +37,7 @@ export function addLogsCommand(service: Command, cli: Cli): void {
     .option(
       '--since <time>',
       'Show logs since a timestamp (such as 2026-01-31T12:00:00Z) or a relative time (such as 10m)',
-      since,
+      pastTime,
     )
     .option('--details', 'Show the attributes of each line, such as labels from the log driver')
     .option('-t, --timestamps', 'Show timestamps')
@@ -52,21 +52,6 @@ function tail(text: string): string {
   return text === 'all' ? text : String(integer(0)(text));
 }
 
-function since(text: string): string {
-  if (Number.isNaN(toEpochSeconds(text, 0))) {
-    throw new InvalidArgumentError('expected a time such as 2026-01-31T12:00:00Z, or a duration');
-  }
-  return text;
-}
-
-/** Parses a Unix time, a duration before `nowMs`, or a date. Returns NaN for other text. */
-function toEpochSeconds(text: string, nowMs: number): number {
-  if (/^\d+(?:\.\d+)?$/.test(text)) return Math.floor(Number(text));
-  const ns = parseDurationNs(text);
-  const epochMs = ns === undefined ? Date.parse(text) : nowMs - ns / 1e6;
-  return Math.floor(epochMs / 1_000);
-}
-
 async function showLogs(cli: Cli, reference: string, options: LogsOptions): Promise<void> {
   const client = cli.client();
   const source = await findSource(client, reference);
@@ -77,7 +62,7 @@ async function showLogs(cli: Cli, reference: string, options: LogsOptions): Prom
     tail: options.tail,
     ...(options.since === undefined
       ? {}
-      : { since: toEpochSeconds(options.since, cli.terminal.epochMs()) }),
+      : { since: Math.floor(toEpochMs(options.since, cli.terminal.epochMs()) / 1_000) }),
   });
   const demultiplexer = new LogDemultiplexer();
   for await (const chunk of chunks) {

@@ -5,13 +5,28 @@ import { integer, nonEmpty } from '../common/values.ts';
 import { binarySize } from '../output/go-values.ts';
 import { listFormat, printRecords, shortId } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
+import { addRecordFlags, type RecordFlags, showRecords, wantsRecords } from './flow-records.ts';
 
 /** Default number of flows that `weft flows` shows (`--limit`). */
 const LIMIT_DEFAULT = 1_000;
 /** Maximum number of flows in one response of the agent. */
 const PAGE_MAX = 1_000;
 
-interface FlowsOptions {
+const HELP = `
+Without an option of the second group, lists the flow table of this node: its open
+load-balanced and fast path flows. With such an option, merges the flow records of all
+nodes: accepted and refused flows, open or ended. --limit then selects the newest
+records, by default 100, or none before --follow, or up to 5000 with --since.
+
+A party is a service, a task (web.1), a container, an address, a subnet, host, host:NODE
+or outside. Names may contain *. Options accept lists: --to db,cache.
+
+Examples:
+  weft flows --follow --refused
+  weft flows --from web --to db --since 10m --format json
+`;
+
+interface FlowsOptions extends RecordFlags {
   readonly network?: string;
   readonly task?: string;
   readonly service?: string;
@@ -29,15 +44,21 @@ export function fillFlows(command: WeftCommand, cli: Cli): void {
     .option('-n, --limit <n>', 'Maximum number of flows to show', integer(1), LIMIT_DEFAULT)
     .addOption(listFormat())
     .option('--json', 'Same as --format json')
-    .action((options: FlowsOptions) => showFlows(cli, options));
+    .addHelpText('after', HELP)
+    .action(({ json, ...given }: FlowsOptions) => {
+      const options = json === true ? { ...given, format: 'json' } : given;
+      if (!wantsRecords(options)) return showFlows(cli, options);
+      const hasLimit = command.getOptionValueSource('limit') !== 'default';
+      return showRecords(cli, { ...options, limit: hasLimit ? options.limit : undefined });
+    });
+  addRecordFlags(command);
 }
 
 async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
   const { terminal } = cli;
-  const { limit } = options;
+  const { limit, format } = options;
   const flows = await readFlows(cli, options);
   const shown = flows.slice(0, limit);
-  const format = options.json === true ? 'json' : options.format;
   await printRecords(terminal, shown, format, formatFlows);
   if (flows.length > limit) {
     terminal.writeError(`There are more than ${limit} flows: raise --limit, or add a filter\n`);
