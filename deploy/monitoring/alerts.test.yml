@@ -387,6 +387,24 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeftPacketDrops", job="weft", reason="bad-auth"}', value: 1}
 
+  - name: lasting refusals are one alert per pair, and outside clients or one attempt are none
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'weft_pair_flows_total{job="weft", instance="a", source="web", destination="db", verdict="refused"}', values: 0+1x30 30x30}
+      - {series: 'weft_pair_flows_total{job="weft", instance="b", source="web", destination="db", verdict="refused"}', values: 0+9x30 270x30}
+      - {series: 'weft_pair_flows_total{job="weft", instance="a", source="api", destination="db", verdict="accepted"}', values: 0+600x60}
+      - {series: 'weft_pair_flows_total{job="weft", instance="a", source="api", destination="db", verdict="refused"}', values: 0x2 50x58}
+      - {series: 'weft_pair_flows_total{job="weft", instance="a", source="(outside)", destination="db", verdict="refused"}', values: 0+600x60}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="WeftTrafficRefused", job="weft", source="web", destination="db"}', value: 1}
+      - {expr: *firing, eval_time: 36m, exp_samples: []}
+
   - name: full tables fire, and rare collisions do not
     interval: 1m
     input_series:

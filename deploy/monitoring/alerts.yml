@@ -200,6 +200,18 @@ groups:
           summary: The cluster drops {{ $value | humanize }} packets per second as {{ $labels.reason }}.
           runbook: Find the node under "Traffic" in the dashboard, and the reason in docs/data-plane.md.
 
+      # Rules for published ports are meant to refuse outside clients.
+      - alert: WeftTrafficRefused
+        expr: |
+          sum by (cluster, job, source, destination) (
+            rate(weft_pair_flows_total{verdict="refused", source!="(outside)"}[5m])
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster keeps refusing flows from {{ $labels.source }} to {{ $labels.destination }}.
+          runbook: See the reason with "weft flows --refused". Change the rule or the client.
+
       - alert: WeftFlowTableFull
         expr: rate(weft_flow_evictions_total[5m]) > 1
         for: 10m

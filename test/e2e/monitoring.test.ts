@@ -28,6 +28,10 @@ const CLIENT = `setInterval(() => {
   require('http').get('http://web', { agent: false }, (reply) => reply.resume()).on('error', () => {});
   require('dns').resolve4(Date.now() + '.example', () => {});
 }, 400)`;
+/** Script of a task whose connections all fail. */
+const LOST_CLIENT = `setInterval(() => {
+  for (const host of ['empty', 'web']) require('net').connect(9, host).on('error', () => {});
+}, 400)`;
 /** Values of the dashboard's variables, as Grafana would insert them. */
 const VARIABLES: Readonly<Record<string, string>> = {
   job: 'weft',
@@ -144,6 +148,13 @@ async function breakServices(t: Test, cluster: Monitored): Promise<void> {
   const idle = ['sleep', 'infinity'];
   await createService(cluster, 'crowd', idle, { Networks: [{ Target: 'small' }] }, replicas(5));
   await createService(cluster, 'taken', idle, {}, { ...replicas(0), ...published(TAKEN_PORT) });
+  // A service without tasks refuses flows, and a port without a listener rejects them.
+  const onApp = { Networks: [{ Target: 'app' }] };
+  await createService(cluster, 'empty', idle, onApp, replicas(0));
+  await createService(cluster, 'lost', [process.execPath, '-e', LOST_CLIENT], {
+    ...onApp,
+    ...placed('node.role==manager'),
+  });
   const retried = { RestartPolicy: { Condition: 'on-failure', Delay: 1e9 } };
   await createService(cluster, 'crash', ['false'], retried, { Mode: { ReplicatedJob: {} } });
   await expectAlerts(t, cluster, [
@@ -157,12 +168,14 @@ async function breakServices(t: Test, cluster: Monitored): Promise<void> {
     'WeftPortConflict',
     'WeftServiceDegraded crowd',
     'WeftTasksFailing crash',
+    'WeftTrafficRefused lost',
   ]);
 
   for (const child of [listener, stranger, firewall]) child.kill();
   for (const host of [monitor, worker.host]) await acceptInput(lab, host);
   for (const file of [filler, backups]) rmSync(file);
-  for (const name of ['crowd', 'crash']) await manager.api.json('DELETE', `/services/${name}`);
+  for (const name of ['crowd', 'crash', 'lost'])
+    await manager.api.json('DELETE', `/services/${name}`);
   // An agent tries a larger path MTU only after ten minutes. The next step replaces those paths.
   await expectAlerts(t, cluster, ['WeftPathMtuLow']);
 }
@@ -251,7 +264,8 @@ async function expectAlerts(
 ): Promise<void> {
   const describe = ({ labels, state }: Alert): string => {
     const host = agents.find((agent) => instanceOf(agent.host) === labels.instance)?.host.name;
-    const subject = host ?? labels.hostname ?? labels.service ?? labels.network ?? labels.reason;
+    const subject =
+      host ?? labels.hostname ?? labels.service ?? labels.network ?? labels.reason ?? labels.source;
     return [labels.alertname, subject, state !== 'firing' && state].filter(Boolean).join(' ');
   };
   let alerts: readonly Alert[] = [];
