@@ -225,8 +225,8 @@ const HOST_FAMILIES: readonly Family[] = [
   },
   {
     name: 'flows',
-    description: 'List the load-balanced and fast path connections on this host',
-    load: async () => (await import('./host/flows-command.ts')).fillFlows,
+    description: 'List the flows of this host, or query and follow the flows of the cluster',
+    load: async () => (await import('./diagnose/flows-command.ts')).fillFlows,
   },
   {
     name: 'rules',

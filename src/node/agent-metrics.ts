@@ -5,6 +5,7 @@ import { latestRenewalAtMs } from '../pki/certificate-life.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { addFastPathMetrics } from './diagnostics/fast-path-report.ts';
 import { addNamesMetrics } from './diagnostics/names-metrics.ts';
+import { addPairMetrics } from './flows/pair-metrics.ts';
 import { HOST_DIFFERENCE_KINDS, type HostReconciler } from './host-network/host-reconciler.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
 import { addNodeMetrics } from './node-metrics.ts';
@@ -32,6 +33,7 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   addIdentityMetrics(metrics, membership, host);
   addNodeMetrics(metrics, node);
   addFastPathMetrics(metrics, node);
+  addPairMetrics(metrics, () => node()?.flows.history);
   addNamesMetrics(metrics, () => node()?.names);
   addManagerMetrics(metrics, membership);
   addRepairMetrics(metrics, reconciler);

@@ -24,6 +24,7 @@ import { ClusterQueries } from './diagnostics/cluster-queries.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
 import { flowFileIn, removeFlowFiles } from './files/flow-file.ts';
+import { Flows } from './flows/flows.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
@@ -72,6 +73,8 @@ export class Node {
    * Network diagnostics for operators, such as packet captures and lists of tracked connections.
    */
   readonly diagnostics: Diagnostics;
+  /** Records and statistics of the accepted and refused flows. */
+  readonly flows: Flows;
   readonly recorder: Recorder;
   /** Queries between this node and the others. */
   readonly queries: ClusterQueries;
@@ -166,6 +169,7 @@ export class Node {
       this.#enqueue('assignments', async () => await this.#assigned(newest())),
     );
     this.#session = this.#makeSession();
+    this.flows = this.#makeFlows();
     this.diagnostics = this.#createDiagnostics();
     this.recorder = this.#makeRecorder();
   }
@@ -584,6 +588,22 @@ export class Node {
     );
   }
 
+  #makeFlows(): Flows {
+    const { identity, description } = this.#options;
+    return new Flows({
+      clock: this.#deps.clock,
+      random: this.#deps.random,
+      source: this.dataPlane.flows,
+      view: this.peers.view,
+      queries: this.queries,
+      signal: this.#stopped.signal,
+      self: { id: identity.nodeId, name: description.hostname },
+      assignments: () => this.assignments,
+      ruleName: (rule) => this.rules.nameOf(rule),
+      onEvent: (event) => this.rules.count(event),
+    });
+  }
+
   #createDiagnostics(): Diagnostics {
     const { dataPlane, names, peers, publishedPorts } = this;
     return new Diagnostics({
@@ -596,6 +616,7 @@ export class Node {
       flowFile: flowFileIn(this.#options.runDir),
       slots: this.#tables.slots,
       rules: this.rules,
+      flowRecords: this.flows,
       assignments: () => this.assignments,
       ports: () => this.#ports.ports(),
       taskPorts: () => publishedPorts.ofTasks,
@@ -632,6 +653,7 @@ export class Node {
     await this.#tables.balance();
     await this.#defineNames(cached); // DNS sockets must be open before forwarding starts.
     await this.dataPlane.serve();
+    this.flows.run().catch((error: unknown) => this.#failed(error, 'flow records'));
     this.#followFastPathPort();
     this.#transport.fastPath.onChange(() => this.#followFastPathPort());
     await this.#ports.sweep();

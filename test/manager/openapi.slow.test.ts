@@ -217,6 +217,8 @@ const STEPS: readonly Step[] = [
   { operation: 'CaptureEnd', status: 404 },
   { operation: 'Flows', status: 200 },
   { operation: 'Flows', query: { limit: 'x' }, status: 400 },
+  { operation: 'FlowRecords', query: { terms: 'from:web' }, status: 200 },
+  { operation: 'FlowRecords', query: { terms: 'port:x' }, status: 400 },
   { operation: 'Endpoints', status: 200 },
   { operation: 'EndpointDigests', status: 200 },
   { operation: 'Rules', status: 200 },

@@ -170,6 +170,15 @@ export class AgentClient {
     return asObject(await this.#http.json('POST', '/weft/trace', { body: request })) as Trace;
   }
 
+  /** Streams the flow records of the cluster as JSON lines, each with a part of the result. */
+  flowRecords(
+    query: { readonly terms: string; readonly limit: number; readonly follow: boolean },
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<Uint8Array>> {
+    const options = { query: { ...query, follow: flag(query.follow) }, signal };
+    return this.#http.stream('GET', '/weft/flows/records', options);
+  }
+
   /** Lists the network endpoints that the agent knows. The filters accept names or IDs. */
   endpoints(query: EndpointsQuery): Promise<{ readonly endpoints?: readonly Endpoint[] }> {
     return this.#object('/weft/endpoints', { ...query });

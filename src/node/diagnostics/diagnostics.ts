@@ -11,6 +11,7 @@ import { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
 import { type NamedPort, namedTask } from '../common/find-named.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { NodeQueries } from '../common/node-queries.ts';
+import type { Flows } from '../flows/flows.ts';
 import { hostResolver } from '../names/host-resolver.ts';
 import type { Names } from '../names/names.ts';
 import type { EndpointIndex, VisibleEntry } from '../tables/endpoint-index.ts';
@@ -66,6 +67,7 @@ export interface DiagnosticsDeps {
   readonly flowFile: string;
   readonly slots: PeerSlots;
   readonly rules: NodeRules;
+  readonly flowRecords: Flows;
   readonly assignments: () => AssignmentSet | undefined;
   /** Returns the switch ports of this node's tasks. */
   readonly ports: () => readonly NamedPort[];
@@ -121,6 +123,11 @@ export class Diagnostics {
   /** Explains what the traffic rules do with a client's traffic. See {@link checkRules}. */
   checkRules(query: RuleQuery): RuleCheck {
     return checkRules(this.#deps.rules.book, this.#deps.view, query);
+  }
+
+  /** Records of the cluster's accepted and refused flows. */
+  get flowRecords(): Flows {
+    return this.#deps.flowRecords;
   }
 
   /** Returns the traffic counters of each peer. */
