@@ -9,6 +9,7 @@ import { kernelPathMtu, openUdp } from '../io/linux/udp-socket.ts';
 import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
 import {
   answerProbe,
+  countedNonce,
   PROBE_BYTES_MAX,
   PROBE_HEADER_BYTES,
   PROBE_KIND,
@@ -145,6 +146,8 @@ export class PathProbes {
   #answer(peer: Peer, offset: number, length: number, nowMs: number): boolean {
     const bytes = answerProbe(this.#deps.arena.view, offset, length);
     if (bytes === 0) return false;
+    const nonce = countedNonce(this.#deps.arena.view, offset);
+    if (nonce !== undefined) this.#deps.post({ kind: 'probeArrived', from: peer.address, nonce });
     if (this.#answers.take(nowMs)) {
       this.#queue.add(peer, offset, bytes);
       this.#queue.flush();

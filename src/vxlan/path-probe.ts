@@ -14,6 +14,8 @@ const PROBE_VERSION = 1;
 export const PROBE_HEADER_BYTES = 24;
 /** Maximum size of a PMTU probe: the largest UDP payload over IPv4. */
 export const PROBE_BYTES_MAX = 65_507;
+/** Sequence number of the probes of `weft doctor`, whose arrival the receiver counts. */
+export const COUNTED_SEQUENCE = 0xffff_ffff;
 
 /** Fields of a PMTU probe or its reply. */
 export interface PathProbe {
@@ -53,6 +55,12 @@ export function writeProbe(target: DataView, offset: number, probe: PathProbe): 
 /** Checks whether [offset, offset + length) holds a whole probe. */
 export function isProbe(view: DataView, offset: number, length: number): boolean {
   return isProbeMessage(view, offset, length, PROBE_KIND) && view.getUint16(offset + 2) === length;
+}
+
+/** Returns the nonce of the valid probe or reply at `offset`, if it has {@link COUNTED_SEQUENCE}. */
+export function countedNonce(view: DataView, offset: number): bigint | undefined {
+  if (view.getUint32(offset + 4) !== COUNTED_SEQUENCE) return undefined;
+  return view.getBigUint64(offset + 8);
 }
 
 /**

@@ -3,6 +3,7 @@ import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
 import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
 import type { RoundTrips } from '../../vxlan/path-quality.ts';
 import { FastPathMonitor, type MonitorDeps, type PeerFastPath } from './fast-path-monitor.ts';
+import { TestProbes } from './test-probes.ts';
 
 /**
  * Maximum number of peers in one round of path MTU probes. `TURN_MS` is the minimum interval
@@ -59,6 +60,8 @@ interface Path {
  * probes of the peers' fast path ports.
  */
 export class PathMonitor {
+  /** Probes of `weft doctor`, which do not affect the monitor's results. */
+  readonly tests: TestProbes = new TestProbes();
   readonly #deps: MonitorDeps;
   readonly #options: PathMtuOptions;
   readonly #fastPaths: FastPathMonitor;
@@ -110,6 +113,11 @@ export class PathMonitor {
   /** Handles a probe reply or a packet-too-big event from a packet thread. */
   handleEvent(event: PathEvent): void {
     if (this.#isClosed) return;
+    if (event.kind === 'probeArrived') {
+      this.tests.count(event.from, event.nonce);
+      return;
+    }
+    if (event.kind === 'probeReply' && this.tests.answered(event.nonce)) return;
     if (event.kind === 'probeReply' && this.#fastPaths.answered(event.from, event.nonce)) return;
     const nowMs = this.#deps.clock.nowMs();
     const path = this.#paths.get(formatIp(event.kind === 'probeReply' ? event.from : event.to));
@@ -122,6 +130,11 @@ export class PathMonitor {
     // needlessly at the timeout of a probe that was already answered.
     if (this.#isIdle(path)) this.#scheduleTurn();
     else this.#wakeBy(path.prober.dueMs);
+  }
+
+  /** Returns the VTEP of a node, if the packet threads exchange packets with that VTEP. */
+  vtepOf(node: string): Vtep | undefined {
+    return [...this.#paths.values()].find(({ vtep }) => vtep.node === node)?.vtep;
   }
 
   /**
