@@ -14,6 +14,7 @@ import type { Gossip } from '../gossip/gossip.ts';
 import { formatPeer, type PeerAddress } from '../gossip/peer-address.ts';
 import type { StreamDrop, StreamMessage, StreamReader } from '../gossip/push-pull.ts';
 import { REFUSALS } from '../gossip/stream-envelope.ts';
+import { limitSegments } from './linux/tcp-segments.ts';
 
 /**
  * Maximum number of concurrent inbound gossip connections over TCP (memberlist
@@ -29,6 +30,12 @@ const STREAMS_OUT_MAX = 64;
  * and need a second wake-up.
  */
 const TIMER_SLACK_MS = 1;
+
+/**
+ * Maximum TCP segment size, which fits the minimum MTU of IPv6. Push/pulls and queries thus pass a
+ * PMTU black hole, which `weft doctor` must be able to report.
+ */
+const SEGMENT_BYTES_MAX = 1_220;
 
 /** Maximum total size of the partly received messages on all gossip TCP connections. */
 const STREAMS_BYTES_MAX = 128 * 1_024 * 1_024;
@@ -149,6 +156,7 @@ export class GossipTransport {
         cause: error,
       });
     }
+    limitSegments(server, SEGMENT_BYTES_MAX);
     udp.on('message', (bytes, from) => this.#receive(bytes, from));
     udp.on('error', (error) => this.#fault('udp_socket', error));
     server.on('error', (error) => this.#fault('tcp_socket', error));
@@ -237,6 +245,12 @@ export class GossipTransport {
   /** Returns the counters of dropped gossip messages and socket failures, by reason. */
   counters(): Record<string, number> {
     return { ...this.#gossip.counters(), ...Object.fromEntries(this.#counters) };
+  }
+
+  /** Also passes each received UDP packet to `listener`, until the result is called. */
+  watchPackets(listener: (bytes: Uint8Array) => void): () => void {
+    const udp = this.#udp?.on('message', listener);
+    return () => void udp?.off('message', listener);
   }
 
   #receive(bytes: Uint8Array, { address, port }: RemoteInfo): void {

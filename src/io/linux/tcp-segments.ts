@@ -1,0 +1,17 @@
+import type { Server } from 'node:net';
+import { setsockopt } from './ffi.ts';
+import { option } from './udp-socket.ts';
+
+// Constants from netinet/in.h and netinet/tcp.h.
+const IPPROTO_TCP = 6;
+const TCP_MAXSEG = 2;
+
+/**
+ * Limits the segments of a listening server's connections in both directions. Node.js has no public
+ * API for this option. A failure leaves the kernel's segment size.
+ */
+export function limitSegments(server: Server, bytes: number): void {
+  const { fd = -1 } = (server as { _handle?: { readonly fd?: number } })._handle ?? {};
+  const value = option(bytes);
+  setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, value, value.length);
+}
