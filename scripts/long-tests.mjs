@@ -21,7 +21,7 @@ const ANSIBLE_TIMEOUT_SECONDS = 1_800;
 const KUBERNETES_TIMEOUT_SECONDS = 1_800;
 /** Timeout of each test of the packages, including downloads and debootstrap. */
 const PACKAGES_TIMEOUT_SECONDS = 1_800;
-/** Timeout of one run with podman or Nomad, including the installation. */
+/** Timeout of one run with podman, Nomad or the doctor's clusters, including the installation. */
 const RUNTIME_TIMEOUT_SECONDS = 3_000;
 /** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
 const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
@@ -80,6 +80,15 @@ export const LONG_TESTS = {
     process.env.WEFT_PROGRAM = await bundleWeft();
     const job = { files: ['test/nomad/job.ts'], timeoutSeconds: RUNTIME_TIMEOUT_SECONDS };
     return await runTests([{ concurrency: 1, jobs: [job] }]);
+  },
+  doctor: async () => {
+    if (!installPrograms()) return 1;
+    process.env.WEFT_PROGRAM = await bundleWeft();
+    const jobs = ['fresh-clusters', 'further-faults'].map((name) => ({
+      files: [`test/doctor/${name}.ts`],
+      timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
+    }));
+    return await runTests([{ concurrency: 1, jobs }]);
   },
   cni: () => {
     if (!installPrograms()) return 1;

@@ -113,7 +113,7 @@ export class HostReconciler {
    * Recent deviations of the host's network state, each with its number of occurrences. The map is
    * BOUNDED by {@link DIFFERENCES_MAX}.
    */
-  readonly #seen = new Map<string, { times: number; lastMs: number }>();
+  readonly #seen = new Map<string, HostDifference & { times: number; lastMs: number }>();
   #timer: NodeJS.Timeout | undefined;
   #checking: Promise<void> | undefined;
 
@@ -129,6 +129,20 @@ export class HostReconciler {
   /** Failed repairs of the host's network state, which the reconciler keeps retrying. */
   get failures(): readonly FailedRepair[] {
     return Array.from(this.#watched.values(), ({ failure }) => failure ?? []).flat();
+  }
+
+  /**
+   * Lists the deviations of the last ten minutes, each with its age. Includes the deviations that
+   * still wait for their repair, and repairs nothing.
+   */
+  async recentDifferences(): Promise<readonly (HostDifference & { readonly agoMs: number })[]> {
+    const parts = [...this.#watched.keys()].filter(({ subsystem }) => subsystem !== undefined);
+    // A check that fails also fails in the next round, and then appears in `failures`.
+    const current = await Promise.all(parts.map((part) => part.differences().catch(() => [])));
+    const nowMs = this.#deps.clock.nowMs();
+    return [...current.flat().map((one) => ({ ...one, lastMs: nowMs })), ...this.#seen.values()]
+      .map(({ what, detail, lastMs }) => ({ what, detail, agoMs: Math.round(nowMs - lastMs) }))
+      .filter(({ agoMs }) => agoMs <= FORGET_MS);
   }
 
   /**
@@ -233,7 +247,7 @@ export class HostReconciler {
       const key = `${what} ${detail}`;
       const times = (this.#seen.get(key)?.times ?? 0) + 1;
       if (times > 1 || this.#seen.size < DIFFERENCES_MAX) {
-        this.#seen.set(key, { times, lastMs: nowMs });
+        this.#seen.set(key, { what, detail, times, lastMs: nowMs });
       }
       const isPowerOfTwo = (times & (times - 1)) === 0;
       return isPowerOfTwo ? [{ what, detail, ...(times > 1 ? { times } : {}) }] : [];

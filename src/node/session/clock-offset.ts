@@ -5,7 +5,7 @@ import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import { explainDates } from '../../io/pki/remote-authority.ts';
 
 /** Maximum difference at which two clocks count as synchronized. */
-const TOLERANCE_MS = 5_000;
+export const TOLERANCE_MS = 5_000;
 
 /**
  * Clock readings from one response of the leader. Times are in milliseconds since the Unix epoch.

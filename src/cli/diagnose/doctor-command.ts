@@ -1,0 +1,90 @@
+import { hostname } from 'node:os';
+import { CommanderError } from 'commander';
+import type { DoctorFinding, DoctorReport } from '../../core/doctor-report.ts';
+import { HttpError } from '../../io/http-client.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { nonEmpty } from '../common/values.ts';
+import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
+import { printObjects } from '../output/output.ts';
+
+/** Exit codes for findings. Code 1 means that the doctor could not run. */
+const EXIT_CODES = { fault: 2, warning: 3 } as const;
+/** Maximum number of names in a line of the summary. */
+const NAMES_MAX = 5;
+
+interface DoctorOptions {
+  readonly node?: string;
+  readonly allPairs?: boolean;
+  readonly format?: string;
+}
+
+/** Defines `weft doctor`. */
+export function fillDoctor(command: WeftCommand, cli: Cli): void {
+  command
+    .option('--node <node>', 'Test only this node and its paths to all other nodes', nonEmpty)
+    .option('--all-pairs', 'Test every pair of nodes, even in a cluster of more than 33 nodes')
+    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .action((options: DoctorOptions) => runDoctor(cli, options));
+}
+
+async function runDoctor(cli: Cli, { node, allPairs, format }: DoctorOptions): Promise<void> {
+  const report = await cli
+    .client()
+    .doctor({ node, allPairs: allPairs ? 'true' : undefined })
+    .catch(explainFailure);
+  if (format !== undefined) await printObjects(cli.terminal, [report], format);
+  else cli.terminal.write(formatReport(report));
+  const [worst] = report.findings;
+  if (worst !== undefined) throw new CommanderError(EXIT_CODES[worst.severity], 'findings', '');
+}
+
+/** Adds the missing prerequisites of this host to the error of an agent that does not run. */
+async function explainFailure(error: unknown): Promise<never> {
+  if (!(error instanceof HttpError) || error.detail.code !== 'UNREACHABLE') throw error;
+  if (!['ENOENT', 'ECONNREFUSED'].includes(error.detail.systemCode)) throw error;
+  const { missingPrerequisites } = await import('../../io/linux/prerequisites.ts');
+  const missing = await missingPrerequisites();
+  if (missing.length === 0) throw error;
+  const lines = missing.map(({ what, why, fix }) => `  ${what}: ${why}\n    ${fix}`);
+  throw refused(`${error.message}, and ${hostname()} lacks\n${lines.join('\n')}`, { cause: error });
+}
+
+/** Formats the findings, followed by a summary of the tests. */
+export function formatReport({ findings, hosts, missing, paths }: DoctorReport): string {
+  const lines = findings.flatMap(formatFinding);
+  const examined = `Examined ${counted(hosts.length, 'host')}: firewalls, addresses, kernel, disks`;
+  if (paths === undefined) lines.push(`${examined}. This host is in no cluster.`);
+  else lines.push(`${examined}, certificates, versions.`);
+  if (paths !== undefined && paths.tested > 0) {
+    const { tested, total, ports } = paths;
+    const share = tested < total ? `${tested} of ${total} paths` : counted(tested, 'path');
+    lines.push(`Tested ${share} between nodes: ${ports.join(', ')}, packet sizes, loss, clocks.`);
+    if (tested < total && missing.length === 0) lines.push('Use --all-pairs to test the rest.');
+  }
+  for (const [reason, nodes] of Map.groupBy(missing, (one) => one.reason)) {
+    lines.push(`Could not examine ${abbreviated(nodes.map(({ name }) => name))}: ${reason}.`);
+  }
+  const faults = findings.filter(({ severity }) => severity === 'fault').length;
+  const found = [counted(faults, 'fault'), counted(findings.length - faults, 'warning')];
+  lines.push(findings.length === 0 ? 'Found no problem.' : `Found ${found.join(' and ')}.`);
+  return lines.map((line) => `${line}\n`).join('');
+}
+
+function formatFinding({ severity, text, command, runOn }: DoctorFinding): string[] {
+  return [
+    `${severity.toUpperCase()}: ${text}`,
+    `  Run on ${abbreviated(runOn)}:`,
+    `    ${command}`,
+    '',
+  ];
+}
+
+function abbreviated(names: readonly string[]): string {
+  const hidden = names.length - NAMES_MAX;
+  return names.slice(0, NAMES_MAX).join(', ') + (hidden > 0 ? ` and ${hidden} more` : '');
+}
+
+function counted(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}

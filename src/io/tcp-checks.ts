@@ -1,0 +1,62 @@
+import { request } from 'node:https';
+import { connect, type Socket } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { TLSSocket } from 'node:tls';
+
+/** Number of connection attempts, and the interval between them. Random loss rarely takes all. */
+const ATTEMPTS = 12;
+const ATTEMPT_INTERVAL_MS = 200;
+/** Timeout of the request that reads a server's clock. */
+const CLOCK_TIMEOUT_MS = 10_000;
+
+export interface TcpTarget {
+  readonly host: string;
+  readonly port: number;
+}
+
+/**
+ * Checks whether a TCP port accepts a new connection, and sends no data. The server's kernel answers,
+ * so a busy server does not look silent.
+ */
+export async function checkTcpPort(target: TcpTarget): Promise<'open' | 'refused' | 'silent'> {
+  const sockets: Socket[] = [];
+  const { promise, resolve } = Promise.withResolvers<'open' | 'refused'>();
+  try {
+    for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
+      const socket = connect(target, () => resolve('open'));
+      socket.on('error', ({ code }: NodeJS.ErrnoException) => {
+        if (code === 'ECONNREFUSED') resolve('refused');
+      });
+      sockets.push(socket);
+      const state = await Promise.race([promise, delay(ATTEMPT_INTERVAL_MS)]);
+      if (state !== undefined) return state;
+    }
+    return 'silent';
+  } finally {
+    for (const socket of sockets) socket.destroy();
+  }
+}
+
+/**
+ * Reads the `Date` header and the end of the certificate of an HTTPS server. Neither side
+ * authenticates, so the result is good only for explaining why TLS has failed.
+ *
+ * @returns undefined if the server does not answer
+ */
+export function readUnverifiedDates(
+  target: TcpTarget,
+): Promise<{ readonly epochMs: number; readonly certificateEndMs: number } | undefined> {
+  return new Promise((resolve) => {
+    const signal = AbortSignal.timeout(CLOCK_TIMEOUT_MS);
+    const asking = request({ ...target, signal, agent: false, rejectUnauthorized: false });
+    asking.on('response', ({ headers, socket }) => {
+      const epochMs = Date.parse(headers.date ?? '');
+      const end = (socket as TLSSocket).getPeerX509Certificate()?.validToDate;
+      const isComplete = end !== undefined && !Number.isNaN(epochMs);
+      resolve(isComplete ? { epochMs, certificateEndMs: end.getTime() } : undefined);
+      asking.destroy();
+    });
+    asking.on('error', () => resolve(undefined));
+    asking.end();
+  });
+}

@@ -1,0 +1,138 @@
+import { parseIp } from '../../core/ip.ts';
+import { IpCommand } from '../../io/linux/ip-command.ts';
+import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
+import { mapConcurrently } from '../common/map-concurrently.ts';
+import type { QueriedNode } from '../common/node-queries.ts';
+import { namesAddresses } from '../diagnostics/name-lookup.ts';
+import { closedInterfaces } from '../host-network/closed-interfaces.ts';
+import type { DoctorDeps, DoctorNode, DoctorOptions } from './doctor-deps.ts';
+import {
+  type Examination,
+  type InspectedHost,
+  ITEMS_MAX,
+  type MemberFacts,
+  type PathFacts,
+  PEERS_MAX,
+} from './doctor-facts.ts';
+import type { Exchange } from './firewall-drops.ts';
+import { claimantsOf, inspectHost } from './host-inspection.ts';
+import { managerPortOf, PathTest } from './path-test.ts';
+
+/** Maximum number of peers that a node tests at a time. */
+const PEERS_AT_ONCE = 32;
+/** Maximum number of published ports against which to check the firewalls. */
+const PUBLISHED_MAX = 16;
+
+/**
+ * Examines this host, and its paths to the nodes with the given IDs. Ignores unknown IDs.
+ *
+ * @throws the reason of `signal` after an abort
+ */
+export async function examine(
+  deps: DoctorDeps,
+  options: DoctorOptions,
+  ids: ReadonlySet<string>,
+  signal: AbortSignal,
+): Promise<Examination> {
+  const { identity, stateDir, runDir } = options;
+  const known = deps.node.queries.nodes();
+  const peers = known.filter(({ id, isSelf }) => ids.has(id) && !isSelf).slice(0, PEERS_MAX);
+  const exchanges = [
+    ...peers.flatMap((peer) => exchangesWith(deps, options, peer)),
+    ...publishedExchanges(deps.node),
+  ];
+  const { advertiseAddress: address, clusterId: key } = identity;
+  const [host, tested] = await Promise.all([
+    inspectHost(deps.reconciler, { address, exchanges, stateDir, runDir, key }),
+    mapConcurrently(peers, PEERS_AT_ONCE, async (peer) =>
+      signal.aborted ? [] : [{ peer, path: await new PathTest(deps, peer).run() }],
+    ),
+  ]);
+  const paths = await withLinkFacts(host, tested.flat());
+  return { host, member: memberFacts(deps, options), paths };
+}
+
+/** Lists all traffic between this node and a peer. */
+function exchangesWith(deps: DoctorDeps, options: DoctorOptions, peer: QueriedNode): Exchange[] {
+  const { advertiseAddress, gossipPort, dataPathPort } = options.identity;
+  const ownFastPort = deps.node.fastPath.port;
+  const vtep = deps.node.paths.vtepOf(peer.id);
+  const both = (
+    kind: Omit<Exchange, 'role' | 'port'>,
+    own?: number,
+    other?: number,
+  ): Exchange[] => [
+    ...(own === undefined ? [] : [{ ...kind, peer, role: 'server', port: own } as const]),
+    ...(other === undefined ? [] : [{ ...kind, peer, role: 'client', port: other } as const]),
+  ];
+  const [tcp, udp] = [{ protocol: 'tcp' }, { protocol: 'udp' }] as const;
+  return [
+    ...both(tcp, managerPortOf(deps, advertiseAddress), managerPortOf(deps, peer.address)),
+    ...both(tcp, gossipPort, peer.port),
+    ...both(udp, gossipPort, peer.port),
+    ...both({ ...udp, isTunnel: true }, dataPathPort, vtep?.port ?? dataPathPort),
+    ...both({ ...udp, isTunnel: true }, ownFastPort, ownFastPort && vtep?.fastPathPort),
+  ];
+}
+
+/** Lists the traffic of some published ports, as the forward hook sees that traffic after DNAT. */
+function publishedExchanges({ assignments, publishedPorts }: DoctorNode): Exchange[] {
+  const ofServices = assignments?.services.flatMap(({ ports }) => ports) ?? [];
+  return [...ofServices, ...publishedPorts.ofTasks]
+    .slice(0, PUBLISHED_MAX)
+    .map(({ protocol, targetPort }) => ({ role: 'router', protocol, port: targetPort }));
+}
+
+/** Adds the route and the claimants of the address to each path on which a test has failed. */
+async function withLinkFacts(
+  { underlay }: InspectedHost,
+  tested: readonly { readonly peer: QueriedNode; readonly path: PathFacts }[],
+): Promise<PathFacts[]> {
+  if (underlay === undefined) return tested.map(({ path }) => path);
+  const isSound = ({ path }: { path: PathFacts }): boolean =>
+    path.gossipTcp.state === 'open' && path.data?.loss?.lost === 0;
+  const failed = tested.filter((one) => !isSound(one));
+  const addresses = failed.map(({ peer }) => peer.address);
+  const [claims, routes] = await Promise.all([
+    claimantsOf(underlay, addresses),
+    mapConcurrently(addresses, 4, (address) => routeFault(underlay.device, address)),
+  ]);
+  return [
+    ...tested.filter(isSound).map(({ path }) => path),
+    ...failed.map(({ path }, index) => ({
+      ...path,
+      claimants: claims[index],
+      route: routes[index],
+    })),
+  ];
+}
+
+/** Checks for a missing route, and for a route that strict reverse path filtering rejects. */
+async function routeFault(device: string, address: string): Promise<PathFacts['route']> {
+  if (kernelPathMtu(parseIp(address)) === undefined) return 'missing';
+  const modes = ['all', device].map((name) => readOwnSysctl(`net/ipv4/conf/${name}/rp_filter`));
+  if (address.includes(':') || Math.max(...modes.map(Number)) !== 1) return undefined;
+  const route = await new IpCommand().command(['route', 'get', address]).catch(() => '');
+  return route === '' || route.includes(` dev ${device} `) ? undefined : 'rp-filter';
+}
+
+function memberFacts(deps: DoctorDeps, options: DoctorOptions): MemberFacts {
+  const { session, fastPath, publishedPorts, names } = deps.node;
+  const { isActive, reason = fastPath.report.portReason } = fastPath.report;
+  const isWanted = options.fastPath !== 'off';
+  const hasPorts = publishedExchanges(deps.node).length > 0;
+  return {
+    managerState: deps.managerState(),
+    sessionFailure: session.failure,
+    certificate: deps.certificate.validity,
+    fastPathPort: fastPath.port,
+    fastPathFault: isWanted && reason !== undefined ? { reason, isActive } : undefined,
+    closedInterfaces: hasPorts ? closedInterfaces().slice(0, ITEMS_MAX) : [],
+    portConflicts: publishedPorts.conflicts.slice(0, ITEMS_MAX),
+    networkConflicts: publishedPorts.networkConflicts.slice(0, ITEMS_MAX),
+    names: (names === undefined ? [] : namesAddresses(names))
+      .flatMap(({ address, failure }) => (failure === undefined ? [] : { address, failure }))
+      .slice(0, ITEMS_MAX),
+  };
+}

@@ -1,0 +1,268 @@
+// Explains the failed tests between nodes. Each step takes the symptoms for which it has a cause.
+
+import { shellCommand } from '../../core/shell-words.ts';
+import type { FirewallDrop, SurveyedNode } from './doctor-facts.ts';
+import {
+  type Draft,
+  groupsOf,
+  type HostProblem,
+  listNames,
+  listWords,
+  mergeProblems,
+} from './finding-words.ts';
+import { firewallProblems, ruleKey } from './firewall-findings.ts';
+import {
+  describePaths,
+  groupSymptoms,
+  type Symptom,
+  type SymptomGroup,
+  symptomsOf,
+  type TestedPath,
+} from './path-symptoms.ts';
+
+type NodeDraft = Draft<SurveyedNode>;
+
+/** Kinds of predicted drops that can cause a kind of symptom. */
+const CAUSES: Partial<Record<Symptom['kind'], readonly FirewallDrop['when'][]>> = {
+  blocked: ['always', 'likely'],
+  loss: ['sometimes'],
+  size: ['large'],
+};
+
+/** Causes for which a node answers on no port. */
+const SILENCES = {
+  'agent-stopped': {
+    text: 'no agent runs, or a firewall rejects all of its ports',
+    command: 'systemctl start weft',
+  },
+  'agent-frozen': {
+    text: 'the agent accepts connections but answers nothing, so it is frozen or overloaded',
+    command: 'systemctl restart weft',
+  },
+  'ports-blocked': {
+    text: "the host is up but answers on none of weft's ports, so a firewall drops them",
+    command: 'weft doctor',
+  },
+  'node-unreachable': {
+    text: 'nothing answers, so the host is down or cut off from the network',
+    command: 'weft doctor',
+  },
+} as const;
+
+/** Search for the causes of the failed tests between nodes. */
+export class PathDiagnosis {
+  readonly #nodes: readonly SurveyedNode[];
+  readonly #paths: readonly TestedPath[];
+  /** Symptoms without a known cause. */
+  #open: readonly Symptom[];
+
+  constructor(nodes: readonly SurveyedNode[], paths: readonly TestedPath[]) {
+    this.#nodes = nodes;
+    this.#paths = paths;
+    this.#open = paths.flatMap(symptomsOf);
+  }
+
+  /** Dismisses the symptoms of nodes whose fault is known. Without `kinds`, dismisses all. */
+  dismiss(nodes: readonly SurveyedNode[], kinds?: readonly Symptom['kind'][]): void {
+    const known = new Set(nodes);
+    this.#open = this.#open.filter(
+      ({ from, to, kind }) =>
+        !((known.has(from) || known.has(to)) && kinds?.includes(kind) !== false),
+    );
+  }
+
+  /** Explains all remaining symptoms. */
+  findings(): NodeDraft[] {
+    const causes = [...this.#routes(), ...this.#firewalls(), ...this.#silentNodes()];
+    const underlay = [...this.#grouped('blocked'), ...this.#grouped('size')];
+    const losses = this.#grouped('loss');
+    // Gossip, queries and the programs fail as a consequence of the faults above.
+    const faults = [...causes, ...underlay, ...losses].filter(
+      ({ severity }) => severity === 'fault',
+    );
+    this.dismiss(faults.flatMap(({ nodes }) => nodes));
+    const queries = this.#grouped('query');
+    this.dismiss(queries.flatMap(({ nodes }) => nodes));
+    const rest = [...this.#grouped('unknown-peer'), ...this.#grouped('program')];
+    return [...causes, ...underlay, ...losses, ...queries, ...rest];
+  }
+
+  #routes(): NodeDraft[] {
+    const failing = new Set(this.#open.map(({ from, to }) => pairOf(from, to)));
+    const faulty = this.#paths.filter(
+      (one) => one.route && failing.has(pairOf(one.from, one.peer)),
+    );
+    const pairs = new Set(faulty.map(({ from, peer }) => pairOf(from, peer)));
+    this.#open = this.#open.filter(({ from, to }) => !pairs.has(pairOf(from, to)));
+    return mergeProblems(
+      groupsOf(faulty, ({ from, route }) => `${from.id} ${route}`).map((same) => ({
+        ...routeProblem(same),
+        node: same[0].from,
+      })),
+    );
+  }
+
+  /** Names the rules whose predicted drops a test has confirmed, and those of published ports. */
+  #firewalls(): NodeDraft[] {
+    const confirmed = new Map<SurveyedNode, Map<string, boolean>>();
+    this.#open = this.#open.filter((symptom) => {
+      const causes = causesOf(symptom);
+      for (const { node, drop } of causes) {
+        const rules = confirmed.get(node) ?? new Map<string, boolean>();
+        const isFault = rules.get(ruleKey(drop.rule)) === true || symptom.isFastPath !== true;
+        confirmed.set(node, rules.set(ruleKey(drop.rule), isFault));
+      }
+      return causes.length === 0;
+    });
+    const problems = this.#nodes.flatMap((node) =>
+      groupsOf(node.examination?.host.drops ?? [], ({ rule }) => ruleKey(rule)).flatMap((drops) => {
+        const isFault = confirmed.get(node)?.get(ruleKey(drops[0].rule));
+        // No test passes the forward hook, so only a certain drop counts there.
+        const shown = drops.filter(({ role, when }) =>
+          role === 'router' ? when === 'always' && node.isSelected : isFault !== undefined,
+        );
+        const isSlowOnly = isFault === false && shown.every(({ role }) => role !== 'router');
+        const severity = isSlowOnly ? ('warning' as const) : ('fault' as const);
+        return firewallProblems(shown).map((problem) => ({ ...problem, severity, node }));
+      }),
+    );
+    return mergeProblems(problems);
+  }
+
+  #silentNodes(): NodeDraft[] {
+    const unexplained = new Set(this.#open.filter(isBlocked).map(({ to }) => to));
+    const silent = groupsOf(this.#paths, ({ peer }) => peer).flatMap((paths) => {
+      const [{ peer: node }] = paths;
+      const code = node.examination === undefined ? silenceOf(paths) : undefined;
+      return code === undefined || !unexplained.has(node) ? [] : { node, code };
+    });
+    this.dismiss(silent.map(({ node }) => node));
+    const cutOff = silent.filter(({ code }) => code === 'node-unreachable');
+    if (cutOff.length > 1 && cutOff.length === this.#nodes.length - 1) {
+      const nodes = this.#nodes.filter(({ isSelf }) => isSelf);
+      const text = `${listNames(nodes)} reaches none of the other nodes, so its link or its network is down.`;
+      const command = 'ip -brief link && ip route';
+      return [{ severity: 'fault', code: 'node-isolated', nodes, text: `Node ${text}`, command }];
+    }
+    return mergeProblems(
+      silent.map((one) => ({ ...one, ...SILENCES[one.code], severity: 'fault' })),
+    );
+  }
+
+  #grouped(kind: Symptom['kind']): NodeDraft[] {
+    const symptoms = this.#open.filter((one) => one.kind === kind);
+    // A test that knows the direction overrules a test that does not.
+    const keyOf = ({ from, to, port }: Symptom): string => `${pairOf(from, to)} ${port}`;
+    const certain = new Set(symptoms.filter(({ isEitherWay }) => !isEitherWay).map(keyOf));
+    const distinct = symptoms.filter((one) => !one.isEitherWay || !certain.has(keyOf(one)));
+    return groupSymptoms(distinct, this.#nodes.length).map(groupFinding);
+  }
+}
+
+function isBlocked({ kind }: Symptom): boolean {
+  return kind === 'blocked';
+}
+
+/** Returns a key that is equal for both directions between two nodes. */
+function pairOf(a: SurveyedNode, b: SurveyedNode): string {
+  return [a.id, b.id].sort().join(' ');
+}
+
+function routeProblem(paths: readonly [TestedPath, ...TestedPath[]]): HostProblem {
+  const [{ from, peer, route }] = paths;
+  const peers = listNames(paths.map((path) => path.peer));
+  if (route === 'missing') {
+    const command = shellCommand(['ip', 'route', 'get', peer.address]);
+    return { severity: 'fault', code: 'no-route', text: `no route leads to ${peers}`, command };
+  }
+  const device = from.examination?.host.underlay?.device;
+  return {
+    severity: 'fault',
+    code: 'rp-filter',
+    text: `strict reverse path filtering drops the packets of ${peers} on ${device}, because the route back uses another interface`,
+    command: shellCommand(['sysctl', '-w', `net/ipv4/conf/${device}/rp_filter=2`]),
+  };
+}
+
+/** Returns the predicted drops on both hosts that can cause a symptom. */
+function causesOf(symptom: Symptom): { node: SurveyedNode; drop: FirewallDrop }[] {
+  const { kind, from, to, port, isEitherWay } = symptom;
+  const dropsOf = (node: SurveyedNode, peer: SurveyedNode, role: FirewallDrop['role']) =>
+    (node.examination?.host.drops ?? [])
+      .filter((drop) => isEitherWay || drop.role === role)
+      .filter((drop) => drop.port === port && drop.peers.includes(peer.id))
+      .filter(({ when }) => CAUSES[kind]?.includes(when))
+      .map((drop) => ({ node, drop }));
+  return [...dropsOf(from, to, 'client'), ...dropsOf(to, from, 'server')];
+}
+
+/** Classifies a node by all paths to that node. Returns undefined if its agent has answered. */
+function silenceOf(paths: readonly TestedPath[]): keyof typeof SILENCES | undefined {
+  const hasAnswered = ({ isGossipUdpOpen, data, clock }: TestedPath): boolean =>
+    isGossipUdpOpen === true || data?.state === 'open' || clock !== undefined;
+  if (paths.some(hasAnswered)) return undefined;
+  const states = new Set(paths.map(({ gossipTcp }) => gossipTcp.state));
+  if (states.has('open')) {
+    const isLate = paths.some(({ queryFailure }) => queryFailure?.code === 'timeout');
+    return isLate ? 'agent-frozen' : undefined;
+  }
+  if (states.has('refused')) return 'agent-stopped';
+  return paths.some(({ claimants }) => claimants?.length) ? 'ports-blocked' : 'node-unreachable';
+}
+
+/** Describes symptoms that no fact of the hosts explains. */
+function groupFinding(group: SymptomGroup): NodeDraft {
+  const { centers: nodes, symptoms } = group;
+  const [first] = symptoms;
+  const where = describePaths(group);
+  const values = symptoms.map(({ value = 0 }) => value);
+  const fault = (code: string, text: string, words: readonly string[]): NodeDraft => ({
+    severity: symptoms.every(({ isFastPath }) => isFastPath) ? 'warning' : 'fault',
+    code,
+    nodes,
+    text,
+    command: shellCommand(words),
+  });
+  const device = nodes[0]?.examination?.host.underlay?.device;
+  switch (first.kind) {
+    case 'blocked': {
+      const ports = symptoms.map(({ port }) => port).sort();
+      const blocked = `Packets to ${listWords(ports)} are blocked ${where}`;
+      if (device === undefined) {
+        const text = `${blocked}, by a firewall in the network or on ${listNames(nodes)}.`;
+        return fault('port-blocked', text, ['weft', 'doctor']);
+      }
+      const filters = new Set(ports.map((port) => port.replace(/(\d+)\/(\w+)/, '$2 port $1')));
+      const text = `${blocked}, probably by a firewall in the network, because no rule on the hosts explains it.`;
+      return fault('port-blocked', text, ['tcpdump', '-ni', device, [...filters].join(' or ')]);
+    }
+    case 'size': {
+      const bytes = values.reduce((least, value) => Math.min(least, value));
+      const text = `The network drops packets of more than ${bytes} bytes ${where} without an ICMP error, so TCP connections between the hosts hang.`;
+      return fault('mtu', text, ['ip', 'link', 'set', device ?? 'DEVICE', 'mtu', `${bytes}`]);
+    }
+    case 'loss': {
+      const percent = Math.round((100 * values.reduce((sum, one) => sum + one)) / values.length);
+      const text = `The network loses about ${percent} % of the packets ${where}.`;
+      return fault('packet-loss', text, [
+        'ip',
+        '-s',
+        '-s',
+        'link',
+        'show',
+        ...(device ? [device] : []),
+      ]);
+    }
+    case 'program': {
+      const text = `The fast path's packets are lost ${where} although ${first.port} is open, so traffic takes the slower userspace path.`;
+      const route = ['ip', 'route', 'get', first.to.address];
+      return { ...fault('fast-path-lost', text, route), runOn: [first.from] };
+    }
+    case 'query':
+      return fault('query-failed', `Queries ${where} fail: ${first.reason}.`, ['weft', 'status']);
+    case 'unknown-peer': {
+      const text = `Gossip has not established the data path ${where}, although the ports are open.`;
+      return fault('gossip-split', text, ['weft', 'gossip', 'members']);
+    }
+  }
+}

@@ -1,0 +1,152 @@
+// Failed tests between nodes, and their grouping by the node that they have in common.
+
+import type { PathFacts, SurveyedNode } from './doctor-facts.ts';
+import { groupsOf, listNames } from './finding-words.ts';
+
+/** Minimum share of lost probes that counts as packet loss. */
+const LOSS_RATIO_MIN = 0.02;
+/** Maximum number of separate causes of one symptom. More causes count as one widespread cause. */
+const CAUSES_MAX = 3;
+
+/** Results of the tests from one node to another. */
+export interface TestedPath extends PathFacts {
+  readonly from: SurveyedNode;
+  readonly peer: SurveyedNode;
+}
+
+/** Failure of the packets that one node sends to another. */
+export interface Symptom {
+  /** `program` marks the packets of the sender's BPF program, and `query` a query with TLS. */
+  readonly kind: 'blocked' | 'loss' | 'size' | 'program' | 'query' | 'unknown-peer';
+  readonly from: SurveyedNode;
+  readonly to: SurveyedNode;
+  /** Port such as `4789/udp`. Empty if the failure concerns no single port. */
+  readonly port: string;
+  /** Share of lost packets, or size of the largest packet that passes. */
+  readonly value?: number;
+  /** True if the replies may fail instead of the packets to `to`. */
+  readonly isEitherWay?: boolean;
+  /** True if the failure only slows the traffic down. */
+  readonly isFastPath?: boolean;
+  readonly reason?: string;
+}
+
+/** Symptoms that probably have one cause. */
+export interface SymptomGroup {
+  /** Nodes that take part in every symptom. */
+  readonly centers: readonly SurveyedNode[];
+  readonly symptoms: readonly [Symptom, ...Symptom[]];
+  /** True if no few nodes are common to the symptoms. `centers` then has all affected nodes. */
+  readonly isWidespread: boolean;
+}
+
+/** Lists the paths of all examinations. Omits paths to unknown nodes. */
+export function testedPaths(nodes: readonly SurveyedNode[]): TestedPath[] {
+  const byId = new Map(nodes.map((node) => [node.id, node]));
+  return nodes.flatMap((from) =>
+    (from.examination?.paths ?? []).flatMap((path) => {
+      const peer = byId.get(path.to);
+      return peer === undefined || peer === from ? [] : { ...path, from, peer };
+    }),
+  );
+}
+
+/** Lists the failures on one path. */
+export function symptomsOf(path: TestedPath): Symptom[] {
+  const { from, peer: to, gossipTcp, managerTcp, isGossipUdpOpen, fastPath, queryFailure } = path;
+  const symptoms = dataSymptoms(path);
+  const add = (kind: Symptom['kind'], port: string, more: Partial<Symptom> = {}): void =>
+    void symptoms.push({ kind, from, to, port, ...more });
+  // A manager that is starting, locked or demoted does not listen.
+  const { managerState = 'reachable' } = to.examination?.member ?? {};
+  if (managerTcp && managerTcp.state !== 'open' && managerState.endsWith('reachable')) {
+    add('blocked', `${managerTcp.port}/tcp`);
+  }
+  if (gossipTcp.state !== 'open') add('blocked', `${gossipTcp.port}/tcp`);
+  else if (queryFailure && queryFailure.code !== 'too-old') add('query', '', queryFailure);
+  if (isGossipUdpOpen === false) add('blocked', `${gossipTcp.port}/udp`);
+  // Gossip may still announce a port that the peer has just given up.
+  const isAnnounced =
+    to.examination === undefined || to.examination.member.fastPathPort === fastPath?.port;
+  if (fastPath !== undefined && fastPath.state !== 'open' && isAnnounced) {
+    add(fastPath.state, `${fastPath.port}/udp`, { isFastPath: true });
+  }
+  return symptoms;
+}
+
+function dataSymptoms({ from, peer: to, data }: TestedPath): Symptom[] {
+  if (data === undefined) return [{ kind: 'unknown-peer', from, to, port: '' }];
+  const { state, loss, limitBytes } = data;
+  const sent = { from, to, port: `${data.port}/udp` };
+  if (state === 'no-replies') return [{ ...sent, kind: 'blocked', from: to, to: from }];
+  if (state !== 'open') return [{ ...sent, kind: 'blocked', isEitherWay: state === 'silent' }];
+  const symptoms: Symptom[] = [];
+  const ratio = loss === undefined ? 0 : loss.lost / loss.sent;
+  if (ratio >= LOSS_RATIO_MIN) symptoms.push({ ...sent, kind: 'loss', value: ratio });
+  // A peer with a smaller MTU announces that MTU in TCP handshakes, and so is no black hole.
+  const peerBytes = to.examination?.host.underlay?.mtuBytes ?? Infinity;
+  if (limitBytes !== undefined && limitBytes < peerBytes) {
+    symptoms.push({ ...sent, kind: 'size', value: limitBytes });
+  }
+  return symptoms;
+}
+
+/** Groups symptoms of one kind by the nodes that they have in common. */
+export function groupSymptoms(symptoms: readonly Symptom[], nodeCount: number): SymptomGroup[] {
+  const ofPorts = groupsOf(symptoms, ({ port }) => port)
+    .flatMap((ofPort) => coverOf(ofPort, nodeCount))
+    .sort((a, b) => b.symptoms.length - a.symptoms.length);
+  const groups: SymptomGroup[] = [];
+  for (const next of ofPorts) {
+    const index = groups.findIndex(({ centers }) =>
+      next.symptoms.every(({ from, to }) => centers.includes(from) || centers.includes(to)),
+    );
+    const known = groups[index];
+    if (known === undefined) groups.push(next);
+    else groups[index] = { ...known, symptoms: [...known.symptoms, ...next.symptoms] };
+  }
+  return groups;
+}
+
+/** Assigns each symptom to the node that has the most symptoms (a greedy vertex cover). */
+function coverOf(symptoms: readonly [Symptom, ...Symptom[]], nodeCount: number): SymptomGroup[] {
+  const stars: { center: SurveyedNode; symptoms: Symptom[]; key: string }[] = [];
+  for (let rest: Symptom[] = [...symptoms]; rest.length > 0; ) {
+    // Among equals, the stable sort prefers a receiver.
+    const ends = [...rest.map(({ to }) => to), ...rest.map(({ from }) => from)];
+    const [[center] = []] = groupsOf(ends, (node) => node).sort((a, b) => b.length - a.length);
+    if (center === undefined) break;
+    const own = rest.filter(({ from, to }) => from === center || to === center);
+    const ways = own.map(({ from, to }) => (from === center ? `>${to.id}` : `<${from.id}`));
+    stars.push({ center, symptoms: own, key: [...new Set(ways)].sort().join() });
+    rest = rest.filter(({ from, to }) => from !== center && to !== center);
+  }
+  // Nodes that fail with the same peers lie behind the same obstacle.
+  const sides = groupsOf(stars, ({ key }) => key);
+  const pairs = new Set(symptoms.map(({ from, to }) => `${from.id} ${to.id}`));
+  const isEveryPath = nodeCount > 2 && pairs.size === nodeCount * (nodeCount - 1);
+  if (sides.length > CAUSES_MAX || isEveryPath) {
+    const centers = [...new Set(symptoms.flatMap(({ from, to }) => [from, to]))];
+    return [{ centers, symptoms, isWidespread: true }];
+  }
+  return sides.map((side) => ({
+    centers: side.map(({ center }) => center),
+    symptoms: side.flatMap((star) => star.symptoms) as [Symptom, ...Symptom[]],
+    isWidespread: false,
+  }));
+}
+
+/** Names the ends of a group's paths, as in "from a and b to c". */
+export function describePaths({ centers, symptoms, isWidespread }: SymptomGroup): string {
+  if (isWidespread) return `between ${listNames(centers)}`;
+  const others = symptoms.map(({ from, to }) => (centers.includes(from) ? to : from));
+  const isOneWay = !symptoms.some(({ isEitherWay }) => isEitherWay);
+  if (isOneWay && symptoms.every(({ to }) => centers.includes(to))) {
+    return `from ${listNames(others)} to ${listNames(centers)}`;
+  }
+  if (isOneWay && symptoms.every(({ from }) => centers.includes(from))) {
+    return `from ${listNames(centers)} to ${listNames(others)}`;
+  }
+  const other = listNames(others);
+  return `between ${listNames(centers)} and ${other.includes(' and ') ? `the nodes ${other}` : other}`;
+}

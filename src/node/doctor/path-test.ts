@@ -1,0 +1,230 @@
+import { createSocket } from 'node:dgram';
+import { setTimeout as delay } from 'node:timers/promises';
+import { isIpv6 } from '../../core/ip.ts';
+import { encodeMessage } from '../../gossip/messages.ts';
+import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
+import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
+import { checkTcpPort, readUnverifiedDates } from '../../io/tcp-checks.ts';
+import { outerHeaderBytes } from '../../vxlan/overhead.ts';
+import { COUNTED_SEQUENCE, PROBE_BYTES_MAX, PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';
+import { type QueriedNode, QueryError } from '../common/node-queries.ts';
+import type { Vtep } from '../tables/path-monitor.ts';
+import { seriesNonce } from '../tables/test-probes.ts';
+import type { DoctorDeps } from './doctor-deps.ts';
+import type { Echo, PathFacts } from './doctor-facts.ts';
+import { makeContact, measureLoss, measureSize, type Series } from './probe-series.ts';
+import { askForEcho, greet } from './survey.ts';
+
+/** Number and interval of the checks whether gossip has delivered the VTEP of a new peer. */
+const VTEP_CHECKS = 15;
+const VTEP_INTERVAL_MS = 100;
+/** Time that replaces a barrier for a peer whose weft is too old for queries. */
+const OLD_PEER_PATIENCE_MS = 1_000;
+/** Resolution of the HTTP header `Date`, including the time for which a server caches the value. */
+const DATE_ERROR_MS = 2_000;
+
+type FastRoute = { readonly port: number; readonly via: 'socket' | 'program' };
+
+/** One run of all tests from this node to a peer. */
+export class PathTest {
+  readonly #deps: DoctorDeps;
+  readonly #peer: QueriedNode;
+  /** Functions that release sockets and listeners. The list is BOUNDED by the number of tests. */
+  readonly #releases: (() => void)[] = [];
+  /** Failure of the first query, or undefined after its success. */
+  #greeting: Promise<QueryError | undefined> = Promise.resolve(undefined);
+
+  constructor(deps: DoctorDeps, peer: QueriedNode) {
+    this.#deps = deps;
+    this.#peer = peer;
+  }
+
+  async run(): Promise<PathFacts> {
+    const { id, address: host, port } = this.#peer;
+    const portState = checkTcpPort({ host, port });
+    const vtep = this.#awaitVtep();
+    this.#greeting = vtep
+      .then(() => greet(this.#deps.node.queries, this.#peer, portState))
+      .then(
+        () => undefined,
+        (error: unknown) =>
+          error instanceof QueryError
+            ? error
+            : new QueryError({ code: 'bad-reply' }, String(error)),
+      );
+    try {
+      const [state, managerTcp, isGossipUdpOpen, query, tunnel] = await Promise.all([
+        portState,
+        this.#testManagerPort(),
+        this.#testGossipUdp(),
+        this.#testQuery(portState),
+        vtep.then((known) => known && this.#testTunnel(known)),
+      ]);
+      return {
+        to: id,
+        gossipTcp: { port, state },
+        managerTcp,
+        isGossipUdpOpen,
+        ...query,
+        ...tunnel,
+      };
+    } finally {
+      for (const release of this.#releases) release();
+    }
+  }
+
+  /** Returns the peer's VTEP. Waits a moment for the gossip of a node that has just joined. */
+  async #awaitVtep(): Promise<Vtep | undefined> {
+    const { id, state } = this.#peer;
+    const { paths } = this.#deps.node;
+    for (let check = 0; check < VTEP_CHECKS && state !== 'dead'; check += 1) {
+      if (paths.vtepOf(id) !== undefined) break;
+      await delay(VTEP_INTERVAL_MS);
+    }
+    return paths.vtepOf(id);
+  }
+
+  async #testManagerPort(): Promise<PathFacts['managerTcp']> {
+    const port = managerPortOf(this.#deps, this.#peer.address);
+    if (port === undefined) return undefined;
+    return { port, state: await checkTcpPort({ host: this.#peer.address, port }) };
+  }
+
+  /** Tests mutual TLS, and compares the clocks (Cristian's algorithm). */
+  async #testQuery(
+    portState: Promise<string>,
+  ): Promise<Pick<PathFacts, 'queryFailure' | 'clock' | 'certificateEndMs'>> {
+    const { node, clock } = this.#deps;
+    const { id, address: host, port } = this.#peer;
+    const failure = await this.#greeting;
+    const startMs = clock.nowMs();
+    const compare = (epochMs: number, resolutionMs: number): PathFacts['clock'] => {
+      const halfMs = (clock.nowMs() - startMs) / 2;
+      return { offsetMs: epochMs - clock.epochMs() + halfMs, errorMs: halfMs + resolutionMs };
+    };
+    if (failure === undefined) {
+      const echo = await askForEcho(node.queries, id);
+      return { clock: echo && compare(echo.epochMs, 0) };
+    }
+    const queryFailure = { code: failure.detail.code, reason: failure.message };
+    const mayBeTls = queryFailure.code === 'unreachable' || queryFailure.code === 'refused';
+    if (!mayBeTls || (await portState) !== 'open') return { queryFailure };
+    const dates = await readUnverifiedDates({ host, port });
+    const { certificateEndMs } = dates ?? {};
+    return {
+      queryFailure,
+      certificateEndMs,
+      clock: dates && compare(dates.epochMs, DATE_ERROR_MS),
+    };
+  }
+
+  /**
+   * Sends SWIM pings from a new socket, so that a stateful firewall sees a new flow. One ack goes to
+   * that socket and one to the gossip port, because a firewall of this host may drop either.
+   */
+  async #testGossipUdp(): Promise<boolean | undefined> {
+    const { peers, queries } = this.#deps.node;
+    const [self] = queries.nodes();
+    if (!peers.isStarted || self === undefined) return undefined;
+    const { id, address, port } = this.#peer;
+    const socket = createSocket(address.includes(':') ? 'udp6' : 'udp4');
+    socket.on('error', () => {}); // A ping that cannot be sent counts as lost.
+    socket.bind(0, self.address);
+    const series = this.#series((sequence, receive) => {
+      const onPacket = (bytes: Uint8Array): void => {
+        const { messages } = peers.wire.openPacket(bytes);
+        if (messages.some((one) => one.kind === 'ack' && one.sequence === sequence)) receive(0);
+      };
+      socket.on('message', onPacket);
+      this.#releases.push(peers.watchPackets(onPacket), () => socket.close());
+      const ping = { kind: 'ping', sequence, node: id } as const;
+      const source = { address: self.address, port: self.port, node: self.id };
+      return () => {
+        for (const message of [ping, { ...ping, source }]) {
+          socket.send(peers.wire.sealPacket([encodeMessage(message)], false), port, address);
+        }
+      };
+    });
+    return (await makeContact(series)) === true;
+  }
+
+  async #testTunnel(vtep: Vtep): Promise<Pick<PathFacts, 'data' | 'fastPath'>> {
+    const { address, port } = vtep;
+    const contact = await makeContact(this.#probes(vtep));
+    if (contact !== true) {
+      const isKnown = this.#deps.node.paths.vtepOf(vtep.node) !== undefined;
+      if (!isKnown || contact?.knowsCaller === false) return {};
+      if (contact === undefined) return { data: { port, state: 'silent' } };
+      return { data: { port, state: contact.arrived > 0 ? 'no-replies' : 'blocked' } };
+    }
+    const [loss, passedBytes, fastPath] = await Promise.all([
+      measureLoss(() => this.#probes(vtep)),
+      measureSize(() => this.#probes(vtep), assumedMtuBytes(vtep)),
+      this.#testFastPath(vtep),
+    ]);
+    // A router's ICMP error lowers the kernel's PMTU during the test. Such a path is no black hole.
+    const isLimited = passedBytes !== undefined && passedBytes < assumedMtuBytes(vtep);
+    const limitBytes = isLimited ? passedBytes : undefined;
+    return { data: { port, state: 'open', loss, limitBytes }, fastPath };
+  }
+
+  async #testFastPath(vtep: Vtep): Promise<PathFacts['fastPath']> {
+    const port = vtep.fastPathPort;
+    if (port === undefined || this.#deps.node.fastPath.port === undefined) return undefined;
+    const [socket, program] = await Promise.all([
+      makeContact(this.#probes(vtep, { port, via: 'socket' })),
+      makeContact(this.#probes(vtep, { port, via: 'program' })),
+    ]);
+    if (socket !== true) return { port, state: 'blocked' };
+    return { port, state: program === true ? 'open' : 'program' };
+  }
+
+  /** Opens a series of path probes, which the packet threads send and answer. */
+  #probes({ address: to }: Vtep, fastPath?: FastRoute): Series {
+    const { dataPlane, paths } = this.#deps.node;
+    return this.#series((id, receive) => {
+      this.#releases.push(paths.tests.listen(id, receive));
+      return (index, bytes) => {
+        const sizeBytes = bytes ? bytes - outerHeaderBytes(isIpv6(to)) : PROBE_HEADER_BYTES;
+        const probe = { to, sequence: COUNTED_SEQUENCE, nonce: seriesNonce(id, index), sizeBytes };
+        dataPlane.notify([{ kind: 'probe', ...probe, ...(fastPath && { fastPath }) }]);
+      };
+    });
+  }
+
+  /** @param connect - Subscribes to the replies of the series `id`, and returns its sender. */
+  #series(connect: (id: number, receive: (index: number) => void) => Series['send']): Series {
+    const id = Math.floor(this.#deps.random.next() * 2 ** 32);
+    const answered = new Set<number>();
+    let reply = Promise.withResolvers<void>();
+    const send = connect(id, (index) => {
+      answered.add(index);
+      reply.resolve();
+      reply = Promise.withResolvers();
+    });
+    const wait = (ms: number): Promise<void> => Promise.race([reply.promise, delay(ms)]);
+    return { send, answered, wait, barrier: () => this.#barrier(id) };
+  }
+
+  async #barrier(series: number): Promise<Echo | undefined> {
+    const { queries, dataPlane } = this.#deps.node;
+    await dataPlane.apply([]); // The packet threads have now sent all probes.
+    const failure = await this.#greeting;
+    const echo =
+      failure === undefined ? await askForEcho(queries, this.#peer.id, series) : undefined;
+    if (this.#peer.isTooOld) await delay(OLD_PEER_PATIENCE_MS);
+    await dataPlane.status();
+    return echo;
+  }
+}
+
+/** Returns the port on which the node with an address manages, or undefined for a worker. */
+export function managerPortOf({ node }: DoctorDeps, address: string): number | undefined {
+  const managers = node.likelyManagers.map((manager) => splitHostPort(manager, MANAGER_PORT));
+  return managers.find(({ host }) => host === address)?.port;
+}
+
+/** Returns the size of the largest packet that this host's kernel would send to a peer. */
+function assumedMtuBytes({ address }: Vtep): number {
+  return Math.min(kernelPathMtu(address) ?? 0, PROBE_BYTES_MAX);
+}

@@ -1,0 +1,238 @@
+// Runs `weft doctor` on faults and healthy clusters for which CI has no time. See `npm run test:doctor`.
+import { spawn } from 'node:child_process';
+import { test } from 'tap';
+import { LabAgent, WEFT } from '../support/cluster.ts';
+import {
+  checkFault,
+  doctor,
+  type Fault,
+  inNetwork,
+  onHost,
+  recovery,
+  shell,
+  startWard,
+  takeAddress,
+} from '../support/doctor-faults.ts';
+import { setClock } from '../support/faults.ts';
+import { Lab } from '../support/lab.ts';
+
+const OPTIONS = { timeout: 1_500_000 };
+
+const stopAgent =
+  (index: 0 | 2): Fault['begin'] =>
+  async ({ agents }) => {
+    await agents[index].stop();
+    return () => agents[index].start();
+  };
+
+const pullCable: Fault['begin'] = async ({ lab, agents }) => {
+  lab.setLink(agents[2].host, false);
+  return () => lab.setLink(agents[2].host, true);
+};
+
+const inputRule = (rule: string): Fault['begin'] =>
+  onHost(
+    2,
+    `nft 'table inet f { chain in { type filter hook input priority 0; ${rule}; }; }'`,
+    'nft delete table inet f',
+  );
+
+const FURTHER: readonly Fault[] = [
+  {
+    name: 'the network blocks the UDP port of gossip',
+    begin: inNetwork('egress', 3, 'udp dport 7946'),
+    finding: {
+      code: 'port-blocked',
+      nodes: ['host3'],
+      text: /7946\/udp are blocked from host1 and host2 to host3/,
+    },
+  },
+  {
+    name: 'the network blocks the fast path port',
+    begin: inNetwork('ingress', 3, 'udp dport 4790'),
+    finding: {
+      code: 'port-blocked',
+      nodes: ['host3'],
+      text: /4790\/udp are blocked from host3 to host1 and host2/,
+    },
+  },
+  {
+    name: 'the network blocks the port of queries, so the node cannot be examined',
+    begin: inNetwork('egress', 3, 'tcp dport 7946'),
+    finding: {
+      code: 'port-blocked',
+      nodes: ['host3'],
+      text: /7946\/tcp are blocked .* or on host3/,
+    },
+  },
+  {
+    name: 'a rule drops packets at random',
+    begin: inputRule('udp dport 4789 numgen random mod 4 0 drop'),
+    finding: {
+      code: 'firewall',
+      nodes: ['host3'],
+      text: /handle 2 of chain in .* drops some incoming/,
+    },
+    isCured: true,
+  },
+  {
+    name: 'a rule drops large packets',
+    begin: inputRule('meta l4proto udp meta length > 1300 drop'),
+    finding: { code: 'firewall', nodes: ['host3'], text: /drops large incoming/ },
+    isCured: true,
+  },
+  {
+    name: 'a firewall drops everything, seen from outside',
+    begin: inputRule('policy drop; iif lo accept'),
+    finding: { code: 'ports-blocked', nodes: ['host3'], text: /is up but answers on none/ },
+  },
+  {
+    name: 'a firewall drops everything, seen from inside',
+    begin: inputRule('policy drop; iif lo accept'),
+    askedAt: 2,
+    finding: {
+      code: 'firewall',
+      nodes: ['host3'],
+      text: /policy of chain in .* incoming replies from/,
+    },
+    isCured: true,
+  },
+  {
+    name: 'strict reverse path filtering meets an asymmetric route',
+    begin: onHost(
+      2,
+      `ip link add side type veth peer name far; ip link set far up; ip link set side up
+       sysctl -w net.ipv4.conf.side.forwarding=1 net.ipv4.conf.eth0.rp_filter=1
+       ip route add 172.30.0.2/32 dev side`,
+      'ip link del side; sysctl -w net.ipv4.conf.eth0.rp_filter=0',
+    ),
+    finding: { code: 'rp-filter', nodes: ['host3'], text: /packets of host2 on eth0/ },
+  },
+  {
+    name: 'forwarding is off on the underlay',
+    begin: onHost(2, 'sysctl -w net.ipv4.conf.eth0.forwarding=0', 'true'),
+    finding: { code: 'forwarding-off', nodes: ['host3'], text: /off for eth0/ },
+    isCured: true,
+  },
+  {
+    name: 'a clock is an hour ahead',
+    begin: async ({ agents }) => {
+      setClock(agents[2], 3_600);
+      return () => setClock(agents[2], 0);
+    },
+    finding: { code: 'clock', nodes: ['host3'], text: /1h00m ahead of that of host1 and host2\./ },
+  },
+  {
+    name: 'the clock of the asking host is so far ahead that TLS fails',
+    begin: async ({ agents }) => {
+      await agents[2].stop();
+      setClock(agents[2], 200 * 86_400);
+      await agents[2].start();
+      return () => setClock(agents[2], 0);
+    },
+    askedAt: 2,
+    finding: { code: 'clock', nodes: ['host3'], text: /ahead of that of host1 and host2, so TLS/ },
+  },
+  {
+    name: "a worker's agent has stopped",
+    begin: stopAgent(2),
+    finding: { code: 'agent-stopped', nodes: ['host3'], text: /no agent runs/ },
+  },
+  {
+    name: 'the only manager has stopped',
+    begin: stopAgent(0),
+    finding: { code: 'agent-stopped', nodes: ['host1'], text: /no agent runs/ },
+  },
+  {
+    name: 'an agent is frozen',
+    begin: async ({ agents }) => {
+      process.kill(agents[2].pid, 'SIGSTOP');
+      return () => process.kill(agents[2].pid, 'SIGCONT');
+    },
+    finding: { code: 'agent-frozen', nodes: ['host3'], text: /answers nothing/ },
+  },
+  {
+    name: "another host's cable is pulled",
+    begin: pullCable,
+    finding: { code: 'node-unreachable', nodes: ['host3'], text: /down or cut off/ },
+  },
+  {
+    name: "the asking host's cable is pulled",
+    begin: pullCable,
+    askedAt: 2,
+    finding: { code: 'node-isolated', nodes: ['host3'], text: /reaches none/ },
+  },
+  {
+    name: 'two hosts have the same name',
+    begin: async ({ agents }) => {
+      const restart = async (hostname: string): Promise<void> => {
+        await agents[2].stop();
+        await agents[2].start({ hostname });
+      };
+      await restart('host2');
+      await agents[1].shows(/^(?!.*host3)/s, 'gossip', 'members');
+      return () => restart('host3');
+    },
+    finding: { code: 'duplicate-name', nodes: ['host2'], text: /share the host name host2/ },
+  },
+];
+
+await test('further faults', OPTIONS, async (t) => {
+  const ward = await startWard(t);
+  for (const fault of FURTHER) await t.test(fault.name, (t) => checkFault(t, ward, fault));
+});
+
+await test('an IPv6 cluster with several packet threads and one fast path', OPTIONS, async (t) => {
+  const flags = [{ 'packet-threads': '3' }, { 'packet-threads': '2' }, { 'fast-path': 'off' }];
+  const ward = await startWard(t, { ipv4: false, flags });
+  for (const agent of ward.agents) t.same((await doctor(agent)).findings, [], 'is healthy');
+  await checkFault(t, ward, {
+    name: 'ip6tables',
+    begin: onHost(2, 'ip6tables-nft -A OUTPUT -p udp --dport 4789 -j DROP', 'ip6tables-nft -F'),
+    finding: {
+      code: 'firewall',
+      nodes: ['host3'],
+      text: /ip6tables-nft .* outgoing packets to 4789/,
+    },
+    isCured: true,
+  });
+  await checkFault(t, ward, {
+    name: 'duplicate address',
+    begin: takeAddress,
+    finding: { code: 'duplicate-address', nodes: ['host3'], text: /fd30:0:0:30::3 of host3/ },
+  });
+});
+
+await test(
+  'no finding for late replies, a smaller MTU or a stateless filter',
+  OPTIONS,
+  async (t) => {
+    const { lab, agents } = await startWard(t);
+    lab.ip(['link set eth0 mtu 1400'], agents[0].host);
+    await inNetwork('egress', 2, 'udp dport != { 4789, 4790, 7946 }')({ lab, agents });
+    await recovery(agents[1]);
+    const burners = Array.from({ length: 8 }, () => spawn('sh', ['-c', 'while :; do :; done']));
+    // One agent runs for only a fifth of the time, in pauses of two seconds.
+    const stalls = `while :; do kill -STOP ${agents[2].pid}; sleep 2; kill -CONT ${agents[2].pid}; sleep 0.5; done`;
+    const load = [...burners, spawn('sh', ['-c', stalls])];
+    try {
+      for (let run = 0; run < 5; run += 1) t.same((await doctor(agents[1])).findings, []);
+    } finally {
+      for (const child of load) child.kill('SIGKILL');
+    }
+  },
+);
+
+await test('a host outside a cluster', OPTIONS, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const agent = new LabAgent(lab, lab.addHost('lone'), WEFT);
+  await agent.start();
+  t.match((await agent.weft('doctor')).stdout, /in no cluster\.\nFound no problem\.\n$/);
+  await shell(lab, agent.host, 'iptables-nft -P INPUT DROP');
+  const { findings } = await doctor(agent);
+  t.match(findings, [{ code: 'firewall', severity: 'warning', text: /2377\/tcp, 4789\/udp/ }]);
+  await shell(lab, agent.host, findings[0]?.command ?? '');
+  t.same((await doctor(agent)).findings, [], 'the printed command ends the finding');
+  t.match(await agent.refused('doctor', '--node', 'x'), /Cannot find "x" among the nodes/);
+});
