@@ -149,7 +149,7 @@ export class PathTest {
   }
 
   async #testTunnel(vtep: Vtep): Promise<Pick<PathFacts, 'data' | 'fastPath'>> {
-    const { address, port } = vtep;
+    const { port } = vtep;
     const contact = await makeContact(this.#probes(vtep));
     if (contact !== true) {
       const isKnown = this.#deps.node.paths.vtepOf(vtep.node) !== undefined;
