@@ -31,6 +31,7 @@ const PROGRAMS = {
   mandoc: { package: 'mandoc', for: 'tests' },
   zsh: { package: 'zsh', for: 'tests' },
   fish: { package: 'fish', for: 'tests' },
+  'iptables-legacy': { package: 'iptables', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
   gcc: { package: 'gcc', for: 'tests' },
   strip: { package: 'binutils', for: 'tests' },

@@ -248,6 +248,12 @@ export class HostAgent {
       diagnostics: () => membership.node?.diagnostics,
       recording: () => membership.node?.recorder.cluster,
       dashboard: (rotate) => this.#dashboard.access(rotate),
+      doctor: () =>
+        membership.node?.doctor ?? {
+          reconciler: this.#reconciler,
+          options: this.#options,
+          obstacle: membership.obstacle ?? this.#autoJoin?.problem,
+        },
       attachments: () => membership.node?.attachments,
       status: async () => ({
         ...(await nodeStatus(

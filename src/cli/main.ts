@@ -219,6 +219,11 @@ const HOST_FAMILIES: readonly Family[] = [
     load: async () => (await import('./diagnose/dashboard-command.ts')).fillDashboard,
   },
   {
+    name: 'doctor',
+    description: 'Test the hosts and the paths between them, and name each fault',
+    load: async () => (await import('./diagnose/doctor-command.ts')).fillDoctor,
+  },
+  {
     name: 'capture',
     description: "Capture this host's traffic, or fetch the cluster's recorded packets, as pcapng",
     load: async () => (await import('./diagnose/capture-command.ts')).fillCapture,

@@ -271,6 +271,8 @@ export type PathEvent =
       /** Round-trip time of the probe, in microseconds. */
       readonly rttUs: number;
     }
+  /** A peer's probe of `weft doctor` arrived. */
+  | { readonly kind: 'probeArrived'; readonly from: Ip; readonly nonce: bigint }
   /** The kernel refused to send a packet to a VTEP as too large. */
   | {
       readonly kind: 'pathTooBig';

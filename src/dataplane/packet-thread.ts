@@ -125,7 +125,11 @@ export class PacketThread {
       events.onNoticeRefused(event.message);
       return;
     }
-    if (event.kind === 'probeReply' || event.kind === 'pathTooBig') {
+    if (
+      event.kind === 'probeReply' ||
+      event.kind === 'probeArrived' ||
+      event.kind === 'pathTooBig'
+    ) {
       events.onPath(event);
       return;
     }

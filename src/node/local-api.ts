@@ -27,6 +27,7 @@ import {
 import type { DashboardAccess } from './dashboard/dashboard-listener.ts';
 import type { Diagnostics } from './diagnostics/diagnostics.ts';
 import { diagnosticsApi } from './diagnostics/diagnostics-api.ts';
+import { type DoctorHost, doctorApi } from './doctor/doctor-api.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
 import { promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
@@ -39,7 +40,7 @@ const BODY_BYTES_MAX = 1024 * 1024;
  * Agent operations behind the HTTP API on the agent's Unix socket. Available whether or not the
  * host is in a cluster.
  */
-export interface LocalAgent extends AttachmentHost {
+export interface LocalAgent extends AttachmentHost, DoctorHost {
   /** Version of weft. */
   readonly weftVersion: string;
   /** Returns the OpenAPI document of the whole API. */
@@ -161,6 +162,7 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
       `${prefix}/weft`,
       recorderApi(() => agent.recording?.()),
     );
+    app.route(`${prefix}/weft`, doctorApi(agent));
     app.route(prefix, attachmentApi(agent));
   }
   app.all('*', async (context) => {

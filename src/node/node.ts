@@ -22,6 +22,7 @@ import { DockerIntegration } from './containers/docker-integration.ts';
 import { NodeJournal } from './dashboard/node-journal.ts';
 import { ClusterQueries } from './diagnostics/cluster-queries.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
+import { Doctor } from './doctor/doctor.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
 import { flowFileIn, removeFlowFiles } from './files/flow-file.ts';
 import { Flows } from './flows/flows.ts';
@@ -80,6 +81,8 @@ export class Node {
   readonly queries: ClusterQueries;
   /** Recent changes that this node has observed. */
   readonly journal: NodeJournal;
+  /** This node's part of `weft doctor`. */
+  readonly doctor: Doctor;
   readonly #deps: NodeDeps;
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
@@ -172,6 +175,7 @@ export class Node {
     this.flows = this.#makeFlows();
     this.diagnostics = this.#createDiagnostics();
     this.recorder = this.#makeRecorder();
+    this.doctor = new Doctor({ ...deps, node: this }, options);
   }
 
   /**

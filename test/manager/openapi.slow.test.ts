@@ -224,6 +224,8 @@ const STEPS: readonly Step[] = [
   { operation: 'Rules', status: 200 },
   { operation: 'RulesCheck', query: { from: 'web', to: 'db' }, status: 200 },
   { operation: 'RulesCheck', query: { from: 'web' }, status: 400 },
+  { operation: 'Doctor', status: 200 },
+  { operation: 'Doctor', query: { allPairs: 'x' }, status: 400 },
   { operation: 'Names', status: 200 },
   { operation: 'NameLookup', query: { name: 'web' }, status: 200 },
   { operation: 'NameLookup', query: { name: 'web', type: 'any' }, status: 400 },

@@ -5,6 +5,7 @@ import type {
   SwarmJoinRequest,
   SwarmSpec,
 } from '../../core/docker-api.ts';
+import type { DoctorReport } from '../../core/doctor-report.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { Trace, TraceRequest } from '../../core/trace-types.ts';
@@ -56,6 +57,8 @@ const START_TIMEOUT_MS = 60_000;
 const INIT_JOIN_TIMEOUT_MS = 240_000;
 /** Timeout of a dry run. A busy manager needs a minute for some thousand services. */
 const DRY_RUN_TIMEOUT_MS = 600_000;
+/** Timeout of `weft doctor`. All pairs of some hundred nodes take minutes. */
+const DOCTOR_TIMEOUT_MS = 900_000;
 
 /** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
@@ -194,6 +197,12 @@ export class AgentClient {
     return asObject(
       await this.#http.json('POST', '/weft/endpoints/confirm', { query: { service } }),
     );
+  }
+
+  /** Tests the hosts and the paths between them. */
+  async doctor(query: Readonly<Record<string, string | undefined>>): Promise<DoctorReport> {
+    const options = { query, timeoutMs: DOCTOR_TIMEOUT_MS };
+    return asObject(await this.#http.json('GET', '/weft/doctor', options)) as DoctorReport;
   }
 
   endpointDigests(): Promise<{ readonly digests?: readonly EndpointDigest[] }> {
