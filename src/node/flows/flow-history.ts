@@ -1,3 +1,4 @@
+import { CONNECTION_CAPACITY } from '../../connections/connection-table.ts';
 import { FLOW_REFUSALS, FlowEvent, type FlowSource } from '../../connections/flow-event.ts';
 import { NO_RULE } from '../../connections/flow-judge.ts';
 import { abortable } from '../../core/abortable.ts';
@@ -21,8 +22,6 @@ const READ_EVENTS_MAX = 16_384;
 const FOLLOWED_MS = 30_000;
 /** Maximum time from the first packet of a flow to its first event. */
 const FIRST_EVENT_MS = 3_000;
-/** Number of slots of the connection table. */
-const SLOTS = 131_072;
 
 // Marks of an open flow. The remaining bits identify the flow by its start time.
 const COUNTED = 1;
@@ -57,7 +56,7 @@ export class FlowHistory {
   readonly #rings = [this.#refused, this.#troubled, this.#ordinary];
   readonly #pairs = new PairTable();
   /** Marks of the open flows, by slot. */
-  readonly #marks = new Uint16Array(SLOTS);
+  readonly #marks = new Uint16Array(CONNECTION_CAPACITY);
   readonly #event = new FlowEvent();
   readonly #row = new FlowRow();
   #followedUntilMs = Number.NEGATIVE_INFINITY;

@@ -7,6 +7,7 @@ import { formatIp, type Ip, parseIp } from '../../core/ip.ts';
 import type { PairSide } from '../../core/pair-statistics.ts';
 import type { PartyNames } from '../../core/recorded-flow.ts';
 import { SubnetMap } from '../../core/subnet-map.ts';
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,
@@ -234,10 +235,12 @@ export class PartyDirectory {
   }
 
   #indexVips(
-    { id, vips, ingressVip, ingressVip6, ports }: ServiceAssignment,
+    service: ServiceAssignment,
     networks: ReadonlyMap<string, NetworkAssignment>,
     ingress: string | undefined,
   ): void {
+    const { id, vips, ingressVip, ingressVip6 } = service;
+    const published = ingressPortsOf(service);
     const side = this.#services.get(id) ?? this.#unknown.side;
     const names = serviceNames(side);
     for (const { networkId, address, address6 } of vips) {
@@ -247,7 +250,7 @@ export class PartyDirectory {
       }
     }
     for (const vip of present([ingressVip, ingressVip6])) {
-      this.#fixed.set(parseIp(vip), { names, side, network: ingress, published: ports });
+      this.#fixed.set(parseIp(vip), { names, side, network: ingress, published });
     }
   }
 
