@@ -11,6 +11,7 @@ import { PROFILE_TUNINGS } from '../../gossip/gossip-config.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import { MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
+import type { Wire } from '../../gossip/wire.ts';
 import { NodeGossipCipher } from '../../io/gossip-cipher.ts';
 import { GossipTransport } from '../../io/gossip-transport.ts';
 import { removeFile } from '../../io/json-file.ts';
@@ -292,6 +293,16 @@ export class ClusterGossip {
   /** Returns all known gossip members, with this node first. */
   members(): readonly MemberView[] {
     return this.#gossip.members();
+  }
+
+  /** Codec of gossip packets, with the cluster's label and keys. */
+  get wire(): Pick<Wire, 'sealPacket' | 'openPacket'> {
+    return this.#gossip.wire;
+  }
+
+  /** See {@link GossipTransport.watchPackets}. */
+  watchPackets(listener: (bytes: Uint8Array) => void): () => void {
+    return this.#transport.watchPackets(listener);
   }
 
   /** Returns the address of a live node. */
