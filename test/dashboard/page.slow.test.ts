@@ -248,7 +248,7 @@ tap.test('the keyboard reaches every page, and the focus survives updates', OPTI
   await enter(page.locator('[data-party=db]'), 'db');
   await enter(page.locator('[data-refusal] a'), 'web → db 5432/tcp');
   t.match(await page.locator('[data-allowed=false]').textContent(), '--allow-from-add web db');
-  t.match(await page.locator('[data-flow]').textContent(), 'refused: db:allow-from');
+  t.match(await page.locator('[data-flow]').textContent(), 'refused: db/not-in-allow-from');
 
   await page.keyboard.type('/form:web\n');
   t.match(await page.locator('search .notice').textContent(), 'did you mean from?');
@@ -275,6 +275,9 @@ tap.test('the log is live and bounded, and can pause', OPTIONS, async (t) => {
   agent.print('first');
   const lines = page.locator('[data-log-line] .text');
   await lines.getByText('first').waitFor();
+  agent.print('older', Date.now() - 600_000);
+  await lines.getByText('older').waitFor();
+  t.same(await lines.allTextContents(), ['older', 'first'], 'lines are in the order of time');
   for (let count = 1; count <= 700; count++) agent.print(`line ${count}`);
   await lines.getByText('line 700').waitFor();
   t.equal(await lines.count(), 500);

@@ -76,7 +76,7 @@ export function edgeOf(from: string, to: string, seed = 1): Edge {
 /** Returns traffic that a rule has just refused. */
 export function refusalOf(from: string, to: string): Refusal {
   const parties = { from: partyOf(from), to: partyOf(to) };
-  const rule = `${to}:allow-from`;
+  const rule = `${to}/not-in-allow-from`;
   return {
     ...parties,
     port: '5432/tcp',
@@ -188,7 +188,7 @@ export function withFaults(state: DashboardState): DashboardState {
     { atMs, severity: 'fault', text: 'Node node-3 is down', node: 'node-3' },
   ];
   const changes: Record<string, Partial<NodeRow>> = {
-    'node-2': { lossRatio: 0.042 },
+    'node-2': { lossRatio: 0.12 },
     'node-3': { state: 'down', reason: 'no answer to gossip' },
   };
   return {
@@ -211,7 +211,7 @@ export function withFaults(state: DashboardState): DashboardState {
         },
         {
           severity: 'warning',
-          text: 'Node node-2 loses 4.2% of its packets to node-1.',
+          text: 'Node node-2 loses 12% of its packets to node-1.',
           command: 'weft doctor',
           node: 'node-2',
         },

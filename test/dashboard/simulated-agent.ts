@@ -72,8 +72,8 @@ export class SimulatedAgent {
   }
 
   /** Appends a line to the log of every service. */
-  print(text: string): void {
-    const line = { kind: 'line', atMs: Date.now(), task: 'api.2', stream: 'stdout', text } as const;
+  print(text: string, atMs: number = Date.now()): void {
+    const line = { kind: 'line', atMs, task: 'api.2', stream: 'stdout', text } as const;
     this.#lines.push(line);
     this.#changes.emit('line', line);
   }

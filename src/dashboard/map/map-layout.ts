@@ -57,7 +57,7 @@ function boxSize({ kind, name }: Party, density: Density): Size {
 }
 
 function labelSize({ isRefused }: Link, density: Density): Size {
-  if (density === 'detailed') return { width: isRefused ? 108 : 92, height: 32 };
+  if (density === 'detailed') return { width: isRefused ? 128 : 92, height: 32 };
   return { width: 1, height: 1 };
 }
 

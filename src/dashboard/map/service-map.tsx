@@ -148,6 +148,7 @@ function PartyBox(props: {
   const { pointed } = useCluster();
   const { kind, name } = box.party;
   const isShort = service !== undefined && service.running < (service.desired ?? 0);
+  const level = service?.running === 0 ? 'fault' : 'warning';
   const replicas = service && [service.running, service.desired ?? []].flat().join('/');
   const sum = (field: 'flowsPerSecond' | 'openFlows') =>
     incoming.reduce((total, edge) => total + edge[field], 0);
@@ -160,7 +161,7 @@ function PartyBox(props: {
   };
   return (
     <a
-      class={`party ${kind} ${isShort ? 'short' : ''} ${isFaded ? 'faded' : ''}`}
+      class={`party ${kind} ${isShort ? `short ${level}` : ''} ${isFaded ? 'faded' : ''}`}
       style={{ ...at(box), width: em(box.width), height: em(box.height) }}
       href={partyHref(box.party)}
       title={name}
@@ -172,7 +173,7 @@ function PartyBox(props: {
     >
       <span class="name">{name}</span>
       <small class="replicas">
-        {isShort && <Icon name="warning" label="too few replicas:" />}
+        {isShort && <Icon name={level} label="too few replicas:" />}
         {replicas ?? (kind === 'service' ? 'removed' : kind === name ? '' : kind)}
         {replicas && <span> running</span>}
       </small>

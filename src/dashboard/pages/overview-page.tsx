@@ -15,12 +15,12 @@ export function OverviewPage({ state }: { readonly state: DashboardState }): VNo
     <>
       <h1 class="unseen">Overview</h1>
       <HealthPanel health={health} />
+      {notes.length > 0 && <p class="quiet">{notes.join(' ')}</p>}
       <div class={`overview ${nodes.length > FEW_NODES_MAX ? 'many-nodes' : ''}`}>
         <NodesPanel nodes={nodes} tasks={tasks} />
         <TrafficPanel edges={edges} refusals={refusals} services={services} />
         <EventsPanel events={events} />
       </div>
-      {notes.length > 0 && <p class="quiet">{notes.join(' ')}</p>}
     </>
   );
 }

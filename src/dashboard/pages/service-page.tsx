@@ -23,7 +23,7 @@ export function ServicePage({
       <>
         <PageTitle kind="Service" title={name} />
         <Empty>
-          The cluster has no service with this name.
+          The cluster has no service with this name. It may have been removed.
           <Command text="weft service ls" />
         </Empty>
       </>
@@ -59,7 +59,7 @@ export function ServicePage({
         facts={{
           Networks: service.networks.join(', '),
           'Virtual addresses': service.vips.join(', '),
-          'Published ports': service.ports.join(', '),
+          'Published ports': service.ports.join(' · '),
           Rules:
             service.rules.length === 0
               ? 'none'

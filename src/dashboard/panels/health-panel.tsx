@@ -8,7 +8,7 @@ import { Command } from '../widgets/elements.tsx';
 import { Icon } from '../widgets/icons.tsx';
 import { LinkedText } from '../widgets/linked-text.tsx';
 
-/** Number of findings that show without a click, so that the other panels keep their room. */
+/** Number of findings that a long list shows at first, so that the other panels keep their room. */
 const FIRST_FINDINGS = 3;
 
 /** Shows the cluster's health. Shows nothing without a connection, because it may have changed. */
@@ -16,18 +16,19 @@ export function HealthPanel({ health }: { readonly health: Health }): VNode | nu
   const [isOpen, setOpen] = useState(false);
   if (useCluster().connection.value.state === 'lost') return null;
   const { level, summary, findings } = health;
+  const isLong = findings.length > FIRST_FINDINGS + 1;
   return (
     <section class={`banner ${level}`} aria-label="Health" data-health={level}>
       <header>
         <Icon name={level} label={level} />
         <h2 aria-live="polite">{summary}</h2>
-        {findings.length > FIRST_FINDINGS && (
+        {isLong && (
           <button type="button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
             {isOpen ? 'Show fewer' : `Show all ${findings.length}`}
           </button>
         )}
       </header>
-      <Findings findings={isOpen ? findings : findings.slice(0, FIRST_FINDINGS)} />
+      <Findings findings={isOpen || !isLong ? findings : findings.slice(0, FIRST_FINDINGS)} />
     </section>
   );
 }

@@ -9,6 +9,8 @@ import { Empty, Notice, Panel } from '../widgets/elements.tsx';
 
 /** Maximum number of lines that the page keeps. */
 const LINES_MAX = 500;
+/** Maximum number of notices above the lines. */
+const NOTICES_MAX = 3;
 /** Maximum number of characters that the page shows of a line. */
 const LINE_LENGTH_MAX = 2_000;
 /** Minimum interval between two redraws, so that a flood of lines cannot block the page. */
@@ -18,24 +20,25 @@ const COLOR_CODE = /\\u001b\[[\d;]*m/g;
 
 /** Line with its finished element. Preact skips an element that it has already drawn. */
 interface Line {
+  readonly atMs: number;
   readonly searchText: string;
   readonly element: VNode;
 }
 
-function lineOf(message: LogMessage, key: number): Line {
+interface TaskLog {
+  /** Newest lines, in the order of their times. The list is BOUNDED by {@link LINES_MAX}. */
+  readonly lines: readonly Line[];
+  /** Notices about the log. The list is BOUNDED by {@link NOTICES_MAX}. */
+  readonly notices: readonly string[];
+  readonly error?: string;
+}
+
+const NO_LOG: TaskLog = { lines: [], notices: [] };
+
+function lineOf(message: Extract<LogMessage, { kind: 'line' }>, key: number): Line {
+  const { atMs, task, stream } = message;
   const plain = message.text.replace(COLOR_CODE, '');
   const text = plain.length > LINE_LENGTH_MAX ? `${plain.slice(0, LINE_LENGTH_MAX)}…` : plain;
-  if (message.kind === 'notice') {
-    return {
-      searchText: text.toLowerCase(),
-      element: (
-        <p key={key} class="quiet" data-log-notice="">
-          {text}
-        </p>
-      ),
-    };
-  }
-  const { atMs, task, stream } = message;
   const element = (
     <p key={key} data-log-line={stream}>
       <span class="quiet">{formatTime(atMs)}</span>
@@ -45,40 +48,47 @@ function lineOf(message: LogMessage, key: number): Line {
       <span class="text">{text}</span>
     </p>
   );
-  return { searchText: `${task} ${stream} ${text}`.toLowerCase(), element };
+  return { atMs, searchText: `${task} ${stream} ${text}`.toLowerCase(), element };
 }
 
-function useLog(service: string): { readonly lines: readonly Line[]; readonly error?: string } {
+function useLog(service: string): TaskLog {
   const { client } = useCluster();
-  const [log, setLog] = useState<ReturnType<typeof useLog>>({ lines: [] });
+  const [shown, setShown] = useState(NO_LOG);
   useEffect(() => {
-    /** Newest lines. The list is BOUNDED by {@link LINES_MAX}. */
-    let lines: readonly Line[] = [];
+    let log = NO_LOG;
     let count = 0;
     let redraw: number | undefined;
+    const change = (next: TaskLog): void => {
+      log = next;
+      redraw ??= setTimeout(() => {
+        redraw = undefined;
+        setShown(log);
+      }, REDRAW_MS);
+    };
     const stop = client.follow<LogMessage>(`logs?${new URLSearchParams({ service })}`, {
       onMessages: (messages, isFirst) => {
-        const added = messages.slice(-LINES_MAX).map((message) => lineOf(message, count++));
-        // A new connection repeats the recent lines.
-        lines = [...(isFirst ? [] : lines), ...added].slice(-LINES_MAX);
-        redraw ??= setTimeout(() => {
-          redraw = undefined;
-          setLog({ lines });
-        }, REDRAW_MS);
+        // A new connection repeats the recent lines, one task after another.
+        const { lines, notices } = isFirst ? NO_LOG : log;
+        const added = messages.flatMap((one) => (one.kind === 'line' ? lineOf(one, count++) : []));
+        const told = messages.flatMap(({ kind, text }) => (kind === 'notice' ? text : []));
+        change({
+          lines: [...lines, ...added].sort((a, b) => a.atMs - b.atMs).slice(-LINES_MAX),
+          notices: [...new Set([...notices, ...told])].slice(-NOTICES_MAX),
+        });
       },
-      onError: (error) => error && setLog({ lines, error: describeError(error) }),
+      onError: (error) => error && change({ ...log, error: describeError(error) }),
     });
     return () => {
       clearTimeout(redraw);
       stop();
     };
   }, [client, service]);
-  return log;
+  return shown;
 }
 
 /** Shows the newest lines. Scrolling up pauses the log, so that the lines stay in place. */
 export function LogPanel({ service }: { readonly service: string }): VNode {
-  const { lines, error } = useLog(service);
+  const { lines, notices, error } = useLog(service);
   const [paused, setPaused] = useState<readonly Line[]>();
   const [filter, setFilter] = useState('');
   const box = useRef<HTMLDivElement>(null);
@@ -108,6 +118,11 @@ export function LogPanel({ service }: { readonly service: string }): VNode {
   return (
     <Panel title="Logs" class="logs" note={paused ? 'paused' : !error && 'live'} tools={tools}>
       {error && <Notice>{error}</Notice>}
+      {notices.map((text) => (
+        <p key={text} class="quiet" data-log-notice="">
+          {text}
+        </p>
+      ))}
 
       <div
         class="scroller"

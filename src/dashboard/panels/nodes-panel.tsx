@@ -16,13 +16,21 @@ const NAMED_NODES_MAX = 6;
 const NAMED_TASKS_MAX = 30;
 /** Ratio from which a meter warns. */
 const HIGH_USE = 0.9;
-/** Loss ratio from which a path counts as lossy. */
-const HIGH_LOSS = 0.01;
+/** Loss ratio from which a path counts as lossy, as in the agent's findings. */
+const HIGH_LOSS = 0.1;
+
+/** Text in place of a node's figures. */
+const WITHOUT_FIGURES = {
+  ready: 'no report',
+  silent: 'not answering',
+  down: 'down',
+  unknown: 'no report',
+};
 
 /** Symbol of each state of a node. */
 export const NODE_ICONS: Readonly<Record<NodeRow['state'], IconName>> = {
   ready: 'ok',
-  silent: 'warning',
+  silent: 'fault',
   down: 'fault',
   unknown: 'unknown',
 };
@@ -40,7 +48,11 @@ export function NodesPanel(props: {
   const unplaced = tasks.filter(({ nodeId }) => !nodes.some(({ id }) => id === nodeId));
   const isNamed = tasks.length <= NAMED_TASKS_MAX && nodes.length <= NAMED_NODES_MAX;
   const isStacked = useIsNarrow() || isNamed;
-  const note = `${countOf(nodes.length, 'node')}, ${countOf(tasks.length, 'task')}`;
+  const running = nodes
+    .filter((node) => !isLost(node))
+    .flatMap(({ id }) => tasksOf.get(id) ?? [])
+    .filter(({ state }) => state === 'running');
+  const note = `${countOf(nodes.length, 'node')}, ${countOf(running.length, 'running task')}`;
   if (nodes.length === 0) {
     return (
       <Panel title="Nodes" class="nodes">
@@ -59,7 +71,10 @@ export function NodesPanel(props: {
           <thead>
             <tr>
               <th>Node</th>
-              <th class="number" title="Load average per processor">
+              <th
+                class="number"
+                title="Load average. A full bar means that all processors are busy."
+              >
                 Load
               </th>
               <th class="number" title="Memory in use">
@@ -122,12 +137,13 @@ function NodeCells({ node }: { readonly node: NodeRow }): VNode {
       </th>
       {state !== 'ready' || load === undefined ? (
         <td colSpan={3} class="absent" title={node.reason}>
-          {state === 'ready' ? 'no report' : state}
+          {WITHOUT_FIGURES[state]}
         </td>
       ) : (
         <>
           <Meter
             ratio={load.average / load.cpus}
+            text={load.average.toFixed(load.average < 100 ? 1 : 0)}
             title={`${load.average.toFixed(2)} on ${countOf(load.cpus, 'processor')}`}
           />
           <Meter
@@ -146,7 +162,8 @@ function NodeCells({ node }: { readonly node: NodeRow }): VNode {
 /** Shows a loss ratio, with a warning if the ratio is high. */
 export function Loss({ ratio }: { readonly ratio: number | undefined }): VNode {
   if (ratio === undefined) return <span class="quiet">–</span>;
-  if (ratio < HIGH_LOSS) return <span class="quiet">{formatPercent(ratio)}</span>;
+  if (ratio < HIGH_LOSS)
+    return <span class={ratio === 0 ? 'quiet' : undefined}>{formatPercent(ratio)}</span>;
   return (
     <strong class="warning">
       <Icon name="warning" /> {formatPercent(ratio)}
@@ -154,7 +171,12 @@ export function Loss({ ratio }: { readonly ratio: number | undefined }): VNode {
   );
 }
 
-function Meter({ ratio, title }: { readonly ratio: number; readonly title: string }): VNode {
+function Meter(props: {
+  readonly ratio: number;
+  readonly title: string;
+  readonly text?: string;
+}): VNode {
+  const { ratio, title, text } = props;
   const percent = Math.round(ratio * 100);
   return (
     <td class="number" title={title}>
@@ -162,7 +184,7 @@ function Meter({ ratio, title }: { readonly ratio: number; readonly title: strin
         class={`meter ${ratio >= HIGH_USE ? 'high' : ''}`}
         style={{ backgroundSize: `${Math.min(percent, 100)}% 100%` }}
       >
-        {percent}%
+        {text ?? `${percent}%`}
       </span>
     </td>
   );

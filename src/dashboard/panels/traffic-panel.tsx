@@ -72,10 +72,11 @@ function QuietServices({ services }: { readonly services: readonly ServiceRow[] 
   return (
     <footer class="chips">
       <span class="quiet">Without traffic</span>
-      {services.map(({ name, running, desired = 0 }) => (
+      {services.map(({ name, running, desired }) => (
         <span key={name} class="chip">
-          {running < desired && <Icon name="warning" label="too few replicas" />}
+          {running < (desired ?? 0) && <Icon name="warning" label="too few replicas" />}
           <ServiceLink name={name} />
+          <small class="quiet">{desired === undefined ? running : `${running}/${desired}`}</small>
         </span>
       ))}
     </footer>

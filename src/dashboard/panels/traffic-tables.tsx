@@ -120,13 +120,19 @@ export function RefusalList({ refusals }: { readonly refusals: readonly Refusal[
               <strong>
                 <Icon name="refused" /> {one.isTrial ? 'On trial' : 'Refused'}
               </strong>
-              <a href={refusalHref(one)}>
+              <span class="pair">
                 <span class="name">{one.from.name}</span> → <span class="name">{one.to.name}</span>{' '}
                 {one.port}
-              </a>
+              </span>
               <span class="name reason" title={describeReason(one)}>
                 {describeReason(one)}
               </span>
+              <a
+                href={refusalHref(one)}
+                aria-label={`Details of ${one.from.name} to ${one.to.name}`}
+              >
+                Details
+              </a>
               <span class="quiet">
                 {formatCount(one.count)}×, last <Ago atMs={one.lastAtMs} />
               </span>
