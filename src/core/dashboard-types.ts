@@ -136,9 +136,11 @@ export interface TaskRow {
   /** Last known state. The state is uncertain while the task's node is not `ready`. */
   readonly state: TaskState;
   readonly error?: string;
-  /** Time at which the task entered its state. */
+  /** Time at which the task entered its state. Absent if only gossip knows the task. */
   readonly changedAtMs?: number;
   readonly addresses: readonly string[];
+  /** Ports that the task publishes in host mode, in the form of {@link ServiceRow.ports}. */
+  readonly hostPorts?: readonly string[];
 }
 
 /** A service. */

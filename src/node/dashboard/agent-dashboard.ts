@@ -145,7 +145,6 @@ async function searchFlows(
   terms: FlowTerms,
   signal: AbortSignal,
 ): Promise<FlowSearch> {
-  if (node.flows === undefined) throw new LocalApiError(503, 'This node records no flows');
   const { flows, hasMore, notices } = await node.flows.query(terms, {
     limit: SEARCH_LIMIT,
     signal,

@@ -1,8 +1,9 @@
 import type { DashboardEvent } from '../../core/dashboard-types.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { formatRestriction } from '../../core/port-restrictions.ts';
 import type { ClusterEvent } from '../../manager/events/cluster-events.ts';
 import type { Manager } from '../../manager/manager.ts';
-import type { AddressAssignment } from '../../manager/protocol/session-protocol.ts';
+import type { AddressAssignment, PortAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskRecord } from '../../manager/state/records.ts';
 import { isLive, slotKeyOf, wasDispatched } from '../../manager/state/task-states.ts';
 import type { QueriedNode } from '../common/node-queries.ts';
@@ -59,6 +60,17 @@ export function clusterReport(
 /** Lists the addresses of both IP families. */
 export function addressesOf(attachments: readonly AddressAssignment[]): string[] {
   return attachments.flatMap(({ address, address6 }) => (address6 ? [address, address6] : address));
+}
+
+/** Formats a published port as the value of `--publish`. */
+export function portText({
+  publishedPort,
+  targetPort,
+  protocol,
+  restriction,
+}: PortAssignment): string {
+  const mapping = `${publishedPort}:${targetPort}/${protocol}`;
+  return restriction === undefined ? mapping : `${mapping},${formatRestriction(restriction)}`;
 }
 
 function reportedTask(task: TaskRecord): ReportedTask {

@@ -1,7 +1,4 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
-import type { FlowTerms } from '../../core/flow-terms.ts';
-import type { PairStatistics } from '../../core/pair-statistics.ts';
-import type { FlowQueryResult } from '../../core/recorded-flow.ts';
 import type { StatusFacts } from '../../core/status-findings.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
@@ -10,6 +7,7 @@ import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
 import type { NodeQueries } from '../common/node-queries.ts';
 import type { Diagnostics } from '../diagnostics/diagnostics.ts';
 import type { Identity } from '../files/identity.ts';
+import type { Flows } from '../flows/flows.ts';
 import type { ManagerHost } from '../manager/manager-host.ts';
 import type { ClusterGossip } from '../tables/cluster-gossip.ts';
 import type { FastPath } from '../tables/fast-path.ts';
@@ -19,13 +17,7 @@ import type { NodeJournal } from './node-journal.ts';
 /** Parts of a running node that the dashboard reads. */
 export interface DashboardNode {
   readonly queries: NodeQueries;
-  readonly flows?: {
-    pairs(): Promise<PairStatistics[]>;
-    query(
-      terms: FlowTerms,
-      options: { limit: number; signal: AbortSignal },
-    ): Promise<FlowQueryResult>;
-  };
+  readonly flows: Pick<Flows, 'pairs' | 'query'>;
   readonly diagnostics: Pick<Diagnostics, 'rules' | 'checkRules'>;
   readonly journal: Pick<NodeJournal, 'events'>;
   readonly assignments: AssignmentSet | undefined;

@@ -12,8 +12,8 @@ import type {
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 import { isFinished } from '../../manager/state/task-states.ts';
-import { addressesOf } from './cluster-report.ts';
-import { clusterHealth } from './health-findings.ts';
+import { addressesOf, portText } from './cluster-report.ts';
+import { clusterHealth, errorReason } from './health-findings.ts';
 import { EVENTS_MAX } from './node-journal.ts';
 import type { Observation } from './report-collector.ts';
 import type { ClusterReport, ReportedTask } from './report-schemas.ts';
@@ -53,7 +53,7 @@ export function dashboardState(knowledge: Knowledge): DashboardState {
   const current = answering.some(({ last }) => last?.report.cluster) ? leader : undefined;
   const nodes = nodeRows(observations, leader, current);
   const reported = reportedTasks(observations, leader);
-  const tasks = taskRows(reported, knowledge);
+  const tasks = taskRows(reported, knowledge, leader);
   const services = serviceRows(knowledge, { nodes, tasks, leader, current });
   const { edges, refusals } = trafficOf(answering.flatMap(({ last }) => last ?? []));
   const times = answering.map(({ last }) => last?.atMs ?? nowMs);
@@ -143,14 +143,32 @@ function reportedTasks(
   return [...tasks.values()].sort((a, b) => b.changedAtMs - a.changedAtMs);
 }
 
-/** @param reported - Tasks, newest change first. */
-function taskRows(reported: readonly ReportedTask[], { nowMs, announced }: Knowledge): TaskRow[] {
-  const failed = reported.filter(
-    (task) => hasFailed(task) && nowMs - task.changedAtMs < FAILURE_SHOWN_MS,
+/**
+ * Selects the tasks to show. A failure stays for a while, or as long as it explains a missing replica.
+ *
+ * @param reported - Tasks, newest change first.
+ */
+function taskRows(
+  reported: readonly ReportedTask[],
+  { nowMs, announced, services }: Knowledge,
+  leader: ClusterReport | undefined,
+): TaskRow[] {
+  const live = reported.filter(({ state }) => !isFinished(state));
+  const replaced = new Set(live.map(({ name }) => name));
+  const existing = new Set(services.map(({ name }) => name));
+  const short = new Set(
+    leader?.services
+      .filter(({ running = 0, desired = 0 }) => running < desired)
+      .map(({ name }) => name),
   );
+  const isRelevant = ({ name, service, changedAtMs }: ReportedTask): boolean =>
+    nowMs - changedAtMs < FAILURE_SHOWN_MS
+      ? existing.has(service)
+      : short.has(service) && !replaced.has(name);
+  const failed = reported.filter((task) => hasFailed(task) && isRelevant(task));
   const known = new Set(reported.map(({ id }) => id));
   const rows: TaskRow[] = [
-    ...reported.filter(({ state }) => !isFinished(state)),
+    ...live,
     ...[...Map.groupBy(failed, ({ service }) => service).values()].flatMap((group) =>
       group.slice(0, FAILURES_SHOWN_MAX),
     ),
@@ -186,17 +204,18 @@ function serviceRows(
   const rows = services.map((service): ServiceRow => {
     const { name, vips, ports, names = [] } = service;
     const count = counts.get(name);
+    const own = running.get(name) ?? [];
     const ids = new Set([...vips, ...names].map(({ networkId }) => networkId));
     const joined = [...ids]
       .flatMap((id) => networkOf.get(id) ?? [])
       .filter(({ ingress }) => !ingress);
     return {
       name,
-      running: (current && count?.running) ?? running.get(name)?.length ?? 0,
+      running: (current && count?.running) ?? own.length,
       ...(count?.desired !== undefined && { desired: count.desired }),
       networks: joined.map((network) => network.name),
       vips: addressesOf(vips),
-      ports: ports.map((port) => `${port.publishedPort}:${port.targetPort}/${port.protocol}`),
+      ports: [...ports.map(portText), ...new Set(own.flatMap(({ hostPorts = [] }) => hostPorts))],
       rules: [name, ...joined.map((network) => `network:${network.name}`)]
         .flatMap((target) => rulesOf.get(target) ?? [])
         .map((rule) => (rule.mode === 'trial' ? `${rule.name} (trial)` : rule.name)),
@@ -239,7 +258,7 @@ function taskEvent(task: ReportedTask, node: string | undefined): DashboardEvent
   return {
     atMs: changedAtMs,
     severity: hasFailed(task) ? 'fault' : 'info',
-    text: `Task ${name} ${TASK_VERBS[state] ?? 'stopped'}${place}${error ? `: ${error}` : ''}`,
+    text: `Task ${name} ${TASK_VERBS[state] ?? 'stopped'}${place}${error ? `: ${errorReason(error)}` : ''}`,
     service,
     ...(node !== undefined && { node }),
   };

@@ -8,6 +8,7 @@ import type {
 } from '../../core/dashboard-types.ts';
 import type { Finding } from '../../core/finding.ts';
 import { shellCommand } from '../../core/shell-words.ts';
+import { stateOrder } from '../../manager/state/task-states.ts';
 import type { Observation } from './report-collector.ts';
 import type { ClusterReport } from './report-schemas.ts';
 
@@ -150,8 +151,11 @@ function serviceFinding(
     const lost = tasks
       .map(({ nodeId = '' }) => nodes.get(nodeId))
       .find((node) => node?.state === 'down');
+    const isStarting = tasks.some(({ state }) => stateOrder(state) < stateOrder('running'));
+    const starting = isStarting ? 'Tasks are starting.' : '';
     const reason = cause ?? (lost && `Node ${lost.name} is down.`);
-    const text = `Service ${name} runs ${running} of ${counted(desired, 'task')}. ${reason ?? 'Tasks are starting.'}`;
+    const text =
+      `Service ${name} runs ${running} of ${counted(desired, 'task')}. ${reason ?? starting}`.trim();
     return { severity: reason === undefined ? 'warning' : 'fault', code: 'replicas', text };
   }
   if (update === 'paused' || update === 'rollback_paused') {
@@ -165,7 +169,12 @@ function serviceFinding(
 
 function errorText({ name, state, error }: TaskRow, node: string | undefined): string {
   const verb = state === 'failed' ? 'failed' : 'cannot start';
-  return `Task ${name} ${verb}${node === undefined ? '' : ` on ${node}`}: ${error}`;
+  return `Task ${name} ${verb}${node === undefined ? '' : ` on ${node}`}: ${errorReason(error)}`;
+}
+
+/** Removes Docker's prefix from a task's error, for a sentence that already names the task. */
+export function errorReason(error = ''): string {
+  return error.replace(/^task: /, '');
 }
 
 /** Returns one finding per node that loses probes to nodes that answer. */

@@ -4,7 +4,7 @@ import type { PairStatistics } from '../../core/pair-statistics.ts';
 import { statusFindings } from '../../core/status-findings.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
 import { namedTask } from '../common/find-named.ts';
-import { addressesOf, clusterReport } from './cluster-report.ts';
+import { addressesOf, clusterReport, portText } from './cluster-report.ts';
 import type { DashboardHost, DashboardNode } from './dashboard-host.ts';
 import { type NodeReport, PAIRS_MAX, type ReportedTask } from './report-schemas.ts';
 
@@ -35,7 +35,7 @@ export async function nodeReport(
   node: DashboardNode,
   caller: Pick<NodeIdentity, 'nodeId' | 'role'>,
 ): Promise<NodeReport> {
-  const pairs = recentPairs((await node.flows?.pairs()) ?? []);
+  const pairs = recentPairs(await node.flows.pairs());
   const { identity, manager } = membership;
   const nowMs = clock.epochMs();
   const nodes = node.queries.nodes();
@@ -93,7 +93,7 @@ function recentPairs(pairs: readonly PairStatistics[]): PairStatistics[] {
 /** Lists the tasks of this node, including the ended tasks that the leader keeps as history. */
 function localTasks({ assignments, tasks }: DashboardNode): ReportedTask[] {
   const assigned = new Map(assignments?.tasks.map((task) => [task.id, task]));
-  return tasks.statuses().flatMap(({ taskId, state, error, timestampMs }) => {
+  return tasks.statuses().flatMap(({ taskId, state, error, timestampMs, ports }) => {
     const task = assigned.get(taskId);
     if (task === undefined) return [];
     return {
@@ -104,6 +104,7 @@ function localTasks({ assignments, tasks }: DashboardNode): ReportedTask[] {
       ...(error !== undefined && { error }),
       changedAtMs: timestampMs,
       addresses: addressesOf(task.attachments),
+      ...(ports && { hostPorts: ports.map((port) => `${portText(port)},mode=host`) }),
     };
   });
 }

@@ -49,6 +49,6 @@ async function clientOf(
   const kind = KIND_OF_GROUP.get(from);
   if (kind === undefined || assignments?.services.some(({ name }) => name === from)) return from;
   const terms = { to: [to], outcomes: ['refused', 'trial'] } as const;
-  const found = await flows?.query(terms, { limit: RECORDS_MAX, signal });
-  return found?.flows.findLast(({ source }) => source.kind === kind)?.source.address ?? from;
+  const found = await flows.query(terms, { limit: RECORDS_MAX, signal });
+  return found.flows.findLast(({ source }) => source.kind === kind)?.source.address ?? from;
 }

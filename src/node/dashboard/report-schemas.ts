@@ -80,6 +80,7 @@ const task = z.object({
   error: text.exactOptional(),
   changedAtMs: amount,
   addresses: listOf(text),
+  hostPorts: listOf(text).exactOptional(),
 });
 
 const side = z.object({ kind: z.enum(PARTY_KINDS).catch('unknown'), name: text });

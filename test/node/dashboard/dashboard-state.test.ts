@@ -55,9 +55,11 @@ test('a healthy cluster gets one sentence', (t) => {
 test('a service below its replicas names the cause', (t) => {
   const services = [{ name: 'web', running: 1, desired: 2 }];
   const pending = sampleTask('web.2', { state: 'pending', error: 'no suitable node' });
-  const failed = sampleTask('web.2', { state: 'failed', error: 'exit 1' });
+  const failed = sampleTask('web.2', { state: 'failed', error: 'task: exit 1' });
   const short = 'Service web runs 1 of 2 tasks.';
-  t.same(findingsOf(leader({ services })), [`warning: ${short} Tasks are starting.`]);
+  t.same(findingsOf(leader({ services })), [`warning: ${short}`]);
+  const preparing = seen('b', { tasks: [sampleTask('web.2', { state: 'preparing' })] });
+  t.same(findingsOf(leader({ services }), preparing), [`warning: ${short} Tasks are starting.`]);
   t.same(findingsOf(leader({ services, tasks: [pending] })), [
     `fault: ${short} Task web.2 cannot start: no suitable node`,
   ]);
@@ -69,6 +71,16 @@ test('a service below its replicas names the cause', (t) => {
   ]);
   const old = { ...failed, changedAtMs: NOW_MS - 300_000 };
   t.same(findingsOf(leader(), seen('b', { tasks: [old] })), [], 'an old failure is forgotten');
+  t.match(
+    findingsOf(leader({ services }), seen('b', { tasks: [old] })),
+    [/exit 1/],
+    'unless the task was never replaced',
+  );
+  t.same(
+    stateOf([seen('b', { tasks: [failed] })], { services: [] }).tasks,
+    [],
+    'a removed service has no failures',
+  );
   t.equal(
     findingsOf(leader(), seen('b', { tasks: [old] }, 60_000)).length,
     1,
