@@ -11,15 +11,17 @@ import {
 import { LAYOUT } from '../fast-path/bytecode.ts';
 import { FlowMeters } from '../fast-path/flow-meters.ts';
 import { NOT_RECORDED, placeOf, RecordRings, TICK_MS } from '../fast-path/record-rings.ts';
-import { viewAt } from '../io/linux/ffi.ts';
+import { addressOf, clockGettime, viewAt } from '../io/linux/ffi.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { isNeighborDiscovery } from '../vxlan/nd.ts';
-import { monotonicMs, type RecorderPlace } from './capture-memory.ts';
+import type { RecorderPlace } from './capture-memory.ts';
 
 /** Size of an ARP packet for Ethernet and IPv4 (RFC 826). */
 const ARP_BYTES = 28;
 /** Size of a Neighbor Solicitation or Advertisement without options (RFC 4861 section 4.3). */
 const ND_BYTES = 24;
+// Constant from linux/time.h.
+const CLOCK_MONOTONIC = 1;
 const TCP_CONTROL = TCP_SYN | TCP_FIN | TCP_RST;
 
 /** Fields of the switch's `Decision` that captures and the recorder read. */
@@ -54,12 +56,13 @@ export function openRecorder(
   place: RecorderPlace | undefined,
 ): PacketRecorder | undefined {
   if (place === undefined) return undefined;
-  // The difference is too small by the time between the two calls, so the largest is the best.
-  const differences = Array.from({ length: 8 }, () => monotonicMs() - performance.now());
-  const originMs = Math.max(...differences);
   const rings = new RecordRings(viewAt(place.address, place.bytes));
-  return new PacketRecorder(view, rings, (time) => {
-    time[0] = originMs + performance.now();
+  // `performance.now` would allocate its result. A shared buffer never moves.
+  const timespec = new Int32Array(new SharedArrayBuffer(16));
+  const address = addressOf(new Uint8Array(timespec.buffer));
+  return new PacketRecorder(view, rings, (timeMs) => {
+    clockGettime(CLOCK_MONOTONIC, address);
+    timeMs[0] = (timespec[0] ?? 0) * 1_000 + (timespec[2] ?? 0) / 1e6;
   });
 }
 

@@ -47,6 +47,7 @@ const SOL_PACKET = 263;
 const PACKET_VNET_HDR = 15;
 const ALL_PROTOCOLS = 0x0300;
 
+export const RECORDER_BYTES: number = 1024 * 1024;
 const OWN_MAC = 0x0200_0000_0001;
 const ROUTER_MAC = 0x0200_0000_0002;
 const READ_BYTES = 66_000;
@@ -111,7 +112,7 @@ function addressAt(view: DataView, at: number, family: Family): Ip {
  * tasks, the host, the agent and the underlay, through packet sockets and TAPs.
  */
 export class Wiring {
-  readonly programs: FastPathPrograms = FastPathPrograms.load(undefined);
+  readonly programs: FastPathPrograms = FastPathPrograms.load(undefined, RECORDER_BYTES);
   readonly #memory = mapDescriptor(this.programs.entriesFd, ENTRY_TABLE_BYTES);
   readonly table: EntryTable = new EntryTable(this.#memory);
   /** True if the kernel accepts UDP superframes from user space. */

@@ -208,6 +208,11 @@ export function bpf(command: number, attributes: Uint8Array): number {
   return syscall3(SYS_BPF, command, addressOf(attributes), attributes.length);
 }
 
+/** Stores a clock's time as a `struct timespec`, with clock_gettime(2). */
+export const clockGettime: Syscall<[clock: number, address: number]> = declare(
+  'int clock_gettime(int clock, uintptr_t address)',
+);
+
 /** Advises the kernel about the use of a memory range, with madvise(2). */
 export const madvise: Syscall<[address: number, length: number, advice: number]> = declare(
   'int madvise(uintptr_t address, size_t length, int advice)',
