@@ -14,6 +14,7 @@ import type { RecordingService } from '../../src/node/recorder/recorder-api.ts';
 import { EndpointIndex } from '../../src/node/tables/endpoint-index.ts';
 import { SAMPLE_BOOK } from '../rules/sample-cluster.ts';
 import { attachmentRecord } from './attachment-samples.ts';
+import { FLOW_RECORDS } from './flow-samples.ts';
 import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
 import type { ApiDocument, Operation } from './openapi.ts';
@@ -126,6 +127,7 @@ const INSIGHT = {
     end: (id: string) => id === 'runs',
   },
   flows: () => ({ flows: [FLOW], next: 9 }),
+  flowRecords: { query: async () => FLOW_RECORDS, follow: () => [FLOW_RECORDS].values() },
   endpoints: () => [ENDPOINT],
   digests: () => [{ endpoints: 1, digest: '00' }],
   confirm: async () => ['beta'],
