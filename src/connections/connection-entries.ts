@@ -80,23 +80,49 @@ export class ConnectionEntries {
 
   /** Checks whether the client, or the server, of a connection sends packets with `key`. */
   matches(slot: number, key: FlowKey, isFromClient: boolean): boolean {
+    const words = this.#words;
     const at = slot * WORDS;
     const { ports } = key;
+    const client = isFromClient ? key.source : key.destination;
+    const server = isFromClient ? key.destination : key.source;
+    // The comparison is written out, because every packet pays for a call that V8 does not inline.
     return (
-      this.#words[at + PORTS] === (isFromClient ? ports : (ports << 16) | (ports >>> 16)) &&
-      this.#words[at + OWNER] === key.owner &&
-      this.#hasAddress(at + (isFromClient ? CLIENT : SERVER), key.source) &&
-      this.#hasAddress(at + (isFromClient ? SERVER : CLIENT), key.destination)
+      words[at + PORTS] === (isFromClient ? ports : (ports << 16) | (ports >>> 16)) &&
+      words[at + OWNER] === key.owner &&
+      words[at + CLIENT + 3] === client.w3 &&
+      words[at + SERVER + 3] === server.w3 &&
+      words[at + CLIENT + 2] === client.w2 &&
+      words[at + SERVER + 2] === server.w2 &&
+      words[at + CLIENT + 1] === client.w1 &&
+      words[at + SERVER + 1] === server.w1 &&
+      words[at + CLIENT] === client.w0 &&
+      words[at + SERVER] === server.w0
     );
   }
 
+  /** Accounts for one packet: does what {@link count} does, and notes the time. */
+  touch(slot: number, isFromClient: boolean, bytes: number, nowTicks: number): void {
+    const doubles = this.#doubles;
+    const at = slot * DOUBLES + (isFromClient ? 0 : 2);
+    doubles[at + PACKETS] = (doubles[at + PACKETS] ?? 0) + 1;
+    doubles[at + BYTES] = (doubles[at + BYTES] ?? 0) + bytes;
+    this.#words[slot * WORDS + LAST_SEEN] = nowTicks;
+  }
+
   /** Starts an entry without traffic. `key` is that of the client's packets. */
-  start(slot: number, key: FlowKey, { nowMs, nowTicks }: Moment): void {
+  start(slot: number, key: FlowKey, time: Moment): void {
     const at = slot * WORDS;
     for (let field = STATUS; field < WORDS; field++) this.#words[at + field] = 0;
     this.setKey(slot, key);
-    this.#words[at + LAST_SEEN] = nowTicks;
-    this.#doubles[slot * DOUBLES + START_MS] = nowMs;
+    this.restart(slot, time);
+  }
+
+  /** Resets the times and the counts. */
+  restart(slot: number, { nowMs, nowTicks }: Moment): void {
+    const at = slot * DOUBLES;
+    for (let field = PACKETS; field < START_MS; field++) this.#doubles[at + field] = 0;
+    this.#doubles[at + START_MS] = nowMs;
+    this.#words[slot * WORDS + LAST_SEEN] = nowTicks;
   }
 
   setKey(slot: number, key: FlowKey): void {
@@ -171,11 +197,6 @@ export class ConnectionEntries {
     event.connectUs = (status & IS_TIMED) !== 0 ? this.get(slot, CONNECT) : NO_CONNECT_TIME;
     event.usedFastPath = (status & USED_FAST_PATH) !== 0;
     event.isServerLocal = (status & IS_SERVER_LOCAL) !== 0;
-  }
-
-  #hasAddress(at: number, { w0, w1, w2, w3 }: AddressWords): boolean {
-    const words = this.#words;
-    return words[at + 3] === w3 && words[at + 2] === w2 && words[at + 1] === w1 && words[at] === w0;
   }
 
   #writeAddress(at: number, { w0, w1, w2, w3 }: AddressWords): void {

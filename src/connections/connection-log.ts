@@ -1,14 +1,18 @@
+import { PROTO_TCP } from '../core/packet.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { CONNECT, LAST_SEEN, RULE, STATUS, TRIAL_RULE } from './connection-entries.ts';
 import {
   CLOSED,
+  dormantStatus,
   ESTABLISHED,
   FORBIDDEN,
   IS_ORIGIN,
   IS_PICKED_UP,
   IS_TIMED,
   idleLimit,
+  isDormant,
   isLive,
+  isUnconfirmed,
   NEEDS_ANSWER,
   NEW,
   SAID_OPEN,
@@ -119,6 +123,17 @@ export class ConnectionLog {
     this.#table.remove(slot);
   }
 
+  /** Ends a flow whose endpoint has gone. An established TCP connection becomes dormant. */
+  orphan(slot: number, end: FlowEnd): void {
+    const { entries } = this.#table;
+    const status = entries.get(slot, STATUS);
+    if ((status & STATE_MASK) === ESTABLISHED && entries.protocol(slot) === PROTO_TCP) {
+      this.#sayEnd(slot, end);
+      entries.set(slot, STATUS, dormantStatus(status));
+      entries.restart(slot, this);
+    } else if (!isDormant(status)) this.remove(slot, end);
+  }
+
   /** Notes an entry that nothing depends on, and removes the oldest such entry if there are many. */
   linger(slot: number): void {
     const table = this.#table;
@@ -179,9 +194,8 @@ export class ConnectionLog {
 
   #sayEnd(slot: number, end: FlowEnd): void {
     const status = this.#table.entries.get(slot, STATUS);
-    // Late packets of a closed connection are picked up too, but are no flow of their own.
-    const isStray = (status & (IS_PICKED_UP | SAID_OPEN)) === IS_PICKED_UP && end !== 'rule';
-    if (!isStray) this.#sayAtOrigin(slot, END | (FLOW_ENDS.indexOf(end) << 8));
+    if (isUnconfirmed(status) && end !== 'rule') return;
+    this.#sayAtOrigin(slot, END | (FLOW_ENDS.indexOf(end) << 8));
   }
 
   #sayAtOrigin(slot: number, code: number): void {

@@ -1,4 +1,3 @@
-import type { AddressWords } from '../core/address-words.ts';
 import { PROTO_TCP } from '../core/packet.ts';
 import { FlowKey } from '../routing-mesh/flow-key.ts';
 import { JUDGED, STATUS } from './connection-entries.ts';
@@ -6,12 +5,13 @@ import {
   CLOSED,
   FORBIDDEN,
   IS_ORIGIN,
-  IS_PICKED_UP,
+  isDormant,
   isLive,
+  isUnconfirmed,
   NEEDS_ANSWER,
   NEW,
-  SAID_OPEN,
   STATE_MASK,
+  USED_FAST_PATH,
 } from './connection-status.ts';
 import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
 import type { ConnectionTracker } from './connection-tracker.ts';
@@ -74,21 +74,17 @@ export class ConnectionReviews {
     }
   }
 
-  /** Removes the connections of the endpoints that `isGone` names. */
-  removeEndpoints(isGone: (scope: number, address: AddressWords) => boolean): void {
+  /** Ends the connections that have lost an endpoint, for which `endOf` returns a reason. */
+  endOrphans(endOf: (flow: FlowParties) => FlowEnd): void {
     const { table, log } = this.#tracker;
-    const flow = this.#flow;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       const startMs = table.entries.startMs(slot);
-      table.entries.readParties(slot, flow);
-      let end: FlowEnd = 'server-gone';
-      if (!isGone(flow.scope, flow.server)) {
-        if (!isGone(flow.scope, flow.client)) continue;
-        end = 'client-gone';
-      }
+      table.entries.readParties(slot, this.#flow);
+      const end = endOf(this.#flow);
+      if (end === 'none') continue;
       this.#tracker.leaveFastPath(slot);
       table.lock();
-      if (table.isUsed(slot) && table.entries.startMs(slot) === startMs) log.remove(slot, end);
+      if (table.isUsed(slot) && table.entries.startMs(slot) === startMs) log.orphan(slot, end);
       table.unlock();
     }
   }
@@ -98,8 +94,11 @@ export class ConnectionReviews {
     const { table, log, rulesVersion } = this.#tracker;
     const judgment = this.#judgment;
     const state = this.#stateOf(slot);
-    const isOpen = isLive(state);
-    if (!isOpen && state !== CLOSED && state !== FORBIDDEN) return false;
+    const status = table.entries.get(slot, STATUS);
+    // A dormant connection with an entry of the fast path is in use again.
+    const isOver = state === CLOSED || (isDormant(status) && (status & USED_FAST_PATH) === 0);
+    const isOpen = isLive(status) && !isOver;
+    if (!isOpen && !isOver && state !== FORBIDDEN) return false;
     table.entries.set(slot, JUDGED, rulesVersion);
     table.entries.readParties(slot, this.#flow);
     judgment.reset();
@@ -108,7 +107,7 @@ export class ConnectionReviews {
     if (isOpen) log.judged(slot, judgment);
     // A TCP connection that was reset stays ended, even if the rules allow the connection again.
     const mayResume = state === FORBIDDEN && this.#flow.protocol !== PROTO_TCP;
-    if (judgment.isAllowed ? mayResume : state === CLOSED) table.remove(slot);
+    if (judgment.isAllowed ? mayResume : isOver) table.remove(slot);
     return isOpen && !judgment.isAllowed;
   }
 
@@ -144,8 +143,7 @@ export function listConnections(
   flow.timeMs = nowMs;
   for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
     const status = entries.get(slot, STATUS);
-    const isStray = (status & (IS_PICKED_UP | SAID_OPEN)) === IS_PICKED_UP;
-    if (!isLive(status) || (status & IS_ORIGIN) === 0 || isStray) continue;
+    if (!isLive(status) || (status & IS_ORIGIN) === 0 || isUnconfirmed(status)) continue;
     const startMs = entries.startMs(slot);
     entries.readEvent(slot, flow);
     if (!table.isUsed(slot) || entries.startMs(slot) !== startMs) continue;

@@ -43,16 +43,39 @@ export const SAID_UNANSWERED: number = 1 << 21;
 export const NEEDS_ANSWER: number = 1 << 22;
 /** Flag of a connection whose entry holds a connect time. */
 export const IS_TIMED: number = 1 << 23;
+/**
+ * Flag of a TCP connection whose endpoint has gone. The endpoint returns if its node was only
+ * unreachable, and the server's packets then need the entry to count as replies.
+ */
+const IS_DORMANT: number = 1 << 24;
 
 const BOTH_FINS = CLIENT_FIN | SERVER_FIN;
 /** Timeout of an unanswered SYN, and the time for which closed and refused flows are remembered. */
 const BRIEF_TICKS = toTicks(10_000);
 /** Timeout of a flow that is no stream, equal to Linux's `nf_conntrack_udp_timeout`. */
 const EXCHANGE_TICKS = toTicks(30_000);
+/** Timeout of a dormant connection. */
+const DORMANT_TICKS = toTicks(3_600_000);
 
 /** Checks whether a connection has not ended. */
 export function isLive(status: number): boolean {
   return (status & STATE_MASK) <= ESTABLISHED;
+}
+
+/** Checks whether an entry may stem from leftover packets, so that no event has named the flow. */
+export function isUnconfirmed(status: number): boolean {
+  return (status & (IS_PICKED_UP | SAID_OPEN)) === IS_PICKED_UP;
+}
+
+/** Returns the status with which an established connection waits for its endpoint's return. */
+export function dormantStatus(status: number): number {
+  const dropped = SAID_OPEN | IS_TIMED | IS_SERVER_FIRST | USED_FAST_PATH;
+  return withState(status & ~dropped, NEW) | IS_PICKED_UP | IS_DORMANT;
+}
+
+/** Checks whether a connection waits for the return of its endpoint. */
+export function isDormant(status: number): boolean {
+  return (status & (STATE_MASK | IS_DORMANT)) === (NEW | IS_DORMANT);
 }
 
 /** Returns `status` with another state. */
@@ -80,6 +103,7 @@ export function nextStatus(status: number, tcpFlags: number, isFromClient: boole
 export function idleLimit(status: number, protocol: number): number {
   const state = status & STATE_MASK;
   if (state === FORBIDDEN) return flowIdleLimit(FLOW_DATAGRAM);
+  if (isDormant(status)) return DORMANT_TICKS;
   if (state > ESTABLISHED || (state === NEW && protocol === PROTO_TCP)) return BRIEF_TICKS;
   const isPing = (status & NEEDS_ANSWER) !== 0 && protocol !== PROTO_TCP;
   if (state !== ESTABLISHED || isPing) return EXCHANGE_TICKS;

@@ -30,7 +30,7 @@ const STRIPES = 512;
 const BITMAP = 1024;
 const PAGE_BYTES = 4096;
 /** Number of lines in a thread's cache of recent lookups. */
-const CACHE_BITS = 10;
+const CACHE_BITS = 12;
 /** Maximum steps of a lookup without the lock. A concurrent change can lead the lookup astray. */
 const STEPS_MAX = 32;
 
@@ -122,9 +122,13 @@ export class ConnectionTable {
     const line = lineOf(key);
     const cached = this.#cache[line] ?? 0;
     if (this.#matches(cached >> 1, key, (cached & 1) !== 0)) return cached >> 1;
+    return this.#findUncached(key, line);
+  }
+
+  #findUncached(key: FlowKey, line: number): number {
     const bucket = this.#bucketOf(key);
-    let slot = this.#search(key, bucket, STEPS_MAX);
-    if (slot === NO_CONNECTION) {
+    let slot = this.#search(key, bucket, this.#lock.isShared ? STEPS_MAX : this.capacity);
+    if (slot === NO_CONNECTION && this.#lock.isShared) {
       this.lock();
       slot = this.#search(key, bucket, this.capacity);
       this.unlock();
@@ -201,13 +205,13 @@ export class ConnectionTable {
 
   /** Compares a slot with a key, and sets `status` and `isFromClient` if the two match. */
   #matches(slot: number, key: FlowKey, isFromClient: boolean): boolean {
-    const stripe = slot % STRIPES;
-    const version = this.#lock.version(stripe);
+    const lock = this.#lock;
+    const version = lock.isShared ? lock.version(slot % STRIPES) : 0;
     // Check the bitmap first, because reading a free slot would allocate its page.
     if (!this.isUsed(slot) || !this.entries.matches(slot, key, isFromClient)) return false;
     this.status = this.entries.get(slot, STATUS);
     this.isFromClient = isFromClient;
-    return this.#lock.isAt(stripe, version);
+    return !lock.isShared || lock.isAt(slot % STRIPES, version);
   }
 
   #search(key: FlowKey, bucket: number, steps: number): number {

@@ -95,6 +95,24 @@ export class ConnectionTracker {
   }
 
   /**
+   * Accounts for an ordinary packet that changes no status, as most packets do. The packet must be
+   * no SYN, FIN, reset or echo request. Takes no lock if the connection exists.
+   *
+   * @returns false if the packet needs {@link follow}
+   */
+  followQuickly(key: FlowKey, bytes: number): boolean {
+    const { table } = this;
+    const slot = table.find(key);
+    if (slot === NO_CONNECTION) return false;
+    const state = table.status & (STATE_MASK | IS_SERVER_FIRST);
+    const isOneWay = state === NEW && table.isFromClient;
+    if ((state & STATE_MASK) !== ESTABLISHED && !isOneWay) return false;
+    table.entries.touch(slot, table.isFromClient, bytes, this.log.nowTicks);
+    this.slot = slot;
+    return true;
+  }
+
+  /**
    * Accounts for a packet of a known connection. Takes no lock unless the status changes.
    *
    * @param opens - True for a SYN or an echo request, which only a client sends.
@@ -109,8 +127,7 @@ export class ConnectionTracker {
     this.judgment.trialRule = entries.get(slot, TRIAL_RULE);
     if (opens && !(isFromClient && continuesOpening(status, key))) return 'unknown';
     if (!isLive(status)) return this.#followEnded(status, isFromClient);
-    entries.count(slot, isFromClient, 1, bytes);
-    entries.set(slot, LAST_SEEN, this.log.nowTicks);
+    entries.touch(slot, isFromClient, bytes, this.log.nowTicks);
     // A repeated SYN does not show that the client has received the reply.
     if (opens && tcpFlags !== 0) return 'known';
     if (nextStatus(status, tcpFlags, isFromClient) !== status) this.#advance(key, tcpFlags);

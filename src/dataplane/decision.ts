@@ -48,7 +48,10 @@ export class Decision {
   refusal: FlowRefusal = 'none';
   /** Number of the rule that refused the frame. */
   rule: number = NO_RULE;
-  /** Numbers of the rule that allows the frame's flow, and of a trial rule that would refuse it. */
+  /**
+   * Numbers of the rule that allows the frame's flow, and of a trial rule that would refuse the
+   * flow. Reliable only for the first packet of a flow, for a SYN and for a ping.
+   */
   allowRule: number = NO_RULE;
   trialRule: number = NO_RULE;
 

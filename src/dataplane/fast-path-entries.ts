@@ -137,8 +137,10 @@ export class FastPathEntries {
   /**
    * Counts the traffic of all entries, keeps their flows from expiring, and removes idle entries.
    * Only one packet thread needs to call this.
+   *
+   * @param isServing - False while the previous agent's entries must go on forwarding.
    */
-  sweep(nowMs: number): void {
+  sweep(nowMs: number, isServing = true): void {
     const { table, mesh } = this.#deps;
     const { key } = this.#entry.from;
     const now = toTicks(nowMs);
@@ -149,7 +151,7 @@ export class FastPathEntries {
         const hadTraffic = this.#collect(slot, now);
         if (hadTraffic) mesh.refresh(key, nowMs);
         // Changed rules would not find an entry without a connection.
-        if (hadTraffic && !this.#countForConnection()) table.remove(slot);
+        if (hadTraffic && !this.#countForConnection() && isServing) table.remove(slot);
         const limit = protocolOf(key.owner) === PROTO_TCP ? TCP_IDLE_TICKS : DATAGRAM_IDLE_TICKS;
         if (table.idleTicks(slot, now) > limit) table.remove(slot);
       }

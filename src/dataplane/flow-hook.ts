@@ -21,6 +21,7 @@ import {
   PROTO_TCP,
   TCP_FIN,
   TCP_RST,
+  TCP_SYN,
 } from '../core/packet.ts';
 import { ACTION_REVERSE } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
@@ -35,6 +36,7 @@ import type { Switch } from './switch.ts';
 
 /** First port of Linux's default `ip_local_port_range`. */
 const EPHEMERAL_PORT_MIN = 32_768;
+const TCP_EVENTS = TCP_SYN | TCP_FIN | TCP_RST;
 /** Refusals by the index of a drop reason. Other drops concern single packets, not flows. */
 const REFUSAL_OF_DROP: readonly (FlowRefusal | undefined)[] = DROP_REASONS.map((reason) =>
   FLOW_REFUSALS.find((refusal) => refusal === reason),
@@ -78,10 +80,14 @@ export class FlowHook {
   /** Checks the switch's current decision, and replaces it if the flow is refused. */
   check(sender: Port | undefined, nowMs: number): void {
     const packet = this.#packet;
+    const tracker = this.#tracker;
     const { action } = this.#decide.decision;
+    tracker.log.setTime(nowMs);
+    const isOrdinary = (packet.tcpFlags & TCP_EVENTS) === 0 && !packet.isIcmp && !packet.isFragment;
+    const isForwarded = action === 'port' || action === 'vtep';
+    if (isOrdinary && isForwarded && tracker.followQuickly(this.#key(), packet.length)) return;
     this.#sender = sender;
-    this.#tracker.log.setTime(nowMs);
-    if (action === 'drop' || action === 'back') this.#checkUnforwarded();
+    if (!isForwarded) this.#checkUnforwarded();
     else if (packet.isLaterFragment) this.#checkLaterFragment();
     else if (packet.isIcmp && isIcmpError(packet)) this.#checkError();
     else this.#checkPacket();
@@ -243,7 +249,9 @@ export class FlowHook {
 
   #addVipWithoutBackend(): void {
     const flow = this.#flow;
-    flow.hasVip = this.#deps.mesh.isVip(flow.scope, flow.server);
+    const { mesh } = this.#deps;
+    flow.hasVip =
+      mesh.isVip(flow.scope, flow.server) || mesh.isVip(scopeOf(mesh.key.owner), flow.server);
     flow.vip.copy(flow.server);
     if (flow.hasVip) flow.flags |= HAS_VIP;
   }

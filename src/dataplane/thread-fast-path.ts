@@ -73,7 +73,7 @@ export class ThreadFastPath {
 
   /** Passes the entries' traffic on to the counters and the flow table, and expires entries. */
   sweep(nowMs: number): void {
-    if (this.#options.place.index === 0) this.#entries.sweep(nowMs);
+    if (this.#options.place.index === 0) this.#entries.sweep(nowMs, this.#isServing);
   }
 
   setTap(tap: MissTap | undefined): void {

@@ -3,10 +3,16 @@ import {
   ConnectionTracker,
   type ConnectionTrackerDeps,
 } from '../connections/connection-tracker.ts';
-import type { FlowJudge } from '../connections/flow-judge.ts';
+import type { FlowEnd } from '../connections/flow-event.ts';
+import type { FlowJudge, FlowParties } from '../connections/flow-judge.ts';
+import { PROTO_TCP } from '../core/packet.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
 import { FlowHook } from './flow-hook.ts';
 import { FlowRefuser, type FlowRefuserDeps } from './flow-refuser.ts';
+import type { Switch } from './switch.ts';
+
+/** Time after the start by which gossip has announced all endpoints that still exist. */
+const ADOPTION_MS = 30_000;
 
 export interface ThreadTrackingDeps extends ConnectionTrackerDeps, FlowRefuserDeps {
   readonly judge: FlowJudge;
@@ -16,12 +22,14 @@ export interface ThreadTrackingDeps extends ConnectionTrackerDeps, FlowRefuserDe
 export class ThreadTracking {
   readonly tracker: ConnectionTracker;
   readonly #judge: FlowJudge;
+  readonly #networks: Switch['networks'];
   readonly #refuser: FlowRefuser;
   readonly #reviews: ConnectionReviews;
   readonly #isFirst: boolean;
   /** Generation of the judge at the end of the last batch of commands. */
   #generation: number;
   #isServing = false;
+  #adoptionEndMs = Number.POSITIVE_INFINITY;
 
   /** @param isFirst - True for the thread that has adopted the table, before the others start. */
   constructor(deps: ThreadTrackingDeps, isFirst: boolean) {
@@ -30,6 +38,7 @@ export class ThreadTracking {
     this.tracker = tracker;
     this.#judge = deps.judge;
     this.#generation = deps.judge.generation;
+    this.#networks = deps.decide.networks;
     this.#refuser = refuser;
     this.#reviews = new ConnectionReviews(tracker);
     this.#isFirst = isFirst;
@@ -40,6 +49,7 @@ export class ThreadTracking {
   /** Judges the connections of the previous agent. Call before the first packet. */
   serve(nowMs: number): void {
     this.#isServing = true;
+    this.#adoptionEndMs = nowMs + ADOPTION_MS;
     this.tracker.log.setTime(nowMs);
     this.#judgeAgain();
   }
@@ -52,7 +62,9 @@ export class ThreadTracking {
     if (!this.#isServing) return;
     this.tracker.log.setTime(nowMs);
     if (changes.hasDepartures) {
-      this.#reviews.removeEndpoints((scope, address) => changes.hasDeparted(scope, address));
+      this.#reviews.endOrphans(({ scope, client, server }) =>
+        endOf(changes.hasDeparted(scope, client), changes.hasDeparted(scope, server)),
+      );
     }
     if (hasNewRules) this.#judgeAgain();
   }
@@ -60,10 +72,28 @@ export class ThreadTracking {
   /** Reports unanswered flows, and removes idle ones. */
   sweep(nowMs: number): void {
     this.tracker.log.setTime(nowMs);
-    if (this.#isFirst && this.#isServing) this.#reviews.sweep();
+    if (!this.#isFirst || !this.#isServing) return;
+    this.#reviews.sweep();
+    if (nowMs < this.#adoptionEndMs) return;
+    this.#adoptionEndMs = Number.POSITIVE_INFINITY;
+    this.#reviews.endOrphans((flow) => this.#endOfAdopted(flow));
+  }
+
+  /** Finds the endpoint that a TCP connection has lost while no agent ran. Other flows time out. */
+  #endOfAdopted(flow: FlowParties): FlowEnd {
+    if (flow.protocol !== PROTO_TCP) return 'none';
+    const network = this.#networks.get(flow.scope);
+    const isClientTask = !flow.isFromHost && !flow.isRouted;
+    const isClientGone = isClientTask && network?.find(flow.client) === undefined;
+    return endOf(isClientGone, network?.find(flow.server) === undefined);
   }
 
   #judgeAgain(): void {
     this.#reviews.judgeAgain(this.#judge, (flow, key) => this.#refuser.provoke(flow, key));
   }
+}
+
+function endOf(isClientGone: boolean, isServerGone: boolean): FlowEnd {
+  if (isServerGone) return 'server-gone';
+  return isClientGone ? 'client-gone' : 'none';
 }

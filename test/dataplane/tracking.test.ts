@@ -402,3 +402,26 @@ inBothFamilies(
   },
   32,
 );
+
+inBothFamilies('a connection continues when its unreachable server returns', (t, node) => {
+  node.setRules(refusing(7, ({ serverPort, isGuessed }) => serverPort !== 80 || isGuessed));
+  node.connect(REMOTE, BLUE, REMOTE);
+  node.lines();
+  const changes = new TableChanges();
+  changes.departed(BLUE, namesOf('remote'));
+  node.tracking.thread.follow(changes, node.nowMs);
+  t.same(node.wait(600_000), [`end server-gone ${ALICE}>${REMOTE}`]);
+  t.same(node.tracking.open(node.nowMs), []);
+  t.equal(node.send(BLUE, REMOTE, ALICE, ACK), 'port alice');
+  t.same(node.lines(), [`open ${ALICE}>${REMOTE}`]);
+});
+
+inBothFamilies('the next agent ends the connections of endpoints that have gone', (t, node) => {
+  node.connect(BOB);
+  node.connect(REMOTE, BLUE, REMOTE);
+  node.tracking = new TestTracking(node.world, undefined, node.tracking.memory);
+  node.world.decide.networks.get(BLUE)?.delete(namesOf('remote').address);
+  node.tracking.thread.serve(node.nowMs);
+  t.same(node.wait(5_000), [], 'gossip may still announce the endpoint');
+  t.same(node.wait(30_000), [`end server-gone ${ALICE}>${REMOTE}`]);
+});

@@ -23,6 +23,7 @@ import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
 import { protocolOf, scopeOf } from '../../src/routing-mesh/flow-key.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
+import { refusing } from '../dataplane/test-tracking.ts';
 import { BLUE, namesOf, RED, toIpv6, VIPS } from '../dataplane/world.ts';
 import { endpointText } from '../routing-mesh/packets.ts';
 import { readMac } from '../support/macs.ts';
@@ -47,6 +48,7 @@ import {
   establish,
   type FlowKind,
   frameOf,
+  kindText,
   replyTo,
   request,
   STALE_MAC,
@@ -463,5 +465,56 @@ test('the next agent keeps the flows that the entries served, and counts only ne
   next.apply(cluster(4));
   t.equal(deliveryText(warmUp(next, forward)), delivery, 'the flow keeps its changed source port');
   t.equal(table.size, 1);
+  t.end();
+});
+
+test("an entry's traffic counts for its connection, also just before a reset", (t) => {
+  for (const kind of allKinds(4).filter(({ route }) => route.includes('local task'))) {
+    const thread = start();
+    const [forward] = establish(thread, kind);
+    const bytes = (): number[] => {
+      const [line = ''] = thread.tracking.open(thread.nowMs).slice(-1);
+      return (/(\d+)\/(\d+)$/.exec(line) ?? []).slice(1).map(Number);
+    };
+    const before = bytes();
+    if (before.length === 0) continue; // The client is on another node.
+    for (const slot of slots()) countHits(memory, slot, 5, 5_000);
+    thread.wait(1_000);
+    t.strictSame(
+      bytes(),
+      before.map((count) => count + 5_000),
+      kindText(kind),
+    );
+    if (kind.protocol !== 'tcp') continue;
+    for (const slot of slots()) countHits(memory, slot, 1, 70_000);
+    thread.send(forward.sender, frameOf(forward, { tcpFlags: TCP_RST }));
+    const serverBytes = (before[1] ?? 0) + 75_000;
+    t.match(thread.tracking.events().at(-1), {
+      end: 'client-reset',
+      serverBytes,
+      usedFastPath: true,
+    });
+  }
+  t.end();
+});
+
+test('a new rule removes the entries of the flows that it forbids, and no others', (t) => {
+  for (const kind of allKinds(4)) {
+    const thread = start();
+    const [forward] = establish(thread, kind);
+    const entries = table.size;
+    thread.tracking.setRules(
+      refusing(7, () => false),
+      thread.nowMs,
+    );
+    const kept = table.size;
+    thread.tracking.setRules(refusing(7), thread.nowMs);
+    const left = table.size;
+    t.strictSame(
+      [kept, left, warmUp(thread, forward), table.size],
+      [entries, 0, undefined, 0],
+      kindText(kind),
+    );
+  }
   t.end();
 });

@@ -1,0 +1,67 @@
+// Worker thread that opens, uses and closes connections in a shared table.
+import { isMainThread, parentPort, workerData } from 'node:worker_threads';
+import { IS_ORIGIN, NEEDS_ANSWER } from '../../src/connections/connection-status.ts';
+import { ConnectionTable } from '../../src/connections/connection-table.ts';
+import { ConnectionTracker, NewFlow } from '../../src/connections/connection-tracker.ts';
+import { FlowEventRing } from '../../src/connections/flow-event-ring.ts';
+import { PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
+
+export interface HammerTask {
+  readonly memory: SharedArrayBuffer;
+  readonly events: SharedArrayBuffer;
+  readonly capacity: number;
+  /** Number of the thread, which is also the address of its client. */
+  readonly client: number;
+  readonly connections: number;
+}
+
+/** Number of connections that one thread keeps open. */
+const OPEN_AT_ONCE = 8;
+
+/** Runs the connections of one thread. Returns the number of packets that missed their connection. */
+export function hammer(task: HammerTask): number {
+  const { capacity, client, connections } = task;
+  const memory = new Uint8Array(task.memory);
+  const table = new ConnectionTable({
+    memory,
+    capacity,
+    hashKey: new Uint8Array(8),
+    sharing: 'further',
+  });
+  const tracker = new ConnectionTracker({
+    table,
+    events: new FlowEventRing(task.events),
+    nowUs: () => 0,
+  });
+  const flow = new NewFlow();
+  const reply = new FlowKey();
+  const select = (index: number): void => {
+    flow.key.owner = packOwner(1, PROTO_TCP);
+    flow.key.source.setIpv4(client);
+    flow.key.destination.setIpv4(99);
+    flow.key.ports = packPorts(index & 0xffff, 80);
+    flow.setEnds(flow.key);
+    reply.setReplyTo(flow.key);
+  };
+  let missed = 0;
+  const send = (key: FlowKey, tcpFlags: number): void => {
+    if (tracker.follow(key, tcpFlags, false, 10) !== 'known') missed += 1;
+  };
+  flow.flags = IS_ORIGIN | NEEDS_ANSWER;
+  for (let index = 0; index < connections + OPEN_AT_ONCE; index++) {
+    if (index < connections) {
+      select(index);
+      tracker.follow(flow.key, TCP_SYN, true, 0);
+      tracker.open(flow);
+      send(reply, TCP_SYN | TCP_ACK);
+      send(flow.key, TCP_ACK);
+    }
+    if (index < OPEN_AT_ONCE) continue;
+    select(index - OPEN_AT_ONCE);
+    send(reply, TCP_RST);
+  }
+  return missed;
+}
+
+if (!isMainThread) parentPort?.postMessage(hammer(workerData));
