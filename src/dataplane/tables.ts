@@ -290,7 +290,10 @@ export class Tables {
     network.set(endpoint);
     this.rules.endpointChanged();
     this.changes.endpoint(endpoint);
-    for (const conflict of conflicts) this.#released(conflict);
+    for (const conflict of conflicts) {
+      if (conflict.peer !== peer) this.changes.departed(command.vni, conflict);
+      this.#released(conflict);
+    }
   }
 
   #removeEndpoint({ vni, address, vtep }: Command<'removeEndpoint'>): void {
