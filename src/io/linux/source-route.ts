@@ -6,6 +6,8 @@ import { IpCommand } from './ip-command.ts';
 export interface SourceRoute {
   readonly device: string;
   readonly address: Ip;
+  /** Subnet of `address`, such as `10.0.1.0/24`. */
+  readonly subnet: string;
   /** Next hop on the link of `device`, in the same family as `address`. */
   readonly gateway: Ip;
   /** Number of the routing table, which must be unique to the interface. */
@@ -21,12 +23,14 @@ export interface SourceRoute {
  */
 export async function setSourceRoute(
   netns: string,
-  { device, address, gateway, table }: SourceRoute,
+  { device, address, subnet, gateway, table }: SourceRoute,
   ip: IpCommand = new IpCommand(),
 ): Promise<void> {
   const family = isIpv6(address) ? 6 : 4;
   const route = `route replace default via ${formatIp(gateway)} dev ${device} table ${table}`;
-  await ip.batch(netns, [route], family);
+  // Peers take a packet that came through the gateway for that of a client outside the overlay.
+  const onLink = `route replace ${subnet} dev ${device} table ${table}`;
+  await ip.batch(netns, [onLink, route], family);
   const rule = `rule add from ${formatIp(address)} lookup ${table} priority ${table}`;
   try {
     await ip.batch(netns, [rule], family);

@@ -3,7 +3,7 @@ import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../co
 import { parseIpv6Cidr } from '../../core/cidr.ts';
 import { type Ip, parseIpv6 } from '../../core/ip.ts';
 import { canHaveIpv6, configureInterface, type InterfaceIpv6 } from '../../io/linux/netns.ts';
-import { setSourceRoute } from '../../io/linux/source-route.ts';
+import { type SourceRoute, setSourceRoute } from '../../io/linux/source-route.ts';
 import type {
   AddressAssignment,
   NetworkAssignment,
@@ -200,19 +200,19 @@ async function setSourceRoutes(
   netns: string,
   device: string,
   table: number,
-  routes: readonly { readonly address: Ip; readonly gateway: Ip }[],
+  routes: readonly Omit<SourceRoute, 'device' | 'table'>[],
 ): Promise<void> {
   for (const route of routes) await setSourceRoute(netns, { device, table, ...route });
 }
 
 function sourceRoutesOf(
-  { gateway, gateway6 }: NetworkAssignment,
+  { subnet, gateway, subnet6, gateway6 }: NetworkAssignment,
   address: Ip,
   address6: Ip | undefined,
-): { readonly address: Ip; readonly gateway: Ip }[] {
-  const route = { address, gateway: parseIpv4(gateway) };
-  if (address6 === undefined || gateway6 === undefined) return [route];
-  return [route, { address: address6, gateway: parseIpv6(gateway6) }];
+): Omit<SourceRoute, 'device' | 'table'>[] {
+  const route = { address, subnet, gateway: parseIpv4(gateway) };
+  if (address6 === undefined || subnet6 === undefined || gateway6 === undefined) return [route];
+  return [route, { address: address6, subnet: subnet6, gateway: parseIpv6(gateway6) }];
 }
 
 function ownerOf(task: TaskAssignment): EndpointOwner {
