@@ -1,9 +1,4 @@
-import {
-  type FlowJudge,
-  type FlowParties,
-  type Judgment,
-  NO_RULE,
-} from '../connections/flow-judge.ts';
+import { type FlowJudge, FlowParties, type Judgment, NO_RULE } from '../connections/flow-judge.ts';
 import { AddressWords } from '../core/address-words.ts';
 import type { Endpoint, Network } from '../vxlan/fdb.ts';
 import { type CompiledNetwork, type RuleChange, RuleQuestion, RuleTable } from './rule-table.ts';
@@ -17,6 +12,7 @@ export class RuleJudge implements FlowJudge {
   readonly #networks: ReadonlyMap<number, AnyNetwork>;
   readonly #table = new RuleTable();
   readonly #question = new RuleQuestion();
+  readonly #reversed = new FlowParties();
   /** IPv6 addresses of the clients. The map is BOUNDED by the number of endpoints. */
   readonly #words6 = new WeakMap<AnyEndpoint, AddressWords>();
 
@@ -36,8 +32,33 @@ export class RuleJudge implements FlowJudge {
   }
 
   judge(flow: FlowParties, judgment: Judgment): void {
+    if (this.#table.isEmpty) return;
+    // A sender can choose ports that make its segment look like a reply. Such a segment passes only
+    // if the sender may open the flow itself. The real client's next segment restores a lost entry.
+    if (flow.isReversed) {
+      this.#judgeDirection(this.#reverse(flow), judgment);
+      if (!judgment.isAllowed) {
+        postpone(judgment);
+        return;
+      }
+      judgment.reset();
+    }
+    this.#judgeDirection(flow, judgment);
+  }
+
+  /** Returns the flow that the guessed server would have opened. */
+  #reverse(flow: FlowParties): FlowParties {
+    const reversed = this.#reversed;
+    reversed.scope = flow.scope;
+    reversed.protocol = flow.protocol;
+    reversed.client.copy(flow.server);
+    reversed.server.copy(flow.client);
+    reversed.serverPort = flow.clientPort;
+    return reversed;
+  }
+
+  #judgeDirection(flow: FlowParties, judgment: Judgment): void {
     const table = this.#table;
-    if (table.isEmpty) return;
     const network = table.network(flow.scope);
     const fdb = this.#networks.get(flow.scope);
     if (network === undefined || fdb === undefined) return;

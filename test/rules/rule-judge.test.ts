@@ -90,6 +90,13 @@ test('a flow waits while a party is unknown, unless the rules allow any such par
   t.end();
 });
 
+test('a segment that only looks like a reply needs the right to open the flow', (t) => {
+  const reversed = { isGuessed: true, isReversed: true, clientPort: 40_000 };
+  t.equal(rigWith({ allowFrom: 'none' }).ask(DB, WEB, reversed), 'pending');
+  t.equal(rigWith({ allowFrom: 'web' }).ask(DB, WEB, reversed), 'allow');
+  t.end();
+});
+
 test('rules on trial only name the rule that would refuse', (t) => {
   t.equal(rigWith({ trialAllowFrom: 'none' }).ask(WEB, DB), 'allow trial db/not-in-allow-from');
   t.equal(rigWith({ denyFrom: 'web', trialDenyFrom: '' }).ask(WEB, DB), 'deny db/deny-from=web');
