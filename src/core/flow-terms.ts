@@ -220,13 +220,14 @@ function partyMatcher(values: readonly string[]): Test<FlowParty> {
 /** Returns a function that checks the names of a party against values of `from`, `to` or `with`. */
 export function partyNameMatcher(values: readonly string[]): Test<PartyNames> {
   const isWanted = nameMatcher(values);
-  const wantsHosts = values.includes('host');
+  const [wantsHosts, wantsContainers] = [values.includes('host'), values.includes('containers')];
   return (party) =>
     isWanted(party.name) ||
     isWanted(party.task) ||
     isWanted(party.serviceId) ||
     isWanted(party.taskId) ||
-    (wantsHosts && party.kind === 'host');
+    (wantsHosts && party.kind === 'host') ||
+    (wantsContainers && party.kind === 'container');
 }
 
 /** Returns a function that compares a name with patterns, in which `*` stands for any text. */

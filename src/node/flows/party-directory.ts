@@ -26,7 +26,7 @@ const SHORT_ID_CHARS = 12;
 
 /** Side of the pairs in which a party counts. */
 export interface Side extends PairSide {
-  /** True after the removal of the side's service. */
+  /** True after the removal of the side's service or node. */
   isRemoved: boolean;
 }
 
@@ -79,7 +79,7 @@ export class PartyDirectory {
   readonly #touched = new Map<string, readonly [networkId: string, serviceId: string]>();
   /** Sides by service id. BOUNDED by the assignments and DEPARTED_MAX. */
   readonly #services = new Map<string, Side>();
-  /** Hosts by node id. BOUNDED by the nodes of the cluster. */
+  /** Hosts by name. BOUNDED by the nodes of the cluster. */
   #hosts = new Map<string, Party>();
   /** VIPs and the addresses of hosts. BOUNDED by the assignments and the nodes. */
   #fixed = new AddressMap<Party>();
@@ -130,6 +130,7 @@ export class PartyDirectory {
     this.update();
     const current = [...this.#places.values()].flatMap((place) => [...place.values()]);
     return [
+      this.#containers,
       ...Array.from(this.#services.values(), serviceNames),
       ...[...current, ...this.#departed].map((resident) => this.#partyOf(resident).names),
       ...[...this.#hosts.values(), this.#outside, this.#unknown].map(({ names }) => names),
@@ -213,9 +214,9 @@ export class PartyDirectory {
     this.#fixed = new AddressMap();
     this.#subnets = new SubnetMap();
     const addHost = (id: string, name: string, addresses: readonly Ip[]): void => {
-      const known = this.#hosts.get(id) ?? before.get(id);
-      const party = known?.names.node === name ? known : hostParty(id, name);
-      this.#hosts.set(id, party);
+      // Hosts with the same name share a side, because metrics need unique labels.
+      const party = hostParty(id, name, (this.#hosts.get(name) ?? before.get(name))?.side);
+      this.#hosts.set(name, party);
       for (const address of addresses) this.#fixed.set(address, party);
     };
     for (const { node, hostname, address } of view.hosts()) {
@@ -224,6 +225,7 @@ export class PartyDirectory {
     const gateways = networks.flatMap(({ gateway, gateway6 }) => [gateway, gateway6]);
     const own = present(['127.0.0.1', '::1', ingressAddress, ingressAddress6, ...gateways]);
     addHost(self.id, self.name, own.map(parseIp));
+    for (const [name, { side }] of before) side.isRemoved = !this.#hosts.has(name);
     for (const { name, subnet, subnet6 } of networks) {
       for (const text of present([subnet, subnet6])) {
         this.#subnets.set(parseIpCidr(text), { ...this.#unknown, network: name });
@@ -312,8 +314,8 @@ export function anonymous(kind: 'outside' | 'unknown'): Party {
   return { names: { kind, name: kind }, side: { kind, name: kind, isRemoved: false } };
 }
 
-function hostParty(nodeId: string, node: string): Party {
-  const side: Side = { kind: 'host', name: `host:${node}`, isRemoved: false };
+function hostParty(nodeId: string, node: string, known: Side | undefined): Party {
+  const side: Side = known ?? { kind: 'host', name: `host:${node}`, isRemoved: false };
   return { names: { kind: 'host', name: side.name, node, nodeId }, side };
 }
 

@@ -3,7 +3,10 @@ import { FLOW_ENDS, FLOW_REFUSALS } from '../../../src/connections/flow-event.ts
 import { PROTO_ICMPV6, PROTO_UDP } from '../../../src/core/packet.ts';
 import { mergePairs } from '../../../src/core/pair-statistics.ts';
 import { FLOW_ENDS as RECORDED_ENDS } from '../../../src/core/recorded-flow.ts';
+import { Metrics } from '../../../src/io/metrics.ts';
+import { addPairMetrics } from '../../../src/node/flows/pair-metrics.ts';
 import { PAIRS_MAX } from '../../../src/node/flows/pair-table.ts';
+import { VTEP_KEY } from '../../../src/node/tables/announcements.ts';
 import { DB, DB_VIP, FlowRig, INGRESS_VIP, RULE, START_MS, service, WEB } from './flow-rig.ts';
 
 const REFUSED = { kind: 'refused', refusal: 'rule', rule: RULE } as const;
@@ -76,6 +79,7 @@ test('parties that are not tasks have names', async (t) => {
       'task web db.1',
     ],
   );
+  t.match(await node.find('from:containers'), [{ source: { name: 'toolbox' } }]);
 });
 
 test('a flow keeps the names of its start after its address has a new holder', async (t) => {
@@ -143,7 +147,10 @@ test('an unknown name is an error with a suggestion', async (t) => {
   });
   await t.rejects(node.find('network:ap'), /a network named "ap": did you mean app\?$/);
   await t.rejects(node.find('node:nowhere'), /a node named "nowhere"$/);
-  t.same(await node.find('from:x*,host,host:b,outside,web.1,10.9.9.9 node:a network:app'), []);
+  t.same(
+    await node.find('from:x*,containers,host,host:b,outside,web.1,10.9.9.9 node:a network:app'),
+    [],
+  );
 });
 
 test('a pair counts each flow once, and the bytes of open flows as they grow', async (t) => {
@@ -214,5 +221,31 @@ test('pairs beyond the limit share one pair, and removed services make room', as
   t.same(
     (await node.flows.pairs()).map(({ source, destination }) => source.name + destination.name),
     ['s0s0', 's0s23', 's23s0', 'otherother'],
+  );
+});
+
+test('the metrics have one series per pair, also after a node has left and returned', async (t) => {
+  const rig = new FlowRig();
+  const node = rig.start('a');
+  const fromHost = { from: '192.0.2.2', isFromHost: true, connectUs: 3_000 };
+  node.report(fromHost);
+  node.view.drop('b-id');
+  node.report(REFUSED);
+  const value = { address: '192.0.2.2', port: 4789, hostname: 'b' };
+  node.view.change({ node: 'b-id', added: [{ key: VTEP_KEY, value }], changed: [], removed: [] });
+  node.report(fromHost);
+  const metrics = new Metrics();
+  addPairMetrics(metrics, () => node.flows.history);
+  const wanted = /^weft_(pair_connect_seconds_(count|bucket.*"0.00)|.*(verdict="refused"|"rule"))/;
+  t.same(
+    (await metrics.text()).split('\n').filter((line) => wanted.test(line)),
+    [
+      'weft_pair_flows_total{source="web",destination="db",verdict="refused"} 1',
+      'weft_pair_flows_total{source="(host:b)",destination="db",verdict="refused"} 0',
+      'weft_flow_refusals_total{reason="rule"} 1',
+      'weft_pair_connect_seconds_bucket{source="(host:b)",destination="db",le="0.001"} 0',
+      'weft_pair_connect_seconds_bucket{source="(host:b)",destination="db",le="0.005"} 1',
+      'weft_pair_connect_seconds_count{source="(host:b)",destination="db"} 1',
+    ],
   );
 });
