@@ -116,6 +116,12 @@ function addDropMetrics(metrics: Metrics, node: () => Node | undefined): void {
     read: () =>
       (node()?.rules.refusals() ?? []).map(({ count, ...labels }) => ({ labels, value: count })),
   });
+  metrics.addValue({
+    name: 'weft_untracked_packets_total',
+    kind: 'counter',
+    help: 'Packets of flows that found the connection table full, and therefore have no record.',
+    read: () => node()?.dataPlane.counters.traffic()['untracked-packets'],
+  });
   metrics.add({
     name: 'weft_answers_total',
     kind: 'counter',
