@@ -1,9 +1,9 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DashboardState } from '../../../src/core/dashboard-types.ts';
+import { readLines } from '../../../src/core/json-lines.ts';
 import { isForThisHost } from '../../../src/io/host-header.ts';
 import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
-import { readLines } from '../../../src/manager/http/json-lines.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
 import {
   type DashboardSource,

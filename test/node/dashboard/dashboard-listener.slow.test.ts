@@ -3,8 +3,8 @@ import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { readLines } from '../../../src/core/json-lines.ts';
 import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
-import { readLines } from '../../../src/manager/http/json-lines.ts';
 import type { DashboardHost, DashboardNode } from '../../../src/node/dashboard/dashboard-host.ts';
 import {
   CONNECTIONS_MAX,
