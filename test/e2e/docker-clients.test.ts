@@ -167,7 +167,7 @@ async function keepAccess(t: Test, { lab, manager }: EngineCluster): Promise<voi
     '5433:5433',
     'shop_db',
   );
-  await t.rejects(deploy('tier: data'), { stderr: /would open the restricted port 5432\/tcp/ });
+  await t.rejects(deploy('tier: data'), /would open the restricted port 5432\/tcp/);
   const { stdout } = await manager.weft('service', 'inspect', '--pretty', 'shop_db');
   t.match(stdout, /PublishedPort = 5432\n(?: {2}.*\n)* {2}On = 127.0.0.1/);
   t.match(stdout, /Allow from:\tweb,hosts/);

@@ -18,8 +18,8 @@ import {
   type Row,
   shortId,
 } from '../output/output.ts';
+import { formatPorts } from '../output/port-list.ts';
 import { prettyService } from '../output/pretty-service.ts';
-import { formatPorts } from '../spec/publish-flags.ts';
 import { isGlobal, isJob, modeOf, replicasOf } from '../spec/service-mode.ts';
 import { readClosedPorts } from './port-progress.ts';
 import { addCreateCommand } from './service-create.ts';

@@ -17,7 +17,7 @@ import {
   type Row,
   shortId,
 } from '../output/output.ts';
-import { formatPorts } from '../spec/publish-flags.ts';
+import { formatPorts } from '../output/port-list.ts';
 import { closedPortsText } from './port-progress.ts';
 
 /** Columns of `service ps`, `node ps` and `stack ps`, as in Docker. */
