@@ -174,6 +174,26 @@ export async function readNftCounters(table: string): Promise<ReadonlyMap<string
   });
 }
 
+/**
+ * Reads the elements of named sets of an `inet` table, in nft syntax. A missing set is empty.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNftElements(
+  table: string,
+  sets: readonly Pick<ElementSet, 'name' | 'type'>[],
+): Promise<readonly (readonly string[])[]> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const found: string[][] = [];
+    for (const { name, type } of sets) {
+      const names = [attributeText(NFTA_TABLE, table), attributeText(NFTA_SET_ELEM_LIST_SET, name)];
+      const lists = await find(socket, NFT_MSG_GETSETELEM, [headerOf('inet'), ...names], true);
+      found.push(elementsIn(lists ?? []).map((element) => elementText(element, type)));
+    }
+    return found;
+  });
+}
+
 function isCounter({ body }: NetlinkMessage): boolean {
   const type = attributesOf(body, NFGENMSG_BYTES).get(NFTA_OBJ_TYPE);
   return type !== undefined && viewOf(type).getUint32(0) === NFT_OBJECT_COUNTER;

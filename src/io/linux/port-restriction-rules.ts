@@ -39,6 +39,26 @@ const FAMILIES = [
   { nfproto: 'ipv6', header: 'ip6', has: (text: string) => text.includes(':') },
 ] as const;
 
+/** nftables set of the clients that were refused in the last seconds. */
+export interface RefusedSet {
+  readonly name: string;
+  readonly protocol: PublishedPort['protocol'];
+  readonly header: 'ip' | 'ip6';
+  /** Type of the elements: the client's address and port, and the published port. */
+  readonly type: string;
+}
+
+export const REFUSED_SETS: readonly RefusedSet[] = (['tcp', 'udp'] as const).flatMap((protocol) =>
+  FAMILIES.map(({ nfproto, header }) => ({
+    name: `refused-${protocol}-${nfproto}`,
+    protocol,
+    header,
+    type: `${nfproto}_addr . inet_service . inet_service`,
+  })),
+);
+/** Maximum number of clients in each of {@link REFUSED_SETS}. Further clients are only counted. */
+const REFUSED_MAX = 128;
+
 /** Groups the restricted ports among `ports`. The order of `ports` does not affect the result. */
 export function restrictedGroups(ports: readonly PublishedPort[]): RestrictedGroup[] {
   const restricted = ports
@@ -83,11 +103,16 @@ export function renderRestrictions(groups: readonly RestrictedGroup[]): string {
   );
   return [
     ...groups.map(({ name }) => `  counter ${name} {\n  }\n`),
+    ...REFUSED_SETS.map(
+      ({ name, type }) =>
+        `  set ${name} {\n    type ${type}; flags dynamic; timeout 3s; size ${REFUSED_MAX};\n  }\n`,
+    ),
+    chain('refuse', [...REFUSED_SETS.map(renderNote), 'accept']),
     ...groups.flatMap((group) => {
       const count = `counter name "${group.name}"`;
       const end = group.protocol === 'tcp' ? 'meta l4proto tcp reject with tcp reset' : 'drop';
       return [
-        chain(`admit-${group.name}`, checks(group.restriction, `${count} accept`)),
+        chain(`admit-${group.name}`, checks(group.restriction, `${count} goto refuse`)),
         chain(`recheck-${group.name}`, checks(group.restriction, `${count} ${end}`)),
       ];
     }),
@@ -101,6 +126,10 @@ export function renderRestrictions(groups: readonly RestrictedGroup[]): string {
       ]),
     ),
   ].join('');
+}
+
+function renderNote({ name, protocol, header }: RefusedSet): string {
+  return `add @${name} { ${header} saddr . ${protocol} sport . ${protocol} dport }`;
 }
 
 function dispatch(prefix: string, groups: readonly RestrictedGroup[]): string[] {

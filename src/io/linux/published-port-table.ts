@@ -8,7 +8,7 @@ import { formatRestriction } from '../../core/port-restrictions.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from './conntrack.ts';
 import { readOwnSysctl, readSysctl, type Sysctls, writeSysctls } from './netns.ts';
-import { readNftCounters } from './nft-reader.ts';
+import { readNftCounters, readNftElements } from './nft-reader.ts';
 import { NftTable } from './nft-table.ts';
 import {
   type FastPathVtep,
@@ -18,6 +18,7 @@ import {
 } from './nftables.ts';
 import {
   formatGroupPorts,
+  REFUSED_SETS,
   type RestrictedGroup,
   restrictedGroups,
   subnetOf,
@@ -62,6 +63,13 @@ interface Published {
   /** Published ports and gateway addresses, converted to elements of nftables maps and sets. */
   readonly elements: readonly ElementSet[];
   readonly restricted: readonly RestrictedGroup[];
+}
+
+/** Client that a restricted port has refused. */
+export interface RefusedClient {
+  readonly address: Ip;
+  readonly sourcePort: number;
+  readonly port: PublishedPort;
 }
 
 /** Count of the connections and packets that a restriction of published ports has refused. */
@@ -222,7 +230,7 @@ export class PublishedPortTable {
   /** Returns the refusals of each restriction. */
   async refusals(): Promise<readonly PortRefusals[]> {
     let refusals: readonly PortRefusals[] = [];
-    if (!this.#published?.restricted.length) return refusals;
+    if (!this.hasRestrictions) return refusals;
     await this.#serially(async () => {
       const counts = await this.#countRefusals();
       refusals = (this.#published?.restricted ?? []).map((group) => ({
@@ -232,6 +240,25 @@ export class PublishedPortTable {
       }));
     });
     return refusals;
+  }
+
+  /** True if a published port has a restriction. */
+  get hasRestrictions(): boolean {
+    return (this.#published?.restricted.length ?? 0) > 0;
+  }
+
+  /** Lists the clients that restricted ports have refused in the last seconds. */
+  async refusedClients(): Promise<readonly RefusedClient[]> {
+    const elements = await readNftElements(this.#rules.name, REFUSED_SETS);
+    return REFUSED_SETS.flatMap(({ protocol }, index) =>
+      (elements[index] ?? []).flatMap((element) => {
+        const [address = '', sourcePort, number] = element.split(' . ');
+        const port = this.#published?.ports.find(
+          (one) => one.protocol === protocol && one.publishedPort === Number(number),
+        );
+        return port ? [{ address: parseIp(address), sourcePort: Number(sourcePort), port }] : [];
+      }),
+    );
   }
 
   async #countRefusals(): Promise<ReadonlyMap<string, number>> {

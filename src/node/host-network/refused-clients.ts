@@ -1,0 +1,42 @@
+import type { RefusedClient } from '../../io/linux/published-port-table.ts';
+
+/** Interval between reads of the refused clients. nftables keeps each client for three intervals. */
+const READ_INTERVAL_MS = 1_000;
+
+export interface RefusedClientsDeps {
+  /** Lists the clients that restricted ports have refused in the last seconds. */
+  readonly read: () => Promise<readonly RefusedClient[]>;
+  readonly refused: (client: RefusedClient) => void;
+  readonly failed: (error: unknown) => void;
+}
+
+/** Reporter of the clients that restricted ports refuse. Packet threads never see those clients. */
+export class RefusedClients {
+  readonly #deps: RefusedClientsDeps;
+  /** Clients of the last read. The set is BOUNDED by the sizes of the nftables sets. */
+  #known: ReadonlySet<string> = new Set();
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(deps: RefusedClientsDeps) {
+    this.#deps = deps;
+  }
+
+  /** Starts or stops the periodic reads. */
+  watch(isWanted: boolean): void {
+    if (isWanted === (this.#timer !== undefined)) return;
+    clearInterval(this.#timer);
+    const read = (): void => void this.#read().catch(this.#deps.failed);
+    this.#timer = isWanted ? setInterval(read, READ_INTERVAL_MS).unref() : undefined;
+  }
+
+  async #read(): Promise<void> {
+    const clients = new Map(
+      (await this.#deps.read()).map((one) => {
+        const { port, address, sourcePort } = one;
+        return [`${port.protocol} ${address} ${sourcePort} ${port.publishedPort}`, one];
+      }),
+    );
+    for (const [key, client] of clients) if (!this.#known.has(key)) this.#deps.refused(client);
+    this.#known = new Set(clients.keys());
+  }
+}
