@@ -8,12 +8,14 @@ import { describeAttachment } from '../../src/node/cni/attachment-record.ts';
 import { LocalApiError } from '../../src/node/common/local-api-error.ts';
 import type { Diagnostics } from '../../src/node/diagnostics/diagnostics.ts';
 import { checkRules, listRules } from '../../src/node/diagnostics/rule-report.ts';
+import { diagnose } from '../../src/node/doctor/diagnosis.ts';
 import { type LocalAgent, localApi } from '../../src/node/local-api.ts';
 import type { StoreReport } from '../../src/node/manager/store-maintenance.ts';
 import type { RecordingService } from '../../src/node/recorder/recorder-api.ts';
 import { EndpointIndex } from '../../src/node/tables/endpoint-index.ts';
 import { SAMPLE_BOOK } from '../rules/sample-cluster.ts';
 import { attachmentRecord } from './attachment-samples.ts';
+import { blockDataPath, surveyOf } from './doctor-surveys.ts';
 import { FLOW_RECORDS } from './flow-samples.ts';
 import { FakeAgent } from './manager-agent.ts';
 import { ManagerLab, settle } from './manager-lab.ts';
@@ -306,6 +308,7 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     dashboard: async () => ({ host: '127.0.0.1', port: 9478, token: 'token', reachableAt: 'host' }),
     diagnostics: () => (isInCluster ? INSIGHT : undefined),
     recording: () => (isInCluster ? RECORDING : undefined),
+    doctor: () => ({ run: async () => diagnose(surveyOf(3, blockDataPath)) }),
     attachments: () => (isInCluster ? ATTACHMENTS : undefined),
   };
 }
