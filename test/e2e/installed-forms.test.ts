@@ -17,6 +17,7 @@ import {
   unpackTar,
 } from '../support/installed-forms.ts';
 import { canMakeLab, Lab, type LabHost, type Output } from '../support/lab.ts';
+import { fetchPageFiles, PAGE_RESPONSES } from '../support/page-files.ts';
 import { PodmanHost } from '../support/podman-host.ts';
 
 const OPTIONS = { skip: !canMakeLab() && 'needs root', timeout: 800_000 };
@@ -135,6 +136,8 @@ async function runMainJob(
     }
   }
   await checkOwnFiles(t, manager, installation);
+  const dashboard = (await worker.weft('dashboard', '--quiet')).stdout;
+  t.same(await fetchPageFiles(lab, worker.host, dashboard), PAGE_RESPONSES, 'the dashboard loads');
 
   await worker.weft('leave');
   await manager.weft('leave', '--force');
@@ -195,5 +198,7 @@ function checkNpmFiles(t: Test, { home, modules }: Installation): void {
   for (const path of ['packaging/weft.service', 'packaging/agent.yaml', 'deploy/helm']) {
     t.ok(existsSync(join(home, path)), path);
   }
-  t.match(readFileSync(join(home, 'dist/src/LICENSES.txt'), 'utf8'), /== zod .*\n\nMIT License/);
+  const licenses = readFileSync(join(home, 'dist/src/LICENSES.txt'), 'utf8');
+  t.match(licenses, /== zod .*\n\nMIT License/);
+  t.match(licenses, /== preact .*\n\nThe MIT License/);
 }

@@ -7,6 +7,7 @@ import { eventually, LabAgent, WEFT } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { controlGroups } from '../support/leftovers.ts';
 import { NETWORK_STATE } from '../support/network-state.ts';
+import { fetchPageFiles, PAGE_RESPONSES } from '../support/page-files.ts';
 import { runningTasks } from '../support/services.ts';
 
 const DEADLINE_MS = 120_000;
@@ -56,7 +57,7 @@ test('removal of weft', { skip: !canMakeLab() && 'needs root' }, async (t) => {
     t.notOk(existsSync(agent.runDirectory));
   });
 
-  await t.test('an agent loads threads, modules and api/ after their deletion', async (t) => {
+  await t.test('an agent loads its files on demand after their deletion', async (t) => {
     await installed.start();
     rmSync(installation, { recursive: true });
     await agent.weft('init', '--ha');
@@ -71,6 +72,8 @@ test('removal of weft', { skip: !canMakeLab() && 'needs root' }, async (t) => {
     t.equal(await answer(), 'hello');
     t.match(await sh('dig @127.0.0.89 unknown.weft'), /NXDOMAIN/);
     t.match(await agent.api.json('GET', '/openapi.json'), { paths: { '/services': {} } });
+    const dashboard = (await agent.weft('dashboard', '--quiet')).stdout;
+    t.same(await fetchPageFiles(lab, host, dashboard), PAGE_RESPONSES);
   });
 
   await t.test('weft cleanup refuses while an agent runs', async (t) => {
