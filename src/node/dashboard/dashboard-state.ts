@@ -7,6 +7,7 @@ import type {
   Viewer,
 } from '../../core/dashboard-types.ts';
 import type { ListedRule } from '../../core/rule-reports.ts';
+import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
@@ -202,7 +203,7 @@ function serviceRows(
   const networkOf = new Map(networks.map((network) => [network.id, network]));
   const rulesOf = Map.groupBy(rules, ({ to }) => to);
   const rows = services.map((service): ServiceRow => {
-    const { name, vips, ports, names = [] } = service;
+    const { name, vips, names = [] } = service;
     const count = counts.get(name);
     const own = running.get(name) ?? [];
     const ids = new Set([...vips, ...names].map(({ networkId }) => networkId));
@@ -215,7 +216,10 @@ function serviceRows(
       ...(count?.desired !== undefined && { desired: count.desired }),
       networks: joined.map((network) => network.name),
       vips: addressesOf(vips),
-      ports: [...ports.map(portText), ...new Set(own.flatMap(({ hostPorts = [] }) => hostPorts))],
+      ports: [
+        ...ingressPortsOf(service).map(portText),
+        ...new Set(own.flatMap(({ hostPorts = [] }) => hostPorts)),
+      ],
       rules: [name, ...joined.map((network) => `network:${network.name}`)]
         .flatMap((target) => rulesOf.get(target) ?? [])
         .map((rule) => (rule.mode === 'trial' ? `${rule.name} (trial)` : rule.name)),

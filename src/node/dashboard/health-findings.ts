@@ -72,7 +72,7 @@ function shortened(findings: readonly Finding[]): Finding[] {
 function allWell({ nodes, services, leader }: HealthFacts): string {
   const answering = nodes.filter(({ state }) => state === 'ready').length;
   const ofNodes = `${answering} of ${counted(nodes.length, 'node')} ${answering === 1 ? 'answers' : 'answer'}`;
-  if (leader === undefined) return `No fault is known: ${ofNodes}.`;
+  if (leader === undefined || answering < nodes.length) return `No fault is known: ${ofNodes}.`;
   if (services.length === 0) return `All is well: ${ofNodes}, and no service exists yet.`;
   return `All is well: ${ofNodes}, and every service has its replicas.`;
 }
@@ -177,16 +177,31 @@ export function errorReason(error = ''): string {
   return error.replace(/^task: /, '');
 }
 
-/** Returns one finding per node that loses probes to nodes that answer. */
+/** Reports the lost probes between nodes that both answer queries. */
 function lossFindings({ answering }: HealthFacts): Finding[] {
   const names = new Map(answering.map(({ node }) => [node.id, node.name]));
   return answering.flatMap(({ node: { name: node }, last }) => {
-    const paths = (last?.report.losses ?? [])
-      .filter(({ nodeId, ratio }) => names.has(nodeId) && ratio >= LOSS_RATIO_MIN)
-      .map(({ nodeId, ratio }) => `${Math.round(ratio * 100)} % to ${names.get(nodeId)}`);
-    if (paths.length === 0) return [];
-    const text = `Node ${node} has lost recent probes: ${paths.join(', ')}.`;
-    return { severity: 'warning', code: 'loss', text, command: 'weft doctor', node } as const;
+    const { blocked, lossy } = Object.groupBy(
+      last?.report.losses.filter(
+        ({ nodeId, ratio }) => names.has(nodeId) && ratio >= LOSS_RATIO_MIN,
+      ) ?? [],
+      ({ ratio }) => (ratio === 1 ? 'blocked' : 'lossy'),
+    );
+    const findings: Finding[] = [];
+    const shared = { command: 'weft doctor', node };
+    if (blocked !== undefined) {
+      const peers = blocked.map(({ nodeId }) => names.get(nodeId)).join(', ');
+      const text = `Node ${node} gets no answer from ${peers} on the data path port. A firewall may block the port.`;
+      findings.push({ severity: 'fault', code: 'data-path-blocked', text, ...shared });
+    }
+    if (lossy !== undefined) {
+      const paths = lossy.map(
+        ({ nodeId, ratio }) => `${Math.round(ratio * 100)} % to ${names.get(nodeId)}`,
+      );
+      const text = `Node ${node} has lost recent probes: ${paths.join(', ')}.`;
+      findings.push({ severity: 'warning', code: 'loss', text, ...shared });
+    }
+    return findings;
   });
 }
 

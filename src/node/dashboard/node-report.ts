@@ -53,9 +53,10 @@ export async function nodeReport(
       memoryUsedBytes: totalmem() - freemem(),
       memoryBytes: totalmem(),
     },
-    losses: node.paths
-      .reports()
-      .flatMap(({ node: nodeId, lossRatio: ratio = 0 }) => (ratio > 0 ? [{ nodeId, ratio }] : [])),
+    losses: node.paths.reports().flatMap(({ node: nodeId, state, lossRatio = 0 }) => {
+      if (lossRatio === 0) return []; // A new peer may be unanswered, but counts no loss yet.
+      return { nodeId, ratio: state === 'unanswered' ? 1 : lossRatio };
+    }),
     findings: statusFindings(status(), new Date(nowMs).toISOString()),
     tasks: localTasks(node).map(shown),
     pairs: pairs.slice(0, PAIRS_MAX),

@@ -50,7 +50,7 @@ export interface NodeReport {
   readonly nowMs: number;
   readonly role: NodeRole;
   readonly load: NodeLoad;
-  /** Paths that have lost recent probes. */
+  /** Paths that have lost recent probes. The ratio is 1 while the peer answers no probes. */
   readonly losses: readonly { readonly nodeId: string; readonly ratio: number }[];
   readonly findings: readonly Finding[];
   readonly tasks: readonly ReportedTask[];

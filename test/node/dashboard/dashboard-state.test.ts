@@ -164,6 +164,13 @@ test('reports loss, and the warnings of all managers once', (t) => {
   t.end();
 });
 
+test('a node that answers queries but no probes has a blocked port', (t) => {
+  t.match(findingsOf(leader(), seen('b', { losses: [{ nodeId: 'a', ratio: 1 }] })), [
+    'fault: Node b gets no answer from a on the data path port',
+  ]);
+  t.end();
+});
+
 test('adds up the traffic of all nodes, and separates refusals from edges', (t) => {
   const open = samplePair('web', 'db', { openFlows: 2, openConnections: 2, sentBytesPerSecond: 5 });
   const problem = {
