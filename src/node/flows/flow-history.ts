@@ -9,7 +9,7 @@ import { pause } from '../common/pause.ts';
 import { FlowRow, type RowNames, RowView } from './flow-row.ts';
 import { byTime, type Cursor, type FlowBatch, type NewestFlows } from './history-protocol.ts';
 import { type Pair, PairTable } from './pair-table.ts';
-import type { PartyDirectory } from './party-directory.ts';
+import type { Party, PartyDirectory } from './party-directory.ts';
 import { RowRing } from './row-ring.ts';
 
 /** Capacities of the rings. A flood of one kind cannot push out the records of another kind. */
@@ -106,6 +106,15 @@ export class FlowHistory {
       this.#take(this.#event, this.#row, isFollowed);
     }
     if (count > 0) for (const wake of this.#waiting) wake();
+  }
+
+  /** Records a flow that a published port refused before the data plane saw the flow. */
+  addPortRefusal(event: FlowEvent, publishedPort: number, service: Party): void {
+    this.#row.fill(event, this.#deps.directory);
+    this.#row.destination = service;
+    this.#row.publishedPort = publishedPort;
+    this.#take(event, this.#row, false);
+    for (const wake of this.#waiting) wake();
   }
 
   /** Returns the pairs with the current counts of their open flows. */

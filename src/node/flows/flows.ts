@@ -3,6 +3,7 @@ import { Hono } from 'hono';
 import { type FlowTerms, formatFlowTerms } from '../../core/flow-terms.ts';
 import type { PairStatistics } from '../../core/pair-statistics.ts';
 import type { FlowNotice, FlowQueryResult, RecordedFlow } from '../../core/recorded-flow.ts';
+import type { RefusedClient } from '../../io/linux/published-port-table.ts';
 import { parseBody } from '../../manager/http/request-body.ts';
 import type { NodeQueries, QueryRoutes } from '../common/node-queries.ts';
 import { FlowFollower, missingNotice } from './flow-follower.ts';
@@ -18,6 +19,7 @@ import {
   QUERY_PREFIX,
 } from './history-protocol.ts';
 import { PartyDirectory, type PartyDirectoryDeps } from './party-directory.ts';
+import { portRefusalEvent } from './port-refusal-event.ts';
 import { requireKnownNames } from './term-names.ts';
 
 /** Maximum time for which a follower's request waits for a record. */
@@ -55,6 +57,13 @@ export class Flows {
   /** Records flows until the node stops. */
   async run(): Promise<void> {
     await this.history.run(this.#deps.signal);
+  }
+
+  /** Records a client that a restricted published port has refused. */
+  addRefusedClient(client: RefusedClient): void {
+    const { publishedPort, service = '' } = client.port;
+    const event = portRefusalEvent(client, this.#deps.clock.epochMs());
+    this.history.addPortRefusal(event, publishedPort, this.#directory.serviceNamed(service));
   }
 
   /** Returns the current statistics of the flows that this node counts. */

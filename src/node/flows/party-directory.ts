@@ -125,6 +125,14 @@ export class PartyDirectory {
     return this.#subnets.find(address) ?? (address.isLinkLocal ? this.#unknown : this.#outside);
   }
 
+  /** Returns a service as the server of a flow that got no backend. */
+  serviceNamed(name: string): Party {
+    this.update();
+    const id = this.#assigned?.services.find((service) => service.name === name)?.id;
+    const side = this.#services.get(id ?? '');
+    return side === undefined ? this.#unknown : { names: serviceNames(side), side };
+  }
+
   /** Lists the services, endpoints and hosts that this node knows or remembers. */
   everyone(): PartyNames[] {
     this.update();
