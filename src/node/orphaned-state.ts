@@ -1,3 +1,4 @@
+import { rm } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
 import { eraseMember } from '../io/etcd/etcd-member.ts';
 import { MemberProcess } from '../io/etcd/member-process.ts';
@@ -13,6 +14,7 @@ import type { NodeFiles } from './files/node-files.ts';
 import type { HostOptions } from './host-options.ts';
 import { fileState } from './manager/cluster-store.ts';
 import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
+import { failedTasksIn } from './recorder/failed-tasks.ts';
 import { removeFastPath } from './tables/fast-path.ts';
 
 /** Reason why a host is not in a cluster although its state directory holds files of one. */
@@ -148,11 +150,12 @@ export class OrphanedState {
     }
   }
 
-  /** Stops the process tasks, the fd store and etcd, and removes the fast path. */
+  /** Stops the process tasks, the fd store and etcd, and removes the fast path and the kept packets. */
   async endProcesses(): Promise<void> {
     await this.#endTasks();
     await (await FdStore.open(this.#log, this.#options.runDirectory)).end();
     await removeFastPath();
+    await rm(failedTasksIn(this.#options.stateDirectory), { recursive: true, force: true });
     await new MemberProcess(this.#manager.memberDirectory).stop();
   }
 

@@ -12,7 +12,7 @@ import { runningTasks, vipOf } from '../support/services.ts';
 const MARKER = 'SECRETPAYLOAD';
 const PINGS = 20;
 const STEP_MS = 120_000;
-/** Filters and time span of all captures. A slow machine needs more than a minute. */
+/** Time span of all captures. A slow machine needs more than a minute. */
 const SINCE = ['--since', '10m'];
 const FIELDS = {
   time: 'frame.time_epoch',
@@ -206,6 +206,7 @@ test('the recorder', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, 
       );
 
       await Promise.all([manager.kill(), worker.kill()]);
+      process.kill(vault.pid, 'SIGKILL');
       await worker.start();
       const failed = await capture(worker, 'failed', '--failed', 'db.1');
       t.same(pathsOfPings(failed.packets, 'open', 342), ['host2/open/peers host2/open/tasks']);
@@ -216,6 +217,7 @@ test('the recorder', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, 
       const after = await capture(worker, 'after', ...SINCE, 'secret');
       t.match(after.stderr, /^Node \S+ is missing: /m);
       t.equal(pathsOfPings(after.packets, 'secret', 142).length, PINGS, 'the rings survive');
+      await worker.shows(/vault\.1/, 'capture', '--list-failed'); // It died while no agent ran.
 
       await worker.weft('leave', '--force');
       t.notOk(existsSync(folder));

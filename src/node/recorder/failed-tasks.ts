@@ -57,6 +57,11 @@ export interface FailedTasksDeps {
   readonly schedule: (atMs: number, task: () => void) => () => void;
 }
 
+/** Returns the directory with the packets of a node's failed tasks. */
+export function failedTasksIn(stateDirectory: string): string {
+  return `${stateDirectory}/failed-task-packets`;
+}
+
 /** Files with the last packets of this node's failed tasks. */
 export class FailedTasks {
   readonly #deps: FailedTasksDeps;

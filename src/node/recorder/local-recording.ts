@@ -1,5 +1,7 @@
+import { macOfIpv4, parseIpv4 } from '../../core/address.ts';
+import { parseIpv6 } from '../../core/ip.ts';
 import type { RecordRings } from '../../fast-path/record-rings.ts';
-import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
+import type { AssignmentSet, TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { RuleNames } from '../diagnostics/capture-target.ts';
 import type { EndpointRecord } from '../tables/announcements.ts';
@@ -36,9 +38,10 @@ export class LocalRecording {
   /**
    * Copies the packets of the last `sinceMs` milliseconds.
    *
+   * @param task - Task whose addresses to name even if this agent has never seen its endpoints.
    * @throws {LocalApiError} if the recorder is off
    */
-  read(sinceMs: number, filter: PacketFilter): Recording {
+  read(sinceMs: number, filter: PacketFilter, task?: TaskAssignment): Recording {
     const { rings, view, assignments, ruleName } = this.#deps;
     if (rings === undefined) throw new LocalApiError(409, 'its agent runs with --recorder off');
     const { nowUs, originUs } = this.#clock.read();
@@ -49,7 +52,11 @@ export class LocalRecording {
       .map(([ring, untilUs]) => ({ ring, untilUs: originUs + Math.min(untilUs, nowUs) }));
     const untilUs = Number.POSITIVE_INFINITY;
     const current = Array.from(view.endpoints(), ({ record }) => ({ record, untilUs }));
-    const endpoints = [...this.#past.values(), ...current];
+    const endpoints = [
+      ...this.#past.values(),
+      ...(task ? endpointsOf(task, nowUs) : []),
+      ...current,
+    ];
     const names = new PacketNames({ assignments: assignments(), endpoints, ruleName });
     const unknown = names.unknown(filter);
     return {
@@ -73,4 +80,13 @@ export class LocalRecording {
       this.#past.delete(oldest);
     }
   }
+}
+
+function endpointsOf(task: TaskAssignment, untilUs: number): PastEndpoint[] {
+  const owner = { taskId: task.id, serviceId: task.serviceId, names: [task.name] };
+  return task.attachments.map(({ networkId, address: text, address6 }) => {
+    const address = parseIpv4(text);
+    const own6 = address6 === undefined ? {} : { address6: parseIpv6(address6) };
+    return { record: { ...owner, networkId, address, ...own6, mac: macOfIpv4(address) }, untilUs };
+  });
 }

@@ -15,7 +15,6 @@ const OUTBOUND = 2;
 
 /** Packets that each ring holds, as the subject of a sentence. */
 const RING_CONTENTS: ReadonlyMap<string, string> = new Map([
-  ['all', 'all packets'],
   ['quiet', 'packets of quiet flows'],
   ['burst', 'bursts'],
   ['sample', 'samples of heavy flows'],
@@ -161,8 +160,10 @@ function oldestOf(streams: readonly NodeStream[]): NodeStream | undefined {
 function notesOf({ node, head, offset, shiftUs }: NodeStream): string[] {
   const time = (timeUs: number): string => new Date((timeUs + shiftUs) / 1_000).toISOString();
   const ms = (us: number): string => `${(Math.abs(us) / 1_000).toFixed(1)} ms`;
-  const notes = [`covers ${time(head.fromUs)} to ${time(head.toUs)}`];
-  for (const { ring, untilUs } of head.gaps) {
+  const startUs = head.gaps.find(({ ring }) => ring === 'all')?.untilUs;
+  const limit = startUs === undefined ? '' : ', and has no older packets';
+  const notes = [`covers ${time(startUs ?? head.fromUs)} to ${time(head.toUs)}${limit}`];
+  for (const { ring, untilUs } of head.gaps.filter(({ ring }) => ring !== 'all')) {
     notes.push(`lacks ${RING_CONTENTS.get(ring) ?? ring} before ${time(untilUs)}`);
   }
   if (shiftUs !== 0) {

@@ -32,7 +32,7 @@ const SIDES: Readonly<Record<number, string>> = {
 
 /** Endpoint, with the monotonic time until which it has existed. */
 export interface PastEndpoint {
-  readonly record: EndpointRecord;
+  readonly record: Omit<EndpointRecord, 'state' | 'primary'>;
   readonly untilUs: number;
 }
 

@@ -8,11 +8,11 @@ import { LocalApiError } from '../common/local-api-error.ts';
 import type { NodeQueries, QueryRoutes } from '../common/node-queries.ts';
 import { readQuery } from '../common/read-query.ts';
 import { ClusterRecording } from './cluster-recording.ts';
-import { FailedTasks, type FailedTasksDeps } from './failed-tasks.ts';
+import { FailedTasks, type FailedTasksDeps, failedTasksIn } from './failed-tasks.ts';
 import { LocalRecording, type LocalRecordingDeps } from './local-recording.ts';
 import { PreciseClock } from './precise-clock.ts';
 import { milliseconds, packetQuery } from './recorder-api.ts';
-import { encodeRecording, type Recording } from './recording.ts';
+import { encodeRecording, type Recording, SINCE_MS_MAX } from './recording.ts';
 
 /** Maximum number of recordings that a node sends at a time. Each holds a copy of its packets. */
 const STREAMS_MAX = 4;
@@ -43,7 +43,7 @@ export class Recorder {
     };
     this.#deps = deps;
     this.#local = new LocalRecording(deps, precise);
-    this.failed = new FailedTasks(deps, `${stateDirectory}/failed-task-packets`);
+    this.failed = new FailedTasks(deps, failedTasksIn(stateDirectory));
     this.cluster = new ClusterRecording({
       queries,
       epochUs,
@@ -68,7 +68,7 @@ export class Recorder {
     if (state !== 'failed' || rings === undefined) return;
     const assigned = assignments()?.tasks.find(({ id }) => id === taskId);
     // A restarted agent also reports earlier failures.
-    if (assigned === undefined || clock.epochMs() - timestampMs > RECORDED_MS) return;
+    if (assigned === undefined || clock.epochMs() - timestampMs > SINCE_MS_MAX) return;
     const failedAtMs = Math.round(timestampMs);
     const task = {
       taskId,
@@ -76,9 +76,10 @@ export class Recorder {
       service: assigned.serviceName,
       failedAtMs,
     };
-    void this.failed.keep(task, assigned.serviceId, () =>
-      this.#local.read(RECORDED_MS + Math.max(0, clock.epochMs() - failedAtMs), { task: taskId }),
-    );
+    void this.failed.keep(task, assigned.serviceId, () => {
+      const sinceMs = RECORDED_MS + Math.max(0, clock.epochMs() - failedAtMs);
+      return this.#local.read(sinceMs, { task: taskId }, assigned);
+    });
   }
 
   /** Ends all work. Call this method before the rings are released. */

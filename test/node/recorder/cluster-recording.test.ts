@@ -84,6 +84,12 @@ test('an offset within the error of its measurement changes no time', async (t) 
   t.match(notes.at(-1), 'clock differs by at most 0.2 ms');
 });
 
+test('the time span starts with the oldest packet that a node can have', async (t) => {
+  const gaps = [{ ring: 'all', untilUs: 3e6 }];
+  const { notes } = await capture({ a: { recording: recordingOf([], { gaps }) } });
+  t.match(notes.at(-1), /^a: covers \S+:03.000Z to \S+:09.000Z, and has no older packets$/);
+});
+
 test('a broken answer ends only the packets of its node', async (t) => {
   const networks = Array.from({ length: 3_073 }, (_, at) => packetAt(1, { network: `n${at}` }));
   for (const [b, fault] of [

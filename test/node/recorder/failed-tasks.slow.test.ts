@@ -83,5 +83,5 @@ test('a damaged file is neither listed nor sent', async (t) => {
   writeFileSync(`${rig.directory}/1000000.web.a.json`, '{"version":1}');
   const failed = await rig.start();
   t.same(await failed.list(), []);
-  await t.rejects(failed.read('a'), { status: 404 });
+  await t.rejects(failed.read('a'), /no readable file/);
 });
