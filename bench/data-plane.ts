@@ -34,7 +34,7 @@ import {
  * One configuration of weft and the peers to compare it with. `prefix` and `suffix` turn a figure's
  * name into a row name.
  */
-interface Suite {
+export interface Suite {
   readonly prefix?: string;
   readonly suffix?: string;
   readonly ours: Side;
@@ -132,7 +132,8 @@ export function dataPlanePeers(): string[] {
   return [...new Set(SUITES.flatMap(({ peers }) => peers.map(({ name }) => name)))];
 }
 
-function rowNames({ prefix = '', suffix = '' }: Suite, { figures }: Measurement): string[] {
+/** Lists the rows that one measurement of a suite yields. */
+export function rowNames({ prefix = '', suffix = '' }: Suite, { figures }: Measurement): string[] {
   return figures.map(({ name }) => `${prefix}${name}${suffix}`);
 }
 
@@ -144,7 +145,7 @@ function longRows(seconds: number): string[] {
  * Runner of the data plane benchmark. The runner builds each path once and reuses it for all
  * measurements.
  */
-class Bench {
+export class Bench {
   readonly #ground: Ground;
   readonly #options: BenchOptions;
   readonly #complain: (text: string, isFailure: boolean) => void;
@@ -166,18 +167,21 @@ class Bench {
 
   async *rows(): AsyncGenerator<Row> {
     // Measure idle memory first, before the agents have forwarded any traffic.
-    yield* this.#memory(['rss-at-rest'], () => memoryAtRest(this.#ground));
-    for (const suite of SUITES) {
-      for (const measurement of suite.measurements) yield* this.#compare(suite, measurement);
-    }
+    yield* this.memory(['rss-at-rest'], () => memoryAtRest(this.#ground));
+    yield* this.compare(SUITES);
     const { longSeconds } = this.#options;
-    yield* this.#memory(longRows(longSeconds), () => memoryAfter(this.#ground, longSeconds));
+    yield* this.memory(longRows(longSeconds), () => memoryAfter(this.#ground, longSeconds));
   }
 
-  async *#memory(
-    names: readonly string[],
-    measure: () => AsyncGenerator<Row>,
-  ): AsyncGenerator<Row> {
+  /** Yields the wanted rows of all measurements of `suites`. */
+  async *compare(suites: readonly Suite[]): AsyncGenerator<Row> {
+    for (const suite of suites) {
+      for (const measurement of suite.measurements) yield* this.#compare(suite, measurement);
+    }
+  }
+
+  /** Runs `measure` if one of the rows `names` is wanted. */
+  async *memory(names: readonly string[], measure: () => AsyncGenerator<Row>): AsyncGenerator<Row> {
     if (!names.some((name) => this.#isWanted(name))) return;
     try {
       for await (const made of measure()) if (this.#isWanted(made.name)) yield made;

@@ -15,7 +15,7 @@ import { type Row, row } from './rows.ts';
 import { agents, plainTasks } from './weft.ts';
 
 /** Delay without traffic after which an agent counts as idle. */
-const REST_SECONDS = 15;
+export const REST_SECONDS = 15;
 /** Duration of the first load, which grows the buffers to their full size. */
 const WARM_UP_SECONDS = 5;
 /**
@@ -144,7 +144,7 @@ async function flowCount({ agents }: Cluster): Promise<number> {
  * Returns the highest resident memory among the agents, in MB (proc_pid_status(5)). The manager
  * usually has the highest value.
  */
-function residentMegabytes({ agents }: Cluster): number {
+export function residentMegabytes({ agents }: Cluster): number {
   const kibibytes = agents.map(({ pid }) =>
     Number(/^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]),
   );

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -8,6 +8,23 @@ const ROOT = new URL('..', import.meta.url).pathname;
 /** Builds the current checkout with {@link buildCheckout}. */
 export async function buildPackage(): Promise<string> {
   return await buildCheckout();
+}
+
+/**
+ * Builds a commit of this repository with {@link buildCheckout}, using the installed packages.
+ *
+ * @throws {Error} if the repository lacks the commit
+ */
+export async function buildCommit(commit: string): Promise<string> {
+  const root = `${ROOT}dist/baseline`;
+  const archive = `${root}/sources.tar`;
+  rmSync(root, { recursive: true, force: true });
+  mkdirSync(root, { recursive: true });
+  const exec = promisify(execFile);
+  await exec('git', ['-C', ROOT, 'archive', '-o', archive, '--end-of-options', commit]);
+  await exec('tar', ['-x', '-f', archive, '-C', root, '--exclude=test']);
+  symlinkSync(`${ROOT}node_modules`, `${root}/node_modules`);
+  return await buildCheckout(root);
 }
 
 /**

@@ -27,6 +27,8 @@ export interface BenchOptions {
    * checkout.
    */
   readonly checkout: string | undefined;
+  /** Commit that the visibility benchmark compares the current checkout with. */
+  readonly baseline?: string;
   /** Number of packet threads per agent. If absent, each agent chooses the number. */
   readonly packetThreads?: number;
   /** Names of the rows to measure. Undefined selects all rows. */

@@ -6,7 +6,7 @@ import { buildPackage } from './package.ts';
 import { untilReachable } from './ping.ts';
 
 /** Sending task and receiving task on one network. */
-interface Pair {
+export interface Pair {
   readonly cluster: Cluster;
   readonly network: string;
   readonly from: PlacedTask;
@@ -40,7 +40,7 @@ export const publishingAgents = async (ground: Ground): Promise<Cluster> => {
 };
 
 /** Flags of a network that never uses the fast path. */
-const FAST_PATH_OFF = ['--opt', 'fast-path=off'];
+export const FAST_PATH_OFF: readonly string[] = ['--opt', 'fast-path=off'];
 
 /** Starts one task on each of the two nodes, on a network with default settings. */
 export const plainTasks = async (ground: Ground): Promise<Pair> =>
@@ -116,15 +116,18 @@ function withBystanders(side: Side, tasks: (ground: Ground) => Promise<Pair>): S
 /**
  * Starts a cluster of two agents. Each node advertises the address that `advertised` returns for
  * its host.
+ *
+ * @param build - Returns the path of the program. By default, the program of this checkout.
  */
-async function startPair(
+export async function startPair(
   ground: Ground,
   name: string,
   advertised: (host: DualStackHost) => string,
+  build: (ground: Ground) => Promise<string> = buildPackage,
 ): Promise<Cluster> {
   const { lab } = ground;
   const hosts = [ground.addHost(`${name}-a`), ground.addHost(`${name}-b`)] as const;
-  const program = await ground.once(buildPackage);
+  const program = await ground.once(build);
   const manager = new LabAgent(lab, hosts[0], program);
   const worker = new LabAgent(lab, hosts[1], program);
   await Promise.all([manager.start(ground.agentFlags), worker.start(ground.agentFlags)]);
@@ -142,7 +145,7 @@ async function startPair(
  *
  * @throws {Error} if weft rejects a flag
  */
-async function createPair(
+export async function createPair(
   cluster: Cluster,
   network: string,
   flags: readonly string[],
@@ -177,7 +180,7 @@ export async function placeTask(
 }
 
 /** Returns the path between two tasks. The path uses IPv6 if the network has IPv6. */
-function pathOf({ from, to }: Pair): Path {
+export function pathOf({ from, to }: Pair): Path {
   return { from: from.netns, to: to.netns, address: to.address6 || to.address };
 }
 
@@ -185,7 +188,7 @@ function pathOf({ from, to }: Pair): Path {
  * Waits until pings between two tasks take the fast path. Returns a path that checks all later
  * traffic in the same way.
  */
-async function fastPath(pair: Pair): Promise<Path> {
+export async function fastPath(pair: Pair): Promise<Path> {
   const { cluster, from } = pair;
   const path = pathOf(pair);
   const task = watchTask(cluster, from.netns);
