@@ -15,8 +15,9 @@ import type { BenchOptions, Row } from './rows.ts';
 import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
+import { benchVisibility, visibilityRows } from './visibility.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|start [FLAG…]
+const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|start|visibility [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -29,6 +30,7 @@ const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|d
   --duration SECONDS  cluster: period of service changes, rounded up to whole minutes (600)
   --with-tasks        cluster: each node also runs a task of a service that does not change
   --checkout DIR      cluster: measure the program of another checkout
+  --baseline COMMIT   visibility: the commit to compare with
   --json              print one line of JSON per row, as soon as the row is measured
   --markdown          print a Markdown table, with the command and the machine
 `;
@@ -42,6 +44,7 @@ const AREAS = {
   docker: { bench: benchDocker, rows: dockerRows, peers: dockerPeers },
   dns: { bench: benchDns, rows: dnsRows, peers: dnsPeers },
   start: { bench: benchStart, rows: startRows, peers: startPeers },
+  visibility: { bench: benchVisibility, rows: visibilityRows, peers: () => ['baseline'] },
 };
 
 const args = process.argv.slice(2);
@@ -68,6 +71,7 @@ const options: BenchOptions = {
   durationSeconds: positive('--duration', values.duration),
   withTasks: values['with-tasks'],
   checkout: values.checkout,
+  ...(values.baseline && { baseline: values.baseline }),
   ...(threads && { packetThreads: positive('--packet-threads', threads) }),
   only: list('--only', values.only, area.rows({ longSeconds })),
   peers: list('--peers', values.peers, area.peers()),
@@ -101,6 +105,7 @@ function parse() {
         duration: { type: 'string', default: '600' },
         'with-tasks': { type: 'boolean', default: false },
         checkout: { type: 'string' },
+        baseline: { type: 'string' },
         json: { type: 'boolean', default: false },
         markdown: { type: 'boolean', default: false },
         help: { type: 'boolean', default: false },
