@@ -1,5 +1,7 @@
 // Tests restricted published ports with clients on two interfaces of a node.
+
 import { type Test, test } from 'tap';
+import type { FlowQueryResult } from '../../src/core/recorded-flow.ts';
 import {
   allowLongRestarts,
   type Cluster,
@@ -82,6 +84,29 @@ test('a restricted port admits only its clients', { skip, timeout: TIMEOUT_MS },
   );
 
   await t.test('each client reaches exactly its ports', (t) => checkTable(t, world));
+  await t.test('flow records name the refused clients', async (t) => {
+    const { address6 } = world.outside;
+    await probers.outside({
+      do: 'probe',
+      targets: [{ protocol: 'udp', host: ETH1[1], port: 9001 }],
+    });
+    const flow = await eventually('the refusal has a record', async () => {
+      const query = { terms: 'refused', limit: 1_000 };
+      const result = (await manager.api.json('GET', '/weft/flows/records', {
+        query,
+      })) as FlowQueryResult;
+      return result.flows.find(
+        ({ source, via, protocol }) =>
+          source.address === address6 && via?.port === 9001 && protocol === 'udp',
+      );
+    });
+    t.match(flow, {
+      node: node.host.name,
+      source: { kind: 'outside' },
+      destination: { service: 'web', port: UDP_PORT },
+      reason: 'restricted-port',
+    });
+  });
   await t.test('loopback ports are closed to a bridged container', (t) => checkLoopback(t, world));
   await t.test('a narrowed restriction ends connections', (t) => checkNarrowing(t, world));
 

@@ -7,7 +7,11 @@ import { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
 import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
-import { type PortRefusals, PublishedPortTable } from '../../io/linux/published-port-table.ts';
+import {
+  type PortRefusals,
+  PublishedPortTable,
+  type RefusedClient,
+} from '../../io/linux/published-port-table.ts';
 import { closeTap, releaseTap } from '../../io/linux/tap.ts';
 import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
 import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
@@ -32,6 +36,7 @@ import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
 import { HostRoutes } from './host-routes.ts';
 import { GSO_BYTES_MAX, openPortTap } from './port-tap.ts';
+import { RefusedClients } from './refused-clients.ts';
 
 /** Name of the host interface, which connects the host to the overlay. */
 export const HOST_DEVICE = 'weft0';
@@ -44,6 +49,8 @@ export interface HostInterfaceDeps {
   readonly nextPortId: () => number;
   /** Finds the processes that listen on ports of this host. */
   readonly portHolders: PortHolders;
+  /** Receives each client that a restricted port refuses. */
+  readonly refused: (client: RefusedClient) => void;
 }
 
 export interface HostInterfaceOptions {
@@ -78,6 +85,7 @@ export class HostInterface {
   readonly #options: HostInterfaceOptions;
   readonly #table: PublishedPortTable;
   readonly #rules: PortRules;
+  readonly #refusedClients: RefusedClients;
   readonly #dockerUser = new DockerUserChain(HOST_DEVICE);
   readonly #routes: HostRoutes;
   /**
@@ -111,6 +119,11 @@ export class HostInterface {
     const targets = [host.subnet, parseCidr(TASK_PORT_SUBNET), ...targets6];
     this.#table = new PublishedPortTable({ log: deps.log }, { uplink, targets, file });
     this.#rules = new PortRules({ ...deps, table: this.#table });
+    this.#refusedClients = new RefusedClients({
+      read: () => this.#table.refusedClients(),
+      refused: deps.refused,
+      failed: (error) => deps.log.debug({ error: String(error) }, 'cannot read refused clients'),
+    });
     this.#routes = new HostRoutes(deps, host);
   }
 
@@ -280,6 +293,7 @@ export class HostInterface {
       gateways: this.gateways,
       fastPath: fastPath.vtep,
     });
+    this.#refusedClients.watch(this.#table.hasRestrictions);
     await fastPath.reclaim();
   }
 
@@ -305,6 +319,7 @@ export class HostInterface {
 
   /** Removes the routes and the host interface. The firewall rules keep their connections. */
   async removeInterface(): Promise<void> {
+    this.#refusedClients.watch(false);
     await this.#routes.remove();
     // Removing the switch port fails if a packet thread has died. Continue the cleanup anyway.
     await this.#deps.dataPlane.apply([{ kind: 'removePort', id: this.portId }]).catch(() => {});
@@ -317,6 +332,7 @@ export class HostInterface {
    * and rules survive an agent restart.
    */
   close(): void {
+    this.#refusedClients.watch(false);
     closeTap(this.#attachment.fds);
   }
 }
