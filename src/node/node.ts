@@ -430,6 +430,7 @@ export class Node {
         reconciler: this.#deps.reconciler,
         nextPortId: () => this.#nextPortId++,
         portHolders: (ports) => this.portHolders(ports),
+        refused: (client) => this.flows.addRefusedClient(client),
         inTurn: (what, step) => this.#enqueue(what, step),
         failed: (error, what) => this.#failed(error, what),
       },
