@@ -27,11 +27,15 @@ export function diagnose(survey: Survey): DoctorReport {
   const between = new PathDiagnosis(nodes, paths);
   const overloaded = hosts.filter(({ host }) => isConntrackFull(host)).map(({ node }) => node);
   between.dismiss([...nodesOf(addresses), ...overloaded]);
-  between.dismiss(nodesOf(clocks.filter(isFault)), ['query']);
+  between.dismiss(nodesOf(clocks.filter(isFault)), ['query', 'late']);
   const locks = status.filter(({ code }) => code === 'manager-locked');
   const causes = [...addresses, ...between.findings(), ...clocks];
   const troubled = new Set([
-    ...nodesOf([...addresses, ...causes.filter(isFault), ...locks]),
+    ...nodesOf([
+      ...addresses,
+      ...causes.filter((one) => isFault(one) || one.code === 'agent-slow'),
+      ...locks,
+    ]),
     ...overloaded,
   ]);
   const problems = [

@@ -1,5 +1,6 @@
 import { parseIp } from '../../core/ip.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
+import { hasIpsecPolicy } from '../../io/linux/ipsec-policies.ts';
 import { readOwnSysctl } from '../../io/linux/netns.ts';
 import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
@@ -50,7 +51,7 @@ export async function examine(
     ),
   ]);
   const paths = await withLinkFacts(host, tested.flat());
-  return { host, member: memberFacts(deps, options), paths };
+  return { host, member: await memberFacts(deps, options), paths };
 }
 
 /** Lists all traffic between this node and a peer. */
@@ -117,10 +118,13 @@ async function routeFault(device: string, address: string): Promise<PathFacts['r
   return route === '' || route.includes(` dev ${device} `) ? undefined : 'rp-filter';
 }
 
-function memberFacts(deps: DoctorDeps, options: DoctorOptions): MemberFacts {
+async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<MemberFacts> {
   const { session, fastPath, publishedPorts, names } = deps.node;
   const { isActive, reason = fastPath.report.portReason } = fastPath.report;
-  const isWanted = options.fastPath !== 'off';
+  const { advertiseAddress, dataPathPort } = options.identity;
+  // An operator who encrypts the data path with IPsec has decided against the fast path port.
+  const hasIpsec = await hasIpsecPolicy(parseIp(advertiseAddress), dataPathPort).catch(() => false);
+  const isWanted = options.fastPath !== 'off' && !(isActive && hasIpsec);
   const hasPorts = publishedExchanges(deps.node).length > 0;
   return {
     managerState: deps.managerState(),

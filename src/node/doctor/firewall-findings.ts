@@ -48,24 +48,31 @@ function deleteCommand({ program, family, table, chain, number }: DroppingRule):
 
 /** Returns commands that accept the traffic: by the rule's front end, or at the base chain's start. */
 function allowCommand(rule: DroppingRule, drops: readonly FirewallDrop[]): string {
-  const commands = drops.map((drop) => frontEndCommand(rule, drop) ?? insertCommand(rule, drop));
+  const commands = drops.flatMap(
+    (drop) => frontEndCommands(rule, drop) ?? [insertCommand(rule, drop)],
+  );
   const reload = commands.some(([program]) => program === 'firewall-cmd');
   const lines = [...commands, ...(reload ? [['firewall-cmd', '--reload']] : [])].map(shellCommand);
   return [...new Set(lines)].join(' && ');
 }
 
-function frontEndCommand(
+function frontEndCommands(
   { owner, chain }: DroppingRule,
   { role, isReply, port }: FirewallDrop,
-): string[] | undefined {
+): string[][] | undefined {
   if (isReply) return undefined;
   if (owner === 'ufw' && /^(ufw|[A-Z]+$)/.test(chain)) {
-    if (role === 'router') return ['ufw', 'route', 'prepend', 'allow', 'out', 'on', HOST_DEVICE];
-    return ['ufw', 'prepend', 'allow', ...(role === 'client' ? ['out'] : []), port];
+    const ufw = role === 'router' ? ['ufw', 'route'] : ['ufw'];
+    const traffic = { router: ['out', 'on', HOST_DEVICE], client: ['out', port], server: [port] };
+    const allow = [...ufw, 'allow', ...traffic[role]];
+    // `prepend` overrides a broader rule, but does not replace a rule for the same traffic.
+    return chain.includes('-user-') ? [allow.toSpliced(ufw.length, 0, 'prepend'), allow] : [allow];
   }
   if (owner !== 'firewalld' || role !== 'server' || chain.endsWith('_deny')) return undefined;
   const zone = /^filter_IN_([^_]+)$/.exec(chain)?.[1];
-  return ['firewall-cmd', '--permanent', ...(zone ? [`--zone=${zone}`] : []), `--add-port=${port}`];
+  return [
+    ['firewall-cmd', '--permanent', ...(zone ? [`--zone=${zone}`] : []), `--add-port=${port}`],
+  ];
 }
 
 function insertCommand(

@@ -81,7 +81,7 @@ export class PathDiagnosis {
       ({ severity }) => severity === 'fault',
     );
     this.dismiss(faults.flatMap(({ nodes }) => nodes));
-    const queries = this.#grouped('query');
+    const queries = [...this.#grouped('query'), ...this.#grouped('late')];
     this.dismiss(queries.flatMap(({ nodes }) => nodes));
     const rest = [...this.#grouped('unknown-peer'), ...this.#grouped('program')];
     return [...causes, ...underlay, ...losses, ...queries, ...rest];
@@ -130,7 +130,9 @@ export class PathDiagnosis {
   }
 
   #silentNodes(): NodeDraft[] {
-    const unexplained = new Set(this.#open.filter(isBlocked).map(({ to }) => to));
+    const unexplained = new Set(
+      this.#open.filter(({ kind }) => kind === 'blocked' || kind === 'late').map(({ to }) => to),
+    );
     const silent = groupsOf(this.#paths, ({ peer }) => peer).flatMap((paths) => {
       const [{ peer: node }] = paths;
       const code = node.examination === undefined ? silenceOf(paths) : undefined;
@@ -159,10 +161,6 @@ export class PathDiagnosis {
   }
 }
 
-function isBlocked({ kind }: Symptom): boolean {
-  return kind === 'blocked';
-}
-
 /** Returns a key that is equal for both directions between two nodes. */
 function pairOf(a: SurveyedNode, b: SurveyedNode): string {
   return [a.id, b.id].sort().join(' ');
@@ -186,14 +184,15 @@ function routeProblem(paths: readonly [TestedPath, ...TestedPath[]]): HostProble
 
 /** Returns the predicted drops on both hosts that can cause a symptom. */
 function causesOf(symptom: Symptom): { node: SurveyedNode; drop: FirewallDrop }[] {
-  const { kind, from, to, port, isEitherWay } = symptom;
+  const { kind, from, to, port, isEitherWay, needsOwnPort } = symptom;
   const dropsOf = (node: SurveyedNode, peer: SurveyedNode, role: FirewallDrop['role']) =>
     (node.examination?.host.drops ?? [])
       .filter((drop) => isEitherWay || drop.role === role)
       .filter((drop) => drop.port === port && drop.peers.includes(peer.id))
       .filter(({ when }) => CAUSES[kind]?.includes(when))
       .map((drop) => ({ node, drop }));
-  return [...dropsOf(from, to, 'client'), ...dropsOf(to, from, 'server')];
+  const ofRequest = [...dropsOf(from, to, 'client'), ...dropsOf(to, from, 'server')];
+  return needsOwnPort && ofRequest.length === 0 ? dropsOf(from, to, 'server') : ofRequest;
 }
 
 /** Classifies a node by all paths to that node. Returns undefined if its agent has answered. */
@@ -260,6 +259,10 @@ function groupFinding(group: SymptomGroup): NodeDraft {
     }
     case 'query':
       return fault('query-failed', `Queries ${where} fail: ${first.reason}.`, ['weft', 'status']);
+    case 'late': {
+      const text = `Queries ${where} time out although the port is open, so an agent is overloaded.`;
+      return { ...fault('agent-slow', text, ['top', '-b', '-n', '1']), severity: 'warning' };
+    }
     case 'unknown-peer': {
       const text = `Gossip has not established the data path ${where}, although the ports are open.`;
       return fault('gossip-split', text, ['weft', 'gossip', 'members']);

@@ -16,8 +16,8 @@ export interface TestedPath extends PathFacts {
 
 /** Failure of the packets that one node sends to another. */
 export interface Symptom {
-  /** `program` marks the packets of the sender's BPF program, and `query` a query with TLS. */
-  readonly kind: 'blocked' | 'loss' | 'size' | 'program' | 'query' | 'unknown-peer';
+  /** `program` marks the packets of the sender's BPF program, and `late` a query that timed out. */
+  readonly kind: 'blocked' | 'loss' | 'size' | 'program' | 'query' | 'late' | 'unknown-peer';
   readonly from: SurveyedNode;
   readonly to: SurveyedNode;
   /** Port such as `4789/udp`. Empty if the failure concerns no single port. */
@@ -26,6 +26,8 @@ export interface Symptom {
   readonly value?: number;
   /** True if the replies may fail instead of the packets to `to`. */
   readonly isEitherWay?: boolean;
+  /** True if the sender's own firewall can cause the failure by blocking the same port. */
+  readonly needsOwnPort?: boolean;
   /** True if the failure only slows the traffic down. */
   readonly isFastPath?: boolean;
   readonly reason?: string;
@@ -55,6 +57,11 @@ export function testedPaths(nodes: readonly SurveyedNode[]): TestedPath[] {
 export function symptomsOf(path: TestedPath): Symptom[] {
   const { from, peer: to, gossipTcp, managerTcp, isGossipUdpOpen, fastPath, queryFailure } = path;
   const symptoms = dataSymptoms(path);
+  if (gossipTcp.state === 'open' && queryFailure?.code === 'timeout') {
+    // The silence of an agent that does not keep up says nothing about its ports.
+    const measured = symptoms.filter(({ kind }) => kind === 'loss' || kind === 'size');
+    return [...measured, { kind: 'late', from, to, port: '' }];
+  }
   const add = (kind: Symptom['kind'], port: string, more: Partial<Symptom> = {}): void =>
     void symptoms.push({ kind, from, to, port, ...more });
   // A manager that is starting, locked or demoted does not listen.
@@ -64,7 +71,7 @@ export function symptomsOf(path: TestedPath): Symptom[] {
   }
   if (gossipTcp.state !== 'open') add('blocked', `${gossipTcp.port}/tcp`);
   else if (queryFailure && queryFailure.code !== 'too-old') add('query', '', queryFailure);
-  if (isGossipUdpOpen === false) add('blocked', `${gossipTcp.port}/udp`);
+  if (isGossipUdpOpen === false) add('blocked', `${gossipTcp.port}/udp`, { needsOwnPort: true });
   // Gossip may still announce a port that the peer has just given up.
   const isAnnounced =
     to.examination === undefined || to.examination.member.fastPathPort === fastPath?.port;
@@ -120,6 +127,7 @@ function coverOf(symptoms: readonly [Symptom, ...Symptom[]], nodeCount: number):
     const ways = own.map(({ from, to }) => (from === center ? `>${to.id}` : `<${from.id}`));
     stars.push({ center, symptoms: own, key: [...new Set(ways)].sort().join() });
     rest = rest.filter(({ from, to }) => from !== center && to !== center);
+    if (new Set(stars.map(({ key }) => key)).size > CAUSES_MAX) break;
   }
   // Nodes that fail with the same peers lie behind the same obstacle.
   const sides = groupsOf(stars, ({ key }) => key);

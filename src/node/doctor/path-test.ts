@@ -22,6 +22,8 @@ const VTEP_INTERVAL_MS = 100;
 const OLD_PEER_PATIENCE_MS = 1_000;
 /** Resolution of the HTTP header `Date`, including the time for which a server caches the value. */
 const DATE_ERROR_MS = 2_000;
+/** Errors of a TLS handshake that one of the two sides has given up. */
+const LATE_HANDSHAKE = ['ETIMEDOUT', 'ECONNRESET', 'EPIPE'];
 
 type FastRoute = { readonly port: number; readonly via: 'socket' | 'program' };
 
@@ -32,7 +34,11 @@ export class PathTest {
   /** Functions that release sockets and listeners. The list is BOUNDED by the number of tests. */
   readonly #releases: (() => void)[] = [];
   /** Failure of the first query, or undefined after its success. */
-  #greeting: Promise<QueryError | undefined> = Promise.resolve(undefined);
+  #greeting: Promise<PathFacts['queryFailure']> = Promise.resolve(undefined);
+  /** Failure of a later query. Without its barrier, silence proves nothing. */
+  #lateEcho: PathFacts['queryFailure'];
+  /** True once the peer has answered any probe. */
+  #isAlive = false;
 
   constructor(deps: DoctorDeps, peer: QueriedNode) {
     this.#deps = deps;
@@ -43,31 +49,18 @@ export class PathTest {
     const { id, address: host, port } = this.#peer;
     const portState = checkTcpPort({ host, port });
     const vtep = this.#awaitVtep();
-    this.#greeting = vtep
-      .then(() => greet(this.#deps.node.queries, this.#peer, portState))
-      .then(
-        () => undefined,
-        (error: unknown) =>
-          error instanceof QueryError
-            ? error
-            : new QueryError({ code: 'bad-reply' }, String(error)),
-      );
+    this.#greeting = vtep.then(() => this.#greet(portState));
     try {
-      const [state, managerTcp, isGossipUdpOpen, query, tunnel] = await Promise.all([
+      const [state, managerTcp, isGossipUdpOpen, times, tunnel] = await Promise.all([
         portState,
         this.#testManagerPort(),
         this.#testGossipUdp(),
-        this.#testQuery(portState),
+        this.#testClock(portState),
         vtep.then((known) => known && this.#testTunnel(known)),
       ]);
-      return {
-        to: id,
-        gossipTcp: { port, state },
-        managerTcp,
-        isGossipUdpOpen,
-        ...query,
-        ...tunnel,
-      };
+      const queryFailure = (await this.#greeting) ?? this.#lateEcho;
+      const gossipTcp = { port, state };
+      return { to: id, gossipTcp, managerTcp, isGossipUdpOpen, queryFailure, ...times, ...tunnel };
     } finally {
       for (const release of this.#releases) release();
     }
@@ -90,10 +83,26 @@ export class PathTest {
     return { port, state: await checkTcpPort({ host: this.#peer.address, port }) };
   }
 
-  /** Tests mutual TLS, and compares the clocks (Cristian's algorithm). */
-  async #testQuery(
+  /** Tests mutual TLS. A busy peer that answers probes gets a second attempt. */
+  async #greet(portState: Promise<string>, isRetry = false): Promise<PathFacts['queryFailure']> {
+    try {
+      await greet(this.#deps.node.queries, this.#peer, portState);
+      return undefined;
+    } catch (error) {
+      if (!(error instanceof QueryError)) throw error;
+      const { code, systemCode = '' } = error.detail;
+      if (code !== 'timeout' && !LATE_HANDSHAKE.includes(systemCode)) {
+        return { code, reason: error.message };
+      }
+      if (this.#isAlive && !isRetry) return await this.#greet(portState, true);
+      return { code: 'timeout', reason: error.message };
+    }
+  }
+
+  /** Compares the clocks (Cristian's algorithm). */
+  async #testClock(
     portState: Promise<string>,
-  ): Promise<Pick<PathFacts, 'queryFailure' | 'clock' | 'certificateEndMs'>> {
+  ): Promise<Pick<PathFacts, 'clock' | 'certificateEndMs'>> {
     const { node, clock } = this.#deps;
     const { id, address: host, port } = this.#peer;
     const failure = await this.#greeting;
@@ -106,15 +115,13 @@ export class PathTest {
       const echo = await askForEcho(node.queries, id);
       return { clock: echo && compare(echo.epochMs, 0) };
     }
-    const queryFailure = { code: failure.detail.code, reason: failure.message };
-    const mayBeTls = queryFailure.code === 'unreachable' || queryFailure.code === 'refused';
-    if (!mayBeTls || (await portState) !== 'open') return { queryFailure };
+    const mayBeTls = failure.code === 'unreachable' || failure.code === 'refused';
+    if (!mayBeTls || (await portState) !== 'open') return {};
     const dates = await readUnverifiedDates({ host, port });
-    const { certificateEndMs } = dates ?? {};
+    if (dates === undefined) return {};
     return {
-      queryFailure,
-      certificateEndMs,
-      clock: dates && compare(dates.epochMs, DATE_ERROR_MS),
+      certificateEndMs: dates.certificateEndMs,
+      clock: compare(dates.epochMs, DATE_ERROR_MS),
     };
   }
 
@@ -198,6 +205,7 @@ export class PathTest {
     const answered = new Set<number>();
     let reply = Promise.withResolvers<void>();
     const send = connect(id, (index) => {
+      this.#isAlive = true;
       answered.add(index);
       reply.resolve();
       reply = Promise.withResolvers();
@@ -212,6 +220,9 @@ export class PathTest {
     const failure = await this.#greeting;
     const echo =
       failure === undefined ? await askForEcho(queries, this.#peer.id, series) : undefined;
+    if (failure === undefined && echo === undefined) {
+      this.#lateEcho = { code: 'timeout', reason: 'it stopped answering' };
+    }
     if (this.#peer.isTooOld) await delay(OLD_PEER_PATIENCE_MS);
     await dataPlane.status();
     return echo;

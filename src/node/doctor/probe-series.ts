@@ -57,29 +57,32 @@ export async function makeContact(series: Series): Promise<true | Echo | undefin
  * Counts the probes that do not reach the peer. A short test comes first, and only its failure starts
  * the test that counts. A brief disturbance, such as a restart of the peer, thus is no loss.
  * If the peer cannot report its arrivals, lost replies count too.
+ *
+ * @returns undefined if the peer stops answering
  */
 export async function measureLoss(
   open: () => Series,
-): Promise<{ readonly sent: number; readonly lost: number }> {
+): Promise<{ readonly sent: number; readonly lost: number } | undefined> {
   let series = open();
-  let sent = await sendBursts(series, SHORT_BURSTS, open);
+  let sent = await sendBursts(series, SHORT_BURSTS);
+  // The reply to a later probe follows all earlier replies.
+  if (series.answered.size < sent) await makeContact(open());
   if (series.answered.size === sent) return { sent, lost: 0 };
   series = open();
-  sent = await sendBursts(series, LONG_BURSTS, open);
+  sent = await sendBursts(series, LONG_BURSTS);
+  if ((await makeContact(open())) !== true) return undefined;
   await delay(ATTEMPT_INTERVAL_MS); // The network may have reordered some probes.
   const echo = await series.barrier();
   return { sent, lost: Math.max(0, sent - Math.max(series.answered.size, echo?.arrived ?? 0)) };
 }
 
-/** Sends probes, and waits for the replies that are merely late. Returns the number of probes. */
-async function sendBursts(series: Series, bursts: number, open: () => Series): Promise<number> {
+/** Sends probes at the pace of a loss test, and returns their number. */
+async function sendBursts(series: Series, bursts: number): Promise<number> {
   let sent = 0;
   for (let burst = 0; burst < bursts; burst += 1) {
     for (let probe = 0; probe < BURST_PROBES; probe += 1) series.send(sent++);
     await delay(BURST_INTERVAL_MS);
   }
-  // The reply to a later probe follows all earlier replies.
-  if (series.answered.size < sent) await makeContact(open());
   return sent;
 }
 

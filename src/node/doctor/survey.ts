@@ -133,10 +133,9 @@ export function askForEcho(
   return queries.json(id, '/doctor/echo', echoSchema, options).catch(() => undefined);
 }
 
-/** Returns some other nodes that have queried `target` with success. */
+/** Returns some nodes that have queried `target` with success. */
 function relaysTo(target: SurveyedNode, nodes: readonly SurveyedNode[]): SurveyedNode[] {
   return nodes
-    .filter(({ isSelf }) => !isSelf)
     .filter(({ examination }) =>
       examination?.paths.some((path) => path.to === target.id && path.queryFailure === undefined),
     )
