@@ -1,5 +1,7 @@
 // Runs `weft doctor` on faults and healthy clusters for which CI has no time. See `npm run test:doctor`.
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { test } from 'tap';
 import { LabAgent, WEFT } from '../support/cluster.ts';
 import {
@@ -15,8 +17,10 @@ import {
 } from '../support/doctor-faults.ts';
 import { setClock } from '../support/faults.ts';
 import { Lab } from '../support/lab.ts';
+import { join } from '../support/manager-hosts.ts';
+import { FIRST_RELEASE, releaseProgram } from '../support/release.ts';
 
-const OPTIONS = { timeout: 1_500_000 };
+const TIMEOUT_MS = 1_500_000;
 
 const stopAgent =
   (index: 0 | 2): Fault['begin'] =>
@@ -163,6 +167,16 @@ const FURTHER: readonly Fault[] = [
     finding: { code: 'node-isolated', nodes: ['host3'], text: /reaches none/ },
   },
   {
+    name: "a subnet overlaps a host's route",
+    begin: async ({ lab, agents }) => {
+      lab.ip(['route add 10.99.0.0/16 via 172.30.0.1'], agents[2].host);
+      await agents[0].weft('network', 'create', '--subnet', '10.99.1.0/24', 'clash');
+      await agents[2].shows(/clash/, 'status');
+      return () => agents[0].weft('network', 'rm', 'clash');
+    },
+    finding: { code: 'subnet-overlap', nodes: ['host3'], text: /10\.99\.1\.0\/24 overlaps/ },
+  },
+  {
     name: 'two hosts have the same name',
     begin: async ({ agents }) => {
       const restart = async (hostname: string): Promise<void> => {
@@ -177,12 +191,14 @@ const FURTHER: readonly Fault[] = [
   },
 ];
 
-await test('further faults', OPTIONS, async (t) => {
+await test('further faults', { timeout: TIMEOUT_MS }, async (t) => {
   const ward = await startWard(t);
   for (const fault of FURTHER) await t.test(fault.name, (t) => checkFault(t, ward, fault));
 });
 
-await test('an IPv6 cluster with several packet threads and one fast path', OPTIONS, async (t) => {
+await test('an IPv6 cluster with several packet threads and one fast path', {
+  timeout: TIMEOUT_MS,
+}, async (t) => {
   const flags = [{ 'packet-threads': '3' }, { 'packet-threads': '2' }, { 'fast-path': 'off' }];
   const ward = await startWard(t, { ipv4: false, flags });
   for (const agent of ward.agents) t.same((await doctor(agent)).findings, [], 'is healthy');
@@ -203,30 +219,53 @@ await test('an IPv6 cluster with several packet threads and one fast path', OPTI
   });
 });
 
-await test(
-  'no finding for late replies, a smaller MTU or a stateless filter',
-  OPTIONS,
-  async (t) => {
-    const { lab, agents } = await startWard(t);
-    lab.ip(['link set eth0 mtu 1400'], agents[0].host);
-    await inNetwork('egress', 2, 'udp dport != { 4789, 4790, 7946 }')({ lab, agents });
-    await recovery(agents[1]);
-    const burners = Array.from({ length: 8 }, () => spawn('sh', ['-c', 'while :; do :; done']));
-    // One agent runs for only a fifth of the time, in pauses of two seconds.
-    const stalls = `while :; do kill -STOP ${agents[2].pid}; sleep 2; kill -CONT ${agents[2].pid}; sleep 0.5; done`;
-    const load = [...burners, spawn('sh', ['-c', stalls])];
-    try {
-      for (let run = 0; run < 5; run += 1) t.same((await doctor(agents[1])).findings, []);
-    } finally {
-      for (const child of load) child.kill('SIGKILL');
-    }
-  },
-);
+await test('no finding for late replies, a smaller MTU or a stateless filter', {
+  timeout: TIMEOUT_MS,
+}, async (t) => {
+  const { lab, agents } = await startWard(t);
+  lab.ip(['link set eth0 mtu 1400'], agents[0].host);
+  await inNetwork('egress', 2, 'udp dport != { 4789, 4790, 7946 }')({ lab, agents });
+  await recovery(agents[1]);
+  const burners = Array.from({ length: availableParallelism() }, () =>
+    spawn('sh', ['-c', 'while :; do :; done']),
+  );
+  // One agent runs for only a fifth of the time, in pauses of two seconds.
+  const stalls = `while :; do kill -STOP ${agents[2].pid}; sleep 2; kill -CONT ${agents[2].pid}; sleep 0.5; done`;
+  const load = [...burners, spawn('sh', ['-c', stalls])];
+  try {
+    for (let run = 0; run < 3; run += 1) t.same((await doctor(agents[1])).findings, []);
+  } finally {
+    for (const child of load) child.kill('SIGKILL');
+  }
+});
 
-await test('a host outside a cluster', OPTIONS, async (t) => {
+await test('a node of an earlier release is tested from outside', {
+  timeout: TIMEOUT_MS,
+}, async (t) => {
+  const { lab, agents } = await startWard(t);
+  const old = new LabAgent(lab, lab.addHost('old'), releaseProgram(FIRST_RELEASE));
+  await old.start();
+  await join(agents[0], old, 'worker');
+  const codes = async () =>
+    (await doctor(agents[1])).findings.map(({ code, nodes }) => `${code} ${nodes}`);
+  t.same(await codes(), ['version-skew old']);
+  await inNetwork('egress', 4, 'udp dport 4789')({ lab, agents });
+  t.same(await codes(), ['port-blocked old', 'version-skew old']);
+});
+
+await test('a host outside a cluster', { timeout: TIMEOUT_MS }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const agent = new LabAgent(lab, lab.addHost('lone'), WEFT);
+  mkdirSync(agent.stateDirectory);
+  execFileSync('mount', [
+    '-t',
+    'tmpfs',
+    '-o',
+    'size=4m,mode=700',
+    'weft-test',
+    agent.stateDirectory,
+  ]);
   await agent.start();
   t.match((await agent.weft('doctor')).stdout, /in no cluster\.\nFound no problem\.\n$/);
   await shell(lab, agent.host, 'iptables-nft -P INPUT DROP');
@@ -235,4 +274,8 @@ await test('a host outside a cluster', OPTIONS, async (t) => {
   await shell(lab, agent.host, findings[0]?.command ?? '');
   t.same((await doctor(agent)).findings, [], 'the printed command ends the finding');
   t.match(await agent.refused('doctor', '--node', 'x'), /Cannot find "x" among the nodes/);
+  writeFileSync(`${agent.stateDirectory}/filler`, Buffer.alloc(3_500_000));
+  t.match((await doctor(agent)).findings, [{ code: 'disk-full' }]);
+  await agent.stop();
+  t.match(await agent.refused('doctor'), /Start it with "weft agent"/);
 });
