@@ -21,6 +21,7 @@ export const FLOW_REFUSALS = [
   'unknown-destination',
   'no-port',
   'unsupported-protocol',
+  'restricted-port',
 ] as const;
 export type FlowRefusal = (typeof FLOW_REFUSALS)[number];
 
