@@ -18,6 +18,7 @@ import {
 } from '../support/services.ts';
 
 const TIMEOUT_MS = 120_000;
+const PUBLISHED_PORT = 8007;
 const SECRET = 'hunter2-in-the-environment';
 const HOSTILE =
   '<img src="http://127.0.0.1:1/x" onerror="document.title=1"><script>alert(1)</script>';
@@ -69,17 +70,25 @@ test('the dashboard follows a real cluster', {
   await step('a taken port does not stop the agent, and the token survives', takenPort);
 });
 
+interface ServiceOptions {
+  /** Hosts that each get one task. */
+  readonly hosts: readonly string[];
+  readonly labels?: object;
+  readonly ports?: readonly object[];
+}
+
 async function createService(
   { manager }: Cluster,
   Name: string,
   ContainerSpec: object,
-  { hosts, labels }: { readonly hosts: readonly string[]; readonly labels?: object },
+  { hosts, labels, ports = [] }: ServiceOptions,
 ): Promise<void> {
   const absent = ['host1', 'host2', 'host3'].filter((host) => !hosts.includes(host));
   const body = {
     Name,
     Labels: { 'weft.runtime': 'process', ...labels },
     Mode: { Replicated: { Replicas: hosts.length } },
+    EndpointSpec: { Ports: ports },
     TaskTemplate: {
       ContainerSpec: { Env: [`PASSWORD=${SECRET}`], ...ContainerSpec },
       Networks: [{ Target: 'app' }],
@@ -98,10 +107,11 @@ async function deploy(cluster: Cluster): Promise<Scene['tasks']> {
   });
   const client = { Command: ['tail', '-f', output] };
   const server = { Command: SERVER_COMMAND };
+  const ports = [{ PublishedPort: PUBLISHED_PORT, TargetPort: ECHO_PORT }];
   const services = [
     ['web', client, { hosts: ['host2', 'host3'] }],
     ['batch', client, { hosts: ['host1'] }],
-    ['db', server, { hosts: ['host3'], labels: { 'weft.allow-from': 'web' } }],
+    ['db', server, { hosts: ['host3'], labels: { 'weft.allow-from': 'web' }, ports }],
     ['cache', server, { hosts: ['host2'] }],
   ] as const;
   for (const [name, spec, options] of services) await createService(cluster, name, spec, options);
@@ -237,6 +247,17 @@ async function refusedFlow(t: Test, scene: Scene): Promise<void> {
   await navigate(scene, `flows?q=${encodeURIComponent('--refused --to db')}`);
   t.match(await appears(t, scene, '[data-flow]'), 'batch');
   await screenshot(scene, 'flows');
+
+  const client = scene.lab.addHost('client');
+  const published = [
+    'bash',
+    '-c',
+    `exec 3<>/dev/tcp/${scene.manager.host.address}/${PUBLISHED_PORT}`,
+  ];
+  await t.rejects(scene.lab.exec(client, published, 10_000), 'no connection from outside');
+  await navigate(scene, '');
+  await scene.page.locator('[data-refusal][data-from=outside] a[href*=refused]').first().click();
+  t.match(await appears(t, scene, 'code:has-text("weft service update")'), client.address);
 }
 
 async function liveLogs(t: Test, scene: Scene): Promise<void> {
@@ -281,7 +302,8 @@ async function hiddenSpecs(t: Test, scene: Scene): Promise<void> {
     const { lines, close } = request(scene, agent, address, '/api/state');
     return await lines.until(/Cannot start/).finally(close);
   };
-  const ofWorker = await firstError(viewer, url);
+  await firstError(viewer, url);
+  const ofWorker = await firstError(viewer, url); // A new stream begins with the whole state.
   t.match(ofWorker, 'Cannot start (a manager shows the details)');
   t.notMatch(ofWorker, SECRET);
   const ofManager = (await manager.weft('dashboard', '--quiet')).stdout.trim();
