@@ -13,13 +13,14 @@ const LIMIT_DEFAULT = 1_000;
 const PAGE_MAX = 1_000;
 
 const HELP = `
-Without an option of the second group, lists the flow table of this node: its open
-load-balanced and fast path flows. With such an option, merges the flow records of all
-nodes: accepted and refused flows, open or ended. --limit then selects the newest
-records, by default 100, or none before --follow, or up to 5000 with --since.
+Without an option of the second group, lists the flow table of this node: its
+open load-balanced and fast path flows. With such an option, merges the flow
+records of all nodes: accepted and refused flows, open or ended. --limit then
+selects the newest records: by default 100, 5000 with --since, and otherwise
+none before --follow.
 
-A party is a service, a task (web.1), a container, an address, a subnet, host, host:NODE
-or outside. Names may contain *. Options accept lists: --to db,cache.
+A party is a service, a task (web.1), a container, an address, a subnet, host,
+host:NODE or outside. Names may contain *. Options accept lists: --to db,cache.
 
 Examples:
   weft flows --follow --refused
