@@ -32,9 +32,8 @@ function Dashboard(): VNode {
 function redrawWithFocus(redraw: () => void): void {
   const focused = document.activeElement;
   redraw();
-  if (document.activeElement === document.body && focused instanceof HTMLElement) {
-    focused.focus({ preventScroll: true });
-  }
+  const isLost = focused !== document.body && document.activeElement === document.body;
+  if (isLost && focused instanceof HTMLElement) focused.focus({ preventScroll: true });
 }
 
 options.debounceRendering = (redraw) => queueMicrotask(() => redrawWithFocus(redraw));

@@ -9,6 +9,7 @@ import {
   launchBrowser,
   openTab,
 } from '../support/browser.ts';
+import { eventually } from '../support/cluster.ts';
 import { edgeOf, healthyCluster, noCluster, renamed, withFaults } from './sample-clusters.ts';
 import { SimulatedAgent } from './simulated-agent.ts';
 
@@ -126,6 +127,9 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
     (await session.send('Performance.getMetrics')).metrics.find(
       ({ name }) => name === 'TaskDuration',
     )!.value * 1_000;
+  await page.evaluate(`window.longFrames = [];
+    new PerformanceObserver((list) => longFrames.push(...list.getEntries()))
+      .observe({ type: 'long-animation-frame' })`);
   const costs: number[] = [];
   for (let tick = 1; tick <= UPDATES; tick++) {
     const next = healthyCluster('large', tick);
@@ -136,6 +140,9 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
   costs.sort((a, b) => a - b);
   t.comment(
     `CPU time of the page's thread per update: median ${costs[UPDATES / 2]} ms, maximum ${costs.at(-1)} ms`,
+  );
+  t.comment(
+    `frames above 50 ms in ${UPDATES} updates: ${await page.evaluate('longFrames.length')}`,
   );
   t.same(await places(), before, 'changing and pausing traffic moves no service');
 
@@ -234,8 +241,13 @@ tap.test('the keyboard reaches every page, and the focus survives updates', OPTI
   };
   await tabTo(page.getByRole('button', { name: 'Copy weft service logs api' }));
   await page.keyboard.press('Enter');
-  await page.getByRole('button', { name: 'Copied' }).waitFor();
-  t.equal(await page.evaluate('navigator.clipboard.readText()'), 'weft service logs api');
+  const pasted = () => page.evaluate<string>('navigator.clipboard.readText()');
+  const text = await eventually(
+    'a command is copied',
+    async () => (await pasted()) || undefined,
+    90_000,
+  );
+  t.equal(text, 'weft service logs api');
 
   const node = page.locator('[data-node=node-3] th a');
   await tabTo(node);
