@@ -7,7 +7,9 @@ const PAGES = [
   'README.md',
   'CONTRIBUTING.md',
   'CHANGELOG.md',
-  ...readdirSync('docs').map((page) => join('docs', page)),
+  ...readdirSync('docs')
+    .filter((page) => page.endsWith('.md'))
+    .map((page) => join('docs', page)),
 ];
 
 const read = (file: string): string => readFileSync(file, 'utf8');
