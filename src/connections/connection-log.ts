@@ -80,7 +80,8 @@ export class ConnectionLog {
     const isNews = trialRule !== NO_RULE && trialRule !== entries.get(slot, TRIAL_RULE);
     entries.set(slot, RULE, rule);
     entries.set(slot, TRIAL_RULE, trialRule);
-    if (isNews && isAllowed) this.#sayAtOrigin(slot, WOULD_REFUSE);
+    if (!isNews || !isAllowed || isDormant(entries.get(slot, STATUS))) return;
+    this.#sayAtOrigin(slot, WOULD_REFUSE);
   }
 
   /** Reports a refusal. */
@@ -111,8 +112,9 @@ export class ConnectionLog {
   /** Ends a live connection that a rule forbids, and keeps its entry to refuse both directions. */
   forbid(slot: number): void {
     const { entries } = this.#table;
-    if ((entries.get(slot, STATUS) & IS_ORIGIN) !== 0) this.#sayEnd(slot, 'rule');
-    else this.refused(slot, 'rule');
+    const status = entries.get(slot, STATUS);
+    if ((status & IS_ORIGIN) !== 0) this.#sayEnd(slot, 'rule');
+    else if (!isDormant(status)) this.refused(slot, 'rule');
     this.#setState(slot, FORBIDDEN);
     entries.set(slot, LAST_SEEN, this.nowTicks);
   }
@@ -194,7 +196,7 @@ export class ConnectionLog {
 
   #sayEnd(slot: number, end: FlowEnd): void {
     const status = this.#table.entries.get(slot, STATUS);
-    if (isUnconfirmed(status) && end !== 'rule') return;
+    if (isDormant(status) || (isUnconfirmed(status) && end !== 'rule')) return;
     this.#sayAtOrigin(slot, END | (FLOW_ENDS.indexOf(end) << 8));
   }
 

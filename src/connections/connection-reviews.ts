@@ -5,13 +5,11 @@ import {
   CLOSED,
   FORBIDDEN,
   IS_ORIGIN,
-  isDormant,
   isLive,
   isUnconfirmed,
   NEEDS_ANSWER,
   NEW,
   STATE_MASK,
-  USED_FAST_PATH,
 } from './connection-status.ts';
 import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
 import type { ConnectionTracker } from './connection-tracker.ts';
@@ -94,11 +92,8 @@ export class ConnectionReviews {
     const { table, log, rulesVersion } = this.#tracker;
     const judgment = this.#judgment;
     const state = this.#stateOf(slot);
-    const status = table.entries.get(slot, STATUS);
-    // A dormant connection with an entry of the fast path is in use again.
-    const isOver = state === CLOSED || (isDormant(status) && (status & USED_FAST_PATH) === 0);
-    const isOpen = isLive(status) && !isOver;
-    if (!isOpen && !isOver && state !== FORBIDDEN) return false;
+    const isOpen = isLive(state);
+    if (!isOpen && state !== CLOSED && state !== FORBIDDEN) return false;
     table.entries.set(slot, JUDGED, rulesVersion);
     table.entries.readParties(slot, this.#flow);
     judgment.reset();
@@ -107,7 +102,7 @@ export class ConnectionReviews {
     if (isOpen) log.judged(slot, judgment);
     // A TCP connection that was reset stays ended, even if the rules allow the connection again.
     const mayResume = state === FORBIDDEN && this.#flow.protocol !== PROTO_TCP;
-    if (judgment.isAllowed ? mayResume : isOver) table.remove(slot);
+    if (judgment.isAllowed ? mayResume : state === CLOSED) table.remove(slot);
     return isOpen && !judgment.isAllowed;
   }
 

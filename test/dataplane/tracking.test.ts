@@ -425,3 +425,14 @@ inBothFamilies('the next agent ends the connections of endpoints that have gone'
   t.same(node.wait(5_000), [], 'gossip may still announce the endpoint');
   t.same(node.wait(30_000), [`end server-gone ${ALICE}>${REMOTE}`]);
 });
+
+inBothFamilies('a new rule also resets a connection whose server was unreachable', (t, node) => {
+  node.connect(REMOTE, BLUE, REMOTE);
+  const changes = new TableChanges();
+  changes.departed(BLUE, namesOf('remote'));
+  node.tracking.thread.follow(changes, node.nowMs);
+  node.lines();
+  node.setRules(refusing(7));
+  t.same(node.tracking.sent, [`port 1: probe ${REMOTE}>${ALICE}`]);
+  t.same(node.lines(), [], 'the flow has had its last event');
+});
