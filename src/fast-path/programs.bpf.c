@@ -324,6 +324,10 @@ INLINE struct record *claim_record(__u32 index, __u32 tick)
 				   &(__u32){ring->first + __sync_fetch_and_add(&ring->written, 1) % slots});
 }
 
+// Room of a record behind the shortest IP header. All header sizes are even, so 62 works as a mask.
+#define RECORD_MORE_BYTES_MAX (RECORD_HEADERS_MAX - ETH_HLEN - sizeof(struct iphdr))
+_Static_assert(RECORD_MORE_BYTES_MAX == 62, "the room must be a mask");
+
 // Records the headers of the packet whose IP header is at the offset `at`. Call this function before
 // NAT and before `count`. Most packets of a heavy flow only update the flow's meter.
 INLINE void record(struct __sk_buff *skb, __u32 at, const struct frame *frame,
@@ -347,14 +351,15 @@ INLINE void record(struct __sk_buff *skb, __u32 at, const struct frame *frame,
 	}
 	__u64 now = bpf_ktime_get_ns();
 	__u32 sender = frame->match.vni ? FROM_PEER : entry->scope ? FROM_TASK : FROM_HOST;
-	__u64 bytes = frame->header_bytes;
+	__u64 bytes = frame->header_bytes - sizeof(struct iphdr);
 
-	// Keeps the compiler from checking a copy of the register, which older verifiers cannot follow.
-	asm volatile("" : "+r"(bytes));
-	if (bytes > RECORD_HEADERS_MAX - ETH_HLEN)
-		bytes = RECORD_HEADERS_MAX - ETH_HLEN;
 	__sync_lock_test_and_set(&record->stamp, 0);
-	if (bytes < sizeof(struct iphdr) || bpf_skb_load_bytes(skb, at, record->headers + ETH_HLEN, bytes))
+	if (bytes > RECORD_MORE_BYTES_MAX)
+		bytes = RECORD_MORE_BYTES_MAX;
+	// The mask changes nothing. Linux 6.1 needs it to see the bounds, so the compiler must keep it.
+	asm volatile("" : "+r"(bytes));
+	bytes = (bytes & RECORD_MORE_BYTES_MAX) + sizeof(struct iphdr);
+	if (bpf_skb_load_bytes(skb, at, record->headers + ETH_HLEN, bytes))
 		return;
 	copy(record->headers, &frame->match.ethernet, ETH_HLEN);
 	copy(record->receiver, frame->action.macs, ETH_ALEN);

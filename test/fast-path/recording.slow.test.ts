@@ -3,13 +3,14 @@
 import { test } from 'tap';
 import { monotonicMs, RecorderMemory } from '../../src/dataplane/capture-memory.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
-import { TICK_MS } from '../../src/fast-path/record-rings.ts';
+import { type PacketRecord, TICK_MS } from '../../src/fast-path/record-rings.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { canMakeLab } from '../support/lab.ts';
 import { cluster, TestThread } from './thread.ts';
 import { allKinds, establish, frameOf, kindText } from './traffic.ts';
 import { RECORDER_BYTES, Wiring } from './wiring.ts';
 
+const BATCH = 1_000;
 const NO_STORE = { take: () => undefined, keep: () => true };
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 
@@ -67,21 +68,18 @@ test('the BPF programs', { skip: !canMakeLab() && 'needs root', timeout: 300_000
   });
 
   await t.test('sample a heavy flow, and count the omitted packets', async (t) => {
-    const direction = open().find(({ sender }) => typeof sender === 'string')!;
-    const frame = frameOf(direction);
+    // The programs leave such a frame unchanged, so the kernel can repeat it.
+    const [direction] = open(kinds.find(({ route }) => route === 'task to local task'));
     const startMs = monotonicMs();
+    const records: PacketRecord[] = [];
     let sent = 0;
-    const records = recordsOf(() => {
-      // Stop at the first sample.
-      const isSampled = () => [...memory.rings.snapshot(startMs * 1_000, 1e18)].at(-1)?.omitted;
-      while (sent % 100 !== 0 || !isSampled()) {
-        wiring.run(direction.sender, frame);
-        sent += 1;
-      }
-    });
+    while (!records.at(-1)?.omitted) {
+      records.push(...recordsOf(() => wiring.run(direction.sender, frameOf(direction), BATCH)));
+      sent += BATCH;
+    }
     const ticks = (monotonicMs() - startMs) / TICK_MS + 2;
     const counted = records.reduce((sum, { omitted }) => sum + 1 + omitted, 0);
-    t.ok(counted > sent - 100 && counted <= sent, `${counted} of ${sent} packets are counted`);
+    t.ok(counted > sent - BATCH && counted <= sent, `${counted} of ${sent} packets are counted`);
     t.ok(records.length >= LAYOUT.loadBurst, 'the first burst is whole');
     t.ok(records.length <= LAYOUT.loadBurst + ticks * (LAYOUT.loadLeak + 1));
   });

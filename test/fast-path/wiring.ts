@@ -152,10 +152,11 @@ export class Wiring {
    * Passes a frame to the sender's program by `BPF_PROG_TEST_RUN`. A VTEP's frame needs its outer
    * headers. The kernel does not report the receiving interface.
    *
+   * @param repeat - Number of runs. Each run gets the result of the previous run.
    * @returns undefined for a miss
    * @throws {AssertionError} if a miss changes the frame
    */
-  run(from: Side, frame: Uint8Array): { to?: Side; frame: Uint8Array } | undefined {
+  run(from: Side, frame: Uint8Array, repeat = 1): { to?: Side; frame: Uint8Array } | undefined {
     const isVtep = typeof from !== 'string';
     const program = isVtep ? 'from_underlay' : from === 'host' ? 'from_host' : 'from_task';
     const context = Buffer.alloc(CONTEXT_IFINDEX + 4);
@@ -166,6 +167,7 @@ export class Wiring {
       .numbers(0, this.programs.fd(program), 0, frame.length, output.length)
       .pointer(16, Buffer.from(frame))
       .pointer(24, output)
+      .numbers(32, repeat)
       .numbers(40, context.length)
       .pointer(48, context);
     // A miss of `from_task` is a redirect too, unless the interface has no link.
