@@ -297,6 +297,8 @@ async function checkDefault(t: Test, world: World): Promise<void> {
     'only a flow without a rule on that network is refused',
   );
   t.ok(await counted('enforced'));
+  const listed = await manager.shows(/deny-by-default/, 'flows', '--refused', '--rule', 'slow/*');
+  t.match(listed, /web.*cache.*slow\/deny-by-default/, 'flows name the rule');
   const check = await workers[0]
     .weft('rules', 'check', 'web', 'cache:80')
     .catch((error: unknown) => error);
@@ -310,11 +312,23 @@ async function checkNewTasks(t: Test, world: World): Promise<void> {
   await manager.weft('service', 'update', '--detach', '--allow-from-add', 'job:5432', 'web');
   const before = await refusals(world, 'web/not-in-allow-from', 'enforced');
   const script = `exec 3<>/dev/tcp/${vips.web.fast[0]}/5432 && echo x >&3 && read <&3 && echo connected; exec sleep infinity`;
-  for (const life of ['created', 'created again']) {
-    await manager.weft(...createService('job'), '--replicas', '4', 'bash', '-c', script);
-    const log = await manager.shows(/(connected.*){4}|refused/s, 'service', 'logs', 'job');
-    t.notMatch(log, /refused/, `the first connections of a service that is ${life} pass`);
-    await manager.weft('service', 'rm', 'job');
+  const create = [...createService('job'), '--replicas', '2', 'bash', '-c', script];
+  const steps = [
+    ['created', create, 2],
+    ['scaled', ['service', 'scale', '--detach', 'job=4'], 4],
+    [
+      'updated',
+      ['service', 'update', '--detach', '--force', '--update-parallelism', '2', 'job'],
+      8,
+    ],
+    ['created again', create, 2],
+  ] as const;
+  for (const [step, command, connections] of steps) {
+    if (step === 'created again') await manager.weft('service', 'rm', 'job');
+    await manager.weft(...command);
+    const outcome = new RegExp(`(connected.*){${connections}}|refused`, 's');
+    const log = await manager.shows(outcome, 'service', 'logs', 'job');
+    t.notMatch(log, /refused/, `the first connections of a service that is ${step} pass`);
   }
   t.equal(await refusals(world, 'web/not-in-allow-from', 'enforced'), before);
 }
