@@ -22,7 +22,8 @@ export async function buildCommit(commit: string): Promise<string> {
   mkdirSync(root, { recursive: true });
   const exec = promisify(execFile);
   await exec('git', ['-C', ROOT, 'archive', '-o', archive, '--end-of-options', commit]);
-  await exec('tar', ['-x', '-f', archive, '-C', root, '--exclude=test']);
+  // Biome refuses to run in a checkout that contains a second configuration.
+  await exec('tar', ['-x', '-f', archive, '-C', root, '--exclude=test', '--exclude=biome.json']);
   symlinkSync(`${ROOT}node_modules`, `${root}/node_modules`);
   return await buildCheckout(root);
 }

@@ -115,8 +115,13 @@ export class ConnectionLog {
     const status = entries.get(slot, STATUS);
     if ((status & IS_ORIGIN) !== 0) this.#sayEnd(slot, 'rule');
     else if (!isDormant(status)) this.refused(slot, 'rule');
+    this.forbidClosed(slot);
+  }
+
+  /** Does what {@link forbid} does for a connection that has had its last event. */
+  forbidClosed(slot: number): void {
     this.#setState(slot, FORBIDDEN);
-    entries.set(slot, LAST_SEEN, this.nowTicks);
+    this.#table.entries.set(slot, LAST_SEEN, this.nowTicks);
   }
 
   /** Removes an entry. Reports `end` if the connection was live. */

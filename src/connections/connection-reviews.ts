@@ -87,7 +87,7 @@ export class ConnectionReviews {
     }
   }
 
-  /** Judges one entry under the lock. Returns true for a live connection that must end. */
+  /** Judges one entry under the lock. Returns true for a connection that `#forbid` must end. */
   #judge(slot: number, judge: FlowJudge): boolean {
     const { table, log, rulesVersion } = this.#tracker;
     const judgment = this.#judgment;
@@ -99,11 +99,11 @@ export class ConnectionReviews {
     judgment.reset();
     judge.judge(this.#flow, judgment, isOpen);
     if (judgment.isPending) return false;
-    if (isOpen) log.judged(slot, judgment);
+    if (isOpen || !judgment.isAllowed) log.judged(slot, judgment);
     // A TCP connection that was reset stays ended, even if the rules allow the connection again.
     const mayResume = state === FORBIDDEN && this.#flow.protocol !== PROTO_TCP;
-    if (judgment.isAllowed ? mayResume : state === CLOSED) table.remove(slot);
-    return isOpen && !judgment.isAllowed;
+    if (judgment.isAllowed && mayResume) table.remove(slot);
+    return state !== FORBIDDEN && !judgment.isAllowed;
   }
 
   #forbid(slot: number, onForbidden: ForbiddenListener): void {
@@ -115,6 +115,8 @@ export class ConnectionReviews {
     const isEnded = isSame && isLive(this.#stateOf(slot));
     if (isEnded) log.forbid(slot);
     table.entries.readKey(slot, this.#key);
+    // A closed connection still passes packets. Another thread may have closed it just now.
+    if (isSame && this.#stateOf(slot) === CLOSED) log.forbidClosed(slot);
     table.unlock();
     if (isEnded) onForbidden(this.#flow, this.#key);
   }

@@ -1,5 +1,6 @@
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, TCP_RST } from '../core/packet.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
+import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { CONNECT, JUDGED, LAST_SEEN, RULE, STATUS, TRIAL_RULE } from './connection-entries.ts';
 import { ConnectionLog } from './connection-log.ts';
@@ -22,6 +23,12 @@ import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
 import type { FlowEnd, FlowRefusal } from './flow-event.ts';
 import type { FlowEventRing } from './flow-event-ring.ts';
 import { FlowParties, Judgment } from './flow-judge.ts';
+
+/**
+ * Time after which datagrams to a closed port are a new flow. The time is shorter than the timeout
+ * of the closed entry, so that the reply of a server that has just started never opens the flow.
+ */
+const REOPEN_TICKS = toTicks(5_000);
 
 /** Fate of a packet: part of a known connection, of a forbidden one, or of none. */
 export type Following = 'known' | 'forbidden' | 'unknown';
@@ -70,7 +77,8 @@ export interface FastPathRemover {
 
 /**
  * A packet thread's access to the connection table. The methods take the table's lock where they
- * need it. A caller may hold the flow table's lock only for {@link countFast}. Allocates nothing.
+ * need it. A caller may hold the flow table's lock only for {@link countFast} and
+ * {@link enterFastPath}. Allocates nothing.
  */
 export class ConnectionTracker {
   readonly table: ConnectionTable;
@@ -177,6 +185,7 @@ export class ConnectionTracker {
     table.lock();
     if (table.findLocked(key) === slot && isLive(table.status)) this.log.close(slot, end);
     table.unlock();
+    this.leaveFastPath(slot); // Another thread may have added an entry before the lock.
   }
 
   /**
@@ -240,7 +249,8 @@ export class ConnectionTracker {
   }
 
   /**
-   * Notes that the current packet's connection gets an entry of the fast path.
+   * Notes that the current packet's connection gets an entry of the fast path. The caller holds the
+   * flow table's lock until the entry exists, so that {@link leaveFastPath} cannot miss the entry.
    *
    * @returns false without a live connection, because changed rules would not find that entry
    */
@@ -286,10 +296,18 @@ export class ConnectionTracker {
 
   #followEnded(status: number, isFromClient: boolean): Following {
     const state = status & STATE_MASK;
-    if (state !== FORBIDDEN) return state === CLOSED ? 'known' : 'unknown';
+    if (state === CLOSED) return isFromClient && this.#mayReopen() ? 'unknown' : 'known';
+    if (state !== FORBIDDEN) return 'unknown';
     // The server's packets do not prolong the entry, because the server may open flows of its own.
     if (isFromClient) this.table.entries.set(this.slot, LAST_SEEN, this.log.nowTicks);
     return 'forbidden';
+  }
+
+  /** Checks whether the client of a closed flow without a handshake may start a new flow. */
+  #mayReopen(): boolean {
+    const { entries } = this.table;
+    if (entries.protocol(this.slot) === PROTO_TCP) return false;
+    return ticksBetween(entries.get(this.slot, LAST_SEEN), this.log.nowTicks) >= REOPEN_TICKS;
   }
 
   /** Changes the status of the connection that the last lookup found. */
@@ -310,6 +328,8 @@ export class ConnectionTracker {
       if (wasNew && isLive(next) && (next & STATE_MASK) !== NEW) this.#answered(slot, next);
     }
     table.unlock();
+    // Another thread may have added an entry of the fast path before the lock.
+    if (ends && slot !== NO_CONNECTION) this.leaveFastPath(slot);
   }
 
   #answered(slot: number, status: number): void {

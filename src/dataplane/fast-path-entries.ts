@@ -80,16 +80,18 @@ export class FastPathEntries {
   /**
    * Adds the entry for the packet that the mesh handled last. Does nothing if the packet's flow is
    * not established, or has changed since.
+   *
+   * @param isTracked - False for a flow that has no connection, such as DNS to the gateway.
    */
-  add(entry: Entry, nowMs: number): void {
-    const { table, mesh, counters } = this.#deps;
+  add(entry: Entry, isTracked: boolean, nowMs: number): void {
+    const { table, mesh, counters, tracker } = this.#deps;
     const now = toTicks(nowMs);
     mesh.lock();
     if (mesh.isSettled()) {
       const slot = table.slotFor(entry.from.key, now);
       const isOthers = table.isUsed(slot) && table.find(entry.from.key) !== slot;
       if (isOthers && table.idleTicks(slot, now) < REPLACEABLE_TICKS) counters.add(FULL, 1);
-      else if (!table.holds(slot, entry)) {
+      else if (!table.holds(slot, entry) && (!isTracked || tracker.enterFastPath())) {
         this.#remove(slot);
         table.add(slot, entry, now);
       }

@@ -126,7 +126,7 @@ export class FastPathFlows {
       entry.vtepPort = peer.fastPathPort;
       entry.mtuBytes = peer.innerMtuBytes;
     }
-    if (decide.hook?.enterFastPath() !== false) entries.add(entry, nowMs);
+    entries.add(entry, decision.isTracked, nowMs);
   }
 
   /** Sets the entry's key after NAT from the rewritten frame. */

@@ -93,11 +93,6 @@ export class FlowHook {
     else this.#checkPacket();
   }
 
-  /** Notes that the current packet's flow gets an entry of the fast path, if the flow may have one. */
-  enterFastPath(): boolean {
-    return !this.#decide.decision.isTracked || this.#tracker.enterFastPath();
-  }
-
   /** Follows the current packet, a returned SYN, to the source port that NAT has just given it. */
   portChanged(): void {
     const { key } = this.#deps.mesh;

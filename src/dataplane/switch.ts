@@ -68,7 +68,6 @@ export const ANSWER_BYTES_MAX: number = TOO_BIG_FRAME_BYTES_MAX;
 export interface SwitchHook {
   check(sender: Port | undefined, nowMs: number): void;
   portChanged(): void;
-  enterFastPath(): boolean;
 }
 
 export interface SwitchDeps {

@@ -436,3 +436,15 @@ inBothFamilies('a new rule also resets a connection whose server was unreachable
   t.same(node.tracking.sent, [`port 1: probe ${REMOTE}>${ALICE}`]);
   t.same(node.lines(), [], 'the flow has had its last event');
 });
+
+inBothFamilies('datagrams to a closed port become a new flow, and obey new rules', (t, node) => {
+  const send = () => node.send('alice', ALICE, BOB, UDP);
+  send();
+  node.sendError('bob', BOB, ALICE);
+  node.wait(6_000);
+  send();
+  node.sendError('bob', BOB, ALICE);
+  t.same(node.lines(), [`end port-closed ${ALICE}>${BOB}`]);
+  node.setRules(refusing(7));
+  t.equal(send(), 'drop rule');
+});
