@@ -134,7 +134,8 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
   for (let tick = 1; tick <= UPDATES; tick++) {
     const next = healthyCluster('large', tick);
     const startMs = await busyMs();
-    await update(page, agent, { ...next, edges: next.edges.toSpliced(tick, 1) });
+    const tasks = next.tasks.with(tick, { ...next.tasks[tick]!, state: 'failed' });
+    await update(page, agent, { ...next, tasks, edges: next.edges.toSpliced(tick, 1) });
     costs.push(Math.round((await busyMs()) - startMs));
   }
   costs.sort((a, b) => a - b);
@@ -144,6 +145,7 @@ tap.test('30 nodes with 400 tasks and 40 services fit on a laptop screen', OPTIO
   t.comment(
     `frames above 50 ms in ${UPDATES} updates: ${await page.evaluate('longFrames.length')}`,
   );
+  t.equal(await page.locator('[data-task] .failed').count(), 1, 'the squares follow');
   t.same(await places(), before, 'changing and pausing traffic moves no service');
 
   await page.locator('[data-party=cart]').focus();

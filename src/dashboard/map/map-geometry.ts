@@ -4,7 +4,9 @@ import { type Link, partyId } from './map-links.ts';
 
 /** Minimum zoom, at which text is still readable. A larger map scrolls. */
 const ZOOM_MIN = 0.85;
-/** Maximum factors by which a small map spreads. Boxes and text keep their size. */
+/** Maximum zoom of a small map in a large panel. */
+const ZOOM_MAX = 1.2;
+/** Maximum factors by which a small map spreads further, without larger boxes and text. */
 const SPREAD_MAX = { x: 1.5, y: 2 };
 /** Length of an arrow's head. */
 const HEAD = 6;
@@ -32,7 +34,7 @@ export function fitMap(layouts: readonly MapLayout[], room: Size): FittedMap | u
   const zoomOf = ({ width, height }: Size) => Math.min(room.width / width, room.height / height);
   const layout = layouts.find((one) => zoomOf(one) >= ZOOM_MIN) ?? layouts.at(-1);
   if (layout === undefined) return undefined;
-  const zoom = clamp(zoomOf(layout), ZOOM_MIN, 1);
+  const zoom = clamp(zoomOf(layout), ZOOM_MIN, ZOOM_MAX);
   const x = clamp(room.width / zoom / layout.width, 1, SPREAD_MAX.x);
   const y = clamp(room.height / zoom / layout.height, 1, SPREAD_MAX.y);
   const move = <P extends Point>(point: P): P => ({ ...point, x: point.x * x, y: point.y * y });

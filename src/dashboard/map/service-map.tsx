@@ -50,13 +50,17 @@ export function ServiceMap({ edges, refusals, services, onFailure }: MapProps): 
   const frame = useRef<HTMLDivElement>(null);
   const links = useMemo(() => liveLinks(edges, refusals), [edges, refusals]);
   const map = useFittedMap(links, frame, onFailure);
+  /** Curves by the id of their link. The cache is BOUNDED by the links of the map. */
+  const curves = useMemo(() => new Map<string, Curve>(), [map]);
   const drawn = useMemo(
     () =>
       links.flatMap((link) => {
-        const curve = map && curveOf(map, link);
-        return curve === undefined ? [] : [{ ...link, curve }];
+        const curve = curves.get(link.id) ?? (map && curveOf(map, link));
+        if (curve === undefined) return [];
+        curves.set(link.id, curve);
+        return [{ ...link, curve }];
       }),
-    [links, map],
+    [links, map, curves],
   );
   return (
     <div class="map-frame" ref={frame}>
@@ -148,6 +152,7 @@ function PartyBox(props: {
   const { pointed } = useCluster();
   const { kind, name } = box.party;
   const isShort = service !== undefined && service.running < (service.desired ?? 0);
+  const href = useMemo(() => partyHref(box.party), [box]);
   const level = service?.running === 0 ? 'fault' : 'warning';
   const replicas = service && [service.running, service.desired ?? []].flat().join('/');
   const sum = (field: 'flowsPerSecond' | 'openFlows') =>
@@ -163,7 +168,7 @@ function PartyBox(props: {
     <a
       class={`party ${kind} ${isShort ? `short ${level}` : ''} ${isFaded ? 'faded' : ''}`}
       style={{ ...at(box), width: em(box.width), height: em(box.height) }}
-      href={partyHref(box.party)}
+      href={href}
       title={name}
       data-party={name}
       onPointerEnter={point}

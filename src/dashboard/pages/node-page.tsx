@@ -23,6 +23,14 @@ import { Icon } from '../widgets/icons.tsx';
 /** Interval between two requests for a node's details. */
 const REFRESH_MS = 2_000;
 
+/** Plain words for the states of path MTU discovery. */
+const PATH_STATES: ReadonlyMap<string, string> = new Map([
+  ['complete', 'ok'],
+  ['searching', 'measuring'],
+  ['confirming', 'measuring'],
+  ['unanswered', 'no answer'],
+  ['error', 'MTU too small'],
+]);
 const PATH_COLUMNS: readonly Column<PathRow>[] = [
   {
     title: 'Peer',
@@ -30,7 +38,7 @@ const PATH_COLUMNS: readonly Column<PathRow>[] = [
     value: ({ peer }) => peer,
     cell: ({ peer }) => <NodeLink name={peer} />,
   },
-  { title: 'State', value: ({ state }) => state },
+  { title: 'State', value: ({ state }) => PATH_STATES.get(state) ?? state },
   { title: 'MTU', kind: 'number', value: ({ mtuBytes }) => mtuBytes },
   {
     title: 'Round trip',

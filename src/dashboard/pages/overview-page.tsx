@@ -1,4 +1,5 @@
 import type { VNode } from 'preact';
+import { useMemo } from 'preact/hooks';
 import type { DashboardState } from '../../core/dashboard-types.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
 import { HealthPanel } from '../panels/health-panel.tsx';
@@ -11,6 +12,7 @@ const FEW_NODES_MAX = 10;
 /** Shows the cluster's health, its nodes, its traffic and its changes on one screen. */
 export function OverviewPage({ state }: { readonly state: DashboardState }): VNode {
   const { health, nodes, tasks, edges, refusals, services, events, notes = [] } = state;
+  const changes = useMemo(() => <EventsPanel events={events} />, [events]);
   return (
     <>
       <h1 class="unseen">Overview</h1>
@@ -19,7 +21,7 @@ export function OverviewPage({ state }: { readonly state: DashboardState }): VNo
       <div class={`overview ${nodes.length > FEW_NODES_MAX ? 'many-nodes' : ''}`}>
         <NodesPanel nodes={nodes} tasks={tasks} />
         <TrafficPanel edges={edges} refusals={refusals} services={services} />
-        <EventsPanel events={events} />
+        {changes}
       </div>
     </>
   );

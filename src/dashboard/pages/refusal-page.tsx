@@ -63,7 +63,7 @@ export function RefusalPage({ state, from, to, port }: RefusalProps): VNode {
         />
       )}
       <Explanation query={new URLSearchParams({ from, to, port }).toString()} />
-      <FlowsPanel title="Refused flows" terms={terms.filter(Boolean).join(' ')} />
+      <FlowsPanel title="Records" terms={terms.filter(Boolean).join(' ')} />
     </>
   );
 }

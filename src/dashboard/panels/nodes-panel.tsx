@@ -1,4 +1,5 @@
 // Answers where the tasks run.
+import type { Signal } from '@preact/signals';
 import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
 import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
@@ -190,14 +191,27 @@ function Meter(props: {
   );
 }
 
-/** Shows tasks as squares. The keyboard skips the squares, because the node's page lists them. */
-function Squares(props: {
+interface SquaresProps {
   readonly tasks: readonly TaskRow[];
   readonly isNodeLost: boolean;
   readonly isNamed: boolean;
-}): VNode {
+}
+
+/** Shows tasks as squares. Redraws the squares only if they look different. */
+function Squares(props: SquaresProps): VNode {
   const { tasks, isNodeLost, isNamed } = props;
   const { pointed } = useCluster();
+  const marked = tasks.some(({ service }) => service === pointed.value) ? pointed.value : undefined;
+  const look = tasks.map(({ id, name, state, error }) => `${id} ${name} ${state} ${error}`).join();
+  return useMemo(() => drawSquares(props, marked, pointed), [look, isNodeLost, isNamed, marked]);
+}
+
+/** Draws a node's squares. The keyboard skips them, because the node's page lists the tasks. */
+function drawSquares(
+  { tasks, isNodeLost, isNamed }: SquaresProps,
+  marked: string | undefined,
+  pointed: Signal<string | undefined>,
+): VNode {
   const phases = Map.groupBy(tasks, (task) => phaseOf(task, isNodeLost));
   const summary = [...phases].map(([phase, { length }]) => `${length} ${phase}`).join(', ');
   const point = (service: string | undefined) => () => {
@@ -210,9 +224,7 @@ function Squares(props: {
         {tasks.map((task) => (
           <a
             key={task.id}
-            class={
-              pointed.value !== undefined && pointed.value === task.service ? 'pointed' : undefined
-            }
+            class={marked !== undefined && marked === task.service ? 'pointed' : undefined}
             href={partyHref({
               kind: task.service ? 'service' : 'container',
               name: task.service ?? task.name,
