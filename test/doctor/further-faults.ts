@@ -223,7 +223,7 @@ await test('no finding for late replies, a smaller MTU or a stateless filter', {
   timeout: TIMEOUT_MS,
 }, async (t) => {
   const { lab, agents } = await startWard(t);
-  lab.ip(['link set eth0 mtu 1400'], agents[0].host);
+  lab.ip(['link set eth0 mtu 1450'], agents[0].host);
   await inNetwork('egress', 2, 'udp dport != { 4789, 4790, 7946 }')({ lab, agents });
   await recovery(agents[1]);
   const burners = Array.from({ length: availableParallelism() }, () =>

@@ -240,10 +240,14 @@ export const FAULTS: readonly Fault[] = [
       lab.ip(['link set p3 mtu 1300'], `${lab.prefix}sw`);
       return () => {
         lab.ip(['link set p3 mtu 1500'], `${lab.prefix}sw`);
-        lab.ip(['link set eth0 mtu 1500'], agents[2].host);
+        for (const { host } of agents) lab.ip(['link set eth0 mtu 1500'], host);
       };
     },
-    finding: { code: 'mtu', nodes: ['host3'], text: /more than 130[04] bytes between host3 and/ },
+    finding: {
+      code: 'mtu',
+      nodes: ['host3'],
+      text: /more than 130[04] bytes are lost between host3 and/,
+    },
     isCured: true,
   },
   {

@@ -13,6 +13,7 @@ import {
 import { firewallProblems, ruleKey } from './firewall-findings.ts';
 import {
   describePaths,
+  gossipBytesOf,
   groupSymptoms,
   type Symptom,
   type SymptomGroup,
@@ -83,7 +84,11 @@ export class PathDiagnosis {
     this.dismiss(faults.flatMap(({ nodes }) => nodes));
     const queries = [...this.#grouped('query'), ...this.#grouped('late')];
     this.dismiss(queries.flatMap(({ nodes }) => nodes));
-    const rest = [...this.#grouped('unknown-peer'), ...this.#grouped('program')];
+    const rest = [
+      ...this.#grouped('small-mtu'),
+      ...this.#grouped('unknown-peer'),
+      ...this.#grouped('program'),
+    ];
     return [...causes, ...underlay, ...losses, ...queries, ...rest];
   }
 
@@ -235,11 +240,9 @@ function groupFinding(group: SymptomGroup): NodeDraft {
       const text = `${blocked}, probably by a firewall in the network, because no rule on the hosts explains it.`;
       return fault('port-blocked', text, ['tcpdump', '-ni', device, [...filters].join(' or ')]);
     }
-    case 'size': {
-      const bytes = values.reduce((least, value) => Math.min(least, value));
-      const text = `The network drops packets of more than ${bytes} bytes ${where} without an ICMP error, so TCP connections between the hosts hang.`;
-      return fault('mtu', text, ['ip', 'link', 'set', device ?? 'DEVICE', 'mtu', `${bytes}`]);
-    }
+    case 'size':
+    case 'small-mtu':
+      return sizeFinding(group);
     case 'loss': {
       const percent = Math.round((100 * values.reduce((sum, one) => sum + one)) / values.length);
       const text = `The network loses about ${percent} % of the packets ${where}.`;
@@ -268,4 +271,27 @@ function groupFinding(group: SymptomGroup): NodeDraft {
       return fault('gossip-split', text, ['weft', 'gossip', 'members']);
     }
   }
+}
+
+/** Describes paths that drop large packets. */
+function sizeFinding(group: SymptomGroup): NodeDraft {
+  const { centers: nodes, symptoms } = group;
+  const [{ kind, to }] = symptoms;
+  const bytes = symptoms.reduce((least, { value = least }) => Math.min(least, value), Infinity);
+  const senders = symptoms.map(({ from }) => from);
+  // TCP follows the smaller MTU of its two ends, but gossip follows only the sender's MTU.
+  const ends = kind === 'size' ? [...nodes, ...senders] : senders;
+  const runOn = bytes < gossipBytesOf(to) ? ends : nodes;
+  const devices = new Set(runOn.flatMap((node) => node.examination?.host.underlay?.device ?? []));
+  const [device = 'DEVICE'] = devices.size === 1 ? devices : [];
+  const command = shellCommand(['ip', 'link', 'set', device, 'mtu', `${bytes}`]);
+  const lost = `Packets of more than ${bytes} bytes are lost ${describePaths(group)} without an ICMP error`;
+  const [severity, effect] =
+    kind === 'size'
+      ? (['fault', 'so TCP connections between the hosts hang'] as const)
+      : ([
+          'warning',
+          'because the receiving interface has a smaller MTU, which delays gossip',
+        ] as const);
+  return { severity, code: 'mtu', nodes, text: `${lost}, ${effect}.`, command, runOn };
 }

@@ -1,5 +1,7 @@
 // Failed tests between nodes, and their grouping by the node that they have in common.
 
+import { LAN_TUNING } from '../../gossip/config.ts';
+import { outerHeaderBytes } from '../../vxlan/overhead.ts';
 import type { PathFacts, SurveyedNode } from './doctor-facts.ts';
 import { groupsOf, listNames } from './finding-words.ts';
 
@@ -17,7 +19,15 @@ export interface TestedPath extends PathFacts {
 /** Failure of the packets that one node sends to another. */
 export interface Symptom {
   /** `program` marks the packets of the sender's BPF program, and `late` a query that timed out. */
-  readonly kind: 'blocked' | 'loss' | 'size' | 'program' | 'query' | 'late' | 'unknown-peer';
+  readonly kind:
+    | 'blocked'
+    | 'loss'
+    | 'size'
+    | 'small-mtu'
+    | 'program'
+    | 'query'
+    | 'late'
+    | 'unknown-peer';
   readonly from: SurveyedNode;
   readonly to: SurveyedNode;
   /** Port such as `4789/udp`. Empty if the failure concerns no single port. */
@@ -90,12 +100,21 @@ function dataSymptoms({ from, peer: to, data }: TestedPath): Symptom[] {
   const symptoms: Symptom[] = [];
   const ratio = loss === undefined ? 0 : loss.lost / loss.sent;
   if (ratio >= LOSS_RATIO_MIN) symptoms.push({ ...sent, kind: 'loss', value: ratio });
-  // A peer with a smaller MTU announces that MTU in TCP handshakes, and so is no black hole.
+  // A peer with a smaller MTU announces that MTU in TCP handshakes, so only gossip can suffer.
   const peerBytes = to.examination?.host.underlay?.mtuBytes ?? Infinity;
-  if (limitBytes !== undefined && limitBytes < peerBytes) {
-    symptoms.push({ ...sent, kind: 'size', value: limitBytes });
+  if (limitBytes !== undefined && limitBytes < Math.max(peerBytes, gossipBytesOf(to))) {
+    symptoms.push({
+      ...sent,
+      kind: limitBytes < peerBytes ? 'size' : 'small-mtu',
+      value: limitBytes,
+    });
   }
   return symptoms;
+}
+
+/** Returns the size of the largest IP packet of gossip, which has no path MTU discovery. */
+export function gossipBytesOf({ address }: SurveyedNode): number {
+  return LAN_TUNING.packetBytesMax + outerHeaderBytes(address.includes(':'));
 }
 
 /** Groups symptoms of one kind by the nodes that they have in common. */

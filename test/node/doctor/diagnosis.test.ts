@@ -70,8 +70,8 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     'a peer with a smaller MTU',
     3,
     {
-      host: (host) => host === 3 && { underlay: { device: 'eth0', mtuBytes: 1400, mac: '' } },
-      path: (_, to) => to === 3 && open({ limitBytes: 1400 }),
+      host: (host) => host === 3 && { underlay: { device: 'eth0', mtuBytes: 1450, mac: '' } },
+      path: (_, to) => to === 3 && open({ limitBytes: 1450 }),
     },
   ],
   [
@@ -133,6 +133,15 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
       path: (_, to) => to === 3 && { ...BLOCKED, queryFailure: { code: 'timeout', reason: '' } },
     },
     'agent-slow host3: overloaded',
+  ],
+  [
+    'a peer whose MTU is too small for gossip',
+    3,
+    {
+      host: (host) => host === 3 && { underlay: { device: 'eth0', mtuBytes: 1300, mac: '' } },
+      path: (_, to) => to === 3 && open({ limitBytes: 1300 }),
+    },
+    'mtu host3: from host1 and host2 to host3 without an ICMP error, because',
   ],
   [
     'a stopped manager',
