@@ -1,22 +1,18 @@
-// Facts that a node gathers for `weft doctor`. Facts of other nodes are untrusted, so they contain no
-// commands, and the schemas bound their size.
+// Facts that a node gathers for `weft doctor`. Facts of other nodes are untrusted, so the diagnosis
+// builds each command itself.
 
-import { z } from 'zod';
-import { MANAGER_STATES } from '../../manager/protocol/session-protocol.ts';
+import type { MissingPrerequisite } from '../../io/linux/prerequisites.ts';
+import type { ReportedManagerState } from '../../manager/protocol/session-protocol.ts';
+import type { Validity } from '../../pki/certificate-life.ts';
 import type { QueriedNode } from '../common/node-queries.ts';
+import type { FailedRepair } from '../host-network/host-reconciler.ts';
+import type { NetworkConflict } from '../host-network/host-route-plan.ts';
+import type { PortConflict } from '../tables/task-ports.ts';
 
 /** Maximum number of peers in one examination. */
 export const PEERS_MAX = 4_096;
 /** Maximum length of a list of one host's problems. A node omits the rest. */
 export const ITEMS_MAX = 64;
-/** Maximum length of a text. */
-const TEXT_MAX = 400;
-
-const text = z.string().transform((value) => value.slice(0, TEXT_MAX));
-const count = z.number().int().min(0);
-const mac = z.string().regex(/^[\da-f:]{17}$/);
-const list = <Item extends z.ZodType>(item: Item) => z.array(item).max(ITEMS_MAX).readonly();
-
 /** Programs that manage netfilter rules. */
 export const FIREWALL_PROGRAMS = [
   'nft',
@@ -26,132 +22,136 @@ export const FIREWALL_PROGRAMS = [
   'ip6tables-legacy',
 ] as const;
 
-const ruleSchema = z.object({
-  program: z.enum(FIREWALL_PROGRAMS),
-  /** Front end that wrote the table. */
-  owner: z.enum(['ufw', 'firewalld']).optional(),
-  family: z.string().regex(/^\w{1,10}$/),
-  table: text,
-  chain: text,
-  /** Chain at which the packet has entered the table. */
-  baseChain: text,
-  /** Handle in nftables, or position in an iptables chain. Absent for a chain's policy. */
-  number: count.optional(),
-});
 /** Place of a firewall rule or policy. */
-export type DroppingRule = z.infer<typeof ruleSchema>;
+export interface DroppingRule {
+  readonly program: (typeof FIREWALL_PROGRAMS)[number];
+  /** Front end that wrote the table. */
+  readonly owner?: 'ufw' | 'firewalld' | undefined;
+  readonly family: string;
+  readonly table: string;
+  readonly chain: string;
+  /** Chain at which the packet has entered the table. */
+  readonly baseChain: string;
+  /** Handle in nftables, or position in an iptables chain. Absent for a chain's policy. */
+  readonly number?: number | undefined;
+}
 
-const dropSchema = z.object({
-  rule: ruleSchema,
-  /** See `PredictedDrop`. `large` marks a rule that drops only full-size packets. */
-  when: z.enum(['always', 'likely', 'sometimes', 'large']),
-  /** Part of this host in the exchange. A router forwards the traffic of a published port. */
-  role: z.enum(['client', 'server', 'router']),
-  isReply: z.boolean(),
-  /** Port of the server, such as `4789/udp`. */
-  port: z.string().regex(/^\d{1,5}\/(tcp|udp)$/),
-  /** IDs of the affected peers. */
-  peers: z.array(text).max(PEERS_MAX).readonly(),
-});
 /** Traffic of weft that a firewall of the host drops, according to the firewall's rules. */
-export type FirewallDrop = z.infer<typeof dropSchema>;
+export interface FirewallDrop {
+  readonly rule: DroppingRule;
+  /** See `PredictedDrop`. `large` marks a rule that drops only full-size packets. */
+  readonly when: 'always' | 'likely' | 'sometimes' | 'large';
+  /** Part of this host in the exchange. A router forwards the traffic of a published port. */
+  readonly role: 'client' | 'server' | 'router';
+  readonly isReply: boolean;
+  /** Port of the server, such as `4789/udp`. */
+  readonly port: string;
+  /** IDs of the affected peers. */
+  readonly peers: readonly string[];
+}
 
-const hostSchema = z.object({
-  /** Keyed hashes of the machine ID, and of the identity of its file in the running kernel. */
-  machine: z.object({ id: text, file: text }).optional(),
-  /** Interface with the advertised address. Absent if no interface has that address. */
-  underlay: z.object({ device: text, mtuBytes: count, mac: text }).optional(),
-  /** MAC addresses of other hosts that answer for the advertised address. */
-  rivals: list(mac),
-  missing: list(z.object({ what: text, why: text, fix: text })),
-  drops: list(dropSchema),
-  conntrack: z.object({ entries: count, limit: count }).optional(),
-  /** Directories of the agent that cannot take more data. */
-  fullDirectories: list(z.object({ path: text, isReadOnly: z.boolean() })),
-  /** Changes of weft's network state by other programs, in the last minutes. */
-  changes: list(z.object({ what: text, detail: text, agoMs: count })),
-  failedRepairs: list(z.object({ part: text, error: text, attempts: count })),
-});
 /** Facts of a host, inside or outside a cluster. */
-export type InspectedHost = z.infer<typeof hostSchema>;
+export interface InspectedHost {
+  /** Keyed hashes of the machine ID, and of the identity of its file in the running kernel. */
+  readonly machine?: { readonly id: string; readonly file: string } | undefined;
+  /** Interface with the advertised address. Absent if no interface has that address. */
+  readonly underlay?:
+    | { readonly device: string; readonly mtuBytes: number; readonly mac: string }
+    | undefined;
+  /** MAC addresses of other hosts that answer for the advertised address. */
+  readonly rivals: readonly string[];
+  readonly missing: readonly MissingPrerequisite[];
+  readonly drops: readonly FirewallDrop[];
+  readonly conntrack?: { readonly entries: number; readonly limit: number } | undefined;
+  /** Directories of the agent that cannot take more data. */
+  readonly fullDirectories: readonly { readonly path: string; readonly isReadOnly: boolean }[];
+  /** Changes of weft's network state by other programs, in the last minutes. */
+  readonly changes: readonly {
+    readonly what: string;
+    readonly detail: string;
+    readonly agoMs: number;
+  }[];
+  readonly failedRepairs: readonly FailedRepair[];
+}
 
-const memberSchema = z.object({
-  managerState: z.enum(MANAGER_STATES),
-  /** Reason why the node has no session with the leader. */
-  sessionFailure: text.optional(),
-  certificate: z.object({ notBeforeMs: z.number(), notAfterMs: z.number() }),
-  fastPathPort: count.optional(),
-  /** Reason why the fast path is not fully in use, unless the operator has turned it off. */
-  fastPathFault: z.object({ reason: text, isActive: z.boolean() }).optional(),
-  /** Interfaces that do not forward packets to published ports. */
-  closedInterfaces: list(text),
-  portConflicts: list(z.object({ protocol: z.enum(['tcp', 'udp']), port: count, holder: text })),
-  networkConflicts: list(
-    z.object({ network: text, subnet: text, holder: text, hasNames: z.boolean() }),
-  ),
-  names: list(z.object({ address: text, failure: text })),
-});
 /** Facts that only a node of a cluster has. */
-export type MemberFacts = z.infer<typeof memberSchema>;
+export interface MemberFacts {
+  readonly managerState: ReportedManagerState;
+  /** Reason why the node has no session with the leader. */
+  readonly sessionFailure?: string | undefined;
+  readonly certificate: Validity;
+  readonly fastPathPort?: number | undefined;
+  /** Reason why the fast path is not fully in use, unless the operator has decided so. */
+  readonly fastPathFault?: { readonly reason: string; readonly isActive: boolean } | undefined;
+  /** Interfaces that do not forward packets to published ports. */
+  readonly closedInterfaces: readonly string[];
+  readonly portConflicts: readonly PortConflict[];
+  readonly networkConflicts: readonly NetworkConflict[];
+  /** Addresses on which the DNS server cannot listen. */
+  readonly names: readonly { readonly address: string; readonly failure: string }[];
+}
 
-const tcpSchema = z.object({ port: count, state: z.enum(['open', 'refused', 'silent']) });
+interface TcpResult {
+  readonly port: number;
+  readonly state: 'open' | 'refused' | 'silent';
+}
 
-const pathSchema = z.object({
-  /** ID of the peer. */
-  to: text,
-  gossipTcp: tcpSchema,
-  /** Absent unless the peer is a manager. */
-  managerTcp: tcpSchema.optional(),
-  /** Absent if this node does not gossip. */
-  isGossipUdpOpen: z.boolean().optional(),
-  /** Failure of a query with mutual TLS. */
-  queryFailure: z.object({ code: text, reason: text }).optional(),
-  /** Clock of the peer minus the clock of this node, and the error bound of that value. */
-  clock: z.object({ offsetMs: z.number(), errorMs: z.number() }).optional(),
-  /** End of the peer's certificate. Present only after a failed query. */
-  certificateEndMs: z.number().optional(),
-  /** Absent unless both nodes know each other through gossip. */
-  data: z
-    .object({
-      port: count,
-      /**
-       * - `blocked`: no probe arrives
-       * - `no-replies`: the probes arrive, but their replies do not
-       * - `silent`: one of both, because the peer cannot report the arrivals
-       */
-      state: z.enum(['open', 'blocked', 'no-replies', 'silent']),
-      loss: z.object({ sent: count, lost: count }).optional(),
-      /** Largest packet that passes, if that is less than this host's kernel assumes. */
-      limitBytes: count.optional(),
-    })
-    .optional(),
-  /** `program` means that only the packets of this node's BPF program are lost. */
-  fastPath: z.object({ port: count, state: z.enum(['open', 'blocked', 'program']) }).optional(),
-  /** Fault of the route to the peer. Examined only if a test has failed. */
-  route: z.enum(['missing', 'rp-filter']).optional(),
-  /** MAC addresses that answer for the peer's address. Examined only if a test has failed. */
-  claimants: list(mac).optional(),
-});
+/** Results of the probes to a peer's data path port. */
+interface DataResult {
+  readonly port: number;
+  /**
+   * - `blocked`: no probe arrives
+   * - `no-replies`: the probes arrive, but their replies do not
+   * - `silent`: one of both, because the peer cannot report the arrivals
+   */
+  readonly state: 'open' | 'blocked' | 'no-replies' | 'silent';
+  readonly loss?: { readonly sent: number; readonly lost: number } | undefined;
+  /** Largest packet that passes, if that is less than this host's kernel assumes. */
+  readonly limitBytes?: number | undefined;
+}
+
 /** Results of the tests from one node to a peer. */
-export type PathFacts = z.infer<typeof pathSchema>;
+export interface PathFacts {
+  /** ID of the peer. */
+  readonly to: string;
+  readonly gossipTcp: TcpResult;
+  /** Absent unless the peer is a manager. */
+  readonly managerTcp?: TcpResult | undefined;
+  /** Absent if this node does not gossip. */
+  readonly isGossipUdpOpen?: boolean | undefined;
+  /** Failure of a query with mutual TLS. */
+  readonly queryFailure?: { readonly code: string; readonly reason: string } | undefined;
+  /** Clock of the peer minus the clock of this node, and the error bound of that value. */
+  readonly clock?: { readonly offsetMs: number; readonly errorMs: number } | undefined;
+  /** End of the peer's certificate. Present only after a failed query. */
+  readonly certificateEndMs?: number | undefined;
+  /** Absent unless both nodes know each other through gossip. */
+  readonly data?: DataResult | undefined;
+  /** `program` means that only the packets of this node's BPF program are lost. */
+  readonly fastPath?:
+    | { readonly port: number; readonly state: 'open' | 'blocked' | 'program' }
+    | undefined;
+  /** Fault of the route to the peer. Examined only if a test has failed. */
+  readonly route?: 'missing' | 'rp-filter' | undefined;
+  /** MAC addresses that answer for the peer's address. Examined only if a test has failed. */
+  readonly claimants?: readonly string[] | undefined;
+}
 
-export const examinationSchema = z.object({
-  host: hostSchema,
-  member: memberSchema,
-  paths: z.array(pathSchema).max(PEERS_MAX).readonly(),
-});
 /** Facts of one node and of its paths to some peers. */
-export type Examination = z.infer<typeof examinationSchema>;
+export interface Examination {
+  readonly host: InspectedHost;
+  readonly member: MemberFacts;
+  readonly paths: readonly PathFacts[];
+}
 
 /** Answer of a peer whose packet threads have processed all packets that had arrived. */
-export const echoSchema = z.object({
-  epochMs: z.number(),
+export interface Echo {
+  readonly epochMs: number;
   /** True if the peer's data plane accepts packets of the caller. */
-  knowsCaller: z.boolean(),
+  readonly knowsCaller: boolean;
   /** Number of the caller's probes of one series that have arrived. */
-  arrived: count,
-});
-export type Echo = z.infer<typeof echoSchema>;
+  readonly arrived: number;
+}
 
 /** Node of the cluster, with its examination if the node could be queried. */
 export interface SurveyedNode extends QueriedNode {

@@ -3,14 +3,8 @@ import { findNamed } from '../common/find-named.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
 import { type NodeQueries, type QueriedNode, QueryError } from '../common/node-queries.ts';
 import type { DoctorDeps } from './doctor-deps.ts';
-import {
-  type Echo,
-  type Examination,
-  echoSchema,
-  examinationSchema,
-  type Survey,
-  type SurveyedNode,
-} from './doctor-facts.ts';
+import type { Echo, Examination, Survey, SurveyedNode } from './doctor-facts.ts';
+import { echoSchema, examinationSchema } from './doctor-schemas.ts';
 
 /** Maximum number of nodes that examine themselves at a time. */
 const NODES_AT_ONCE = 32;
