@@ -11,6 +11,7 @@ import {
   inNetwork,
   onHost,
   recovery,
+  restartWith,
   shell,
   startWard,
   takeAddress,
@@ -128,10 +129,10 @@ const FURTHER: readonly Fault[] = [
   },
   {
     name: 'the clock of the asking host is so far ahead that TLS fails',
-    begin: async ({ agents }) => {
-      await agents[2].stop();
+    begin: async (ward) => {
+      const { agents } = ward;
       setClock(agents[2], 200 * 86_400);
-      await agents[2].start();
+      await restartWith(ward, agents[2].environment);
       return () => setClock(agents[2], 0);
     },
     askedAt: 2,
@@ -178,11 +179,9 @@ const FURTHER: readonly Fault[] = [
   },
   {
     name: 'two hosts have the same name',
-    begin: async ({ agents }) => {
-      const restart = async (hostname: string): Promise<void> => {
-        await agents[2].stop();
-        await agents[2].start({ hostname });
-      };
+    begin: async (ward) => {
+      const { agents } = ward;
+      const restart = (hostname: string) => restartWith(ward, agents[2].environment, { hostname });
       await restart('host2');
       await agents[1].shows(/^(?!.*host3)/s, 'gossip', 'members');
       return () => restart('host3');

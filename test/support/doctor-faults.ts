@@ -169,11 +169,25 @@ export const takeAddress: Fault['begin'] = async ({ lab, agents }) => {
   };
 };
 
-/** Restarts host3's agent in another environment. */
-async function restartWith({ agents }: Ward, environment: LabAgent['environment']): Promise<void> {
+/** Restarts host3's agent, and waits for gossip, which may have declared the node dead meanwhile. */
+export async function restartWith(
+  { agents }: Ward,
+  environment: LabAgent['environment'],
+  flags: Readonly<Record<string, string>> = {},
+): Promise<void> {
   await agents[2].stop();
   agents[2].environment = environment;
-  await agents[2].start();
+  await agents[2].start(flags);
+  const knowsAll = async ({ api }: LabAgent): Promise<boolean> => {
+    const { gossip, paths } = (await api.json('GET', '/weft/status')) as {
+      gossip: { members: { state: string }[] };
+      paths: { state: string }[];
+    };
+    const alive = gossip.members.filter(({ state }) => state === 'alive');
+    return alive.length === 3 && paths.filter(({ state }) => state !== 'unanswered').length === 2;
+  };
+  const isWhole = async () => (await Promise.all(agents.map(knowsAll))).every(Boolean) || undefined;
+  await eventually('all nodes know each other', isWhole, DOCTOR_TIMEOUT_MS);
 }
 
 const POLICY_DROP = `nft 'table inet filter { chain input { type filter hook input priority 0; policy drop;
