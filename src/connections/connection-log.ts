@@ -2,6 +2,7 @@ import { PROTO_TCP } from '../core/packet.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { CONNECT, LAST_SEEN, RULE, STATUS, TRIAL_RULE } from './connection-entries.ts';
 import {
+  ANSWERED,
   CLOSED,
   dormantStatus,
   ESTABLISHED,
@@ -13,12 +14,12 @@ import {
   isDormant,
   isLive,
   isUnconfirmed,
+  mayEvict,
   NEEDS_ANSWER,
   NEW,
   SAID_OPEN,
   SAID_UNANSWERED,
   STATE_MASK,
-  USED_FAST_PATH,
   withState,
 } from './connection-status.ts';
 import { type ConnectionTable, NO_CONNECTION } from './connection-table.ts';
@@ -109,6 +110,14 @@ export class ConnectionLog {
     this.linger(slot);
   }
 
+  /** Starts a closed flow again, as one that its server has answered. */
+  reopen(slot: number): void {
+    const { entries } = this.#table;
+    entries.set(slot, STATUS, withState(entries.get(slot, STATUS) & ~SAID_OPEN, ANSWERED));
+    entries.restart(slot, this);
+    this.opened(slot);
+  }
+
   /** Ends a live connection that a rule forbids, and keeps its entry to refuse both directions. */
   forbid(slot: number): void {
     const { entries } = this.#table;
@@ -158,10 +167,8 @@ export class ConnectionLog {
     for (let step = 0; step < EVICTION_STEPS; step++) {
       const slot = (this.#evictionHand + 1) % table.capacity;
       this.#evictionHand = slot;
-      const status = table.entries.get(slot, STATUS);
-      const state = status & STATE_MASK;
-      const isFast = isLive(status) && (status & USED_FAST_PATH) !== 0;
-      if (!table.isUsed(slot) || isFast || state === ESTABLISHED || state === FORBIDDEN) continue;
+      const idleTicks = ticksBetween(table.entries.get(slot, LAST_SEEN), this.nowTicks);
+      if (!table.isUsed(slot) || !mayEvict(table.entries.get(slot, STATUS), idleTicks)) continue;
       this.remove(slot, 'evicted');
       return true;
     }

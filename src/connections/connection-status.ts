@@ -9,7 +9,7 @@ export const STATE_MASK = 0xff;
 export const NEW = 1;
 /** State after the first reply. A SYN flood from forged addresses gets no further. */
 export const ANSWERED = 2;
-/** State after the client has reacted to a reply. Such a connection is never evicted. */
+/** State after the client has reacted to a reply. A flood does not evict such a connection. */
 export const ESTABLISHED = 3;
 /** State of an ended connection, whose last packets may still pass. */
 export const CLOSED = 4;
@@ -54,8 +54,13 @@ const BOTH_FINS = CLIENT_FIN | SERVER_FIN;
 const BRIEF_TICKS = toTicks(10_000);
 /** Timeout of a flow that is no stream, equal to Linux's `nf_conntrack_udp_timeout`. */
 const EXCHANGE_TICKS = toTicks(30_000);
-/** Timeout of a dormant connection. */
-const DORMANT_TICKS = toTicks(3_600_000);
+/**
+ * Idle time after which a connection with one FIN counts as abandoned. The time exceeds the idle
+ * timeout of the fast path's entries.
+ */
+const HALF_CLOSED_TICKS = toTicks(600_000);
+/** Idle time after which a connection has missed its TCP keepalive (RFC 5382 REQ-5). */
+const ABANDONED_TICKS = toTicks(124 * 60_000);
 
 /** Checks whether a connection has not ended. */
 export function isLive(status: number): boolean {
@@ -99,11 +104,21 @@ export function nextStatus(status: number, tcpFlags: number, isFromClient: boole
   return withState(next, (status & IS_PICKED_UP) === 0 ? ANSWERED : ESTABLISHED);
 }
 
+/** Checks whether a full table may give an entry's slot to a new flow. */
+export function mayEvict(status: number, idleTicks: number): boolean {
+  const state = status & STATE_MASK;
+  if (state > ESTABLISHED) return state !== FORBIDDEN;
+  if (state < ESTABLISHED && (status & USED_FAST_PATH) === 0) return true;
+  return idleTicks > ((status & BOTH_FINS) === 0 ? ABANDONED_TICKS : HALF_CLOSED_TICKS);
+}
+
 /** Returns the idle timeout of an entry, in ticks. Streams last as long as their NAT flows. */
 export function idleLimit(status: number, protocol: number): number {
   const state = status & STATE_MASK;
   if (state === FORBIDDEN) return flowIdleLimit(FLOW_DATAGRAM);
-  if (isDormant(status)) return DORMANT_TICKS;
+  if (isDormant(status)) {
+    return (status & BOTH_FINS) === 0 ? flowIdleLimit(FLOW_ESTABLISHED) : HALF_CLOSED_TICKS;
+  }
   if (state > ESTABLISHED || (state === NEW && protocol === PROTO_TCP)) return BRIEF_TICKS;
   const isPing = (status & NEEDS_ANSWER) !== 0 && protocol !== PROTO_TCP;
   if (state !== ESTABLISHED || isPing) return EXCHANGE_TICKS;

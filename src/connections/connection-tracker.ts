@@ -1,4 +1,4 @@
-import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, TCP_RST } from '../core/packet.ts';
+import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/packet.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
@@ -134,7 +134,7 @@ export class ConnectionTracker {
     this.judgment.rule = entries.get(slot, RULE);
     this.judgment.trialRule = entries.get(slot, TRIAL_RULE);
     if (opens && !(isFromClient && continuesOpening(status, key))) return 'unknown';
-    if (!isLive(status)) return this.#followEnded(status, isFromClient);
+    if (!isLive(status)) return this.#followEnded(key, status, isFromClient);
     entries.touch(slot, isFromClient, bytes, this.log.nowTicks);
     // A repeated SYN does not show that the client has received the reply.
     if (opens && tcpFlags !== 0) return 'known';
@@ -294,8 +294,9 @@ export class ConnectionTracker {
     return true;
   }
 
-  #followEnded(status: number, isFromClient: boolean): Following {
+  #followEnded(key: FlowKey, status: number, isFromClient: boolean): Following {
     const state = status & STATE_MASK;
+    if (state === CLOSED && !isFromClient && protocolOf(key.owner) === PROTO_UDP) this.#reopen(key);
     if (state === CLOSED) return isFromClient && this.#mayReopen() ? 'unknown' : 'known';
     if (state !== FORBIDDEN) return 'unknown';
     // The server's packets do not prolong the entry, because the server may open flows of its own.
@@ -308,6 +309,15 @@ export class ConnectionTracker {
     const { entries } = this.table;
     if (entries.protocol(this.slot) === PROTO_TCP) return false;
     return ticksBetween(entries.get(this.slot, LAST_SEEN), this.log.nowTicks) >= REOPEN_TICKS;
+  }
+
+  /** Resumes a UDP flow whose closed port has opened, so that the server's datagrams stay replies. */
+  #reopen(key: FlowKey): void {
+    const { table } = this;
+    table.lock();
+    const slot = table.findLocked(key);
+    if (slot !== NO_CONNECTION && (table.status & STATE_MASK) === CLOSED) this.log.reopen(slot);
+    table.unlock();
   }
 
   /** Changes the status of the connection that the last lookup found. */

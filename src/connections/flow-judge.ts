@@ -3,6 +3,9 @@ import { AddressWords } from '../core/address-words.ts';
 /** Rule number that stands for no rule. */
 export const NO_RULE = 0;
 
+/** First port of Linux's default `ip_local_port_range`. */
+export const EPHEMERAL_PORT_MIN = 32_768;
+
 /** Client and server of a flow, regardless of the direction of a packet. The object is reused. */
 export class FlowParties {
   /** VNI of the server's network. HOST_SCOPE only if a flow from the host reached no network. */
@@ -60,6 +63,8 @@ export interface FlowJudge {
    * compares the number after each batch of commands, and then has all open flows judged again.
    */
   readonly generation: number;
+  /** False while the cluster has no rules. The judge then allows every flow. */
+  readonly hasRules: boolean;
   /**
    * Judges a flow, on the client's node and on the server's node. Must not allocate.
    *

@@ -12,7 +12,7 @@ import {
 } from '../connections/connection-status.ts';
 import { type ConnectionTracker, NewFlow, pingPorts } from '../connections/connection-tracker.ts';
 import { FLOW_REFUSALS, type FlowRefusal } from '../connections/flow-event.ts';
-import type { FlowJudge } from '../connections/flow-judge.ts';
+import { EPHEMERAL_PORT_MIN, type FlowJudge } from '../connections/flow-judge.ts';
 import { PROTO_IPV6_FRAGMENT } from '../core/ipv6-headers.ts';
 import {
   isEchoReply,
@@ -34,8 +34,6 @@ import type { FlowRefuser } from './flow-refuser.ts';
 import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
 
-/** First port of Linux's default `ip_local_port_range`. */
-const EPHEMERAL_PORT_MIN = 32_768;
 const TCP_EVENTS = TCP_SYN | TCP_FIN | TCP_RST;
 /** Refusals by the index of a drop reason. Other drops concern single packets, not flows. */
 const REFUSAL_OF_DROP: readonly (FlowRefusal | undefined)[] = DROP_REASONS.map((reason) =>
@@ -83,6 +81,10 @@ export class FlowHook {
     const tracker = this.#tracker;
     const { action } = this.#decide.decision;
     tracker.log.setTime(nowMs);
+    if (this.#deps.judge.hasRules && this.#isMisdirected()) {
+      this.#deps.refuser.postpone();
+      return;
+    }
     const isOrdinary = (packet.tcpFlags & TCP_EVENTS) === 0 && !packet.isIcmp && !packet.isFragment;
     const isForwarded = action === 'port' || action === 'vtep';
     if (isOrdinary && isForwarded && tracker.followQuickly(this.#key(), packet.length)) return;
@@ -279,6 +281,13 @@ export class FlowHook {
     const fragments = packOwner(scopeOf(owner), PROTO_IPV6_FRAGMENT);
     this.#otherKey.set(fragments, source, destination, this.#packet.identification);
     return this.#otherKey;
+  }
+
+  /** Checks whether the frame's MAC leads to another endpoint than the address that rules judge. */
+  #isMisdirected(): boolean {
+    const { decision, verdict } = this.#decide;
+    if (decision.action !== 'port' || verdict.kind !== 'pass') return false;
+    return decision.port?.has(this.#deps.mesh.key.destination) === false;
   }
 
   /** Checks whether a flow of the routing mesh has decided the current packet. */

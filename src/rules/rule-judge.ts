@@ -1,6 +1,12 @@
-import { type FlowJudge, FlowParties, type Judgment, NO_RULE } from '../connections/flow-judge.ts';
+import {
+  EPHEMERAL_PORT_MIN,
+  type FlowJudge,
+  FlowParties,
+  type Judgment,
+  NO_RULE,
+} from '../connections/flow-judge.ts';
 import { AddressWords } from '../core/address-words.ts';
-import type { Endpoint, Network } from '../vxlan/fdb.ts';
+import { type Endpoint, JOINING_SERVICE, type Network } from '../vxlan/fdb.ts';
 import { type CompiledNetwork, type RuleChange, RuleQuestion, RuleTable } from './rule-table.ts';
 
 type AnyNetwork = Network<unknown, unknown>;
@@ -9,12 +15,15 @@ type AnyEndpoint = Endpoint<unknown, unknown>;
 /** Judge that applies the traffic rules to the flows of one packet thread. */
 export class RuleJudge implements FlowJudge {
   generation = 0;
+  hasRules = false;
   readonly #networks: ReadonlyMap<number, AnyNetwork>;
   readonly #table = new RuleTable();
   readonly #question = new RuleQuestion();
   readonly #reversed = new FlowParties();
   /** IPv6 addresses of the clients. The map is BOUNDED by the number of endpoints. */
   readonly #words6 = new WeakMap<AnyEndpoint, AddressWords>();
+  /** True if the current flow was allowed before. */
+  #isOpen = false;
 
   /** @param networks - FDBs by VNI, which give each address its service. */
   constructor(networks: ReadonlyMap<number, AnyNetwork>) {
@@ -23,16 +32,18 @@ export class RuleJudge implements FlowJudge {
 
   apply(change: RuleChange): void {
     this.#table.apply(change);
+    this.hasRules = !this.#table.isEmpty;
     this.generation += 1;
   }
 
   /** Notes that an address has a new endpoint or service, which may inherit the address's flows. */
   endpointChanged(): void {
-    if (!this.#table.isEmpty) this.generation += 1;
+    if (this.hasRules) this.generation += 1;
   }
 
-  judge(flow: FlowParties, judgment: Judgment): void {
-    if (this.#table.isEmpty) return;
+  judge(flow: FlowParties, judgment: Judgment, isOpen = false): void {
+    if (!this.hasRules) return;
+    this.#isOpen = isOpen;
     // A sender can choose ports that make its segment look like a reply. Such a segment passes only
     // if the sender may open the flow itself. The real client's next segment restores a lost entry.
     if (flow.isReversed) {
@@ -41,6 +52,11 @@ export class RuleJudge implements FlowJudge {
         postpone(judgment);
         return;
       }
+      judgment.reset();
+    } else if (isOpen && hasUncertainClient(flow)) {
+      // Either end may have opened the connection, so a rule against either end resets it.
+      this.#judgeDirection(this.#reverse(flow), judgment);
+      if (!judgment.isAllowed && !judgment.isPending) return;
       judgment.reset();
     }
     this.#judgeDirection(flow, judgment);
@@ -73,7 +89,7 @@ export class RuleJudge implements FlowJudge {
     if (network.trial === undefined && server?.hasRules !== true) return;
 
     const isClientKnown = this.#describeClient(flow, fdb, network);
-    const isKnown = isClientKnown && (server !== undefined || target?.serviceId === '');
+    const isKnown = isClientKnown && (server !== undefined || this.#hasNoService(target));
     const rule = network.decide(this.#question, server, false);
     // Gossip and the session race. A party that is still unknown may turn out to be allowed.
     if (rule?.allows === false && !isKnown) {
@@ -100,7 +116,7 @@ export class RuleJudge implements FlowJudge {
       question.service = this.#table.service(endpoint.serviceId);
       question.address.setIpv4(endpoint.address | 0);
       question.address6.copy(this.#address6Of(endpoint) ?? question.address);
-      return question.service !== undefined || endpoint.serviceId === '';
+      return question.service !== undefined || this.#hasNoService(endpoint);
     }
     question.service = undefined;
     question.address.copy(client);
@@ -114,6 +130,11 @@ export class RuleJudge implements FlowJudge {
     return true;
   }
 
+  /** Checks for an endpoint without a service. Only a new flow waits for a container to join one. */
+  #hasNoService(endpoint: AnyEndpoint | undefined): boolean {
+    return endpoint?.serviceId === '' || (this.#isOpen && endpoint?.serviceId === JOINING_SERVICE);
+  }
+
   /** Returns an endpoint's IPv6 address. Allocates only at the first call for an endpoint. */
   #address6Of(endpoint: AnyEndpoint): AddressWords | undefined {
     if (endpoint.address6 === undefined) return undefined;
@@ -124,6 +145,11 @@ export class RuleJudge implements FlowJudge {
     }
     return words;
   }
+}
+
+/** Checks for a guessed connection in which both ports, or neither, look like a client's. */
+function hasUncertainClient({ isGuessed, clientPort, serverPort }: FlowParties): boolean {
+  return isGuessed && clientPort >= EPHEMERAL_PORT_MIN === serverPort >= EPHEMERAL_PORT_MIN;
 }
 
 function postpone(judgment: Judgment): void {

@@ -10,6 +10,9 @@ import type { Ipv6 } from '../core/ip.ts';
  */
 const UNIVERSAL_BIT = 0x0200;
 
+/** Service id of a container that may still join a service. No service has this id. */
+export const JOINING_SERVICE = '?';
+
 /** IP addresses and MAC that identify an endpoint on its network. */
 export interface EndpointNames {
   readonly address: Ipv4;

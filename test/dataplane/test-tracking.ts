@@ -18,6 +18,10 @@ export class TestJudge implements FlowJudge {
   generation = 0;
   rules: ((flow: FlowParties, judgment: Judgment) => void) | undefined = undefined;
 
+  get hasRules(): boolean {
+    return this.rules !== undefined;
+  }
+
   judge(flow: FlowParties, judgment: Judgment): void {
     this.rules?.(flow, judgment);
   }

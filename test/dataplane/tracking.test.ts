@@ -289,6 +289,15 @@ inBothFamilies('replies pass where new flows do not', (t, node) => {
   t.equal(node.sendError(BLUE, '240.0.1.13:81', ALICE), 'drop rule', 'an unrelated ICMP error');
 });
 
+inBothFamilies("an allowed address does not carry a frame to another task's MAC", (t, node) => {
+  const toBob = { ...ACK, toMac: namesOf('bob').mac };
+  node.connect(REMOTE, BLUE, REMOTE);
+  t.equal(node.send('alice', ALICE, REMOTE, toBob), 'port bob', 'without rules, the MAC decides');
+  node.setRules(refusing(7, ({ server }) => server.w3 === (namesOf('bob').address | 0)));
+  t.equal(node.send('alice', ALICE, REMOTE, toBob), 'drop rule-pending');
+  t.equal(node.send(BLUE, REMOTE, ALICE, toBob), 'drop rule-pending');
+});
+
 inBothFamilies('later fragments share the fate of the first', (t, node) => {
   node.setRules(refusing(7, ({ serverPort }) => serverPort !== 80));
   const payload = new Uint8Array(64);
@@ -403,6 +412,38 @@ inBothFamilies(
   32,
 );
 
+inBothFamilies(
+  'abandoned connections do not keep a full table from taking new ones',
+  (t, node) => {
+    node.setRules(refusing(7, ({ serverPort, isGuessed }) => serverPort !== 80 || isGuessed));
+    const client = (port: number): string => `240.0.1.11:${port}`;
+    const replyTo = (port: number): string => {
+      node.connect(BOB, 'bob', BOB, client(port));
+      return node.send('bob', BOB, client(port), ACK);
+    };
+    for (let port = 2000; port < 2031; port++) node.connect(BOB, 'bob', BOB, client(port));
+    node.send('bob', BOB, client(2000), FIN);
+    node.wait(60_000);
+    t.not(replyTo(3000), 'port alice', 'all entries are recent');
+    node.wait(3_600_000);
+    t.equal(replyTo(3001), 'port alice', 'a half-closed connection makes room');
+    t.not(replyTo(3002), 'port alice', 'a connection may be idle until its keepalive');
+    node.wait(7_200_000);
+    t.equal(replyTo(3003), 'port alice');
+  },
+  32,
+);
+
+inBothFamilies('a UDP flow continues when its closed port opens', (t, node) => {
+  node.setRules(refusing(7, ({ serverPort }) => serverPort !== 80));
+  node.send('alice', ALICE, BOB, UDP);
+  node.sendError('bob', BOB, ALICE);
+  node.send('alice', ALICE, BOB, UDP);
+  node.send('bob', BOB, ALICE, UDP);
+  t.same(node.wait(11_000), [`end port-closed ${ALICE}>${BOB}`, `open ${ALICE}>${BOB}`]);
+  t.equal(node.send('bob', BOB, ALICE, UDP), 'port alice');
+});
+
 inBothFamilies('a connection continues when its unreachable server returns', (t, node) => {
   node.setRules(refusing(7, ({ serverPort, isGuessed }) => serverPort !== 80 || isGuessed));
   node.connect(REMOTE, BLUE, REMOTE);
@@ -410,7 +451,7 @@ inBothFamilies('a connection continues when its unreachable server returns', (t,
   const changes = new TableChanges();
   changes.departed(BLUE, namesOf('remote'));
   node.tracking.thread.follow(changes, node.nowMs);
-  t.same(node.wait(600_000), [`end server-gone ${ALICE}>${REMOTE}`]);
+  t.same(node.wait(86_400_000), [`end server-gone ${ALICE}>${REMOTE}`]);
   t.same(node.tracking.open(node.nowMs), []);
   t.equal(node.send(BLUE, REMOTE, ALICE, ACK), 'port alice');
   t.same(node.lines(), [`open ${ALICE}>${REMOTE}`]);

@@ -41,17 +41,17 @@ export class JudgeRig {
   }
 
   /** Adds the endpoint 10.0.INDEX.HOST, fd00:INDEX::HOST. An empty name means no service. */
-  place(name: string, index: number, host: number): void {
+  place(name: string, index: number, host: number, serviceId: string = name && `id-${name}`): void {
     const address = parseIpv4(`10.0.${index}.${host}`);
     const address6 = parseIpv6(`fd00:${index}::${host}`);
-    const names = { address, address6, mac: macOfIpv4(address), serviceId: name && `id-${name}` };
+    const names = { address, address6, mac: macOfIpv4(address), serviceId };
     this.#fdbs.get(4096 + index)?.set(new Endpoint(names, { port: {} }));
   }
 
   /** Judges a flow. Returns `pending`, or the verdict with the names of its rules. */
-  ask(client: string, server: string, more: Partial<FlowParties> = {}): string {
+  ask(client: string, server: string, more: Partial<FlowParties> = {}, isOpen = false): string {
     const judgment = new Judgment();
-    this.judge.judge(flowOf(client, server, more), judgment);
+    this.judge.judge(flowOf(client, server, more), judgment, isOpen);
     const { isPending, isAllowed, rule, trialRule } = judgment;
     if (isPending) return 'pending';
     const trial = this.names.nameOf(trialRule);

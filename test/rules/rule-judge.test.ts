@@ -1,6 +1,7 @@
 import { test } from 'tap';
 import { PROTO_ICMPV6 } from '../../src/core/packet.ts';
 import type { ServiceRules } from '../../src/core/traffic-rules.ts';
+import { JOINING_SERVICE } from '../../src/vxlan/fdb.ts';
 import { JudgeRig } from './judge-rig.ts';
 import { NETWORKS, network, service } from './sample-cluster.ts';
 
@@ -87,6 +88,26 @@ test('a flow waits while a party is unknown, unless the rules allow any such par
   rig.place('job', 3, 7);
   rig.place('new', 3, 8);
   t.equal(rig.ask('10.0.3.7', '10.0.3.8'), 'pending', "the server's rules are not assigned");
+  t.end();
+});
+
+test('a new flow waits for a container that may join a service, and an open flow does not', (t) => {
+  const rig = rigWith({ allowFrom: 'web' });
+  rig.place('', 2, 7, JOINING_SERVICE);
+  t.equal(rig.ask('10.0.2.7', DB), 'pending');
+  t.equal(rig.ask('10.0.2.7', WEB), 'allow');
+  t.equal(rig.ask('10.0.2.7', DB, {}, true), 'deny db/not-in-allow-from');
+  t.end();
+});
+
+test('an open connection whose ports hide its client must be allowed in both directions', (t) => {
+  const rig = rigWith({ denyFrom: 'web' });
+  const guessed = (clientPort: number, serverPort: number, isOpen = true): string =>
+    rig.ask(DB, WEB, { isGuessed: true, clientPort, serverPort }, isOpen);
+  t.equal(guessed(50_051, 40_000), 'deny db/deny-from=web');
+  t.equal(guessed(5432, 20_000), 'deny db/deny-from=web');
+  t.equal(guessed(40_000, 80), 'allow');
+  t.equal(guessed(5432, 20_000, false), 'allow', 'the sender may open such a flow');
   t.end();
 });
 
