@@ -49,6 +49,8 @@ export interface OwnerRecord {
   readonly name: string;
   readonly aliases: readonly string[];
   readonly serviceId: string;
+  /** True if the container's labels name a service, or are not known yet. */
+  readonly mayJoin?: boolean;
   /** DNS names of the container or task, valid on all its networks. */
   readonly names: readonly string[];
 }
@@ -132,6 +134,7 @@ const ownerSchema = z.object({
   name: z.string(),
   aliases: z.array(z.string()),
   serviceId: z.string(),
+  mayJoin: z.boolean().exactOptional(),
   names: z.array(z.string()),
 });
 

@@ -4,6 +4,7 @@ import type { EngineContainer, EngineEvent, NetworkEndpoint } from '../io/docker
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
 import type { SavedValue } from '../io/versioned-file.ts';
 import type { AddressPools } from './address-pools.ts';
+import { readContainerLabels } from './container-labels.ts';
 import type { EndpointDevices, Leases } from './driver-deps.ts';
 import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';
 import type { DriverState } from './driver-state.ts';
@@ -211,9 +212,7 @@ export class EngineFollower implements EngineListener {
 
   #describe(
     endpoint: EngineEndpointRecord,
-    container: Pick<EngineContainer, 'id' | 'name' | 'hostname'> & {
-      readonly aliases: readonly string[];
-    },
+    container: ContainerFacts & { readonly aliases: readonly string[] },
   ): void {
     const { driverState, ends } = this.#deps;
     const described = { ...endpoint, owner: ownerOf(container), names: container.aliases };
@@ -222,12 +221,20 @@ export class EngineFollower implements EngineListener {
   }
 }
 
-function ownerOf({
-  id,
-  name,
-  hostname,
-}: Pick<EngineContainer, 'id' | 'name' | 'hostname'>): OwnerRecord {
+/** Container as far as it is known. Only an inspection gives the labels. */
+type ContainerFacts = Pick<EngineContainer, 'id' | 'name' | 'hostname'> &
+  Partial<Pick<EngineContainer, 'labels'>>;
+
+function ownerOf({ id, name, hostname, labels }: ContainerFacts): OwnerRecord {
   const shortId = id.slice(0, SHORT_ID_CHARS);
   const names = [name, shortId, hostname].filter((one) => one !== '');
-  return { id, name: name || shortId, aliases: [], serviceId: '', names: [...new Set(names)] };
+  const mayJoin = labels === undefined || 'membership' in (readContainerLabels(labels) ?? {});
+  return {
+    id,
+    name: name || shortId,
+    aliases: [],
+    serviceId: '',
+    ...(mayJoin && { mayJoin }),
+    names: [...new Set(names)],
+  };
 }

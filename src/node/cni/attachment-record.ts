@@ -62,7 +62,8 @@ export function dnsNamesOf(request: AttachRequest): readonly string[] {
 /** Returns the ID and the names to announce for an attachment's endpoint. */
 export function endpointOwnerOf({ id, request }: AttachmentRecord): EndpointOwner {
   const named = { id, name: containerNameOf(request), aliases: [request.containerId] };
-  return { named, serviceId: '', names: dnsNamesOf(request) };
+  const mayJoin = membershipOf(request) !== undefined;
+  return { named, serviceId: '', mayJoin, names: dnsNamesOf(request) };
 }
 
 /** Returns the service membership that valid labels declare, if any. */

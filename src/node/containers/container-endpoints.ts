@@ -394,9 +394,11 @@ function isSetUp({ name }: Endpoint): boolean {
 }
 
 function ownerOf({ id, owner }: EngineEndpointRecord): EndpointOwner {
-  if (owner === undefined) return { named: { id, name: id }, serviceId: '', names: [] };
-  const { aliases, name, serviceId, names } = owner;
-  return { named: { id: owner.id, name, aliases }, serviceId, names };
+  if (owner === undefined) {
+    return { named: { id, name: id }, serviceId: '', mayJoin: true, names: [] };
+  }
+  const { aliases, name, serviceId, mayJoin = false, names } = owner;
+  return { named: { id: owner.id, name, aliases }, serviceId, mayJoin, names };
 }
 
 function placeOf(record: EngineEndpointRecord, network: NetworkAssignment): EndpointPlace {

@@ -3,6 +3,7 @@ import type { Ipv6 } from '../../core/ip.ts';
 import type { PortRange } from '../../core/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import { JOINING_SERVICE } from '../../vxlan/fdb.ts';
 import type { Named, NamedPort } from '../common/find-named.ts';
 import type { HostPart } from '../host-network/host-reconciler.ts';
 import {
@@ -37,6 +38,8 @@ export interface EndpointOwner {
   readonly named: Named;
   /** Id of the service of the task or container. Empty if it belongs to no service. */
   readonly serviceId: string;
+  /** True for a container that may still join a service by its labels. */
+  readonly mayJoin?: boolean;
   /**
    * Additional DNS names of the task or container on its networks. See
    * {@link EndpointRecord.names}.
@@ -373,7 +376,8 @@ export class EndpointPorts {
 
   /** Returns the service whose traffic rules apply to a task or container, on all its networks. */
   #serviceOf(owner: EndpointOwner): string {
-    return this.#memberships.get(owner.named.id)?.serviceId ?? owner.serviceId;
+    const own = owner.mayJoin === true ? JOINING_SERVICE : owner.serviceId;
+    return this.#memberships.get(owner.named.id)?.serviceId ?? own;
   }
 
   /** Tells the packet threads about the switch ports whose service has changed. */
