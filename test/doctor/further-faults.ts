@@ -3,7 +3,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { test } from 'tap';
-import { LabAgent, WEFT } from '../support/cluster.ts';
+import { allReady, LabAgent, WEFT } from '../support/cluster.ts';
 import {
   checkFault,
   doctor,
@@ -247,6 +247,8 @@ await test('a node of an earlier release is tested from outside', {
   await join(agents[0], old, 'worker');
   const codes = async () =>
     (await doctor(agents[1])).findings.map(({ code, nodes }) => `${code} ${nodes}`);
+  await allReady(agents[0], 4);
+  await agents[1].shows(/(:4789 +complete.*){3}/s, 'status');
   t.same(await codes(), ['version-skew old']);
   await inNetwork('egress', 4, 'udp dport 4789')({ lab, agents });
   t.same(await codes(), ['port-blocked old', 'version-skew old']);

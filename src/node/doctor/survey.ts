@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import { checkTcpPort } from '../../io/tcp-checks.ts';
 import { findNamed } from '../common/find-named.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
@@ -16,6 +17,9 @@ const RELAYS_MAX = 2;
 const ECHO_TIMEOUT_MS = 15_000;
 /** Timeout of an examination. Each further `SAMPLE_MAX` peers add the timeout of an echo. */
 const EXAMINATION_TIMEOUT_MS = 60_000;
+/** Number and interval of the checks whether gossip knows the nodes that the leader has reported. */
+const GOSSIP_CHECKS = 20;
+const GOSSIP_INTERVAL_MS = 100;
 
 export interface SurveyRequest {
   /** Name or ID of the only node whose host and paths to test. */
@@ -32,7 +36,7 @@ export interface SurveyRequest {
 export async function survey({ node, clock }: DoctorDeps, request: SurveyRequest): Promise<Survey> {
   const { queries } = node;
   const { allPairs, signal } = request;
-  const nodes = queries.nodes();
+  const nodes = await settledNodes(queries);
   const only = request.node === undefined ? undefined : findNamed('nodes', request.node, nodes).id;
   const ids = nodes.map(({ id }) => id);
   const peersOf = (id: string): readonly string[] => {
@@ -125,6 +129,15 @@ export function askForEcho(
 ): Promise<Echo | undefined> {
   const options = { query: { series }, timeoutMs: ECHO_TIMEOUT_MS };
   return queries.json(id, '/doctor/echo', echoSchema, options).catch(() => undefined);
+}
+
+/** Returns the nodes. Waits a moment for the gossip of a node that has just joined. */
+async function settledNodes(queries: NodeQueries): Promise<readonly QueriedNode[]> {
+  for (let check = 0; check < GOSSIP_CHECKS; check += 1) {
+    if (queries.nodes().every(({ state }) => state !== 'unknown')) break;
+    await delay(GOSSIP_INTERVAL_MS);
+  }
+  return queries.nodes();
 }
 
 /** Returns some nodes that have queried `target` with success. */
