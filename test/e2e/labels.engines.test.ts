@@ -275,15 +275,31 @@ test('containers on two hosts join services through their labels', { skip }, asy
       await agent.weft('network', 'create', '--attachable', 'front');
       await world.docker(one, 'network', 'create', '-d', 'weft', '--ipam-driver', 'weft', 'front');
       const labels = ['--label', 'weft.service=shop', '--label', 'weft.port=8083:80'];
-      await world.run(one, 's1', '--network', 'front', ...labels);
+      const rule = ['--label', 'weft.allow-from=outside:80,till'];
+      await world.run(one, 's1', '--network', 'front', ...labels, ...rule);
       await world.served(8083, ['s1']);
       t.notMatch(await world.docker(one, 'exec', 's1', 'ip', 'link'), /weft/);
       const kept = await world.ask(client, `http://${two.host.address}:8083/`);
       t.equal(kept.client, client.address);
-      await world.docker(one, 'rm', '-f', 's1');
-      await world.docker(one, 'network', 'rm', 'front');
     },
   );
+
+  await t.test("traffic rules apply to a container's first connection", async (t) => {
+    const fetchAs = (name: string, ...flags: readonly string[]): Promise<string> => {
+      const run = ['run', '--rm', '--name', name, '--network', 'front', ...flags];
+      return world.docker(one, ...run, BUSYBOX_IMAGE, 'wget', '-qO-', 'http://shop/');
+    };
+    t.equal(readWho(await fetchAs('t1', '--label', 'weft.service=till')).hostname, 's1');
+    await t.rejects(fetchAs('stranger'), /Connection refused/);
+    const flows = await eventually('the refusal is recorded', async () => {
+      const { stdout } = await two.agent.weft('flows', '--to', 'shop', '--since', '10m');
+      return stdout.includes('refused') ? stdout : undefined;
+    });
+    t.match(flows, /till\/t1@\S+ +shop\/s1@.* accepted .* shop\/allow-from=till/);
+    t.match(flows, /stranger@\S+ +shop\/s1@.* refused .* shop\/not-in-allow-from/);
+    await world.docker(one, 'rm', '-f', 's1');
+    await world.docker(one, 'network', 'rm', 'front');
+  });
 
   await t.test(
     'containers with an invalid label or host networking are refused with a reason',
@@ -319,7 +335,7 @@ test('containers on two hosts join services through their labels', { skip }, asy
       });
     }
     t.equal(await world.replicas('web'), '0/0', 'the service stays for some minutes');
-    for (const name of ['web', 'echo', 'shop']) await agent.weft('service', 'rm', name);
+    for (const name of ['web', 'echo', 'shop', 'till']) await agent.weft('service', 'rm', name);
     await agent.weft('network', 'rm', 'backend');
   });
 });
