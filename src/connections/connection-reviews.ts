@@ -56,11 +56,21 @@ export class ConnectionReviews {
   /**
    * Judges the connections that older rules have judged. Every thread does so after a change, and
    * the last thread finds the connections that slower threads have added in the meantime.
+   *
+   * @param isAffected - Selects the connections whose judgment can have changed. Default: all.
    */
-  judgeAgain(judge: FlowJudge, onForbidden: ForbiddenListener): void {
+  judgeAgain(
+    judge: FlowJudge,
+    onForbidden: ForbiddenListener,
+    isAffected?: (flow: FlowParties) => boolean,
+  ): void {
     const tracker = this.#tracker;
     const { table } = tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
+      if (isAffected !== undefined) {
+        table.entries.readParties(slot, this.#flow);
+        if (!isAffected(this.#flow)) continue;
+      }
       table.lock();
       const isOutdated =
         table.isUsed(slot) && table.entries.get(slot, JUDGED) < tracker.rulesVersion;

@@ -59,7 +59,7 @@ export class Judgment {
 /** Traffic rules as a packet thread sees them. Each packet thread has its own judge. */
 export interface FlowJudge {
   /**
-   * Number that changes whenever an earlier judgment may have become wrong. The packet thread
+   * Number that changes whenever the rules change. The packet thread
    * compares the number after each batch of commands, and then has all open flows judged again.
    */
   readonly generation: number;

@@ -1,4 +1,4 @@
-import { ConnectionReviews } from '../connections/connection-reviews.ts';
+import { ConnectionReviews, type ForbiddenListener } from '../connections/connection-reviews.ts';
 import {
   ConnectionTracker,
   type ConnectionTrackerDeps,
@@ -55,18 +55,27 @@ export class ThreadTracking {
   }
 
   /** Ends the connections that a batch of commands has forbidden, or whose endpoint has gone. */
-  follow(changes: TableChanges, nowMs: number): void {
+  follow({ departed, arrived }: TableChanges, nowMs: number): void {
     const hasNewRules = this.#judge.generation !== this.#generation;
     this.#generation = this.#judge.generation;
-    if (hasNewRules) this.tracker.rulesVersion += 1;
+    if (hasNewRules || !arrived.isEmpty) this.tracker.rulesVersion += 1;
     if (!this.#isServing) return;
     this.tracker.log.setTime(nowMs);
-    if (changes.hasDepartures) {
+    if (!departed.isEmpty) {
       this.#reviews.endOrphans(({ scope, client, server }) =>
-        endOf(changes.hasDeparted(scope, client), changes.hasDeparted(scope, server)),
+        endOf(departed.has(scope, client), departed.has(scope, server)),
       );
     }
     if (hasNewRules) this.#judgeAgain();
+    else if (!arrived.isEmpty) {
+      this.#judgeAgain(
+        ({ scope, client, server }) =>
+          arrived.has(scope, client) ||
+          arrived.has(scope, server) ||
+          client.isLinkLocal ||
+          server.isLinkLocal,
+      );
+    }
   }
 
   /** Reports unanswered flows, and removes idle ones. */
@@ -88,8 +97,9 @@ export class ThreadTracking {
     return endOf(isClientGone, network?.find(flow.server) === undefined);
   }
 
-  #judgeAgain(): void {
-    this.#reviews.judgeAgain(this.#judge, (flow, key) => this.#refuser.provoke(flow, key));
+  #judgeAgain(isAffected?: (flow: FlowParties) => boolean): void {
+    const provoke: ForbiddenListener = (flow, key) => this.#refuser.provoke(flow, key);
+    this.#reviews.judgeAgain(this.#judge, provoke, isAffected);
   }
 }
 

@@ -5,6 +5,30 @@ import { scopeOf } from '../routing-mesh/flow-key.ts';
 import type { EndpointNames } from '../vxlan/fdb.ts';
 import type { Entry, EntrySide } from './entry-table.ts';
 
+/** Addresses of some endpoints. The set is BOUNDED by the size of a batch of commands. */
+class EndpointAddresses {
+  readonly #byScope = new Map<number, AddressMap<true>>();
+
+  get isEmpty(): boolean {
+    return this.#byScope.size === 0;
+  }
+
+  add(scope: number, { address, address6 }: EndpointNames): void {
+    const addresses = this.#byScope.get(scope) ?? new AddressMap();
+    this.#byScope.set(scope, addresses);
+    addresses.set(address, true);
+    if (address6 !== undefined) addresses.set(address6, true);
+  }
+
+  has(scope: number, address: AddressWords): boolean {
+    return this.#byScope.get(scope)?.find(address) === true;
+  }
+
+  clear(): void {
+    if (!this.isEmpty) this.#byScope.clear();
+  }
+}
+
 /**
  * Changes of the forwarding tables, collected so that one scan finds all outdated entries.
  *
@@ -16,12 +40,10 @@ export class TableChanges {
   readonly #destinations = new Set<number>();
   readonly #vteps = new Set<number>();
   readonly #scopes = new Set<number>();
-  /** Addresses of the removed endpoints, by VNI. */
-  readonly #departed = new Map<number, AddressMap<true>>();
-
-  get hasDepartures(): boolean {
-    return this.#departed.size > 0;
-  }
+  /** Endpoints that have gone. Another task may get their addresses. */
+  readonly departed: EndpointAddresses = new EndpointAddresses();
+  /** Endpoints that are new or have a new service. They inherit the flows of their addresses. */
+  readonly arrived: EndpointAddresses = new EndpointAddresses();
 
   get isEmpty(): boolean {
     return this.#macs.size + this.#destinations.size + this.#vteps.size + this.#scopes.size === 0;
@@ -30,18 +52,6 @@ export class TableChanges {
   /** Records that an endpoint or a switch port has appeared, moved or gone. */
   endpoint({ macLow }: MacWords): void {
     this.#macs.add(macLow);
-  }
-
-  /** Records that an endpoint has gone. Another task may get its addresses. */
-  departed(scope: number, { address, address6 }: EndpointNames): void {
-    const addresses = this.#departed.get(scope) ?? new AddressMap();
-    this.#departed.set(scope, addresses);
-    addresses.set(address, true);
-    if (address6 !== undefined) addresses.set(address6, true);
-  }
-
-  hasDeparted(scope: number, address: AddressWords): boolean {
-    return this.#departed.get(scope)?.find(address) === true;
   }
 
   /** Records that an address has become a VIP. */
@@ -66,7 +76,8 @@ export class TableChanges {
 
   clear(): void {
     for (const set of [this.#macs, this.#destinations, this.#vteps, this.#scopes]) set.clear();
-    if (this.hasDepartures) this.#departed.clear();
+    this.departed.clear();
+    this.arrived.clear();
   }
 
   #affectSide({ key, macs, ifindex, vtep }: EntrySide): boolean {

@@ -36,11 +36,6 @@ export class RuleJudge implements FlowJudge {
     this.generation += 1;
   }
 
-  /** Notes that an address has a new endpoint or service, which may inherit the address's flows. */
-  endpointChanged(): void {
-    if (this.hasRules) this.generation += 1;
-  }
-
   judge(flow: FlowParties, judgment: Judgment, isOpen = false): void {
     if (!this.hasRules) return;
     this.#isOpen = isOpen;

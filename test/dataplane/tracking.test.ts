@@ -162,7 +162,7 @@ inBothFamilies('each way to end has its own reason', (t, node) => {
   node.connect(REMOTE, BLUE, REMOTE);
   for (const name of ['remote', 'alice'] as const) {
     const changes = new TableChanges();
-    changes.departed(BLUE, namesOf(name));
+    changes.departed.add(BLUE, namesOf(name));
     node.tracking.thread.follow(changes, node.nowMs);
   }
   t.same(ends(), ['server-gone', 'client-gone']);
@@ -357,6 +357,17 @@ inBothFamilies('a new rule stops UDP in both directions, until the rule goes', (
   t.same(both(), ['port alice', 'port bob']);
 });
 
+inBothFamilies('a new endpoint has only the connections of its address judged again', (t, node) => {
+  node.connect(BOB);
+  node.connect(REMOTE, BLUE, REMOTE);
+  node.lines();
+  node.tracking.judge.rules = refusing(7);
+  const changes = new TableChanges();
+  changes.arrived.add(BLUE, namesOf('remote'));
+  node.tracking.thread.follow(changes, node.nowMs);
+  t.same(node.lines(), [`end rule ${ALICE}>${REMOTE} rule 7`]);
+});
+
 inBothFamilies('a trial rule only reports, and a pending judgment only delays', (t, node) => {
   node.connect(BOB);
   node.lines();
@@ -449,7 +460,7 @@ inBothFamilies('a connection continues when its unreachable server returns', (t,
   node.connect(REMOTE, BLUE, REMOTE);
   node.lines();
   const changes = new TableChanges();
-  changes.departed(BLUE, namesOf('remote'));
+  changes.departed.add(BLUE, namesOf('remote'));
   node.tracking.thread.follow(changes, node.nowMs);
   t.same(node.wait(86_400_000), [`end server-gone ${ALICE}>${REMOTE}`]);
   t.same(node.tracking.open(node.nowMs), []);
@@ -470,7 +481,7 @@ inBothFamilies('the next agent ends the connections of endpoints that have gone'
 inBothFamilies('a new rule also resets a connection whose server was unreachable', (t, node) => {
   node.connect(REMOTE, BLUE, REMOTE);
   const changes = new TableChanges();
-  changes.departed(BLUE, namesOf('remote'));
+  changes.departed.add(BLUE, namesOf('remote'));
   node.tracking.thread.follow(changes, node.nowMs);
   node.lines();
   node.setRules(refusing(7));

@@ -155,7 +155,7 @@ test('packet threads receive only changed services, and nothing without rules', 
   const open = NETWORKS.slice(0, 3);
   const [web, db] = [service('web', 'back'), service('db', 'back', { allowFrom: 'web' })];
   t.equal(rig.assign([web], open), undefined);
-  rig.judge.endpointChanged();
+  t.equal(rig.judge.hasRules, false);
   t.equal(rig.judge.generation, 0);
   rig.assign([web, db], open);
   t.equal(rig.assign([{ ...web }, db], [...open]), undefined);
