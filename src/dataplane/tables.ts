@@ -7,7 +7,7 @@ import type { Mesh } from '../routing-mesh/mesh.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { RuleJudge } from '../rules/rule-judge.ts';
-import { Endpoint, Network } from '../vxlan/fdb.ts';
+import { Endpoint, type EndpointNames, Network } from '../vxlan/fdb.ts';
 import type { CaptureHooks } from './capture-hooks.ts';
 import type { DataPlaneCommand, SecureCommand, ThreadPlace, ThreadStatus } from './commands.ts';
 import type { OffloadFacts } from './offload-report.ts';
@@ -239,16 +239,20 @@ export class Tables {
     const conflicts = network.conflicts(command);
     network.set(new Endpoint<Port, Peer>(command, { port }));
     for (const conflict of conflicts) this.#released(conflict);
-    this.rules.endpointChanged();
+    this.#arrived(network.vni, command);
     this.#serve(port);
   }
 
   #setPortService({ id, serviceId }: Command<'setPortService'>): void {
     const port = this.#ports.get(id);
     const endpoint = port && this.#switch.networks.get(port.scope)?.byAddress(port.address);
-    if (endpoint === undefined || endpoint.port !== port) return;
+    if (port === undefined || endpoint?.port !== port) return;
     endpoint.serviceId = serviceId;
-    this.rules.endpointChanged();
+    this.#arrived(port.scope, endpoint);
+  }
+
+  #arrived(scope: number, endpoint: EndpointNames): void {
+    if (this.rules.hasRules) this.changes.arrived.add(scope, endpoint);
   }
 
   #addHostInterface(command: Command<'addHostPort'>): void {
@@ -277,7 +281,7 @@ export class Tables {
     const network = this.#switch.networks.get(port.scope);
     if (network?.byAddress(port.address)?.port !== port) return;
     network.delete(port.address);
-    this.changes.departed(port.scope, port);
+    this.changes.departed.add(port.scope, port);
   }
 
   #setEndpoint(command: Command<'setEndpoint'>): void {
@@ -288,10 +292,10 @@ export class Tables {
     peer.endpoints += 1;
     const endpoint = new Endpoint<Port, Peer>(command, { peer });
     network.set(endpoint);
-    this.rules.endpointChanged();
+    this.#arrived(command.vni, endpoint);
     this.changes.endpoint(endpoint);
     for (const conflict of conflicts) {
-      if (conflict.peer !== peer) this.changes.departed(command.vni, conflict);
+      if (conflict.peer !== peer) this.changes.departed.add(command.vni, conflict);
       this.#released(conflict);
     }
   }
@@ -301,7 +305,7 @@ export class Tables {
     const endpoint = network?.byAddress(address);
     if (endpoint?.peer?.address !== vtep) return;
     network?.delete(address);
-    this.changes.departed(vni, endpoint);
+    this.changes.departed.add(vni, endpoint);
     this.#released(endpoint);
   }
 
