@@ -72,16 +72,16 @@ export function planPools(files, secondEngine) {
   const pools = [
     {
       // A serial test shares the host with unit tests, but never with another system test.
-      concurrency: cores,
+      // One more job than cores fills the time in which the serial test waits.
+      concurrency: serial.length > 0 ? cores + 1 : cores,
       jobs: [
         ...(serial.length > 0 ? [{ name: 'serial system tests', sequence: serial }] : []),
         ...units.filter((file) => !isQuickTest(file)).map(jobOf),
         ...sharedJobs(units.filter(isQuickTest)),
       ],
     },
-    // Run more jobs than cores, because system tests spend a third of their time waiting for
-    // agents.
-    { concurrency: Math.ceil(cores * 1.5), jobs: parallel },
+    // Run more jobs than cores, because system tests spend half of their time waiting for agents.
+    { concurrency: cores * 2, jobs: parallel },
     { concurrency: 1, jobs: kernels },
   ];
   return pools.filter(({ jobs }) => jobs.length > 0);
