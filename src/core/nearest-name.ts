@@ -1,21 +1,28 @@
 /** Maximum number of edits between a misspelled name and its suggested correction. */
 const EDITS_MAX = 2;
 
-/** Returns a known name that `name` may be a misspelling of. */
+/** Returns the known name that is closest to a misspelled `name`. The alphabet breaks ties. */
 export function nearestName(name: string, known: readonly string[]): string | undefined {
-  return known.filter((candidate) => editDistance(candidate, name) <= EDITS_MAX).sort()[0];
+  const near = known
+    .toSorted()
+    .map((candidate) => ({ candidate, edits: editDistance(candidate, name) }))
+    .filter(({ edits }) => edits <= EDITS_MAX);
+  return near.sort((a, b) => a.edits - b.edits)[0]?.candidate;
 }
 
-/** Returns the Levenshtein distance between two strings. */
+/** Returns the optimal string alignment distance, in which two swapped neighbors are one edit. */
 function editDistance(a: string, b: string): number {
+  let before: number[] = [];
   let row = Array.from({ length: b.length + 1 }, (_, index) => index);
   for (let i = 1; i <= a.length; i += 1) {
     const next = [i];
     for (let j = 1; j <= b.length; j += 1) {
       const replace = (row[j - 1] ?? 0) + (a[i - 1] === b[j - 1] ? 0 : 1);
-      next.push(Math.min(replace, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
+      const isSwapped = a[i - 1] === b[j - 2] && a[i - 2] === b[j - 1];
+      const swap = isSwapped ? (before[j - 2] ?? 0) + 1 : replace;
+      next.push(Math.min(replace, swap, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1));
     }
-    row = next;
+    [before, row] = [row, next];
   }
   return row[b.length] ?? 0;
 }
