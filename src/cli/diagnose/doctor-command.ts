@@ -1,6 +1,7 @@
 import { hostname } from 'node:os';
 import { CommanderError } from 'commander';
 import type { DoctorFinding, DoctorReport } from '../../core/doctor-report.ts';
+import { countOf } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -25,6 +26,7 @@ export function fillDoctor(command: WeftCommand, cli: Cli): void {
     .option('--node <node>', 'Test only this node and its paths to all other nodes', nonEmpty)
     .option('--all-pairs', 'Test every pair of nodes, even in a cluster of more than 33 nodes')
     .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .addHelpText('after', '\nExit code: 0 no finding, 2 a fault, 3 only warnings, 1 error')
     .action((options: DoctorOptions) => runDoctor(cli, options));
 }
 
@@ -53,12 +55,12 @@ async function explainFailure(error: unknown): Promise<never> {
 /** Formats the findings, followed by a summary of the tests. */
 export function formatReport({ findings, hosts, missing, paths }: DoctorReport): string {
   const lines = findings.flatMap(formatFinding);
-  const examined = `Examined ${counted(hosts.length, 'host')}: firewalls, addresses, kernel, disks`;
+  const examined = `Examined ${countOf(hosts.length, 'host')}: firewalls, addresses, kernel, disks`;
   if (paths === undefined) lines.push(`${examined}. This host is in no cluster.`);
   else lines.push(`${examined}, certificates, versions.`);
   if (paths !== undefined && paths.tested > 0) {
     const { tested, total, ports } = paths;
-    const share = tested < total ? `${tested} of ${total} paths` : counted(tested, 'path');
+    const share = tested < total ? `${tested} of ${total} paths` : countOf(tested, 'path');
     lines.push(`Tested ${share} between nodes: ${ports.join(', ')}, packet sizes, loss, clocks.`);
     if (tested < total && missing.length === 0) lines.push('Use --all-pairs to test the rest.');
   }
@@ -66,7 +68,7 @@ export function formatReport({ findings, hosts, missing, paths }: DoctorReport):
     lines.push(`Could not examine ${abbreviated(nodes.map(({ name }) => name))}: ${reason}.`);
   }
   const faults = findings.filter(({ severity }) => severity === 'fault').length;
-  const found = [counted(faults, 'fault'), counted(findings.length - faults, 'warning')];
+  const found = [countOf(faults, 'fault'), countOf(findings.length - faults, 'warning')];
   lines.push(findings.length === 0 ? 'Found no problem.' : `Found ${found.join(' and ')}.`);
   return lines.map((line) => `${line}\n`).join('');
 }
@@ -83,8 +85,4 @@ function formatFinding({ severity, text, command, runOn }: DoctorFinding): strin
 function abbreviated(names: readonly string[]): string {
   const hidden = names.length - NAMES_MAX;
   return names.slice(0, NAMES_MAX).join(', ') + (hidden > 0 ? ` and ${hidden} more` : '');
-}
-
-function counted(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`;
 }

@@ -47,8 +47,3 @@ export function formatPercent(ratio: number): string {
 export function formatTime(atMs: number): string {
   return new Date(atMs).toTimeString().slice(0, 8);
 }
-
-/** Formats a count with a regular noun: `1 node`, `3 nodes`. */
-export function countOf(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`;
-}

@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import type { DashboardState, NodeDetails, NodeRow, PathRow } from '../../core/dashboard-types.ts';
-import { byName, countOf, formatBytes, formatCount, formatMs } from '../data/figures.ts';
+import { countOf } from '../../core/phrases.ts';
+import { byName, formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';

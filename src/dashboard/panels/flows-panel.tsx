@@ -2,8 +2,9 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { FlowSearch } from '../../core/dashboard-types.ts';
+import { countOf } from '../../core/phrases.ts';
 import { type FlowParty, isFailure, type RecordedFlow } from '../../core/recorded-flow.ts';
-import { countOf, formatBytes, formatMs, formatTime } from '../data/figures.ts';
+import { formatBytes, formatMs, formatTime } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { describeReason } from '../data/traffic-text.ts';

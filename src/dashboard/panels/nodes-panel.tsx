@@ -3,13 +3,12 @@ import type { Signal } from '@preact/signals';
 import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
 import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
-import { byName, countOf, formatBytes, formatPercent } from '../data/figures.ts';
+import { countOf } from '../../core/phrases.ts';
+import { byName, formatBytes, formatPercent } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
-
 import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';
 import { Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
 import { Icon, type IconName } from '../widgets/icons.tsx';
-
 import { useIsNarrow } from '../widgets/narrow-screen.ts';
 
 /** Maximum numbers of nodes and of tasks with which the squares have names. */

@@ -2,7 +2,8 @@
 import type { VNode } from 'preact';
 import { useCallback, useState } from 'preact/hooks';
 import type { DashboardState, ServiceRow } from '../../core/dashboard-types.ts';
-import { byName, countOf } from '../data/figures.ts';
+import { countOf } from '../../core/phrases.ts';
+import { byName } from '../data/figures.ts';
 import { readSetting, writeSetting } from '../data/stored-settings.ts';
 import { ServiceMap } from '../map/service-map.tsx';
 import { Command, Empty, Panel, ServiceLink } from '../widgets/elements.tsx';

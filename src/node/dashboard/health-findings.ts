@@ -7,6 +7,7 @@ import type {
   TaskRow,
 } from '../../core/dashboard-types.ts';
 import type { Finding } from '../../core/finding.ts';
+import { countOf } from '../../core/phrases.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { stateOrder } from '../../manager/state/task-states.ts';
 import type { Observation } from './report-collector.ts';
@@ -48,8 +49,8 @@ export function healthOf(allWell: string, all: readonly Finding[]): Health {
   const { fault = [], warning = [] } = Object.groupBy(all, ({ severity }) => severity);
   if (all.length === 0) return { level: 'ok', summary: allWell, findings: [] };
   const counts = [
-    ...(fault.length > 0 ? [counted(fault.length, 'fault')] : []),
-    ...(warning.length > 0 ? [counted(warning.length, 'warning')] : []),
+    ...(fault.length > 0 ? [countOf(fault.length, 'fault')] : []),
+    ...(warning.length > 0 ? [countOf(warning.length, 'warning')] : []),
   ];
   return {
     level: fault.length > 0 ? 'fault' : 'warning',
@@ -71,14 +72,10 @@ function shortened(findings: readonly Finding[]): Finding[] {
 
 function allWell({ nodes, services, leader }: HealthFacts): string {
   const answering = nodes.filter(({ state }) => state === 'ready').length;
-  const ofNodes = `${answering} of ${counted(nodes.length, 'node')} ${answering === 1 ? 'answers' : 'answer'}`;
+  const ofNodes = `${answering} of ${countOf(nodes.length, 'node')} ${answering === 1 ? 'answers' : 'answer'}`;
   if (leader === undefined || answering < nodes.length) return `No fault is known: ${ofNodes}.`;
   if (services.length === 0) return `All is well: ${ofNodes}, and no service exists yet.`;
   return `All is well: ${ofNodes}, and every service has its replicas.`;
-}
-
-function counted(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`;
 }
 
 function nodeFindings({ viewer, nodes, leader }: HealthFacts): Finding[] {
@@ -155,7 +152,7 @@ function serviceFinding(
     const starting = isStarting ? 'Tasks are starting.' : '';
     const reason = cause ?? (lost && `Node ${lost.name} is down.`);
     const text =
-      `Service ${name} runs ${running} of ${counted(desired, 'task')}. ${reason ?? starting}`.trim();
+      `Service ${name} runs ${running} of ${countOf(desired, 'task')}. ${reason ?? starting}`.trim();
     return { severity: reason === undefined ? 'warning' : 'fault', code: 'replicas', text };
   }
   if (update === 'paused' || update === 'rollback_paused') {
@@ -210,7 +207,7 @@ function refusalFinding({ from, to, port, reason, rule, count }: Refusal): Findi
   return {
     severity: 'warning',
     code: 'refused',
-    text: `weft refused ${counted(count, 'flow')} from ${from.name} to ${to.name} on ${port}: ${cause}.`,
+    text: `weft refused ${countOf(count, 'flow')} from ${from.name} to ${to.name} on ${port}: ${cause}.`,
     command: shellCommand([
       ...['weft', 'flows', '--refused'],
       ...(from.kind === 'service' ? ['--from', from.name] : []),

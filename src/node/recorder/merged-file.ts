@@ -1,4 +1,5 @@
 import { escapeControls } from '../../core/control-characters.ts';
+import { missingSentence } from '../../core/phrases.ts';
 import { LAYOUT } from '../../fast-path/bytecode.ts';
 import type { MissingNode } from '../common/node-queries.ts';
 import { PcapngWriter } from '../diagnostics/pcapng.ts';
@@ -70,11 +71,7 @@ class MergedFile {
   async *chunks({ application, title, missing }: MergedFileOptions): AsyncGenerator<Uint8Array> {
     const writer = this.#writer;
     const streams = [...this.#nodes.keys()];
-    const notes = [
-      title,
-      ...missing.map(({ name, reason }) => `Node ${name} is missing: ${reason}`),
-      ...streams.flatMap(notesOf),
-    ];
+    const notes = [title, ...missing.map(missingSentence), ...streams.flatMap(notesOf)];
     writer.section(application, 'Linux', notes.map(escapeControls));
     // Each node has an interface for its summary. libpcap also refuses a file without an interface.
     for (const stream of streams) this.#addInterface(stream.node.name, `node ${stream.node.id}`);

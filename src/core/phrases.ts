@@ -1,0 +1,14 @@
+// Phrases that the CLI, the agent and the dashboard's page share.
+
+/** Formats a count with a regular noun: `1 node`, `3 nodes`. */
+export function countOf(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}
+
+/** Names a node that a result of the whole cluster lacks. */
+export function missingSentence(node: {
+  readonly name?: string;
+  readonly reason?: string;
+}): string {
+  return `Node ${node.name} is missing: ${node.reason}`;
+}
