@@ -4,7 +4,7 @@ import { ATTACHMENT_PATHS } from '../../cni/attachment-protocol.ts';
 import { requireJson } from '../../manager/api/json-content.ts';
 import { limitBody } from '../../manager/http/http-errors.ts';
 import { parseBody } from '../../manager/http/request-body.ts';
-import { LocalApiError } from '../common/local-api-error.ts';
+import { LocalApiError, outsideCluster } from '../common/local-api-error.ts';
 import { readQuery } from '../common/read-query.ts';
 import {
   attachSchema,
@@ -50,10 +50,7 @@ export function attachmentApi(host: AttachmentHost): Hono {
   const need = (context: Context): AttachmentService => {
     const attachments = find(context);
     if (attachments !== undefined) return attachments;
-    throw new LocalApiError(
-      503,
-      'This node is in no cluster: use "weft init" or "weft join" first',
-    );
+    throw outsideCluster();
   };
   app.get(ATTACHMENT_PATHS.list, async (context) => {
     const { containerId } = readQuery(context.req.query(), listQuerySchema);

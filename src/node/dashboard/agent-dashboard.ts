@@ -11,7 +11,7 @@ import { statusFindings } from '../../core/status-findings.ts';
 import { loadDashboardPage } from '../../io/dashboard-page.ts';
 import type { FetchHandler } from '../../io/http-server.ts';
 import { namedTask } from '../common/find-named.ts';
-import { LocalApiError } from '../common/local-api-error.ts';
+import { LocalApiError, outsideCluster } from '../common/local-api-error.ts';
 import { QueryError } from '../common/node-queries.ts';
 import { type DashboardAppDeps, dashboardApp } from './dashboard-app.ts';
 import type { DashboardHost, DashboardNode } from './dashboard-host.ts';
@@ -40,7 +40,7 @@ export async function agentDashboard(
   const follow = (taskId: string, signal: AbortSignal) => followTaskLog(membership, taskId, signal);
   const node = (): DashboardNode => {
     if (membership.node !== undefined) return membership.node;
-    throw new LocalApiError(503, 'This host is in no cluster');
+    throw outsideCluster();
   };
   return dashboardApp({
     clock,

@@ -1,6 +1,6 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
-import { LocalApiError } from '../common/local-api-error.ts';
+import { outsideCluster } from '../common/local-api-error.ts';
 import { readQuery } from '../common/read-query.ts';
 import type { ClusterRecording } from './cluster-recording.ts';
 import { SINCE_MS_MAX } from './recording.ts';
@@ -48,10 +48,7 @@ export function recorderApi(recording: () => RecordingService | undefined): Hono
   const inCluster = (): RecordingService => {
     const found = recording();
     if (found !== undefined) return found;
-    throw new LocalApiError(
-      503,
-      'This node is in no cluster: it has recorded no packets. Use "weft init" or "weft join" first.',
-    );
+    throw outsideCluster();
   };
   const app = new Hono();
   app.get('/recorder/packets', async (context) => {
