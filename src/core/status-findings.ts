@@ -31,6 +31,19 @@ export const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
   program: "check this host's routes: the BPF program's packets do not arrive",
 };
 
+/** Patterns of the commands of {@link statusFindings}. */
+const COMMANDS = [
+  /^weft (status|doctor|unlock|store status|join-token worker)$/,
+  /^ip (address|(-6 )?route show table all)$/,
+  /^ss -[tu]lpn( 'sport = :\d+')?$/,
+  /^journalctl -u weft$/,
+];
+
+/** Checks whether {@link statusFindings} can return a command. */
+export function isStatusCommand(command: string): boolean {
+  return COMMANDS.some((pattern) => pattern.test(command));
+}
+
 /**
  * Lists the problems in the status of one agent. Each command must run on that agent's host.
  *

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { statusFindings } from '../../src/core/status-findings.ts';
+import { isStatusCommand, statusFindings } from '../../src/core/status-findings.ts';
 
 const NOW = '2030-01-01T00:00:00.000Z';
 
@@ -39,7 +39,9 @@ test('each problem of a status becomes a finding that names the node', (t) => {
   const byCode = new Map(findings.map((finding) => [finding.code, finding]));
   t.equal(byCode.size, 12);
   t.same(
-    findings.filter(({ text, command }) => !text.includes('host1') || !command),
+    findings.filter(
+      ({ text, command }) => !text.includes('host1') || !isStatusCommand(command ?? ''),
+    ),
     [],
   );
   t.equal(byCode.get('port-conflict')?.command, "ss -ulpn 'sport = :53'");

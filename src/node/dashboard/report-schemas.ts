@@ -9,6 +9,7 @@ import type { NodeAvailability, NodeRole } from '../../core/docker-api.ts';
 import type { Finding } from '../../core/finding.ts';
 import type { PairStatistics } from '../../core/pair-statistics.ts';
 import { PARTY_KINDS } from '../../core/recorded-flow.ts';
+import { isStatusCommand } from '../../core/status-findings.ts';
 import { TASK_STATES } from '../../manager/protocol/session-protocol.ts';
 
 /** Maximum number of pairs of services in the report of one node. */
@@ -149,7 +150,10 @@ export const reportSchema: z.ZodType<NodeReport> = z.object({
       severity: z.enum(['fault', 'warning']),
       code: text.exactOptional(),
       text,
-      command: text.exactOptional(),
+      // An operator may paste the command into a manager's shell.
+      command: text
+        .transform((one) => (isStatusCommand(one) ? one : 'weft status'))
+        .exactOptional(),
       ...links,
     }),
   ),

@@ -105,3 +105,13 @@ test("bounds the texts and lists of another node's report", (t) => {
   t.notOk(reportSchema.safeParse({ ...sampleReport(), tasks: [{ id: 1 }] }).success);
   t.end();
 });
+
+test('another node cannot propose a command of its choice', async (t) => {
+  const findings = ['weft unlock', 'weft status; reboot', 'weft status\nreboot'].map(
+    (command) => ({ severity: 'fault', text: 'Broken', command }) as const,
+  );
+  t.same(
+    reportSchema.parse(sampleReport({ findings })).findings.map(({ command }) => command),
+    ['weft unlock', 'weft status', 'weft status'],
+  );
+});
