@@ -114,6 +114,20 @@ export interface NodeQueries {
   ): Promise<Answers<Value>>;
 }
 
+/** Returns the error that stands for a query of a dead node. */
+export function downError(): QueryError {
+  return new QueryError({ code: 'down' }, 'it is down');
+}
+
+/**
+ * Spares the caller the timeout of a query.
+ *
+ * @throws {QueryError} if gossip has declared the node dead
+ */
+export function requireLive({ state }: QueriedNode): void {
+  if (state === 'dead') throw downError();
+}
+
 /** Describes a node whose query has failed with `error`. */
 export function missingNode({ id, name }: QueriedNode, error: unknown): MissingNode {
   const code = error instanceof QueryError ? error.detail.code : 'bad-reply';

@@ -16,15 +16,16 @@ import type { NodeAssignment } from '../../manager/protocol/session-protocol.ts'
 import { ManagerError } from '../../manager/spec/manager-error.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
+import { mapConcurrently } from '../common/map-concurrently.ts';
 import {
   type Answers,
-  type MissingNode,
   missingNode,
   type NodeQueries,
   type QueriedNode,
   QueryError,
   type QueryOptions,
   type QueryRoutes,
+  requireLive,
 } from '../common/node-queries.ts';
 import type { NodeCertificate } from '../files/node-certificate.ts';
 
@@ -85,7 +86,7 @@ export class ClusterQueries implements NodeQueries {
 
   serve(prefix: string, routes: QueryRoutes): void {
     const app: QueryRoutes = new Hono();
-    app.onError((error) => this.#refusal(error));
+    app.onError((error, { req }) => this.#refusal(error, req.raw.signal));
     this.#routes.set(prefix, app.use(limitBody(REQUEST_BYTES_MAX)).route(prefix, routes));
   }
 
@@ -112,21 +113,15 @@ export class ClusterQueries implements NodeQueries {
     schema: z.ZodType<Value>,
     options: QueryOptions = {},
   ): Promise<Answers<Value>> {
-    const nodes = this.nodes();
-    const results: ({ node: QueriedNode; value: Value } | MissingNode)[] = [];
-    const waiting = nodes.entries();
-    const work = async (): Promise<void> => {
-      for (const [index, node] of waiting) {
-        try {
-          if (node.state === 'dead') throw new QueryError({ code: 'down' }, 'it is down');
-          results[index] = { node, value: await this.#json(node, path, schema, options) };
-        } catch (error) {
-          options.signal?.throwIfAborted();
-          results[index] = missingNode(node, error);
-        }
+    const results = await mapConcurrently(this.nodes(), CONCURRENT_MAX, async (node) => {
+      try {
+        requireLive(node);
+        return { node, value: await this.#json(node, path, schema, options) };
+      } catch (error) {
+        options.signal?.throwIfAborted();
+        return missingNode(node, error);
       }
-    };
-    await Promise.all(nodes.slice(0, CONCURRENT_MAX).map(work));
+    });
     return {
       answers: results.filter((result) => 'value' in result),
       missing: results.filter((result) => 'reason' in result),
@@ -190,10 +185,11 @@ export class ClusterQueries implements NodeQueries {
     return refuse(404, 'its version of weft does not know this query');
   }
 
-  #refusal(error: Error): Response {
+  #refusal(error: Error, caller: AbortSignal): Response {
     if (error instanceof LocalApiError) return refuse(error.status, error.message);
     if (error instanceof ManagerError) return refuse(400, error.message);
-    this.#deps.log.error({ err: error }, 'query failed');
+    const isAbandoned = caller.aborted || this.#closed.signal.aborted;
+    if (!isAbandoned) this.#deps.log.error({ err: error }, 'query failed');
     return refuse(500, 'internal error: its log has the details');
   }
 
@@ -224,6 +220,7 @@ export class ClusterQueries implements NodeQueries {
     );
     const any = AbortSignal.any([ended.signal, this.#closed.signal, ...(signal ? [signal] : [])]);
     try {
+      any.throwIfAborted(); // The handlers of a stopped node must not run.
       return await abortable(work(any), any);
     } catch (error) {
       throw toQueryError(error);
@@ -235,7 +232,7 @@ export class ClusterQueries implements NodeQueries {
   async #open(
     node: QueriedNode,
     path: string,
-    { body, query = {}, method = body === undefined ? 'GET' : 'POST' }: QueryOptions,
+    { body, query = {}, method = body === undefined ? 'GET' : 'POST', timeoutMs }: QueryOptions,
     signal: AbortSignal,
   ): Promise<AsyncIterable<Uint8Array>> {
     if (node.isSelf) {
@@ -252,7 +249,8 @@ export class ClusterQueries implements NodeQueries {
     const tls = { ...tlsClientOptions(identity), servername: node.id };
     const client = new HttpClient(
       { kind: 'tls', host: node.address, port: node.port, options: () => tls },
-      { peerName: 'it' },
+      // The client's default timeout would end a long query early.
+      { peerName: 'it', timeoutMs: timeoutMs ?? TIMEOUT_MS_DEFAULT },
     );
     const request = { query, body, signal, pool: this.#pool };
     return await client.stream(method, path, {

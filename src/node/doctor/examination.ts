@@ -47,7 +47,7 @@ export async function examine(
   const [host, tested] = await Promise.all([
     inspectHost(deps.reconciler, { address, exchanges, stateDir, runDir, key }),
     mapConcurrently(peers, PEERS_AT_ONCE, async (peer) =>
-      signal.aborted ? [] : [{ peer, path: await new PathTest(deps, peer).run() }],
+      signal.aborted ? [] : [{ peer, path: await new PathTest(deps, peer, signal).run() }],
     ),
   ]);
   const paths = await withLinkFacts(host, tested.flat());

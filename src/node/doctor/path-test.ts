@@ -31,6 +31,7 @@ type FastRoute = { readonly port: number; readonly via: 'socket' | 'program' };
 export class PathTest {
   readonly #deps: DoctorDeps;
   readonly #peer: QueriedNode;
+  readonly #signal: AbortSignal;
   /** Functions that release sockets and listeners. The list is BOUNDED by the number of tests. */
   readonly #releases: (() => void)[] = [];
   /** Failure of the first query, or undefined after its success. */
@@ -40,9 +41,11 @@ export class PathTest {
   /** True once the peer has answered any probe. */
   #isAlive = false;
 
-  constructor(deps: DoctorDeps, peer: QueriedNode) {
+  /** @param signal - Signal that ends the tests, whose timers would delay the agent's exit. */
+  constructor(deps: DoctorDeps, peer: QueriedNode, signal: AbortSignal) {
     this.#deps = deps;
     this.#peer = peer;
+    this.#signal = signal;
   }
 
   async run(): Promise<PathFacts> {
@@ -117,6 +120,7 @@ export class PathTest {
     }
     const mayBeTls = failure.code === 'unreachable' || failure.code === 'refused';
     if (!mayBeTls || (await portState) !== 'open') return {};
+    this.#signal.throwIfAborted();
     const dates = await readUnverifiedDates({ host, port });
     if (dates === undefined) return {};
     return {
@@ -204,12 +208,17 @@ export class PathTest {
     const id = Math.floor(this.#deps.random.next() * 2 ** 32);
     const answered = new Set<number>();
     let reply = Promise.withResolvers<void>();
-    const send = connect(id, (index) => {
+    this.#signal.throwIfAborted(); // After an abort, nothing releases a new subscription.
+    const transmit = connect(id, (index) => {
       this.#isAlive = true;
       answered.add(index);
       reply.resolve();
       reply = Promise.withResolvers();
     });
+    const send: Series['send'] = (index, bytes) => {
+      this.#signal.throwIfAborted();
+      transmit(index, bytes);
+    };
     const wait = (ms: number): Promise<void> => Promise.race([reply.promise, delay(ms)]);
     return { send, answered, wait, barrier: () => this.#barrier(id) };
   }

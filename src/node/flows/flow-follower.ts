@@ -1,8 +1,14 @@
 import { abortable } from '../../core/abortable.ts';
 import type { Clock } from '../../core/capabilities.ts';
 import { type FlowTerms, formatFlowTerms } from '../../core/flow-terms.ts';
+import { missingSentence } from '../../core/phrases.ts';
 import type { FlowNotice, FlowQueryResult, RecordedFlow } from '../../core/recorded-flow.ts';
-import { missingNode, type NodeQueries, type QueriedNode } from '../common/node-queries.ts';
+import {
+  downError,
+  missingNode,
+  type NodeQueries,
+  type QueriedNode,
+} from '../common/node-queries.ts';
 import { pause } from '../common/pause.ts';
 import {
   BATCH_FLOWS_MAX,
@@ -127,9 +133,10 @@ export class FlowFollower {
         const state = this.#nodes.get(node.id) ?? newcomer();
         this.#nodes.set(node.id, state);
         if (state.isReading) continue;
-        // The managers report a joining node before gossip does.
-        if (node.state === 'dead') this.#markMissing(node, state, new Error('it is down'));
-        else if (node.state !== 'unknown') void this.#readNode(node, state);
+        // The managers report a joining node before gossip does, and before the node answers.
+        const isJoining = node.state === 'unknown' && state.cursor === undefined;
+        if (node.state === 'dead') this.#markMissing(node, state, downError());
+        else if (!isJoining) void this.#readNode(node, state);
       }
       await pause(RETRY_INTERVAL_MS, this.#signal);
     }
@@ -202,6 +209,5 @@ function newcomer(): Followed {
 
 /** Describes a node whose query has failed with `error`. */
 export function missingNotice(node: QueriedNode, error: unknown): FlowNotice {
-  const { name, reason } = missingNode(node, error);
-  return { notice: 'missing', node: name, message: `Node ${name} is missing: ${reason}` };
+  return { notice: 'missing', node: node.name, message: missingSentence(missingNode(node, error)) };
 }

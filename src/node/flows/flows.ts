@@ -5,7 +5,8 @@ import type { PairStatistics } from '../../core/pair-statistics.ts';
 import type { FlowNotice, FlowQueryResult, RecordedFlow } from '../../core/recorded-flow.ts';
 import type { RefusedClient } from '../../io/linux/published-port-table.ts';
 import { parseBody } from '../../manager/http/request-body.ts';
-import type { NodeQueries, QueryRoutes } from '../common/node-queries.ts';
+import { mapConcurrently } from '../common/map-concurrently.ts';
+import { type NodeQueries, type QueryRoutes, requireLive } from '../common/node-queries.ts';
 import { FlowFollower, missingNotice } from './flow-follower.ts';
 import { FlowHistory, type FlowHistoryDeps } from './flow-history.ts';
 import {
@@ -113,24 +114,20 @@ export class Flows {
     const notices: FlowNotice[] = [];
     let flows: readonly RecordedFlow[] = [];
     let hasMore = false;
-    const waiting = nodes.values();
-    const work = async (): Promise<void> => {
-      for (const node of waiting) {
-        try {
-          if (node.state === 'dead') throw new Error('it is down');
-          const own = await queries.json(node.id, `${QUERY_PREFIX}/newest`, newestSchema, options);
-          const merged = [...flows, ...own.flows].sort(byTime);
-          flows = merged.slice(Math.max(0, merged.length - limit));
-          hasMore ||= own.hasMore || merged.length > limit;
-          cursors.set(node.id, own.cursor);
-        } catch (error) {
-          signal?.throwIfAborted();
-          notices.push(missingNotice(node, error));
-          cursors.set(node.id, undefined);
-        }
+    await mapConcurrently(nodes, Math.ceil(IN_FLIGHT_FLOWS_MAX / (limit + 1)), async (node) => {
+      try {
+        requireLive(node);
+        const own = await queries.json(node.id, `${QUERY_PREFIX}/newest`, newestSchema, options);
+        const merged = [...flows, ...own.flows].sort(byTime);
+        flows = merged.slice(Math.max(0, merged.length - limit));
+        hasMore ||= own.hasMore || merged.length > limit;
+        cursors.set(node.id, own.cursor);
+      } catch (error) {
+        signal?.throwIfAborted();
+        notices.push(missingNotice(node, error));
+        cursors.set(node.id, undefined);
       }
-    };
-    await Promise.all(nodes.slice(0, Math.ceil(IN_FLIGHT_FLOWS_MAX / (limit + 1))).map(work));
+    });
     const networks = assignments()?.networks ?? [];
     requireKnownNames(terms, { parties: () => this.#directory.everyone(), networks, nodes, flows });
     notices.sort((a, b) => (a.node < b.node ? -1 : 1));

@@ -1,6 +1,6 @@
 import { abortable } from '../../core/abortable.ts';
 import type { NodeQueries, QueriedNode, QueryOptions } from '../common/node-queries.ts';
-import { QueryError } from '../common/node-queries.ts';
+import { requireLive } from '../common/node-queries.ts';
 import {
   clockSchema,
   headSchema,
@@ -66,7 +66,7 @@ export class NodeStream {
    */
   static async compareClock(deps: NodeStreamDeps, node: QueriedNode): Promise<ClockOffset> {
     if (node.isSelf) return { aheadUs: 0, errorUs: 0 };
-    if (node.state === 'dead') throw new QueryError({ code: 'down' }, 'it is down');
+    requireLive(node);
     let best = { aheadUs: 0, errorUs: Number.POSITIVE_INFINITY };
     for (let turn = 0; turn < CLOCK_QUERIES; turn++) {
       const sentUs = deps.epochUs();

@@ -150,6 +150,21 @@ t.test('both sides verify the other node', async (t) => {
   });
 });
 
+t.test('a stopped node runs no handler, even for its own query', async (t) => {
+  const a = await new Nodes(t).add('a');
+  let calls = 0;
+  const routes: QueryRoutes = new Hono();
+  a.serve(
+    '/count',
+    routes.get('/', ({ json }) => json(++calls)),
+  );
+  t.equal(await a.json('a', '/count', z.number()), 1);
+  await a.close();
+  await t.rejects(a.ask('a', '/count'), { message: 'this agent is stopping' });
+  await new Promise(setImmediate);
+  t.equal(calls, 1);
+});
+
 t.test('a stream fails when its node stops', async (t) => {
   const nodes = new Nodes(t);
   const a = await nodes.add('a');

@@ -46,6 +46,15 @@ test('a follower gets the past once, and then new records in the order of time',
   t.same(await until('a 5 closed'), ['a 5 closed']);
 });
 
+test('a follower reads a node that answers, although gossip does not know the node', async (t) => {
+  const rig = new FlowRig();
+  const [a, b] = [rig.start('a'), rig.start('b')];
+  rig.unknown.add('b');
+  const { until } = await follow(t, rig, a);
+  b.report({ serverPort: 1 });
+  t.same(await until('b 1 closed'), ['b 1 closed']);
+});
+
 test('a follower reads nodes that restart or join, and repeats no record', async (t) => {
   const rig = new FlowRig();
   const [a, b] = [rig.start('a'), rig.start('b')];

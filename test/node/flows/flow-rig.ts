@@ -81,6 +81,8 @@ export class FlowRig {
   epochMs: number = START_MS;
   readonly clock: Clock = { nowMs: () => performance.now(), epochMs: () => this.epochMs };
   readonly nodes: Map<string, RigNode> = new Map();
+  /** Names of the nodes that gossip does not know. */
+  readonly unknown: Set<string> = new Set();
   services: readonly ServiceAssignment[] = [
     service('web'),
     {
@@ -201,10 +203,10 @@ export class RigNode {
   }
 
   #queries(): FlowsDeps['queries'] {
-    const { nodes } = this.#rig;
+    const { nodes, unknown } = this.#rig;
     const describe = (name: string): QueriedNode => ({
       ...{ id: `${name}-id`, name, address: '', port: 0 },
-      ...{ isSelf: false, state: 'alive', isTooOld: false },
+      ...{ isSelf: false, state: unknown.has(name) ? 'unknown' : 'alive', isTooOld: false },
     });
     return {
       nodes: () => [...nodes.keys()].map(describe),

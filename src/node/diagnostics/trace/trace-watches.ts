@@ -1,16 +1,14 @@
-import { setTimeout as delay } from 'node:timers/promises';
-import type { TraceStep } from '../../../core/trace-types.ts';
+import { REPLY_TIMEOUT_MS_MAX, type TraceStep } from '../../../core/trace-types.ts';
 import { directionOf, isPeerCrossing } from '../../../dataplane/capture-hooks.ts';
 import type { CaptureRecords } from '../../../dataplane/capture-ring.ts';
 import { DROP_REASONS } from '../../../dataplane/counters.ts';
 import type { DataPlane, RunningCapture } from '../../../dataplane/data-plane.ts';
 import { LocalApiError } from '../../common/local-api-error.ts';
+import { pause } from '../../common/pause.ts';
 import { type CaptureNames, tooManyCaptures } from '../capture-target.ts';
 import { describeFrame } from './trace-frame.ts';
 import { isComplete } from './trace-outcome.ts';
 
-/** Maximum time for which a trace waits for the reply. */
-export const REPLY_TIMEOUT_MS_MAX = 30_000;
 /** Maximum number of steps that one node reports. A trace normally has at most six. */
 export const STEPS_MAX = 32;
 /** Timeout of a watch whose caller has gone. Exceeds the longest trace with its queries. */
@@ -71,11 +69,10 @@ export class TraceWatches {
     this.#watches.set(id, { capture, timer, steps: [], firstUs: undefined });
   }
 
-  /** Waits until this node has dropped the packet or has returned its reply, or until a timeout. */
-  async complete(id: string, timeoutMs: number): Promise<void> {
-    const timeout = AbortSignal.timeout(timeoutMs);
-    while (!timeout.aborted && !isComplete(this.#read(this.#find(id)))) {
-      await delay(READ_INTERVAL_MS);
+  /** Waits until this node has dropped the packet or has returned its reply, or until `signal` aborts. */
+  async complete(id: string, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted && !isComplete(this.#read(this.#find(id)))) {
+      await pause(READ_INTERVAL_MS, signal);
     }
   }
 

@@ -5,6 +5,7 @@ import type { Random } from '../../../core/capabilities.ts';
 import { escapeControls } from '../../../core/control-characters.ts';
 import { isIpAddress, isIpv6, parseIp } from '../../../core/ip.ts';
 import {
+  REPLY_TIMEOUT_MS_MAX,
   TRACE_ACTIONS,
   TRACE_PROTOCOLS,
   TRACE_SIDES,
@@ -23,13 +24,13 @@ import {
   type QueriedNode,
   type QueryOptions,
   type QueryRoutes,
+  requireLive,
 } from '../../common/node-queries.ts';
 import type { EndpointIndex } from '../../tables/endpoint-index.ts';
 import { traceFrame } from './trace-frame.ts';
 import { orderSteps, outcomeOf } from './trace-outcome.ts';
 import { planTrace } from './trace-plan.ts';
 import {
-  REPLY_TIMEOUT_MS_MAX,
   STEPS_MAX,
   TraceWatches,
   type TraceWatchesDeps,
@@ -161,7 +162,8 @@ export class Tracer {
     routes.post('/:id/send', async ({ req, body }) => {
       const packet = parseBody(sendSchema, await req.text());
       await this.#send(packet);
-      await this.#watches.complete(req.param('id'), packet.timeoutMs);
+      const ended = AbortSignal.any([AbortSignal.timeout(packet.timeoutMs), req.raw.signal]);
+      await this.#watches.complete(req.param('id'), ended);
       return body(null, 204);
     });
     routes.post('/:id/end', async ({ req, json }) =>
@@ -232,6 +234,7 @@ class TraceCalls {
     options: QueryOptions,
   ): Promise<Value | undefined> {
     try {
+      requireLive(node);
       return await this.#queries.json(node.id, `/trace/${this.#id}/${step}`, schema, options);
     } catch (error) {
       if (!this.missing.has(node.id)) this.missing.set(node.id, missingNode(node, error));
