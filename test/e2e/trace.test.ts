@@ -97,7 +97,11 @@ test('weft trace follows a packet through the cluster', {
   const { stdout } = await manager.weft('trace', 'web.1', `db:${ECHO_PORT}`, '--timeout', '30s');
   t.match(stdout, /^host2 +\d+ µs +delivered to db.1 +SYN +\S+ +\S+:7$/m);
   t.comment(stdout);
-  t.match(await manager.refused('trace', 'web.1', 'cache:7'), /refused the SYN by the rule/);
+  await t.rejects(manager.weft('trace', 'web.1', 'cache:ping', '--timeout', '30s'), {
+    code: 2,
+    stdout: /refused the echo request by the rule/,
+  });
+  t.match(await manager.refused('trace', 'web', 'db', '--timeout', '1m'), /--timeout.*1ms to 30s/);
   t.match(await manager.refused('trace', 'web.2', 'db'), /Cannot find "web.2".*expected .*web\.1/);
   t.match(await manager.refused('trace', 'web', 'db:0'), /port from 1 to 65535/);
   t.match(await manager.refused('trace', 'empty', 'db'), /it has no task/);

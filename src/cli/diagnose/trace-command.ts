@@ -1,19 +1,29 @@
+import { CommanderError, InvalidArgumentError } from 'commander';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { isIpAddress } from '../../core/ip.ts';
-import type { Trace, TraceRequest, TraceStep } from '../../core/trace-types.ts';
-import { refused, usageError } from '../common/cli-error.ts';
+import { missingSentence } from '../../core/phrases.ts';
+import {
+  REPLY_TIMEOUT_MS_MAX,
+  type Trace,
+  type TraceRequest,
+  type TraceStep,
+} from '../../core/trace-types.ts';
+import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { duration, nonEmpty, PORT_MAX } from '../common/values.ts';
 import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 
-/** Pattern of `NAME`, `NAME:PORT[/PROTOCOL]` and `[IPV6]:PORT[/PROTOCOL]`. */
+/** Exit code of a packet without an answer. 1 remains the code of an error. */
+const NOT_ANSWERED = 2;
+/** Pattern of `NAME`, `NAME:ping`, `NAME:PORT[/PROTOCOL]` and `[IPV6]:PORT[/PROTOCOL]`. */
 const DESTINATION =
-  /^(?:\[(?<literal>[^\]]+)\]|(?<name>[^:/]+))(?::(?<port>\d{1,5})(?:\/(?<protocol>tcp|udp))?)?$/;
+  /^(?:\[(?<literal>[^\]]+)\]|(?<name>[^:/]+))(?::(?<port>\d{1,5})(?:\/(?<protocol>tcp|udp))?|:ping)?$/;
 
 interface TraceOptions {
   readonly network?: string;
   readonly ipv6?: boolean;
+  /** Timeout of the reply in milliseconds. */
   readonly timeout?: number;
   readonly format?: string;
 }
@@ -21,29 +31,36 @@ interface TraceOptions {
 /** Defines `weft trace`. */
 export function fillTrace(command: WeftCommand, cli: Cli): void {
   command
-    .argument('<source>', 'Task, container or service that sends the packet, such as web.1')
+    .argument(
+      '<source>',
+      'Task, container or service that sends the packet, such as web.1',
+      nonEmpty,
+    )
     .argument('<destination>', 'Service, task or address, as db:5432, db:53/udp, or db for a ping')
     .option('--network <network>', 'Network to use (default: the first that both share)', nonEmpty)
     .option('-6, --ipv6', 'Use IPv6')
-    .option('--timeout <duration>', 'Time to wait for the reply (default: 2s)', duration)
+    .option('--timeout <duration>', 'Time to wait for the reply (default: 2s)', replyTimeoutMs)
     .addOption(listFormat())
+    .addHelpText('after', '\nExit code: 0 answered, 2 any other outcome, 1 error')
     .action(async (source: string, destination: string, options: TraceOptions) => {
-      const { network, ipv6, timeout, format } = options;
-      const timeoutMs = timeout === undefined ? undefined : Math.ceil(timeout / NANOSECONDS_PER_MS);
+      const { network, ipv6, timeout: timeoutMs, format } = options;
       const request = { source, ...parseDestination(destination), network, ipv6, timeoutMs };
       const trace = await cli.client().trace(request);
       await printRecords(cli.terminal, [trace], format, () => formatTrace(trace));
-      for (const { name, reason } of trace.missing) {
-        cli.terminal.writeError(`Node ${name} is missing: ${reason}\n`);
-      }
-      if (trace.outcome !== 'answered') throw refused(trace.summary);
+      for (const node of trace.missing) cli.terminal.writeError(`${missingSentence(node)}\n`);
+      if (trace.outcome !== 'answered')
+        throw new CommanderError(NOT_ANSWERED, 'weft.trace', trace.outcome);
     });
 }
 
+function replyTimeoutMs(text: string): number {
+  const ms = Math.ceil(duration(text) / NANOSECONDS_PER_MS);
+  if (ms > 0 && ms <= REPLY_TIMEOUT_MS_MAX) return ms;
+  throw new InvalidArgumentError(`expected a time from 1ms to ${REPLY_TIMEOUT_MS_MAX / 1_000}s`);
+}
+
 /** Parses the destination of a trace. A destination without a port gets a ping. */
-export function parseDestination(
-  text: string,
-): Pick<TraceRequest, 'destination' | 'protocol' | 'port'> {
+function parseDestination(text: string): Pick<TraceRequest, 'destination' | 'protocol' | 'port'> {
   if (isIpAddress(text)) return { destination: text, protocol: 'ping' };
   const { literal, name = literal, port, protocol } = DESTINATION.exec(text)?.groups ?? {};
   if (name === undefined || Number(port) < 1 || Number(port) > PORT_MAX) {
@@ -55,7 +72,7 @@ export function parseDestination(
   return { destination: name, protocol: protocol === 'udp' ? 'udp' : 'tcp', port: Number(port) };
 }
 
-function formatTrace({ source, destination, network, steps, outcome, summary }: Trace): string {
+function formatTrace({ source, destination, network, steps, summary }: Trace): string {
   const rows = steps.map((step) => [
     step.node,
     `${step.elapsedUs} µs`,
@@ -65,8 +82,7 @@ function formatTrace({ source, destination, network, steps, outcome, summary }: 
     step.to,
   ]);
   const table = formatTable(['NODE', 'TIME', 'ACTION', 'PACKET', 'FROM', 'TO'], rows);
-  const result = outcome === 'answered' ? `\n${summary}\n` : '';
-  return `From ${source} to ${destination} on network ${network}\n\n${table}${result}`;
+  return `From ${source} to ${destination} on network ${network}\n\n${table}\n${summary}\n`;
 }
 
 function actionText({ action, side, name, reason, rule }: TraceStep): string {
