@@ -1,4 +1,5 @@
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { test } from 'tap';
 import { PcapngWriter } from '../../src/node/diagnostics/pcapng.ts';
@@ -34,6 +35,21 @@ test('`capture --output` keeps the old file if the connection breaks', async (t)
   const result = await weft(agent, ['capture', '--failed', 'web.1', '-w', `${folder}/a`]);
   t.match(result, { code: 1, stderr: /closed before the answer was complete/ });
   t.same([readdirSync(folder), readFileSync(`${folder}/a`, 'utf8')], [['a'], 'old']);
+});
+
+test('`capture --output` ends its request if the file cannot be created', async (t) => {
+  const closed = Promise.withResolvers<unknown>();
+  const agent = await startFakeAgent(t, {
+    'GET /weft/capture': (_times: number, response: ServerResponse) => {
+      closed.resolve(once(response, 'close'));
+      response.write(FILE);
+    },
+  });
+  const path = `${t.testdir()}/a`;
+  mkdirSync(`${path}.new`); // The temporary file needs this name.
+  const result = await weft(agent, ['capture', 'app', '-w', path]);
+  t.match(result, { code: 1, stderr: `weft: Cannot write to ${path}: ` });
+  await closed.promise;
 });
 
 test('`capture` refuses options that do not fit together', async (t) => {

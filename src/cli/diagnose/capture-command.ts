@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
-import { abortable } from '../../core/abortable.ts';
+import { missingSentence } from '../../core/phrases.ts';
 import { replaceFile } from '../../io/replace-file.ts';
 import type { FailedTaskList } from '../common/api-types.ts';
 import { refused, usageError } from '../common/cli-error.ts';
@@ -120,12 +120,14 @@ async function captureLive(cli: Cli, network: string, options: CaptureOptions): 
   const client = cli.client();
   const id = randomUUID();
   const durationMs = options.duration === undefined ? undefined : Math.ceil(options.duration / 1e6);
-  const chunks = await client.capture(id, { network, peer, task, snaplen, count, durationMs });
+  const query = { network, peer, task, snaplen, count, durationMs };
+  const ended = new AbortController();
+  const chunks = await client.capture(id, query, ended.signal);
   const restore = cli.terminal.onInterrupt(() => {
     restore(); // A second Ctrl-C exits without waiting for the agent.
     client.endCapture(id).catch(() => {}); // Ignore errors: the capture may have ended.
   });
-  const blocks = await save(cli, chunks, path).finally(restore);
+  const blocks = await save(cli, chunks, path, ended).finally(restore);
   cli.terminal.writeError(`${blocks.frames} frames captured, ${blocks.dropped} dropped\n`);
 }
 
@@ -139,33 +141,16 @@ async function fetchRecorded(
   const example = failed === undefined ? `--since ${sinceMs / 1_000}s` : `--failed ${failed}`;
   const path = await outputPath(cli, options, `weft capture ${example}`);
   const client = cli.client();
+  const ended = new AbortController();
   const chunks = await (failed === undefined
-    ? client.recordedPackets({ sinceMs, network, service, task, node })
-    : client.failedTaskPackets(failed));
-  const interrupted = new AbortController();
+    ? client.recordedPackets({ sinceMs, network, service, task, node }, ended.signal)
+    : client.failedTaskPackets(failed, ended.signal));
   const restore = cli.terminal.onInterrupt(() => {
     restore();
-    interrupted.abort(refused('Cannot complete the capture: it was interrupted'));
+    ended.abort(refused('Cannot complete the capture: it was interrupted'));
   });
-  const blocks = await save(cli, until(chunks, interrupted.signal), path).finally(restore);
+  const blocks = await save(cli, chunks, path, ended).finally(restore);
   cli.terminal.writeError([...blocks.notes, `${blocks.frames} packets`, ''].join('\n'));
-}
-
-/** Yields the chunks, and throws the reason of an abort. */
-async function* until(
-  chunks: AsyncIterable<Uint8Array>,
-  signal: AbortSignal,
-): AsyncGenerator<Uint8Array> {
-  const iterator = chunks[Symbol.asyncIterator]();
-  try {
-    for (;;) {
-      const { done, value } = await abortable(iterator.next(), signal);
-      if (done === true) return;
-      yield value;
-    }
-  } finally {
-    iterator.return?.().catch(() => {});
-  }
 }
 
 /** Returns the absolute path of the output file, or undefined for standard output. */
@@ -190,18 +175,28 @@ async function outputPath(
   throw usageError(`Cannot write to ${output}: expected a regular file in an existing directory`);
 }
 
-/** Writes whole pcapng blocks to standard output, or to a file that appears only when complete. */
+/**
+ * Writes whole pcapng blocks to standard output, or to a file that appears only when complete.
+ *
+ * @param request - Controller of the request for `chunks`. An unread response would keep the process alive.
+ */
 async function save(
   { terminal }: Cli,
   chunks: AsyncIterable<Uint8Array>,
   path: string | undefined,
+  request: AbortController,
 ): Promise<CaptureBlocks> {
   const blocks = new CaptureBlocks();
   async function* wholeBlocks(): AsyncGenerator<Uint8Array> {
     for await (const chunk of chunks) yield blocks.push(chunk);
   }
-  if (path !== undefined) await replaceFile(path, wholeBlocks());
-  else {
+  if (path !== undefined) {
+    await replaceFile(path, wholeBlocks()).catch((cause: NodeJS.ErrnoException) => {
+      request.abort();
+      if (cause.syscall === undefined) throw cause;
+      throw refused(`Cannot write to ${path}: ${cause.message}`, { cause });
+    });
+  } else {
     for await (const bytes of wholeBlocks()) {
       terminal.writeBytes(bytes);
       await terminal.drained();
@@ -214,8 +209,7 @@ async function listFailed(cli: Cli, format: string | undefined): Promise<void> {
   const { terminal } = cli;
   const { tasks = [], missing = [] } = await cli.client().failedTasks();
   await printRecords(terminal, tasks, format, () => formatFailed(tasks, terminal.epochMs()));
-  for (const { name, reason } of missing)
-    terminal.writeError(`Node ${name} is missing: ${reason}\n`);
+  for (const node of missing) terminal.writeError(`${missingSentence(node)}\n`);
 }
 
 function formatFailed(tasks: NonNullable<FailedTaskList['tasks']>, nowMs: number): string {
