@@ -138,13 +138,17 @@ export class AgentClient {
    *
    * @param id - ID that identifies the capture in {@link endCapture}.
    */
-  capture(id: string, query: CaptureQuery): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', '/weft/capture', { query: { id, ...query } });
+  capture(
+    id: string,
+    query: CaptureQuery,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', '/weft/capture', { query: { id, ...query }, signal });
   }
 
   /** Streams the packet headers that the nodes have recorded, merged into pcapng. */
-  recordedPackets(query: RecordedQuery): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', '/weft/recorder/packets', { query: { ...query } });
+  recordedPackets(query: RecordedQuery, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', '/weft/recorder/packets', { query: { ...query }, signal });
   }
 
   /** Lists the failed tasks whose packet headers the nodes keep. */
@@ -153,8 +157,8 @@ export class AgentClient {
   }
 
   /** Streams the kept packet headers of a failed task as pcapng. */
-  failedTaskPackets(task: string): Promise<AsyncIterable<Uint8Array>> {
-    return this.#http.stream('GET', '/weft/recorder/failed/packets', { query: { task } });
+  failedTaskPackets(task: string, signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
+    return this.#http.stream('GET', '/weft/recorder/failed/packets', { query: { task }, signal });
   }
 
   /**
