@@ -11,6 +11,8 @@ import type {
   ThreadStatus,
 } from './commands.ts';
 
+const STOPPED = 'The packet thread has stopped';
+
 interface Waiting {
   readonly resolve: (status: ThreadStatus | undefined) => void;
   readonly reject: (error: Error) => void;
@@ -74,10 +76,16 @@ export class PacketThread {
    * Sends a request to the started thread and waits for the response.
    *
    * @returns the thread's status for a `status` request, else undefined
-   * @throws {Error} if the thread rejects the request or has died
+   * @throws {Error} if the thread rejects the request, has died or was stopped
    */
   request(body: DataPlaneRequestBody): Promise<ThreadStatus | undefined> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
+    // The thread would never answer, and another file may have the descriptor of its wake-up.
+    if (this.#hasEnded) return Promise.reject(new Error(STOPPED));
+    return this.#send(body);
+  }
+
+  #send(body: DataPlaneRequestBody): Promise<ThreadStatus | undefined> {
     const sequence = this.#nextSequence++;
     return new Promise((resolve, reject) => {
       this.#waiting.set(sequence, { resolve, reject });
@@ -109,11 +117,12 @@ export class PacketThread {
       // Ask the worker thread to exit once it has loaded. Terminating a thread that is loading
       // native code crashes the process.
       if (this.#events === undefined) this.#worker.postMessage(null);
-      else void this.request({ kind: 'stop' });
+      else this.#send({ kind: 'stop' }).catch(() => {});
       await ended;
     }
     this.#channel.port1.close();
     this.#wakeUp.close();
+    this.#rejectAll(new Error(STOPPED)); // The closed channel delivers no further response.
   }
 
   #receive(event: DataPlaneEvent, events: PacketThreadEvents): void {
@@ -146,8 +155,12 @@ export class PacketThread {
   #fail(error: Error): void {
     if (this.#hasEnded || this.#failure !== undefined) return;
     this.#failure = error;
+    this.#rejectAll(error);
+    this.#events?.onFailure(error);
+  }
+
+  #rejectAll(error: Error): void {
     for (const waiting of this.#waiting.values()) waiting.reject(error);
     this.#waiting.clear();
-    this.#events?.onFailure(error);
   }
 }
