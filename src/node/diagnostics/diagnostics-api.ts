@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { requireJson } from '../../manager/api/json-content.ts';
 import { limitBody } from '../../manager/http/http-errors.ts';
 import { parseBody } from '../../manager/http/request-body.ts';
-import { LocalApiError } from '../common/local-api-error.ts';
+import { LocalApiError, outsideCluster } from '../common/local-api-error.ts';
 import { readQuery } from '../common/read-query.ts';
 import { flowRecordsApi } from '../flows/flow-records-api.ts';
 import type { Diagnostics } from './diagnostics.ts';
@@ -124,10 +124,7 @@ export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono
 function inCluster(diagnostics: () => Diagnostics | undefined): Diagnostics {
   const found = diagnostics();
   if (found !== undefined) return found;
-  throw new LocalApiError(
-    503,
-    'This node is in no cluster: it has no packets to show. Use "weft init" or "weft join" first.',
-  );
+  throw outsideCluster();
 }
 
 /** Returns a schema for a decimal integer in a query parameter. */
