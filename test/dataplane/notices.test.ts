@@ -45,5 +45,6 @@ for (const threads of [1, 2]) {
     } finally {
       await dataPlane.close();
     }
+    await t.rejects(dataPlane.status(), /has stopped/, 'a late request fails instead of hanging');
   });
 }
