@@ -263,6 +263,12 @@ export class ConnectionTracker {
     return isLive(status);
   }
 
+  /** Checks whether the current packet has a connection that never had an entry of the fast path. */
+  stayedInUserspace(): boolean {
+    const { table, slot } = this;
+    return table.isUsed(slot) && (table.entries.get(slot, STATUS) & USED_FAST_PATH) === 0;
+  }
+
   /** Removes a connection's entries from the fast path. The caller must hold no lock. */
   leaveFastPath(slot: number): void {
     const { entries } = this.table;

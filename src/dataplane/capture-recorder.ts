@@ -170,7 +170,7 @@ export class PacketRecorder {
     const isControl = (this.#packet.tcpFlags & TCP_CONTROL) !== 0;
     const own = drop !== 0 || rule !== 0 ? LAYOUT.ringDrop : isControl ? LAYOUT.ringControl : 0;
     const hash = Math.imul(this.#hash ^ (own << 24) ^ (this.#sender << 16), 0x85eb_ca6b) >>> 2;
-    const metered = meters.chooseRing(hash ^ (hash >>> 15), this.#tick);
+    const metered = meters.chooseRing(hash ^ (hash >>> 15), this.#tick, own === LAYOUT.ringDrop);
     record.setUint8(LAYOUT.recordDrop, drop);
     this.#slot = NOT_RECORDED;
     if (metered !== NOT_RECORDED) {

@@ -1,3 +1,4 @@
+import type { ConnectionTracker } from '../connections/connection-tracker.ts';
 import { IPV6_HEADER_BYTES } from '../core/ipv6-headers.ts';
 import {
   IPV4_HEADER_BYTES_MIN,
@@ -31,6 +32,7 @@ export interface FastPathFlowsDeps {
   readonly mesh: Mesh;
   readonly hooks: Pick<CaptureHooks, 'covers'>;
   readonly entries: FastPathEntries;
+  readonly tracker: Pick<ConnectionTracker, 'stayedInUserspace'>;
 }
 
 /**
@@ -80,10 +82,12 @@ export class FastPathFlows {
    * @returns true for such a segment
    */
   removeIfClosing(): boolean {
-    const { decide, mesh, entries } = this.#deps;
+    const { decide, mesh, entries, tracker } = this.#deps;
     if ((decide.packet.tcpFlags & TCP_CLOSING) === 0 || !this.#isForwarded()) return false;
-    this.#readLeavingKey();
     this.#candidates.forget(mesh.key);
+    // Most short connections never get an entry, and each of the four lookups misses the CPU's cache.
+    if (decide.decision.isTracked && tracker.stayedInUserspace()) return true;
+    this.#readLeavingKey();
     mesh.lock();
     entries.removeFlow(mesh.key);
     entries.removeFlow(this.#entry.to.key);

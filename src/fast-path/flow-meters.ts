@@ -9,10 +9,16 @@ const TICK = 1;
 const LOAD = 2;
 const OMITTED = 3;
 const METER_WORDS = 4;
+/** Maximum number of new meters per tick, and in one burst. A TCP connection takes four meters. */
+const NEW_PER_TICK = 128;
+const NEW_BURST = 2_048;
+/** Position of the meter that counts the omitted packets of all flows without a meter. */
+const UNMETERED = (WAYS << SET_BITS) * METER_WORDS;
 
 /**
  * Recent traffic of the flows on the userspace path, which decides what the recorder keeps. A new
- * flow takes the meter with the lowest load in its set, so heavy flows stay known. Allocates nothing.
+ * flow takes the meter with the lowest load in its set, so heavy flows stay known. A flood of new
+ * flows is sampled, because it would overwrite the rings within a second. Allocates nothing.
  */
 export class FlowMeters {
   /** Number of packets that the current flow has lost to sampling since its last record. */
@@ -24,22 +30,27 @@ export class FlowMeters {
     this.#words[this.#current + OMITTED] = packets;
   }
 
-  readonly #words = new Int32Array((WAYS << SET_BITS) * METER_WORDS);
+  readonly #words = new Int32Array(UNMETERED + METER_WORDS);
   #current = 0;
+  /** Number of new meters that are left in `#creditTick`. */
+  #credit = NEW_BURST;
+  #creditTick = 0;
 
   /**
    * Adds a packet to its flow's load, as `choose_ring` in programs.bpf.c does.
    *
    * @param hash - Hash of the flow, with 30 bits.
    * @param tick - Current tick, modulo 2^16.
+   * @param isDrop - True for a dropped packet, whose flow gets a meter even in a flood.
    * @returns the ring for the packet, or {@link NOT_RECORDED}
    */
-  chooseRing(hash: number, tick: number): number {
+  chooseRing(hash: number, tick: number, isDrop: boolean): number {
     const words = this.#words;
-    const at = this.#find(hash, tick);
+    const at = this.#find(hash, tick, isDrop);
+    this.#current = at;
+    if (at === UNMETERED) return NOT_RECORDED;
     const load = this.#load(at, tick);
     const isNewTick = words[at + TICK] !== tick;
-    this.#current = at;
     words[at + TICK] = tick;
     words[at + LOAD] = Math.min(load + 1, LAYOUT.loadMax);
     if (load < LAYOUT.loadQuiet) return LAYOUT.ringQuiet;
@@ -47,19 +58,31 @@ export class FlowMeters {
     return isNewTick ? LAYOUT.ringSample : NOT_RECORDED;
   }
 
-  #find(hash: number, tick: number): number {
+  #find(hash: number, tick: number, isDrop: boolean): number {
     const words = this.#words;
     const first = (hash & ((1 << SET_BITS) - 1)) * WAYS * METER_WORDS;
     const end = first + WAYS * METER_WORDS;
     for (let at = first; at < end; at += METER_WORDS) if (words[at + HASH] === hash) return at;
+    if (!isDrop && !this.#takeCredit(tick)) return UNMETERED;
     let lightest = first;
     for (let at = first + METER_WORDS; at < end; at += METER_WORDS) {
       if (this.#load(at, tick) < this.#load(lightest, tick)) lightest = at;
     }
     words[lightest + HASH] = hash;
     words[lightest + LOAD] = 0;
-    words[lightest + OMITTED] = 0;
+    // The new flow's first record reports the packets that found no meter.
+    words[lightest + OMITTED] = words[UNMETERED + OMITTED] ?? 0;
+    words[UNMETERED + OMITTED] = 0;
     return lightest;
+  }
+
+  #takeCredit(tick: number): boolean {
+    const ticks = (tick - this.#creditTick) & 0xffff;
+    this.#creditTick = tick;
+    this.#credit = Math.min(NEW_BURST, this.#credit + ticks * NEW_PER_TICK);
+    if (this.#credit === 0) return false;
+    this.#credit -= 1;
+    return true;
   }
 
   #load(at: number, tick: number): number {

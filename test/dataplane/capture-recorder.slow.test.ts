@@ -48,6 +48,21 @@ function portOf({ headers }: { headers: Uint8Array }): number {
   return Buffer.from(headers).readUInt16BE(34);
 }
 
+test('a flood of new flows is sampled, and its drops are kept', (t) => {
+  const rig = new Rig();
+  for (let port = 1; port <= 10_000; port++) rig.send(tcp(port));
+  t.equal(rig.records.length, 2_048);
+  rig.send(tcp(20_000), REFUSE);
+  t.match(
+    rig.records.filter(({ rule }) => rule !== 0),
+    [{ omitted: 10_000 - 2_048 }],
+  );
+  rig.time[0]! += 1_000;
+  rig.send(tcp(20_001));
+  t.ok(rig.records.map(portOf).includes(20_001), 'a flow after the flood is kept');
+  t.end();
+});
+
 test('a record has all headers and no payload', (t) => {
   const payload = new Uint8Array(300).fill(PAYLOAD_BYTE);
   const six = { from: '[fd00::2]:1000', to: '[fd00::3]:80' };

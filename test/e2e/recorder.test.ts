@@ -114,7 +114,7 @@ test('the recorder', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, 
     const { file, stderr, packets } = await capture(worker, 'all', ...SINCE);
     t.equal(statSync(file).mode & 0o777, 0o600);
     t.match(stderr, /^host1: covers .*clock differs by at most/m);
-    t.match(stderr, /^host2: omitted at least \d+ packets of heavy flows$/m);
+    t.match(stderr, /^host2: omitted at least \d+ packets of heavy flows and floods$/m);
     t.match(stderr, `\n${packets.length} packets\n`);
     const times = packets.map(({ time }) => Number(time));
     t.same(

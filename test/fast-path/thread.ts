@@ -122,7 +122,7 @@ export class TestThread {
       underlay: { segmentation: true, gro: true },
     });
     if (!hasFastPath) return;
-    this.#flows = new FastPathFlows({ view, decide, mesh, hooks, entries });
+    this.#flows = new FastPathFlows({ tracker, view, decide, mesh, hooks, entries });
     mesh.watchFlows((key) => entries.removeFlow(key));
   }
 

@@ -21,8 +21,11 @@ export function withRequestedAccess(
 }
 
 /** Checks whether a service's labels have the access labels of a container. */
-export function hasRequestedAccess(labels: Labels = {}, { access }: DiscoveredContainer): boolean {
-  return access === undefined || hasSameAccess(applied(labels, access), labels);
+export function hasRequestedAccess(
+  labels: Labels | undefined,
+  { access }: DiscoveredContainer,
+): boolean {
+  return access === undefined || hasSameAccess(applied(labels ?? {}, access), labels ?? {});
 }
 
 /** Finds a container whose labels would undo the access labels of a discovered service. */

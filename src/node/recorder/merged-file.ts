@@ -135,7 +135,7 @@ class MergedFile {
     }
     const comments = [];
     if (omitted > 0)
-      comments.push(`${node.name}: omitted at least ${omitted} packets of heavy flows`);
+      comments.push(`${node.name}: omitted at least ${omitted} packets of heavy flows and floods`);
     if (fault !== undefined)
       comments.push(`Node ${node.name} is incomplete: ${escapeControls(fault)}`);
     this.#writer.statistics({ interfaceId, timeUs, received: 0, dropped: 0, comments });

@@ -14,7 +14,10 @@ import { VTEP_KEY } from '../../../src/node/tables/announcements.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 
 export const START_MS: number = Date.UTC(2026, 0, 1);
-export const [WEB, DB, DB_VIP, INGRESS_VIP] = ['10.0.1.5', '10.0.1.6', '10.0.1.2', '10.0.0.2'];
+export const WEB = '10.0.1.5';
+export const DB = '10.0.1.6';
+export const DB_VIP = '10.0.1.2';
+export const INGRESS_VIP = '10.0.0.2';
 /** Rule number with the name `db/deny-from=web`. */
 export const RULE = 7;
 

@@ -73,7 +73,7 @@ test('packets are merged on the clock of the asking node', async (t) => {
     'Node old is missing: it runs an older weft',
     `a: ${span}`,
     `b: ${span}; lacks packets of quiet flows before 1970-01-01T00:00:02.000Z; clock is 5000.0 ms ahead, times are corrected to within 0.1 ms`,
-    'b: omitted at least 6 packets of heavy flows',
+    'b: omitted at least 6 packets of heavy flows and floods',
   ]);
 });
 
