@@ -49,6 +49,11 @@ export interface CaptureFilter {
   readonly clientPort?: number;
   /** Maximum number of bytes to keep of each frame. */
   readonly snaplen: number;
+  /**
+   * Wall clock minus monotonic clock, for all threads. A thread's own reading is up to a millisecond
+   * off, which would put a reply before its request.
+   */
+  readonly clockOffsetMs?: number;
 }
 
 /** Returns the size of a capture's ring buffers, or undefined for the default size. */
@@ -127,7 +132,7 @@ export class CaptureHooks {
       clientPort: filter.clientPort ?? ANY,
       snaplen,
       ring: new CaptureRingWriter(ring),
-      clockOffsetMs: this.#clock.epochMs() - this.#clock.nowMs(),
+      clockOffsetMs: filter.clockOffsetMs ?? this.#clock.epochMs() - this.#clock.nowMs(),
     };
     this.#hooks = [...others, tap];
     this.active = true;

@@ -291,6 +291,17 @@ for (const [name, filter, expected] of [
   });
 }
 
+test('a thread takes the clock offset that all threads of the capture share', (t) => {
+  const thread = new FakeThread();
+  const timesUs = [1_000, 1_000.5].map((clockOffsetMs, id) => {
+    const reader = thread.capture(id, { scopes: [RED], clockOffsetMs });
+    thread.offerEverywhere();
+    return reader.next() ? reader.timeUs : Number.NaN;
+  });
+  t.equal(timesUs[1]! - timesUs[0]!, 500);
+  t.end();
+});
+
 test('captures a frame at any alignment up to the snaplen, with its length and time', (t) => {
   const thread = new FakeThread();
   const whole = randomBytes(60_000, 7);
