@@ -242,7 +242,8 @@ export class DataPlane {
   async capture(filter: CaptureFilter): Promise<RunningCapture> {
     const id = this.#nextCapture++;
     const rings = this.#threads.map(() => makeCaptureRing(ringBytesFor(filter)));
-    await this.apply([{ kind: 'setCapture', id, filter, rings }]);
+    const clockOffsetMs = Date.now() - performance.now(); // All threads share the monotonic clock.
+    await this.apply([{ kind: 'setCapture', id, filter: { ...filter, clockOffsetMs }, rings }]);
     const stop = async (): Promise<void> => {
       // A capture needs no stopping once the packet threads have exited.
       if (!this.#hasFailed && !this.#closed) await this.apply([{ kind: 'clearCapture', id }]);
