@@ -158,14 +158,14 @@ export class CaptureHooks {
    *
    * @param crossing - {@link CROSSING_PORT_IN} or {@link CROSSING_PEER_IN}.
    */
-  arrived(crossing: number, scope: number, start: number, bytes: number): void {
+  arrived(crossing: number, scope: number, start: number, bytes: number, nowMs: number): void {
     this.#isDeciding = this.active;
-    this.#recorder?.arrived(isPeerCrossing(crossing), scope, start, bytes);
+    this.#recorder?.arrived(isPeerCrossing(crossing), scope, start, bytes, nowMs);
   }
 
   /** Adds the switch's decision to the frame that has arrived. */
-  decided(decision: Outcome, nowMs: number): void {
-    this.#recorder?.decided(decision, nowMs);
+  decided(decision: Outcome): void {
+    this.#recorder?.decided(decision);
     if (!this.#isDeciding) return;
     this.#isDeciding = false;
     const drop = decision.action === 'drop' ? decision.drop + 1 : 0;

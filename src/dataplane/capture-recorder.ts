@@ -80,6 +80,10 @@ export class PacketRecorder {
   /** Record of the current frame. */
   readonly #words = new Int32Array(LAYOUT.recordBytes / 4);
   readonly #record = new DataView(this.#words.buffer);
+  #start = 0;
+  #bytes = 0;
+  /** True if the current frame arrived in a flood of new flows, and has no record yet. */
+  #isSkipped = false;
   #sender = 0;
   #vni = 0;
   #hash = 0;
@@ -97,17 +101,27 @@ export class PacketRecorder {
     this.#readClock = readClock;
   }
 
-  arrived(isFromPeer: boolean, scope: number, start: number, bytes: number): void {
+  arrived(isFromPeer: boolean, scope: number, start: number, bytes: number, nowMs: number): void {
     if (isFromPeer) this.#sender = LAYOUT.fromPeer;
     else this.#sender = scope === HOST_SCOPE ? LAYOUT.fromHost : LAYOUT.fromTask;
     this.#vni = scope;
-    this.#copy(start, bytes);
+    this.#tick = (nowMs / TICK_MS) & 0xffff;
+    this.#start = start;
+    this.#bytes = bytes;
+    this.#isSkipped = this.#meters.isFlooded(this.#tick);
+    if (!this.#isSkipped) this.#copy(start, bytes);
   }
 
-  decided(decision: Outcome, nowMs: number): void {
+  decided(decision: Outcome): void {
     const { action, rule } = decision;
     const record = this.#record;
-    this.#tick = (nowMs / TICK_MS) & 0xffff;
+    if (this.#isSkipped) {
+      if (action !== 'drop' && rule === 0) {
+        this.#meters.skip();
+        return;
+      }
+      this.#copyLate();
+    }
     if (action === 'port' || action === 'vtep') {
       const { start } = this.#packet;
       record.setUint16(LAYOUT.recordReceiver, this.#view.getUint16(start));
@@ -123,11 +137,20 @@ export class PacketRecorder {
 
   /** Moves the current frame to the ring of the drops. A superframe counts once. */
   dropped(reason: number, answer: Outcome | undefined): void {
+    if (this.#isSkipped) this.#copyLate();
     if (this.#record.getUint8(LAYOUT.recordDrop) !== 0) return;
     if (this.#slot !== NOT_RECORDED) this.#rings.erase(this.#slot);
     else this.#meters.omitted -= 1;
     this.#store(reason + 1, 0);
     if (answer?.action === 'back') this.#storeAnswer(answer);
+  }
+
+  /** Copies a skipped frame that turns out to be dropped. NAT may have changed the frame. */
+  #copyLate(): void {
+    this.#isSkipped = false;
+    this.#slot = NOT_RECORDED;
+    this.#record.setUint8(LAYOUT.recordDrop, 0);
+    this.#copy(this.#start, this.#bytes);
   }
 
   #storeAnswer({ answerStart, answerBytes, rule }: Outcome): void {
@@ -170,7 +193,7 @@ export class PacketRecorder {
     const isControl = (this.#packet.tcpFlags & TCP_CONTROL) !== 0;
     const own = drop !== 0 || rule !== 0 ? LAYOUT.ringDrop : isControl ? LAYOUT.ringControl : 0;
     const hash = Math.imul(this.#hash ^ (own << 24) ^ (this.#sender << 16), 0x85eb_ca6b) >>> 2;
-    const metered = meters.chooseRing(hash ^ (hash >>> 15), this.#tick, own === LAYOUT.ringDrop);
+    const metered = meters.chooseRing(hash ^ (hash >>> 15), this.#tick);
     record.setUint8(LAYOUT.recordDrop, drop);
     this.#slot = NOT_RECORDED;
     if (metered !== NOT_RECORDED) {

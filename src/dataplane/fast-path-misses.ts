@@ -100,13 +100,13 @@ export class FastPathMisses {
       this.#drop(peer, network === undefined ? UNKNOWN_VNI : NOT_ENCRYPTED, datagrams);
       return;
     }
-    hooks.arrived(CROSSING_PEER_IN, vni, frame, length);
+    hooks.arrived(CROSSING_PEER_IN, vni, frame, length, nowMs);
     if (hooks.active) hooks.frame(CROSSING_PEER_IN, vni, peer.slot, frame, length);
     decide.origin.vtep.copy(peer.words);
     decide.origin.vtepPort = peer.port;
     flows.arriving(frame);
     decide.fromVtep(network, frame, length, offload.needsChecksum, nowMs);
-    hooks.decided(decision, nowMs);
+    hooks.decided(decision);
     if (decision.action === 'drop') this.#drop(peer, decision.drop, datagrams);
     else if (decision.action === 'back') ingress.answer(vni, peer);
     else if (decision.port !== undefined) {

@@ -301,13 +301,13 @@ export class Ingress {
     const frameBytes = isSuperframe
       ? joined.headerBytes + joined.payloadBytes
       : length - VXLAN_HEADER_BYTES;
-    hooks.arrived(CROSSING_PEER_IN, vni, frame, frameBytes);
+    hooks.arrived(CROSSING_PEER_IN, vni, frame, frameBytes, nowMs);
     if (hooks.active) this.#capture(peer, vni, frame, frameBytes);
     const partialStart = isSuperframe
       ? joined.checksumStart
       : partialChecksumStart(arena.view, this.#deps.checksum, frame, frameBytes);
     const decision = decide.fromVtep(network, frame, frameBytes, partialStart !== 0, nowMs);
-    hooks.decided(decision, nowMs);
+    hooks.decided(decision);
     if (decision.action === 'drop') {
       counters.drop(decision.drop);
       peer.count(PEER_DROPS_IN, joined.segments);

@@ -385,7 +385,7 @@ export class PacketLoop {
       return;
     }
     this.#counters.add(BYTES_IN, length);
-    this.#hooks.arrived(CROSSING_PORT_IN, port.scope, frame, length);
+    this.#hooks.arrived(CROSSING_PORT_IN, port.scope, frame, length, nowMs);
     if (this.#hooks.active) {
       this.#hooks.frame(CROSSING_PORT_IN, port.scope, port.id, frame, length);
     }
@@ -394,7 +394,7 @@ export class PacketLoop {
     const flows = port.ifindex === 0 ? undefined : this.#fastPath?.flows;
     flows?.arriving(frame);
     const decision = this.#switch.fromPort(port, frame, length, offload.needsChecksum, nowMs);
-    this.#hooks.decided(decision, nowMs);
+    this.#hooks.decided(decision);
     flows?.fromPort(port, nowMs);
     switch (decision.action) {
       case 'port':

@@ -30,8 +30,8 @@ class Rig {
 
   send(frame: Uint8Array, decision = FORWARD): void {
     this.bytes.set(frame);
-    this.recorder.arrived(false, VNI, 0, frame.length);
-    this.recorder.decided(decision, this.time[0]!);
+    this.recorder.arrived(false, VNI, 0, frame.length, this.time[0]!);
+    this.recorder.decided(decision);
   }
 
   get records() {
@@ -57,6 +57,9 @@ test('a flood of new flows is sampled, and its drops are kept', (t) => {
     rig.records.filter(({ rule }) => rule !== 0),
     [{ omitted: 10_000 - 2_048 }],
   );
+  rig.send(tcp(20_002));
+  rig.recorder.dropped(dropIndex('port-down'), undefined);
+  t.ok(rig.records.map(portOf).includes(20_002), 'a drop after the switch is kept');
   rig.time[0]! += 1_000;
   rig.send(tcp(20_001));
   t.ok(rig.records.map(portOf).includes(20_001), 'a flow after the flood is kept');
@@ -184,8 +187,8 @@ test('recording allocates nothing', (t) => {
     for (let call = 0; call < calls; call++) {
       bytes[34] = call & 1 ? call >> 1 : 0; // Alternate between a heavy flow and new flows.
       bytes[35] = call & 1 ? call >> 9 : 0;
-      recorder.arrived(false, VNI, 0, frame.length);
-      recorder.decided(call % 16 === 0 ? REFUSE : FORWARD, nowMs);
+      recorder.arrived(false, VNI, 0, frame.length, nowMs);
+      recorder.decided(call % 16 === 0 ? REFUSE : FORWARD);
     }
   });
   t.ok(allocated < NOISE_BYTES, `${allocated} bytes per frame`);
