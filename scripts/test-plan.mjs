@@ -5,10 +5,12 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 
-/** Test that repeats the packet path tests under another kernel, in a VM that needs two cores. */
+/** Test that repeats the packet path tests under another kernel, in a VM with two cores. */
 export const KERNELS_TEST = 'test/e2e/kernels.test.ts';
 /** Timeout of {@link KERNELS_TEST}. */
 const KERNELS_TIMEOUT_SECONDS = 3_600;
+/** Pattern of the unit tests that use the CPU time which that VM leaves idle, one at a time. */
+const BESIDE_KERNELS = /^test\/(gossip|manager|node)\//;
 /**
  * Maximum number of quick test files in one process. Most of these files take less time than
  * starting a process.
@@ -69,26 +71,31 @@ export function planPools(files, secondEngine) {
   const kernels = files
     .filter((file) => file === KERNELS_TEST)
     .map((file) => ({ files: [file], timeoutSeconds: KERNELS_TIMEOUT_SECONDS }));
+  const besideKernels = kernels.length > 0 ? units.filter((file) => BESIDE_KERNELS.test(file)) : [];
   const pools = [
     {
       // A serial test shares the host with unit tests, but never with another system test.
-      // One more job than cores fills the time in which the serial test waits.
-      concurrency: serial.length > 0 ? cores + 1 : cores,
+      concurrency: cores,
       jobs: [
         ...(serial.length > 0 ? [{ name: 'serial system tests', sequence: serial }] : []),
-        ...units.filter((file) => !isQuickTest(file)).map(jobOf),
-        ...sharedJobs(units.filter(isQuickTest)),
+        ...unitJobs(units.filter((file) => !besideKernels.includes(file))),
       ],
     },
-    // Run more jobs than cores, because system tests spend half of their time waiting for agents.
-    { concurrency: cores * 2, jobs: parallel },
-    { concurrency: 1, jobs: kernels },
+    // Run more jobs than cores, because system tests spend a third of their time waiting for
+    // agents. Still more jobs take longer, because waiting agents and tests use CPU time too.
+    { concurrency: Math.ceil(cores * 1.5), jobs: parallel },
+    { concurrency: 2, jobs: [...kernels, ...unitJobs(besideKernels)] },
   ];
   return pools.filter(({ jobs }) => jobs.length > 0);
 }
 
 function jobOf(file) {
   return { files: [file] };
+}
+
+function unitJobs(files) {
+  const slow = files.filter((file) => !isQuickTest(file));
+  return [...slow.map(jobOf), ...sharedJobs(files.filter(isQuickTest))];
 }
 
 function sharedJobs(files) {
