@@ -115,10 +115,11 @@ export async function checkFault(t: Test, ward: Ward, fault: Fault): Promise<voi
     const [finding] = findings;
     if (!t.same(found, [expected], 'one finding, at the right nodes') || !finding) return;
     t.match(finding.text, text);
-    if (fault.isCured !== true) return;
-    const hosts = lab.hosts.filter(({ name }) => finding.runOn.includes(name));
-    for (const host of hosts) await shell(lab, host, finding.command);
-    await t.resolves(recovery(asked), 'the printed command ends the finding');
+    if (fault.isCured === true) {
+      const hosts = lab.hosts.filter(({ name }) => finding.runOn.includes(name));
+      for (const host of hosts) await shell(lab, host, finding.command);
+      await t.resolves(recovery(asked), 'the printed command ends the finding');
+    }
   } finally {
     await undo();
   }
