@@ -1,9 +1,16 @@
 import type { PortAssignment, ServiceAssignment } from './session-protocol.ts';
 
-/** Lists all ports that a service publishes in ingress mode, with and without a restriction. */
-export function ingressPortsOf({
-  ports,
-  restrictedPorts,
-}: Pick<ServiceAssignment, 'ports' | 'restrictedPorts'>): readonly PortAssignment[] {
+type ServicePorts = Pick<ServiceAssignment, 'ports' | 'restrictedPorts' | 'floatingPorts'>;
+
+/** Lists all ports that a service publishes in ingress mode, at any address. */
+export function ingressPortsOf(service: ServicePorts): readonly PortAssignment[] {
+  return service.floatingPorts ?? nodePortsOf(service);
+}
+
+/**
+ * Lists the ingress ports of a service that answer at the nodes' own addresses, with and without a
+ * restriction. No other service has these ports there.
+ */
+export function nodePortsOf({ ports, restrictedPorts }: ServicePorts): readonly PortAssignment[] {
   return restrictedPorts === undefined ? ports : [...ports, ...restrictedPorts];
 }

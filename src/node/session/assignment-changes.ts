@@ -28,6 +28,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
     ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
     ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
     ...(change.recovery === undefined ? {} : { recovery: change.recovery }),
+    ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
   };
 }
 
