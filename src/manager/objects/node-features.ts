@@ -13,6 +13,7 @@ import { managersOf } from './managers.ts';
 
 /** Names of the features in error messages. */
 const NAMES: Readonly<Record<NodeFeature, string>> = {
+  'floating-addresses': 'floating addresses',
   'host-options': 'host options and the networks host and bridge',
   'ingress-replacement': 'the replacement of the ingress network',
   'swarm-migration': 'the migration from Docker Swarm',

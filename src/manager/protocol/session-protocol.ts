@@ -46,6 +46,7 @@ import type { HostConfig } from '../../core/host-config-labels.ts';
 import type { PortRestriction } from '../../core/port-restrictions.ts';
 import type { Migration } from '../../core/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../../core/traffic-rules.ts';
+import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
 
@@ -73,6 +74,7 @@ export const TASK_STATES = [
 /**
  * Features that older versions of weft lack. Each node reports its features to the managers.
  *
+ * - `floating-addresses`: the node can hold floating addresses, and sends them as a leader.
  * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
  * - `ingress-replacement`: the running agent can move to a new ingress network.
  * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
@@ -80,6 +82,7 @@ export const TASK_STATES = [
  * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
  */
 export const NODE_FEATURES = [
+  'floating-addresses',
   'host-options',
   'ingress-replacement',
   'swarm-migration',
@@ -286,6 +289,11 @@ export interface ServiceAssignment {
   readonly ports: readonly PortAssignment[];
   /** Ports published in `ingress` mode with a restriction. An older agent leaves them closed. */
   readonly restrictedPorts?: readonly PortAssignment[];
+  /**
+   * Ingress ports of a service with its own floating addresses, which answer only there. The two
+   * other lists are then empty, so an older agent publishes nothing.
+   */
+  readonly floatingPorts?: readonly PortAssignment[];
   /**
    * DNS names of the service on each of its networks, including networks without a VIP. Absent from
    * older managers.
@@ -523,6 +531,8 @@ export interface AssignmentSet {
    * managers that still run the cluster from before that recovery.
    */
   readonly recovery?: Recovery;
+  /** Floating addresses of the cluster. Absent or empty if there are none. */
+  readonly addresses?: readonly FloatingAssignment[];
 }
 
 /** Required properties of a node's certificate. */
@@ -563,6 +573,8 @@ export interface AssignmentChange {
   readonly gossip?: GossipSettings;
   readonly gossipKeys?: GossipKeysAssignment;
   readonly recovery?: Recovery;
+  /** All floating addresses. Absent if none has changed. */
+  readonly addresses?: readonly FloatingAssignment[];
 }
 
 /**
