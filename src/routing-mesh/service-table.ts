@@ -20,6 +20,24 @@ export interface MeshBackend {
    * listen.
    */
   readonly closedPorts?: readonly PortRange[];
+  /** True for a new task of a canary update. See {@link MeshBalancing.canaryShare}. */
+  readonly canary?: true;
+  /** True if outlier detection has ejected the backend. New flows then use it only as a last resort. */
+  readonly ejected?: true;
+  /** True if the backend is on this node or in its zone, and the service prefers such backends. */
+  readonly preferred?: true;
+}
+
+/** Load-balancing settings of a VIP. An absent field has its default. */
+export interface MeshBalancing {
+  /** Policy that picks the backend of a new flow. The default is Maglev. */
+  readonly policy?: 'least-connections' | 'client';
+  /** Time for which a client keeps its backend after its last new flow, under the policy `client`. */
+  readonly clientTimeoutMs?: number;
+  /** Maximum time for which a SYN waits for a backend. */
+  readonly holdMs?: number;
+  /** Share of the new flows that the canary backends get together, from 0 to 1. */
+  readonly canaryShare?: number;
 }
 
 /**
@@ -36,6 +54,7 @@ export interface MeshService {
    */
   readonly gateway: Ip;
   readonly backends: readonly MeshBackend[];
+  readonly balancing?: MeshBalancing;
 }
 
 /** Backend picked for a flow. */
@@ -69,6 +88,9 @@ export class Service {
   readonly gatewayWords: AddressWords;
   /** Backends sorted by ID. */
   readonly backends: readonly MeshBackend[];
+  readonly balancing: MeshBalancing | undefined;
+  /** Maximum time for which a SYN waits for a backend. 0 if the service holds no SYN. */
+  readonly holdMs: number;
   /** Indexes of the backends that are eligible for new flows. */
   readonly #eligible: Uint16Array;
   /**
@@ -92,6 +114,8 @@ export class Service {
     this.scope = spec.scope;
     this.vip = spec.vip;
     this.gateway = spec.gateway;
+    this.balancing = spec.balancing;
+    this.holdMs = spec.balancing?.holdMs ?? 0;
     checkFamilies(spec);
     this.gatewayWords = AddressWords.of(spec.gateway);
     this.backends = sortedById(spec);

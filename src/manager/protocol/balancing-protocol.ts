@@ -1,0 +1,35 @@
+/**
+ * Load-balancing settings of a service, as the leader sends them to every node. An absent field has
+ * its default. Older agents ignore the settings and use Maglev.
+ */
+export interface BalancingAssignment {
+  /** Policy that picks the backend of a new flow. The default is Maglev. */
+  readonly policy?: 'least-connections' | 'client';
+  /** Time for which a client keeps its backend after its last new flow, under the policy `client`. */
+  readonly clientTimeoutMs?: number;
+  /** `same-node`, or the name of a node label whose value preferred backends share with the node. */
+  readonly prefer?: string;
+  /** Weights of the backends. A backend gets the product of the weights that select it. */
+  readonly weights?: readonly WeightAssignment[];
+  /** Time over which the weight of a new backend rises. */
+  readonly slowStartMs?: number;
+  /** Maximum time for which a SYN waits for a backend. */
+  readonly holdMs?: number;
+  /** False if failing backends are never ejected. */
+  readonly outlierDetection?: false;
+  readonly canary?: CanaryAssignment;
+}
+
+/** Weight of the backends that are certain tasks, or that run on certain nodes. */
+export type WeightAssignment = { readonly weight: number } & (
+  | { readonly taskIds: readonly string[] }
+  | { readonly hostname: string }
+  | { readonly label: string; readonly value: string }
+);
+
+/** New tasks of a canary update. */
+export interface CanaryAssignment {
+  /** Share of the service's new flows that the tasks get together, from 0 to 1. */
+  readonly share: number;
+  readonly taskIds: readonly string[];
+}
