@@ -124,8 +124,8 @@ export class Mesh {
 
   /** Yields the current definition of every service. */
   *services(): Generator<MeshService> {
-    for (const { scope, vip, gateway, backends } of this.#services.values()) {
-      yield { scope, vip, gateway, backends };
+    for (const { scope, vip, gateway, backends, balancing } of this.#services.values()) {
+      yield { scope, vip, gateway, backends, ...(balancing && { balancing }) };
     }
   }
 

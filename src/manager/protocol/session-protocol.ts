@@ -46,6 +46,7 @@ import type { HostConfig } from '../../core/host-config-labels.ts';
 import type { PortRestriction } from '../../core/port-restrictions.ts';
 import type { Migration } from '../../core/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../../core/traffic-rules.ts';
+import type { BalancingAssignment } from './balancing-protocol.ts';
 import type { FloatingAssignment } from './floating-protocol.ts';
 import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
 import type { Recovery } from './recovery.ts';
@@ -247,6 +248,10 @@ export interface NodeAssignment {
   /** Address of the node's VTEP. */
   readonly address: string;
   readonly dataPathPort: number;
+  /** Host name of the node. Present only if the weights of a service select the name. */
+  readonly hostname?: string;
+  /** Labels of the node that the weights or the preference of a service use. */
+  readonly labels?: Readonly<Record<string, string>>;
 }
 
 /** Addresses of a service or task on one network. */
@@ -303,6 +308,8 @@ export interface ServiceAssignment {
   readonly migration?: Migration;
   /** Traffic rules of the service. Absent if the service has none. */
   readonly rules?: ServiceRules;
+  /** Load-balancing settings of the service. Absent if all have their defaults. */
+  readonly balancing?: BalancingAssignment;
 }
 
 /** DNS names of a service on one network. */

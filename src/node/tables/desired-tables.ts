@@ -3,6 +3,7 @@ import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import type { MeshBackend, MeshService } from '../../routing-mesh/service-table.ts';
 import type { EndpointRecord } from './announcements.ts';
+import { BackendPolicies, NO_TRAITS, type NodeTraits, readNodeTraits } from './backend-policies.ts';
 import { eligibleBackends } from './eligible-backends.ts';
 import {
   type Announced,
@@ -41,6 +42,7 @@ export class DesiredTables {
   readonly #place: PlaceVteps;
   readonly #reader = new DefinitionReader();
   #definitions: TableDefinitions = NO_DEFINITIONS;
+  #nodes: NodeTraits = NO_TRAITS;
   /** Lookup keys of each service's VIPs (see {@link VipDefinition.key}), by service id. */
   #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
   /** True if the assigned networks changed since the forwarding tables were last updated. */
@@ -79,8 +81,12 @@ export class DesiredTables {
     this.#vipsOf = keysByService(after.vips.values());
     if (after.networks !== before.networks) this.#compareNetworks(before.networks, after.networks);
     for (const key of before.vips.keys()) if (!after.vips.has(key)) this.#changedVips.add(key);
+    const nodes = this.#nodes;
+    this.#nodes = readNodeTraits(this.#view.self, sources.nodes ?? [], nodes);
     for (const vip of after.vips.values()) {
-      if (!isSameVip(before.vips.get(vip.key), vip)) this.#changedVips.add(vip.key);
+      const hasOtherNodes = vip.balancing !== undefined && this.#nodes !== nodes;
+      if (hasOtherNodes || !isSameVip(before.vips.get(vip.key), vip))
+        this.#changedVips.add(vip.key);
     }
   }
 
@@ -226,7 +232,7 @@ export class DesiredTables {
     const { networks } = this.#definitions;
     const service =
       mappedService(definition, networks) ??
-      meshService(definition, this.#view.ofService(definition.serviceId), networks);
+      meshService(definition, this.#view.ofService(definition.serviceId), networks, this.#nodes);
     if (before !== undefined && isSameService(before, service)) return;
     this.#services.set(key, service);
     changes.set({ kind: 'setService', service });
@@ -264,7 +270,8 @@ function isSameVip(a: VipDefinition | undefined, b: VipDefinition): boolean {
     a?.serviceId === b.serviceId &&
     a.gateway === b.gateway &&
     a.networkId === b.networkId &&
-    a.taskId === b.taskId
+    a.taskId === b.taskId &&
+    a.balancing === b.balancing
   );
 }
 
@@ -287,9 +294,10 @@ interface Candidate {
  * @param networks - Networks on which backends may be, keyed by id.
  */
 export function meshService(
-  { scope, vip, gateway, networkId, taskId }: VipDefinition,
+  { scope, vip, gateway, networkId, taskId, balancing }: VipDefinition,
   announced: Iterable<Announced>,
   networks: ReadonlyMap<string, SetNetwork>,
+  nodes: NodeTraits = NO_TRAITS,
 ): MeshService {
   const candidates: Candidate[] = [];
   for (const one of announced) {
@@ -302,30 +310,34 @@ export function meshService(
     if (taskId !== undefined && !(record.taskId === taskId && one.by.isSelf)) continue;
     candidates.push({ announced: one, address });
   }
-  const isEligible = eligibleBackends(candidates.map(({ announced }) => announced));
+  const policies = new BackendPolicies(balancing, nodes);
+  const isEligible = eligibleBackends(
+    candidates.map(({ announced }) => announced).filter((one) => policies.weightOf(one) > 0),
+  );
   // Every node must build the same Maglev table, so the backends need a deterministic order.
-  const backends = candidates.sort(inOrder).flatMap((candidate): MeshBackend[] => {
-    const {
-      taskId: id,
-      state,
-      networkId: on,
-      weight = 1,
-      closedPorts,
-    } = candidate.announced.record;
+  const backends = candidates.sort(inOrder).flatMap(({ announced, address }): MeshBackend[] => {
+    const { taskId: id, state, networkId: on, closedPorts } = announced.record;
     const network = networks.get(on);
     if (network === undefined || state === 'warm') return [];
-    const meshState = isEligible(candidate.announced) ? 'active' : 'draining';
-    const closed = closedPorts === undefined ? {} : { closedPorts };
-    const address = candidate.address;
-    return [{ id, address, scope: network.vni, weight, state: meshState, ...closed }];
+    const backend: MeshBackend = {
+      id,
+      address,
+      scope: network.vni,
+      weight: policies.weightOf(announced),
+      state: isEligible(announced) ? 'active' : 'draining',
+      ...(closedPorts && { closedPorts }),
+      ...policies.flagsOf(announced),
+    };
+    return [backend];
   });
-  return { scope, vip, gateway, backends };
+  return { scope, vip, gateway, backends, ...policies.settings };
 }
 
-/** Checks whether two load-balancer entries for the same VIP have the same gateway and backends. */
+/** Checks whether two load-balancer entries for the same VIP are equal. */
 function isSameService(a: MeshService, b: MeshService): boolean {
   return (
     a.gateway === b.gateway &&
+    JSON.stringify(a.balancing) === JSON.stringify(b.balancing) &&
     a.backends.length === b.backends.length &&
     a.backends.every((backend, index) => isSameBackend(backend, b.backends[index]))
   );
@@ -338,6 +350,9 @@ function isSameBackend(a: MeshBackend, b: MeshBackend | undefined): boolean {
     a.scope === b.scope &&
     a.weight === b.weight &&
     a.state === b.state &&
+    a.canary === b.canary &&
+    a.ejected === b.ejected &&
+    a.preferred === b.preferred &&
     JSON.stringify(a.closedPorts) === JSON.stringify(b.closedPorts)
   );
 }

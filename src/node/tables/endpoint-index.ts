@@ -119,6 +119,11 @@ export class EndpointIndex {
     this.#self = self;
   }
 
+  /** Id of this node. */
+  get self(): string {
+    return this.#self;
+  }
+
   /** Counter that increases with each change to a peer's VTEP. */
   get vtepsVersion(): number {
     return this.#vtepsVersion;

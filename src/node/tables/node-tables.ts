@@ -13,7 +13,7 @@ export interface NodeTablesDeps {
   readonly log: Log;
   readonly transport: Pick<UnderlayTransport, 'dataPlane' | 'paths' | 'slots'>;
   readonly peers: Pick<ClusterGossip, 'view' | 'applyTimes'>;
-  readonly known: Pick<AssignmentCache, 'networks' | 'services'>;
+  readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'current'>;
   /** Returns the ports that this host publishes in host mode. */
   readonly taskPorts: () => readonly TaskPort[];
 }
@@ -91,9 +91,9 @@ export class NodeTables {
    * @throws {RangeError} if an assigned address or VNI is invalid
    */
   async define(): Promise<void> {
-    const { networks, services } = this.#deps.known;
+    const { networks, services, current } = this.#deps.known;
     const balanced = this.#isBalancing ? { services, taskPorts: this.#deps.taskPorts() } : NOTHING;
-    this.#desired.define({ networks, ...balanced });
+    this.#desired.define({ networks, nodes: current?.nodes ?? [], ...balanced });
     await this.apply();
   }
 

@@ -2,8 +2,10 @@ import { parseCidr, parseIpv4 } from '../../core/address.ts';
 import { parseIpv6Cidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, parseIp, parseIpv6 } from '../../core/ip.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import type { BalancingAssignment } from '../../manager/protocol/balancing-protocol.ts';
 import type {
   NetworkAssignment,
+  NodeAssignment,
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
@@ -21,6 +23,8 @@ export interface TableSources {
   readonly services: readonly ServiceAssignment[];
   /** Ports that this host publishes in host mode. */
   readonly taskPorts: readonly TaskPort[];
+  /** Nodes with the host names and labels that the services' weights and preferences use. */
+  readonly nodes?: readonly NodeAssignment[];
 }
 
 /** Data plane command that creates or updates a network. */
@@ -51,6 +55,7 @@ export interface VipDefinition {
   readonly taskId?: string;
   /** Only backend of a port mapping's VIP. The backend then needs no announcement. */
   readonly endpoint?: MappedEndpoint;
+  readonly balancing?: BalancingAssignment;
 }
 
 /**
@@ -144,14 +149,14 @@ function setNetwork(network: NetworkAssignment): SetNetwork {
 }
 
 function internalVips(
-  { id: serviceId, vips }: ServiceAssignment,
+  { id: serviceId, vips, balancing }: ServiceAssignment,
   networks: ReadonlyMap<string, NetworkAssignment>,
 ): VipDefinition[] {
   return vips.flatMap(({ networkId, address, address6 }) => {
     const network = networks.get(networkId);
     if (network === undefined) return [];
     const { vni: scope, gateway, gateway6 } = network;
-    const common = { serviceId, scope, networkId };
+    const common = { serviceId, scope, networkId, ...(balancing && { balancing }) };
     const vips = [vipDefinition({ ...common, vip: address, gateway })];
     if (address6 === undefined || gateway6 === undefined) return vips;
     return [...vips, vipDefinition({ ...common, vip: address6, gateway: gateway6 })];
@@ -159,12 +164,12 @@ function internalVips(
 }
 
 function ingressVips(
-  { id: serviceId, ingressVip, ingressVip6 }: ServiceAssignment,
+  { id: serviceId, ingressVip, ingressVip6, balancing }: ServiceAssignment,
   networks: readonly NetworkAssignment[],
 ): VipDefinition[] {
   if (ingressVip === undefined) return [];
   const { gateway = '0.0.0.0', gateway6 = '::' } = networks.find(({ ingress }) => ingress) ?? {};
-  const common = { serviceId, scope: HOST_SCOPE };
+  const common = { serviceId, scope: HOST_SCOPE, ...(balancing && { balancing }) };
   const vips = [vipDefinition({ ...common, vip: ingressVip, gateway })];
   if (ingressVip6 === undefined) return vips;
   return [...vips, vipDefinition({ ...common, vip: ingressVip6, gateway: gateway6 })];
