@@ -13,6 +13,7 @@ import {
 import { convertHostConfig, ignoreHostConfig, networkModeOf } from './convert-host-config.ts';
 import { convertMounts, type VolumeDefinition } from './convert-mounts.ts';
 import { convertAttachments, type Networks } from './convert-networks.ts';
+import { convertPolicies } from './convert-policies.ts';
 import { convertPorts, type PortHolders } from './convert-ports.ts';
 import { convertRules } from './convert-rules.ts';
 import {
@@ -118,6 +119,7 @@ export async function convertService(
     Labels: {
       ...stackLabels(stack, ownLabels),
       ...convertRules(service, ownLabels, { ...objects, networks: objects.networks.names }),
+      ...convertPolicies(service, ownLabels),
       ...restrictions,
       ...(container.Image === undefined ? {} : { [IMAGE_LABEL]: container.Image }),
       ...(runtime === 'process' ? { [RUNTIME_LABEL]: 'process' } : {}),

@@ -1,6 +1,8 @@
 /** Maps the fields that a manager's errors name back to lines of the Compose files. */
 
+import { POLICY_FIELDS, policyLabel } from '../core/service-policies.ts';
 import type { ServiceSpec } from './api-objects.ts';
+import { policyKey } from './convert-policies.ts';
 import type { Referrer } from './source-files.ts';
 import { entryOf, type MapNode, nearestTo, type TreeNode, type TreePath, textOf } from './tree.ts';
 
@@ -76,6 +78,9 @@ const SOURCES: Readonly<Record<PlannedKind, Sources>> = {
     'Labels.weft.trial.allow-from': 'x-weft-trial-allow-from',
     'Labels.weft.trial.deny-from': 'x-weft-trial-deny-from',
     'Labels.weft.publish': 'ports',
+    ...Object.fromEntries(
+      POLICY_FIELDS.map((field) => [`Labels.${policyLabel(field)}`, policyKey(field)]),
+    ),
     Mode: 'deploy.mode',
     'Mode.Replicated': 'deploy.replicas scale',
     'Mode.ReplicatedJob': 'deploy.replicas scale',

@@ -16,6 +16,7 @@ import {
   toImageOptions,
 } from '../spec/image-resolver.ts';
 import { type NetworkFlag, networkFlag, withNetworks } from '../spec/network-flags.ts';
+import { addPolicyFlags, replicasOrRange } from '../spec/policy-flags.ts';
 import { publishedPorts } from '../spec/publish-flags.ts';
 import { addGenericResourceFlag, addResourceFlags } from '../spec/resource-flags.ts';
 import { addRestartFlags, addRolloutFlags } from '../spec/rollout-flags.ts';
@@ -50,13 +51,18 @@ export function addCreateCommand(service: Command, cli: Cli): void {
   addRolloutFlags(create);
   addHostFlags(create);
   addRuleFlags(create);
+  addPolicyFlags(create, 'create');
   create.action((argv: string[], options: CreateOptions) => createService(cli, argv, options));
 }
 
 function addServiceFlags(create: Command): void {
   create
     .option('--name <name>', 'Service name (default: a random name)')
-    .option('--replicas <n>', 'Number of tasks (default: 1)', integer(0))
+    .option(
+      '--replicas <n>',
+      'Number of tasks, or a range for autoscaling, such as 0..10 (default: 1)',
+      replicasOrRange,
+    )
     .addOption(
       new Option('--mode <mode>', 'Service mode; the global modes run one task on every node')
         .choices(SERVICE_MODES)

@@ -5,6 +5,7 @@ import { type ContainerFlags, withContainerFlags, withLogDriver } from './contai
 import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { type HealthFlags, withHealth } from './health-flags.ts';
+import { type PolicyFlags, withPolicies } from './policy-flags.ts';
 import { joinPorts, type PortFlag, restrictionLabel, withoutRestriction } from './publish-flags.ts';
 import { type ResourceFlags, withResources } from './resource-flags.ts';
 import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
@@ -16,6 +17,7 @@ export const RUNTIME_LABEL = 'weft.runtime';
 /** Parsed flags of `service create`. Durations are in nanoseconds. */
 export interface CreateFlags
   extends ModeFlags,
+    PolicyFlags,
     ResourceFlags,
     ContainerFlags,
     ContainerListFlags,
@@ -81,7 +83,7 @@ export function toServiceSpec(flags: CreateFlags, context: SpecContext): Service
     Mode: toMode(flags),
     EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports },
   };
-  return withRollout(spec, flags);
+  return withPolicies(withRollout(spec, flags), flags);
 }
 
 function checkFlags(flags: CreateFlags): void {

@@ -20,6 +20,7 @@ import {
 import { RUNTIME_LABEL, type SpecContext } from './create-spec.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
+import { addPolicyFlags, type PolicyFlags, replicasOrRange, withPolicies } from './policy-flags.ts';
 import {
   changePorts,
   joinPorts,
@@ -47,9 +48,9 @@ export interface ChangeFlags
     ContainerListFlags,
     ResourceFlags,
     HealthFlags,
+    PolicyFlags,
     RestartFlags,
     RolloutFlags {
-  readonly replicas?: number;
   readonly maxConcurrent?: number;
   readonly image?: string;
   readonly args?: readonly string[];
@@ -71,7 +72,11 @@ export interface ChangeFlags
 /** Adds the flags of `service update`, except the flags that name networks, secrets or configs. */
 export function addChangeFlags(update: Command): void {
   update
-    .option('--replicas <n>', 'Number of tasks', integer(0))
+    .option(
+      '--replicas <n>',
+      'Number of tasks, or a range for autoscaling, such as 0..10',
+      replicasOrRange,
+    )
     .option('--max-concurrent <n>', 'Number of job tasks to run concurrently', integer(1))
     .option('--image <image>', 'Service image tag', nonEmpty)
     .option(
@@ -128,6 +133,7 @@ export function addChangeFlags(update: Command): void {
   addResourceChangeFlags(update);
   addHealthFlags(update);
   addRolloutFlags(update);
+  addPolicyFlags(update, 'update');
   update.option('--force', 'Replace the tasks even if no changes require it');
   // An omitted flag keeps the service's value, so the defaults of `service create` do not apply.
   for (const option of update.options) {
@@ -146,7 +152,7 @@ export function changeServiceSpec(
   flags: ChangeFlags,
   context: Omit<SpecContext, 'argv'>,
 ): ServiceSpec {
-  const scaled = flags.replicas === undefined ? spec : withReplicas(spec, flags.replicas);
+  const scaled = typeof flags.replicas === 'number' ? withReplicas(spec, flags.replicas) : spec;
   const Labels = withLabels(spec.Labels ?? {}, flags);
   const changed = {
     ...withConcurrency(scaled, flags.maxConcurrent),
@@ -154,7 +160,7 @@ export function changeServiceSpec(
     TaskTemplate: changeTaskSpec(spec, flags, context),
     ...withEndpoint({ ...spec, Labels }, flags),
   };
-  return withRollout(changed, flags);
+  return withPolicies(withRollout(changed, flags), flags);
 }
 
 function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): ServiceSpec {

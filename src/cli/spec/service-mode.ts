@@ -1,5 +1,6 @@
 import { refused, usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
+import { fewestReplicas } from './policy-flags.ts';
 
 /** Service modes, by their names in flags and tables. */
 export const SERVICE_MODES = ['replicated', 'global', 'replicated-job', 'global-job'] as const;
@@ -8,7 +9,8 @@ export type ServiceMode = (typeof SERVICE_MODES)[number];
 /** Parsed flags of `service create` that determine the service's mode. */
 export interface ModeFlags {
   readonly mode: ServiceMode;
-  readonly replicas?: number;
+  /** Number of tasks, or a range such as `0..10`. */
+  readonly replicas?: number | string;
   readonly maxConcurrent?: number;
   readonly replicasMaxPerNode?: number;
 }
@@ -67,7 +69,7 @@ export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
   }
   if (mode === 'global') return { Global: {} };
   if (mode === 'global-job') return { GlobalJob: {} };
-  const count = replicas ?? 1;
+  const count = fewestReplicas(replicas ?? 1);
   if (mode === 'replicated') return { Replicated: { Replicas: count } };
   return { ReplicatedJob: { MaxConcurrent: maxConcurrent ?? count, TotalCompletions: count } };
 }

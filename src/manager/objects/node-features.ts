@@ -1,6 +1,7 @@
 // Clusters upgrade node by node, and an older weft ignores the settings that it does not know. The
 // manager therefore refuses a change while a node would ignore that change.
 
+import { hasPolicies } from '../../core/service-policies.ts';
 import type { NodeDescription, NodeFeature } from '../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
 import { preconditionFailed } from '../spec/manager-error.ts';
@@ -14,6 +15,7 @@ import { managersOf } from './managers.ts';
 /** Names of the features in error messages. */
 const NAMES: Readonly<Record<NodeFeature, string>> = {
   'floating-addresses': 'floating addresses',
+  balancing: 'load-balancing policies, canary updates and autoscaling',
   'host-options': 'host options and the networks host and bridge',
   'ingress-replacement': 'the replacement of the ingress network',
   'swarm-migration': 'the migration from Docker Swarm',
@@ -66,6 +68,7 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
     requireFeature([{ description }], feature, `add a manager to a cluster with ${user}`);
   for (const { spec, hasHostOptions = false } of view.all('services')) {
     const user = `service ${spec.Name}`;
+    if (hasPolicies(spec.Labels)) check('balancing', user);
     if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) check('templates', user);
     if (hasHostConfig({ spec: spec.TaskTemplate, hasHostOptions })) check('host-options', user);
   }

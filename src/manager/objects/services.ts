@@ -32,6 +32,7 @@ import { checkContents } from './file-references.ts';
 import { admitHostOptions } from './host-config-rules.ts';
 import { ingressNetworkOf } from './ingress-network.ts';
 import { requireFeature, requireManagerFeature } from './node-features.ts';
+import { checkPolicies } from './policy-rules.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
 import { admitAccess, refuseLostRestrictions, restrictTaskPorts } from './service-access.ts';
@@ -110,6 +111,7 @@ function addService(
   const id = newId(context.random);
   const auth = chooseRegistryAuth(undefined, context.registryAuth ?? KEPT, context.random);
   const spec = storedSpec(requested, name);
+  checkPolicies(draft, { spec: withNetworkIds(draft, spec), ...mark });
   const created: ServiceRecord = {
     id,
     createdAtMs: nowMs,
@@ -153,6 +155,7 @@ export function updateService(
   refuseLostRestrictions(service, spec);
   const access = admitAccess(draft, withNetworkIds(draft, spec), service);
   const mark = isDiscovered && labelled !== undefined ? { labelled } : {};
+  checkPolicies(draft, { spec: withNetworkIds(draft, spec), ...mark }, service.spec);
   const changed = { ...kept, ...mark, ...access, ...claimParts(draft, service, spec, context) };
   const lastTaskVersion = service.lastTaskVersion ?? service.taskVersion;
   const isAsNow = !needsNewTasks(service, changed);

@@ -76,6 +76,7 @@ export const TASK_STATES = [
  * Features that older versions of weft lack. Each node reports its features to the managers.
  *
  * - `floating-addresses`: the node can hold floating addresses, and sends them as a leader.
+ * - `balancing`: the node applies the policies of services, also as a leader.
  * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
  * - `ingress-replacement`: the running agent can move to a new ingress network.
  * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
@@ -83,6 +84,7 @@ export const TASK_STATES = [
  * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
  */
 export const NODE_FEATURES = [
+  'balancing',
   'floating-addresses',
   'host-options',
   'ingress-replacement',

@@ -6,6 +6,7 @@ import {
   PRIVILEGED_SERVICES_LABEL,
 } from '../../core/host-config-labels.ts';
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
+import { POLICY_LABELS } from '../../core/service-policies.ts';
 import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
@@ -38,6 +39,7 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
     MIGRATION_LABEL,
     MIGRATION_SOURCE_LABEL,
     ...ACCESS_LABELS,
+    ...POLICY_LABELS,
   ],
 };
 
@@ -65,7 +67,7 @@ function expectedFor(kind: Kind, name: string): string {
   if (kind === 'network' && (name === HOST_REACH_OPTION || name === DENY_BY_DEFAULT_OPTION)) {
     return 'a driver option of that name (--opt, or driver_opts)';
   }
-  if (kind === 'container' && (name === RUNTIME_LABEL || ACCESS_LABELS.includes(name))) {
+  if (kind === 'container' && KNOWN_LABELS.service?.includes(name)) {
     return 'a service label of that name (--label, or deploy.labels)';
   }
   if (kind === 'service' && isHostConfigLabel(name)) {
