@@ -12,6 +12,7 @@ import { newId } from '../state/ids.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { hasCanary } from './canary-updates.ts';
 import { requireManagerFeature } from './node-features.ts';
 
 export interface ContentContext {
@@ -91,8 +92,11 @@ export function deleteContent(draft: Draft, kind: ContentKind, content: ContentR
   draft.drop(table, content.id);
 }
 
-function usesContent({ spec }: ServiceRecord, kind: ContentKind, id: string): boolean {
-  const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;
-  if (kind === 'secret') return Secrets.some(({ SecretID }) => SecretID === id);
-  return Configs.some(({ ConfigID }) => ConfigID === id);
+function usesContent(service: ServiceRecord, kind: ContentKind, id: string): boolean {
+  // During a canary, the previous spec still starts tasks.
+  return (hasCanary(service) ? [service, service.previous] : [service]).some(({ spec }) => {
+    const { Secrets = [], Configs = [] } = spec.TaskTemplate.ContainerSpec;
+    if (kind === 'secret') return Secrets.some(({ SecretID }) => SecretID === id);
+    return Configs.some(({ ConfigID }) => ConfigID === id);
+  });
 }

@@ -190,9 +190,10 @@ function watch(
 function completed(service: ServiceRecord, nowMs: number): ServiceRecord {
   const { update } = service;
   if (update === undefined) return service;
-  const [state, message] = isRollback(service)
+  const [state, text] = isRollback(service)
     ? (['rollback_completed', 'rollback completed'] as const)
     : (['completed', 'update completed'] as const);
+  const message = update.verdict === undefined ? text : `${text}: ${update.verdict}`;
   return {
     ...service,
     updatedAtMs: nowMs,

@@ -370,6 +370,11 @@ export interface ServiceRecord extends ObjectRecord {
   readonly round?: number;
   /** Status of the service's last rolling update. Absent if that update had no task to replace. */
   readonly update?: UpdateRecord;
+  /**
+   * IDs of the unfinished canary tasks, including those that are shutting down. Absent if there are
+   * none. The list is BOUNDED by the service's tasks.
+   */
+  readonly canaryTaskIds?: readonly string[];
   /** Current execution of the job. Present only if the service is a replicated or global job. */
   readonly job?: JobRecord;
   /**
@@ -425,7 +430,14 @@ export interface UpdateRecord {
    * Time at which the rolling update finished replacing tasks and its final monitor period began.
    */
   readonly watchedFromMs?: number;
+  /** Present while the update runs only its canary tasks. */
+  readonly canary?: CanaryRecord;
+  /** Reason why the leader has continued or rolled back the canary, with the figures. */
+  readonly verdict?: string;
 }
+
+/** Parts of a service before its canary update, which an old task needs besides `previous`. */
+export type CanaryRecord = Pick<ServiceRecord, 'networkIds' | 'ports' | 'hasHostOptions'>;
 
 /** Current execution of a job (Docker `JobStatus`). */
 export interface JobRecord {

@@ -1,0 +1,83 @@
+import {
+  type CanaryService,
+  canaryCountOf,
+  canaryTasksOf,
+  hasCanary,
+  isCanaryTask,
+  stopCanaries,
+} from '../objects/canary-updates.ts';
+import { restrictTaskPorts } from '../objects/service-access.ts';
+import { createTask } from '../objects/task-lifecycle.ts';
+import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import { isFinished, isLive } from '../state/task-states.ts';
+import { nodeOf, type Planning } from './reconcile-pass.ts';
+import { holdsSlot, isMisplaced } from './slots.ts';
+import { reasonToReplace, replaceTask } from './task-replacement.ts';
+
+/**
+ * Keeps the right number of canary tasks, each in the slot of an old task. Counts their failures.
+ * Call this after planning the old tasks.
+ */
+export function planCanaries(plan: Planning, service: CanaryService): void {
+  const { draft, pass } = plan;
+  const freeSlots = new Set<number>();
+  for (const task of draft.tasksOfService(service.id)) {
+    if (holdsSlot(task, service) && !isCanaryTask(task, service)) freeSlots.add(task.slot);
+  }
+  const count = canaryCountOf(service);
+  const canaries = canaryTasksOf(draft, service);
+  const kept = canaries
+    .filter((task) => freeSlots.has(task.slot) && !mustMove(plan, service, task))
+    .sort((a, b) => Number(isRunning(b)) - Number(isRunning(a)) || a.slot - b.slot)
+    .slice(0, count);
+  const surplus = canaries.filter((task) => !kept.includes(task));
+  stopCanaries(draft, surplus, pass.nowMs);
+  let failures = 0;
+  for (const task of kept) {
+    freeSlots.delete(task.slot);
+    if (reasonToReplace(plan, task) !== 'finished') continue;
+    if (task.isCountedFailure !== true) failures += 1;
+    const counted: TaskRecord = { ...task, isCountedFailure: true };
+    draft.save('tasks', counted);
+    replaceTask(plan, service, counted, 'finished');
+  }
+  // Scaling down prefers the highest slots, so the lowest slots last longest.
+  for (const slot of [...freeSlots].sort((a, b) => a - b).slice(0, count - kept.length)) {
+    if (!pass.takeCreation()) break;
+    createTask(draft, service, { slot }, pass);
+  }
+  // The replacement of an old task has the old spec, but must get the current restrictions.
+  restrictTaskPorts(draft, service, service);
+  if (failures === 0) return;
+  const update = { ...service.update, failures: service.update.failures + failures };
+  draft.save('services', { ...service, update, updatedAtMs: pass.nowMs });
+}
+
+/** Checks whether a canary has lost its node. That is no failure, and needs no restart policy. */
+function mustMove(plan: Planning, service: CanaryService, task: TaskRecord): boolean {
+  const reason = reasonToReplace(plan, task);
+  if (reason !== undefined) return reason !== 'finished';
+  return isLive(task) && isMisplaced(task, nodeOf(plan, task), service);
+}
+
+function isRunning({ status }: TaskRecord): boolean {
+  return status.state === 'running';
+}
+
+/**
+ * Updates {@link ServiceRecord.canaryTaskIds} in the transaction that creates the tasks. The nodes
+ * thus know a canary before its first connection.
+ */
+export function listCanaries({ draft, pass }: Planning, serviceId: string): void {
+  const service = draft.find('services', serviceId);
+  if (service === undefined || (!hasCanary(service) && service.canaryTaskIds === undefined)) return;
+  const { canaryTaskIds: known = [], ...rest } = service;
+  const listed = new Set(known);
+  const canaryTaskIds = [...draft.tasksOfService(serviceId)]
+    .filter((task) => !isFinished(task.status.state))
+    .filter((task) => isCanaryTask(task, service) || (listed.has(task.id) && !isLive(task)))
+    .map(({ id }) => id);
+  if (canaryTaskIds.length === known.length && canaryTaskIds.every((id) => listed.has(id))) return;
+  const list = canaryTaskIds.length === 0 ? {} : { canaryTaskIds };
+  draft.save('services', { ...rest, ...list, updatedAtMs: pass.nowMs });
+}
