@@ -59,6 +59,16 @@ export interface UpdateStatus {
   readonly StartedAt: string;
   readonly CompletedAt?: string;
   readonly Message: string;
+  /** Extension of weft. Present while the update runs only its canary tasks. */
+  readonly Canary?: CanaryStatus;
+}
+
+/** New tasks that run beside all old tasks of a service. */
+export interface CanaryStatus {
+  /** Share of the new connections that the canary tasks get together, from 0 to 1. */
+  readonly Share: number;
+  readonly DesiredTasks: number;
+  readonly TaskIDs: readonly string[];
 }
 
 export type UpdateState =

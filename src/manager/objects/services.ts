@@ -27,6 +27,13 @@ import { nameKey, recordKey } from '../state/record-keys.ts';
 import type { NetworkAddress, ServiceRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
+import {
+  applyCanary,
+  canaryTasksOf,
+  hasCanary,
+  stableServiceOf,
+  stopCanaries,
+} from './canary-updates.ts';
 import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
 import { admitHostOptions } from './host-config-rules.ts';
@@ -130,7 +137,7 @@ function addService(
 }
 
 /**
- * Replaces a service's spec and ends any update in progress. Tasks are replaced only if their
+ * Replaces a service's spec and ends any rolling update in progress. Tasks are replaced only if their
  * definition changed, not for a new replica count. A job starts a new execution.
  *
  * @param service - Current record in `draft`.
@@ -171,13 +178,14 @@ export function updateService(
     lastTaskVersion: Math.max(lastTaskVersion, taskVersion),
     previous: rollbackTargetOf(service),
   };
-  return saveChange(draft, service, context, withRegistryAuth(draft, record, registryAuth));
+  const staged = applyCanary(draft, service, record, context.nowMs);
+  return saveChange(draft, service, context, withRegistryAuth(draft, staged, registryAuth));
 }
 
 /**
  * Rolls a service back to its previous spec (swarmkit `controlapi/service.go`). A manual rollback
  * keeps the replaced spec as the new previous spec. An automatic rollback discards the replaced
- * spec, so it cannot repeat.
+ * spec, so it cannot repeat. The rollback of a canary keeps the current number of replicas.
  *
  * @param service - Current record in `draft`. The draft is unchanged if this function throws.
  * @throws {ManagerError} PRECONDITION without a previous spec, INVALID or NOT_FOUND if that spec
@@ -194,7 +202,9 @@ export function revertService(
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
   const { nowMs } = context;
-  const parts = claimParts(draft, service, previous.spec, context);
+  const { spec } = hasCanary(service) ? stableServiceOf(service) : previous;
+  const parts = claimParts(draft, service, spec, context);
+  if (hasCanary(service)) stopCanaries(draft, canaryTasksOf(draft, service), nowMs);
   const isManual = cause.kind === 'manual';
   const rollback: UpdateRecord = {
     state: 'rollback_started',

@@ -1,7 +1,9 @@
 import { isGlobal, isJob, replicasOf } from '../../core/service-spec.ts';
+import { hasCanary, isCanaryTask, stableServiceOf } from '../objects/canary-updates.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
+import { listCanaries, planCanaries } from './canary-tasks.ts';
 import { DeviceNodes } from './device-placement.ts';
 import { planJob } from './jobs.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
@@ -22,8 +24,26 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
     planJob(plan, recorded);
     return;
   }
-  const service = checkUpdateFailures(plan, recorded);
-  const slots = slotsOf(plan.draft.tasksOfService(service.id), service);
+  if (hasCanary(recorded)) {
+    const tasks = [...plan.draft.tasksOfService(recorded.id)];
+    const old = tasks.filter((task) => !isCanaryTask(task, recorded));
+    planSlots(plan, stableServiceOf(recorded), old, { rolls: false });
+    planCanaries(plan, recorded);
+  } else {
+    const service = checkUpdateFailures(plan, recorded);
+    planSlots(plan, service, plan.draft.tasksOfService(service.id), { rolls: true });
+  }
+  listCanaries(plan, recorded.id);
+}
+
+/** Gives each slot one task. Replaces outdated tasks only if `rolls` is true. */
+function planSlots(
+  plan: Planning,
+  service: ServiceRecord,
+  tasks: Iterable<TaskRecord>,
+  { rolls }: { readonly rolls: boolean },
+): void {
+  const slots = slotsOf(tasks, service);
   for (const slot of slots.values()) stopExtraTasks(plan, service, slot);
   const global = isGlobal(service.spec);
   const kept = global
@@ -37,7 +57,7 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
       replaceTask(plan, service, holder, reason);
     }
   }
-  rollUpdate(plan, service);
+  if (rolls) rollUpdate(plan, service);
   endRevived(plan, service);
   if (global) fillNodes(plan, service, slots);
   else fillReplicas(plan, service);
