@@ -1,6 +1,8 @@
 // Defines the tasks `npm run test:NAME`, which are too long for CI or need further downloads. This
 // file loads before any package is installed.
 import { spawnSync } from 'node:child_process';
+import { readdirSync } from 'node:fs';
+import { basename } from 'node:path';
 import { bundleWeft } from './bundle.mjs';
 import { installCnitool } from './cnitool.mjs';
 import { CURRENT_ENGINE, hasCurrentEngine } from './current-engine.mjs';
@@ -25,6 +27,8 @@ const PACKAGES_TIMEOUT_SECONDS = 1_800;
 const RUNTIME_TIMEOUT_SECONDS = 3_000;
 /** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
 const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
+/** Folder of the long tests of load balancing, scaling and floating addresses. */
+const BALANCING_TESTS = 'test/balancing';
 
 /** Tasks by name. A task takes the command line's arguments, and returns the exit status. */
 export const LONG_TESTS = {
@@ -86,6 +90,16 @@ export const LONG_TESTS = {
     process.env.WEFT_PROGRAM = await bundleWeft();
     const jobs = ['fresh-clusters', 'further-faults'].map((name) => ({
       files: [`test/doctor/${name}.ts`],
+      timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
+    }));
+    return await runTests([{ concurrency: 1, jobs }]);
+  },
+  balancing: async (names) => {
+    if (!installPrograms()) return 1;
+    process.env.WEFT_PROGRAM = await bundleWeft();
+    const all = readdirSync(BALANCING_TESTS).map((file) => basename(file, '.ts'));
+    const jobs = (names.length > 0 ? names : all).map((name) => ({
+      files: [`${BALANCING_TESTS}/${name}.ts`],
       timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
     }));
     return await runTests([{ concurrency: 1, jobs }]);

@@ -4,6 +4,12 @@
  */
 
 import { restrictionFinder } from '../../core/port-restrictions.ts';
+import {
+  POLICY_FIELDS,
+  policyLabel,
+  policyName,
+  readPolicies,
+} from '../../core/service-policies.ts';
 import { serviceRulesOf } from '../../core/traffic-rules.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { binarySize, goDuration } from './go-values.ts';
@@ -52,6 +58,7 @@ export function prettyService(
     section('Ports:', withFinalSpace(ports)),
     healthLines(container),
     ruleLines(spec),
+    policyLines(spec),
     '',
   ]);
 }
@@ -64,6 +71,15 @@ function ruleLines({ Labels }: ServiceSpec): Lines {
     trialAllowFrom !== undefined && ` On trial, allow from:\t${trialAllowFrom || 'any'}`,
     trialDenyFrom !== undefined && ` On trial, deny from:\t${trialDenyFrom || 'none'}`,
   ]);
+}
+
+function policyLines({ Labels = {} }: ServiceSpec): Lines {
+  const policies = readPolicies(Labels);
+  const fields = POLICY_FIELDS.filter((field) => policies[field] !== undefined);
+  return section(
+    'Policies:',
+    fields.map((field) => ` ${policyName(field)}:\t${Labels[policyLabel(field)]}`),
+  );
 }
 
 function modeLines({ Mode: mode }: ServiceSpec): Lines {
