@@ -42,6 +42,8 @@ export interface ServicePolicies {
   readonly replicas?: ReplicaRange;
   /** Number of open connections per task that autoscaling aims at. */
   readonly targetConnections?: number;
+  /** Time for which the load must stay lower before autoscaling removes tasks. */
+  readonly scaleDownDelayMs?: number;
   /** Share of new connections for the first tasks of an update, between 0 and 1. */
   readonly canaryShare?: number;
   /** Time after which a canary update decides by failures whether to continue. */
@@ -68,6 +70,8 @@ const WEIGHT_RULES_MAX = 100;
 /** Maximum number of tasks of an autoscaled service. */
 const REPLICAS_MAX = 10_000;
 const TARGET_CONNECTIONS_MAX = 1_000_000;
+/** Timeout of a SYN that starts the first task of a service, unless the service sets its own. */
+const FROM_ZERO_HOLD_MS = 30_000;
 const NODE_LABEL = /^(?:node\.labels\.)?([\w./-]+)$/;
 const WEIGHT_RULE = /^(slot|node|node\.labels\.[\w./-]+)=(\S+):(\d+)$/;
 const SWITCHES: ReadonlyMap<string, boolean> = new Map([
@@ -108,6 +112,7 @@ const POLICIES: { readonly [F in PolicyField]-?: Policy<Required<ServicePolicies
     expected: `a whole number from 1 to ${TARGET_CONNECTIONS_MAX}`,
     parse: (text) => parseInteger(text, 1, TARGET_CONNECTIONS_MAX),
   },
+  scaleDownDelayMs: durationPolicy('scale-down-delay', '5s', '24h'),
   canaryShare: { name: 'canary', expected: 'a share from 0.1% to 99%', parse: parseShare },
   canaryTimeMs: durationPolicy('canary-time', '1s', '168h'),
   rebalance: switchPolicy('rebalance'),
@@ -150,6 +155,11 @@ export function readPolicies(labels: Labels = {}): ServicePolicies {
 /** Checks whether a service's labels set any policy. */
 export function hasPolicies(labels: Labels | undefined): boolean {
   return Object.keys(readPolicies(labels)).length > 0;
+}
+
+/** Returns the time for which a SYN waits. A service that scales to zero holds SYNs by default. */
+export function holdMsOf({ holdMs, replicas }: ServicePolicies): number {
+  return holdMs ?? (replicas?.min === 0 ? FROM_ZERO_HOLD_MS : 0);
 }
 
 function durationPolicy(name: string, min: string, max: string): Policy<number> {

@@ -26,6 +26,7 @@ export interface PolicyFlags {
   readonly outlierDetection?: string;
   readonly hold?: string;
   readonly targetConnections?: string;
+  readonly scaleDownDelay?: string;
   readonly canary?: string;
   readonly canaryTime?: string;
   readonly rebalance?: boolean;
@@ -47,6 +48,7 @@ const FLAGS: Readonly<Partial<Record<PolicyField, readonly [value: string, help:
   outlierDetection: ['on|off', 'Eject backends whose connections fail (default: on)'],
   holdMs: ['duration', 'Let a new connection wait this long for a starting task'],
   targetConnections: ['n', 'Open connections per task at which a range of --replicas aims'],
+  scaleDownDelayMs: ['duration', 'Remove tasks after this time of lower load (default: 1m)'],
   canaryShare: ['percent', "Send this share of connections to an update's first tasks, and wait"],
   canaryTimeMs: ['duration', 'Continue or roll back a canary update by failures after this time'],
 };
@@ -95,6 +97,7 @@ export function withPolicies(spec: ServiceSpec, flags: PolicyFlags): ServiceSpec
     holdMs: flags.hold,
     replicas: isFixed ? NO_POLICY : replicas,
     targetConnections: flags.targetConnections,
+    scaleDownDelayMs: flags.scaleDownDelay,
     canaryShare: flags.canary,
     canaryTimeMs: flags.canaryTime,
     rebalance: rebalance === undefined ? undefined : rebalance ? 'on' : 'off',
@@ -110,6 +113,7 @@ export function withPolicies(spec: ServiceSpec, flags: PolicyFlags): ServiceSpec
   for (const [field, isUsed, needed] of [
     ['clientTimeoutMs', policies.balance === 'client', '--balance client'],
     ['targetConnections', policies.replicas !== undefined, 'a range, such as --replicas 0..10'],
+    ['scaleDownDelayMs', policies.replicas !== undefined, 'a range, such as --replicas 0..10'],
     ['canaryTimeMs', policies.canaryShare !== undefined, 'a share, such as --canary 10%'],
   ] as const) {
     if (isUsed || (given[field] ?? NO_POLICY) === NO_POLICY) continue;

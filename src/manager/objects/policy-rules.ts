@@ -58,6 +58,9 @@ export function checkPolicies(
       `the range has no target, expected --target-connections or the label ${policyLabel('targetConnections')}`,
     );
   }
+  if (policies.replicas?.min === 0 && policies.holdMs === 0) {
+    throw invalidPolicy('holdMs', 'the service scales to zero, expected time for a task to start');
+  }
   const added = changed.find((field) => policies[field] !== undefined);
   if (added !== undefined) {
     requireFeature(view.all('nodes'), 'balancing', `use the label ${policyLabel(added)}`);
