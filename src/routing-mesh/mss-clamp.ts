@@ -8,11 +8,9 @@ import {
   TCP_SYN,
 } from '../core/packet.ts';
 import { TCP_CHECKSUM_OFFSET } from './nat.ts';
+import { nextOption, OPTION_MSS } from './tcp-options.ts';
 
-// TCP option kinds, and the length of the MSS option (RFC 9293 section 3.1).
-const OPTION_END = 0;
-const OPTION_NONE = 1;
-const OPTION_MSS = 2;
+/** Length of the MSS option (RFC 9293 section 3.1). */
 const OPTION_MSS_BYTES = 4;
 
 /**
@@ -52,19 +50,9 @@ export function clampMss(
 /** Returns the offset of a TCP segment's MSS option, or 0 if it is missing or malformed. */
 function mssOption(view: DataView, packet: Packet): number {
   const end = packet.l4Start + packet.l4HeaderBytes;
-  let at = packet.l4Start + TCP_HEADER_BYTES_MIN;
-  while (at < end) {
-    const kind = view.getUint8(at);
-    if (kind === OPTION_END) return 0;
-    if (kind === OPTION_NONE) {
-      at += 1;
-      continue;
-    }
-    if (at + 2 > end) return 0;
-    const bytes = view.getUint8(at + 1);
-    if (bytes < 2 || at + bytes > end) return 0;
-    if (kind === OPTION_MSS) return bytes === OPTION_MSS_BYTES ? at : 0;
-    at += bytes;
+  let at = nextOption(view, packet.l4Start + TCP_HEADER_BYTES_MIN, end);
+  while (at !== 0 && view.getUint8(at) !== OPTION_MSS) {
+    at = nextOption(view, at + view.getUint8(at + 1), end);
   }
-  return 0;
+  return at !== 0 && view.getUint8(at + 1) === OPTION_MSS_BYTES ? at : 0;
 }

@@ -214,6 +214,7 @@ export class PacketPath {
     verdict.vtep.set(0, 0, 0, 0);
     verdict.vtepPort = 0;
     verdict.changed = false;
+    verdict.followUp = 'none';
   }
 
   #setKey(scope: number): void {

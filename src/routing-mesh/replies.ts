@@ -49,7 +49,7 @@ export function writeTcpReset(view: DataView, offset: number, packet: Packet): n
   if (!answerable || (packet.tcpFlags & TCP_RST) !== 0) return 0;
   copyMac(view, packet.start + 6, offset);
   copyMac(view, packet.start, offset + 6);
-  const tcp = beginSegment(view, offset, packet.family);
+  const tcp = beginSegment(view, offset, packet.family, TCP_HEADER_BYTES_MIN);
   const addressBytes = packet.family === 6 ? 16 : 4;
   for (let word = 0; word < addressBytes; word += 4) {
     view.setInt32(tcp - 2 * addressBytes + word, view.getInt32(packet.destinationStart + word));
@@ -58,7 +58,7 @@ export function writeTcpReset(view: DataView, offset: number, packet: Packet): n
   view.setUint16(tcp, packet.destinationPort);
   view.setUint16(tcp + 2, packet.sourcePort);
   writeResetNumbers(view, tcp, packet);
-  return finishSegment(view, offset, packet.family);
+  return finishSegment(view, offset, packet.family, TCP_HEADER_BYTES_MIN);
 }
 
 /**
@@ -75,56 +75,78 @@ export function writeEmptySegment(
   sequence: number,
   tcpFlags: number,
 ): number {
-  const family = key.source.isIpv4 ? 4 : 6;
-  const addressBytes = family === 6 ? 16 : 4;
-  const tcp = beginSegment(view, offset, family);
-  key.source.replaceAt(view, tcp - 2 * addressBytes, family);
-  key.destination.replaceAt(view, tcp - addressBytes, family);
-  view.setInt32(tcp, key.ports);
+  const tcp = beginSegmentOf(view, offset, key, TCP_HEADER_BYTES_MIN);
   view.setInt32(tcp + 4, sequence);
   view.setInt32(tcp + 8, 0);
   view.setUint16(tcp + 12, TCP_HEADER_LENGTH | tcpFlags);
-  return finishSegment(view, offset, family);
+  return finishSegment(view, offset, key.source.isIpv4 ? 4 : 6, TCP_HEADER_BYTES_MIN);
+}
+
+/**
+ * Writes the EtherType, the IP header and the ports of an empty TCP segment, with a zero window.
+ *
+ * @param tcpBytes - Size of the TCP header with its options.
+ * @returns the offset of the TCP header
+ */
+export function beginSegmentOf(
+  view: DataView,
+  offset: number,
+  key: FlowKey,
+  tcpBytes: number,
+): number {
+  const family = key.source.isIpv4 ? 4 : 6;
+  const addressBytes = family === 6 ? 16 : 4;
+  const tcp = beginSegment(view, offset, family, tcpBytes);
+  key.source.replaceAt(view, tcp - 2 * addressBytes, family);
+  key.destination.replaceAt(view, tcp - addressBytes, family);
+  view.setInt32(tcp, key.ports);
+  return tcp;
 }
 
 /**
  * Writes the EtherType and the IP header of an empty TCP segment, without the addresses. Returns
  * the offset of the TCP header, which the two addresses directly precede.
  */
-function beginSegment(view: DataView, offset: number, family: number): number {
+function beginSegment(view: DataView, offset: number, family: number, tcpBytes: number): number {
   const ip = offset + ETHERNET_HEADER_BYTES;
+  const tcp = ip + (family === 6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES_MIN);
+  view.setUint16(tcp + 14, 0); // Zero the window.
   view.setUint16(offset + 12, family === 6 ? ETHERTYPE_IPV6 : ETHERTYPE_IPV4);
   if (family === 6) {
     view.setUint32(ip, IPV6_VERSION);
-    view.setUint16(ip + 4, TCP_HEADER_BYTES_MIN);
+    view.setUint16(ip + 4, tcpBytes);
     view.setUint16(ip + 6, (PROTO_TCP << 8) | DEFAULT_TTL);
-    return ip + IPV6_HEADER_BYTES;
+    return tcp;
   }
   view.setUint16(ip, 0x4500);
-  view.setUint16(ip + 2, IPV4_HEADER_BYTES_MIN + TCP_HEADER_BYTES_MIN);
+  view.setUint16(ip + 2, IPV4_HEADER_BYTES_MIN + tcpBytes);
   view.setUint32(ip + 4, DO_NOT_FRAGMENT);
   view.setUint16(ip + 8, (DEFAULT_TTL << 8) | PROTO_TCP);
   view.setUint16(ip + IPV4_CHECKSUM_OFFSET, 0);
-  return ip + IPV4_HEADER_BYTES_MIN;
+  return tcp;
 }
 
-/** Writes the window and the checksums of an empty TCP segment. Returns the frame's size. */
-function finishSegment(view: DataView, offset: number, family: number): number {
+/** Writes the checksums of an empty TCP segment. Returns the frame's size. */
+export function finishSegment(
+  view: DataView,
+  offset: number,
+  family: number,
+  tcpBytes: number,
+): number {
   const ip = offset + ETHERNET_HEADER_BYTES;
   const tcp = ip + (family === 6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES_MIN);
   if (family !== 6) {
     const ipSum = sum16BigEndian(view, ip, IPV4_HEADER_BYTES_MIN);
     view.setUint16(ip + IPV4_CHECKSUM_OFFSET, ~ipSum & 0xffff);
   }
-  view.setUint32(tcp + 14, 0); // Zero the TCP window and checksum.
-  view.setUint16(tcp + 18, 0);
+  view.setUint32(tcp + TCP_CHECKSUM_OFFSET, 0); // Zero the checksum and the urgent pointer.
   // The pseudo-header's addresses directly precede the TCP header. Protocol and length are added
   // separately.
   const addressBytes = family === 6 ? 32 : 8;
-  const sum = sum16BigEndian(view, tcp - addressBytes, addressBytes + TCP_HEADER_BYTES_MIN);
-  const tcpSum = fold16(sum + PROTO_TCP + TCP_HEADER_BYTES_MIN);
+  const sum = sum16BigEndian(view, tcp - addressBytes, addressBytes + tcpBytes);
+  const tcpSum = fold16(sum + PROTO_TCP + tcpBytes);
   view.setUint16(tcp + TCP_CHECKSUM_OFFSET, ~tcpSum & 0xffff);
-  return tcp + TCP_HEADER_BYTES_MIN - offset;
+  return tcp + tcpBytes - offset;
 }
 
 /** Writes the sequence number, acknowledgment number, header length and flags of a TCP reset. */

@@ -75,6 +75,12 @@ export const MARK_CLIENT_FIN = 1;
 export const MARK_SERVER_FIN = 2;
 /** Flag bit of a flow whose backend has left the service. */
 export const MARK_GONE = 4;
+/** Flag bit of a flow whose backend has sent a reset that the client has not seen. */
+export const MARK_REFUSED = 8;
+/** Flag bit of a flow that was picked up in mid-stream, until its backend answers. */
+export const MARK_GUESSED = 16;
+/** Flag bit of a flow whose SYN was held, until its backend answers. */
+export const MARK_HELD = 32;
 const BOTH_FINS: number = MARK_CLIENT_FIN | MARK_SERVER_FIN;
 const EVENTFUL: number = TCP_SYN | TCP_FIN | TCP_RST;
 
@@ -90,7 +96,11 @@ export function opensConnection(tcpFlags: number): boolean {
  */
 export function isSettledStatus(status: number): boolean {
   const state = status & 0xff;
-  return state !== FLOW_SYN_SENT && state !== FLOW_CLOSING && ((status >>> 8) & MARK_GONE) === 0;
+  return (
+    state !== FLOW_SYN_SENT &&
+    state !== FLOW_CLOSING &&
+    ((status >>> 8) & (MARK_GONE | MARK_REFUSED)) === 0
+  );
 }
 
 /**

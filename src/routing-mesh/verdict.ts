@@ -1,4 +1,6 @@
 import { AddressWords } from '../core/address-words.ts';
+import { ClientSegment } from './client-segment.ts';
+import { FlowKey } from './flow-key.ts';
 
 /**
  * Pseudo-VNI of the host interface, used for published ports and the host's own traffic. Every
@@ -38,8 +40,32 @@ export type MeshDrop =
   | 'no-port';
 
 /**
- * Result of the routing mesh for one packet. The object is reused, and each call sets every field.
+ * Work that remains once the rules have allowed a packet:
+ * - `retry`: the packet is a reset that refuses a SYN; keep it from the client, and repeat the SYN
+ * - `search`: likewise for a mid-stream segment that went to the wrong backend
+ * - `discard`: the packet is a further reset of that backend; keep it from the client
+ * - `hold`: no backend can take the SYN or datagram, and the service holds its clients
+ * - `hold-again`: likewise for a SYN that was held before
+ * - `accepted`: a backend has accepted the connection of a held SYN
  */
+export type FollowUp = 'none' | 'retry' | 'search' | 'discard' | 'hold' | 'hold-again' | 'accepted';
+
+/** Reason for which a held SYN passes the mesh again: another try, or the end of its time. */
+export type Release = 'none' | 'try' | 'expired';
+
+/** Client that a {@link FollowUp} concerns. The object is reused. */
+export class FollowedClient {
+  /** Key of the client's packets before NAT. */
+  readonly key: FlowKey = new FlowKey();
+  readonly segment: ClientSegment = new ClientSegment();
+  /** Service that holds the client, and its maximum time. Valid only for a hold. */
+  serviceId = '';
+  holdMs = 0;
+  /** True if backends have refused the held SYN, false if the service has no backend. */
+  isRefused = false;
+}
+
+/** Result of the routing mesh for one packet. The object is reused. */
 export class Verdict {
   kind: VerdictKind = 'pass';
   dropReason: MeshDrop = 'none';
@@ -55,6 +81,9 @@ export class Verdict {
   vtepPort = 0;
   /** True if NAT rewrote the frame's bytes and its parsed headers. */
   changed = false;
+  followUp: FollowUp = 'none';
+  /** Valid unless {@link Verdict.followUp} is `none`. */
+  readonly client: FollowedClient = new FollowedClient();
 }
 
 /** Overlay destination of a packet from the host. The object is reused for every frame. */

@@ -1,0 +1,118 @@
+import { type Packet, TCP_ACK, TCP_HEADER_BYTES_MIN, TCP_SYN } from '../core/packet.ts';
+import type { FlowKey } from './flow-key.ts';
+import { beginSegmentOf, finishSegment, TCP_RESET_FRAME_BYTES_MAX } from './replies.ts';
+import {
+  nextOption,
+  OPTION_MSS,
+  OPTION_NONE,
+  OPTION_SACK_PERMITTED,
+  OPTION_TIMESTAMPS,
+  OPTION_WINDOW_SCALE,
+} from './tcp-options.ts';
+
+// First two bytes of each kept option: its kind and its length.
+const MSS: number = (OPTION_MSS << 8) | 4;
+const WINDOW_SCALE: number = (OPTION_WINDOW_SCALE << 8) | 3;
+const SACK_PERMITTED: number = (OPTION_SACK_PERMITTED << 8) | 2;
+const TIMESTAMPS: number = (OPTION_TIMESTAMPS << 8) | 10;
+/** Size of the kept options, in the order in which Linux sends them. */
+const OPTIONS_BYTES = 20;
+const PADDING: number = OPTION_NONE * 0x0101_0101;
+/** Maximum size of a frame from {@link ClientSegment.write}. */
+export const CLIENT_SEGMENT_BYTES_MAX: number = TCP_RESET_FRAME_BYTES_MAX + OPTIONS_BYTES;
+
+// Bits of `ClientSegment.traits`. The flow table stores these numbers: never renumber them.
+const SCALE_BITS = 0x0f;
+const HAS_SCALE = 0x10;
+const HAS_SACK = 0x20;
+/** Flags ECE, CWR and AE, at their positions in the TCP header (RFC 3168, RFC 9768). */
+const ECN_FLAGS = 0x01c0;
+const HAS_TIMESTAMP = 0x0200;
+const IS_SYN = 0x0400;
+
+/** Maximum amount of data that a SYN can carry, as with TCP Fast Open. */
+const SYN_DATA_BYTES_MAX = 0xffff;
+
+/**
+ * Summary of the TCP segment that opened a flow, small enough for the flow's entry. Any packet
+ * thread can thus repeat the segment to another backend. The object is reused.
+ *
+ * A repeated SYN loses its data and its unknown options. The client then falls back to plain TCP,
+ * as it does for a server without Fast Open or Multipath TCP.
+ */
+export class ClientSegment {
+  sequence = 0;
+  /** Timestamp of a SYN, or acknowledgment number of any other segment. */
+  stamp = 0;
+  /** MSS in the high 16 bits, or 0 without that option. Window in the low 16 bits. */
+  sizes = 0;
+  traits = 0;
+
+  /** Summarizes a TCP packet. */
+  read(view: DataView, { l4Start, l4HeaderBytes, tcpFlags }: Packet): void {
+    this.sequence = view.getInt32(l4Start + 4);
+    this.stamp = view.getInt32(l4Start + 8);
+    this.sizes = view.getUint16(l4Start + 14);
+    this.traits = 0;
+    if ((tcpFlags & (TCP_SYN | TCP_ACK)) !== TCP_SYN) return;
+    this.traits = IS_SYN | (view.getUint16(l4Start + 12) & ECN_FLAGS);
+    const end = l4Start + l4HeaderBytes;
+    let at = nextOption(view, l4Start + TCP_HEADER_BYTES_MIN, end);
+    for (; at !== 0; at = nextOption(view, at + view.getUint8(at + 1), end)) {
+      this.#readOption(view, at);
+    }
+  }
+
+  /** Checks whether the segment is a SYN that the acknowledgment number of a reset covers. */
+  isSynOf(acknowledged: number): boolean {
+    const dataBytes = (acknowledged - this.sequence - 1) | 0;
+    return (this.traits & IS_SYN) !== 0 && dataBytes >= 0 && dataBytes <= SYN_DATA_BYTES_MAX;
+  }
+
+  /**
+   * Writes the SYN again, or a keepalive in place of any other segment. Only the host that has the
+   * connection acknowledges a keepalive (RFC 9293 section 3.8.4). Leaves the MACs to the caller.
+   *
+   * @param offset - Start of a buffer of {@link CLIENT_SEGMENT_BYTES_MAX} bytes.
+   * @returns the number of bytes of the frame
+   */
+  write(view: DataView, offset: number, key: FlowKey): number {
+    const isSyn = (this.traits & IS_SYN) !== 0;
+    const tcpBytes = TCP_HEADER_BYTES_MIN + (isSyn ? OPTIONS_BYTES : 0);
+    const tcp = beginSegmentOf(view, offset, key, tcpBytes);
+    const flags = isSyn ? TCP_SYN | (this.traits & ECN_FLAGS) : TCP_ACK;
+    view.setInt32(tcp + 4, isSyn ? this.sequence : this.sequence - 1);
+    view.setInt32(tcp + 8, isSyn ? 0 : this.stamp);
+    view.setUint16(tcp + 12, ((tcpBytes / 4) << 12) | flags);
+    view.setUint16(tcp + 14, this.sizes & 0xffff);
+    if (isSyn) this.#writeOptions(view, tcp + TCP_HEADER_BYTES_MIN);
+    return finishSegment(view, offset, key.source.isIpv4 ? 4 : 6, tcpBytes);
+  }
+
+  #readOption(view: DataView, at: number): void {
+    const head = view.getUint16(at);
+    if (head === MSS) this.sizes = (view.getUint16(at + 2) << 16) | (this.sizes & 0xffff);
+    else if (head === SACK_PERMITTED) this.traits |= HAS_SACK;
+    else if (head === WINDOW_SCALE) {
+      this.traits |= HAS_SCALE | Math.min(view.getUint8(at + 2), SCALE_BITS);
+    } else if (head === TIMESTAMPS) {
+      this.traits |= HAS_TIMESTAMP;
+      this.stamp = view.getInt32(at + 2);
+    }
+  }
+
+  #writeOptions(view: DataView, at: number): void {
+    const { traits, sizes } = this;
+    for (let word = 0; word < OPTIONS_BYTES; word += 4) view.setInt32(at + word, PADDING);
+    if (sizes >>> 16 !== 0) view.setInt32(at, (MSS << 16) | (sizes >>> 16));
+    if ((traits & HAS_SACK) !== 0) view.setUint16(at + 4, SACK_PERMITTED);
+    if ((traits & HAS_TIMESTAMP) !== 0) {
+      view.setUint16(at + 6, TIMESTAMPS);
+      view.setInt32(at + 8, this.stamp);
+      view.setInt32(at + 12, 0);
+    }
+    if ((traits & HAS_SCALE) === 0) return;
+    view.setUint16(at + 17, WINDOW_SCALE);
+    view.setUint8(at + 19, traits & SCALE_BITS);
+  }
+}
