@@ -3,7 +3,16 @@ import type { WeftCommand } from './common/command.ts';
 import { isBoolean, SuggestingOption, type Word } from './common/flag-words.ts';
 
 /** Kinds of objects whose names the agent knows. */
-const OBJECT_KINDS = ['service', 'node', 'network', 'stack', 'secret', 'config'] as const;
+const OBJECT_KINDS = [
+  'service',
+  'node',
+  'network',
+  'stack',
+  'secret',
+  'config',
+  'address',
+  'pool',
+] as const;
 export type ObjectKind = (typeof OBJECT_KINDS)[number];
 
 /** Word that the shell may offer, with its description. */

@@ -1,3 +1,4 @@
+import { isIpAddress } from '../core/ip.ts';
 import { HttpClient } from '../io/http-client.ts';
 import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { agentAddress } from './common/agent-client.ts';
@@ -16,6 +17,13 @@ const NAMES_TIMEOUT_MS = 3_000;
  * any character, so other names are not offered.
  */
 const PLAIN_NAME = /^\w[\w.-]*$/;
+
+/** Paths of the lists that are not named after their kind. */
+const LIST_PATHS: Readonly<Partial<Record<ObjectKind, string>>> = {
+  stack: '/services',
+  address: '/weft/addresses',
+  pool: '/weft/address-pools',
+};
 
 /**
  * Returns the function that defines `weft completion`.
@@ -59,17 +67,21 @@ async function readNames(
     const address = agentAddress(host, terminal.env, await localSocket(terminal, host));
     const http = new HttpClient(address, { peerName: 'the weft agent' });
     const signal = AbortSignal.timeout(NAMES_TIMEOUT_MS);
-    objects = await http.json('GET', kind === 'stack' ? '/services' : `/${kind}s`, { signal });
+    objects = await http.json('GET', LIST_PATHS[kind] ?? `/${kind}s`, { signal });
   } catch {
     return []; // An error message would garble the line that the user is typing.
   }
   const names = (Array.isArray(objects) ? objects : []).map((object) => nameOf(kind, object) ?? '');
-  return [...new Set(names)].filter((name) => PLAIN_NAME.test(name)).sort();
+  return [...new Set(names)].filter((name) => PLAIN_NAME.test(name) || isIpAddress(name)).sort();
 }
 
-function nameOf(kind: ObjectKind, object: Service & Node & Network): string | undefined {
+function nameOf(
+  kind: ObjectKind,
+  object: Service & Node & Network & { readonly Address?: string },
+): string | undefined {
   if (kind === 'stack') return object.Spec?.Labels?.[NAMESPACE_LABEL];
-  if (kind === 'network') return object.Name;
+  if (kind === 'address') return object.Address;
+  if (kind === 'network' || kind === 'pool') return object.Name;
   if (kind !== 'node') return object.Spec?.Name;
   const hostname = object.Description?.Hostname ?? '';
   return PLAIN_NAME.test(hostname) ? hostname : object.ID;

@@ -107,6 +107,7 @@ test('the manager queues only a limited number of task log requests for one node
       gossip: undefined,
       gossipKeys: undefined,
       recovery: undefined,
+      addresses: [],
     }),
     onEnd: () => {
       ends += 1;

@@ -29,11 +29,13 @@ interface PortRange {
  * `*:8080-8082->80-82/tcp`, or `127.0.0.1:53->53/udp (from=127.0.0.2)` for a restricted port.
  *
  * @param spec - Spec of the service, with the restrictions.
+ * @param floating - Floating addresses of the service, which take the place of `*`.
  */
 export function formatPorts(
   ports: readonly PortConfig[],
   mode: 'ingress' | 'host',
   spec: PublishingSpec = {},
+  floating: readonly string[] = [],
 ): string {
   const restrictionOf = restrictionFinder(spec);
   const ranges: PortRange[] = []; // The list is BOUNDED by the number of published ports.
@@ -64,11 +66,14 @@ export function formatPorts(
     }
   }
   return ranges
-    .map((range) => {
+    .flatMap((range) => {
       const published = formatRange(range.published, range.published + range.length - 1);
       const target = formatRange(range.target, lastTarget(range));
       const limits = range.limits === '' ? '' : ` (${range.limits})`;
-      return `${range.address}:${published}->${target}/${range.protocol}${limits}`;
+      const isFloating = range.address === '*' && floating.length > 0;
+      return (isFloating ? floating.map(inBrackets) : [range.address]).map(
+        (address) => `${address}:${published}->${target}/${range.protocol}${limits}`,
+      );
     })
     .join(', ');
 }
@@ -80,8 +85,11 @@ function describeRestriction(
   const [only = '', ...others] = restriction.on;
   if (others.length > 0 || !isIpAddress(only))
     return { address: '*', limits: formatRestriction(restriction) };
-  const address = only.includes(':') ? `[${only}]` : only;
-  return { address, limits: formatRestriction({ ...restriction, on: [] }) };
+  return { address: inBrackets(only), limits: formatRestriction({ ...restriction, on: [] }) };
+}
+
+function inBrackets(address: string): string {
+  return address.includes(':') ? `[${address}]` : address;
 }
 
 function lastTarget({ target, length, step = 0 }: PortRange): number {

@@ -172,7 +172,12 @@ function serviceRow(
     Image: imageOf(service.Spec?.TaskTemplate, options.trunc),
     Mode: modeOf(service.Spec),
     Name: service.Spec?.Name ?? '',
-    Ports: formatPorts(service.Endpoint?.Ports ?? [], 'ingress', service.Spec),
+    Ports: formatPorts(
+      service.Endpoint?.Ports ?? [],
+      'ingress',
+      service.Spec,
+      service.Endpoint?.FloatingAddresses,
+    ),
     Replicas: formatReplicas(service, status),
   };
 }

@@ -1,6 +1,7 @@
 import { usageError } from '../common/cli-error.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import type { Pair } from '../common/values.ts';
+import { type AddressFlags, withAddresses } from './address-flags.ts';
 import { type ContainerFlags, withContainerFlags, withLogDriver } from './container-flags.ts';
 import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
 import { changeEnvironment } from './environment-flags.ts';
@@ -17,6 +18,7 @@ export const RUNTIME_LABEL = 'weft.runtime';
 /** Parsed flags of `service create`. Durations are in nanoseconds. */
 export interface CreateFlags
   extends ModeFlags,
+    AddressFlags,
     PolicyFlags,
     ResourceFlags,
     ContainerFlags,
@@ -83,7 +85,7 @@ export function toServiceSpec(flags: CreateFlags, context: SpecContext): Service
     Mode: toMode(flags),
     EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports },
   };
-  return withPolicies(withRollout(spec, flags), flags);
+  return withAddresses(withPolicies(withRollout(spec, flags), flags), flags);
 }
 
 function checkFlags(flags: CreateFlags): void {

@@ -1,5 +1,6 @@
 import { Hono } from 'hono';
 import { answerErrors, limitBody } from '../http/http-errors.ts';
+import { addressRoutes } from './address-routes.ts';
 import type { ApiContext } from './api-context.ts';
 import { contentRoutes } from './content-routes.ts';
 import { dryRunRoutes } from './dry-run.ts';
@@ -43,6 +44,7 @@ export function managerApi(context: ApiContext): Hono {
   contentRoutes(routes, context, 'config');
   eventRoutes(routes, context);
   gossipRoutes(routes, context);
+  addressRoutes(routes, context);
   dryRunRoutes(routes, context);
   const app = new Hono();
   answerErrors(app, context.log);

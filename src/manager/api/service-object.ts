@@ -65,7 +65,10 @@ export function serviceObject(
  */
 function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint {
   const { spec, ports, vips, networkIds } = service;
-  if (ports.length + vips.length === 0) return { Spec: {} };
+  const floating = service.addresses && {
+    FloatingAddresses: service.addresses.map(({ address }) => address),
+  };
+  if (ports.length + vips.length === 0) return { Spec: {}, ...floating };
   return withoutZeros({
     Spec: spec.EndpointSpec === undefined ? {} : engineEndpointSpec(spec.EndpointSpec),
     Ports: ports,
@@ -77,6 +80,7 @@ function endpoint(state: ClusterState, service: ServiceRecord): ServiceEndpoint 
       const answering = first?.subnet6 === undefined ? addresses.slice(0, 1) : addresses;
       return answering.map((Addr) => ({ NetworkID: vip.networkId, Addr }));
     }),
+    ...floating,
   });
 }
 

@@ -10,6 +10,7 @@ import { parseFilters, passes, passesSwarmLabels } from '../http/query-filters.t
 import { parseDockerBody } from '../http/request-body.ts';
 import { accessWarnings } from '../objects/access-warnings.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
+import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
 import {
@@ -149,7 +150,12 @@ function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRec
   const ignored = newDriverOptions(service.spec, service.previous?.spec).map(
     (name) => `the driver option ${name} of a network attachment has no effect`,
   );
-  return [...ignored, ...runtimeWarnings(view, service), ...accessWarnings(view, service, before)];
+  return [
+    ...ignored,
+    ...runtimeWarnings(view, service),
+    ...accessWarnings(view, service, before),
+    ...floatingWarnings(service, before),
+  ];
 }
 
 function runtimeWarnings(view: StateView, service: ServiceRecord): string[] {
@@ -210,12 +216,13 @@ async function heldPorts(
 ): Promise<HeldPorts> {
   const { portHolders, state } = context;
   const ingress = (spec.EndpointSpec?.Ports ?? []).filter(isIngressPort);
-  const mine = new Set(previous?.ports.map(portName));
+  const mine = new Set(previous && nodePorts(previous).map(portName));
   const isNew = ingress.some((port) => port.PublishedPort === 0 || !mine.has(portName(port)));
-  if (portHolders === undefined || !isNew) return { requested: [], automatic: new Set() };
+  if (portHolders === undefined || !isNew || wantsOwnAddresses(spec, previous))
+    return { requested: [], automatic: new Set() };
   // Skip ports that other services already publish. Port allocation reports those conflicts later,
   // with the other service's name.
-  const published = new Set([...state.all('services')].flatMap(({ ports }) => ports.map(portName)));
+  const published = new Set([...state.all('services')].flatMap(nodePorts).map(portName));
   const requested = ingress
     .filter((port) => port.PublishedPort !== 0)
     .map(portName)

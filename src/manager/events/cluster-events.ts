@@ -7,7 +7,14 @@ import type { ContentRecord, NetworkRecord, NodeRecord, ServiceRecord } from '..
  * Kinds of objects that produce Docker events. As in Docker, tasks produce no events, because they
  * change too often.
  */
-export type EventKind = 'node' | 'service' | 'network' | 'secret' | 'config';
+export type EventKind =
+  | 'node'
+  | 'service'
+  | 'network'
+  | 'secret'
+  | 'config'
+  | 'address'
+  | 'address-pool';
 
 /** Event that reports a change of a cluster object (Docker `EventMessage`). */
 export interface ClusterEvent {
@@ -50,8 +57,33 @@ export function clusterEvents(changes: readonly StoreEvent[], nowMs: number): Cl
     const actor = mapper.describe(before, after);
     if (actor === undefined) return [];
     const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update';
-    return [message(mapper.kind, action, actor, nowMs)];
+    const event = message(mapper.kind, action, actor, nowMs);
+    if (table !== 'services') return [event];
+    return [
+      event,
+      ...addressEvents(
+        before as ServiceRecord | undefined,
+        after as ServiceRecord | undefined,
+        nowMs,
+      ),
+    ];
   });
+}
+
+/** Lists the events of the floating addresses that a service has lost or gained. */
+function addressEvents(
+  before: ServiceRecord | undefined,
+  after: ServiceRecord | undefined,
+  nowMs: number,
+): ClusterEvent[] {
+  const onlyIn = (action: ClusterEvent['Action'], one?: ServiceRecord, other?: ServiceRecord) =>
+    (one?.addresses ?? [])
+      .filter(({ address }) => !other?.addresses?.some((entry) => entry.address === address))
+      .map(({ address: id }) => {
+        const attributes = { name: id, service: one?.spec.Name ?? '' };
+        return message('address', action, { id, attributes }, nowMs);
+      });
+  return [...onlyIn('remove', before, after), ...onlyIn('create', after, before)];
 }
 
 /**
@@ -112,6 +144,8 @@ const EVENT_MAPPERS: Readonly<Partial<Record<TableName, EventMapper>>> = {
   networks: eventMapper<NetworkRecord>('network', (network) => network.name, noChanges),
   secrets: eventMapper('secret', nameOfContent, noChanges),
   configs: eventMapper('config', nameOfContent, noChanges),
+  addresses: eventMapper('address', ({ id }) => id, noChanges),
+  'address-pools': eventMapper('address-pool', ({ id }) => id, noChanges),
 };
 
 /**

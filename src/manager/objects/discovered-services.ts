@@ -279,7 +279,7 @@ function portProblem(
     return `${text}: service ${name} already maps it to port ${known.TargetPort}`;
   }
   if (nodeNetworkOf(draft).isRemoved === true) return `${text}: no ingress network is present`;
-  const owner = portOwner(draft, port, service?.id);
+  const owner = service?.addresses === undefined ? portOwner(draft, port, service?.id) : undefined;
   if (owner !== undefined)
     return `${text}: service ${owner.service.spec.Name} already publishes it`;
   return count < PORTS_MAX ? undefined : `${text}: service ${name} has ${PORTS_MAX} ports already`;

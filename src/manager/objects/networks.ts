@@ -24,6 +24,7 @@ import {
   describeIpamError,
   releaseNetwork,
 } from './addresses.ts';
+import { floatingRoutes } from './floating-index.ts';
 import {
   moveNodes,
   nodeNetworkOf,
@@ -85,7 +86,7 @@ export function createNetwork(
     updatedAtMs: context.nowMs,
     name,
     spec,
-    ...claimOrRefuse(draft, id, spec, context.hostRoutes),
+    ...claimOrRefuse(draft, id, spec, [...context.hostRoutes, ...floatingRoutes(draft)]),
     ingress: isFirstIngress || replacesIngress,
   };
   draft.put(nameKey('networks', name), id);

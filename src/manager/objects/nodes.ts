@@ -8,6 +8,7 @@ import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { occupiesNode } from '../state/task-states.ts';
 import { releaseAddresses } from './addresses.ts';
+import { requireNotFloating } from './floating-index.ts';
 import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
@@ -36,7 +37,7 @@ export interface JoinContext {
  * @throws {ManagerError} INVALID if the advertised address is malformed or the ingress network is
  *   full
  * @throws {ManagerError} PRECONDITION if the address family differs from that of the other nodes,
- *   or if the node or a manager advertises a loopback address
+ *   if the node or a manager advertises a loopback address, or if the address is a floating one
  * @throws {ManagerError} UNAUTHENTICATED if another node has the same key, which indicates a
  *   replayed request
  */
@@ -44,6 +45,7 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
   const advertised = parseAdvertiseAddress(request.advertiseAddress);
   requireReachable(draft, advertised);
   requireFamily(draft, advertised);
+  requireNotFloating(draft, formatIp(advertised));
   const { id, certifiedKey, nowMs } = context;
   requireOwnKey(draft, certifiedKey);
   const node: NodeRecord = {

@@ -9,6 +9,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import { publishedPortKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
+import { isNodePort } from './floating-index.ts';
 
 /**
  * Minimum port number for a published port that is assigned automatically (swarmkit
@@ -35,12 +36,13 @@ export function portName(port: Pick<PortConfig, 'Protocol' | 'PublishedPort'>): 
  *
  * @param view - Cluster state, with the ports of other services.
  * @param request - `previous` is the current service during an update. `avoid` lists ports that
- *   host processes use.
+ *   host processes use. `addresses` lists the service's floating addresses, where its ingress
+ *   ports conflict with no other service.
  * @throws {ManagerError} INVALID if a port appears twice or another service publishes it
  */
 export function resolvePorts(
   view: StateView,
-  request: {
+  request: Pick<ServiceRecord, 'addresses'> & {
     readonly spec: ServiceSpec;
     readonly previous: Pick<ServiceRecord, 'id' | 'ports'> | undefined;
     readonly avoid: ReadonlySet<PortName>;
@@ -58,7 +60,7 @@ export function resolvePorts(
       throw invalid('EndpointSpec: duplicate published ports provided', 'EndpointSpec.Ports');
     }
     mine.add(name);
-    refuseIfTaken(port, taken.get(name) ?? []);
+    if (isNodePort(request, port)) refuseIfTaken(port, taken.get(name) ?? []);
   }
   return requested.map((port) => {
     if (port.PublishedPort !== 0 || !isIngressPort(port)) return port;
@@ -69,6 +71,8 @@ export function resolvePorts(
       before?.PublishedPort ??
       lowestFree((name) => mine.has(name) || avoid.has(name) || taken.has(name), port.Protocol);
     const resolved = { ...port, PublishedPort };
+    // Another service may have taken the kept number while this service had floating addresses.
+    if (isNodePort(request, port)) refuseIfTaken(resolved, taken.get(portName(resolved)) ?? []);
     mine.add(portName(resolved));
     return resolved;
   });
@@ -83,12 +87,12 @@ export function claimPorts(
   next: ServiceRecord,
   previous: ServiceRecord | undefined,
 ): void {
-  const wanted = new Set(next.ports.filter(isIngressPort).map(portName));
-  for (const port of previous?.ports.filter(isIngressPort) ?? []) {
+  const wanted = new Set(reservedPorts(next).map(portName));
+  for (const port of reservedPorts(previous)) {
     if (!wanted.has(portName(port)))
       draft.delete(publishedPortKey(port.Protocol, port.PublishedPort));
   }
-  for (const port of next.ports.filter(isIngressPort)) {
+  for (const port of reservedPorts(next)) {
     const key = publishedPortKey(port.Protocol, port.PublishedPort);
     if (draft.get(key) !== next.id) draft.put(key, next.id);
   }
@@ -96,9 +100,14 @@ export function claimPorts(
 
 /** Releases a service's ingress ports. */
 export function releasePorts(draft: Draft, service: ServiceRecord): void {
-  for (const port of service.ports.filter(isIngressPort)) {
+  for (const port of reservedPorts(service)) {
     draft.delete(publishedPortKey(port.Protocol, port.PublishedPort));
   }
+}
+
+/** Lists the ingress ports that a service has on every node. */
+function reservedPorts(service: ServiceRecord | undefined): PortConfig[] {
+  return service?.ports.filter((port) => isIngressPort(port) && isNodePort(service, port)) ?? [];
 }
 
 function isSameTarget(a: PortConfig, b: PortConfig): boolean {
@@ -110,7 +119,7 @@ function isSameTarget(a: PortConfig, b: PortConfig): boolean {
  * host-mode port, because the scheduler places their tasks on different nodes.
  */
 function refuseIfTaken(port: PortConfig, owners: readonly PortOwner[]): void {
-  const owner = owners.find(({ other }) => isConflict(port, other));
+  const owner = owners.find((one) => isConflict(port, one));
   if (owner === undefined) return;
   const { service, other } = owner;
   const how = isIngressPort(other) ? 'as an ingress port' : 'as a host-published port';
@@ -129,17 +138,17 @@ export function portOwner(
   for (const service of view.all('services')) {
     if (service.id === ownId) continue;
     const other = service.ports.find((candidate) => portName(candidate) === portName(port));
-    if (other !== undefined && isConflict(port, other)) return { service, other };
+    if (other !== undefined && isConflict(port, { service, other })) return { service, other };
   }
   return undefined;
 }
 
 /**
- * Checks whether two services' uses of the same published port conflict. Only two host-mode ports
- * can coexist.
+ * Checks whether two services' uses of the same published port conflict on the nodes' own addresses.
+ * Only two host-mode ports can coexist there.
  */
-function isConflict(port: PortConfig, other: PortConfig): boolean {
-  return isIngressPort(port) || isIngressPort(other);
+function isConflict(port: PortConfig, { service, other }: PortOwner): boolean {
+  return isNodePort(service, other) && (isIngressPort(port) || isIngressPort(other));
 }
 
 /**

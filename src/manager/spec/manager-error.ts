@@ -45,6 +45,8 @@ export type ObjectKind =
   | 'task'
   | 'secret'
   | 'config'
+  | 'address'
+  | 'address pool'
   | 'log request'
   | 'gossip key';
 

@@ -42,6 +42,8 @@ export class ClusterState implements StateView {
     configs: new Map(),
     labelled: new Map(),
     leases: new Map(),
+    addresses: new Map(),
+    'address-pools': new Map(),
   };
   /**
    * Store revision of the last transaction that changed each table, such as `nodes` or `services`.

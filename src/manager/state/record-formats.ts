@@ -1,5 +1,6 @@
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
+import { withHiddenPorts, withRevealedPorts } from './floating-records.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';
 import { withApiSpelling, withStoredSpelling } from './stored-spelling.ts';
 
@@ -38,9 +39,9 @@ export class RecordFormats {
   read(key: string, value: Json): Json {
     const steps = this.#stepsOf(key);
     const { value: migrated, found } = migrate(value, VERSION_FIELD, steps);
-    if (found === 1 && steps.length === 0) return withApiSpelling(tableOfKey(key), value);
+    if (found === 1 && steps.length === 0) return fromStored(tableOfKey(key), value);
     const { [VERSION_FIELD]: _, ...record } = migrated as { readonly [name: string]: Json };
-    return withApiSpelling(tableOfKey(key), record);
+    return fromStored(tableOfKey(key), record);
   }
 
   /**
@@ -49,7 +50,7 @@ export class RecordFormats {
    */
   write(key: string, value: Json): Json {
     const version = latestVersion(this.#stepsOf(key));
-    const record = withStoredSpelling(tableOfKey(key), value);
+    const record = toStored(tableOfKey(key), value);
     if (version === 1) return record;
     return { ...(record as { readonly [name: string]: Json }), [VERSION_FIELD]: version };
   }
@@ -58,4 +59,12 @@ export class RecordFormats {
     const table = tableOfKey(key);
     return (table && this.#migrations[table]) ?? [];
   }
+}
+
+function fromStored(table: TableName | undefined, record: Json): Json {
+  return withApiSpelling(table, table === 'services' ? withRevealedPorts(record) : record);
+}
+
+function toStored(table: TableName | undefined, record: Json): Json {
+  return withStoredSpelling(table, table === 'services' ? withHiddenPorts(record) : record);
 }

@@ -1,5 +1,6 @@
 import type { AddressSpaceState } from '../../ipam/address-space.ts';
 import type { PoolState } from '../../ipam/pool.ts';
+import type { FloatingPoolRecord, SharedAddressRecord } from './floating-records.ts';
 import type {
   AuthorityRecord,
   ClusterRecord,
@@ -29,6 +30,8 @@ export interface Tables {
   readonly configs: ConfigRecord;
   readonly labelled: DiscoveredRecord;
   readonly leases: LeaseRecord;
+  readonly addresses: SharedAddressRecord;
+  readonly 'address-pools': FloatingPoolRecord;
 }
 /** Name of a table in the cluster store, which is also the prefix of the table's keys. */
 export type TableName = keyof Tables;
@@ -41,6 +44,8 @@ const TABLE_NAMES: readonly TableName[] = [
   'configs',
   'labelled',
   'leases',
+  'addresses',
+  'address-pools',
 ];
 /** Cluster store tables whose objects have unique names. */
 export type NamedTable = 'networks' | 'services' | 'secrets' | 'configs';

@@ -1,0 +1,161 @@
+import type { Command, Option } from 'commander';
+import type { FloatingAddress, FloatingPool } from '../../core/floating-addresses.ts';
+import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
+import { nonEmpty } from '../common/values.ts';
+import {
+  addInspectOptions,
+  type Column,
+  type InspectOptions,
+  inspectEach,
+  type ListOptions,
+  listFormat,
+  printList,
+  type Row,
+} from '../output/output.ts';
+import { formatPorts } from '../output/port-list.ts';
+import { addressSource } from '../spec/address-flags.ts';
+
+const ADDRESS_COLUMNS: readonly Column[] = [
+  ['ADDRESS', 'Address'],
+  ['SERVICE', 'Service'],
+  ['PORTS', 'Ports'],
+  ['POOL', 'Pool'],
+  ['NODE', 'Node'],
+  ['MESSAGE', 'Message'],
+];
+
+const POOL_COLUMNS: readonly Column[] = [
+  ['NAME', 'Name'],
+  ['RANGES', 'Ranges'],
+  ['IN USE', 'InUse'],
+  ['CONSTRAINTS', 'Constraints'],
+];
+
+interface CreateOptions {
+  readonly constraint: readonly string[];
+  readonly service?: string;
+}
+
+/** Defines `weft address` and its subcommands. */
+export function fillAddress(command: WeftCommand, cli: Cli): void {
+  command
+    .command('add')
+    .alias('create')
+    .description('Add a floating address, which one live node at a time announces')
+    .argument('<pool|address>', 'IPv4 or IPv6 address, or a pool to take one from', addressSource)
+    .option(
+      '--service <service>',
+      "Publish this service's ports at the address instead of on the nodes (default: the ports of all services without an address)",
+      nonEmpty,
+    )
+    .addOption(constraintOption())
+    .action(async (source: string, { service, constraint }: CreateOptions) => {
+      const { Address = '' } = await cli.client().addAddress({
+        Address: source,
+        ...(service === undefined ? {} : { Service: service }),
+        Constraints: constraint,
+      });
+      cli.terminal.write(`${Address}\n`);
+    });
+  addCommonCommands(command, cli, {
+    kind: 'address',
+    plural: 'floating addresses',
+    columns: ADDRESS_COLUMNS,
+    toRow: addressRow,
+  });
+  fillPool(command.command('pool').description('Manage pools of floating addresses'), cli);
+}
+
+function fillPool(command: Command, cli: Cli): void {
+  command
+    .command('add')
+    .alias('create')
+    .description('Add a pool, from which services get floating addresses')
+    .argument('<name>', 'Name of the pool', nonEmpty)
+    .argument('<range...>', 'Subnet such as 192.0.2.96/28, or range such as 192.0.2.10-192.0.2.19')
+    .addOption(constraintOption())
+    .action(async (Name: string, Ranges: string[], { constraint }: CreateOptions) => {
+      await cli.client().addAddressPool({ Name, Ranges, Constraints: constraint });
+      cli.terminal.write(`${Name}\n`);
+    });
+  addCommonCommands(command, cli, {
+    kind: 'pool',
+    plural: 'pools',
+    columns: POOL_COLUMNS,
+    toRow: poolRow,
+  });
+}
+
+function constraintOption(): Option {
+  const description = 'Announce only from matching nodes, such as node.labels.edge==true';
+  return repeatable('--constraint <expression>', description, nonEmpty);
+}
+
+/** Addresses or pools, as `ls`, `inspect` and `rm` show them. */
+interface Listing<T> {
+  readonly kind: 'address' | 'pool';
+  readonly plural: string;
+  readonly columns: readonly Column[];
+  readonly toRow: (object: T) => Row;
+}
+
+function addCommonCommands<T>(command: Command, cli: Cli, listing: Listing<T>): void {
+  const { kind, plural, columns, toRow } = listing;
+  const noun = kind === 'pool' ? 'Name' : 'Address';
+  command
+    .command('ls')
+    .alias('list')
+    .description(`List ${plural}`)
+    .option('-q, --quiet', `Only display ${kind === 'pool' ? 'names' : 'addresses'}`)
+    .addOption(listFormat())
+    .action(async (options: ListOptions) => {
+      const objects = await cli.client().floatingObjects<T>(kind);
+      printList(cli.terminal, columns, objects.map(toRow), options);
+    });
+  addInspectOptions(
+    command
+      .command('inspect')
+      .description(`Display detailed information on one or more ${plural}`)
+      .argument(`<${kind}...>`, noun),
+  ).action((references: string[], options: InspectOptions) =>
+    inspectEach(cli.terminal, references, options, {
+      read: (reference) => cli.client().floatingObject(kind, reference),
+    }),
+  );
+  command
+    .command('rm')
+    .alias('remove')
+    .description(`Remove one or more ${plural}`)
+    .argument(`<${kind}...>`, noun)
+    .action((references: string[]) =>
+      forEachTarget(references, async (reference) => {
+        await cli.client().removeFloatingObject(kind, reference);
+        cli.terminal.write(`${reference}\n`);
+      }),
+    );
+}
+
+function addressRow(object: Partial<FloatingAddress>): Row {
+  const { Address = '', Service, Ports = [], Pool = '', Node, Message = '' } = object;
+  return {
+    Address,
+    ID: Address,
+    Message,
+    Node: Node?.Hostname ?? '',
+    Pool,
+    // The address has its own column.
+    Ports: formatPorts(Ports, 'ingress').replaceAll('*:', ''),
+    Service: Service?.Name ?? '(shared)',
+  };
+}
+
+function poolRow(object: Partial<FloatingPool>): Row {
+  const { Name = '', Ranges = [], Constraints = [], Addresses = [] } = object;
+  return {
+    Constraints: Constraints.join(', '),
+    ID: Name,
+    InUse: String(Addresses.length),
+    Name,
+    Ranges: Ranges.join(', '),
+  };
+}

@@ -1,0 +1,65 @@
+/** Flags for the floating addresses of a service, which the service's label stores. */
+
+import type { Command } from 'commander';
+import {
+  ADDRESS_LABEL,
+  parseAddressSource,
+  parseAddressSources,
+} from '../../core/floating-addresses.ts';
+import { refused } from '../common/cli-error.ts';
+import { commaList } from '../common/command.ts';
+import type { ServiceSpec } from '../common/docker-types.ts';
+import { rangeChecked } from '../common/values.ts';
+
+/** Parsed flags for floating addresses. Each value is an address or the name of a pool. */
+export interface AddressFlags {
+  readonly address?: readonly string[];
+  readonly addressAdd?: readonly string[];
+  readonly addressRm?: readonly string[];
+}
+
+/** Parses an address or the name of a pool. */
+export function addressSource(text: string): string {
+  return rangeChecked(() => parseAddressSource(text), 'whole');
+}
+
+/** Adds the flags for floating addresses. */
+export function addAddressFlags(command: Command, kind: 'create' | 'update'): void {
+  const add = (flag: string, description: string) =>
+    command.addOption(commaList(`${flag} <pool|address>`, description, addressSource));
+  add('--address', 'Publish the ports only at this floating address, or at one from this pool');
+  if (kind === 'create') return;
+  add('--address-add', 'Add a floating address, or one from a pool');
+  add('--address-rm', 'Remove a floating address, or the one from a pool');
+}
+
+/**
+ * Returns a service spec with the flags for floating addresses applied.
+ *
+ * @throws {CliError} if the label lacks a value of `--address-rm`
+ */
+export function withAddresses(spec: ServiceSpec, flags: AddressFlags): ServiceSpec {
+  const { address = [], addressAdd = [], addressRm = [] } = flags;
+  if (address.length + addressAdd.length + addressRm.length === 0) return spec;
+  const { [ADDRESS_LABEL]: stored, ...others } = spec.Labels ?? {};
+  const before = address.length > 0 ? address : storedSources(stored);
+  const missing = addressRm.find((source) => !before.includes(source));
+  if (missing !== undefined) {
+    const requested = before.length === 0 ? 'no address' : before.join(', ');
+    throw refused(
+      `Cannot use --address-rm ${missing}: the service's spec requests ${requested}; use weft address rm for an address from weft address add`,
+    );
+  }
+  const sources = new Set([...before.filter((one) => !addressRm.includes(one)), ...addressAdd]);
+  const label = sources.size === 0 ? {} : { [ADDRESS_LABEL]: [...sources].join(',') };
+  return { ...spec, Labels: { ...others, ...label } };
+}
+
+function storedSources(label: string | undefined): readonly string[] {
+  try {
+    return parseAddressSources(label);
+  } catch (cause) {
+    const reason = 'it is invalid, expected --address to replace it';
+    throw refused(`Cannot change the label ${ADDRESS_LABEL}: ${reason}`, { cause });
+  }
+}

@@ -1,0 +1,138 @@
+import type { Hono } from 'hono';
+import { z } from 'zod';
+import {
+  type FloatingAddress,
+  type FloatingPool,
+  POOL_NAME,
+} from '../../core/floating-addresses.ts';
+import { isIngressPort } from '../../core/service-spec.ts';
+import { compareRanges, parseRange } from '../../ipam/address-range.ts';
+import { parseBody } from '../http/request-body.ts';
+import {
+  addAddress,
+  createPool,
+  findAddress,
+  findPool,
+  removeAddress,
+  removePool,
+} from '../objects/floating-changes.ts';
+import {
+  constraintsOf,
+  floatingAddressesOf,
+  type OwnedAddress,
+  poolAround,
+} from '../objects/floating-index.ts';
+import { candidatesOf } from '../session/floating-assignments.ts';
+import { closedObject } from '../spec/closed-object.ts';
+import { constraintProblem } from '../spec/constraints.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { FloatingPoolRecord } from '../state/floating-records.ts';
+import type { ApiContext } from './api-context.ts';
+
+/** Maximum number of ranges of a pool, and of constraints of a pool or address. */
+const ITEMS_MAX = 16;
+/** Maximum length of an address or range: two IPv6 addresses with embedded IPv4, and a hyphen. */
+const RANGE_LENGTH_MAX = 91;
+
+const textSchema = z.string('expected a string');
+const rangeSchema = textSchema.max(RANGE_LENGTH_MAX, 'expected a shorter text');
+const listOf = (item: z.ZodString) =>
+  z.array(item, 'expected a list').max(ITEMS_MAX, `expected ${ITEMS_MAX} items at most`);
+
+const constraintsSchema = listOf(
+  textSchema.superRefine((text, context) => {
+    const problem = constraintProblem(text);
+    if (problem !== undefined) context.addIssue({ code: 'custom', message: problem.expected });
+  }),
+);
+
+const addressSchema = closedObject({
+  Address: rangeSchema,
+  Service: textSchema.min(1, 'expected a name or an ID').exactOptional(),
+  Constraints: constraintsSchema.exactOptional(),
+});
+
+const poolSchema = closedObject({
+  Name: textSchema.regex(POOL_NAME, 'expected a letter, then up to 62 letters, digits, "-" or "_"'),
+  Ranges: listOf(rangeSchema).min(1, 'expected a subnet or a range'),
+  Constraints: constraintsSchema.exactOptional(),
+});
+
+/** Registers weft's own routes under `/weft/addresses` and `/weft/address-pools`. */
+export function addressRoutes(app: Hono, { state, writer, clock }: ApiContext): void {
+  app.get('/weft/addresses', (c) =>
+    c.json(sortedAddresses(state).map((owned) => addressObject(state, owned))),
+  );
+  app.get('/weft/addresses/:address', (c) =>
+    c.json(addressObject(state, findAddress(state, c.req.param('address')))),
+  );
+  app.post('/weft/addresses', async (c) => {
+    const request = parseBody(addressSchema, await c.req.text());
+    const Address = await writer.write((draft) => addAddress(draft, request, clock.epochMs()));
+    return c.json({ Address }, 201);
+  });
+  app.delete('/weft/addresses/:address', async (c) => {
+    await writer.write((draft) =>
+      removeAddress(draft, findAddress(draft, c.req.param('address')), clock.epochMs()),
+    );
+    return c.body(null, 204);
+  });
+
+  app.get('/weft/address-pools', (c) => {
+    const pools = [...state.all('address-pools')].sort((a, b) => (a.id < b.id ? -1 : 1));
+    return c.json(poolObjects(state, pools));
+  });
+  app.get('/weft/address-pools/:name', (c) =>
+    c.json(poolObjects(state, [findPool(state, c.req.param('name'))])[0]),
+  );
+  app.post('/weft/address-pools', async (c) => {
+    const request = parseBody(poolSchema, await c.req.text());
+    const { id } = await writer.write((draft) => createPool(draft, request));
+    return c.json({ Name: id }, 201);
+  });
+  app.delete('/weft/address-pools/:name', async (c) => {
+    await writer.write((draft) => removePool(draft, findPool(draft, c.req.param('name'))));
+    return c.body(null, 204);
+  });
+}
+
+function sortedAddresses(view: StateView): OwnedAddress[] {
+  return floatingAddressesOf(view)
+    .map((owned) => ({ owned, range: parseRange(owned.address) }))
+    .sort((a, b) => compareRanges(a.range, b.range))
+    .map(({ owned }) => owned);
+}
+
+function addressObject(view: StateView, owned: OwnedAddress): FloatingAddress {
+  const { address, service } = owned;
+  const pool = poolAround(view, address);
+  const answering = service
+    ? [service]
+    : [...view.all('services')].filter(({ addresses }) => addresses === undefined);
+  return {
+    Address: address,
+    ...(service && { Service: { ID: service.id, Name: service.spec.Name ?? '' } }),
+    ...(pool && { Pool: pool.id }),
+    Constraints: constraintsOf(view, owned),
+    Ports: answering
+      .flatMap(({ ports }) => ports.filter(isIngressPort))
+      .sort((a, b) => a.PublishedPort - b.PublishedPort),
+    ...holderOf(view, owned),
+  };
+}
+
+/** Finds the node that announces an address, or the reason why no node does. */
+function holderOf(view: StateView, owned: OwnedAddress): Pick<FloatingAddress, 'Node' | 'Message'> {
+  return { Message: candidatesOf(view, owned).reason ?? 'no node has reported the address yet' };
+}
+
+function poolObjects(view: StateView, pools: readonly FloatingPoolRecord[]): FloatingPool[] {
+  const addresses = sortedAddresses(view).map(({ address }) => address);
+  const byPool = Map.groupBy(addresses, (address) => poolAround(view, address));
+  return pools.map((pool) => ({
+    Name: pool.id,
+    Ranges: pool.ranges,
+    Constraints: pool.constraints,
+    Addresses: byPool.get(pool) ?? [],
+  }));
+}

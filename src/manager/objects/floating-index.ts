@@ -1,0 +1,121 @@
+// Queries about the floating addresses of a cluster. A service's record holds the service's own
+// addresses, so that both always change in one write. Shared addresses have their own table.
+
+import { ACCESS_WARNING } from '../../core/access-labels.ts';
+import { ADDRESS_LABEL } from '../../core/floating-addresses.ts';
+import { isIngressPort, type PortConfig, type ServiceSpec } from '../../core/service-spec.ts';
+import {
+  type AddressRange,
+  parseRange,
+  rangesOverlap,
+  subnetsOf,
+} from '../../ipam/address-range.ts';
+import type { HostRoute } from '../../ipam/address-space.ts';
+import { preconditionFailed } from '../spec/manager-error.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { FloatingEntry, FloatingPoolRecord } from '../state/floating-records.ts';
+import type { ServiceRecord } from '../state/records.ts';
+
+/** A floating address with its service. A shared address has none. */
+export interface OwnedAddress extends FloatingEntry {
+  readonly service?: ServiceRecord;
+}
+
+/** Addresses that something occupies, with a name such as `address pool public`. */
+export interface OccupiedRange {
+  readonly range: AddressRange;
+  readonly holder: string;
+}
+
+/** Cache of the parsed ranges of each pool. Records are immutable. */
+const RANGES = new WeakMap<FloatingPoolRecord, readonly AddressRange[]>();
+
+/** Lists all floating addresses, in no particular order. */
+export function floatingAddressesOf(view: StateView): OwnedAddress[] {
+  const addresses: OwnedAddress[] = [...view.all('addresses')];
+  for (const service of view.all('services')) {
+    for (const entry of service.addresses ?? []) addresses.push({ ...entry, service });
+  }
+  return addresses;
+}
+
+/** Checks whether a port of a service answers at the nodes' own addresses. */
+export function isNodePort(service: Pick<ServiceRecord, 'addresses'>, port: PortConfig): boolean {
+  return service.addresses === undefined || !isIngressPort(port);
+}
+
+/** Lists the ports of a service that answer at the nodes' own addresses. */
+export function nodePorts(service: ServiceRecord): PortConfig[] {
+  return service.ports.filter((port) => isNodePort(service, port));
+}
+
+/** Checks whether a service would have floating addresses with `spec`. Does not validate the label. */
+export function wantsOwnAddresses(spec: ServiceSpec, before: ServiceRecord | undefined): boolean {
+  const keepsOne = before?.addresses?.some(({ isFromLabel }) => isFromLabel !== true) === true;
+  return keepsOne || /[^\s,]/.test(spec.Labels?.[ADDRESS_LABEL] ?? '');
+}
+
+/** Warns that an update has opened a service's ports on the nodes, as a client does that omits the label. */
+export function floatingWarnings(service: ServiceRecord, before?: ServiceRecord): string[] {
+  const isReturned = before?.addresses !== undefined && service.addresses === undefined;
+  if (!isReturned || !service.ports.some(isIngressPort)) return [];
+  return [
+    `${ACCESS_WARNING}service ${service.spec.Name} has no floating address any more, so its ports now answer on every node`,
+  ];
+}
+
+export function rangesOf(pool: FloatingPoolRecord): readonly AddressRange[] {
+  const ranges = RANGES.get(pool) ?? pool.ranges.map(parseRange);
+  RANGES.set(pool, ranges);
+  return ranges;
+}
+
+/** Finds the pool that contains an address. */
+export function poolAround(view: StateView, address: string): FloatingPoolRecord | undefined {
+  const wanted = parseRange(address);
+  return [...view.all('address-pools')].find((pool) =>
+    rangesOf(pool).some((range) => rangesOverlap(range, wanted)),
+  );
+}
+
+/** Lists the placement constraints of an address and of its pool. */
+export function constraintsOf(view: StateView, entry: FloatingEntry): string[] {
+  return [...(entry.constraints ?? []), ...(poolAround(view, entry.address)?.constraints ?? [])];
+}
+
+/** Lists the ranges of all pools. */
+export function poolRanges(view: StateView): OccupiedRange[] {
+  return [...view.all('address-pools')].flatMap((pool) =>
+    rangesOf(pool).map((range) => ({ range, holder: `address pool ${pool.id}` })),
+  );
+}
+
+/** Lists all floating addresses and the ranges of all pools. */
+export function floatingRanges(view: StateView): OccupiedRange[] {
+  const addresses = floatingAddressesOf(view).map(({ address }) => ({
+    range: parseRange(address),
+    holder: `floating address ${address}`,
+  }));
+  return [...addresses, ...poolRanges(view)];
+}
+
+/** Lists the floating addresses and pools as routes, which the subnet of a new network must avoid. */
+export function floatingRoutes(view: StateView): HostRoute[] {
+  return floatingRanges(view).flatMap(({ range, holder }) =>
+    subnetsOf(range).map((destination) => ({ destination, holder })),
+  );
+}
+
+/**
+ * Checks the advertised address of a joining node.
+ *
+ * @throws {ManagerError} PRECONDITION if the address is a floating address, or belongs to a pool
+ */
+export function requireNotFloating(view: StateView, address: string): void {
+  const own = parseRange(address);
+  const taken = floatingRanges(view).find(({ range }) => rangesOverlap(range, own));
+  if (taken === undefined) return;
+  throw preconditionFailed(
+    `Cannot join: the advertised address ${address} collides with ${taken.holder}, expected an address that only this node uses: use --advertise-addr`,
+  );
+}

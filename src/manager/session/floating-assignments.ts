@@ -1,0 +1,74 @@
+import { constraintsOf, floatingAddressesOf } from '../objects/floating-index.ts';
+import { hasFeature } from '../objects/node-features.ts';
+import type { FloatingAssignment } from '../protocol/floating-protocol.ts';
+import { meetsPlacement } from '../spec/constraints.ts';
+import type { ClusterState, StateView } from '../state/cluster-state.ts';
+import type { FloatingEntry } from '../state/floating-records.ts';
+import type { NodeRecord } from '../state/records.ts';
+
+/** Tables from which the assignments of floating addresses follow. */
+const SOURCES = ['addresses', 'address-pools', 'services', 'nodes'] as const;
+
+/** Nodes that may hold an address. */
+export interface Candidates {
+  readonly nodes: readonly NodeRecord[];
+  /** Reason why `nodes` is empty. */
+  readonly reason?: string;
+}
+
+/**
+ * Lists the nodes that may hold an address. Includes nodes that are down, because the nodes detect
+ * failures without a manager.
+ */
+export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates {
+  let nodes = [...view.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+  // A node can change its advertised address after it has joined.
+  const user = nodes.find(({ advertiseAddress }) => advertiseAddress === entry.address);
+  if (user !== undefined) {
+    return { nodes: [], reason: `node ${user.description.hostname} advertises the address` };
+  }
+  const placement = { Constraints: constraintsOf(view, entry) };
+  const filters: readonly (readonly [string, (node: NodeRecord) => boolean])[] = [
+    ['no node meets the constraints', (node) => meetsPlacement(node, placement)],
+    ['all suitable nodes are drained', (node) => node.availability !== 'drain'],
+    [
+      'all suitable nodes run an older weft',
+      (node) => hasFeature(node.description, 'floating-addresses'),
+    ],
+  ];
+  for (const [reason, passes] of filters) {
+    nodes = nodes.filter(passes);
+    if (nodes.length === 0) return { nodes, reason };
+  }
+  return { nodes };
+}
+
+/** Cache of the floating addresses in the form that every node receives. */
+export class FloatingAssignments {
+  readonly #state: ClusterState;
+  #changedAt: number | undefined;
+  #assignments: readonly FloatingAssignment[] = [];
+
+  constructor(state: ClusterState) {
+    this.#state = state;
+  }
+
+  /** Assignments of all addresses. The list keeps its identity while its contents are the same. */
+  get current(): readonly FloatingAssignment[] {
+    const state = this.#state;
+    const changedAt = Math.max(...SOURCES.map((table) => state.changedAt(table)));
+    if (changedAt === this.#changedAt) return this.#assignments;
+    const next = floatingAddressesOf(state)
+      .map((entry) => ({
+        address: entry.address,
+        ...(entry.service && { serviceId: entry.service.id }),
+        nodeIds: candidatesOf(state, entry)
+          .nodes.map(({ id }) => id)
+          .sort(),
+      }))
+      .sort((a, b) => (a.address < b.address ? -1 : 1));
+    if (JSON.stringify(next) !== JSON.stringify(this.#assignments)) this.#assignments = next;
+    this.#changedAt = changedAt;
+    return this.#assignments;
+  }
+}

@@ -1,0 +1,22 @@
+import type { Labels } from '../core/docker-api.ts';
+import { ADDRESS_LABEL, parseAddressSources } from '../core/floating-addresses.ts';
+import type { Section } from './section.ts';
+
+/** Extension field of a Compose service with floating addresses and names of pools. */
+const ADDRESS_KEY = 'x-weft-address';
+
+/**
+ * Converts the floating addresses of a Compose service to a service label.
+ *
+ * @param labels - Labels under `deploy.labels`.
+ */
+export function convertAddresses(service: Section, labels: Labels): Labels {
+  const sources = service.parsedItems(ADDRESS_KEY, parseAddressSources).flat();
+  // An unset variable leaves the field empty.
+  if (sources.length === 0) return {};
+  if (labels[ADDRESS_LABEL] !== undefined) {
+    const reason = `contradicts the label ${ADDRESS_LABEL} in deploy.labels: expected one of them`;
+    service.fail(ADDRESS_KEY, reason);
+  }
+  return { [ADDRESS_LABEL]: sources.join(',') };
+}
