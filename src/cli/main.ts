@@ -298,6 +298,11 @@ const OBJECT_FAMILIES: readonly Family[] = [
     load: async () => (await import('./service/service-commands.ts')).fillService,
   },
   {
+    name: 'address',
+    description: 'Manage floating addresses and their pools',
+    load: async () => (await import('./cluster/address-commands.ts')).fillAddress,
+  },
+  {
     name: 'stack',
     description: 'Manage stacks deployed from Compose files',
     load: async () => (await import('./stack/stack-commands.ts')).fillStack,

@@ -51,6 +51,8 @@ export interface ServiceEndpoint {
   readonly Spec: EndpointSpec;
   readonly Ports?: readonly PortConfig[];
   readonly VirtualIPs?: readonly { readonly NetworkID: string; readonly Addr: string }[];
+  /** Floating addresses at which the ingress ports answer. Docker has no such field. */
+  readonly FloatingAddresses?: readonly string[];
 }
 
 /** Progress of a service's latest update or rollback. */

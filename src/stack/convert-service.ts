@@ -1,6 +1,7 @@
 import type { Labels } from '../core/docker-api.ts';
 import { isImageReference } from '../core/image-syntax.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from './api-objects.ts';
+import { convertAddresses } from './convert-addresses.ts';
 import { convertLogging, convertProcess, convertSandbox } from './convert-container.ts';
 import { convertConfigs, convertSecrets, type Definitions } from './convert-data.ts';
 import {
@@ -120,6 +121,7 @@ export async function convertService(
       ...stackLabels(stack, ownLabels),
       ...convertRules(service, ownLabels, { ...objects, networks: objects.networks.names }),
       ...convertPolicies(service, ownLabels),
+      ...convertAddresses(service, ownLabels),
       ...restrictions,
       ...(container.Image === undefined ? {} : { [IMAGE_LABEL]: container.Image }),
       ...(runtime === 'process' ? { [RUNTIME_LABEL]: 'process' } : {}),

@@ -77,6 +77,7 @@ const SOURCES: Readonly<Record<PlannedKind, Sources>> = {
     'Labels.weft.deny-from': 'x-weft-deny-from',
     'Labels.weft.trial.allow-from': 'x-weft-trial-allow-from',
     'Labels.weft.trial.deny-from': 'x-weft-trial-deny-from',
+    'Labels.weft.address': 'x-weft-address',
     'Labels.weft.publish': 'ports',
     ...Object.fromEntries(
       POLICY_FIELDS.map((field) => [`Labels.${policyLabel(field)}`, policyKey(field)]),

@@ -7,6 +7,7 @@ import type {
 } from '../../core/docker-api.ts';
 import type { DoctorReport } from '../../core/doctor-report.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
+import type { AddressPoolRequest, AddressRequest } from '../../core/floating-addresses.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { Trace, TraceRequest } from '../../core/trace-types.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
@@ -59,6 +60,10 @@ const INIT_JOIN_TIMEOUT_MS = 240_000;
 const DRY_RUN_TIMEOUT_MS = 600_000;
 /** Timeout of `weft doctor`. All pairs of some hundred nodes take minutes. */
 const DOCTOR_TIMEOUT_MS = 900_000;
+
+/** Paths of the floating addresses and of their pools. */
+const FLOATING_PATHS = { address: 'weft/addresses', pool: 'weft/address-pools' } as const;
+type FloatingKind = keyof typeof FLOATING_PATHS;
 
 /** Join token or unlock key that a cluster update can rotate, by its name in the Docker API. */
 export type RotatedSecret = 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey';
@@ -470,6 +475,26 @@ export class AgentClient {
 
   async removeContent(kind: ContentKind, reference: string): Promise<void> {
     await this.#http.json('DELETE', path(`${kind}s`, reference));
+  }
+
+  async addAddress(body: AddressRequest): Promise<{ readonly Address?: string }> {
+    return asObject(await this.#http.json('POST', '/weft/addresses', { body }));
+  }
+
+  async addAddressPool(body: AddressPoolRequest): Promise<void> {
+    await this.#http.json('POST', '/weft/address-pools', { body });
+  }
+
+  floatingObjects<T>(kind: FloatingKind): Promise<T[]> {
+    return this.#list(`/${FLOATING_PATHS[kind]}`, {});
+  }
+
+  floatingObject(kind: FloatingKind, reference: string): Promise<object> {
+    return this.#object(path(FLOATING_PATHS[kind], reference));
+  }
+
+  async removeFloatingObject(kind: FloatingKind, reference: string): Promise<void> {
+    await this.#http.json('DELETE', path(FLOATING_PATHS[kind], reference));
   }
 
   /** Tries changes in the given order without storing them. Returns the manager's refusals. */

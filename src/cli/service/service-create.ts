@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import { usageError } from '../common/cli-error.ts';
 import { type Cli, repeatable } from '../common/command.ts';
 import { constraint, integer, label, nonEmpty, spread } from '../common/values.ts';
+import { addAddressFlags } from '../spec/address-flags.ts';
 import { addContainerFlags } from '../spec/container-flags.ts';
 import { addListFlags } from '../spec/container-lists.ts';
 import { type CreateFlags, isProcessRuntime, toServiceSpec } from '../spec/create-spec.ts';
@@ -52,6 +53,7 @@ export function addCreateCommand(service: Command, cli: Cli): void {
   addHostFlags(create);
   addRuleFlags(create);
   addPolicyFlags(create, 'create');
+  addAddressFlags(create, 'create');
   create.action((argv: string[], options: CreateOptions) => createService(cli, argv, options));
 }
 

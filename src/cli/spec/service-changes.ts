@@ -6,6 +6,7 @@ import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { constraint, integer, label, nonEmpty, type Pair, spread } from '../common/values.ts';
 import { splitWords } from '../common/words.ts';
+import { type AddressFlags, addAddressFlags, withAddresses } from './address-flags.ts';
 import {
   addContainerFlags,
   type ContainerFlags,
@@ -48,6 +49,7 @@ export interface ChangeFlags
     ContainerListFlags,
     ResourceFlags,
     HealthFlags,
+    AddressFlags,
     PolicyFlags,
     RestartFlags,
     RolloutFlags {
@@ -134,6 +136,7 @@ export function addChangeFlags(update: Command): void {
   addHealthFlags(update);
   addRolloutFlags(update);
   addPolicyFlags(update, 'update');
+  addAddressFlags(update, 'update');
   update.option('--force', 'Replace the tasks even if no changes require it');
   // An omitted flag keeps the service's value, so the defaults of `service create` do not apply.
   for (const option of update.options) {
@@ -160,7 +163,7 @@ export function changeServiceSpec(
     TaskTemplate: changeTaskSpec(spec, flags, context),
     ...withEndpoint({ ...spec, Labels }, flags),
   };
-  return withPolicies(withRollout(changed, flags), flags);
+  return withAddresses(withPolicies(withRollout(changed, flags), flags), flags);
 }
 
 function withConcurrency(spec: ServiceSpec, maxConcurrent: number | undefined): ServiceSpec {

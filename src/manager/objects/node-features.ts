@@ -9,6 +9,7 @@ import { hasFullTemplates } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { findAccessLimit } from './access-limits.ts';
+import { floatingRanges } from './floating-index.ts';
 import { hasHostConfig } from './granted-options.ts';
 import { managersOf } from './managers.ts';
 
@@ -72,6 +73,8 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
     if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) check('templates', user);
     if (hasHostConfig({ spec: spec.TaskTemplate, hasHostOptions })) check('host-options', user);
   }
+  const [floating] = floatingRanges(view);
+  if (floating !== undefined) check('floating-addresses', floating.holder);
   const limit = findAccessLimit(view);
   if (limit !== undefined) check('traffic-rules', limit);
   for (const { spec } of [...view.all('secrets'), ...view.all('configs')]) {

@@ -36,6 +36,7 @@ import {
 } from './canary-updates.ts';
 import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
+import { ADDRESS_FIELD, checkOwnAddresses, resolveAddresses } from './floating-allocation.ts';
 import { admitHostOptions } from './host-config-rules.ts';
 import { ingressNetworkOf } from './ingress-network.ts';
 import { requireFeature, requireManagerFeature } from './node-features.ts';
@@ -67,7 +68,7 @@ export interface ServiceContext {
 /** Fields of a service record that are derived from its spec. */
 type ServiceParts = Pick<
   ServiceRecord,
-  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions'
+  'spec' | 'ports' | 'vips' | 'networkIds' | 'hasHostOptions' | 'addresses'
 >;
 
 /**
@@ -154,7 +155,7 @@ export function updateService(
   const isDiscovered = staysDiscovered(service, requested);
   if (!isDiscovered) checkServiceSpec(requested);
   checkServiceUpdate(service, requested);
-  const { previous, update: _, labelled, ...kept } = service;
+  const { previous, update: _, addresses: _addresses, labelled, ...kept } = service;
   const { registryAuth: authChange = KEPT, random } = context;
   const registryAuth = chooseRegistryAuth(service, authChange, random);
   const spec = storedSpec(requested, service.spec.Name ?? '');
@@ -197,7 +198,7 @@ export function revertService(
   context: ServiceContext,
   cause: { readonly kind: 'manual' | 'automatic'; readonly message: string },
 ): ServiceRecord {
-  const { previous, update, hasAccessLabels: _, ...kept } = service;
+  const { previous, update, hasAccessLabels: _, addresses: _addresses, ...kept } = service;
   if (previous === undefined) {
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
@@ -310,10 +311,12 @@ function claimParts(
   }
   const previous =
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
-  const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts });
+  const floating = resolveAddresses(draft, spec, service.addresses);
+  const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts, ...floating });
   const networkIds = networkIdsOf(draft, spec);
+  checkOwnAddresses(draft, { spec, ports, networkIds, ...floating }, ADDRESS_FIELD);
   const vips = claimVips(draft, service.id, { spec, ports, previous: service.vips });
-  return { spec, ports, vips, networkIds, ...grant };
+  return { spec, ports, vips, networkIds, ...grant, ...floating };
 }
 
 /**

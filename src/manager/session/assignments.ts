@@ -7,6 +7,7 @@ import { denyByDefaultOf } from '../../core/traffic-rules.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
 import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
+import type { FloatingAssignment } from '../protocol/floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../protocol/gossip-protocol.ts';
 import type { Recovery } from '../protocol/recovery.ts';
 import {
@@ -37,6 +38,7 @@ import type {
   TaskRecord,
 } from '../state/records.ts';
 import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
+import { FloatingAssignments } from './floating-assignments.ts';
 import { wantedDevices } from './host-assignment.ts';
 import { portAssignment } from './task-assignment.ts';
 import { expandedAssignment, type LazyContent, renderedContents } from './template-assignment.ts';
@@ -60,6 +62,7 @@ export interface Assignments {
   readonly gossip: GossipSettings | undefined;
   readonly gossipKeys: GossipKeysAssignment | undefined;
   readonly recovery: Recovery | undefined;
+  readonly addresses: readonly FloatingAssignment[];
 }
 
 /**
@@ -75,6 +78,7 @@ export class AssignmentBuilder {
    */
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
+  readonly #floating: FloatingAssignments;
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
   /**
    * Value of the cluster setting that lets hosts reach overlay networks. The cached networks were
@@ -93,6 +97,7 @@ export class AssignmentBuilder {
   constructor(view: ClusterState, managers: () => readonly string[]) {
     this.#view = view;
     this.#managers = managers;
+    this.#floating = new FloatingAssignments(view);
   }
 
   /** Returns the tasks, networks, services and secrets that `node` should currently have. */
@@ -130,6 +135,7 @@ export class AssignmentBuilder {
       gossip: cluster && gossipSettingsOf(this.#view, cluster),
       gossipKeys: gossipKeysOf(this.#view),
       recovery: cluster?.recovery,
+      addresses: this.#floating.current,
     };
   }
 
@@ -304,12 +310,13 @@ function serviceAssignment(
 
 function ingressPorts(
   service: ServiceRecord,
-): Pick<ServiceAssignment, 'ports' | 'restrictedPorts'> {
+): Pick<ServiceAssignment, 'ports' | 'restrictedPorts' | 'floatingPorts'> {
   const restrictionOf = restrictionsOf(service);
   const all = service.ports.filter(isIngressPort).map((port) => {
     const restriction = restrictionOf(port);
     return portAssignment({ ...port, ...(restriction && { restriction }) });
   });
+  if (service.addresses !== undefined) return { ports: [], floatingPorts: all };
   const { ports = [], restrictedPorts } = Object.groupBy(all, ({ restriction }) =>
     restriction === undefined ? 'ports' : 'restrictedPorts',
   );
@@ -368,6 +375,7 @@ export function completeSet(
     gossipSeeds: assignments.gossipSeeds,
     ...gossipPart(assignments.gossip, assignments.gossipKeys),
     ...(assignments.recovery === undefined ? {} : { recovery: assignments.recovery }),
+    ...(assignments.addresses.length === 0 ? {} : { addresses: assignments.addresses }),
   };
 }
 
@@ -411,6 +419,7 @@ export function changeBetween(
     gossipSeeds: after.gossipSeeds,
     ...gossipPart(gossip, gossipKeys),
     ...(recovery === undefined ? {} : { recovery }),
+    ...(before.addresses === after.addresses ? {} : { addresses: after.addresses }),
   };
   const nothingMoved =
     change.networks.length + change.services.length + change.tasks.length === 0 &&
@@ -422,6 +431,7 @@ export function changeBetween(
     gossip === undefined &&
     gossipKeys === undefined &&
     recovery === undefined &&
+    change.addresses === undefined &&
     isEqual(before.managers, after.managers) &&
     isEqual(before.certificate, after.certificate) &&
     isEqual(before.gossipSeeds, after.gossipSeeds);

@@ -1,5 +1,6 @@
 import { ACCESS_LABELS } from '../../core/access-labels.ts';
 import type { Labels } from '../../core/docker-api.ts';
+import { ADDRESS_LABEL } from '../../core/floating-addresses.ts';
 import {
   HOST_CONFIG_LABELS,
   isHostConfigLabel,
@@ -38,6 +39,7 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
     LABELLED_LABEL,
     MIGRATION_LABEL,
     MIGRATION_SOURCE_LABEL,
+    ADDRESS_LABEL,
     ...ACCESS_LABELS,
     ...POLICY_LABELS,
   ],
