@@ -1,4 +1,5 @@
 import { AddressWords } from '../core/address-words.ts';
+import type { ClientSegment } from './client-segment.ts';
 import type { FlowKey } from './flow-key.ts';
 import { Rewrite } from './nat.ts';
 
@@ -43,6 +44,13 @@ const PAIR = 44;
  */
 const LAST_SEEN = 48;
 const MADE = 52;
+// Offsets of the `ClientSegment` in the forward entry of a TCP flow. Such an entry has no VTEP.
+const SEGMENT_SIZES = VTEP;
+const SEGMENT_TRAITS = VTEP_PORT;
+const SEGMENT_SEQUENCE = 56;
+const SEGMENT_STAMP = 60;
+/** Offset of the bit set of the backends that were tried, in a reverse entry. */
+const TRIED = 56;
 const FIRST_LINE_BYTES = 64;
 // Offsets of the upper 96 bits of each IP address in a flow table entry. An IPv4 flow uses them
 // only for a stored VTEP address.
@@ -257,6 +265,31 @@ export class FlowEntries {
 
   setAttempt(slot: number, attempt: number): void {
     this.#view.setUint8(this.#at(slot) + ATTEMPT, attempt);
+  }
+
+  /** Returns the bit set of the backends that a flow has tried. `slot` is the reverse entry. */
+  tried(slot: number): number {
+    return this.#view.getInt32(this.#at(slot) + TRIED, true);
+  }
+
+  setTried(slot: number, tried: number): void {
+    this.#view.setInt32(this.#at(slot) + TRIED, tried, true);
+  }
+
+  setSegment(slot: number, { sequence, stamp, sizes, traits }: ClientSegment): void {
+    const at = this.#at(slot);
+    this.#view.setInt32(at + SEGMENT_SEQUENCE, sequence, true);
+    this.#view.setInt32(at + SEGMENT_STAMP, stamp, true);
+    this.#view.setInt32(at + SEGMENT_SIZES, sizes, true);
+    this.#view.setUint16(at + SEGMENT_TRAITS, traits, true);
+  }
+
+  readSegment(slot: number, segment: ClientSegment): void {
+    const at = this.#at(slot);
+    segment.sequence = this.#view.getInt32(at + SEGMENT_SEQUENCE, true);
+    segment.stamp = this.#view.getInt32(at + SEGMENT_STAMP, true);
+    segment.sizes = this.#view.getInt32(at + SEGMENT_SIZES, true);
+    segment.traits = this.#view.getUint16(at + SEGMENT_TRAITS, true);
   }
 
   /** Returns the time of the last packet that matched this flow table entry, in 10 ms ticks. */
