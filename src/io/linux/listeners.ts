@@ -222,7 +222,7 @@ async function processesWithSockets(
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */
-async function tcpListeningPorts(netnsPath?: string): Promise<readonly number[]> {
+export async function tcpListeningPorts(netnsPath?: string): Promise<readonly number[]> {
   return await withNetlink(
     NETLINK_SOCK_DIAG,
     async (socket) => {

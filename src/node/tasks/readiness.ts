@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import { isInRanges } from '../../core/port-ranges.ts';
-import { parseListeners } from '../../io/linux/listeners.ts';
+import { parseListeners, tcpListeningPorts } from '../../io/linux/listeners.ts';
 import { pause } from '../common/pause.ts';
 import { eligibleBackends } from '../tables/eligible-backends.ts';
 import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
@@ -177,6 +177,10 @@ function isSame(a: Readiness, b: Readiness | undefined): boolean {
  * does not exist.
  */
 async function listeningOf(processDirectory: string): Promise<ReadonlySet<number> | undefined> {
+  const ports = await tcpListeningPorts(`${processDirectory}/ns/net`).catch(() => undefined);
+  if (ports !== undefined) return new Set(ports);
+  // The files need neither `tcp_diag` nor access to the namespace. A read scans the connections of
+  // all namespaces, which takes milliseconds.
   const texts = await Promise.all(
     ['tcp', 'tcp6'].map((file) =>
       readFile(`${processDirectory}/net/${file}`, 'utf8').catch(() => undefined),
