@@ -29,6 +29,7 @@ import type {
 } from '../protocol/session-protocol.ts';
 import type { RequestedSettings } from '../spec/cluster-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';
+import type { FloatingEntry } from './floating-records.ts';
 
 /** Fields common to all stored objects. An object's version is the store revision of its key. */
 export interface ObjectRecord {
@@ -338,6 +339,8 @@ export interface ServiceRecord extends ObjectRecord {
    */
   readonly ports: readonly PortConfig[];
   readonly vips: readonly NetworkAddress[];
+  /** Floating addresses, at which alone the ingress ports then answer. Never an empty list. */
+  readonly addresses?: readonly FloatingEntry[];
   /**
    * True if the container labels for host options, such as `weft.privileged`, take effect. Older
    * versions stored such labels without checking the cluster setting.
