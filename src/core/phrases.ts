@@ -12,3 +12,8 @@ export function missingSentence(node: {
 }): string {
   return `Node ${node.name} is missing: ${node.reason}`;
 }
+
+/** Formats a share between 0 and 1 without rounding errors: `7%`, `0.5%`. */
+export function percentOf(share: number): string {
+  return `${Number((share * 100).toPrecision(12))}%`;
+}

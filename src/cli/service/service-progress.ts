@@ -3,6 +3,7 @@ import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import type { Terminal } from '../common/terminal.ts';
+import { assessCanary, canaryNextSteps, refuseFailedCanary } from './canary-progress.ts';
 import { assessConvergence, type Convergence, latestFailure } from './convergence.ts';
 import { waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
@@ -114,7 +115,7 @@ class ServiceWait {
     const pause = (ms: number) => this.#pause(ms);
     for (const late of await waitForPorts(this.#client, service, pause)) display.note(late);
     if (!this.#wasRolledBack(service)) {
-      display.note('verify: Service converged');
+      display.note(hasCanary(service) ? canaryNextSteps(service) : 'verify: Service converged');
       return;
     }
     const failure = latestFailure(tasks);
@@ -136,7 +137,8 @@ class ServiceWait {
       const { Spec: spec = {} } = service;
       display.noteRollback(service);
       display.show(progress);
-      refuseIfPaused(poll);
+      if (hasCanary(service)) refuseFailedCanary(service, progress);
+      else refuseIfPaused(poll);
       const lost = progress.slots.find((slot) => slot.isLost);
       lostPolls = lost === undefined ? 0 : lostPolls + 1;
       if (lost !== undefined && lostPolls >= LOST_POLLS) {
@@ -168,7 +170,10 @@ class ServiceWait {
       service.UpdateStatus === undefined
         ? undefined
         : await client.tasks({ service: [id], '_up-to-date': ['true'] });
-    return { service, tasks, progress: assessConvergence(service, tasks, upToDate) };
+    const progress = hasCanary(service)
+      ? assessCanary(service, tasks, upToDate ?? [])
+      : assessConvergence(service, tasks, upToDate);
+    return { service, tasks, progress };
   }
 
   /** Sleeps for `ms`. Returns false if the user has interrupted the wait. */
@@ -201,9 +206,13 @@ class ServiceWait {
   }
 }
 
+function hasCanary({ UpdateStatus }: Service): boolean {
+  return UpdateStatus?.Canary !== undefined;
+}
+
 /** Returns the period in which a task's failure can still pause or roll back a running update. */
 function monitorMsOf({ UpdateStatus, Spec }: Service): number {
-  const { State } = UpdateStatus ?? {};
+  const State = UpdateStatus?.Canary === undefined ? UpdateStatus?.State : 'updating';
   if (State !== 'updating' && State !== 'rollback_started') return 0;
   const policy = State === 'updating' ? Spec?.UpdateConfig : Spec?.RollbackConfig;
   return (policy?.Monitor ?? 0) / NS_PER_MS || MONITOR_MS;

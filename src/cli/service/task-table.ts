@@ -18,6 +18,7 @@ import {
   shortId,
 } from '../output/output.ts';
 import { formatPorts } from '../output/port-list.ts';
+import { marked } from './canary-progress.ts';
 import { closedPortsText } from './port-progress.ts';
 
 /** Columns of `service ps`, `node ps` and `stack ps`, as in Docker. */
@@ -107,6 +108,8 @@ export interface Names {
   service(id: string): string;
   /** Returns the current spec of a service. Absent with `--no-resolve`. */
   spec?(id: string): Service['Spec'];
+  /** IDs of the canary tasks of all services. Absent with `--no-resolve`. */
+  readonly canaries?: ReadonlySet<string>;
 }
 
 /**
@@ -121,6 +124,7 @@ export async function readNames(client: AgentClient, resolve: boolean): Promise<
     node: (id) => nodeNames.get(id) ?? id,
     service: (id) => specs.get(id)?.Name ?? id,
     spec: (id) => specs.get(id),
+    canaries: new Set(services.flatMap(({ UpdateStatus }) => UpdateStatus?.Canary?.TaskIDs ?? [])),
   };
 }
 
@@ -145,8 +149,12 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
         compareNames(a.name, b.name) ||
         (b.task.CreatedAt ?? '').localeCompare(a.task.CreatedAt ?? ''),
     );
-  return named.map(({ task, name }, index) => {
-    const isPredecessor = named[index - 1]?.name === name;
+  const shown = named.map(({ task, name }) =>
+    isTable(options.format) && names.canaries?.has(task.ID ?? '') ? marked(name) : name,
+  );
+  return named.map(({ task }, index) => {
+    const name = shown[index] ?? '';
+    const isPredecessor = shown[index - 1] === name;
     const state = capitalize(task.Status?.State ?? 'unknown');
     return {
       ID: options.trunc ? shortId(task.ID ?? '') : (task.ID ?? ''),

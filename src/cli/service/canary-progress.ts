@@ -1,0 +1,67 @@
+// Progress and texts for a service whose update runs its canary tasks.
+
+import { countOf, percentOf } from '../../core/phrases.ts';
+import { policyLabel, readPolicies } from '../../core/service-policies.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Service, Task } from '../common/docker-types.ts';
+import { assessConvergence, type Convergence } from './convergence.ts';
+
+/**
+ * Computes the progress of the canary tasks, and of the old tasks that scaling has added. Skips
+ * failing old tasks, which the update may be meant to repair.
+ *
+ * @param upToDate - Tasks with the new spec.
+ */
+export function assessCanary(
+  service: Service,
+  tasks: readonly Task[],
+  upToDate: readonly Task[],
+): Convergence {
+  const ids = new Set(upToDate.map(({ ID }) => ID));
+  const older = tasks.filter(({ ID }) => !ids.has(ID));
+  const old = assessConvergence(service, older, older);
+  const Replicas = service.UpdateStatus?.Canary?.DesiredTasks ?? 0;
+  const Spec = { ...service.Spec, Mode: { Replicated: { Replicas } } };
+  const canary = assessConvergence({ Spec }, upToDate, upToDate);
+  const awaited = old.slots.filter(({ isDone, error }) => isDone || error === '');
+  const slots = [...awaited, ...canary.slots.map((slot) => ({ ...slot, name: marked(slot.name) }))];
+  const desired = canary.desired + old.desired - (old.slots.length - awaited.length);
+  const done = canary.done + old.done;
+  return { desired, done, isConverged: done === desired, slots };
+}
+
+/** Marks the name of a task or slot as that of a canary. */
+export function marked(name: string): string {
+  return `${name} (canary)`;
+}
+
+/**
+ * Stops the wait for a canary that has failed and waits for a decision.
+ *
+ * @throws {CliError} if a canary task has exited, and no replacement runs
+ */
+export function refuseFailedCanary({ Spec, UpdateStatus }: Service, { slots }: Convergence): void {
+  if (UpdateStatus?.State !== 'paused') return;
+  const failed = slots.find(({ isDone, ended }) => !isDone && ended.length > 0);
+  if (failed === undefined || !failed.name.endsWith(marked(''))) return;
+  throw refused(
+    `Task ${Spec?.Name}.${failed.name} has failed: ${failed.error || 'it has exited'}\n` +
+      `The old tasks keep running; update the service again, or run 'weft service rollback ${Spec?.Name}'`,
+  );
+}
+
+/** Describes a running canary, and the commands that end it. */
+export function canaryNextSteps({ Spec = {}, UpdateStatus }: Service): string {
+  const { Share = 0, DesiredTasks = 0 } = UpdateStatus?.Canary ?? {};
+  const isTimed = readPolicies(Spec.Labels).canaryTimeMs !== undefined;
+  const decision = isTimed
+    ? `The update continues or rolls back by itself after ${Spec.Labels?.[policyLabel('canaryTimeMs')]}.`
+    : 'The update waits for your decision.';
+  return [
+    `verify: Canary is running: ${countOf(DesiredTasks, 'task')} with ${percentOf(Share)} of the new connections`,
+    decision,
+    `  weft service inspect --pretty ${Spec.Name}      shows the failures`,
+    `  weft service update --continue ${Spec.Name}     replaces the old tasks`,
+    `  weft service update --rollback ${Spec.Name}     removes the canary`,
+  ].join('\n');
+}

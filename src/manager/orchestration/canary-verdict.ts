@@ -1,0 +1,50 @@
+// Comparison of the connections of canary tasks with those of the old tasks.
+
+import type { ConnectionResults } from '../protocol/load-protocol.ts';
+
+/** Rule for the evidence that a canary fails more often than the old tasks. */
+interface Evidence {
+  readonly failedMin: number;
+  /** Number of standard deviations for the lower bound of the canary's failure rate. */
+  readonly deviations: number;
+  /** Difference between the two failure rates that is still acceptable. */
+  readonly margin: number;
+}
+
+/**
+ * Evidence for a rollback before the canary's time is over. The leader tests it every few seconds,
+ * so the rule is strict: 99.9% confidence.
+ */
+const EARLY: Evidence = { failedMin: 5, deviations: 3.09, margin: 0.05 };
+/** Evidence for a rollback at the end of the canary's time: 95% confidence. */
+const FINAL: Evidence = { failedMin: 1, deviations: 1.645, margin: 0.01 };
+
+/** Results of the connections since a canary update began. */
+export interface CanaryResults {
+  readonly canary: ConnectionResults;
+  readonly old: ConnectionResults;
+}
+
+/** Checks whether the canary's connections fail more often than chance and the old tasks explain. */
+export function failsMoreOften({ canary, old }: CanaryResults, when: 'early' | 'final'): boolean {
+  const { failedMin, deviations, margin } = when === 'early' ? EARLY : FINAL;
+  if (canary.failed < failedMin) return false;
+  const oldRate = old.failed / Math.max(1, totalOf(old));
+  return lowestRate(canary, deviations) > oldRate + margin;
+}
+
+/** Returns the lower bound of the Wilson score interval for a failure rate (Wilson 1927). */
+function lowestRate(results: ConnectionResults, deviations: number): number {
+  const { good, failed } = results;
+  const square = deviations ** 2;
+  const spread = deviations * Math.sqrt((good * failed) / totalOf(results) + square / 4);
+  return (failed + square / 2 - spread) / (totalOf(results) + square);
+}
+
+function totalOf({ good, failed }: ConnectionResults): number {
+  return good + failed;
+}
+
+export function describeResults({ canary, old }: CanaryResults): string {
+  return `${canary.failed} of ${totalOf(canary)} connections failed (old tasks: ${old.failed} of ${totalOf(old)})`;
+}
