@@ -23,6 +23,11 @@ const SERVICE = serviceSpec('web', 2, {
   ports: [{ TargetPort: 80, PublishedPort: 8080 }],
   task: { RestartPolicy: { Condition: 'any', MaxAttempts: 3 }, Placement: { MaxReplicas: 4 } },
 });
+const CANARY = {
+  ...SERVICE,
+  Labels: { 'weft.runtime': 'process', 'weft.canary': '10%' },
+  TaskTemplate: { ...(SERVICE.TaskTemplate as object), ForceUpdate: 1 },
+};
 const SECRET = { Name: 'key', Labels: { team: 'blue' }, Data: btoa('top secret') };
 const CONFIG = { Name: 'conf', Labels: { team: 'blue' }, Data: btoa('setting = 1') };
 const FILTERS = { filters: '{"label":["team=blue"]}' };
@@ -161,6 +166,12 @@ const STEPS: readonly Step[] = [
   { operation: 'ServiceUpdate', id: 'web', current: 'ServiceInspect', body: SERVICE, status: 200 },
   { operation: 'ServiceUpdate', id: 'web', query: { version: '1' }, body: SERVICE, status: 409 },
   { operation: 'ServiceUpdate', query: { version: '1' }, body: SERVICE, status: 404 },
+  { operation: 'ServiceContinue', id: 'web', current: 'ServiceInspect', status: 400 },
+  { operation: 'ServiceUpdate', id: 'web', current: 'ServiceInspect', body: CANARY, status: 200 },
+  { operation: 'ServiceInspect', id: 'web', status: 200 },
+  { operation: 'ServiceContinue', id: 'web', query: { version: '1' }, status: 409 },
+  { operation: 'ServiceContinue', id: 'web', current: 'ServiceInspect', status: 204 },
+  { operation: 'ServiceContinue', query: { version: '1' }, status: 404 },
   { operation: 'ServiceLogs', id: 'web', query: LOGS, status: 200 },
   { operation: 'ServiceLogs', id: 'web', status: 400 },
   { operation: 'ServiceLogs', query: LOGS, status: 404 },

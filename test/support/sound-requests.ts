@@ -90,6 +90,7 @@ export const REQUESTS: Readonly<Record<string, ApiRequest>> = {
   NetworkUpdate: { id: 'app' },
   ServiceInspect: { id: 'web' },
   ServiceUpdate: { id: 'web' },
+  ServiceContinue: { id: 'web' },
   ServiceLogs: { id: 'web', query: { stdout: '1' } },
   SecretInspect: { id: 'key' },
   SecretUpdate: { id: 'key' },

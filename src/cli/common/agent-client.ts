@@ -450,6 +450,19 @@ export class AgentClient {
     return asObject(await this.#update(`service ${service.Spec?.Name}`, url, service, options));
   }
 
+  /** Ends the canary of a service's update, unless another client has changed the spec. */
+  async continueCanary(service: Service): Promise<void> {
+    const id = service.ID ?? '';
+    await writeIfSameSpec(service, {
+      subject: `service ${service.Spec?.Name}`,
+      read: () => this.service(id),
+      write: ({ Version }) =>
+        this.#http.json('POST', `${path('weft/services', id)}/continue`, {
+          query: { version: Version?.Index },
+        }),
+    });
+  }
+
   async removeService(reference: string): Promise<void> {
     await this.#http.json('DELETE', path('services', reference));
   }

@@ -37,6 +37,7 @@ interface UpdateOptions
     RuleFlags,
     WaitFlags {
   readonly rollback?: boolean;
+  readonly continue?: boolean;
 }
 
 /** Defines `weft service update`, `weft service scale` and `weft service rollback`. */
@@ -73,7 +74,8 @@ function addUpdateCommand(service: Command, cli: Cli): void {
     .addOption(repeatable('--secret-rm <secret>', 'Remove a secret from the tasks', nonEmpty))
     .addOption(repeatable('--config-add <config>', 'Add a config to the tasks', fileFlag))
     .addOption(repeatable('--config-rm <config>', 'Remove a config from the tasks', nonEmpty))
-    .option('--rollback', 'Revert the service to its previous spec');
+    .option('--rollback', 'Revert the service to its previous spec')
+    .option('--continue', 'End the canary of an update, and replace the old tasks');
   addChangeFlags(update);
   addHostChangeFlags(update);
   addRuleChangeFlags(update);
@@ -81,11 +83,12 @@ function addUpdateCommand(service: Command, cli: Cli): void {
   addWaitFlags(update);
   update.action(async (reference: string, options: UpdateOptions) => {
     if (options.rollback === true) {
-      refuseOtherFlags(update);
+      refuseOtherFlags(update, 'rollback');
       await rollBack(cli, reference, options);
-      return;
-    }
-    await updateService(cli, reference, options);
+    } else if (options.continue === true) {
+      refuseOtherFlags(update, 'continue');
+      await continueUpdate(cli, reference, options);
+    } else await updateService(cli, reference, options);
   });
 }
 
@@ -109,14 +112,14 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
   await waitForService(cli.client(), terminal, id, options);
 }
 
-function refuseOtherFlags(update: Command): void {
+function refuseOtherFlags(update: Command, flag: 'rollback' | 'continue'): void {
   const other = update.options.find(
     (option) =>
-      !['rollback', 'detach', 'quiet', 'waitTimeout'].includes(option.attributeName()) &&
+      ![flag, 'detach', 'quiet', 'waitTimeout'].includes(option.attributeName()) &&
       update.getOptionValueSource(option.attributeName()) === 'cli',
   );
   if (other !== undefined) {
-    throw usageError(`Cannot use ${other.long} with --rollback: expected one or the other`);
+    throw usageError(`Cannot use ${other.long} with --${flag}: expected one or the other`);
   }
 }
 
@@ -193,6 +196,14 @@ async function withReferences(
     remove: { secret: flags.secretRm, config: flags.configRm },
   });
   return { ...spec, TaskTemplate: { ...template, ContainerSpec: container } };
+}
+
+async function continueUpdate(cli: Cli, reference: string, options: WaitFlags): Promise<void> {
+  const client = cli.client();
+  const service = await client.service(reference);
+  await client.continueCanary(service);
+  cli.terminal.write(`${reference}\n`);
+  await waitForService(client, cli.terminal, service.ID ?? reference, options);
 }
 
 async function rollBack(cli: Cli, reference: string, options: WaitFlags): Promise<void> {

@@ -196,7 +196,7 @@ export function revertService(
   draft: Draft,
   service: ServiceRecord,
   context: ServiceContext,
-  cause: { readonly kind: 'manual' | 'automatic'; readonly message: string },
+  cause: { readonly kind: 'manual' | 'automatic' } & Pick<UpdateRecord, 'message' | 'verdict'>,
 ): ServiceRecord {
   const { previous, update, hasAccessLabels: _, addresses: _addresses, ...kept } = service;
   if (previous === undefined) {
@@ -210,6 +210,7 @@ export function revertService(
   const rollback: UpdateRecord = {
     state: 'rollback_started',
     message: cause.message,
+    ...(cause.verdict === undefined ? {} : { verdict: cause.verdict }),
     startedAtMs: isManual || update === undefined ? nowMs : update.startedAtMs,
     roundAtMs: nowMs,
     failures: 0,
