@@ -1,10 +1,12 @@
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP } from '../core/packet.ts';
+import { NO_BACKEND, withTried } from './backend-choice.ts';
+import { ClientTable, clientHash, clientTableBytes } from './client-table.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { pickHash } from './flow-hash.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
 import { Rewrite } from './nat.ts';
-import type { Service } from './service-table.ts';
+import type { BackendTarget, Service } from './service-table.ts';
 import {
   FLOW_CLOSING,
   FLOW_DATAGRAM,
@@ -39,17 +41,22 @@ const PORT_STEP = 7919;
  */
 export class Balancer {
   readonly #flows: FlowTable;
+  readonly #clients: ClientTable;
   readonly #key = new FlowKey();
   readonly #rewrite = new Rewrite();
   readonly #flow = new Flow();
 
-  constructor(flows: FlowTable) {
+  constructor(
+    flows: FlowTable,
+    clients = new ClientTable(new Uint8Array(clientTableBytes(8)), new Uint8Array(8)),
+  ) {
     this.#flows = flows;
+    this.#clients = clients;
   }
 
   /**
-   * Creates a DNAT flow for a TCP or UDP packet to a VIP. The caller must hold the flow table's
-   * lock.
+   * Creates a DNAT flow for a TCP or UDP packet to a VIP, and replaces any flow with the packet's key.
+   * The caller must hold the flow table's lock.
    *
    * The client's address and port are preserved, with two exceptions:
    * - Hairpin: if the backend is the client itself, the source becomes the gateway address.
@@ -62,22 +69,58 @@ export class Balancer {
    *
    * @param client - Flow key of the packet, whose destination is the VIP of `service`.
    * @param tcpFlags - TCP flags of the packet; 0 for UDP.
-   * @param attempt - Number of backends already tried.
+   * @param attempt - Number of backends already tried. The replaced flow knows which they are.
    * @returns the slot of the forward entry, {@link OPEN_NO_BACKEND} or {@link OPEN_NO_PORT}
    */
   open(client: FlowKey, tcpFlags: number, service: Service, attempt: number): number {
-    const { source } = client;
-    const hash = hashOf(client);
-    const tcpPort = protocolOf(client.owner) === PROTO_TCP ? client.ports & 0xffff : 0;
-    const target = service.pick(hash, attempt, tcpPort);
+    const flows = this.#flows;
+    const { entries } = flows;
+    const known = flows.find(client);
+    const isRetry = attempt > 0 && known !== NO_SLOT && entries.action(known) === ACTION_FORWARD;
+    const tried = isRetry ? entries.tried(entries.pair(known)) : 0;
+    if (known !== NO_SLOT) flows.remove(known);
+    const index = this.#choose(client, tcpFlags, service, tried);
+    const target = service.take(index);
     if (target === undefined) return OPEN_NO_BACKEND;
+    const forward = this.openTo(client, tcpFlags, service, target);
+    if (forward < 0) return forward;
+    entries.setAttempt(forward, attempt);
+    entries.setTried(entries.pair(forward), withTried(tried, index));
+    return forward;
+  }
+
+  /**
+   * Creates a DNAT flow to a given backend of `service`, for a key that has no flow. The caller must
+   * hold the flow table's lock.
+   *
+   * @returns the slot of the forward entry, or {@link OPEN_NO_PORT}
+   */
+  openTo(client: FlowKey, tcpFlags: number, service: Service, target: BackendTarget): number {
+    const { source } = client;
     const rewrite = this.#rewrite;
     rewrite.source.copy(target.address.equals(source) ? service.gatewayWords : source);
     rewrite.destination.copy(target.address);
-    if (!this.#claimSourcePort(client, tcpFlags, target.scope, hash)) return OPEN_NO_PORT;
-    const forward = this.#insert(client, tcpFlags, target.scope);
-    this.#flows.entries.setAttempt(forward, attempt);
-    return forward;
+    if (!this.#claimSourcePort(client, tcpFlags, target.scope, hashOf(client))) return OPEN_NO_PORT;
+    return this.#insert(client, tcpFlags, target.scope);
+  }
+
+  /** Applies a service's policy. Returns the index of a backend, or {@link NO_BACKEND}. */
+  #choose(client: FlowKey, tcpFlags: number, service: Service, tried: number): number {
+    const { choice, policy } = service;
+    const isTcp = protocolOf(client.owner) === PROTO_TCP;
+    const tcpPort = isTcp ? client.ports & 0xffff : 0;
+    if (policy === 'client') {
+      const own = this.#clients.backendOf(service, client.source, this.#flows.now);
+      // A failed attempt or a closed port diverts only this flow, so the nodes keep agreeing.
+      const isUsable = own !== NO_BACKEND && tried === 0 && choice.listens(own, tcpPort);
+      return isUsable ? own : choice.byHash(clientHash(client.source), tried, tcpPort);
+    }
+    const { openFlows } = this.#flows;
+    // The loads say nothing about the backend of a connection that is already open.
+    const isNew = !isTcp || opensConnection(tcpFlags);
+    return policy === 'least-connections' && isNew && openFlows !== undefined
+      ? choice.byLoad(hashOf(client), tried, tcpPort, openFlows)
+      : choice.byHash(hashOf(client), tried, tcpPort);
   }
 
   /**
@@ -115,12 +158,14 @@ export class Balancer {
     const port = isWaiting ? this.#freePort(replies) : 0;
     if (port === 0) return OPEN_NO_PORT;
     const forward = entries.pair(before);
+    const tried = entries.tried(before);
     flows.change(forward);
     entries.unlink(before);
     flows.remove(before);
     const reverse = flows.insert(this.#key, ACTION_REVERSE, forward);
     entries.link(forward, reverse);
     entries.setStatus(forward, flow.status);
+    entries.setTried(reverse, tried);
     entries.setRewrite(reverse, flow.rewrite, flow.outScope);
     entries.read(forward, flow);
     flow.rewrite.sourcePort = port;
@@ -155,8 +200,8 @@ export class Balancer {
     const reverse = flows.insert(this.#key, ACTION_REVERSE, NO_SLOT);
     const forward = flows.insert(client, ACTION_FORWARD, reverse);
     entries.link(forward, reverse);
-    entries.setStatus(forward, firstStatus(protocolOf(client.owner), tcpFlags));
     entries.setRewrite(forward, rewrite, scope);
+    flows.setStatus(forward, firstStatus(protocolOf(client.owner), tcpFlags));
     rewrite.source.copy(destination);
     rewrite.destination.copy(source);
     rewrite.sourcePort = client.ports & 0xffff;

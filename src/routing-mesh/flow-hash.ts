@@ -90,6 +90,11 @@ export function pickHash(client: AddressWords, vip: AddressWords, portAndProtoco
   return avalanche(mixWord(afterVip, portAndProtocol) ^ (isIpv4 ? 12 : 36));
 }
 
+/** Derives a signed 32-bit hash that is independent of `hash` and of the results for other seeds. */
+export function rehash(hash: number, seed: number): number {
+  return avalanche(mixWord(seed, hash));
+}
+
 /**
  * Hashes a string with FNV-1a over its UTF-16 code units, followed by MurmurHash3's finalizer. FNV
  * alone mixes the high bits of short strings poorly.

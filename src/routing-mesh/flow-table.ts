@@ -4,7 +4,7 @@ import {
   ACTION_RETURN,
   ACTION_REVERSE,
   FLOW_ENTRY_BYTES,
-  type Flow,
+  Flow,
   FlowEntries,
   NO_SLOT,
 } from './flow-entry.ts';
@@ -12,6 +12,7 @@ import { type FlowHashKey, keyedTupleHash } from './flow-hash.ts';
 import { FlowKey } from './flow-key.ts';
 import { FlowLock } from './flow-lock.ts';
 import { FreePages, type ReleaseMemory } from './free-pages.ts';
+import { isOpenStatus, type OpenFlows } from './open-flows.ts';
 import { FLOW_ICMP, FLOW_SYN_SENT, flowIdleLimit, nextTcpStatus } from './tcp-tracking.ts';
 import { ticksBetween } from './ticks.ts';
 
@@ -95,6 +96,8 @@ export interface FlowTableOptions {
    * is released.
    */
   readonly release?: ReleaseMemory;
+  /** Counts of the open flows per backend, for the table to maintain. They must start at zero. */
+  readonly openFlows?: OpenFlows;
 }
 
 /**
@@ -132,7 +135,9 @@ export class FlowTable {
    * under the table's lock.
    */
   onChange: ((key: FlowKey) => void) | undefined = undefined;
+  readonly openFlows: OpenFlows | undefined;
   readonly #changedKey = new FlowKey();
+  readonly #countedFlow = new Flow();
   #evictions = 0;
   /**
    * Byte view of the flow table's hash bucket headers, for accessing the 8-bit hash tag of one
@@ -162,6 +167,7 @@ export class FlowTable {
     const view = new DataView(memory.buffer, memory.byteOffset, memory.byteLength);
     const setBytes = (capacity / FLOW_WAYS) * SET_BYTES;
     this.capacity = capacity;
+    this.openFlows = options.openFlows;
     this.#setMask = capacity / FLOW_WAYS - 1;
     this.#tags = memory.subarray(HEADER_BYTES, HEADER_BYTES + setBytes);
     this.#counts = new Int32Array(memory.buffer, memory.byteOffset + HEADER_COUNTS, PROTOCOLS);
@@ -361,7 +367,21 @@ export class FlowTable {
   follow(key: FlowKey, slot: number, packet: Packet, fromClient: boolean): void {
     const { entries } = this;
     if (!this.isUsed(slot) || !entries.hasKey(slot, key)) return;
-    entries.setStatus(slot, nextTcpStatus(entries.status(slot), packet.tcpFlags, fromClient));
+    this.setStatus(slot, nextTcpStatus(entries.status(slot), packet.tcpFlags, fromClient));
+  }
+
+  /**
+   * Sets the status of both directions of a flow, and updates its backend's count of open flows.
+   * The flow must have its NAT addresses. The caller must hold the table's lock.
+   */
+  setStatus(slot: number, status: number): void {
+    const { entries } = this;
+    const isOpen = isOpenStatus(status);
+    if (isOpen !== isOpenStatus(entries.status(slot))) {
+      const isReverse = entries.action(slot) === ACTION_REVERSE;
+      this.#countOpen(isReverse ? entries.pair(slot) : slot, isOpen ? 1 : -1);
+    }
+    entries.setStatus(slot, status);
   }
 
   /**
@@ -373,7 +393,7 @@ export class FlowTable {
     this.lock();
     if (this.isUsed(slot) && entries.hasKey(slot, key)) {
       const status = entries.status(slot);
-      entries.setStatus(slot, isSet ? status | (marks << 8) : status & ~(marks << 8));
+      this.setStatus(slot, isSet ? status | (marks << 8) : status & ~(marks << 8));
       this.onChange?.(key);
     }
     this.unlock();
@@ -515,8 +535,16 @@ export class FlowTable {
 
   #count(slot: number, change: number): void {
     if (this.entries.action(slot) === ACTION_REVERSE) return;
+    if (isOpenStatus(this.entries.status(slot))) this.#countOpen(slot, change);
     const protocol = this.entries.protocol(slot);
     this.#counts[protocol] = this.activeFlows(protocol) + change;
+  }
+
+  #countOpen(slot: number, change: number): void {
+    if (this.openFlows === undefined || this.entries.action(slot) !== ACTION_FORWARD) return;
+    const flow = this.#countedFlow;
+    this.entries.read(slot, flow);
+    this.openFlows.add(flow.outScope, flow.rewrite.destination, change, this.now);
   }
 
   /**

@@ -1,8 +1,11 @@
 import { AddressMap } from '../core/address-map.ts';
 import { AddressWords } from '../core/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/ip.ts';
-import { isInRanges, type PortRange } from '../core/port-ranges.ts';
-import { MAGLEV_NONE, MaglevTable } from './maglev.ts';
+import type { PortRange } from '../core/port-ranges.ts';
+import { BackendChoice, NO_BACKEND } from './backend-choice.ts';
+import { hashString } from './flow-hash.ts';
+import { MAGLEV_NONE } from './maglev.ts';
+import { toTicks } from './ticks.ts';
 
 /** One endpoint behind a VIP. */
 export interface MeshBackend {
@@ -26,6 +29,8 @@ export interface MeshBackend {
   readonly ejected?: true;
   /** True if the backend is on this node or in its zone, and the service prefers such backends. */
   readonly preferred?: true;
+  /** Percentage of its weight that a backend in slow start has reached, from 1 to 99. */
+  readonly ramp?: number;
 }
 
 /** Load-balancing settings of a VIP. An absent field has its default. */
@@ -45,6 +50,8 @@ export interface MeshBalancing {
  * object per family.
  */
 export interface MeshService {
+  /** ID of the service. Present only with `balancing`. */
+  readonly serviceId?: string;
   /** VNI of the VIP's network, or HOST_SCOPE for the ingress VIP of published ports. */
   readonly scope: number;
   readonly vip: Ip;
@@ -62,6 +69,8 @@ export interface BackendTarget {
   readonly id: string;
   readonly scope: number;
   readonly address: AddressWords;
+  /** Non-zero hash of `id`, under which the client table remembers the backend. */
+  readonly mark: number;
 }
 
 /** Backend with its flow counter, for status output and metrics. */
@@ -79,8 +88,15 @@ export interface BackendStatus extends MeshBackend {
  */
 const BACKENDS_MAX = MAGLEV_NONE;
 
-/** Service with its Maglev lookup table. */
+/** Default timeout of the policy `client`, as for `sessionAffinity` in Kubernetes. */
+const CLIENT_TIMEOUT_MS = 10_800_000;
+
+/** VIP of a service, prepared for the packet path. */
 export class Service {
+  /** ID of the service. Empty unless the service has load-balancing settings. */
+  readonly serviceId: string;
+  /** Hash of the service's ID, under which the client table remembers the service's clients. */
+  readonly tag: number;
   readonly scope: number;
   readonly vip: Ip;
   readonly gateway: Ip;
@@ -91,17 +107,14 @@ export class Service {
   readonly balancing: MeshBalancing | undefined;
   /** Maximum time for which a SYN waits for a backend. 0 if the service holds no SYN. */
   readonly holdMs: number;
-  /** Indexes of the backends that are eligible for new flows. */
-  readonly #eligible: Uint16Array;
-  /**
-   * Maglev table of the backends that may get new flows. Draining backends do not affect the table.
-   */
-  readonly #table: MaglevTable;
-  readonly #newFlows: Float64Array;
-  /** TCP ports on which each backend does not listen; empty if no backend has such ports. */
-  readonly #closedPorts: readonly (readonly PortRange[])[];
+  readonly policy: MeshBalancing['policy'];
+  readonly clientTimeoutTicks: number;
   /** VNI and address of each backend, in the order of `backends`. */
-  readonly #targets: readonly BackendTarget[];
+  readonly targets: readonly BackendTarget[];
+  readonly choice: BackendChoice;
+  readonly #newFlows: Float64Array;
+  /** Indexes of the backends by {@link BackendTarget.mark}. Only the policy `client` needs them. */
+  readonly #byMark: ReadonlyMap<number, number> | undefined;
 
   /**
    * @param previous - Earlier version of this service. The flow counters of its backends carry
@@ -114,77 +127,45 @@ export class Service {
     this.scope = spec.scope;
     this.vip = spec.vip;
     this.gateway = spec.gateway;
+    this.serviceId = spec.serviceId ?? '';
+    this.tag = hashString(this.serviceId, 0) | 0;
     this.balancing = spec.balancing;
-    this.holdMs = spec.balancing?.holdMs ?? 0;
+    const { policy, holdMs = 0, canaryShare = 0, clientTimeoutMs } = spec.balancing ?? {};
+    this.policy = policy;
+    this.holdMs = holdMs;
+    this.clientTimeoutTicks = toTicks(clientTimeoutMs ?? CLIENT_TIMEOUT_MS);
     checkFamilies(spec);
     this.gatewayWords = AddressWords.of(spec.gateway);
     this.backends = sortedById(spec);
-    this.#eligible = Uint16Array.from(
-      this.backends.flatMap((backend, index) => (isEligible(backend) ? index : [])),
-    );
-    const eligible = this.backends.filter(isEligible);
-    const tables = [previous, sibling].map((other) => (other === undefined ? other : other.#table));
-    this.#table = tables.find((table) => table?.isFor(eligible)) ?? new MaglevTable(eligible);
-    const counts = new Map(previous?.status().map(({ id, newFlows }) => [id, newFlows]));
-    this.#newFlows = Float64Array.from(this.backends, ({ id }) => counts.get(id) ?? 0);
-    const closed = this.backends.map(({ closedPorts = [] }) => closedPorts);
-    this.#closedPorts = closed.some(({ length }) => length > 0) ? closed : [];
-    this.#targets = this.backends.map(({ id, scope, address }) => ({
+    this.targets = this.backends.map(({ id, scope, address }) => ({
       id,
       scope,
       address: AddressWords.of(address),
+      mark: hashString(id, 0) | 1,
     }));
+    const others = [previous, sibling].flatMap((other) => other?.choice ?? []);
+    this.choice = new BackendChoice(this.backends, this.targets, canaryShare, others);
+    const counts = new Map(previous?.status().map(({ id, newFlows }) => [id, newFlows]));
+    this.#newFlows = Float64Array.from(this.backends, ({ id }) => counts.get(id) ?? 0);
+    this.#byMark =
+      policy === 'client' ? new Map(this.targets.map(({ mark }, at) => [mark, at])) : undefined;
   }
 
-  /**
-   * Picks a backend for a new flow and counts the flow. Allocates nothing once the Maglev table is
-   * built.
-   *
-   * @param hash - 32-bit hash of the flow. Equal hashes select the same backend on every node.
-   * @param attempt - Number of backends already tried. Attempt 0 uses the Maglev table. Later
-   *   attempts cycle through the other backends from a hash-dependent start, which spreads a dead
-   *   backend's load.
-   * @param tcpPort - TCP destination port, or 0 for other protocols. Backends that do not listen on
-   *   the port are skipped, unless no backend listens.
-   */
-  pick(hash: number, attempt: number, tcpPort = 0): BackendTarget | undefined {
-    if (this.#eligible.length === 0) return undefined;
-    const index =
-      tcpPort === 0 || this.#closedPorts.length === 0
-        ? this.#candidate(hash, attempt)
-        : this.#listening(hash, attempt, tcpPort);
+  /** Counts a new flow of the backend at `index`, and returns that backend. Allocates nothing. */
+  take(index: number): BackendTarget | undefined {
+    if (index === NO_BACKEND) return undefined;
     this.#newFlows[index] = (this.#newFlows[index] ?? 0) + 1;
-    return this.#targets[index];
+    return this.targets[index];
   }
 
-  /**
-   * Returns the index of the backend to try in a flow's given connection attempt. With N eligible
-   * backends, N consecutive attempts visit each backend once.
-   */
-  #candidate(hash: number, attempt: number): number {
-    const count = this.#eligible.length;
-    if (count === 1) return this.#eligible[0] ?? 0;
-    const position = this.#table.lookUp(hash);
-    const round = attempt % count;
-    if (round === 0) return this.#eligible[position] ?? 0;
-    const step = 1 + (((hash >>> 16) + round - 1) % (count - 1));
-    return this.#eligible[(position + step) % count] ?? 0;
+  /** Counts the backends that the attempts of a SYN visit. Returns 0 if no backend listens. */
+  choices(tcpPort: number): number {
+    return this.choice.count(tcpPort);
   }
 
-  /**
-   * Returns the index of the backend for a connection attempt, among the backends that listen on
-   * `tcpPort`. Uses all eligible backends if none listens.
-   */
-  #listening(hash: number, attempt: number, tcpPort: number): number {
-    let count = 0;
-    for (let round = 0; round < this.#eligible.length; round += 1) {
-      const index = this.#candidate(hash, round);
-      if (isInRanges(this.#closedPorts[index] ?? [], tcpPort)) continue;
-      if (count === attempt) return index;
-      count += 1;
-    }
-    if (count === 0) return this.#candidate(hash, attempt);
-    return this.#listening(hash, attempt % count, tcpPort);
+  /** Returns the index of the backend with a {@link BackendTarget.mark}, or {@link NO_BACKEND}. */
+  indexOfMark(mark: number): number {
+    return this.#byMark?.get(mark) ?? NO_BACKEND;
   }
 
   /** Checks whether both services have the same backend addresses, including draining backends. */
@@ -220,7 +201,7 @@ export class Service {
 
 /**
  * Load-balanced services by VNI (or HOST_SCOPE) and VIP. The table is BOUNDED by the number of VIPs
- * that the manager sends to this node. Each VIP has a Maglev table of at most 32 KiB.
+ * that the manager sends to this node. Each VIP has up to four Maglev tables of 32 KiB.
  */
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
@@ -278,10 +259,6 @@ export class ServiceTable {
   *values(): Generator<Service> {
     for (const services of this.#byScope.values()) yield* services.values();
   }
-}
-
-function isEligible({ state, weight }: MeshBackend): boolean {
-  return state === 'active' && weight > 0;
 }
 
 function nameOf(spec: MeshService): string {

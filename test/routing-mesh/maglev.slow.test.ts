@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { AddressWords } from '../../src/core/address-words.ts';
 import { ipFromWords, ipWords, isIpv6, parseIp } from '../../src/core/ip.ts';
+import { withTried } from '../../src/routing-mesh/backend-choice.ts';
 import {
   hashString,
   keyedAddressHash,
@@ -140,6 +141,20 @@ test('backends get Maglev table slots in proportion to their weights, and no slo
   t.end();
 });
 
+function pick(service: Service, hash: number, tcpPort = 0): string | undefined {
+  return service.take(service.choice.byHash(hash, 0, tcpPort))?.id;
+}
+
+/** Returns the backends of a flow's first seven attempts. */
+function attempts(service: Service, hash: number, tcpPort: number): (string | undefined)[] {
+  let tried = 0;
+  return Array.from({ length: 7 }, () => {
+    const index = service.choice.byHash(hash, tried, tcpPort);
+    tried = withTried(tried, index);
+    return service.backends[index]?.id;
+  });
+}
+
 test('the Maglev table is independent of the order of the backends', (t) => {
   const backends = equals(20).map(({ id, weight }, index) => ({
     id,
@@ -152,7 +167,7 @@ test('the Maglev table is independent of the order of the backends', (t) => {
   const one = new Service(spec, undefined);
   const other = new Service({ ...spec, backends: [...backends].reverse() }, undefined);
   for (let hash = 0; hash < MAGLEV_SLOTS; hash++) {
-    if (one.pick(hash, 0)?.id !== other.pick(hash, 0)?.id) t.fail(`slot ${hash} differs`);
+    if (pick(one, hash) !== pick(other, hash)) t.fail(`slot ${hash} differs`);
   }
   t.equal(
     one.status().reduce((sum, { newFlows }) => sum + newFlows, 0),
@@ -160,7 +175,7 @@ test('the Maglev table is independent of the order of the backends', (t) => {
   );
   // These golden picks must never change, or a rolling upgrade would break flows.
   t.same(
-    [0, 1, 2, 8_190, 16_380].map((hash) => one.pick(hash, 0)?.id),
+    [0, 1, 2, 8_190, 16_380].map((hash) => pick(one, hash)),
     ['task-016', 'task-009', 'task-017', 'task-019', 'task-016'],
   );
   t.end();
@@ -177,8 +192,7 @@ test('flows to a TCP port go to backends that listen on that port, if any backen
     ...(index === 3 ? { closedPorts: [[9_005, 9_020] as const] } : {}),
   }));
   const service = new Service({ scope: 4096, vip: 9, gateway: 8, backends }, undefined);
-  const picked = (hash: number, port: number) =>
-    [0, 1, 2, 3, 4, 5].map((attempt) => service.pick(hash, attempt, port)?.id);
+  const picked = (hash: number, port: number) => attempts(service, hash, port).slice(0, 6);
   fc.assert(
     fc.property(fc.integer({ min: 0, max: 0xffff_ffff }), (hash) => {
       const all = picked(hash, 0);
@@ -192,11 +206,7 @@ test('flows to a TCP port go to backends that listen on that port, if any backen
   );
   const none = backends.map((backend) => ({ ...backend, closedPorts: [[443, 443] as const] }));
   const closed = new Service({ scope: 4096, vip: 9, gateway: 8, backends: none }, undefined);
-  t.equal(
-    closed.pick(7, 0, 443)?.id,
-    closed.pick(7, 0, 80)?.id,
-    'falls back to all backends if none listens',
-  );
+  t.equal(pick(closed, 7, 443), pick(closed, 7, 80), 'falls back to all backends if none listens');
   t.end();
 });
 
@@ -211,8 +221,8 @@ test('successive connection attempts of a flow try every eligible backend once',
   const service = new Service({ scope: 4096, vip: 9, gateway: 8, backends }, undefined);
   fc.assert(
     fc.property(fc.integer({ min: 0, max: 0xffff_ffff }), (hash) => {
-      const picked = [0, 1, 2, 3, 4, 5].map((attempt) => service.pick(hash, attempt)?.id);
-      const again = service.pick(hash, 6)?.id;
+      const picked = attempts(service, hash, 0).slice(0, 6);
+      const again = attempts(service, hash, 0)[6];
       return new Set(picked).size === 6 && !picked.includes('task-003') && again === picked[0];
     }),
   );
@@ -265,7 +275,7 @@ test('a Maglev table reused after a service update picks the same backends as a 
     const table = build(
       backends.map((one) => (one.state === 'active' ? one : { ...one, weight: 0 })),
     );
-    return slots.every((slot) => service.pick(slot, 0)?.id === backends[table[slot]!]?.id);
+    return slots.every((slot) => pick(service, slot) === backends[table[slot]!]?.id);
   };
   const property = fc.property(fc.array(step), (steps) => {
     const services = new ServiceTable();
