@@ -7,9 +7,9 @@ export interface BalancingAssignment {
   readonly policy?: 'least-connections' | 'client';
   /** Time for which a client keeps its backend after its last new flow, under the policy `client`. */
   readonly clientTimeoutMs?: number;
-  /** `same-node`, or the name of a node label whose value preferred backends share with the node. */
-  readonly prefer?: string;
-  /** Weights of the backends. A backend gets the product of the weights that select it. */
+  /** Backends that a node prefers: its own, or those on nodes with the same value of a label. */
+  readonly prefer?: { readonly sameNode: true } | { readonly label: string };
+  /** Weights of the backends. The first weight that selects a backend applies. */
   readonly weights?: readonly WeightAssignment[];
   /** Time over which the weight of a new backend rises. */
   readonly slowStartMs?: number;

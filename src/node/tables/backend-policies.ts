@@ -48,8 +48,8 @@ export class BackendPolicies {
     this.#canaries = new Set(balancing?.canary?.taskIds);
   }
 
-  /** Settings that the packet threads need. */
-  get settings(): Pick<MeshService, 'balancing'> {
+  /** Returns the settings that the packet threads need. */
+  settingsOf(serviceId: string): Pick<MeshService, 'serviceId' | 'balancing'> {
     const { policy, clientTimeoutMs, holdMs, canary } = this.#balancing;
     const balancing: MeshBalancing = {
       ...(policy && { policy }),
@@ -57,22 +57,21 @@ export class BackendPolicies {
       ...(holdMs === undefined ? {} : { holdMs }),
       ...(canary && { canaryShare: canary.share }),
     };
-    return Object.keys(balancing).length === 0 ? {} : { balancing };
+    return Object.keys(balancing).length === 0 ? {} : { serviceId, balancing };
   }
 
-  /** Multiplies an endpoint's own weight by the service's weights that select the endpoint. */
+  /** Multiplies an endpoint's own weight by the service's first weight that selects the endpoint. */
   weightOf(endpoint: Announced): number {
-    let { weight = 1 } = endpoint.record;
-    for (const rule of this.#balancing.weights ?? []) {
-      if (this.#selects(rule, endpoint)) weight *= rule.weight;
-    }
-    return weight;
+    const rule = this.#balancing.weights?.find((one) => this.#selects(one, endpoint));
+    return (endpoint.record.weight ?? 1) * (rule?.weight ?? 1);
   }
 
-  flagsOf(endpoint: Announced): Pick<MeshBackend, 'canary' | 'preferred'> {
+  flagsOf(endpoint: Announced): Pick<MeshBackend, 'canary' | 'preferred' | 'ramp'> {
+    const { taskId, ramp } = endpoint.record;
     return {
-      ...(this.#canaries.has(endpoint.record.taskId) && { canary: true }),
+      ...(this.#canaries.has(taskId) && { canary: true }),
       ...(this.#isPreferred(endpoint) && { preferred: true }),
+      ...(ramp !== undefined && this.#balancing.slowStartMs !== undefined && { ramp }),
     };
   }
 
@@ -86,9 +85,9 @@ export class BackendPolicies {
   #isPreferred({ by }: Announced): boolean {
     const { prefer } = this.#balancing;
     if (prefer === undefined) return false;
-    if (prefer === 'same-node') return by.isSelf;
-    const zone = labelOf(this.#nodes.own, prefer);
-    return zone !== undefined && labelOf(this.#nodes.byId.get(by.node), prefer) === zone;
+    if ('sameNode' in prefer) return by.isSelf;
+    const zone = labelOf(this.#nodes.own, prefer.label);
+    return zone !== undefined && labelOf(this.#nodes.byId.get(by.node), prefer.label) === zone;
   }
 }
 
