@@ -339,6 +339,8 @@ export interface DataPlaneWorkerData {
   readonly flowEvents: SharedArrayBuffer;
   /** Shared memory for the table that tracks fragmented datagrams. */
   readonly fragments: SharedArrayBuffer;
+  /** Shared memory for the counts of open flows per backend. */
+  readonly openFlows: SharedArrayBuffer;
   /** Memory address of the fast path's mapped entry table. Absent without a fast path. */
   readonly entriesAddress?: number;
   /** Rings of the recorder. Undefined if the recorder is off. */

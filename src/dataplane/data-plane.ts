@@ -7,6 +7,7 @@ import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
 import { addressOf, close } from '../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
+import { OPEN_FLOWS_BYTES, OpenFlows } from '../routing-mesh/open-flows.ts';
 import { type CaptureFilter, ringBytesFor } from './capture-hooks.ts';
 import type { RecorderPlace } from './capture-memory.ts';
 import { MergedCapture } from './capture-merge.ts';
@@ -91,6 +92,8 @@ export interface RunningCapture {
  * tables.
  */
 export class DataPlane {
+  /** Numbers of the open flows that this node has led to each backend. */
+  readonly openFlows: OpenFlows;
   /** Counters summed over all packet threads. */
   readonly counters: Counters;
   readonly peerCounters: PeerCounters;
@@ -133,6 +136,7 @@ export class DataPlane {
     );
     const { fastPathEntriesFd: fd } = options;
     this.#entryMemory = fd === undefined ? undefined : mapDescriptor(fd, ENTRY_TABLE_BYTES);
+    this.openFlows = new OpenFlows(shared.openFlows);
     this.fastPathEntries = this.#entryMemory && new EntryTable(this.#entryMemory);
   }
 
@@ -163,6 +167,7 @@ export class DataPlane {
       recorder: options.recorder,
       flowEvents: makeFlowEventMemory(),
       fragments: new SharedArrayBuffer(FRAGMENT_TABLE_BYTES),
+      openFlows: new SharedArrayBuffer(OPEN_FLOWS_BYTES),
     };
     const dataPlane = new DataPlane(options, shared, threads);
     try {

@@ -14,6 +14,7 @@ import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
 import { type FlowSharing, flowHeaderBytes, flowTableBytes } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
+import { OpenFlows } from '../routing-mesh/open-flows.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
 import { openRecorder } from './capture-recorder.ts';
 import type {
@@ -555,6 +556,7 @@ function makeMesh({
   hashKey,
   place,
   fragments,
+  openFlows,
 }: DataPlaneWorkerData): Mesh {
   const memory = mapFile(flowFile, flowTableBytes(flowCapacity), flowHeaderBytes(flowCapacity));
   return new Mesh({
@@ -564,6 +566,7 @@ function makeMesh({
     release: (offset, bytes) => releaseMapped(memory, offset, bytes),
     sharing: sharingOf(place),
     fragments: new Uint8Array(fragments),
+    openFlows: new OpenFlows(openFlows),
   });
 }
 

@@ -38,6 +38,7 @@ import type {
   TaskRecord,
 } from '../state/records.ts';
 import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
+import { BalancingAssignments } from './balancing-assignment.ts';
 import { FloatingAssignments } from './floating-assignments.ts';
 import { wantedDevices } from './host-assignment.ts';
 import { portAssignment } from './task-assignment.ts';
@@ -79,6 +80,7 @@ export class AssignmentBuilder {
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
   readonly #floating: FloatingAssignments;
+  readonly #balancing: BalancingAssignments;
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
   /**
    * Value of the cluster setting that lets hosts reach overlay networks. The cached networks were
@@ -98,6 +100,7 @@ export class AssignmentBuilder {
     this.#view = view;
     this.#managers = managers;
     this.#floating = new FloatingAssignments(view);
+    this.#balancing = new BalancingAssignments(view);
   }
 
   /** Returns the tasks, networks, services and secrets that `node` should currently have. */
@@ -114,21 +117,23 @@ export class AssignmentBuilder {
           memoise(this.#networks, record, (network) => networkAssignment(network, cluster)),
         ),
       ),
-      services: this.#table('services', (services) => {
-        const ingress = [...this.#view.all('networks')].find((network) => network.ingress)?.id;
-        return mapOf(services, (record) =>
-          memoise(this.#services, record, (service) =>
-            serviceAssignment(this.#view, service, ingress),
+      ...this.#balancing.addTo({
+        services: this.#table('services', (services) => {
+          const ingress = [...this.#view.all('networks')].find((network) => network.ingress)?.id;
+          return mapOf(services, (record) =>
+            memoise(this.#services, record, (service) =>
+              serviceAssignment(this.#view, service, ingress),
+            ),
+          );
+        }),
+        nodes: this.#table('nodes', (nodes) =>
+          mapOf([...nodes].filter(hasChannelKey), (record) =>
+            memoise(this.#nodes, record, nodeAssignment),
           ),
-        );
+        ),
       }),
       tasks,
       contents: this.#contentsOf(records, node),
-      nodes: this.#table('nodes', (nodes) =>
-        mapOf([...nodes].filter(hasChannelKey), (record) =>
-          memoise(this.#nodes, record, nodeAssignment),
-        ),
-      ),
       managers: this.#managers(),
       certificate: certificateAssignment(authorityOf(this.#view), currentRole(this.#view, node)),
       gossipSeeds: this.#seedsFor(node),

@@ -64,6 +64,11 @@ export interface EndpointRecord {
    */
   readonly weight?: number;
   /**
+   * Percentage of its weight that the endpoint has reached in slow start, from 1 to 99. Absent
+   * afterwards. Older agents ignore this field.
+   */
+  readonly ramp?: number;
+  /**
    * Published TCP ports of the service on which the endpoint does not listen. Absent if there are
    * none. Older agents ignore this field and still send flows to these ports. The list is BOUNDED
    * to {@link CLOSED_RANGES_MAX} ranges.
@@ -112,6 +117,7 @@ const endpointSchema = z.object({
   // and older agents must still accept the endpoint.
   names: z.array(z.string().regex(HOSTNAME)).max(ENDPOINT_NAMES_MAX).optional().catch(undefined),
   weight: z.int().min(0).max(ENDPOINT_WEIGHT_MAX).optional().catch(undefined),
+  ramp: z.int().min(1).max(99).optional().catch(undefined),
   closedPorts: z
     .array(z.tuple([portSchema, portSchema]))
     .max(CLOSED_RANGES_MAX)
@@ -156,7 +162,7 @@ export function readVtepRecord(value: Json): VtepRecord | undefined {
 export function readEndpointRecord(value: Json): EndpointRecord | undefined {
   const parsed = endpointSchema.safeParse(value);
   if (!parsed.success) return undefined;
-  const { address, address6, mac, names, weight, closedPorts = [], ...rest } = parsed.data;
+  const { address, address6, mac, names, weight, ramp, closedPorts = [], ...rest } = parsed.data;
   return guard(() => ({
     ...rest,
     address: parseIpv4(address),
@@ -164,6 +170,7 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
     mac: interfaceMac(mac),
     ...(names === undefined ? {} : { names }),
     ...(weight === undefined ? {} : { weight }),
+    ...(ramp === undefined ? {} : { ramp }),
     ...(closedPorts.length === 0 ? {} : { closedPorts }),
   }));
 }
@@ -181,7 +188,7 @@ export function writeVtepRecord({ address, port, hostname, fastPathPort }: VtepR
 /** Serializes an endpoint for announcement. The inverse of {@link readEndpointRecord}. */
 export function writeEndpointRecord(record: EndpointRecord): Json {
   const { networkId, address, address6, mac, serviceId, taskId, state, primary, reserve } = record;
-  const { names, weight, closedPorts = [], memberOf } = record;
+  const { names, weight, ramp, closedPorts = [], memberOf } = record;
   return {
     networkId,
     address: formatIpv4(address),
@@ -195,6 +202,7 @@ export function writeEndpointRecord(record: EndpointRecord): Json {
     ...(reserve === undefined ? {} : { reserve }),
     ...(names === undefined ? {} : { names: usable(names) }),
     ...(weight === undefined ? {} : { weight }),
+    ...(ramp === undefined ? {} : { ramp }),
     ...(closedPorts.length === 0
       ? {}
       : { closedPorts: closedPorts.slice(0, CLOSED_RANGES_MAX).map((range) => [...range]) }),

@@ -294,7 +294,7 @@ interface Candidate {
  * @param networks - Networks on which backends may be, keyed by id.
  */
 export function meshService(
-  { scope, vip, gateway, networkId, taskId, balancing }: VipDefinition,
+  { scope, vip, gateway, networkId, taskId, serviceId, balancing }: VipDefinition,
   announced: Iterable<Announced>,
   networks: ReadonlyMap<string, SetNetwork>,
   nodes: NodeTraits = NO_TRAITS,
@@ -330,13 +330,14 @@ export function meshService(
     };
     return [backend];
   });
-  return { scope, vip, gateway, backends, ...policies.settings };
+  return { scope, vip, gateway, backends, ...policies.settingsOf(serviceId) };
 }
 
 /** Checks whether two load-balancer entries for the same VIP are equal. */
 function isSameService(a: MeshService, b: MeshService): boolean {
   return (
     a.gateway === b.gateway &&
+    a.serviceId === b.serviceId &&
     JSON.stringify(a.balancing) === JSON.stringify(b.balancing) &&
     a.backends.length === b.backends.length &&
     a.backends.every((backend, index) => isSameBackend(backend, b.backends[index]))
@@ -350,6 +351,7 @@ function isSameBackend(a: MeshBackend, b: MeshBackend | undefined): boolean {
     a.scope === b.scope &&
     a.weight === b.weight &&
     a.state === b.state &&
+    a.ramp === b.ramp &&
     a.canary === b.canary &&
     a.ejected === b.ejected &&
     a.preferred === b.preferred &&
