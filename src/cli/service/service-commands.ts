@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { withGoType } from '../../core/go-template/go-types.ts';
+import { percentOf } from '../../core/phrases.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
@@ -190,6 +191,8 @@ function formatReplicas(service: Service, status: ServiceStatus): string {
     const total = isGlobal(service.Spec) ? desired + completed : replicasOf(service.Spec);
     return `${count} (${completed}/${total} completed)`;
   }
+  const share = service.UpdateStatus?.Canary?.Share;
+  if (share !== undefined) return `${count} (canary ${percentOf(share)})`;
   return max > 0 ? `${count} (max ${max} per node)` : count;
 }
 

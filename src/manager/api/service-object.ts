@@ -13,6 +13,7 @@ import {
   type UpdateConfig,
 } from '../../core/service-spec.ts';
 import { timestamp } from '../http/docker-json.ts';
+import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updates.ts';
 import type { DiscoveredCount } from '../objects/discovered-counts.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
@@ -44,7 +45,9 @@ export function serviceObject(
     Spec: engineSpec(withDefaults ? withSpecDefaults(spec) : spec),
     ...(previous === undefined ? {} : { PreviousSpec: engineSpec(previous.spec) }),
     Endpoint: endpoint(state, service),
-    ...(update === undefined ? {} : { UpdateStatus: updateStatus(update) }),
+    ...(update === undefined
+      ? {}
+      : { UpdateStatus: { ...updateStatus(update), ...canaryStatus(service) } }),
     ...(job === undefined
       ? {}
       : {
@@ -90,6 +93,14 @@ function updateStatus({ state, startedAtMs, completedAtMs, message }: UpdateReco
     StartedAt: timestamp(startedAtMs),
     ...(completedAtMs === undefined ? {} : { CompletedAt: timestamp(completedAtMs) }),
     Message: message,
+  };
+}
+
+function canaryStatus(service: ServiceRecord): Pick<UpdateStatus, 'Canary'> {
+  if (!hasCanary(service)) return {};
+  const { canaryTaskIds: TaskIDs = [] } = service;
+  return {
+    Canary: { Share: canaryShareOf(service), DesiredTasks: canaryCountOf(service), TaskIDs },
   };
 }
 

@@ -9,6 +9,7 @@ import {
 import { parseFilters, passes, passesSwarmLabels } from '../http/query-filters.ts';
 import { parseDockerBody } from '../http/request-body.ts';
 import { accessWarnings } from '../objects/access-warnings.ts';
+import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
@@ -63,7 +64,7 @@ interface HeldPorts {
   readonly automatic: ReadonlySet<PortName>;
 }
 
-/** Registers the Docker API routes under `/services`. */
+/** Registers the Docker API routes under `/services`, and weft's route for canaries. */
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
   const texts = new JsonCache<ServiceRecord>(state, (_, service) => serviceObject(state, service));
@@ -92,6 +93,15 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
   });
 
   app.post('/services/:id/update', (c) => handleUpdate(c, context));
+
+  app.post('/weft/services/:id/continue', async (c) => {
+    await writer.write((draft) => {
+      const service = findService(draft, c.req.param('id'));
+      checkVersion(c.req.query('version'), state.revisionOf(recordKey('services', service.id)));
+      continueCanary(draft, service, context.clock.epochMs());
+    });
+    return c.body(null, 204);
+  });
 
   app.delete('/services/:id', async (c) => {
     await writer.write((draft) => {
