@@ -1,4 +1,5 @@
 import { parseExactJson } from '../core/int64.ts';
+import type { LoadReport } from '../manager/protocol/load-protocol.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -103,6 +104,11 @@ export class ManagerClient {
       pool: this.#pool,
       handshakeTimeoutMs: RESPONSE_TIMEOUT_MS, // Wait for a slow manager, because no other manager has this node's session.
     })) as StatusResponse;
+  }
+
+  /** Sends the node's load report over the connection of the status reports. */
+  async reportLoad(report: LoadReport): Promise<void> {
+    await this.#http.json('POST', '/weft/v1/load', { body: report, pool: this.#pool });
   }
 
   /**

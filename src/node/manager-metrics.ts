@@ -22,6 +22,7 @@ export function addManagerMetrics(metrics: Metrics, membership: Membership): voi
   addObjectMetrics(metrics, membership);
   addServiceHealthMetrics(metrics, membership);
   addNodeHealthMetrics(metrics, membership);
+  addScalingMetrics(metrics, membership);
 }
 
 function addRoleMetrics(metrics: Metrics, membership: Membership): void {
@@ -143,6 +144,49 @@ function addServiceHealthMetrics(metrics: Metrics, membership: Membership): void
     help: 'Tasks of each service that failed or were rejected since this manager became the leader.',
     labels,
     read: perService('failures'),
+  });
+}
+
+/** Adds the metrics of autoscaling and rebalancing. Only the leader reports them. */
+function addScalingMetrics(metrics: Metrics, membership: Membership): void {
+  for (const [name, field, help] of [
+    ['connections', 'Connections', 'Average number of open connections'],
+    ['target_connections', 'TargetConnections', 'Target of open connections per task'],
+    ['replicas_min', 'MinReplicas', 'Minimum number of replicas'],
+    ['replicas_max', 'MaxReplicas', 'Maximum number of replicas'],
+  ] as const) {
+    metrics.add({
+      name: `weft_autoscaler_${name}`,
+      kind: 'gauge',
+      help: `${help} of each autoscaled service.`,
+      labels: ['service'],
+      read: () =>
+        (membership.manager?.scaling?.autoscaling.statuses() ?? []).map((status) => ({
+          labels: { service: status.Name },
+          value: status[field],
+        })),
+    });
+  }
+  metrics.add({
+    name: 'weft_autoscaler_changes_total',
+    kind: 'counter',
+    help: 'Changes of the number of replicas since this manager became the leader.',
+    labels: ['service', 'direction'],
+    read: () =>
+      (membership.manager?.scaling?.autoscaling.changes() ?? []).flatMap(({ name, up, down }) => [
+        { labels: { service: name, direction: 'up' }, value: up },
+        { labels: { service: name, direction: 'down' }, value: down },
+      ]),
+  });
+  metrics.add({
+    name: 'weft_rebalancer_moves_total',
+    kind: 'counter',
+    help: 'Moves of tasks that completed or failed since this manager became the leader.',
+    labels: ['result'],
+    read: () =>
+      Object.entries(membership.manager?.scaling?.rebalancer.moves ?? {}).map(
+        ([result, value]) => ({ labels: { result }, value }),
+      ),
   });
 }
 

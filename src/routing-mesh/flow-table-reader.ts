@@ -1,5 +1,6 @@
 import { type FlowRecord, readFlow } from './flow-listing.ts';
 import { FLOW_HASH_KEY_BYTES, FlowTable } from './flow-table.ts';
+import { addFlowUsage, type UsageScan } from './flow-usage.ts';
 import { toTicks } from './ticks.ts';
 
 /** Maximum number of attempts to read a flow table entry that a packet thread is changing. */
@@ -40,6 +41,12 @@ export class FlowTableReader {
       if (second !== undefined && areAlike(first, second)) return second;
     }
     return undefined;
+  }
+
+  /** Measures the flows in some slots. See {@link addFlowUsage}. A torn read miscounts one flow. */
+  addUsage(first: number, end: number, nowMs: number, scan: UsageScan): void {
+    this.#table.now = toTicks(nowMs);
+    addFlowUsage(this.#table, first, Math.min(end, this.capacity), scan);
   }
 }
 

@@ -16,6 +16,7 @@ import {
   certExpiry,
   hostReach,
   privilegedServices,
+  rebalance,
   withSettings,
 } from './cluster-settings.ts';
 import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
@@ -41,6 +42,7 @@ export function fillUpdate(command: WeftCommand, cli: Cli): void {
     .addOption(certExpiry())
     .addOption(hostReach())
     .addOption(privilegedServices())
+    .addOption(rebalance())
     .action((settings: ClusterSettings & SwarmFlags) => updateCluster(cli, settings));
 }
 

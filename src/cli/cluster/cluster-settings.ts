@@ -1,6 +1,7 @@
 import { Option } from 'commander';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
+import { REBALANCE_LABEL } from '../../core/service-policies.ts';
 import { duration } from '../common/values.ts';
 
 /** Cluster label that controls whether hosts can reach addresses on the overlay networks. */
@@ -10,6 +11,7 @@ const HOST_REACH_LABEL = 'weft.host-reach';
 export interface ClusterSettings {
   readonly hostReach?: 'on' | 'off';
   readonly privilegedServices?: 'on' | 'off';
+  readonly rebalance?: 'on' | 'off';
   readonly autolock?: boolean;
   /** Validity of node certificates in nanoseconds. */
   readonly certExpiry?: number;
@@ -25,6 +27,11 @@ export function privilegedServices(): Option {
   return new Option('--privileged-services <on|off>', description).choices(['on', 'off']);
 }
 
+export function rebalance(): Option {
+  const description = 'Move tasks to nodes that join or return, one at a time';
+  return new Option('--rebalance [on|off]', description).choices(['on', 'off']).preset('on');
+}
+
 export function certExpiry(): Option {
   const description = 'Validity period for node certificates (default: 2160h)';
   return new Option('--cert-expiry <duration>', description).argParser(duration);
@@ -35,12 +42,14 @@ export function withSettings(spec: SwarmSpec, settings: ClusterSettings): SwarmS
   const {
     hostReach: reach,
     privilegedServices: privileged,
+    rebalance: moves,
     autolock,
     certExpiry: expiry,
   } = settings;
   const labels = {
     ...(reach === undefined ? {} : { [HOST_REACH_LABEL]: reach }),
     ...(privileged === undefined ? {} : { [PRIVILEGED_SERVICES_LABEL]: privileged }),
+    ...(moves === undefined ? {} : { [REBALANCE_LABEL]: moves }),
   };
   return {
     ...spec,

@@ -19,6 +19,7 @@ import {
   certExpiry,
   hostReach,
   privilegedServices,
+  rebalance,
   withSettings,
 } from './cluster-settings.ts';
 import { addStateOptions, STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';
@@ -78,6 +79,7 @@ export function fillInit(command: WeftCommand, cli: Cli): void {
   command
     .addOption(hostReach())
     .addOption(privilegedServices())
+    .addOption(rebalance())
     .option('--autolock', 'Require an unlock key when a manager restarts')
     .addOption(certExpiry());
   addSwarmFlags(command);

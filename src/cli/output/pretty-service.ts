@@ -4,6 +4,7 @@
  */
 
 import { restrictionFinder } from '../../core/port-restrictions.ts';
+import type { ScalingStatus } from '../../core/scaling-status.ts';
 import {
   POLICY_FIELDS,
   policyLabel,
@@ -22,7 +23,7 @@ import { entryLines, joinLines, type Lines, lineIfSet, section } from './pretty-
  * @param networkNames - Names of the cluster's networks by ID.
  */
 export function prettyService(
-  service: Service,
+  service: Service & { readonly Autoscaling?: ScalingStatus },
   networkNames: ReadonlyMap<string | undefined, string | undefined>,
   nowMs: number,
 ): string {
@@ -45,6 +46,7 @@ export function prettyService(
     `Name:\t\t${spec.Name}`,
     section('Labels:', entryLines(spec.Labels, ' ')),
     modeLines(spec),
+    service.Autoscaling !== undefined && scalingLines(service.Autoscaling),
     updateStatusLines(service, nowMs),
     placementLines(task),
     rolloutLines('Update', spec.UpdateConfig),
@@ -80,6 +82,17 @@ function policyLines({ Labels = {} }: ServiceSpec): Lines {
     'Policies:',
     fields.map((field) => ` ${policyName(field)}:\t${Labels[policyLabel(field)]}`),
   );
+}
+
+function scalingLines(status: ScalingStatus): Lines {
+  const { LastChange: last, SilentNodes: silent } = status;
+  return section('Autoscaling:', [
+    ` Range:\t\t${status.MinReplicas}..${status.MaxReplicas}`,
+    ` Connections:\t${status.Connections} (target: ${status.TargetConnections} per task)`,
+    ` Scale-down delay: ${goDuration(status.ScaleDownDelay)}`,
+    silent.length > 0 && ` No report from:\t${silent.join(', ')}`,
+    last !== undefined && ` Last change:\t${last.From} to ${last.To} at ${last.At}: ${last.Reason}`,
+  ]);
 }
 
 function modeLines({ Mode: mode }: ServiceSpec): Lines {

@@ -4,6 +4,7 @@ import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { engineSpec } from '../../core/engine-spec.ts';
+import { readPolicies } from '../../core/service-policies.ts';
 import type * as Api from '../../core/service-spec.ts';
 import {
   bindReferences,
@@ -98,7 +99,11 @@ function serviceChange(
   if (existing === undefined) return { kind: 'service', action: 'create', spec: planned };
   // A different `ForceUpdate` would replace every task (docker/cli `deploy_composefile.go`).
   const ForceUpdate = existing.Spec?.TaskTemplate?.ForceUpdate ?? 0;
-  const spec = { ...planned, TaskTemplate: { ...planned.TaskTemplate, ForceUpdate } };
+  // Only the leader changes the number of replicas of an autoscaled service.
+  const Replicas = existing.Spec?.Mode?.Replicated?.Replicas;
+  const isScaled = readPolicies(planned.Labels).replicas && planned.Mode?.Replicated;
+  const mode = isScaled && Replicas !== undefined ? { Mode: { Replicated: { Replicas } } } : {};
+  const spec = { ...planned, ...mode, TaskTemplate: { ...planned.TaskTemplate, ForceUpdate } };
   const action = isStored(bindReferences(spec, ids), existing) ? 'keep' : 'update';
   return { kind: 'service', action, spec, existing };
 }

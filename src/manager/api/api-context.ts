@@ -1,4 +1,5 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
@@ -40,6 +41,12 @@ export interface ApiContext {
    * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
    */
   readonly logRelay: () => LogRelay;
+  /**
+   * Lists the autoscaled services.
+   *
+   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
+   */
+  readonly scaling: () => readonly ScalingStatus[];
 }
 
 /** Information about the host on which this manager runs. */

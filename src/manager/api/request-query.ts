@@ -33,10 +33,11 @@ export function parseFlag(text: string | undefined, name: string): boolean {
  *
  * @param text - Value of the `version` parameter: the `Version.Index` that the client last read.
  * @param current - Current revision of the object.
+ * @param first - Oldest revision that counts as current.
  * @throws {ManagerError} MALFORMED if `text` is not a number, OUT_OF_SEQUENCE if the versions
  *   differ
  */
-export function checkVersion(text: string | undefined, current: number): void {
+export function checkVersion(text: string | undefined, current: number, first = current): void {
   const given = /^\d{1,15}$/.test(text ?? '') ? Number(text) : undefined;
   if (given === undefined) {
     throw malformed(
@@ -44,7 +45,7 @@ export function checkVersion(text: string | undefined, current: number): void {
       'version',
     );
   }
-  if (given !== current) {
+  if (given < first || given > current) {
     throw new ManagerError({ code: 'OUT_OF_SEQUENCE', given, current }, 'update out of sequence');
   }
 }

@@ -121,15 +121,13 @@ function chooseNode(
   fitting: readonly Candidate[],
   all: Iterable<Candidate>,
 ): Candidate | undefined {
-  const preferences = task.spec.Placement?.Preferences ?? [];
+  const labels = spreadLabelsOf(task);
   let eligible = fitting;
-  let counted = preferences.length === 0 ? [] : [...all];
-  for (const { Spread } of preferences) {
-    if (Spread === undefined || !SPREAD_LABEL.test(Spread.SpreadDescriptor)) continue;
+  let counted = labels.length === 0 ? [] : [...all];
+  for (const label of labels) {
     // Nodes that lack the placement preference's label form a group of their own, as in swarmkit's
     // decision tree.
-    const labelOf = ({ node }: Candidate): string =>
-      attributeOf(node, Spread.SpreadDescriptor) ?? '';
+    const labelOf = ({ node }: Candidate): string => attributeOf(node, label) ?? '';
     const value = leastLoaded(task.serviceId, eligible, counted, labelOf);
     eligible = eligible.filter((candidate) => labelOf(candidate) === value);
     counted = counted.filter((candidate) => labelOf(candidate) === value);
@@ -138,6 +136,13 @@ function chooseNode(
     (best, candidate) => (best === undefined || isBetter(candidate, best, task) ? candidate : best),
     undefined,
   );
+}
+
+/** Returns the labels of a task's placement preferences, most important first. */
+export function spreadLabelsOf({ spec }: TaskRecord): string[] {
+  return (spec.Placement?.Preferences ?? [])
+    .map(({ Spread }) => Spread?.SpreadDescriptor ?? '')
+    .filter((label) => SPREAD_LABEL.test(label));
 }
 
 /**

@@ -1,16 +1,22 @@
 /**
- * Load reports: `POST /weft/v1/load` {@link LoadReport} -> 204. An older leader responds with 404.
- * A node reports only the services whose assignment has `reportsLoad`, and only the connections
- * that the node itself balances. The leader keeps the reports in memory.
+ * Load reports: `POST /weft/v1/load` {@link LoadReport} -> 204. A node reports the services that
+ * autoscale or have a canary, and only the connections that the node itself balances. The leader
+ * keeps the reports in memory. An older leader never asks for reports.
  */
 
-/** Interval between a node's load reports. */
+import type { ConnectionCounts } from '../../core/backend-results.ts';
+
+/** Interval between a node's measurements, and between its reports while it sees any load. */
 export const LOAD_INTERVAL_MS = 2_000;
+/** Interval between the reports of a node that sees no load. */
+export const IDLE_INTERVAL_MS = 6_000;
 
 /** Load that a node has measured since its previous report. */
 export interface LoadReport {
   /** All services that the node measures, including the idle services. */
   readonly services: readonly ServiceLoad[];
+  /** IDs of the node's tasks that arrive by rebalancing and now accept connections. */
+  readonly serving: readonly string[];
 }
 
 export interface ServiceLoad {
@@ -25,14 +31,8 @@ export interface ServiceLoad {
   readonly tasks: readonly TaskLoad[];
 }
 
-/** Numbers of connections that a task has answered, and that have failed. */
-export interface ConnectionResults {
-  readonly good: number;
-  readonly failed: number;
-}
-
-/** Open connections of a task, and the results since the node's previous report. */
-export interface TaskLoad extends ConnectionResults {
+/** Open connections of a task. During a canary update, also the results since the last report. */
+export interface TaskLoad extends ConnectionCounts {
   readonly taskId: string;
   readonly open: number;
 }

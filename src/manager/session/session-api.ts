@@ -10,6 +10,7 @@ import type { Peer } from '../../pki/node-identity.ts';
 import { answerErrors, limitBody } from '../http/http-errors.ts';
 import { parseBody } from '../http/request-body.ts';
 import type { Inventory } from '../objects/lost-changes.ts';
+import { type ClusterLoad, loadReportSchema } from '../orchestration/cluster-load.ts';
 import { GOSSIP_KEY_MODES } from '../protocol/gossip-protocol.ts';
 import type { ClusterSide } from '../protocol/recovery.ts';
 import {
@@ -198,6 +199,7 @@ export type Invite = (nodeId: string) => Promise<Json>;
 export interface SessionApiDeps {
   readonly dispatcher: Dispatcher;
   readonly logRelay: LogRelay;
+  readonly load: ClusterLoad;
   readonly networkRequests: NetworkRequests;
   /** Serves the Docker API requests that followers forward to the leader. */
   readonly api: (request: Request) => Response | Promise<Response>;
@@ -273,6 +275,11 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     const node = nodeOf(context);
     const report = parseBody(reportSchema, await context.req.text());
     return context.json(await dispatcher.report(node, report));
+  });
+  app.post('/weft/v1/load', async (context) => {
+    const node = nodeOf(context);
+    deps.load.accept(node.id, parseBody(loadReportSchema, await context.req.text()));
+    return context.body(null, 204);
   });
   app.post('/weft/v1/logs/:requestId/refusal', async (context) => {
     const node = nodeOf(context);

@@ -1,5 +1,6 @@
 import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
 import { argvOf, type TaskSpec } from '../../core/service-spec.ts';
+import { isArriving } from '../orchestration/task-moves.ts';
 import type {
   ContainerAssignment,
   HealthCheckAssignment,
@@ -50,6 +51,8 @@ export function taskAssignment(task: TaskRecord): TaskAssignment {
     slot: task.slot,
     name: taskName(task),
     desiredState: assignedState(task),
+    ...(isArriving(task) && { move: 'arriving' }),
+    ...(task.movedTo !== undefined && { move: 'leaving' }),
     runtime,
     argv: argvOf(task.spec),
     env: [...(container.Env ?? []), ...resourceVariables(task)],

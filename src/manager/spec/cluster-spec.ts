@@ -2,6 +2,7 @@ import { z } from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
+import { REBALANCE_LABEL } from '../../core/service-policies.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
   flagSchema,
@@ -134,7 +135,7 @@ export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
   if ((CAConfig.ExternalCAs ?? []).length > 0) {
     throw notAvailable('CAConfig.ExternalCAs cannot be set: weft signs certificates itself');
   }
-  for (const name of [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL]) {
+  for (const name of [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL, REBALANCE_LABEL]) {
     const value = Labels[name];
     if (value === undefined || value === 'on' || value === 'off') continue;
     throw invalid(

@@ -34,14 +34,14 @@ const NEWEST_TIMEOUT_MS = 2_000;
 /** Response header by which a manager rejects a forwarded request because it is not the leader. */
 const NOT_LEADING_HEADER = 'weft-not-leading';
 /**
- * API paths for service and task logs. Only the leader can serve logs, because all nodes are
- * connected to the leader.
+ * API paths for logs and for the load of services. Only the leader can serve them, because all
+ * nodes are connected to the leader.
  */
-const FOR_LEADER = /^\/(services|tasks)\/[^/]+\/logs$/;
+const FOR_LEADER = /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/scaling)$/;
 /** Path on which a node uploads a task's log. The body has no size limit. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
-/** API path on which nodes report task status. These requests are frequent and idempotent. */
-const STATUS_PATH = '/weft/v1/status';
+/** Paths on which nodes report task status and load. These requests are frequent and may repeat. */
+const REPORT_PATHS: readonly string[] = ['/weft/v1/status', '/weft/v1/load'];
 const BODY_BYTES_MAX = 8 * 1024 * 1024;
 
 export interface LeaderProxyDeps {
@@ -154,7 +154,7 @@ export class LeaderProxy {
           options: tlsClientOptions(trust()),
           connectTimeoutMs: CONNECT_TIMEOUT_MS,
           failover: election.change,
-          pool: path === STATUS_PATH ? this.#pool : undefined,
+          pool: REPORT_PATHS.includes(path) ? this.#pool : undefined,
         };
         const answer = await forward(request, target, body);
         if (!answer.headers.has(NOT_LEADING_HEADER)) return answer;

@@ -432,6 +432,11 @@ export class ManagerHost {
     return this.#lifecycle.running?.manager.health;
   }
 
+  /** Autoscaling and rebalancing of the cluster. Undefined unless this manager is the leader. */
+  get scaling(): Manager['scaling'] {
+    return this.#lifecycle.running?.manager.scaling;
+  }
+
   /** State, health and events of the cluster. Undefined unless this manager is the leader. */
   get leader(): Pick<Manager, 'state' | 'health' | 'events'> | undefined {
     const manager = this.#lifecycle.running?.manager;

@@ -3,6 +3,7 @@ import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
 import type { GossipKeysReport } from '../../manager/protocol/gossip-protocol.ts';
+import type { LoadReport } from '../../manager/protocol/load-protocol.ts';
 import {
   type ClusterSide,
   describeRecovery,
@@ -228,6 +229,16 @@ export class SessionClient {
     this.#stop.abort();
     clearTimeout(this.#timer);
     await this.#loop;
+  }
+
+  /**
+   * Sends a load report to the leader.
+   *
+   * @throws {Error} if the node has no session, or the request fails
+   */
+  async reportLoad(report: LoadReport): Promise<void> {
+    if (this.#connected === undefined) throw new Error('No manager is connected');
+    await this.#connected.reportLoad(report);
   }
 
   /** Queues a task's new status for the next report to the leader. */

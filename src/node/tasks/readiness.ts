@@ -176,7 +176,9 @@ function isSame(a: Readiness, b: Readiness | undefined): boolean {
  * Returns the listening TCP ports in a process's network namespace, or undefined if the process
  * does not exist.
  */
-async function listeningOf(processDirectory: string): Promise<ReadonlySet<number> | undefined> {
+export async function listeningOf(
+  processDirectory: string,
+): Promise<ReadonlySet<number> | undefined> {
   const ports = await tcpListeningPorts(`${processDirectory}/ns/net`).catch(() => undefined);
   if (ports !== undefined) return new Set(ports);
   // The files need neither `tcp_diag` nor access to the namespace. A read scans the connections of

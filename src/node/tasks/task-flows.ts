@@ -11,7 +11,7 @@ import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Attachments } from './attachments.ts';
 import { Draining, type DrainingDeps } from './draining.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
-import { announcedOf, followReadiness } from './readiness.ts';
+import { announcedOf, followReadiness, listeningOf } from './readiness.ts';
 
 export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly log: Log;
@@ -137,7 +137,7 @@ export class TaskFlows {
     const directory = processDirectory(task.id);
     if (directory === undefined) return;
     const left = await waitUntilUnused(directory, {
-      ports: this.#publishedTargets(task),
+      ports: [...this.#publishedTargets(task), ...(await this.#otherPorts(task, directory))],
       quietMs: IN_FLIGHT_MS,
       boundMs: Math.max(IN_FLIGHT_MS, task.stopGraceMs / 2),
       signal,
@@ -152,6 +152,22 @@ export class TaskFlows {
    */
   #isBalanced({ serviceId, hostPorts = [] }: TaskAssignment): boolean {
     return hostPorts.length > 0 || this.#deps.known.service(serviceId) !== undefined;
+  }
+
+  /**
+   * Returns all listening TCP ports of a task that autoscaling or rebalancing may stop. No user has
+   * chosen the time of such a stop, so clients on overlay networks may finish too.
+   */
+  async #otherPorts(
+    { id, serviceId, attachments }: TaskAssignment,
+    directory: string,
+  ): Promise<Iterable<number>> {
+    const { known } = this.#deps;
+    const isAutomatic =
+      known.service(serviceId)?.isAutoscaled || known.task(id)?.move === 'leaving';
+    // A task without attachments may share the host's sockets.
+    if (!isAutomatic || attachments.length === 0) return [];
+    return (await listeningOf(directory)) ?? [];
   }
 
   /** Returns the TCP target ports of a task's ingress-mode and host-mode published ports. */

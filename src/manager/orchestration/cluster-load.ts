@@ -1,0 +1,163 @@
+import { z } from 'zod';
+import type { ConnectionCounts } from '../../core/backend-results.ts';
+import type { Clock } from '../../core/capabilities.ts';
+import type { StoreEvent } from '../../core/store.ts';
+import type { LoadReport, ServiceLoad } from '../protocol/load-protocol.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import { tableOfKey } from '../state/record-keys.ts';
+import type { NodeRecord, ServiceRecord } from '../state/records.ts';
+
+/** Timeout after which a node's report counts as missing. An idle node may thus lose one report. */
+const REPORT_TIMEOUT_MS = 15_000;
+/** Maximum of a count in a report, far above the capacity of a node's flow table. */
+const COUNT_MAX = 1e9;
+
+const id = z.string().max(64);
+const count = z.number().min(0).max(COUNT_MAX);
+const taskSchema = z.object({ taskId: id, open: count, good: count, failed: count });
+
+/** Schema of a load report. The limit on the request's size bounds the lists. */
+export const loadReportSchema: z.ZodType<LoadReport> = z.object({
+  services: z.array(
+    z.object({
+      serviceId: id,
+      connections: count,
+      isUsed: z.boolean(),
+      isAwaited: z.boolean(),
+      tasks: z.array(taskSchema),
+    }),
+  ),
+  serving: z.array(id),
+});
+
+/** Load of a service on all nodes. */
+export interface ServiceUsage {
+  readonly connections: number;
+  /** Time of the last report with any connection or waiting client, on the monotonic clock. */
+  readonly usedAtMs: number;
+  /** Nodes that are not down and whose report is missing. */
+  readonly silent: readonly NodeRecord[];
+}
+
+interface NodeLoad {
+  readonly atMs: number;
+  readonly connections: number;
+  /** Open connections by task ID. */
+  readonly open: ReadonlyMap<string, number>;
+}
+
+interface ServiceEntry {
+  /** Last report of each node. BOUNDED by the number of nodes. */
+  readonly byNode: Map<string, NodeLoad>;
+  usedAtMs: number;
+  /** Sums by task ID. BOUNDED by the service's tasks. */
+  readonly results: Map<string, ConnectionCounts>;
+}
+
+export interface ClusterLoadDeps {
+  readonly state: ClusterState;
+  readonly clock: Clock;
+  /** Receives each service for which a client waits. */
+  readonly onAwaited: (serviceId: string) => void;
+}
+
+/** The nodes' load reports during one leadership term. Ignores unknown services and tasks. */
+export class ClusterLoad {
+  readonly #deps: ClusterLoadDeps;
+  /** Entries by service ID. BOUNDED by the number of services. */
+  readonly #services = new Map<string, ServiceEntry>();
+  /** Serving tasks by node ID. BOUNDED by the numbers of nodes and tasks. */
+  readonly #serving = new Map<string, readonly string[]>();
+  #endSubscription: (() => void) | undefined;
+
+  constructor(deps: ClusterLoadDeps) {
+    this.#deps = deps;
+  }
+
+  start(): void {
+    this.#endSubscription = this.#deps.state.subscribe((changes) => this.#forgetDeleted(changes));
+  }
+
+  stop(): void {
+    this.#endSubscription?.();
+  }
+
+  accept(nodeId: string, { services, serving }: LoadReport): void {
+    const { state, onAwaited } = this.#deps;
+    const own = serving.filter((taskId) => state.find('tasks', taskId)?.nodeId === nodeId);
+    this.#serving.set(nodeId, [...new Set(own)]);
+    for (const load of services) {
+      const service = state.find('services', load.serviceId);
+      if (service === undefined) continue;
+      this.#add(nodeId, service, load);
+      if (load.isAwaited) onAwaited(service.id);
+    }
+  }
+
+  /** Adds up a service's load. A silent node keeps its last value until the node is down. */
+  usageOf(serviceId: string): ServiceUsage {
+    const { state, clock } = this.#deps;
+    const entry = this.#services.get(serviceId);
+    const silent: NodeRecord[] = [];
+    let connections = 0;
+    for (const node of state.all('nodes')) {
+      if (node.state === 'down') continue;
+      const load = entry?.byNode.get(node.id);
+      connections += load?.connections ?? 0;
+      if (load === undefined || clock.nowMs() - load.atMs > REPORT_TIMEOUT_MS) silent.push(node);
+    }
+    return { connections, usedAtMs: entry?.usedAtMs ?? Number.NEGATIVE_INFINITY, silent };
+  }
+
+  /** Returns the number of a task's open connections, or 0 if no node measures the service. */
+  openOf(serviceId: string, taskId: string): number {
+    let sum = 0;
+    for (const { atMs, open } of this.#services.get(serviceId)?.byNode.values() ?? []) {
+      if (this.#deps.clock.nowMs() - atMs <= REPORT_TIMEOUT_MS) sum += open.get(taskId) ?? 0;
+    }
+    return sum;
+  }
+
+  /** Returns the results of each task's connections. The sums grow during canary updates. */
+  resultsOf(serviceId: string): ReadonlyMap<string, ConnectionCounts> {
+    return this.#services.get(serviceId)?.results ?? new Map();
+  }
+
+  /** Checks whether a task that arrives by rebalancing accepts connections. */
+  isServing(nodeId: string, taskId: string): boolean {
+    return this.#serving.get(nodeId)?.includes(taskId) === true;
+  }
+
+  #add(nodeId: string, service: ServiceRecord, load: ServiceLoad): void {
+    const { state, clock } = this.#deps;
+    const entry: ServiceEntry = this.#services.get(service.id) ?? {
+      byNode: new Map(),
+      usedAtMs: Number.NEGATIVE_INFINITY,
+      results: new Map(),
+    };
+    this.#services.set(service.id, entry);
+    const open = new Map<string, number>();
+    for (const { taskId, ...counts } of load.tasks) {
+      if (state.find('tasks', taskId)?.serviceId !== service.id) continue;
+      open.set(taskId, counts.open);
+      if (counts.good + counts.failed === 0) continue;
+      const { good = 0, failed = 0 } = entry.results.get(taskId) ?? {};
+      entry.results.set(taskId, { good: good + counts.good, failed: failed + counts.failed });
+    }
+    entry.byNode.set(nodeId, { atMs: clock.nowMs(), connections: load.connections, open });
+    if (load.isUsed || load.isAwaited) entry.usedAtMs = clock.nowMs();
+  }
+
+  #forgetDeleted(changes: readonly StoreEvent[]): void {
+    for (const change of changes) {
+      if (change.kind !== 'delete') continue;
+      const table = tableOfKey(change.key);
+      const { id = '', serviceId = '' } = change.previous.value as Record<string, string>;
+      if (table === 'services') this.#services.delete(id);
+      if (table === 'tasks') this.#services.get(serviceId)?.results.delete(id);
+      if (table !== 'nodes') continue;
+      this.#serving.delete(id);
+      for (const { byNode } of this.#services.values()) byNode.delete(id);
+    }
+  }
+}

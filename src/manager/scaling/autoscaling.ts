@@ -1,0 +1,172 @@
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import type { ScalingStatus } from '../../core/scaling-status.ts';
+import { readPolicies } from '../../core/service-policies.ts';
+import { replicasOf } from '../../core/service-spec.ts';
+import { timestamp } from '../http/docker-json.ts';
+import { saveReplicas } from '../objects/scaled-replicas.ts';
+import type { ClusterLoad } from '../orchestration/cluster-load.ts';
+import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
+import { LOAD_INTERVAL_MS } from '../protocol/load-protocol.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import type { ServiceRecord } from '../state/records.ts';
+import type { StateWriter } from '../state/state-writer.ts';
+import { Autoscaler, type ScalingDecision, type ScalingPolicy } from './autoscaler.ts';
+
+/** Default delay of scaling down (Knative's stable window). */
+const DELAY_MS = 60_000;
+
+export interface AutoscalingDeps {
+  readonly state: ClusterState;
+  readonly writer: StateWriter;
+  readonly load: Pick<ClusterLoad, 'usageOf'>;
+  readonly clock: Clock;
+  readonly schedule: Schedule;
+  readonly log: Log;
+}
+
+interface ScaledService {
+  service: ServiceRecord;
+  policy: ScalingPolicy;
+  readonly autoscaler: Autoscaler;
+  /** Numbers of changes in this leadership term. */
+  readonly changes: Record<'up' | 'down', number>;
+  isWriting: boolean;
+}
+
+/**
+ * Control loop that feeds the autoscalers with the nodes' reports, and stores their decisions. Runs
+ * a timer only while a service has a range of replicas.
+ */
+export class Autoscaling {
+  readonly #deps: AutoscalingDeps;
+  /** Autoscaled services by ID. BOUNDED by the number of services. */
+  #services: ReadonlyMap<string, ScaledService> = new Map();
+  #servicesAt = -1;
+  #cancel: CancelSchedule | undefined;
+  #endSubscription: (() => void) | undefined;
+
+  constructor(deps: AutoscalingDeps) {
+    this.#deps = deps;
+  }
+
+  start(): void {
+    this.#endSubscription = this.#deps.state.subscribe(() => this.#followServices());
+    this.#followServices();
+  }
+
+  stop(): void {
+    this.#endSubscription?.();
+    this.#cancel?.();
+    this.#services = new Map();
+  }
+
+  /** Starts the first task of a service at once, if the service has scaled to zero. */
+  wake(serviceId: string): void {
+    const scaled = this.#services.get(serviceId);
+    if (scaled === undefined || replicasOf(scaled.service.spec) > 0) return;
+    void this.#apply(scaled, { replicas: 1, reason: 'a client waits' });
+  }
+
+  statuses(): ScalingStatus[] {
+    return Array.from(this.#services.values(), ({ service, policy, autoscaler }) => {
+      const { silent } = this.#deps.load.usageOf(service.id);
+      const last = service.scaled;
+      return {
+        ServiceID: service.id,
+        Name: service.spec.Name ?? '',
+        MinReplicas: policy.min,
+        MaxReplicas: policy.max,
+        TargetConnections: policy.target,
+        Connections: Math.round(autoscaler.connections * 100) / 100,
+        ScaleDownDelay: autoscaler.delayMs(policy) * NANOSECONDS_PER_MS,
+        SilentNodes: silent.map(({ description }) => description.hostname),
+        ...(last && {
+          LastChange: {
+            At: timestamp(last.atMs),
+            From: last.from,
+            To: last.to,
+            Reason: last.reason,
+          },
+        }),
+      };
+    });
+  }
+
+  /** Returns the numbers of each service's changes in this leadership term. */
+  changes(): { readonly name: string; readonly up: number; readonly down: number }[] {
+    return Array.from(this.#services.values(), ({ service, changes }) => ({
+      name: service.spec.Name ?? '',
+      ...changes,
+    }));
+  }
+
+  #followServices(): void {
+    const { state } = this.#deps;
+    if (state.changedAt('services') === this.#servicesAt) return;
+    this.#servicesAt = state.changedAt('services');
+    const services = new Map<string, ScaledService>();
+    for (const service of state.all('services')) {
+      const policy = scalingPolicyOf(service);
+      if (policy === undefined) continue;
+      const known = this.#services.get(service.id) ?? {
+        autoscaler: new Autoscaler(),
+        changes: { up: 0, down: 0 },
+        isWriting: false,
+      };
+      services.set(service.id, Object.assign(known, { service, policy }));
+    }
+    this.#services = services;
+    this.#planStep();
+  }
+
+  #planStep(): void {
+    if (this.#cancel !== undefined || this.#services.size === 0) return;
+    const { clock, schedule, load } = this.#deps;
+    this.#cancel = schedule(clock.nowMs() + LOAD_INTERVAL_MS, () => {
+      this.#cancel = undefined;
+      this.#planStep();
+      for (const scaled of this.#services.values()) {
+        const { service, policy, autoscaler } = scaled;
+        const { connections, usedAtMs, silent } = load.usageOf(service.id);
+        const isComplete = silent.length === 0;
+        const sample = { atMs: clock.nowMs(), connections, usedAtMs, isComplete };
+        const decision = autoscaler.step(sample, policy, replicasOf(service.spec));
+        if (decision !== undefined) void this.#apply(scaled, decision);
+      }
+    });
+  }
+
+  /** Stores a decision unless the service has changed meanwhile. The next step then decides again. */
+  async #apply(scaled: ScaledService, decision: ScalingDecision): Promise<void> {
+    if (scaled.isWriting) return;
+    const { writer, clock, log } = this.#deps;
+    const { service, policy } = scaled;
+    const fields = { service: service.spec.Name, from: replicasOf(service.spec), ...decision };
+    scaled.isWriting = true;
+    try {
+      const isSaved = await writer.write((draft) => {
+        if (draft.find('services', service.id) !== service) return false;
+        saveReplicas(draft, service, decision, clock.epochMs());
+        return true;
+      });
+      if (!isSaved) return;
+      const direction = decision.replicas > fields.from ? 'up' : 'down';
+      scaled.autoscaler.scaled(direction, clock.nowMs(), policy);
+      scaled.changes[direction] += 1;
+      log.info(fields, 'scaled a service');
+    } catch (error) {
+      log.warn({ ...fields, err: error }, 'cannot scale a service, will try again');
+    } finally {
+      scaled.isWriting = false;
+    }
+  }
+}
+
+function scalingPolicyOf({ spec, labelled }: ServiceRecord): ScalingPolicy | undefined {
+  const { replicas, targetConnections: target, scaleDownDelayMs } = readPolicies(spec.Labels);
+  // An older version may have stored the labels on any kind of service.
+  const hasReplicas = spec.Mode?.Replicated !== undefined && labelled === undefined;
+  if (replicas === undefined || target === undefined || !hasReplicas) return undefined;
+  return { ...replicas, target, delayMs: scaleDownDelayMs ?? DELAY_MS };
+}

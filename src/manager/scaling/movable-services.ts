@@ -1,0 +1,46 @@
+import type { Mount } from '../../core/container-spec.ts';
+import { REBALANCE_LABEL, readPolicies } from '../../core/service-policies.ts';
+import { isIngressPort } from '../../core/service-spec.ts';
+import { usesHostNetwork } from '../spec/predefined-networks.ts';
+import type { ClusterRecord, ServiceRecord } from '../state/records.ts';
+
+/**
+ * Checks whether rebalancing may move a service's tasks. The cluster's setting does not cover a
+ * service that may depend on its nodes. Tasks with a local volume never move.
+ */
+export function isRebalanced(service: ServiceRecord, cluster: ClusterRecord | undefined): boolean {
+  const { spec, labelled } = service;
+  if (spec.Mode?.Replicated === undefined || labelled !== undefined) return false;
+  const isOn =
+    readPolicies(spec.Labels).rebalance ??
+    (cluster?.labels?.[REBALANCE_LABEL] === 'on' && !mayDependOnNode(service));
+  return isOn && localVolumeOf(service) === undefined;
+}
+
+/** Returns a warning if a service asks for rebalancing, but its tasks cannot move. */
+export function rebalanceWarnings(service: ServiceRecord): string[] {
+  const volume = localVolumeOf(service);
+  if (volume === undefined || readPolicies(service.spec.Labels).rebalance !== true) return [];
+  return [
+    `rebalancing moves no task of service ${service.spec.Name}: the data of volume ${volume.Source} would stay behind`,
+  ];
+}
+
+function mayDependOnNode({ spec: { TaskTemplate }, ports }: ServiceRecord): boolean {
+  const { Mounts = [] } = TaskTemplate.ContainerSpec;
+  return (
+    Mounts.some(({ Type }) => Type !== 'tmpfs' && Type !== 'image') ||
+    !ports.every(isIngressPort) ||
+    usesHostNetwork(TaskTemplate) ||
+    TaskTemplate.RestartPolicy?.Condition === 'none'
+  );
+}
+
+/** Finds a named volume on the node's own disk. With options, the driver `local` can mount NFS. */
+function localVolumeOf({ spec }: ServiceRecord): Mount | undefined {
+  return spec.TaskTemplate.ContainerSpec.Mounts?.find(({ Type, Source, VolumeOptions }) => {
+    const { Name, Options = {} } = VolumeOptions?.DriverConfig ?? {};
+    const isRemote = /^(?:nfs|cifs|smb|ceph|glusterfs)/.test(Options.type ?? '');
+    return Type === 'volume' && Boolean(Source) && (Name || 'local') === 'local' && !isRemote;
+  });
+}

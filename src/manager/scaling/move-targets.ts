@@ -1,0 +1,89 @@
+import { hasFeature } from '../objects/node-features.ts';
+import type { NodeRecord } from '../state/records.ts';
+
+/** Time for which a node must be ready and active before it gets moved tasks. */
+const STABLE_MS = 30_000;
+/** Pause after a task of a service has failed on a node. */
+const RETRY_MS = 60_000;
+/** Maximum of both times, which double with each further failure. */
+const WAIT_MS_MAX = 30 * 60_000;
+/** Time without a failure after which the earlier failures no longer count. */
+const FORGET_MS = 2 * WAIT_MS_MAX;
+
+/** Series of recent failures. */
+interface Failures {
+  readonly count: number;
+  readonly lastAtMs: number;
+}
+
+interface Target {
+  /** Start of the time in which the node is usable. Undefined while it is not. */
+  usableSinceMs: number | undefined;
+  isDown: boolean;
+  outages: Failures | undefined;
+  /** Failed tasks by service ID. BOUNDED by the services that failed within {@link FORGET_MS}. */
+  readonly failures: Map<string, Failures>;
+}
+
+/**
+ * Memory of the nodes that rebalancing can trust. A new leader has no such memory, and treats every
+ * node as new. Times are on the monotonic clock.
+ */
+export class MoveTargets {
+  /** Entries by node ID. BOUNDED by the number of nodes. */
+  #targets: ReadonlyMap<string, Target> = new Map();
+
+  /** Follows the states of all nodes. */
+  observe(nodes: Iterable<NodeRecord>, nowMs: number): void {
+    const targets = new Map<string, Target>();
+    for (const node of nodes) {
+      const isDown = node.state === 'down';
+      const target: Target = this.#targets.get(node.id) ?? {
+        usableSinceMs: undefined,
+        isDown,
+        outages: undefined,
+        failures: new Map(),
+      };
+      if (isDown && !target.isDown) target.outages = withFailure(target.outages, nowMs);
+      target.isDown = isDown;
+      target.usableSinceMs = isUsable(node) ? (target.usableSinceMs ?? nowMs) : undefined;
+      targets.set(node.id, target);
+    }
+    this.#targets = targets;
+  }
+
+  taskFailed(serviceId: string, nodeId: string, nowMs: number): void {
+    const failures = this.#targets.get(nodeId)?.failures;
+    if (failures === undefined) return;
+    for (const [id, { lastAtMs }] of failures)
+      if (nowMs - lastAtMs > FORGET_MS) failures.delete(id);
+    failures.set(serviceId, withFailure(failures.get(serviceId), nowMs));
+  }
+
+  /** Returns the time from which a node may get a task of a service. Infinite if none is known. */
+  opensAtMs(serviceId: string, nodeId: string): number {
+    const target = this.#targets.get(nodeId);
+    if (target?.usableSinceMs === undefined) return Number.POSITIVE_INFINITY;
+    const { usableSinceMs, outages } = target;
+    const isRecent = outages !== undefined && usableSinceMs - outages.lastAtMs <= FORGET_MS;
+    const stableAtMs = usableSinceMs + waitMs(STABLE_MS, isRecent ? outages.count : 1);
+    const failures = target.failures.get(serviceId);
+    if (failures === undefined) return stableAtMs;
+    return Math.max(stableAtMs, failures.lastAtMs + waitMs(RETRY_MS, failures.count));
+  }
+}
+
+/** Checks whether a node takes tasks. An older node would never report that a new task serves. */
+function isUsable({ state, availability, isAddressMissing, description }: NodeRecord): boolean {
+  const takesTasks = state === 'ready' && availability === 'active' && isAddressMissing !== true;
+  return takesTasks && hasFeature(description, 'balancing');
+}
+
+function withFailure(before: Failures | undefined, nowMs: number): Failures {
+  const isRecent = before !== undefined && nowMs - before.lastAtMs <= FORGET_MS;
+  return { count: isRecent ? before.count + 1 : 1, lastAtMs: nowMs };
+}
+
+function waitMs(firstMs: number, failures: number): number {
+  return Math.min(firstMs * 2 ** (failures - 1), WAIT_MS_MAX);
+}
