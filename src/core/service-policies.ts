@@ -132,6 +132,9 @@ export function policyLabel(field: PolicyField): string {
   return `weft.${POLICIES[field].name}`;
 }
 
+/** Label of the policy `rebalance`. The cluster's label of this name is the default. */
+export const REBALANCE_LABEL: string = policyLabel('rebalance');
+
 export const POLICY_LABELS: readonly string[] = POLICY_FIELDS.map(policyLabel);
 
 /** Describes the valid values of a policy if `text` is not one of them. */

@@ -16,6 +16,7 @@ import { type JoinTokens, joinTokensOf, type Sha256 } from './objects/join-token
 import { inventoryOf } from './objects/lost-changes.ts';
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster, sideFor } from './objects/recover-cluster.ts';
+import { ClusterLoad } from './orchestration/cluster-load.ts';
 import type { Schedule } from './orchestration/reconcile-pass.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
 import type { Recovery } from './protocol/recovery.ts';
@@ -26,6 +27,8 @@ import {
   type JoinResponse,
   TASK_STATES,
 } from './protocol/session-protocol.ts';
+import { Autoscaling } from './scaling/autoscaling.ts';
+import { Rebalancer } from './scaling/rebalancer.ts';
 import { Dispatcher } from './session/dispatcher.ts';
 import { LogRelay } from './session/log-relay.ts';
 import type { TaskLogs } from './session/log-stream.ts';
@@ -127,6 +130,7 @@ export class Manager {
       hostRoutes: deps.hostRoutes,
       taskLogs: deps.taskLogs,
       logRelay: () => this.#requireLeader().logRelay,
+      scaling: () => this.#requireLeader().autoscaling.statuses(),
     });
   }
 
@@ -262,6 +266,11 @@ export class Manager {
     return this.#leader?.health;
   }
 
+  /** Control loops that scale services and move tasks. Undefined on a follower. */
+  get scaling(): Pick<Leader, 'autoscaling' | 'rebalancer'> | undefined {
+    return this.#leader;
+  }
+
   /** Recent Docker events, oldest first. */
   get events(): readonly ClusterEvent[] {
     return this.#events.past;
@@ -321,6 +330,9 @@ export class Leader {
   /** Relay that fetches task logs from other nodes. */
   readonly logRelay: LogRelay;
   readonly health: ClusterHealth;
+  readonly autoscaling: Autoscaling;
+  readonly rebalancer: Rebalancer;
+  readonly #load: ClusterLoad;
   readonly #dispatcher: Dispatcher;
   readonly #reconciler: Reconciler;
 
@@ -333,11 +345,16 @@ export class Leader {
       ...deps,
       onSessionEnd: (nodeId) => this.logRelay.sessionEnded(nodeId),
     });
-    this.#reconciler = new Reconciler(deps);
+    const load = new ClusterLoad({ ...deps, onAwaited: (id) => this.autoscaling.wake(id) });
+    this.#load = load;
+    this.#reconciler = new Reconciler({ ...deps, load });
+    this.autoscaling = new Autoscaling({ ...deps, load });
+    this.rebalancer = new Rebalancer({ ...deps, load });
     this.health = new ClusterHealth(deps.state);
     this.sessionApi = sessionApi({
       dispatcher: this.#dispatcher,
       logRelay: this.logRelay,
+      load,
       networkRequests: new NetworkRequests(deps),
       api: deps.api,
       side: (nodeId) => sideFor(deps.state, nodeId, deps.managers()),
@@ -351,6 +368,9 @@ export class Leader {
     this.health.start();
     this.#dispatcher.start();
     this.#reconciler.start();
+    this.#load.start();
+    this.autoscaling.start();
+    this.rebalancer.start();
   }
 
   /**
@@ -358,6 +378,9 @@ export class Leader {
    * new leader.
    */
   stop(): void {
+    this.rebalancer.stop();
+    this.autoscaling.stop();
+    this.#load.stop();
     this.#reconciler.stop();
     this.#dispatcher.stop();
     this.health.stop();

@@ -9,6 +9,7 @@ import type { DoctorReport } from '../../core/doctor-report.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
 import type { AddressPoolRequest, AddressRequest } from '../../core/floating-addresses.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
+import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { Trace, TraceRequest } from '../../core/trace-types.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
@@ -407,6 +408,11 @@ export class AgentClient {
   ): Promise<DistributionInspect> {
     const url = `${path('distribution', image).replaceAll('%2F', '/')}/json`;
     return asObject(await this.#http.json('GET', url, { timeoutMs, ...authHeader(registryAuth) }));
+  }
+
+  /** Lists the load and the last decision of each autoscaled service. Needs a leader. */
+  scaling(): Promise<ScalingStatus[]> {
+    return this.#list('/weft/scaling', {});
   }
 
   /** Reads a service, with the default values of the fields that its spec omits. */

@@ -16,6 +16,7 @@ import { type NetworkFlag, networkFlag, withNetworks } from '../spec/network-fla
 import { addRuleChangeFlags, type RuleFlags, withRules } from '../spec/rule-flags.ts';
 import { addChangeFlags, type ChangeFlags, changeServiceSpec } from '../spec/service-changes.ts';
 import { withReplicas } from '../spec/service-mode.ts';
+import { refuseAutoscaled } from './scaling-display.ts';
 import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
 import { addWaitFlags, type WaitFlags } from './wait-flags.ts';
 
@@ -148,7 +149,9 @@ async function scaleServices(
   const scale = () =>
     forEachTarget([...replicas.keys()], async (reference) => {
       const count = replicas.get(reference) ?? 0;
-      const id = await changeService(cli, reference, (spec) => withReplicas(spec, count));
+      const id = await changeService(cli, reference, (spec) =>
+        withReplicas(refuseAutoscaled(spec), count),
+      );
       targets.push({ id, ...(replicas.size > 1 ? { name: reference } : {}) });
       cli.terminal.write(`${reference} scaled to ${count}\n`);
     });

@@ -43,6 +43,7 @@ import { requireFeature, requireManagerFeature } from './node-features.ts';
 import { checkPolicies } from './policy-rules.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
+import { withScaledReplicas } from './scaled-replicas.ts';
 import { admitAccess, refuseLostRestrictions, restrictTaskPorts } from './service-access.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
@@ -301,7 +302,7 @@ function claimParts(
   requested: ServiceSpec,
   context: ServiceContext,
 ): ServiceParts {
-  const spec = withNetworkIds(draft, requested);
+  const spec = withScaledReplicas(withNetworkIds(draft, requested), service.spec);
   checkContents(draft, spec);
   const grant = admitHostOptions(draft, spec, service);
   if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) {

@@ -10,6 +10,7 @@ import { nodeOf, type Planning } from './reconcile-pass.ts';
 import type { ReplacementReason } from './restart.ts';
 import { rollUpdate } from './rolling-update.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
+import { checkMoves } from './task-moves.ts';
 import { reasonToReplace, replaceTask } from './task-replacement.ts';
 import { checkUpdateFailures } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
@@ -24,6 +25,7 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
     planJob(plan, recorded);
     return;
   }
+  checkMoves(plan, recorded);
   if (hasCanary(recorded)) {
     const tasks = [...plan.draft.tasksOfService(recorded.id)];
     const old = tasks.filter((task) => !isCanaryTask(task, recorded));
@@ -83,11 +85,11 @@ function isRolledBack(
 /**
  * Shuts down all tasks in a service slot except the slot's current task. With `stop-first` order,
  * the extra tasks stop at once. With `start-first` order, an extra task stops when the new task
- * runs, or when it must be replaced anyway.
+ * runs, or when it must be replaced anyway. The old task of a move stays until the move ends.
  */
 function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): void {
   const { holder, others } = slot;
-  if (others.length === 0) return;
+  if (others.length === 0 || holder?.movesFrom !== undefined) return;
   const awaited =
     holder?.taskVersion === service.taskVersion &&
     holder.status.state !== 'running' &&
@@ -108,7 +110,7 @@ function keepReplicas(
   slots: ReadonlyMap<string, Slot>,
 ): Slot[] {
   const filled = [...slots.values()].filter((slot) => slot.holder !== undefined);
-  const surplus = new Set(pickSurplus(filled, filled.length - replicasOf(service.spec)));
+  const surplus = new Set(pickSurplus(plan, filled, filled.length - replicasOf(service.spec)));
   for (const { holder, others, history } of surplus) {
     for (const task of [holder, ...others, ...history]) {
       if (task !== undefined) retireTask(plan.draft, task, 'remove', plan.pass.nowMs);
@@ -119,9 +121,10 @@ function keepReplicas(
 
 /**
  * Chooses the slots to remove when a service scales down. Prefers slots without a running task,
- * then slots on the node with the most replicas, then the highest slot number.
+ * then slots on the node with the most replicas, then slots with few connections, then the highest
+ * slot number.
  */
-function pickSurplus(slots: readonly Slot[], count: number): Slot[] {
+function pickSurplus({ pass }: Planning, slots: readonly Slot[], count: number): Slot[] {
   if (count <= 0) return [];
   const left = [...slots];
   const perNode = new Map<string, number>();
@@ -130,11 +133,16 @@ function pickSurplus(slots: readonly Slot[], count: number): Slot[] {
   const isIdle = ({ holder, others }: Slot): boolean =>
     [holder, ...others].every((task) => task?.status.state !== 'running');
   const loadOf = (slot: Slot): number => perNode.get(nodeIdOf(slot)) ?? 0;
+  const open = new Map(left.map((slot) => [slot, slot.holder ? pass.openOf(slot.holder) : 0]));
+  const openOf = (slot: Slot): number => open.get(slot) ?? 0;
   const picked: Slot[] = [];
   while (picked.length < count) {
     left.sort(
       (a, b) =>
-        Number(isIdle(b)) - Number(isIdle(a)) || loadOf(b) - loadOf(a) || b.number - a.number,
+        Number(isIdle(b)) - Number(isIdle(a)) ||
+        loadOf(b) - loadOf(a) ||
+        openOf(a) - openOf(b) ||
+        b.number - a.number,
     );
     const slot = left.shift();
     if (slot === undefined) break;

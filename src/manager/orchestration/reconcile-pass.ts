@@ -44,6 +44,8 @@ export class ReconcilePass {
   readonly random: Random;
   /** Maximum number of finished tasks kept per service slot (Docker `--task-history-limit`). */
   readonly historyLimit: number;
+  /** Returns the number of a task's open connections, or 0 if it is unknown. */
+  readonly openOf: (task: TaskRecord) => number;
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
   #templateSteps = 0;
@@ -52,10 +54,12 @@ export class ReconcilePass {
     readonly nowMs: number;
     readonly random: Random;
     readonly historyLimit: number;
+    readonly openOf?: (task: TaskRecord) => number;
   }) {
     this.nowMs = options.nowMs;
     this.random = options.random;
     this.historyLimit = options.historyLimit;
+    this.openOf = options.openOf ?? (() => 0);
   }
 
   /** Schedules another reconciliation pass no later than `atMs`. */

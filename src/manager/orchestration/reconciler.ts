@@ -12,6 +12,7 @@ import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft, StateWriter } from '../state/state-writer.ts';
 import { isFinished, isLive, withStatus } from '../state/task-states.ts';
+import type { ClusterLoad } from './cluster-load.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
@@ -57,6 +58,7 @@ export interface ReconcilerDeps {
   readonly sha256: Sha256;
   readonly log: Log;
   readonly schedule: Schedule;
+  readonly load: ClusterLoad;
 }
 
 /**
@@ -132,11 +134,12 @@ export class Reconciler {
     try {
       const { clock, random, sha256, state, writer } = this.#deps;
       const historyLimit = state.get(CLUSTER_KEY)?.taskHistoryLimit ?? 0;
+      const openOf = (task: TaskRecord): number => this.#deps.load.openOf(task.serviceId, task.id);
       let startedAtMs = clock.nowMs();
       let workedMs = 0;
       const { nextAtMs, notices } = await writer.write((draft) => {
         startedAtMs = clock.nowMs(); // Do not measure the wait behind other cluster store writes.
-        const pass = new ReconcilePass({ nowMs: clock.epochMs(), random, historyLimit });
+        const pass = new ReconcilePass({ nowMs: clock.epochMs(), random, historyLimit, openOf });
         const wakeAt = (atMs: number): void => pass.wakeAt(atMs);
         const labels = reconcileDiscoveredServices(draft, { nowMs: pass.nowMs, random, wakeAt });
         reconcile(draft, pass, this.#unchanged);

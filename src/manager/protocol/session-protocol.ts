@@ -7,6 +7,7 @@
  *   the stream.
  * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
  *   heartbeat.
+ * - `POST /weft/v1/load` -> 204. See load-protocol.ts.
  * - `POST /weft/v1/logs/<requestId>` newline-delimited {@link LogRecord} -> 204. Streams the log
  *   that a `logs` message requested. The upload ends with the log, or early with a
  *   {@link LogRefusal}. The manager can stop the upload by sending `endLogs` or by responding.
@@ -310,6 +311,8 @@ export interface ServiceAssignment {
   readonly migration?: Migration;
   /** Traffic rules of the service. Absent if the service has none. */
   readonly rules?: ServiceRules;
+  /** True if the leader scales the service, and therefore needs load reports. */
+  readonly isAutoscaled?: true;
   /** Load-balancing settings of the service. Absent if all have their defaults. */
   readonly balancing?: BalancingAssignment;
 }
@@ -404,6 +407,8 @@ export interface TaskAssignment {
   /** Task name: `<service>.<slot>.<id>`. */
   readonly name: string;
   readonly desiredState: 'running' | 'shutdown' | 'remove';
+  /** Part of the task in a move by rebalancing. The node reports when an arriving task serves. */
+  readonly move?: 'arriving' | 'leaving';
   readonly runtime: RuntimeKind;
   /**
    * Command and arguments of the task. May be empty only for a container, which then runs the

@@ -1,6 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/ip.ts';
+import { readPolicies } from '../../core/service-policies.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { migrationOf } from '../../core/swarm-migration.ts';
 import { denyByDefaultOf } from '../../core/traffic-rules.ts';
@@ -310,6 +311,7 @@ function serviceAssignment(
       .map((networkId) => ({ networkId, aliases: aliasesOf(service, networkId) })),
     ...(migration === undefined ? {} : { migration }),
     ...(rules === undefined ? {} : { rules }),
+    ...(readPolicies(service.spec.Labels).replicas && { isAutoscaled: true }),
   };
 }
 

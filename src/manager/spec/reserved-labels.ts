@@ -7,7 +7,7 @@ import {
   PRIVILEGED_SERVICES_LABEL,
 } from '../../core/host-config-labels.ts';
 import { HOST_REACH_OPTION } from '../../core/network-options.ts';
-import { POLICY_LABELS } from '../../core/service-policies.ts';
+import { POLICY_LABELS, REBALANCE_LABEL } from '../../core/service-policies.ts';
 import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
@@ -26,7 +26,7 @@ const RESERVED = /^weft\./i;
 
 /** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
-  cluster: [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL],
+  cluster: [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL, REBALANCE_LABEL],
   container: [
     'weft.service',
     'weft.network',

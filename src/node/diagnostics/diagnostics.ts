@@ -142,6 +142,15 @@ export class Diagnostics {
     return { ...fastPath.report, entries: size, capacity, tapEndpoints: tapEndpoints() };
   }
 
+  /** Returns a reader of the live flow table. The first call maps the table's file. */
+  flowTable(): FlowTableReader {
+    this.#flows ??= new FlowTableReader(
+      mapFile(this.#deps.flowFile, flowTableBytes(FLOW_CAPACITY)),
+      FLOW_CAPACITY,
+    );
+    return this.#flows;
+  }
+
   /**
    * Returns one page of the tracked connections. Reads the memory-mapped flow table and fast path
    * entries without involving a packet thread.
@@ -150,11 +159,7 @@ export class Diagnostics {
    *   lists the known names.
    */
   flows(request: FlowRequest): FlowPage {
-    this.#flows ??= new FlowTableReader(
-      mapFile(this.#deps.flowFile, flowTableBytes(FLOW_CAPACITY)),
-      FLOW_CAPACITY,
-    );
-    const table = this.#flows;
+    const table = this.flowTable();
     const source: FlowSource = {
       capacity: table.capacity,
       read: (slot, nowMs) => table.read(slot, nowMs),
