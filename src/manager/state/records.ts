@@ -378,6 +378,8 @@ export interface ServiceRecord extends ObjectRecord {
    * none. The list is BOUNDED by the service's tasks.
    */
   readonly canaryTaskIds?: readonly string[];
+  /** Last change of the number of replicas by autoscaling. */
+  readonly scaled?: ScalingRecord;
   /** Current execution of the job. Present only if the service is a replicated or global job. */
   readonly job?: JobRecord;
   /**
@@ -441,6 +443,18 @@ export interface UpdateRecord {
 
 /** Parts of a service before its canary update, which an old task needs besides `previous`. */
 export type CanaryRecord = Pick<ServiceRecord, 'networkIds' | 'ports' | 'hasHostOptions'>;
+
+/** Change of a service's number of replicas by autoscaling. */
+export interface ScalingRecord {
+  readonly atMs: number;
+  readonly from: number;
+  readonly to: number;
+  readonly reason: string;
+  /** Value of {@link ServiceRecord.round} at the change. */
+  readonly round: number;
+  /** Version of the service before the first such change in that round. */
+  readonly version: number;
+}
 
 /** Current execution of a job (Docker `JobStatus`). */
 export interface JobRecord {
@@ -521,6 +535,10 @@ export interface TaskRecord extends ObjectRecord {
    * for the older task to finish.
    */
   readonly replaces?: string;
+  /** ID of the task that this task is to replace by rebalancing. A successful move removes it. */
+  readonly movesFrom?: string;
+  /** ID of the node whose task has replaced this task by rebalancing. */
+  readonly movedTo?: string;
   /**
    * True if the restart policy forbids replacing this task. The task then occupies its service slot
    * until the service changes.
