@@ -6,15 +6,16 @@ import type { Section } from './section.ts';
 const ADDRESS_KEY = 'x-weft-address';
 
 /**
- * Converts the floating addresses of a Compose service to a service label.
+ * Returns the label with the floating addresses of a Compose service, from either of its sources.
  *
  * @param labels - Labels under `deploy.labels`.
  */
 export function convertAddresses(service: Section, labels: Labels): Labels {
   const sources = service.parsedItems(ADDRESS_KEY, parseAddressSources).flat();
+  const label = labels[ADDRESS_LABEL];
   // An unset variable leaves the field empty.
-  if (sources.length === 0) return {};
-  if (labels[ADDRESS_LABEL] !== undefined) {
+  if (sources.length === 0) return label === undefined ? {} : { [ADDRESS_LABEL]: label };
+  if (label !== undefined) {
     const reason = `contradicts the label ${ADDRESS_LABEL} in deploy.labels: expected one of them`;
     service.fail(ADDRESS_KEY, reason);
   }

@@ -213,6 +213,7 @@ export class FakeAgent {
       gossipSeeds: change.gossipSeeds,
       ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
       ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
+      ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
     };
   }
 

@@ -63,17 +63,17 @@ export function addressRoutes(app: Hono, { state, writer, clock }: ApiContext): 
   app.get('/weft/addresses', (c) =>
     c.json(sortedAddresses(state).map((owned) => addressObject(state, owned))),
   );
-  app.get('/weft/addresses/:address', (c) =>
-    c.json(addressObject(state, findAddress(state, c.req.param('address')))),
+  app.get('/weft/addresses/:id', (c) =>
+    c.json(addressObject(state, findAddress(state, c.req.param('id')))),
   );
   app.post('/weft/addresses', async (c) => {
     const request = parseBody(addressSchema, await c.req.text());
     const Address = await writer.write((draft) => addAddress(draft, request, clock.epochMs()));
     return c.json({ Address }, 201);
   });
-  app.delete('/weft/addresses/:address', async (c) => {
+  app.delete('/weft/addresses/:id', async (c) => {
     await writer.write((draft) =>
-      removeAddress(draft, findAddress(draft, c.req.param('address')), clock.epochMs()),
+      removeAddress(draft, findAddress(draft, c.req.param('id')), clock.epochMs()),
     );
     return c.body(null, 204);
   });
@@ -82,16 +82,16 @@ export function addressRoutes(app: Hono, { state, writer, clock }: ApiContext): 
     const pools = [...state.all('address-pools')].sort((a, b) => (a.id < b.id ? -1 : 1));
     return c.json(poolObjects(state, pools));
   });
-  app.get('/weft/address-pools/:name', (c) =>
-    c.json(poolObjects(state, [findPool(state, c.req.param('name'))])[0]),
+  app.get('/weft/address-pools/:id', (c) =>
+    c.json(poolObjects(state, [findPool(state, c.req.param('id'))])[0]),
   );
   app.post('/weft/address-pools', async (c) => {
     const request = parseBody(poolSchema, await c.req.text());
     const { id } = await writer.write((draft) => createPool(draft, request));
     return c.json({ Name: id }, 201);
   });
-  app.delete('/weft/address-pools/:name', async (c) => {
-    await writer.write((draft) => removePool(draft, findPool(draft, c.req.param('name'))));
+  app.delete('/weft/address-pools/:id', async (c) => {
+    await writer.write((draft) => removePool(draft, findPool(draft, c.req.param('id'))));
     return c.body(null, 204);
   });
 }
