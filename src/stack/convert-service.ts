@@ -1,4 +1,5 @@
 import type { Labels } from '../core/docker-api.ts';
+import { ADDRESS_LABEL } from '../core/floating-addresses.ts';
 import { isImageReference } from '../core/image-syntax.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from './api-objects.ts';
 import { convertAddresses } from './convert-addresses.ts';
@@ -98,8 +99,11 @@ export async function convertService(
   checkCommand(service, runtime, container);
   const isAttached = hasNetworks(service, settings);
   if (!isAttached) checkDetached(service);
+  const addresses = convertAddresses(service, ownLabels);
+  // Ports at a service's own addresses conflict with no other service.
+  const holders = addresses[ADDRESS_LABEL] ? new Map() : objects.ports;
   const { ports, labels: restrictions } = isAttached
-    ? convertPorts(service, objects.ports, ownLabels)
+    ? convertPorts(service, holders, ownLabels)
     : { ports: [], labels: {} };
   const endpointMode = deploy?.choice('endpoint_mode', ['vip', 'dnsrr'], 'any-case');
   if (endpointMode === 'dnsrr' && ports.some((port) => port.PublishMode === 'ingress')) {
@@ -121,7 +125,7 @@ export async function convertService(
       ...stackLabels(stack, ownLabels),
       ...convertRules(service, ownLabels, { ...objects, networks: objects.networks.names }),
       ...convertPolicies(service, ownLabels),
-      ...convertAddresses(service, ownLabels),
+      ...addresses,
       ...restrictions,
       ...(container.Image === undefined ? {} : { [IMAGE_LABEL]: container.Image }),
       ...(runtime === 'process' ? { [RUNTIME_LABEL]: 'process' } : {}),

@@ -30,6 +30,7 @@ const CANARY = {
 };
 const SECRET = { Name: 'key', Labels: { team: 'blue' }, Data: btoa('top secret') };
 const CONFIG = { Name: 'conf', Labels: { team: 'blue' }, Data: btoa('setting = 1') };
+const POOL = { Name: 'public', Ranges: ['198.51.100.16/28'] };
 const FILTERS = { filters: '{"label":["team=blue"]}' };
 const UNKNOWN_FILTER = { filters: '{"colour":["blue"]}' };
 const LOGS = { stdout: '1', stderr: '1', tail: '10' };
@@ -159,6 +160,16 @@ const STEPS: readonly Step[] = [
   { operation: 'ServiceCreate', body: SERVICE, status: 201 },
   { operation: 'ServiceCreate', body: SERVICE, status: 409 },
   { operation: 'ServiceCreate', body: { ...SERVICE, Name: '-' }, status: 400 },
+  { operation: 'AddressPoolCreate', body: POOL, status: 201 },
+  { operation: 'AddressPoolCreate', body: POOL, status: 409 },
+  { operation: 'AddressCreate', body: { Address: 'public', Service: 'web' }, status: 201 },
+  { operation: 'AddressCreate', body: { Address: '127.0.0.1' }, status: 400 },
+  { operation: 'AddressList', status: 200 },
+  { operation: 'AddressInspect', id: '198.51.100.16', status: 200 },
+  { operation: 'AddressInspect', status: 404 },
+  { operation: 'AddressPoolList', status: 200 },
+  { operation: 'AddressPoolInspect', id: 'public', status: 200 },
+  { operation: 'AddressPoolDelete', id: 'public', status: 400 },
   { operation: 'ServiceList', query: { filters: '{"name":["web"]}', status: '1' }, status: 200 },
   { operation: 'ServiceList', query: UNKNOWN_FILTER, status: 400 },
   { operation: 'ServiceInspect', id: 'web', query: { insertDefaults: '1' }, status: 200 },
@@ -189,6 +200,8 @@ const STEPS: readonly Step[] = [
   { operation: 'SystemEvents', query: { since: '0', until: '1' }, status: 200 },
   { operation: 'SystemEvents', query: UNKNOWN_FILTER, status: 400 },
 
+  { operation: 'AddressDelete', id: '198.51.100.16', status: 204 },
+  { operation: 'AddressPoolDelete', id: 'public', status: 204 },
   { operation: 'ServiceDelete', id: 'web', status: 200 },
   { operation: 'ServiceDelete', id: 'web', status: 404 },
   { operation: 'NetworkDelete', id: 'app', status: 204 },

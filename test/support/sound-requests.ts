@@ -63,6 +63,12 @@ export const BODIES: Readonly<Record<string, unknown>> = {
   SwarmUpdate: { Name: 'default', Orchestration: { TaskHistoryRetentionLimit: 5 } },
   SwarmUnlock: { UnlockKey: 'SWMKEY-1-x' },
   DryRun: { Changes: [{ Action: 'create', Kind: 'network', ID: 'a', Spec: { Name: 'a' } }] },
+  AddressCreate: { Address: '198.51.100.1', Service: 'web', Constraints: ['node.role==worker'] },
+  AddressPoolCreate: {
+    Name: 'public',
+    Ranges: ['198.51.100.16/28'],
+    Constraints: ['node.role==worker'],
+  },
   NetworkUpdate: { DenyByDefault: 'trial' },
   StoreMigrate: { Etcd: ETCD },
   StoreBackup: { Path: '/var/backups/weft', Secret: 'SWMKEY-1-x' },
