@@ -23,6 +23,7 @@ import { formatPorts } from '../output/port-list.ts';
 import { prettyService } from '../output/pretty-service.ts';
 import { isGlobal, isJob, modeOf, replicasOf } from '../spec/service-mode.ts';
 import { readClosedPorts } from './port-progress.ts';
+import { formatRange, withScaling } from './scaling-display.ts';
 import { addCreateCommand } from './service-create.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { addUpdateCommands } from './service-update.ts';
@@ -108,7 +109,8 @@ async function inspectServices(
   options: InspectOptions,
 ): Promise<void> {
   await inspectEach(terminal, references, options, {
-    read: async (reference) => withModeStruct(await client().serviceWithDefaults(reference)),
+    read: async (reference) =>
+      await withScaling(client(), withModeStruct(await client().serviceWithDefaults(reference))),
     toPretty: async (service) => {
       const names = new Map((await client().networks()).map(({ Id, Name }) => [Id, Name]));
       for (const { id, name } of PREDEFINED_NETWORKS) names.set(id, name);
@@ -185,7 +187,7 @@ function serviceRow(
 
 function formatReplicas(service: Service, status: ServiceStatus): string {
   const max = service.Spec?.TaskTemplate?.Placement?.MaxReplicas ?? 0;
-  const count = `${status.RunningTasks ?? 0}/${status.DesiredTasks ?? 0}`;
+  const count = `${status.RunningTasks ?? 0}/${status.DesiredTasks ?? 0}${formatRange(service)}`;
   if (isJob(service.Spec)) {
     const { DesiredTasks: desired = 0, CompletedTasks: completed = 0 } = status;
     const total = isGlobal(service.Spec) ? desired + completed : replicasOf(service.Spec);

@@ -14,6 +14,7 @@ import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-coun
 import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
+import { firstVersionOf, replicaWarnings } from '../objects/scaled-replicas.ts';
 import {
   createService,
   deleteService,
@@ -22,6 +23,7 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
+import { rebalanceWarnings } from '../scaling/movable-services.ts';
 import { malformed } from '../spec/manager-error.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
@@ -135,14 +137,19 @@ async function handleUpdate(
   const serviceContext = await contextFor(context, goal, known);
   const updated = await writer.write((draft) => {
     const service = findService(draft, reference);
-    checkVersion(c.req.query('version'), state.revisionOf(recordKey('services', service.id)));
+    checkVersion(
+      c.req.query('version'),
+      state.revisionOf(recordKey('services', service.id)),
+      firstVersionOf(service),
+    );
     if (!isRollback) {
       return updateService(draft, service, spec, { ...serviceContext, registryAuth });
     }
     const cause = { kind: 'manual', message: 'manually requested rollback' } as const;
     return revertService(draft, service, serviceContext, cause);
   });
-  return c.json({ Warnings: warningsOf(state, updated, known) });
+  const overruled = isRollback ? [] : replicaWarnings(updated, spec, known.spec);
+  return c.json({ Warnings: [...warningsOf(state, updated, known), ...overruled] });
 }
 
 /** Parses the `rollback` parameter. Returns true if the update should restore the previous spec. */
@@ -165,6 +172,7 @@ function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRec
     ...runtimeWarnings(view, service),
     ...accessWarnings(view, service, before),
     ...floatingWarnings(service, before),
+    ...rebalanceWarnings(service),
   ];
 }
 

@@ -1,7 +1,13 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';
-import type { ContentRecord, NetworkRecord, NodeRecord, ServiceRecord } from '../state/records.ts';
+import type {
+  ContentRecord,
+  NetworkRecord,
+  NodeRecord,
+  ServiceRecord,
+  TaskRecord,
+} from '../state/records.ts';
 
 /**
  * Kinds of objects that produce Docker events. As in Docker, tasks produce no events, because they
@@ -141,6 +147,7 @@ const EVENT_MAPPERS: Readonly<Partial<Record<TableName, EventMapper>>> = {
     (service) => service.spec.Name ?? '',
     serviceChanges,
   ),
+  tasks: { kind: 'service', describe: describeMove },
   networks: eventMapper<NetworkRecord>('network', (network) => network.name, noChanges),
   secrets: eventMapper('secret', nameOfContent, noChanges),
   configs: eventMapper('config', nameOfContent, noChanges),
@@ -167,8 +174,23 @@ function serviceChanges(before: ServiceRecord, after: ServiceRecord): readonly C
   return [
     ['image', imageOf(before), imageOf(after)],
     ['replicas', replicasOf(before), replicasOf(after)],
+    [
+      'scalereason',
+      undefined,
+      after.scaled?.atMs === before.scaled?.atMs ? undefined : after.scaled?.reason,
+    ],
     ['updatestate', before.update?.state, after.update?.state],
   ];
+}
+
+/** Describes a task's move by rebalancing as an update of its service. */
+function describeMove(before: unknown, after: unknown): EventActor | undefined {
+  const [old, task] = [before, after] as (TaskRecord | undefined)[];
+  if (old === undefined || old.movedTo !== undefined || task?.movedTo === undefined)
+    return undefined;
+  const nodes = attributesOf([['node', task.nodeId, task.movedTo]]);
+  const attributes = { name: task.serviceName, slot: String(task.slot), ...nodes };
+  return { id: task.serviceId, attributes };
 }
 
 function imageOf({ spec }: ServiceRecord): string {
