@@ -1,6 +1,6 @@
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP } from '../core/packet.ts';
 import { NO_BACKEND, withTried } from './backend-choice.ts';
-import { ClientTable, clientHash, clientTableBytes } from './client-table.ts';
+import { clientHash } from './client-table.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { pickHash } from './flow-hash.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from './flow-key.ts';
@@ -41,17 +41,12 @@ const PORT_STEP = 7919;
  */
 export class Balancer {
   readonly #flows: FlowTable;
-  readonly #clients: ClientTable;
   readonly #key = new FlowKey();
   readonly #rewrite = new Rewrite();
   readonly #flow = new Flow();
 
-  constructor(
-    flows: FlowTable,
-    clients = new ClientTable(new Uint8Array(clientTableBytes(8)), new Uint8Array(8)),
-  ) {
+  constructor(flows: FlowTable) {
     this.#flows = flows;
-    this.#clients = clients;
   }
 
   /**
@@ -107,15 +102,15 @@ export class Balancer {
   /** Applies a service's policy. Returns the index of a backend, or {@link NO_BACKEND}. */
   #choose(client: FlowKey, tcpFlags: number, service: Service, tried: number): number {
     const { choice, policy } = service;
+    const { clients, openFlows, now } = this.#flows;
     const isTcp = protocolOf(client.owner) === PROTO_TCP;
     const tcpPort = isTcp ? client.ports & 0xffff : 0;
     if (policy === 'client') {
-      const own = this.#clients.backendOf(service, client.source, this.#flows.now);
+      const own = clients?.backendOf(service, client.source, now) ?? NO_BACKEND;
       // A failed attempt or a closed port diverts only this flow, so the nodes keep agreeing.
       const isUsable = own !== NO_BACKEND && tried === 0 && choice.listens(own, tcpPort);
       return isUsable ? own : choice.byHash(clientHash(client.source), tried, tcpPort);
     }
-    const { openFlows } = this.#flows;
     // The loads say nothing about the backend of a connection that is already open.
     const isNew = !isTcp || opensConnection(tcpFlags);
     return policy === 'least-connections' && isNew && openFlows !== undefined

@@ -1,4 +1,5 @@
 import { type Packet, PROTO_TCP } from '../core/packet.ts';
+import type { ClientTable } from './client-table.ts';
 import {
   ACTION_FORWARD,
   ACTION_RETURN,
@@ -98,6 +99,8 @@ export interface FlowTableOptions {
   readonly release?: ReleaseMemory;
   /** Counts of the open flows per backend, for the table to maintain. They must start at zero. */
   readonly openFlows?: OpenFlows;
+  /** Backends of the clients under the policy `client`. This table's lock guards them too. */
+  readonly clients?: ClientTable;
 }
 
 /**
@@ -136,6 +139,7 @@ export class FlowTable {
    */
   onChange: ((key: FlowKey) => void) | undefined = undefined;
   readonly openFlows: OpenFlows | undefined;
+  readonly clients: ClientTable | undefined;
   readonly #changedKey = new FlowKey();
   readonly #countedFlow = new Flow();
   #evictions = 0;
@@ -168,6 +172,7 @@ export class FlowTable {
     const setBytes = (capacity / FLOW_WAYS) * SET_BYTES;
     this.capacity = capacity;
     this.openFlows = options.openFlows;
+    this.clients = options.clients;
     this.#setMask = capacity / FLOW_WAYS - 1;
     this.#tags = memory.subarray(HEADER_BYTES, HEADER_BYTES + setBytes);
     this.#counts = new Int32Array(memory.buffer, memory.byteOffset + HEADER_COUNTS, PROTOCOLS);

@@ -1,9 +1,11 @@
-import { statfsSync, statSync } from 'node:fs';
+import { existsSync, statfsSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
+import { clientFileOf } from '../../dataplane/client-file.ts';
 import { CONNECTION_FILE_BYTES, connectionFileOf } from '../../dataplane/connection-file.ts';
 import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { replaceFile } from '../../io/replace-file.ts';
+import { CLIENT_TABLE_BYTES } from '../../routing-mesh/client-table.ts';
 import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
 
 const MIB = 1024 * 1024;
@@ -15,10 +17,11 @@ export function flowFileIn(runDirectory: string): string {
   return `${runDirectory}/flows`;
 }
 
-/** Deletes the flow table and the connection table. */
+/** Deletes the flow table, the connection table and the client table. */
 export async function removeFlowFiles(runDirectory: string): Promise<void> {
   await removeFile(flowFileIn(runDirectory));
   await removeFile(connectionFileOf(flowFileIn(runDirectory)));
+  await removeFile(clientFileOf(flowFileIn(runDirectory)));
 }
 
 /**
@@ -29,18 +32,22 @@ export async function removeFlowFiles(runDirectory: string): Promise<void> {
  */
 export function flowFileProblem(runDirectory: string): string | undefined {
   const path = flowFileIn(runDirectory);
-  const file = statSync(path, { throwIfNoEntry: false });
-  if (file === undefined) return undefined; // A host outside a cluster has no flow table.
+  if (!existsSync(path)) return undefined; // A host outside a cluster has no flow table.
   const { blocks, bavail, bsize } = statfsSync(runDirectory);
   const isUnlimited = blocks === 0; // A tmpfs with size=0 has no limit.
-  const connections = statSync(connectionFileOf(path), { throwIfNoEntry: false });
   const neededBytes =
-    flowTableBytes(FLOW_CAPACITY) -
-    file.blocks * BLOCK_BYTES +
-    (connections === undefined ? 0 : CONNECTION_FILE_BYTES - connections.blocks * BLOCK_BYTES);
+    missingBytes(path, flowTableBytes(FLOW_CAPACITY)) +
+    missingBytes(connectionFileOf(path), CONNECTION_FILE_BYTES) +
+    missingBytes(clientFileOf(path), CLIENT_TABLE_BYTES);
   if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
   const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
   return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or the agent may crash`;
+}
+
+/** Returns the bytes that a sparse file can still allocate. 0 if the file does not exist. */
+function missingBytes(path: string, fullBytes: number): number {
+  const file = statSync(path, { throwIfNoEntry: false });
+  return file === undefined ? 0 : fullBytes - file.blocks * BLOCK_BYTES;
 }
 
 /**

@@ -10,6 +10,7 @@ const OWN_FILES: readonly string[] = [
   'attachments.json',
   'endpoints.jsonl',
   'flows',
+  'flows.clients',
   'flows.connections',
   'generation',
   'keeper.pid',
