@@ -17,6 +17,7 @@ import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
 import { openRecorder } from './capture-recorder.ts';
+import { openClientTable } from './client-file.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
@@ -567,6 +568,7 @@ function makeMesh({
     sharing: sharingOf(place),
     fragments: new Uint8Array(fragments),
     openFlows: new OpenFlows(openFlows),
+    clients: openClientTable(flowFile, hashKey),
   });
 }
 

@@ -44,6 +44,7 @@ import { type GossipKeys, NodeGossip } from './tables/node-gossip.ts';
 import type { NodeRules } from './tables/node-rules.ts';
 import { NodeTables } from './tables/node-tables.ts';
 import type { PathMonitor } from './tables/path-monitor.ts';
+import { SlowStart } from './tables/slow-start.ts';
 import { UnderlayTransport } from './tables/underlay.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
 import { NodeTasks } from './tasks/node-tasks.ts';
@@ -142,11 +143,16 @@ export class Node {
     });
     this.names = this.#makeNames();
     this.publishedPorts = this.#makePublishedPorts();
+    const slowStart = new SlowStart({
+      announce: (key, value) => this.peers.announce(key, value),
+      durationMsOf: (id) => known.service(id)?.balancing?.slowStartMs,
+      isRestoring: () => !this.#tables.isBalancing,
+    });
     this.#ports = new EndpointPorts({
       dataPlane: transport.dataPlane,
       opener: this.#opener,
       log,
-      announce: (key, value) => this.peers.announce(key, value),
+      announce: (key, value) => slowStart.announce(key, value),
       nextPortId: () => this.#nextPortId++,
       fastPath: transport.fastPath,
       onGone: ({ id, name }) => {
