@@ -26,7 +26,7 @@ const TCP_CONTROL = TCP_SYN | TCP_FIN | TCP_RST;
 
 /** Fields of the switch's `Decision` that captures and the recorder read. */
 export interface Outcome {
-  readonly action: 'port' | 'vtep' | 'back' | 'drop';
+  readonly action: 'port' | 'vtep' | 'group' | 'back' | 'drop';
   readonly port: { readonly scope: number } | undefined;
   readonly vni: number;
   readonly drop: number;

@@ -7,10 +7,11 @@ import type { Port } from './port.ts';
  * Forwarding action for a frame:
  * - `port`: write the frame to {@link Decision.port}
  * - `vtep`: send the frame to {@link Decision.peer} with {@link Decision.vni}
+ * - `group`: copy the frame to the receivers of its multicast group, see `ThreadMulticast`
  * - `back`: send a reply to the frame's sender (see {@link Decision.answer})
  * - `drop`: drop the frame for the reason {@link Decision.drop}
  */
-export type Action = 'port' | 'vtep' | 'back' | 'drop';
+export type Action = 'port' | 'vtep' | 'group' | 'back' | 'drop';
 
 /**
  * Kinds of replies that the data plane generates: ARP reply, Neighbor Advertisement, echo reply,
@@ -75,6 +76,12 @@ export class Decision {
     this.action = 'vtep';
     this.vni = vni;
     this.peer = peer;
+    return this;
+  }
+
+  toGroup(vni: number): this {
+    this.action = 'group';
+    this.vni = vni;
     return this;
   }
 

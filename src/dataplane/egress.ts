@@ -237,7 +237,7 @@ export class Egress {
   }
 
   #sendWhole(packet: Packet, offload: Offload, peer: Peer, queue: DatagramQueue): void {
-    if (offload.needsChecksum && !this.#completeChecksum(packet, offload)) return;
+    if (offload.needsChecksum && !this.completeChecksum(packet, offload)) return;
     this.#add(packet, peer, queue);
   }
 
@@ -289,7 +289,7 @@ export class Egress {
     }
     const answer = this.#mtuToReport(packet, packet.length - ETHERNET_HEADER_BYTES, mtuBytes);
     if (answer !== 0) return answer;
-    if (offload.needsChecksum && !this.#completeChecksum(packet, offload)) return 0;
+    if (offload.needsChecksum && !this.completeChecksum(packet, offload)) return 0;
     this.#sendInParts(packet, peer, queue);
     return 0;
   }
@@ -358,7 +358,8 @@ export class Egress {
     return 0;
   }
 
-  #completeChecksum(packet: Packet, offload: Offload): boolean {
+  /** Completes a frame's partial checksum in place. Counts a drop and returns false if it cannot. */
+  completeChecksum(packet: Packet, offload: Offload): boolean {
     const { checksumStart, checksumOffset } = offload;
     if (checksumStart + checksumOffset + 2 > packet.length) {
       this.#counters.drop(BAD_OFFLOAD);

@@ -28,6 +28,7 @@ const BYTES_IN = trafficIndex('underlay-bytes-in');
 const PEER_DATAGRAMS_IN = peerCounterIndex('datagrams-in');
 const PEER_BYTES_IN = peerCounterIndex('bytes-in');
 const PEER_DROPS_IN = peerCounterIndex('drops-in');
+const MULTICAST = dropIndex('multicast');
 const RUNT = dropIndex('runt');
 const UNKNOWN_VTEP = dropIndex('unknown-vtep');
 const UNKNOWN_VNI = dropIndex('unknown-vni');
@@ -106,6 +107,8 @@ export class FastPathMisses {
     decide.origin.vtepPort = peer.port;
     flows.arriving(frame);
     decide.fromVtep(network, frame, length, offload.needsChecksum, nowMs);
+    // Peers send multicast only to the data path port.
+    if (decision.action === 'group') decision.toNowhere(MULTICAST);
     hooks.decided(decision);
     if (decision.action === 'drop') this.#drop(peer, decision.drop, datagrams);
     else if (decision.action === 'back') ingress.answer(vni, peer);

@@ -1,4 +1,8 @@
-import { FAST_PATH_OPTION } from '../core/network-options.ts';
+import {
+  FAST_PATH_OPTION,
+  MULTICAST_OPTION,
+  MULTICAST_RATE_OPTION,
+} from '../core/network-options.ts';
 import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
 import { isSame } from './cidr-text.ts';
 import type { RequestedNetwork } from './driver-records.ts';
@@ -31,10 +35,15 @@ export function conflictOf(
   if (asked.options.encrypted !== undefined && network.encrypted !== true) {
     return `network ${network.name} of the cluster is not encrypted: leave the option out, or create another network`;
   }
-  const fastPath = network.fastPath === false ? 'off' : 'auto';
-  const wanted = asked.options[FAST_PATH_OPTION] ?? fastPath;
-  if (wanted !== fastPath) {
-    return `network ${network.name} of the cluster has fast-path=${fastPath}, and not ${JSON.stringify(wanted)}: leave the option out, or create another network`;
+  const options = {
+    [FAST_PATH_OPTION]: network.fastPath === false ? 'off' : 'auto',
+    [MULTICAST_OPTION]: String(network.multicast !== undefined),
+    [MULTICAST_RATE_OPTION]: String(network.multicast?.copiesPerSecond ?? 'none'),
+  };
+  for (const [option, has] of Object.entries(options)) {
+    const wanted = asked.options[option] ?? has;
+    if (wanted === has) continue;
+    return `network ${network.name} of the cluster has ${option}=${has}, and not ${JSON.stringify(wanted)}: leave the option out, or create another network`;
   }
   return undefined;
 }

@@ -8,6 +8,7 @@ import {
   HOST_REACH_VALUES,
   isMistypedOption,
   MTU_OPTION,
+  multicastProblem,
   NETWORK_OPTIONS,
 } from '../core/network-options.ts';
 import type { NetworkAttachment } from '../core/service-spec.ts';
@@ -118,11 +119,17 @@ function supportedOptions(
 ): NetworkRequest['Options'] {
   const supported: Record<string, string> = {};
   const expected = `expected one of ${NETWORK_OPTIONS.join(', ')}`;
+  const lowered = Object.fromEntries(
+    Object.entries(options).map(([name, value]) => [name.toLowerCase(), value]),
+  );
   for (const [given, value] of Object.entries(options)) {
     const name = given.toLowerCase();
     const shown = JSON.stringify(value);
     const warn = (message: string) => network.warn(['driver_opts', given], message);
-    if (name === ENCRYPTED_OPTION && !ENCRYPTED_VALUES.some((each) => each === value)) {
+    const problem = multicastProblem(name, lowered);
+    if (problem !== undefined) {
+      network.fail('driver_opts', `${given} is ${shown}: ${problem}`);
+    } else if (name === ENCRYPTED_OPTION && !ENCRYPTED_VALUES.some((each) => each === value)) {
       warn(`is ${shown}, but any value turns encryption on: remove the option to turn it off`);
       supported[name] = 'true';
     } else if (name === HOST_REACH_OPTION && !HOST_REACH_VALUES.some((each) => each === value)) {

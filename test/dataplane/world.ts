@@ -285,6 +285,8 @@ export class World {
       }
       case 'vtep':
         return `vtep ${formatIpPort(peer?.address ?? 0, peer?.port ?? 0)}/${vni}: ${this.#frameAt(this.start)}`;
+      case 'group':
+        return 'group';
       case 'back':
         return `${decision.answer}: ${this.#frameAt(decision.answerStart)}`;
     }

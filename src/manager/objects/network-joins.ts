@@ -1,6 +1,12 @@
 import { formatIpCidr, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
-import { FAST_PATH_OPTION, VNI_OPTION } from '../../core/network-options.ts';
+import {
+  FAST_PATH_OPTION,
+  MULTICAST_OPTION,
+  MULTICAST_RATE_OPTION,
+  multicastOf,
+  VNI_OPTION,
+} from '../../core/network-options.ts';
 import { invalid, ManagerError, notFound } from '../spec/manager-error.ts';
 import {
   ipamConfigsOf,
@@ -63,6 +69,7 @@ function requireFit(draft: Draft, network: NetworkRecord, spec: NetworkCreate): 
 function aspectsOf(network: NetworkRecord, spec: NetworkCreate): readonly Aspect[] {
   const requested = configsOf(spec);
   const { ipv4, ipv6 } = ipamConfigsOf(network.spec);
+  const multicast = multicastOf(network.spec.Options);
   const isDual = network.subnet6 !== undefined;
   return [
     ['IPv6', spec.EnableIPv6 === true ? 'true' : undefined, String(isDual)],
@@ -79,6 +86,12 @@ function aspectsOf(network: NetworkRecord, spec: NetworkCreate): readonly Aspect
       FAST_PATH_OPTION,
       spec.Options?.[FAST_PATH_OPTION],
       isFastPathOff(network.spec) ? 'off' : 'auto',
+    ],
+    [MULTICAST_OPTION, spec.Options?.[MULTICAST_OPTION], String(multicast !== undefined)],
+    [
+      MULTICAST_RATE_OPTION,
+      spec.Options?.[MULTICAST_RATE_OPTION],
+      multicast?.copiesPerSecond.toString(),
     ],
   ];
 }

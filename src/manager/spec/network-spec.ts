@@ -14,6 +14,7 @@ import {
   HOST_REACH_VALUES,
   isMistypedOption,
   MTU_OPTION,
+  multicastProblem,
   NETWORK_OPTIONS,
   VNI_OPTION,
 } from '../../core/network-options.ts';
@@ -116,6 +117,10 @@ const optionsSchema = z
   )
   .catchall(z.string('expected a string'))
   .superRefine((options, context) => {
+    for (const [name, input] of Object.entries(options)) {
+      const message = multicastProblem(name, options);
+      if (message !== undefined) context.addIssue({ code: 'custom', path: [name], message, input });
+    }
     for (const name of Object.keys(options).filter(isMistypedOption)) {
       context.addIssue({
         code: 'custom',

@@ -11,6 +11,7 @@ import {
 import { type OpenNetns, openNetns } from '../../io/linux/foreign-netns.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { deleteLink, getLink } from '../../io/linux/links.ts';
+import { setUpMulticast } from '../../io/linux/multicast-interface.ts';
 import { configureInterface } from '../../io/linux/netns.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
@@ -97,6 +98,8 @@ export class AttachmentInterfaces {
     const index = (await getLink(config.name, netnsPath))?.index;
     if (index === undefined) throw new Error(`Cannot configure ${config.name}: it was deleted`);
     await addRouting(netnsPath, routingOf(record, index));
+    if (record.network.multicast)
+      await setUpMulticast(netnsPath, config.name, config.ipv6 !== undefined);
     return index;
   }
 

@@ -12,6 +12,7 @@ import {
   setUpContainer,
 } from '../../io/linux/container-rules.ts';
 import { deleteLink } from '../../io/linux/links.ts';
+import { setUpMulticast } from '../../io/linux/multicast-interface.ts';
 import { canHaveIpv6, configureInterface, type InterfaceConfig } from '../../io/linux/netns.ts';
 import { systemSchedule } from '../../io/system.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
@@ -274,6 +275,7 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
       const addresses = addressesAndGatewaysOf(config, network);
       const { name, hasManyQueues = false } = config;
       await setUpContainer(netnsPath, { name, hasManyQueues, ...addresses });
+      if (network.multicast) await setUpMulticast(netnsPath, name, config.ipv6 !== undefined);
       addResolver(made);
       const queries = queriesOf(made);
       if (queries !== undefined)

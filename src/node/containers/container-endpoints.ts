@@ -9,6 +9,7 @@ import { close } from '../../io/linux/ffi.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { LinkEvents } from '../../io/linux/link-events.ts';
 import { deleteLink, getLink, listLinks, setLink } from '../../io/linux/links.ts';
+import { setUpMulticast } from '../../io/linux/multicast-interface.ts';
 import { OWN_NETNS } from '../../io/linux/tap-opener.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
@@ -292,6 +293,7 @@ export class ContainerEndpoints implements EndpointDevices {
       });
       endpoint.name = name;
       await this.#redirect(path, endpoint, name);
+      if (network.multicast) await setUpMulticast(path, name, record.address6 !== undefined);
     });
   }
 

@@ -2,6 +2,7 @@ import { basename } from 'node:path';
 import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../core/address.ts';
 import { parseIpv6Cidr } from '../../core/cidr.ts';
 import { type Ip, parseIpv6 } from '../../core/ip.ts';
+import { setUpMulticast } from '../../io/linux/multicast-interface.ts';
 import { canHaveIpv6, configureInterface, type InterfaceIpv6 } from '../../io/linux/netns.ts';
 import { type SourceRoute, setSourceRoute } from '../../io/linux/source-route.ts';
 import type {
@@ -181,10 +182,10 @@ export class Attachments implements TaskNetwork {
       ...(ipv6 && { ipv6 }),
     });
     const routes = sourceRoutesOf(network, address, ipv6?.address);
-    const ready =
-      index === 0
-        ? configured
-        : configured.then(() => setSourceRoutes(netns, device, SOURCE_TABLES + index, routes));
+    const ready = configured.then(async () => {
+      if (index > 0) await setSourceRoutes(netns, device, SOURCE_TABLES + index, routes);
+      if (network.multicast) await setUpMulticast(netns, device, ipv6 !== undefined);
+    });
     // An interface kept across an agent restart already works, so do not wait for its
     // reconfiguration. Reconfiguring only corrects settings from another agent version.
     if (opened.isKept) ready.catch((error: unknown) => this.#deps.onConfigFailed(device, error));

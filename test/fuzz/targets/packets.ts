@@ -404,6 +404,8 @@ function kindOf(decision: Decision, length: number): string {
     case 'vtep':
       require(peer?.address === VTEP && decision.vni === BLUE, 'a frame goes to the peer');
       return 'vtep';
+    case 'group':
+      return 'group';
     case 'back': {
       const isOwn = answerStart === world.scratch && answerBytes <= world.start - world.scratch;
       require(isOwn ||
