@@ -1,6 +1,7 @@
 import type { Ipv4, Mac } from '../core/address.ts';
 import type { Ip, Ipv6 } from '../core/ip.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
+import type { MembershipEvent, MulticastCommand } from '../multicast/multicast-commands.ts';
 import type { Keypair } from '../noise/keypairs.ts';
 import type { SessionActivity } from '../noise/secure-peer.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
@@ -142,6 +143,7 @@ export type DataPlaneCommand =
   | { readonly kind: 'clearCapture'; readonly id: number }
   /** Forwards a small frame as if a switch port had sent it. Ignored if the port is unknown. */
   | { readonly kind: 'inject'; readonly portId: number; readonly frame: Uint8Array }
+  | MulticastCommand
   | SecureCommand;
 
 /** TAP that passes the misses of the fast path's VXLAN device to the packet threads. */
@@ -256,6 +258,7 @@ export type DataPlaneEvent =
   | { readonly kind: 'noticeRefused'; readonly message: string }
   /** The TAP of a switch port is gone, for example because its network namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
+  | MembershipEvent
   | PathEvent
   | SecureEvent;
 

@@ -48,6 +48,10 @@ export const DROP_REASONS = [
   // Reasons for drops by traffic rules.
   'rule',
   'rule-pending',
+  // Reasons for drops on networks with multicast.
+  'no-members',
+  'multicast-limited',
+  'report-limited',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 
@@ -79,6 +83,8 @@ export const TRAFFIC_COUNTERS = [
   'fast-path-bytes',
   'fast-path-misses',
   'fast-path-full',
+  'multicast-port-copies',
+  'multicast-peer-copies',
 ] as const;
 export type TrafficCounter = (typeof TRAFFIC_COUNTERS)[number];
 

@@ -6,6 +6,7 @@ import type { Ip } from '../core/ip.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
 import { addressOf, close } from '../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
+import type { MembershipEvent } from '../multicast/multicast-commands.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../routing-mesh/open-flows.ts';
 import { type CaptureFilter, ringBytesFor } from './capture-hooks.ts';
@@ -101,6 +102,8 @@ export class DataPlane {
   readonly fastPathEntries: Pick<EntryTable, 'size' | 'capacity' | 'list'> | undefined;
   /** Flow events and open flows. */
   readonly flows: ConnectionReader;
+  /** Called with each event about the multicast groups of a switch port. */
+  onMembership: (event: MembershipEvent) => void = () => {};
   readonly #entryMemory: Uint8Array | undefined;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
@@ -284,7 +287,8 @@ export class DataPlane {
       this.#hasFailed = true;
       if (this.#started && isFirst) this.#options.onFailure(error);
     };
-    const events = { onPortGone, onPath, onSecureEvent, onNoticeRefused, onFailure };
+    const onMembership = (event: MembershipEvent): void => this.onMembership(event);
+    const events = { onMembership, onPortGone, onPath, onSecureEvent, onNoticeRefused, onFailure };
     const entries = this.#entryMemory && { entriesAddress: addressOf(this.#entryMemory) };
     for (const [index, thread] of this.#threads.entries()) {
       const place = { index, count: sockets.length };

@@ -312,6 +312,7 @@ export class Ingress {
       counters.drop(decision.drop);
       peer.count(PEER_DROPS_IN, joined.segments);
     } else if (decision.action === 'back') this.answer(network.vni, peer);
+    else if (decision.action === 'group') this.#writeToMembers(partialStart, nowMs);
     else if (decision.port !== undefined) {
       // Clamp the MSS of an incoming SYN, because it sets the size of segments sent back to the
       // peer.
@@ -326,6 +327,19 @@ export class Ingress {
       this.fastPath?.removeIfClosing();
     }
     return joined.segments;
+  }
+
+  /** Writes the current multicast frame to the local members of its group. */
+  #writeToMembers(partialStart: number, nowMs: number): void {
+    const { multicast, packet } = this.#deps.decide;
+    const joined = this.#coalescer;
+    if (multicast?.admit(joined.segments, nowMs) !== true) return;
+    for (let index = 0; index < multicast.members; index += 1) {
+      const port = multicast.member(index);
+      if (port === undefined) continue;
+      if (joined.segments > 1) this.#deps.ports.writeJoined(port, packet, joined);
+      else this.#writeFrame(port, packet.start, packet.length, partialStart);
+    }
   }
 
   /** Captures a peer's frame after coalescing and before NAT. */

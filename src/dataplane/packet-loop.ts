@@ -12,6 +12,7 @@ import { EAGAIN, errno, readAt } from '../io/linux/ffi.ts';
 import { mapFile, releaseMapped } from '../io/linux/mapped-file.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
+import { isMulticastCommand } from '../multicast/multicast-commands.ts';
 import { type FlowSharing, flowHeaderBytes, flowTableBytes } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
@@ -43,6 +44,7 @@ import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { type PortListener, Tables } from './tables.ts';
 import { ThreadFastPath } from './thread-fast-path.ts';
+import { ThreadMulticast } from './thread-multicast.ts';
 import { ThreadTracking } from './thread-tracking.ts';
 
 /**
@@ -131,6 +133,7 @@ export class PacketLoop {
   /** This thread's part of the fast path. Undefined without a fast path. */
   readonly #fastPath: ThreadFastPath | undefined;
   readonly #tracking: ThreadTracking;
+  readonly #multicast: ThreadMulticast;
   readonly #offload = new Offload();
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
@@ -213,6 +216,7 @@ export class PacketLoop {
     });
     this.#secureControl = this.#makeSecureControl(data);
     this.#tracking = this.#makeTracking(data);
+    this.#multicast = this.#makeMulticast();
     this.#fastPath = this.#makeFastPath(data);
     if (!data.held) this.#startServing();
   }
@@ -248,6 +252,27 @@ export class PacketLoop {
     return new ThreadTracking(deps, place.index === 0);
   }
 
+  #makeMulticast(): ThreadMulticast {
+    const { view } = this.#arena;
+    return new ThreadMulticast(
+      {
+        view,
+        decide: this.#switch,
+        scratch: this.#scratch,
+        outlet: makeFrameOutlet(view, this.#ports, this.#egress),
+        post: (event) => this.#post(event),
+        counters: this.#counters,
+        hooks: this.#hooks,
+        judge: this.#tables.rules,
+        peers: this.#peers,
+        ports: this.#ports,
+        egress: this.#egress,
+        allPorts: () => this.#tables.ports(),
+      },
+      this.#place.index === 0,
+    );
+  }
+
   #makeFastPath({ entriesAddress, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
     if (entriesAddress === undefined) return undefined;
     const fastPath = new ThreadFastPath(
@@ -275,9 +300,11 @@ export class PacketLoop {
   #portListener(): PortListener {
     return {
       added: (port) => {
+        this.#multicast.portAdded(port, Date.now());
         if (this.#isServing && port.isRead) this.#epoll.add(port.fd, port.id + TOKEN_PORTS);
       },
       removed: (port) => {
+        this.#multicast.snooping.remove(port);
         if (port.isRead) this.#epoll.remove(port.fd);
       },
     };
@@ -318,6 +345,7 @@ export class PacketLoop {
     this.#isServing = true;
     this.#fastPath?.serve(Date.now());
     this.#tracking.serve(Date.now());
+    this.#multicast.snooping.serve(Date.now());
     this.#epoll.add(this.#receiver.fd, TOKEN_UNDERLAY);
     for (const port of this.#tables.ports()) {
       if (port.isRead) this.#epoll.add(port.fd, port.id + TOKEN_PORTS);
@@ -413,6 +441,13 @@ export class PacketLoop {
           this.#hooks.dropped(TOO_BIG, this.#switch.tooBig(port, mtuBytes, nowMs));
           this.#answer(port, decision);
         }
+        return;
+      }
+      case 'group': {
+        const mtuBytes = this.#multicast.replicate(offload, nowMs);
+        if (mtuBytes === 0) return;
+        this.#hooks.dropped(TOO_BIG, this.#switch.tooBig(port, mtuBytes, nowMs));
+        this.#answer(port, decision);
         return;
       }
       case 'back':
@@ -514,6 +549,7 @@ export class PacketLoop {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
       else if (command.kind === 'inject') this.#inject(command.portId, command.frame);
+      else if (isMulticastCommand(command)) this.#multicast.apply(command, Date.now());
       else this.#tables.apply(command);
     }
   }
@@ -533,6 +569,7 @@ export class PacketLoop {
     this.#fastPath?.sweep(nowMs); // Refresh the flows of the fast path before they can expire.
     if (this.#place.index === 0) this.#mesh.sweep(SWEEP_ENTRIES, nowMs);
     this.#tracking.sweep(nowMs);
+    this.#multicast.snooping.sweep(nowMs);
     this.#counters.set(UNTRACKED, this.#tracking.tracker.untracked);
     this.#counters.set(EVICTED, this.#mesh.evictions);
     this.#secure.sweep();

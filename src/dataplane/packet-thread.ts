@@ -1,6 +1,7 @@
 import { MessageChannel, Worker } from 'node:worker_threads';
 import { WakeUp } from '../io/linux/epoll.ts';
 import { workerUrl } from '../io/worker-url.ts';
+import type { MembershipEvent } from '../multicast/multicast-commands.ts';
 import type {
   DataPlaneEvent,
   DataPlaneNotice,
@@ -30,6 +31,7 @@ export interface PacketThreadEvents {
   readonly onPortGone: (portId: number) => void;
   readonly onPath: (event: PathEvent) => void;
   readonly onSecureEvent: (event: SecureEvent) => void;
+  readonly onMembership: (event: MembershipEvent) => void;
   readonly onNoticeRefused: (message: string) => void;
   /**
    * Called when the packet thread has died because of a bug. The thread forwards nothing afterward.
@@ -128,6 +130,10 @@ export class PacketThread {
   #receive(event: DataPlaneEvent, events: PacketThreadEvents): void {
     if (event.kind === 'portGone') {
       events.onPortGone(event.id);
+      return;
+    }
+    if (event.kind === 'membershipReport' || event.kind === 'membershipsEnded') {
+      events.onMembership(event);
       return;
     }
     if (event.kind === 'noticeRefused') {

@@ -70,6 +70,15 @@ export interface SwitchHook {
   portChanged(): void;
 }
 
+/** Decider about frames to a group MAC, and source of their receivers. See `ThreadMulticast`. */
+export interface SwitchMulticast {
+  readonly members: number;
+  fromPort(port: Port, nowMs: number): Decision;
+  fromVtep(network: Network<Port, Peer>): Decision;
+  admit(datagrams: number, nowMs: number): boolean;
+  member(index: number): Port | undefined;
+}
+
 export interface SwitchDeps {
   readonly view: DataView;
   readonly mesh: Mesh;
@@ -106,6 +115,8 @@ export class Switch {
   needsChecksum = false;
   /** Connection tracking, which can overrule a decision. */
   hook: SwitchHook | undefined = undefined;
+  /** Multicast. Without it, the switch drops all frames to a group MAC. */
+  multicast: SwitchMulticast | undefined = undefined;
   readonly #deps: SwitchDeps;
   readonly #neighbors: Neighbors;
   readonly #address = new AddressWords();
@@ -167,7 +178,9 @@ export class Switch {
     if (isNeighborDiscovery(packet)) {
       return this.#neighbors.ndFromPort(port, packet, nowMs, decision);
     }
-    if (isToGroup(view, packet)) return decision.toNowhere(MULTICAST);
+    if (isToGroup(view, packet)) {
+      return this.multicast?.fromPort(port, nowMs) ?? decision.toNowhere(MULTICAST);
+    }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
     if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);
     else this.#fromTask(port, needsChecksum, nowMs);
@@ -217,7 +230,9 @@ export class Switch {
     if (isNeighborDiscovery(packet)) {
       return this.#neighbors.ndFromVtep(network, packet, decision);
     }
-    if (isToGroup(view, packet)) return decision.toNowhere(MULTICAST);
+    if (isToGroup(view, packet)) {
+      return this.multicast?.fromVtep(network) ?? decision.toNowhere(MULTICAST);
+    }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
     this.#enterMesh(network.vni, needsChecksum);
     mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);

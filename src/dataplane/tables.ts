@@ -3,6 +3,7 @@ import { AddressWords } from '../core/address-words.ts';
 import { invariant } from '../core/invariant.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
 import { TableChanges } from '../fast-path/table-changes.ts';
+import type { MulticastCommand } from '../multicast/multicast-commands.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
@@ -29,11 +30,11 @@ export interface ProbeSender {
 
 /**
  * Commands that update the forwarding tables: all data plane commands except those about encryption
- * sessions and the TAP of the fast path.
+ * sessions, multicast and the TAP of the fast path.
  */
 export type TableCommand = Exclude<
   DataPlaneCommand,
-  SecureCommand | { kind: 'setMissTap' | 'inject' }
+  SecureCommand | MulticastCommand | { kind: 'setMissTap' | 'inject' }
 >;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<

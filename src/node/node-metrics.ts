@@ -2,6 +2,7 @@ import { formatIp } from '../core/ip.ts';
 import type { TrafficCounter } from '../dataplane/counters.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
 import type { PeerReport } from './diagnostics/peer-report.ts';
+import { addMulticastMetrics } from './multicast-metrics.ts';
 import type { Node } from './node.ts';
 import type { PathReport } from './tables/path-monitor.ts';
 
@@ -19,6 +20,7 @@ export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): 
   addApplyMetrics(metrics, node);
   addEncryptionMetrics(metrics, node);
   addPathMetrics(metrics, node);
+  addMulticastMetrics(metrics, node);
   metrics.add({
     name: 'weft_tasks',
     kind: 'gauge',

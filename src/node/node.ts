@@ -41,6 +41,7 @@ import type { ClusterGossip } from './tables/cluster-gossip.ts';
 import { type Encryption, encryptedPeers } from './tables/encryption.ts';
 import type { FastPath } from './tables/fast-path.ts';
 import { type GossipKeys, NodeGossip } from './tables/node-gossip.ts';
+import { NodeMulticast } from './tables/node-multicast.ts';
 import type { NodeRules } from './tables/node-rules.ts';
 import { NodeTables } from './tables/node-tables.ts';
 import type { PathMonitor } from './tables/path-monitor.ts';
@@ -78,6 +79,7 @@ export class Node {
   /** Records and statistics of the accepted and refused flows. */
   readonly flows: Flows;
   readonly recorder: Recorder;
+  readonly multicast: NodeMulticast;
   /** Queries between this node and the others. */
   readonly queries: ClusterQueries;
   /** Recent changes that this node has observed. */
@@ -141,6 +143,7 @@ export class Node {
       peers: this.peers,
       taskPorts: () => this.publishedPorts.ofTasks,
     });
+    this.multicast = this.#makeMulticast();
     this.names = this.#makeNames();
     this.publishedPorts = this.#makePublishedPorts();
     const slowStart = new SlowStart({
@@ -379,6 +382,7 @@ export class Node {
     await this.dockerIntegration?.close();
     await this.#leases.close();
     await this.queries.close();
+    this.multicast.close();
     await this.peers.close();
     this.diagnostics.captures.close();
     await this.recorder.close();
@@ -413,6 +417,19 @@ export class Node {
       },
       { ...this.#options, settings },
     );
+  }
+
+  #makeMulticast(): NodeMulticast {
+    const multicast = new NodeMulticast({
+      clock: this.#deps.clock,
+      log: this.#deps.log,
+      schedule: systemSchedule,
+      view: this.peers.view,
+      announce: (key, value) => this.peers.announce(key, value),
+      notify: (commands) => this.dataPlane.notify(commands),
+    });
+    this.dataPlane.onMembership = (event) => multicast.receive(event);
+    return multicast;
   }
 
   #makeNames(): Names | undefined {
@@ -706,6 +723,7 @@ export class Node {
     if (this.#isClosed) return;
     this.#tasks.viewChanged();
     this.names?.viewChanged();
+    this.multicast.follow();
     this.#tables.follow().catch((error: unknown) => this.#failed(error, 'tables'));
   }
 
@@ -776,6 +794,7 @@ export class Node {
     this.journal.servicesChanged(this.assignments?.services, assignments.services);
     this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
+    this.multicast.define(assignments.networks);
     await this.#tables.define();
     this.#networkLookups.networksChanged();
     this.dockerIntegration?.assignmentsChanged();

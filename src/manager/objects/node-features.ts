@@ -1,6 +1,7 @@
 // Clusters upgrade node by node, and an older weft ignores the settings that it does not know. The
 // manager therefore refuses a change while a node would ignore that change.
 
+import { multicastOf } from '../../core/network-options.ts';
 import { hasPolicies } from '../../core/service-policies.ts';
 import type { NodeDescription, NodeFeature } from '../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
@@ -19,6 +20,7 @@ const NAMES: Readonly<Record<NodeFeature, string>> = {
   balancing: 'load-balancing policies, canary updates and autoscaling',
   'host-options': 'host options and the networks host and bridge',
   'ingress-replacement': 'the replacement of the ingress network',
+  multicast: 'multicast',
   'swarm-migration': 'the migration from Docker Swarm',
   templates: 'template functions and drivers',
   'traffic-rules': 'traffic rules and restricted ports',
@@ -75,6 +77,9 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
   }
   const [floating] = floatingRanges(view);
   if (floating !== undefined) check('floating-addresses', floating.holder);
+  for (const { name, spec } of view.all('networks')) {
+    if (multicastOf(spec.Options) !== undefined) check('multicast', `network ${name}`);
+  }
   const limit = findAccessLimit(view);
   if (limit !== undefined) check('traffic-rules', limit);
   for (const { spec } of [...view.all('secrets'), ...view.all('configs')]) {

@@ -44,6 +44,7 @@
 import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.ts';
 import type { TaskState } from '../../core/docker-api.ts';
 import type { HostConfig } from '../../core/host-config-labels.ts';
+import type { MulticastSettings } from '../../core/network-options.ts';
 import type { PortRestriction } from '../../core/port-restrictions.ts';
 import type { Migration } from '../../core/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../../core/traffic-rules.ts';
@@ -80,6 +81,7 @@ export const TASK_STATES = [
  * - `balancing`: the node applies the policies of services, also as a leader.
  * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
  * - `ingress-replacement`: the running agent can move to a new ingress network.
+ * - `multicast`: the node applies {@link NetworkAssignment.multicast}, and sends it as a leader.
  * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
  * - `templates`: as a leader, the node renders all Go templates.
  * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
@@ -89,6 +91,7 @@ export const NODE_FEATURES = [
   'floating-addresses',
   'host-options',
   'ingress-replacement',
+  'multicast',
   'swarm-migration',
   'templates',
   'traffic-rules',
@@ -225,6 +228,8 @@ export interface NetworkAssignment {
   readonly hostReach?: boolean;
   /** False if all packets of the network must take the userspace path. */
   readonly fastPath?: false;
+  /** Present if the network carries multicast. */
+  readonly multicast?: MulticastSettings;
   /** Present if the network refuses, or counts, the flows that no rule allows. */
   readonly denyByDefault?: DenyByDefault;
   /**

@@ -1,6 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/ip.ts';
+import { multicastOf } from '../../core/network-options.ts';
 import { readPolicies } from '../../core/service-policies.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { migrationOf } from '../../core/swarm-migration.ts';
@@ -246,6 +247,7 @@ export function networkAssignment(
   const ipv6 = subnet6 === undefined || gateway6 === undefined ? {} : { subnet6, gateway6 };
   const encryption = isEncrypted(spec) ? { encrypted: true } : {};
   const hostReach = isReachedByHosts(spec, hostReachOf(cluster));
+  const multicast = multicastOf(spec.Options);
   const denyByDefault = denyByDefaultOf(spec.Options);
   return {
     id,
@@ -258,6 +260,7 @@ export function networkAssignment(
     ...encryption,
     hostReach,
     ...(isFastPathOff(spec) ? { fastPath: false } : {}),
+    ...(multicast && { multicast }),
     ...(denyByDefault === undefined ? {} : { denyByDefault }),
     ...(spec.Internal === true && !ingress ? { internal: true } : {}),
     ...(spec.Attachable === true ? { attachable: true } : {}),

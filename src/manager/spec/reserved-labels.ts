@@ -6,10 +6,9 @@ import {
   isHostConfigLabel,
   PRIVILEGED_SERVICES_LABEL,
 } from '../../core/host-config-labels.ts';
-import { HOST_REACH_OPTION } from '../../core/network-options.ts';
+import { NETWORK_OPTIONS } from '../../core/network-options.ts';
 import { POLICY_LABELS, REBALANCE_LABEL } from '../../core/service-policies.ts';
 import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
-import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
@@ -66,7 +65,7 @@ export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: 
 }
 
 function expectedFor(kind: Kind, name: string): string {
-  if (kind === 'network' && (name === HOST_REACH_OPTION || name === DENY_BY_DEFAULT_OPTION)) {
+  if (kind === 'network' && NETWORK_OPTIONS.includes(name)) {
     return 'a driver option of that name (--opt, or driver_opts)';
   }
   if (kind === 'container' && KNOWN_LABELS.service?.includes(name)) {

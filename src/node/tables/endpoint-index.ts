@@ -1,6 +1,7 @@
 import type { Ipv4 } from '../../core/address.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
+import { AnnouncedGroups, isGroupsKey } from './announced-groups.ts';
 import {
   type EndpointRecord,
   readEndpointRecord,
@@ -91,6 +92,8 @@ interface Owner extends Announcer {
  * Memory use is BOUNDED by the size of the endpoint table.
  */
 export class EndpointIndex {
+  /** Multicast groups of the peers. */
+  readonly groups: AnnouncedGroups = new AnnouncedGroups();
   readonly #self: string;
   readonly #owners = new Map<string, Owner>();
   readonly #suspects = new Set<string>();
@@ -143,6 +146,7 @@ export class EndpointIndex {
 
   /** Removes the VTEP and all endpoints that a node has announced. */
   drop(node: string): void {
+    this.groups.drop(node);
     const owner = this.#owners.get(node);
     if (owner === undefined) return;
     this.change({ node, added: [], changed: [], removed: [VTEP_KEY, ...owner.endpoints.keys()] });
@@ -226,6 +230,7 @@ export class EndpointIndex {
 
   /** Yields the peers' valid announcements as endpoint table entries. */
   *others(): Generator<VisibleEntry> {
+    yield* this.groups.entries();
     for (const { node, isSelf, vtep, endpoints } of this.#owners.values()) {
       if (isSelf) continue;
       if (vtep !== undefined) yield { node, key: VTEP_KEY, value: writeVtepRecord(vtep) };
@@ -300,6 +305,10 @@ export class EndpointIndex {
   }
 
   #put(owner: Owner, key: string, value: Json): void {
+    if (isGroupsKey(key)) {
+      if (!owner.isSelf) this.groups.set(owner.node, key, value);
+      return;
+    }
     if (key === VTEP_KEY) {
       this.#setVtep(owner, readVtepRecord(value));
       return;
@@ -314,6 +323,7 @@ export class EndpointIndex {
   }
 
   #remove(owner: Owner, key: string): void {
+    if (isGroupsKey(key)) this.groups.set(owner.node, key, undefined);
     if (key === VTEP_KEY) {
       this.#setVtep(owner, undefined);
       return;
