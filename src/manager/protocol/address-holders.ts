@@ -1,0 +1,13 @@
+/** Explanations for a floating address without a holder. */
+export const VACANCY_REASONS = {
+  'no-node': 'no live node that may hold the address is on its subnet',
+  'in-use': 'another host answers for the address',
+  pending: 'the nodes are choosing a holder',
+} as const;
+
+/** Holder of a floating address, as gossip reports it. Either `nodeId` or `reason` is present. */
+export interface AddressHolder {
+  readonly address: string;
+  readonly nodeId?: string;
+  readonly reason?: keyof typeof VACANCY_REASONS;
+}
