@@ -1,5 +1,6 @@
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
+import { floatingSets, renderFloatingChains, renderFloatingJumps } from './floating-rules.ts';
 import { FAST_PATH_GROUP } from './links.ts';
 import { ADMIT_RULE, renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
 import {
@@ -29,6 +30,8 @@ export interface Uplink {
   readonly tunnelPort: number;
   /** Address of weft's stub resolver for this host's programs. Absent if the stub is disabled. */
   readonly stub?: { readonly address: Ip; readonly port: number };
+  /** Floating addresses whose traffic the interface takes. IPv6 addresses need `address6`. */
+  readonly floating?: readonly string[];
 }
 
 /** Address and UDP port on which the fast path receives from other hosts. */
@@ -87,7 +90,18 @@ export function renderPublishedPorts(
   const hasIpv6 = address6 !== undefined;
   const restricted = restrictedGroups(ports);
   const admit = restricted.length === 0 ? [] : [ADMIT_RULE];
-  const dnat = [...renderExempt(uplink), ...admit, ...portMaps(hasIpv6).map(renderDnat)].join('\n');
+  const floating = floatingSets(uplink.floating ?? []);
+  const maps = portMaps(hasIpv6);
+  const dnat = [
+    ...renderExempt(uplink),
+    ...renderFloatingJumps(floating),
+    ...admit,
+    ...maps.map((map) => `    fib daddr type local ${renderDnat(map)}`),
+  ].join('\n');
+  const floatingChains = renderFloatingChains(floating, uplink, [
+    ...(restricted.length === 0 ? [] : ['    jump admit']),
+    ...maps.filter((map) => map.isByAddress).map((map) => `    ${renderDnat(map)}`),
+  ]);
   const snat6 =
     address6 === undefined ? '' : `\n    oifname "${device}" ip6 saddr ::1 snat ip6 to ${address6}`;
   const dropForeign = `iifname != { "lo", "${device}" } drop`;
@@ -96,7 +110,7 @@ table inet weft
 delete table inet weft
 table inet weft {
 ${elementSets(hasIpv6, ports, gateways).map(renderElementSet).join('\n')}
-${renderRestrictions(restricted)}  chain prerouting {
+${renderRestrictions(restricted, floating)}${floatingChains}  chain prerouting {
     type nat hook prerouting priority ${DSTNAT_PRIORITY}; policy accept;
 ${dnat}
   }
@@ -158,7 +172,7 @@ function renderDnat({ protocol, family, name, isByAddress }: PortMap): string {
     family === 'ipv4' ? ['meta nfproto ipv4', 'ip'] : ['ip6 saddr != fe80::/10', 'ip6'];
   const key = `${isByAddress ? `${target} daddr . ` : ''}${protocol} dport`;
   // The nft of Debian 11 needs "addr . port" for a map whose values include a port.
-  return `    fib daddr type local ${match} dnat ${target} addr . port to ${key} map @${name}`;
+  return `${match} dnat ${target} addr . port to ${key} map @${name}`;
 }
 
 /**

@@ -16,6 +16,7 @@ import {
   isInterfaceName,
   type PortRestriction,
 } from '../../core/port-restrictions.ts';
+import { type FloatingSet, floatingSets } from './floating-rules.ts';
 import { type PublishedPort, toPort } from './published-port-elements.ts';
 
 /** Ports of one service and protocol that have the same restriction. */
@@ -29,6 +30,8 @@ export interface RestrictedGroup {
   readonly restriction: PortRestriction;
   /** VIPs to which DNAT forwards the ports. */
   readonly vips: readonly string[];
+  /** Floating addresses at which the ports answer. Absent for the host's own addresses. */
+  readonly floating?: readonly string[];
 }
 
 /** Rule of the DNAT chains that checks a new connection before its DNAT. */
@@ -64,19 +67,25 @@ export function restrictedGroups(ports: readonly PublishedPort[]): RestrictedGro
   const restricted = ports
     .flatMap(({ restriction, ...port }) => (restriction ? [{ ...port, restriction }] : []))
     .sort((a, b) => a.protocol.localeCompare(b.protocol) || a.publishedPort - b.publishedPort);
-  const groups = Map.groupBy(restricted, ({ service, protocol, restriction }) =>
-    [service, protocol, formatRestriction(restriction)].join(' '),
+  const groups = Map.groupBy(restricted, ({ service, protocol, restriction, isFloating }) =>
+    [service, protocol, formatRestriction(restriction), isFloating].join(' '),
   );
-  return [...groups.values()].flatMap((members) =>
-    members.slice(0, 1).map(({ service = '', protocol, publishedPort, restriction }) => ({
-      name: `${protocol}-${toPort(publishedPort)}`,
+  return [...groups.values()].flatMap((members) => {
+    const addresses = members.flatMap(({ isFloating, hostIp }) =>
+      isFloating && hostIp ? [formatIp(parseIp(hostIp))] : [],
+    );
+    const floating = [...new Set(addresses)].sort();
+    const place = floating.slice(0, 1).map((address) => address.replaceAll(/[.:]/g, '_'));
+    return members.slice(0, 1).map(({ service = '', protocol, publishedPort, restriction }) => ({
+      name: [protocol, toPort(publishedPort), ...place].join('-'),
       service,
       protocol,
-      ports: members.map((port) => port.publishedPort),
+      ports: [...new Set(members.map((port) => port.publishedPort))],
       restriction,
       vips: [...new Set(members.flatMap(({ vip, vip6 }) => (vip6 ? [vip, vip6] : [vip])))],
-    })),
-  );
+      ...(floating.length > 0 && { floating }),
+    }));
+  });
 }
 
 /** Formats the ports of a group, such as `8080-8082/tcp`. */
@@ -93,7 +102,10 @@ export function formatGroupPorts({ ports, protocol }: RestrictedGroup): string {
  *
  * @throws {RangeError} if a restriction has an invalid address or interface
  */
-export function renderRestrictions(groups: readonly RestrictedGroup[]): string {
+export function renderRestrictions(
+  groups: readonly RestrictedGroup[],
+  floating: readonly FloatingSet[] = [],
+): string {
   if (groups.length === 0) return '';
   const vips = groups.flatMap((group) => group.vips).map((vip) => formatIp(parseIp(vip)));
   const isOurs = FAMILIES.filter(({ has }) => vips.some(has)).map(
@@ -116,8 +128,8 @@ export function renderRestrictions(groups: readonly RestrictedGroup[]): string {
         chain(`recheck-${group.name}`, checks(group.restriction, `${count} ${end}`)),
       ];
     }),
-    chain('admit', dispatch('admit', groups)),
-    chain('recheck', dispatch('recheck', groups)),
+    chain('admit', dispatch('admit', groups, floating)),
+    chain('recheck', dispatch('recheck', groups, floating)),
     chain('restricted', isOurs),
     ...['forward', 'input', 'output'].map((hook) =>
       chain(`restricted-${hook}`, [
@@ -132,7 +144,25 @@ function renderNote({ name, protocol, header }: RefusedSet): string {
   return `add @${name} { ${header} saddr . ${protocol} sport . ${protocol} dport }`;
 }
 
-function dispatch(prefix: string, groups: readonly RestrictedGroup[]): string[] {
+/** Lists the rules that lead a connection to the chain of its group. */
+function dispatch(
+  prefix: string,
+  groups: readonly RestrictedGroup[],
+  floating: readonly FloatingSet[],
+): string[] {
+  const ofHost = groups.filter((group) => group.floating === undefined);
+  return [
+    ...groups.flatMap((group) =>
+      floatingSets(group.floating ?? []).flatMap(({ header, set }) =>
+        byPort(prefix, [group]).map((rule) => `ct original ${header} daddr ${set} ${rule}`),
+      ),
+    ),
+    ...floating.map(({ header, set }) => `ct original ${header} daddr ${set} return`),
+    ...byPort(prefix, ofHost),
+  ];
+}
+
+function byPort(prefix: string, groups: readonly RestrictedGroup[]): string[] {
   return [...Map.groupBy(groups, ({ protocol }) => protocol)].map(([protocol, members]) => {
     const targets = members.flatMap(({ name, ports }) =>
       ports.map((port) => `${toPort(port)} : goto ${prefix}-${name}`),

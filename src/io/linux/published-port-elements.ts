@@ -16,6 +16,8 @@ export interface PublishedPort {
   readonly targetPort: number;
   /** Only address on which the port is open. `0.0.0.0` and `::` select all addresses of one family. */
   readonly hostIp?: string;
+  /** True if `hostIp` is a floating address. */
+  readonly isFloating?: true;
   /** Clients that may use the port. Absent if all may. */
   readonly restriction?: PortRestriction;
   /** Name of the service of a restricted port, for the count of its refusals. */

@@ -60,6 +60,7 @@ interface Published {
   readonly ports: readonly PublishedPort[];
   readonly gateways: readonly string[];
   readonly fastPath: FastPathVtep | undefined;
+  readonly floating: readonly string[];
   /** Published ports and gateway addresses, converted to elements of nftables maps and sets. */
   readonly elements: readonly ElementSet[];
   readonly restricted: readonly RestrictedGroup[];
@@ -209,6 +210,7 @@ export class PublishedPortTable {
    * @param ports - Complete list of published ports. Ports not in the list are unpublished.
    * @param gateways - See {@link renderPublishedPorts}.
    * @param fastPath - See {@link renderPublishedPorts}.
+   * @param floating - See {@link Uplink.floating}.
    * @throws {RangeError} if a port is invalid or appears twice; the table is then unchanged
    * @throws {CommandError} if `nft` fails; the table is then unchanged
    */
@@ -216,11 +218,13 @@ export class PublishedPortTable {
     ports: readonly PublishedPort[],
     gateways: readonly string[] = [],
     fastPath?: FastPathVtep,
+    floating: readonly string[] = [],
   ): Promise<void> {
     const elements = elementSets(this.#uplink.address6 !== undefined, ports, gateways);
     await this.#serially(async () => {
       const before = this.#published;
-      const wanted = { ports, gateways, fastPath, elements, restricted: restrictedGroups(ports) };
+      const restricted = restrictedGroups(ports);
+      const wanted = { ports, gateways, fastPath, floating, elements, restricted };
       if (!(await this.#change(wanted))) await this.#load(wanted);
       const changed = changedUdpPorts(before?.ports, ports);
       if (changed === undefined || changed.size > 0) await this.#forgetStaleFlows(changed);
@@ -233,11 +237,15 @@ export class PublishedPortTable {
     if (!this.hasRestrictions) return refusals;
     await this.#serially(async () => {
       const counts = await this.#countRefusals();
-      refusals = (this.#published?.restricted ?? []).map((group) => ({
-        service: group.service,
-        ports: formatGroupPorts(group),
-        count: counts.get(group.name) ?? 0,
-      }));
+      // A restriction has one group for the host's addresses and one for the floating addresses.
+      const sums = new Map<string, PortRefusals>();
+      for (const group of this.#published?.restricted ?? []) {
+        const labels = { service: group.service, ports: formatGroupPorts(group) };
+        const key = JSON.stringify(labels);
+        const count = (sums.get(key)?.count ?? 0) + (counts.get(group.name) ?? 0);
+        sums.set(key, { ...labels, count });
+      }
+      refusals = [...sums.values()];
     });
     return refusals;
   }
@@ -254,7 +262,8 @@ export class PublishedPortTable {
       (elements[index] ?? []).flatMap((element) => {
         const [address = '', sourcePort, number] = element.split(' . ');
         const port = this.#published?.ports.find(
-          (one) => one.protocol === protocol && one.publishedPort === Number(number),
+          (one) =>
+            one.restriction && one.protocol === protocol && one.publishedPort === Number(number),
         );
         return port ? [{ address: parseIp(address), sourcePort: Number(sourcePort), port }] : [];
       }),
@@ -289,9 +298,10 @@ export class PublishedPortTable {
   }
 
   async #load(wanted: Published): Promise<void> {
-    const { ports, gateways, fastPath } = wanted;
+    const { ports, gateways, fastPath, floating } = wanted;
+    const uplink = { ...this.#uplink, floating };
     const refusals = await this.#countRefusals(); // Loading the table resets its counters.
-    await this.#rules.load(renderPublishedPorts(this.#uplink, ports, gateways, fastPath));
+    await this.#rules.load(renderPublishedPorts(uplink, ports, gateways, fastPath));
     this.#earlierRefusals = refusals;
     this.#published = wanted;
   }
@@ -303,6 +313,7 @@ export class PublishedPortTable {
   async #change(wanted: Published): Promise<boolean> {
     if (this.#published === undefined) return false;
     if (!isDeepStrictEqual(this.#published.fastPath, wanted.fastPath)) return false;
+    if (!isDeepStrictEqual(this.#published.floating, wanted.floating)) return false;
     if (!isDeepStrictEqual(this.#published.restricted, wanted.restricted)) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
     try {
@@ -351,7 +362,8 @@ export class PublishedPortTable {
    * ports. Checks only flows to `ports`, or all flows if `ports` is undefined.
    */
   async #forgetStaleFlows(ports: ReadonlySet<number> | undefined): Promise<void> {
-    const isStale = staleFlowTest(this.#targets, this.#published, localAddresses(), ports);
+    const local = new Set([...localAddresses(), ...(this.#published?.floating ?? []).map(parseIp)]);
+    const isStale = staleFlowTest(this.#targets, this.#published, local, ports);
     try {
       const flows = await forgetUdpFlows(ports, isStale);
       if (flows > 0) this.#log.info({ flows }, 'deleted conntrack entries of stale UDP flows');

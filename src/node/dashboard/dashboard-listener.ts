@@ -5,7 +5,7 @@ import { isForThisHost, isLoopbackHost } from '../../io/host-header.ts';
 import { type FetchHandler, type HttpServer, serveHttp } from '../../io/http-server.ts';
 import { sha256 } from '../../io/system.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
+import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { DashboardHost } from './dashboard-host.ts';
 
@@ -143,7 +143,7 @@ export class DashboardListener {
   #publisherOf(port: number): string | undefined {
     const { services = [], tasks = [] } = this.#host.membership.node?.assignments ?? {};
     return [
-      ...services.map((service) => ({ name: service.name, ports: ingressPortsOf(service) })),
+      ...services.map((service) => ({ name: service.name, ports: nodePortsOf(service) })),
       ...tasks.map(({ serviceName: name, hostPorts: ports = [] }) => ({ name, ports })),
     ].find(({ ports }) => ports.some((one) => one.protocol === 'tcp' && one.publishedPort === port))
       ?.name;

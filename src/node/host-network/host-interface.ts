@@ -6,7 +6,6 @@ import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
-import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
 import {
   type PortRefusals,
   PublishedPortTable,
@@ -14,7 +13,8 @@ import {
 } from '../../io/linux/published-port-table.ts';
 import { closeTap, releaseTap } from '../../io/linux/tap.ts';
 import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
+import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
+import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
@@ -31,6 +31,7 @@ import {
   type PortHolders,
   type TaskPort,
 } from '../tables/task-ports.ts';
+import { floatingPorts, toPublished } from './floating-ports.ts';
 import { hostParts, PortRules, type WantedPorts } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
 import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
@@ -93,6 +94,7 @@ export class HostInterface {
    */
   #attachment: Attachment;
   #isSetUp = false;
+  #floating: readonly string[] = [];
   /** Tail of the promise queue that serializes changes and checks of `weft0` and its routes. */
   #tail: Promise<unknown> = Promise.resolve();
 
@@ -259,6 +261,11 @@ export class HostInterface {
     return this.#rules.conflicts;
   }
 
+  /** Floating addresses whose rules are in place. */
+  get floating(): readonly string[] {
+    return this.#floating;
+  }
+
   /** Returns the refusals of each port restriction. */
   refusals(): Promise<readonly PortRefusals[]> {
     return this.#table.refusals();
@@ -274,25 +281,32 @@ export class HostInterface {
   async publish(
     services: readonly ServiceAssignment[],
     taskPorts: readonly TaskPort[],
+    assigned: readonly FloatingAssignment[] = [],
   ): Promise<void> {
     const phases = new Map(services.map(({ id, migration }) => [id, migration?.phase]));
     // Docker Swarm keeps the ports of a service in standby.
     const isServed = (serviceId: string) => phases.get(serviceId) !== 'standby';
     const takesOver = (serviceId: string) => phases.get(serviceId) === 'takeover';
     const { fastPath } = this.#deps;
-    await fastPath.yieldTo([...services.flatMap(ingressPortsOf), ...taskPorts].map(nameOf));
+    await fastPath.yieldTo([...services.flatMap(nodePortsOf), ...taskPorts].map(nameOf));
+    const served = services.filter(({ id }) => isServed(id));
+    const hasIpv6 = this.#options.ipv6 !== undefined;
+    const floating = assigned.filter(({ address }) => hasIpv6 || !address.includes(':'));
+    const addresses = floating.map(({ address }) => address);
     await this.#rules.apply({
-      ingress: services.filter(({ id }) => isServed(id)).flatMap(ingressPorts),
+      ingress: served.flatMap((service) => toPublished(service, nodePortsOf(service))),
+      floating: { addresses, ports: floatingPorts(floating, served) },
       ofTasks: taskPorts
         .filter(({ serviceId }) => isServed(serviceId))
         .flatMap((port) => this.#ofTask(port)),
       takenOver: [
-        ...services.filter(({ id }) => takesOver(id)).flatMap(ingressPortsOf),
+        ...services.filter(({ id }) => takesOver(id)).flatMap(nodePortsOf),
         ...taskPorts.filter(({ serviceId }) => takesOver(serviceId)),
       ].map(nameOf),
       gateways: this.gateways,
       fastPath: fastPath.vtep,
     });
+    this.#floating = addresses;
     this.#refusedClients.watch(this.#table.hasRestrictions);
     await fastPath.reclaim();
   }
@@ -335,17 +349,6 @@ export class HostInterface {
     this.#refusedClients.watch(false);
     closeTap(this.#attachment.fds);
   }
-}
-
-function ingressPorts(service: ServiceAssignment): PublishedPort[] {
-  const { name, ingressVip, ingressVip6 } = service;
-  if (ingressVip === undefined) return [];
-  const vips = { vip: ingressVip, ...(ingressVip6 === undefined ? {} : { vip6: ingressVip6 }) };
-  return ingressPortsOf(service).map((port) => ({
-    ...port,
-    ...vips,
-    ...(port.restriction && { service: name }),
-  }));
 }
 
 /** Opens or creates the host interface and adds it to the data plane. */

@@ -73,6 +73,11 @@ export interface WantedPorts {
   }[];
   /** Ports to publish even if the Docker Engine listens on them for a Swarm service. */
   readonly takenOver?: readonly PortName[];
+  /** Floating addresses and their ports, which no local process can hold. */
+  readonly floating?: {
+    readonly addresses: readonly string[];
+    readonly ports: readonly PublishedPort[];
+  };
   /** Gateway addresses of the overlay networks that are assigned to the host interface. */
   readonly gateways: readonly string[];
   /** Address and port on which the fast path receives. Undefined if the fast path has no port. */
@@ -220,9 +225,9 @@ export class PortRules {
   }
 
   async #apply(ports: WantedPorts): Promise<void> {
-    const { ingress, ofTasks, takenOver = [], gateways, fastPath } = ports;
+    const { ingress, ofTasks, takenOver = [], gateways, fastPath, floating } = ports;
     const wanted = [...ingress, ...ofTasks.map(({ port }) => port)];
-    const key = JSON.stringify([wanted, takenOver, gateways, fastPath]);
+    const key = JSON.stringify([wanted, takenOver, gateways, fastPath, floating]);
     // Recheck while port conflicts exist: a busy port may have become free although the desired
     // ports are unchanged.
     if (key === this.#applied && this.#conflicts.length === 0) return;
@@ -241,7 +246,8 @@ export class PortRules {
     this.#recordConflicts(wanted, holders);
     const free = wanted.filter((_, index) => holders[index] === undefined);
     this.#applied = undefined; // A failed nftables update must not count as applied.
-    await this.#deps.table.replace(free, gateways, fastPath);
+    const all = [...free, ...(floating?.ports ?? [])];
+    await this.#deps.table.replace(all, gateways, fastPath, floating?.addresses);
     this.#applied = key;
   }
 

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
 import type { PortRefusals } from '../../io/linux/published-port-table.ts';
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
+import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,
@@ -27,7 +27,7 @@ import type { HostReconciler } from './host-reconciler.ts';
 import type { NetworkConflict } from './host-route-plan.ts';
 
 export interface PortPublisherDeps extends HostInterfaceDeps {
-  readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task'>;
+  readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task' | 'current'>;
   readonly tables: Pick<NodeTables, 'define' | 'isBalancing'>;
   /**
    * Reconciler that repairs the routes, sysctls and firewall rules on which published ports depend.
@@ -100,7 +100,7 @@ export class PortPublisher implements HostPorts {
       portHolders,
       listeningPorts,
       portRange: dynamicPortRange,
-      published: () => known.services.flatMap(ingressPortsOf),
+      published: () => known.services.flatMap(nodePortsOf),
       isMigrating: (serviceId) =>
         known.services.some(({ id, migration }) => id === serviceId && migration !== undefined),
     });
@@ -125,6 +125,11 @@ export class PortPublisher implements HostPorts {
   /** Networks whose subnets overlap the host's own addresses or routes. */
   get networkConflicts(): readonly NetworkConflict[] {
     return this.#hostInterface?.networkConflicts ?? [];
+  }
+
+  /** Floating addresses whose traffic this host can forward. */
+  get floating(): readonly string[] {
+    return this.#hostInterface?.floating ?? [];
   }
 
   /** Returns the refusals of each port restriction. */
@@ -292,7 +297,11 @@ export class PortPublisher implements HostPorts {
     services,
   }: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
     await this.#hostInterface?.reach(networks);
-    await this.#hostInterface?.publish(services, this.#servedTaskPorts());
+    await this.#hostInterface?.publish(services, this.#servedTaskPorts(), this.#assignedAddresses);
+  }
+
+  get #assignedAddresses(): AssignmentSet['addresses'] {
+    return this.#deps.known.current?.addresses;
   }
 
   #servedTaskPorts(): readonly TaskPort[] {
@@ -310,7 +319,11 @@ export class PortPublisher implements HostPorts {
     if (this.#hostInterface === undefined) {
       throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
-    await this.#hostInterface.publish(this.#deps.known.services, this.#servedTaskPorts());
+    await this.#hostInterface.publish(
+      this.#deps.known.services,
+      this.#servedTaskPorts(),
+      this.#assignedAddresses,
+    );
   }
 }
 
