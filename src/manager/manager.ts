@@ -19,6 +19,7 @@ import { type RecoveryRequest, recoverCluster, sideFor } from './objects/recover
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import type { Schedule } from './orchestration/reconcile-pass.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
+import type { AddressHolder } from './protocol/address-holders.ts';
 import type { Recovery } from './protocol/recovery.ts';
 import {
   type CertificateRequest,
@@ -78,6 +79,8 @@ export interface ManagerDeps {
    * session, as for other nodes.
    */
   readonly taskLogs?: TaskLogs;
+  /** Returns the holders of the floating addresses, as this host's gossip reports them. */
+  readonly addressHolders?: () => readonly AddressHolder[];
 }
 
 /** Numbers of tasks, nodes, services and allocated addresses in the cluster, for metrics. */
