@@ -13,6 +13,8 @@ export interface RealManager {
   readonly lab: ManagerLab;
   /** ID of the node `alpha`. */
   readonly nodeId: string;
+  /** Simulated agent of the node `alpha`. */
+  readonly agent: FakeAgent;
   /** Path of the Unix socket. */
   readonly socket: string;
   /** Runs a command line. `stack` is the content of `stack.yml`. */
@@ -26,7 +28,7 @@ export interface RealManager {
 /** Serves a manager until the test ends. */
 export async function startRealManager(t: Test, options: LabOptions = {}): Promise<RealManager> {
   const lab = await ManagerLab.start({ isStateShared: true, ...options });
-  const { id: nodeId } = await FakeAgent.join(lab, 'alpha', 'manager');
+  const agent = await FakeAgent.join(lab, 'alpha', 'manager');
   const directory = mkdtempSync(join(tmpdir(), 'weft-cli-'));
   const path = join(directory, 'agent.sock');
   const actions: (() => Promise<unknown>)[] = [];
@@ -52,7 +54,8 @@ export async function startRealManager(t: Test, options: LabOptions = {}): Promi
   };
   return {
     lab,
-    nodeId,
+    nodeId: agent.id,
+    agent,
     socket: path,
     run,
     must,

@@ -50,6 +50,17 @@ export function refuseFailedCanary({ Spec, UpdateStatus }: Service, { slots }: C
   );
 }
 
+/**
+ * Refuses `--canary none` during a canary. The flag would continue the update, but a user could
+ * mean the opposite.
+ */
+export function refuseRunningCanary({ Spec, UpdateStatus }: Service): void {
+  if (UpdateStatus?.Canary === undefined) return;
+  throw refused(
+    `Cannot use --canary none: service ${Spec?.Name} runs a canary, expected --continue or --rollback first`,
+  );
+}
+
 /** Describes a running canary, and the commands that end it. */
 export function canaryNextSteps({ Spec = {}, UpdateStatus }: Service): string {
   const { Share = 0, DesiredTasks = 0 } = UpdateStatus?.Canary ?? {};

@@ -1,3 +1,4 @@
+import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { Clock } from '../../core/capabilities.ts';
 import { shortDuration } from '../../core/durations.ts';
 import { countOf, percentOf } from '../../core/phrases.ts';
@@ -11,11 +12,18 @@ import {
   hasCanary,
 } from '../objects/canary-updates.ts';
 import { revertService } from '../objects/services.ts';
-import { type ConnectionResults, LOAD_INTERVAL_MS } from '../protocol/load-protocol.ts';
+import { LOAD_INTERVAL_MS } from '../protocol/load-protocol.ts';
 import { ManagerError } from '../spec/manager-error.ts';
 import type { TaskRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { type CanaryResults, describeResults, failsMoreOften } from './canary-verdict.ts';
+import { isLive } from '../state/task-states.ts';
+import {
+  type CanaryResults,
+  describeResults,
+  failsMoreOften,
+  isUnreached,
+} from './canary-verdict.ts';
+import type { ClusterLoad } from './cluster-load.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
@@ -27,12 +35,9 @@ const REFRESH_MS_MIN = 5_000;
 const REFRESH_MS_MAX = 300_000;
 const REFRESH_SHARE_OF_AGE = 0.25;
 
-const NO_RESULTS: ConnectionResults = { good: 0, failed: 0 };
-
 export interface CanaryJudgeDeps {
   readonly clock: Clock;
-  /** Source of the growing counts of each task's connections. */
-  readonly load: { resultsOf(taskId: string): ConnectionResults };
+  readonly load: Pick<ClusterLoad, 'resultsOf'>;
 }
 
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
@@ -40,12 +45,11 @@ interface Watch {
   readonly taskVersion: number;
   readonly startedAtMs: number;
   readonly seenAtMs: number;
-  /** Time at which all canary tasks ran for the first time. */
-  upAtMs?: number;
+  /** Time at which all canary tasks first ran, and the results of the old tasks until then. */
+  up?: { readonly atMs: number; readonly old: ConnectionCounts };
   refreshAtMs: number;
-  results: CanaryResults;
-  /** Counts at the last pass, by task ID. The map is BOUNDED by the service's tasks. */
-  counts: ReadonlyMap<string, ConnectionResults>;
+  /** Counts from before the canary, by task ID. The map is BOUNDED by the service's tasks. */
+  readonly baseline: ReadonlyMap<string, ConnectionCounts>;
 }
 
 /** One canary during one reconciliation pass. */
@@ -55,6 +59,7 @@ interface Trial {
   readonly service: CanaryService;
   readonly watch: Watch;
   readonly tasks: readonly TaskRecord[];
+  readonly results: CanaryResults;
 }
 
 /**
@@ -78,8 +83,9 @@ export class CanaryJudge {
     for (const service of [...draft.all('services')].filter(hasCanary)) {
       const watch = this.#watchOf(service, nowMs);
       watches.set(service.id, watch);
-      this.#count(draft, service, watch);
-      judgeTrial({ draft, pass, service, watch, tasks: canaryTasksOf(draft, service) }, nowMs);
+      const tasks = canaryTasksOf(draft, service);
+      const results = sumResults(draft, service, this.#deps.load.resultsOf(service.id), watch);
+      judgeTrial({ draft, pass, service, watch, tasks, results }, nowMs);
     }
     this.#watches = watches;
   }
@@ -87,54 +93,65 @@ export class CanaryJudge {
   #watchOf({ id, taskVersion, update: { startedAtMs } }: CanaryService, nowMs: number): Watch {
     const known = this.#watches.get(id);
     if (known?.taskVersion === taskVersion && known.startedAtMs === startedAtMs) return known;
-    const results = { canary: NO_RESULTS, old: NO_RESULTS };
-    const times = { seenAtMs: nowMs, refreshAtMs: nowMs };
-    return { taskVersion, startedAtMs, ...times, results, counts: new Map() };
-  }
-
-  /** Adds the connections since the last pass. The first count of a task is only its baseline. */
-  #count(draft: Draft, service: CanaryService, watch: Watch): void {
-    const counts = new Map<string, ConnectionResults>();
-    for (const task of draft.tasksOfService(service.id)) {
-      const { good, failed } = this.#deps.load.resultsOf(task.id);
-      counts.set(task.id, { good, failed });
-      const last = watch.counts.get(task.id);
-      const side = sideOf(task, service);
-      if (last === undefined || side === undefined) continue;
-      const sum = {
-        good: watch.results[side].good + Math.max(0, good - last.good),
-        failed: watch.results[side].failed + Math.max(0, failed - last.failed),
-      };
-      watch.results = { ...watch.results, [side]: sum };
-    }
-    watch.counts = counts;
+    const baseline = new Map(this.#deps.load.resultsOf(id));
+    return { taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, baseline };
   }
 }
 
-/** Returns the side for which a task's connections count. A replaced canary counts for neither. */
-function sideOf(task: TaskRecord, service: CanaryService): keyof CanaryResults | undefined {
-  if (task.taskVersion === service.taskVersion) return 'canary';
-  return task.desiredState === 'running' ? 'old' : undefined;
+/** Adds up the connections of the canary tasks, and those of the old tasks. */
+function sumResults(
+  draft: Draft,
+  service: CanaryService,
+  byTask: ReadonlyMap<string, ConnectionCounts>,
+  { baseline }: Watch,
+): CanaryResults {
+  const sums = { canary: { good: 0, failed: 0 }, old: { good: 0, failed: 0 } };
+  for (const task of draft.tasksOfService(service.id)) {
+    const isCanary = task.taskVersion === service.taskVersion;
+    // The canary of an earlier update may still be draining.
+    if (!isCanary && !isLive(task) && task.taskVersion !== service.previous.taskVersion) continue;
+    const sum = isCanary ? sums.canary : sums.old;
+    for (const kind of ['good', 'failed'] as const) {
+      sum[kind] += (byTask.get(task.id)?.[kind] ?? 0) - (baseline.get(task.id)?.[kind] ?? 0);
+    }
+  }
+  return sums;
 }
 
 function judgeTrial(trial: Trial, nowMs: number): void {
-  const { draft, pass, service, watch, tasks } = trial;
+  const { draft, pass, service, watch, tasks, results } = trial;
   const { canaryTimeMs } = readPolicies(service.spec.Labels);
   const isUp = isRunning(trial) && tasks.some(({ status }) => status.state === 'running');
-  if (isUp) watch.upAtMs ??= nowMs;
+  if (isUp) watch.up ??= { atMs: nowMs, old: results.old };
   const isTimed = canaryTimeMs !== undefined;
-  const isOver = isTimed && nowMs >= (watch.upAtMs ?? Number.POSITIVE_INFINITY) + canaryTimeMs;
-  const { failureAction, maxFailureRatio } = updatePolicyOf(service);
-  const hasBadTasks = service.update.failures > maxFailureRatio * Math.max(1, tasks.length);
-  const hasFailed = isTimed
-    ? hasBadTasks || failsMoreOften(watch.results, isOver ? 'final' : 'early')
-    : hasBadTasks && failureAction === 'rollback';
-  const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(watch.results)}`;
-  if (hasFailed) rollBack(trial, `canary failed: ${figures}`);
-  else if (isOver && isUp) continueCanary(draft, service, pass.nowMs, `canary passed: ${figures}`);
+  const isOver = isTimed && isUp && nowMs >= (watch.up?.atMs ?? nowMs) + canaryTimeMs;
+  const fault = isTimed ? faultOf(trial, isOver) : untimedFaultOf(trial);
+  const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(results)}`;
+  if (fault !== undefined) rollBack(trial, `canary ${fault}: ${figures}`);
+  else if (isOver) continueCanary(draft, service, pass.nowMs, `canary passed: ${figures}`);
   else report(trial, canaryTimeMs, nowMs);
   const waitMs = isTimed ? LOAD_INTERVAL_MS : Math.max(watch.refreshAtMs - nowMs, LOAD_INTERVAL_MS);
   pass.wakeAt(pass.nowMs + waitMs);
+}
+
+/** Returns the reason to roll back a canary that has a time, if there is one. */
+function faultOf(trial: Trial, isOver: boolean): string | undefined {
+  const { service, watch, results } = trial;
+  if (hasBadTasks(trial) || failsMoreOften(results, isOver ? 'final' : 'early')) return 'failed';
+  // Under the method `client`, a few busy clients may all stay with the old tasks.
+  if (!isOver || readPolicies(service.spec.Labels).balance === 'client') return undefined;
+  const isMissed = isUnreached(results, watch.up?.old ?? results.old, canaryShareOf(service));
+  return isMissed ? 'got no connection' : undefined;
+}
+
+function untimedFaultOf(trial: Trial): string | undefined {
+  const { failureAction } = updatePolicyOf(trial.service);
+  return failureAction === 'rollback' && hasBadTasks(trial) ? 'failed' : undefined;
+}
+
+function hasBadTasks({ service, tasks }: Trial): boolean {
+  const { maxFailureRatio } = updatePolicyOf(service);
+  return service.update.failures > maxFailureRatio * Math.max(1, tasks.length);
 }
 
 /** Checks whether all canary tasks run, except for those that the restart policy has given up. */
@@ -182,7 +199,7 @@ function report(trial: Trial, canaryTimeMs: number | undefined, nowMs: number): 
   if (isCurrent && nowMs < watch.refreshAtMs) return;
   const intervalMs = Math.max(REFRESH_MS_MIN, (nowMs - watch.seenAtMs) * REFRESH_SHARE_OF_AGE);
   watch.refreshAtMs = nowMs + Math.min(intervalMs, REFRESH_MS_MAX);
-  saveStatus(trial, { state, message: `${head}${describeResults(watch.results)}${tail}` });
+  saveStatus(trial, { state, message: `${head}${describeResults(trial.results)}${tail}` });
 }
 
 function saveStatus(

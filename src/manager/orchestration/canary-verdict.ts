@@ -1,6 +1,6 @@
 // Comparison of the connections of canary tasks with those of the old tasks.
 
-import type { ConnectionResults } from '../protocol/load-protocol.ts';
+import type { ConnectionCounts } from '../../core/backend-results.ts';
 
 /** Rule for the evidence that a canary fails more often than the old tasks. */
 interface Evidence {
@@ -19,10 +19,13 @@ const EARLY: Evidence = { failedMin: 5, deviations: 3.09, margin: 0.05 };
 /** Evidence for a rollback at the end of the canary's time: 95% confidence. */
 const FINAL: Evidence = { failedMin: 1, deviations: 1.645, margin: 0.01 };
 
+/** Minimum number of connections that a canary must have missed. Chance explains that once in 20,000 times. */
+const MISSED_MIN = 10;
+
 /** Results of the connections since a canary update began. */
 export interface CanaryResults {
-  readonly canary: ConnectionResults;
-  readonly old: ConnectionResults;
+  readonly canary: ConnectionCounts;
+  readonly old: ConnectionCounts;
 }
 
 /** Checks whether the canary's connections fail more often than chance and the old tasks explain. */
@@ -33,15 +36,29 @@ export function failsMoreOften({ canary, old }: CanaryResults, when: 'early' | '
   return lowestRate(canary, deviations) > oldRate + margin;
 }
 
+/**
+ * Checks whether a canary has got no connection although clients were active. A task that does not
+ * listen gets no connections, and thus has no failures.
+ *
+ * @param oldBefore - Results of the old tasks at the time when the canary began to run.
+ */
+export function isUnreached(
+  { canary, old }: CanaryResults,
+  oldBefore: ConnectionCounts,
+  share: number,
+): boolean {
+  return totalOf(canary) === 0 && (totalOf(old) - totalOf(oldBefore)) * share >= MISSED_MIN;
+}
+
 /** Returns the lower bound of the Wilson score interval for a failure rate (Wilson 1927). */
-function lowestRate(results: ConnectionResults, deviations: number): number {
+function lowestRate(results: ConnectionCounts, deviations: number): number {
   const { good, failed } = results;
   const square = deviations ** 2;
   const spread = deviations * Math.sqrt((good * failed) / totalOf(results) + square / 4);
   return (failed + square / 2 - spread) / (totalOf(results) + square);
 }
 
-function totalOf({ good, failed }: ConnectionResults): number {
+function totalOf({ good, failed }: ConnectionCounts): number {
   return good + failed;
 }
 
