@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { NO_POLICY } from '../../core/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Cli, forEachTarget, repeatable } from '../common/command.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
@@ -16,6 +17,7 @@ import { type NetworkFlag, networkFlag, withNetworks } from '../spec/network-fla
 import { addRuleChangeFlags, type RuleFlags, withRules } from '../spec/rule-flags.ts';
 import { addChangeFlags, type ChangeFlags, changeServiceSpec } from '../spec/service-changes.ts';
 import { withReplicas } from '../spec/service-mode.ts';
+import { refuseRunningCanary } from './canary-progress.ts';
 import { refuseAutoscaled } from './scaling-display.ts';
 import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
 import { addWaitFlags, type WaitFlags } from './wait-flags.ts';
@@ -95,6 +97,7 @@ function addUpdateCommand(service: Command, cli: Cli): void {
 
 async function updateService(cli: Cli, reference: string, options: UpdateOptions): Promise<void> {
   const { terminal } = cli;
+  if (options.canary === NO_POLICY) refuseRunningCanary(await cli.client().service(reference));
   const images = new ImageResolver(cli.client(), terminal, toImageOptions(options));
   const context = { environment: terminal.env, directory: terminal.directory };
   const change = async (stored: ServiceSpec): Promise<ServiceSpec> => {

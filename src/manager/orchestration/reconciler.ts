@@ -12,6 +12,7 @@ import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft, StateWriter } from '../state/state-writer.ts';
 import { isFinished, isLive, withStatus } from '../state/task-states.ts';
+import { CanaryJudge } from './canary-judge.ts';
 import type { ClusterLoad } from './cluster-load.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
@@ -69,6 +70,7 @@ export class Reconciler {
   readonly #deps: ReconcilerDeps;
   readonly #seconds = new Histogram(PASS_SECONDS);
   readonly #unchanged = new UnchangedServices();
+  readonly #canaries: CanaryJudge;
   #cancel: CancelSchedule | undefined;
   /**
    * Time of the next reconciliation pass, on the monotonic clock. Infinite while no pass is
@@ -86,6 +88,7 @@ export class Reconciler {
 
   constructor(deps: ReconcilerDeps) {
     this.#deps = deps;
+    this.#canaries = new CanaryJudge(deps);
   }
 
   /** Schedules the first reconciliation pass and subscribes to changes of the cluster state. */
@@ -143,6 +146,7 @@ export class Reconciler {
         const wakeAt = (atMs: number): void => pass.wakeAt(atMs);
         const labels = reconcileDiscoveredServices(draft, { nowMs: pass.nowMs, random, wakeAt });
         reconcile(draft, pass, this.#unchanged);
+        this.#canaries.judge(draft, pass);
         const roots = driveRotation(draft) ? [ROOT_CHANGED] : [];
         const keys = driveGossipKeys(draft, { nowMs: pass.nowMs, random, sha256 });
         if (keys.wakeAtMs !== undefined) pass.wakeAt(keys.wakeAtMs);
