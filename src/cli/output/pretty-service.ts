@@ -31,6 +31,7 @@ export function prettyService(
   const task = spec.TaskTemplate ?? {};
   const container = task.ContainerSpec ?? {};
   const networks = (task.Networks ?? []).map(({ Target }) => networkNames.get(Target) ?? Target);
+  const floating = service.Endpoint?.FloatingAddresses ?? [];
   const restrictionOf = restrictionFinder(spec);
   const ports = (service.Endpoint?.Ports ?? []).flatMap((port) => [
     ` PublishedPort = ${port.PublishedPort ?? 0}`,
@@ -57,6 +58,7 @@ export function prettyService(
     resourceLines(task),
     lineIfSet('Networks: ', spaced(networks)),
     `Endpoint Mode:\t${spec.EndpointSpec?.Mode ?? ''}`,
+    lineIfSet('Floating Addresses:\t', floating.join(', ')),
     section('Ports:', withFinalSpace(ports)),
     healthLines(container),
     ruleLines(spec),
