@@ -3,9 +3,9 @@
  * published port. A connection counts at most once, and not at all if it proves nothing.
  */
 export interface ConnectionCounts {
-  /** Connections on which the backend has sent data. */
+  /** Connections that the backend has accepted, unless the backend turned out to be frozen. */
   readonly good: number;
-  /** Connections that the backend has refused, or left without an answer. */
+  /** Connections that the backend has refused, left without a SYN-ACK, or got while frozen. */
   readonly failed: number;
 }
 
@@ -13,7 +13,7 @@ export interface ConnectionCounts {
 export interface BackendResults {
   /**
    * Returns the counts of a service's backends by task ID. The counts grow from the start of the
-   * agent, and end with the backend. A backend without a counted connection is absent.
+   * agent, and end when the backend stops being active. An unused backend is absent.
    */
   counts(serviceId: string): ReadonlyMap<string, ConnectionCounts>;
 }

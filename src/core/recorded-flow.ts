@@ -1,3 +1,5 @@
+import type { TaskEjection } from './ejection.ts';
+
 /** Kinds of clients and servers of a flow. */
 export const PARTY_KINDS = ['task', 'container', 'host', 'outside', 'unknown'] as const;
 
@@ -102,6 +104,8 @@ export interface RecordedFlow {
   readonly durationMs: number;
   /** True if the flow has used the fast path on the recording node. */
   readonly fastPath?: boolean | undefined;
+  /** Ejection of the destination at the time of the query. */
+  readonly ejection?: TaskEjection | undefined;
 }
 
 /** Message about the completeness of a query's result. */

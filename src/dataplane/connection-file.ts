@@ -64,6 +64,19 @@ export class ConnectionReader implements FlowSource {
     listConnections(this.#mapped.table, Date.now(), visit);
   }
 
+  /**
+   * Copies the entry of the flow with an event's `id` into `flow`. Returns false for a free slot.
+   * Takes no lock, so the caller must compare the flow's start. Counts of the fast path lag.
+   */
+  peek(id: number, flow: FlowEvent): boolean {
+    if (this.#isClosed) return false;
+    this.#mapped ??= this.#map();
+    const { table } = this.#mapped;
+    if (!table.isUsed(id)) return false;
+    table.entries.readEvent(id, flow);
+    return true;
+  }
+
   /** Releases the file. Later listings are empty. */
   close(): void {
     this.#isClosed = true;

@@ -80,6 +80,7 @@ export function managerOptions(
     onConditionChanged: () => member()?.node?.session.managerChanged(),
     recovery: () => member()?.recovery,
     taskLogs: (taskId, options) => member()?.node?.taskLogs(taskId, options),
+    ejectionOf: (serviceId, taskId) => member()?.node?.outliers.board.find(serviceId, taskId),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
   };
 }

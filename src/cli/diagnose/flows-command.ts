@@ -1,7 +1,10 @@
+import { escapeControls } from '../../core/control-characters.ts';
 import { shortDuration } from '../../core/durations.ts';
+import type { EjectedBackend } from '../../core/ejection.ts';
 import type { Flow, FlowTraffic } from '../common/api-types.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { integer, nonEmpty } from '../common/values.ts';
+import { describeEjection } from '../output/ejection-text.ts';
 import { binarySize } from '../output/go-values.ts';
 import { listFormat, printRecords, shortId } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
@@ -58,9 +61,13 @@ export function fillFlows(command: WeftCommand, cli: Cli): void {
 async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
   const { terminal } = cli;
   const { limit, format } = options;
-  const flows = await readFlows(cli, options);
+  const { flows, ejected } = await readFlows(cli, options);
   const shown = flows.slice(0, limit);
   await printRecords(terminal, shown, format, formatFlows);
+  for (const { task, service, ejection } of ejected) {
+    const text = `Task ${task} of ${service} was ${describeEjection(ejection, terminal.epochMs())}`;
+    terminal.writeError(`${escapeControls(text)}\n`);
+  }
   if (flows.length > limit) {
     terminal.writeError(`There are more than ${limit} flows: raise --limit, or add a filter\n`);
   }
@@ -70,17 +77,22 @@ async function showFlows(cli: Cli, options: FlowsOptions): Promise<void> {
  * Reads the agent's flow table page by page. Reads one flow more than `--limit`, so the caller can
  * detect truncation.
  */
-async function readFlows(cli: Cli, options: FlowsOptions): Promise<Flow[]> {
+async function readFlows(
+  cli: Cli,
+  options: FlowsOptions,
+): Promise<{ flows: Flow[]; ejected: EjectedBackend[] }> {
   const { network, task, service, limit } = options;
   const client = cli.client();
   const flows: Flow[] = [];
+  const ejected: EjectedBackend[] = [];
   for (let cursor: number | undefined = 0; cursor !== undefined && flows.length <= limit; ) {
     const pageLimit = Math.min(PAGE_MAX, limit + 1 - flows.length);
     const page = await client.flows({ network, task, service, limit: pageLimit, cursor });
     flows.push(...(page.flows ?? []));
+    ejected.push(...(page.ejected ?? []));
     cursor = page.next;
   }
-  return flows;
+  return { flows, ejected };
 }
 
 /** Formats flows as a table. Adds the fast path's columns if a flow is on the fast path. */
@@ -92,7 +104,7 @@ function formatFlows(flows: readonly Flow[]): string {
     flow.client ?? '',
     flow.vip ?? '',
     flow.backend ?? '',
-    `${flow.state ?? ''}${flow.gone === true ? ' (gone)' : ''}`,
+    `${flow.state ?? ''}${flow.gone === true ? ' (gone)' : ''}${flow.ejected === true ? ' (ejected)' : ''}`,
     flow.way === 'direct' ? '-' : shortDuration(flow.ageMs ?? 0),
     shortDuration(flow.idleMs ?? 0),
     flow.network ?? '',

@@ -1,5 +1,6 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import { shortDuration } from '../../core/durations.ts';
+import { describeFault } from '../../core/ejection.ts';
 import type { FlowParty, RecordedFlow } from '../../core/recorded-flow.ts';
 import { binarySize } from '../output/go-values.ts';
 
@@ -74,8 +75,9 @@ function formatMs(ms: number | undefined): string {
   return ms < 60_000 ? `${Number((ms / 1_000).toPrecision(3))}s` : shortDuration(ms);
 }
 
-function formatReason({ verdict, reason, rule, trialRule }: RecordedFlow): string {
+function formatReason({ verdict, reason, rule, trialRule, ejection }: RecordedFlow): string {
   const own = verdict === 'refused' && reason !== 'rule' ? reason : rule;
   const trial = trialRule === undefined ? undefined : `would be refused by ${trialRule}`;
-  return [own, trial].filter((part) => part !== undefined).join(', ');
+  const ejected = ejection && `now ejected: ${describeFault(ejection)}`;
+  return [own, trial, ejected].filter((part) => part !== undefined).join(', ');
 }

@@ -1,4 +1,4 @@
-import { closeSync, existsSync, openSync, readFile as readDescriptor } from 'node:fs';
+import { closeSync, existsSync, openSync, readFile as readDescriptor, readFileSync } from 'node:fs';
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import type { PortName } from '../../core/service-spec.ts';
@@ -27,6 +27,8 @@ const REQUEST_BYTES = 56;
 const STATES_OFFSET = 4;
 /** Offset of the local port in `inet_diag_msg`. */
 const PORT_OFFSET = 4;
+/** Offset of `idiag_rqueue`, which is the length of the accept queue for a listener. */
+const QUEUE_OFFSET = 56;
 
 /** A socket that holds a port on this host. */
 export interface Listener {
@@ -48,6 +50,15 @@ export interface Connection {
   readonly localPort: number;
   /** True if the client has not completed the handshake (SYN_RECV), and possibly never will. */
   readonly isHalfOpen: boolean;
+}
+
+/** Signs of life of the program behind a TCP port. */
+export interface PortActivity {
+  readonly isListening: boolean;
+  /** Number of established connections that the program has not accepted. */
+  readonly unaccepted: number;
+  /** Number of segments with new data or a FIN that all sockets of the namespace have sent. */
+  readonly sentSegments: number;
 }
 
 /** Reads a file of /proc/net, such as `tcp6`. */
@@ -166,6 +177,22 @@ export async function listeningPortsIn(
 }
 
 /**
+ * Reads the state of a TCP port in another network namespace.
+ *
+ * @throws {SyscallError} if the namespace is gone, or the kernel lacks `tcp_diag`
+ */
+export async function portActivityIn(netnsPath: string, port: number): Promise<PortActivity> {
+  const listeners = (await tcpListeners(netnsPath)).filter((one) => one.port === port);
+  const text = runInNetns(netnsPath, () => readFileSync('/proc/thread-self/net/netstat', 'utf8'));
+  const [names = [], values = []] = (text.match(/^TcpExt:.*/gm) ?? []).map((row) => row.split(' '));
+  return {
+    isListening: listeners.length > 0,
+    unaccepted: listeners.reduce((sum, { unaccepted }) => sum + unaccepted, 0),
+    sentSegments: Number(values[names.indexOf('TCPOrigDataSent')]),
+  };
+}
+
+/**
  * Reads a socket table from /proc/net. Returns an empty string for a missing table, such as tcp6
  * without IPv6.
  */
@@ -217,16 +244,25 @@ async function processesWithSockets(
 }
 
 /**
- * Lists the ports of listening TCP sockets through sock_diag(7). Reading /proc/net/tcp would also
- * scan all connections.
+ * Lists the ports of listening TCP sockets.
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */
 export async function tcpListeningPorts(netnsPath?: string): Promise<readonly number[]> {
+  return (await tcpListeners(netnsPath)).map(({ port }) => port);
+}
+
+/**
+ * Lists the listening TCP sockets through sock_diag(7). Reading /proc/net/tcp would also scan all
+ * connections.
+ *
+ * @throws {SyscallError} if the kernel lacks `tcp_diag`
+ */
+async function tcpListeners(netnsPath?: string): Promise<{ port: number; unaccepted: number }[]> {
   return await withNetlink(
     NETLINK_SOCK_DIAG,
     async (socket) => {
-      const ports: number[] = [];
+      const listeners = [];
       for (const family of [AF_INET, AF_INET6]) {
         const request = Buffer.alloc(REQUEST_BYTES);
         request.set([family, IPPROTO_TCP]);
@@ -238,10 +274,13 @@ export async function tcpListeningPorts(netnsPath?: string): Promise<readonly nu
           isDump: true,
           body: [request],
         });
-        for (const { body } of found)
-          ports.push(new DataView(body.buffer, body.byteOffset).getUint16(PORT_OFFSET));
+        for (const { body } of found) {
+          const view = new DataView(body.buffer, body.byteOffset);
+          const unaccepted = view.getUint32(QUEUE_OFFSET, true);
+          listeners.push({ port: view.getUint16(PORT_OFFSET), unaccepted });
+        }
       }
-      return ports;
+      return listeners;
     },
     netnsPath,
   );

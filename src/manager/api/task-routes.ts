@@ -1,5 +1,6 @@
 import type { Hono } from 'hono';
 import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../core/docker-api.ts';
+import type { TaskEjection } from '../../core/ejection.ts';
 import { engineTaskSpec, withoutZeros } from '../../core/engine-spec.ts';
 import type { PortConfig } from '../../core/service-spec.ts';
 import { timestamp } from '../http/docker-json.ts';
@@ -45,14 +46,23 @@ const UNREPORTED_STATES: readonly TaskState[] = ['new', 'pending', 'assigned'];
 /** Registers the Docker API routes under `/tasks`. */
 export function taskRoutes(app: Hono, context: ApiContext): void {
   const { state } = context;
-  const texts = new JsonCache(state, taskObject, meshNetworkId);
+  const ejectionOf = ({ serviceId, id }: TaskRecord) => context.local.ejectionOf?.(serviceId, id);
+  const objectOf = (task: TaskRecord) => taskObject(state, task, ejectionOf(task));
+  const texts = new JsonCache<TaskRecord>(
+    state,
+    (_, task) => objectOf(task),
+    (_, task) => {
+      const [meshId, ejection] = [meshNetworkId(state, task), ejectionOf(task)];
+      return ejection === undefined ? meshId : JSON.stringify([meshId, ejection]);
+    },
+  );
 
   app.get('/tasks', (c) => {
     const tasks = selectTasks(state, c.req.query('filters'));
     return c.body(texts.list(tasks), 200, { 'content-type': 'application/json' });
   });
 
-  app.get('/tasks/:id', (c) => c.json(taskObject(state, findTask(state, c.req.param('id')))));
+  app.get('/tasks/:id', (c) => c.json(objectOf(findTask(state, c.req.param('id')))));
 
   app.get('/tasks/:id/logs', (c) => logsResponse(c, context, [findTask(state, c.req.param('id'))]));
 }
@@ -98,7 +108,11 @@ function upToDate(state: ClusterState): (task: TaskRecord) => boolean {
 }
 
 /** Builds Docker's `Task` object from a task record. */
-function taskObject(state: ClusterState, task: TaskRecord): Task {
+function taskObject(
+  state: ClusterState,
+  task: TaskRecord,
+  ejection: TaskEjection | undefined,
+): Task {
   const { genericResources: resources, jobIteration } = task;
   const attachments = task.attachments.map((attachment) => ({
     Network: attachedNetwork(state, attachment.networkId),
@@ -116,7 +130,7 @@ function taskObject(state: ClusterState, task: TaskRecord): Task {
     ServiceID: task.serviceId,
     ...(task.slot === 0 ? {} : { Slot: task.slot }),
     ...(task.nodeId === undefined ? {} : { NodeID: task.nodeId }),
-    Status: taskStatus(task),
+    Status: { ...taskStatus(task), ...(ejection && { Ejection: ejection }) },
     DesiredState: task.desiredState,
     ...(networks.length === 0 ? {} : { NetworksAttachments: networks }),
     // The Docker API documents `AssignedGenericResources`, but engines and clients use

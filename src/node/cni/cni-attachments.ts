@@ -176,6 +176,15 @@ export class CniAttachments {
     return this.#complete().map(describeAttachment);
   }
 
+  /** Runs `work` with the network namespace of an attachment, unless either is gone. */
+  async inNetns<Result>(
+    id: string,
+    work: (netnsPath: string) => Promise<Result>,
+  ): Promise<Result | undefined> {
+    const record = this.#records.get(id);
+    return record && (await inNetnsOf(record, work));
+  }
+
   /**
    * Lists a container's attachments after its pending operations. A DEL thus finds the result of an
    * ADD whose plugin was killed.

@@ -218,6 +218,11 @@ export class DiscoveredEndpoints {
     return { ...report, serves: report.serves && this.#isServing(id, entry) };
   }
 
+  /** Returns the PID of a container, as the engine reports the PID. */
+  pidOf(id: string): number | undefined {
+    return this.#entries.get(id)?.seen?.container.pid;
+  }
+
   /** Status of every container that joins a service by label, for display to operators. */
   get status(): readonly DiscoveredStatus[] {
     return [...this.#entries].flatMap(([id, entry]): DiscoveredStatus[] => {

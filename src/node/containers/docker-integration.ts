@@ -132,6 +132,11 @@ export class DockerIntegration {
     return this.#discovery?.status ?? [];
   }
 
+  /** Returns the procfs directory of a container that joins a service by label. */
+  processDirectory(id: string): string | undefined {
+    return this.#discovery?.processDirectory(id);
+  }
+
   /**
    * Adds the engine's runtime, version, plugins and labels to a node description, while the engine
    * is reachable.

@@ -1,5 +1,6 @@
 import type { Clock } from '../../core/capabilities.ts';
 import type { DashboardEvent } from '../../core/dashboard-types.ts';
+import { describeFault, type EjectedBackend } from '../../core/ejection.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
@@ -68,6 +69,13 @@ export class NodeJournal {
     const created = after.filter(({ id }) => !gone.delete(id));
     for (const name of gone.values()) this.#add(serviceChange(name, 'removed'));
     for (const { name } of created) this.#add(serviceChange(name, 'created'));
+  }
+
+  ejectionChanged({ service, task, ejection }: EjectedBackend, isEjected: boolean): void {
+    const text = isEjected
+      ? `Task ${task} was ejected: ${describeFault(ejection)}`
+      : `The ejection of task ${task} ended`;
+    this.#add({ severity: isEjected ? 'warning' : 'info', text, service });
   }
 
   #add(change: Change): void {

@@ -1,3 +1,4 @@
+import type { EjectedBackend } from '../../core/ejection.ts';
 import { formatIp, formatIpPort, type Ip, parseIp } from '../../core/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../../core/packet.ts';
 import type { EntryRecord } from '../../fast-path/entry-table.ts';
@@ -85,6 +86,8 @@ export interface FlowView {
   readonly state: string;
   /** True if the backend has left its service. */
   readonly gone: boolean;
+  /** Present if outlier detection ejects the backend. The flow continues. */
+  readonly ejected?: true;
   /** Time since the flow began. A `direct` flow has only a lower bound: its idle time. */
   readonly ageMs: number;
   readonly idleMs: number;
@@ -97,6 +100,8 @@ export interface FlowPage {
   readonly flows: readonly FlowView[];
   /** Cursor for the next request. Absent on the last page. */
   readonly next?: number;
+  /** Ejected backends of the selected service, or of all. Only the first page has them, if there are any. */
+  readonly ejected?: readonly EjectedBackend[];
 }
 
 /** Read access to the data plane's connection tracking table and to the fast path's entries. */
@@ -157,6 +162,23 @@ export function flowPage(
     flows.push(describe(flow));
   }
   return { flows };
+}
+
+/** Marks the flows of ejected backends on a page, and lists those backends on the first page. */
+export function withEjected(
+  page: FlowPage,
+  all: readonly EjectedBackend[],
+  names: FlowNames,
+  { service, cursor }: FlowRequest,
+): FlowPage {
+  const only = service === undefined ? undefined : findNamed('services', service, names.services);
+  const ejected = all.filter((backend) => only === undefined || backend.service === only.name);
+  if (ejected.length === 0) return page;
+  const ids = new Set(ejected.map(({ taskId }) => taskId));
+  const flows = page.flows.map((flow) =>
+    ids.has(flow.taskId ?? '') ? { ...flow, ejected: true as const } : flow,
+  );
+  return { ...page, flows, ...(cursor === 0 && { ejected }) };
 }
 
 function flowFilter({ network, task, service }: FlowRequest, names: FlowNames): Matches {

@@ -1,5 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import { Hono } from 'hono';
+import type { EjectionLookup } from '../../core/ejection.ts';
 import { type FlowTerms, formatFlowTerms } from '../../core/flow-terms.ts';
 import type { PairStatistics } from '../../core/pair-statistics.ts';
 import type { FlowNotice, FlowQueryResult, RecordedFlow } from '../../core/recorded-flow.ts';
@@ -32,6 +33,7 @@ const IN_FLIGHT_FLOWS_MAX = 20_000;
 
 export interface FlowsDeps extends PartyDirectoryDeps, Omit<FlowHistoryDeps, 'directory'> {
   readonly queries: Pick<NodeQueries, 'nodes' | 'json' | 'serve'>;
+  readonly ejectionOf?: EjectionLookup;
   /** Signal that is aborted when the node stops. */
   readonly signal: AbortSignal;
 }
@@ -80,7 +82,7 @@ export class Flows {
    * @throws {LocalApiError} if the terms name something that neither the cluster nor a record has
    */
   async query(terms: FlowTerms, options: FlowQueryOptions): Promise<FlowQueryResult> {
-    return (await this.#gather(terms, options, false)).result;
+    return this.#withEjections((await this.#gather(terms, options, false)).result);
   }
 
   /**
@@ -94,11 +96,20 @@ export class Flows {
     const follower = new FlowFollower(this.#deps, terms, signal);
     try {
       const { result, cursors } = await this.#gather(terms, { ...options, signal }, true);
-      yield result;
-      yield* follower.follow(cursors);
+      yield this.#withEjections(result);
+      for await (const more of follower.follow(cursors)) yield this.#withEjections(more);
     } finally {
       ended.abort();
     }
+  }
+
+  #withEjections(result: FlowQueryResult): FlowQueryResult {
+    const flows = result.flows.map((flow) => {
+      const { serviceId = '', taskId = '' } = flow.destination;
+      const ejection = this.#deps.ejectionOf?.(serviceId, taskId);
+      return ejection === undefined ? flow : { ...flow, ejection };
+    });
+    return { ...result, flows };
   }
 
   async #gather(

@@ -1,4 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
+import type { EjectionLookup } from '../../core/ejection.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
@@ -100,6 +101,7 @@ export interface ManagerHostOptions {
    */
   readonly onConditionChanged: () => void;
   readonly taskLogs: TaskLogs;
+  readonly ejectionOf?: EjectionLookup;
   /** Returns the names of the processes that listen on given ports of this host. */
   readonly portHolders: PortHolders;
 }
@@ -425,6 +427,7 @@ export class RunningManager {
         nodeId,
         leaderId: () => this.election?.leader?.nodeId,
         isStateShared: () => state.isShared,
+        ejectionOf: options.ejectionOf,
         warnings: () =>
           this.election?.leader === undefined ? [noLeader(state)] : this.unknownNodeWarnings,
       },

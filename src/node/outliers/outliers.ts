@@ -1,0 +1,251 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { Hono } from 'hono';
+import { z } from 'zod';
+import type { FlowEvent } from '../../connections/flow-event.ts';
+import { AddressMap } from '../../core/address-map.ts';
+import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { EJECTION_REASONS, type EjectionReason } from '../../core/ejection.ts';
+import { parseIp } from '../../core/ip.ts';
+import type { Json } from '../../core/store.ts';
+import { type PortActivity, portActivityIn } from '../../io/linux/listeners.ts';
+import { parseBody } from '../../manager/http/request-body.ts';
+import type { ServiceAssignment } from '../../manager/protocol/session-protocol.ts';
+import type { NodeQueries, QueryRoutes } from '../common/node-queries.ts';
+import { pause } from '../common/pause.ts';
+import type { StepFailed } from '../common/shared-deps.ts';
+import type { AssignmentCache } from '../files/assignment-cache.ts';
+import type { EndpointIndex } from '../tables/endpoint-index.ts';
+import { CHECK_MS, checkBackend } from './backend-check.ts';
+import { EjectionBoard, type EjectionBoardDeps } from './ejection-board.ts';
+import type { Suspect } from './outlier-detector.ts';
+import { OwnEjections } from './own-ejections.ts';
+import { type ConnectionPeek, ServiceWatch } from './service-watch.ts';
+
+/** Interval between two ticks of the detectors, while a connection waits for its outcome. */
+const TICK_MS = 250;
+/** Maximum number of checks that this node requests per tick. */
+const TICK_CHECKS_MAX = 4;
+/** Maximum number of checks of local backends at a time. */
+const RUNNING_CHECKS_MAX = 64;
+/** Timeout of a request for a check. */
+const CHECK_TIMEOUT_MS = CHECK_MS + 3_000;
+const QUERY_PREFIX = '/outliers';
+
+const checkRequestSchema = z.object({
+  serviceId: z.string(),
+  taskId: z.string(),
+  port: z.int().min(1).max(65_535),
+  reason: z.enum(EJECTION_REASONS),
+  isStarting: z.boolean(),
+});
+const checkResultSchema = z.object({ fault: z.string().optional() });
+
+export interface OutliersDeps extends EjectionBoardDeps {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly view: EndpointIndex;
+  readonly known: Pick<AssignmentCache, 'service' | 'services'>;
+  readonly queries: Pick<NodeQueries, 'json' | 'serve'>;
+  readonly connections: ConnectionPeek;
+  readonly announce: (key: string, value: Json | undefined) => void;
+  /** Runs `work` with the network namespace of a local backend, unless the namespace is unknown. */
+  readonly inNetnsOf: <Result>(
+    taskId: string,
+    work: (netnsPath: string) => Promise<Result>,
+  ) => Promise<Result | undefined>;
+  readonly failed: StepFailed;
+  /** Signal that is aborted when the node stops. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Outlier detection of a node. Watches the connections of this node's clients, asks the node of a
+ * suspect backend for a check, and checks this node's backends for the others.
+ */
+export class Outliers implements BackendResults {
+  /** Ejections of the whole cluster, for display. */
+  readonly board: EjectionBoard;
+  readonly #deps: OutliersDeps;
+  readonly #own: OwnEjections;
+  /** Watches by service ID, and by VIP. Both maps are BOUNDED by the assignments. */
+  #watches = new Map<string, ServiceWatch>();
+  #byVip = new AddressMap<ServiceWatch>();
+  #services: readonly ServiceAssignment[] = [];
+  /** Watches that need ticks. The set is BOUNDED by the assignments. */
+  readonly #busy = new Set<ServiceWatch>();
+  /** Services whose endpoints have just changed. A microtask empties the set. */
+  readonly #touched = new Set<string>();
+  /** Checks of local backends by task ID and port. The map is BOUNDED by RUNNING_CHECKS_MAX. */
+  readonly #checks = new Map<string, Promise<EjectionReason | undefined>>();
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(deps: OutliersDeps) {
+    const { view, queries, signal } = deps;
+    this.#deps = deps;
+    this.board = new EjectionBoard(deps);
+    this.#own = new OwnEjections({
+      ...deps,
+      pause,
+      isListening: async (suspect) => (await this.#look(suspect))?.isListening === true,
+      isFrozen: async (suspect) => (await this.#check(suspect)) === 'frozen',
+    });
+    view.follow({
+      touched: (_, serviceId) => this.#touch(serviceId),
+      ejectionsTouched: (serviceId) => this.#touch(serviceId),
+      hostsTouched: () => {},
+    });
+    queries.serve(QUERY_PREFIX, this.#routes());
+    signal.addEventListener('abort', () => {
+      clearTimeout(this.#timer);
+      this.#own.close();
+    });
+  }
+
+  counts(serviceId: string): ReadonlyMap<string, ConnectionCounts> {
+    return this.#watches.get(serviceId)?.detector.counts ?? new Map();
+  }
+
+  /** Follows a change of the assigned services. */
+  servicesChanged(): void {
+    const { known, view } = this.#deps;
+    if (known.services === this.#services) return;
+    const before = this.#watches;
+    this.#services = known.services;
+    this.#watches = new Map();
+    this.#byVip = new AddressMap();
+    for (const service of this.#services) {
+      const watch = before.get(service.id) ?? new ServiceWatch(view, service.id);
+      this.#watches.set(service.id, watch);
+      for (const vip of vipsOf(service)) this.#byVip.set(parseIp(vip), watch);
+    }
+    for (const id of new Set([...before.keys(), ...this.#watches.keys()])) this.#touch(id);
+  }
+
+  /** Takes an event of the data plane. An ordinary connection costs no allocation. */
+  observe(event: FlowEvent): void {
+    const watch = event.hasVip ? this.#byVip.find(event.vip) : undefined;
+    if (watch === undefined || !watch.observe(event)) return;
+    this.#busy.add(watch);
+    if (this.#timer === undefined) this.#scheduleTick();
+  }
+
+  #scheduleTick(): void {
+    const isDue = this.#busy.size > 0 && !this.#deps.signal.aborted;
+    this.#timer = isDue ? setTimeout(() => this.#tick(), TICK_MS) : undefined;
+  }
+
+  #tick(): void {
+    const { clock, connections, known } = this.#deps;
+    const nowMs = clock.nowMs();
+    let checks = 0;
+    for (const watch of this.#busy) {
+      const { serviceId, detector } = watch;
+      // A canary needs the outcome of silent connections, also while detection is off.
+      const hasCanary = known.service(serviceId)?.balancing?.canary !== undefined;
+      const mayCheck = watch.hasChoice && (this.#isOn(serviceId) || hasCanary);
+      for (const { kind, ...suspect } of watch.tick(nowMs, connections)) {
+        if (kind === 'eject') this.#ejectUnchecked(watch, suspect);
+        else if (mayCheck && checks++ < TICK_CHECKS_MAX) void this.#requestCheck(watch, suspect);
+        else detector.checked(suspect, false, nowMs);
+      }
+      if (detector.isIdle) this.#busy.delete(watch);
+    }
+    this.#scheduleTick();
+  }
+
+  /** Ejects a backend for a fault that no check has found, such as a firewall or a broken path. */
+  #ejectUnchecked(watch: ServiceWatch, suspect: Suspect): void {
+    const home = watch.homeOf(suspect.taskId);
+    if (home === undefined || home.isSuspect) return; // Gossip handles the failure of a node.
+    const ejecting = this.#deps.view.ejections.of(watch.serviceId)?.get(suspect.taskId);
+    // The program may well listen, so a listener does not end this ejection.
+    if (!ejecting?.has(home.node)) this.#eject(watch, { ...suspect, isStarting: false });
+  }
+
+  #eject({ serviceId, hasChoice }: ServiceWatch, suspect: Suspect): void {
+    if (!hasChoice || !this.#isOn(serviceId) || this.#deps.signal.aborted) return;
+    this.#own.eject(serviceId, suspect).catch((error) => this.#deps.failed(error, 'ejection'));
+  }
+
+  async #requestCheck(watch: ServiceWatch, suspect: Suspect): Promise<void> {
+    const { queries, clock, log } = this.#deps;
+    const node = watch.homeOf(suspect.taskId)?.node;
+    const body = { serviceId: watch.serviceId, ...suspect };
+    const options = { body, timeoutMs: CHECK_TIMEOUT_MS };
+    let fault: string | undefined;
+    try {
+      if (node === undefined) return;
+      ({ fault } = await queries.json(node, `${QUERY_PREFIX}/check`, checkResultSchema, options));
+    } catch (error) {
+      log.debug({ node, error: String(error) }, 'cannot have a backend checked');
+    } finally {
+      watch.detector.checked(suspect, fault === 'frozen', clock.nowMs());
+    }
+  }
+
+  #routes(): QueryRoutes {
+    const routes: QueryRoutes = new Hono();
+    routes.post('/check', async (context) => {
+      const { serviceId, ...suspect } = parseBody(checkRequestSchema, await context.req.text());
+      const watch = this.#watches.get(serviceId);
+      const isLocal = () => watch?.homeOf(suspect.taskId)?.isSelf === true;
+      if (watch === undefined || !isLocal()) return context.json({});
+      const fault = this.#own.reasonOf(serviceId, suspect.taskId) ?? (await this.#check(suspect));
+      if (fault !== undefined && isLocal()) this.#eject(watch, { ...suspect, reason: fault });
+      return context.json({ fault });
+    });
+    return routes;
+  }
+
+  /** Checks a local backend. Nodes that ask at the same time share one check. */
+  async #check(suspect: Suspect): Promise<EjectionReason | undefined> {
+    const key = `${suspect.taskId}/${suspect.port}`;
+    const running = this.#checks.get(key);
+    if (running !== undefined || this.#checks.size >= RUNNING_CHECKS_MAX) return await running;
+    const look = () => this.#look(suspect);
+    const check = checkBackend(
+      { look, pause: (ms) => delay(ms, undefined, { ref: false }) },
+      suspect.reason,
+    );
+    this.#checks.set(key, check);
+    return await check.finally(() => this.#checks.delete(key));
+  }
+
+  async #look({ taskId, port }: Suspect): Promise<PortActivity | undefined> {
+    try {
+      return await this.#deps.inNetnsOf(taskId, (path) => portActivityIn(path, port));
+    } catch (error) {
+      this.#deps.log.debug({ taskId, error: String(error) }, 'cannot read the sockets of a task');
+      return undefined;
+    }
+  }
+
+  #isOn(serviceId: string): boolean {
+    const service = this.#deps.known.service(serviceId);
+    return service !== undefined && service.balancing?.outlierDetection !== false;
+  }
+
+  #touch(serviceId: string): void {
+    this.#watches.get(serviceId)?.outdate();
+    const isEjecting = this.#deps.view.ejections.of(serviceId) !== undefined;
+    if (!isEjecting && !this.#own.has(serviceId) && !this.board.has(serviceId)) return;
+    // The index is still in the middle of its change.
+    if (this.#touched.size === 0) queueMicrotask(() => this.#followTouched());
+    this.#touched.add(serviceId);
+  }
+
+  #followTouched(): void {
+    for (const serviceId of this.#touched) {
+      this.#touched.delete(serviceId);
+      const watch = this.#isOn(serviceId) ? this.#watches.get(serviceId) : undefined;
+      this.#own.keep(serviceId, watch?.taskIds ?? new Set());
+      this.board.update(serviceId);
+    }
+  }
+}
+
+function vipsOf({ vips, ingressVip, ingressVip6 }: ServiceAssignment): string[] {
+  const internal = vips.flatMap(({ address, address6 }) => [address, address6]);
+  return [...internal, ingressVip, ingressVip6].filter((vip) => vip !== undefined);
+}

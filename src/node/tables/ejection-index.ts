@@ -1,0 +1,141 @@
+import { z } from 'zod';
+import { EJECTION_REASONS, type EjectionReason } from '../../core/ejection.ts';
+import type { Json } from '../../core/store.ts';
+import type { MeshService } from '../../routing-mesh/service-table.ts';
+
+/** Decision of one node to avoid a backend. The node withdraws the decision when its time is up. */
+export type Ejection = {
+  readonly reason: EjectionReason;
+  readonly port: number;
+  /** Start on the wall clock of the ejecting node. The time serves only for display. */
+  readonly sinceMs: number;
+  readonly durationMs: number;
+  /** Number of the backend's recent ejections, including this one. */
+  readonly count: number;
+};
+
+/** Ejection that is in force. */
+export interface ActiveEjection extends Ejection {
+  /** ID of the ejecting node. */
+  readonly node: string;
+  /** False if only the ejecting node avoids the backend. */
+  readonly isShared: boolean;
+}
+
+/** Backend that may get new flows, with the ID of its node. */
+export interface EjectionCandidate {
+  readonly by: { readonly node: string };
+  readonly record: { readonly taskId: string };
+}
+
+const KEY = /^ejection\/([^/]+)\/(.+)$/;
+const ejectionSchema = z.object({
+  reason: z.enum(EJECTION_REASONS),
+  port: z.int().min(1).max(65_535),
+  // The limits keep the sum within the range of `Date`.
+  sinceMs: z.int().min(0).max(1e14),
+  durationMs: z.int().min(0).max(1e9),
+  count: z.int().min(1).max(1e6),
+});
+const NO_EJECTIONS: ReadonlyMap<string, ActiveEjection> = new Map();
+
+/** Returns the key of an ejection in the endpoint table. Older agents ignore such entries. */
+export function ejectionKey(serviceId: string, taskId: string): string {
+  return `ejection/${serviceId}/${taskId}`;
+}
+
+/** Ejections that the live nodes announce. The index is BOUNDED by the endpoint table. */
+export class EjectionIndex {
+  /** Ejections by service ID, task ID and the ID of the ejecting node. */
+  readonly #services = new Map<string, Map<string, Map<string, Ejection>>>();
+
+  /**
+   * Applies an untrusted entry of the endpoint table. Treats an invalid value as a removal.
+   *
+   * @returns the ID of the affected service, or undefined if `key` names no ejection
+   */
+  change(node: string, key: string, value: Json | undefined): string | undefined {
+    const [, serviceId, taskId] = KEY.exec(key) ?? [];
+    if (serviceId === undefined || taskId === undefined) return undefined;
+    const tasks = this.#services.get(serviceId) ?? new Map<string, Map<string, Ejection>>();
+    const nodes = tasks.get(taskId) ?? new Map<string, Ejection>();
+    const ejection = ejectionSchema.safeParse(value).data;
+    if (ejection === undefined) nodes.delete(node);
+    else nodes.set(node, ejection);
+    if (nodes.size === 0) tasks.delete(taskId);
+    else tasks.set(taskId, nodes);
+    if (tasks.size === 0) this.#services.delete(serviceId);
+    else this.#services.set(serviceId, tasks);
+    return serviceId;
+  }
+
+  /** Returns the keys of a node's entries. */
+  keysOf(node: string): string[] {
+    return [...this.#services].flatMap(([serviceId, tasks]) =>
+      [...tasks].flatMap(([id, nodes]) => (nodes.has(node) ? ejectionKey(serviceId, id) : [])),
+    );
+  }
+
+  /** Returns the announced ejections of a service, by task ID and node ID. */
+  of(serviceId: string): ReadonlyMap<string, ReadonlyMap<string, Ejection>> | undefined {
+    return this.#services.get(serviceId);
+  }
+
+  /**
+   * Selects the backends that the node `viewer` avoids, by task ID. The choice needs no agreement,
+   * and never exceeds half of the candidates.
+   *
+   * Another node's ejection counts only if the backend runs on that node, or if a second node
+   * agrees. A node with a broken path thus misleads no other node.
+   */
+  select(
+    serviceId: string,
+    candidates: readonly EjectionCandidate[],
+    viewer: string,
+  ): ReadonlyMap<string, ActiveEjection> {
+    const tasks = this.#services.get(serviceId);
+    if (tasks === undefined) return NO_EJECTIONS;
+    const homes = new Map(candidates.map(({ by, record }) => [record.taskId, by.node]));
+    const found = [...tasks].flatMap(([taskId, nodes]) => {
+      const home = homes.get(taskId);
+      if (home === undefined) return [];
+      const isShared = nodes.has(home) || nodes.size > 1;
+      const node = nodes.has(home) ? home : isShared ? [...nodes.keys()].sort()[0] : viewer;
+      const ejection = nodes.get(node ?? '');
+      if (node === undefined || ejection === undefined) return [];
+      return [[taskId, { ...ejection, node, isShared }] as const];
+    });
+    found.sort(([idA, a], [idB, b]) => rankOf(a) - rankOf(b) || (idA < idB ? -1 : 1));
+    return new Map(found.slice(0, homes.size >> 1));
+  }
+
+  /**
+   * Flags the backends of a VIP that the node `viewer` avoids.
+   *
+   * @param endpoints - All endpoints of the VIP's service.
+   */
+  mark(
+    service: MeshService,
+    serviceId: string,
+    endpoints: Iterable<EjectionCandidate>,
+    viewer: string,
+  ): MeshService {
+    if (!this.#services.has(serviceId)) return service;
+    const usable = service.backends.filter(({ state, weight }) => state === 'active' && weight > 0);
+    const ids = new Set(usable.map(({ id }) => id));
+    const candidates = [...endpoints].filter(({ record }) => ids.has(record.taskId));
+    const ejected = this.select(serviceId, candidates, viewer);
+    const backends = service.backends.map((backend) =>
+      ejected.has(backend.id) ? { ...backend, ejected: true as const } : backend,
+    );
+    return { ...service, backends };
+  }
+}
+
+/**
+ * Orders ejections by their harm. A node's private ejections come first: a node that is cut off
+ * must keep its local backends, which all others eject.
+ */
+function rankOf({ reason, isShared }: ActiveEjection): number {
+  return isShared ? EJECTION_REASONS.indexOf(reason) : -1;
+}

@@ -1,0 +1,23 @@
+// HTTP server whose faults a test switches with signals. Each answer names the server.
+//
+//     faulty-server.ts PORT SLOW_MS
+//
+// SIGUSR2 closes the listener, or opens it again. SIGHUP delays all later answers by SLOW_MS.
+// Prints `listening` once.
+import { createServer } from 'node:http';
+
+const [port, slowMs] = process.argv.slice(2).map(Number);
+const task = process.env.WEFT_TASK_ID ?? String(process.pid);
+const body = JSON.stringify({ task, version: task });
+let isSlow = false;
+
+const server = createServer((_, response) => {
+  if (isSlow) setTimeout(() => response.end(body), slowMs);
+  else response.end(body);
+});
+process.on('SIGUSR2', () => (server.listening ? server.close() : server.listen(port)));
+process.on('SIGHUP', () => {
+  isSlow = true;
+});
+setInterval(() => {}, 2 ** 30); // The process must outlive its listener.
+server.listen(port, () => console.log('listening'));
