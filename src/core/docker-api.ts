@@ -4,6 +4,7 @@
  * define the specs of services. All times are RFC 3339 strings.
  */
 
+import type { TaskEjection } from './ejection.ts';
 import type {
   EndpointSpec,
   GenericResourceSpec,
@@ -141,6 +142,8 @@ export interface TaskStatus {
   };
   /** Ports that the task publishes in host mode. */
   readonly PortStatus: { readonly Ports?: readonly PortConfig[] };
+  /** Extension of weft. Present while outlier detection ejects the task. */
+  readonly Ejection?: TaskEjection;
 }
 
 /** Network of a task, in swarmkit's format. A deleted network has only its `ID`. */

@@ -9,6 +9,7 @@ import { addPairMetrics } from './flows/pair-metrics.ts';
 import { HOST_DIFFERENCE_KINDS, type HostReconciler } from './host-network/host-reconciler.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
 import { addNodeMetrics } from './node-metrics.ts';
+import { addOutlierMetrics } from './outliers/outlier-metrics.ts';
 
 type Membership = Pick<
   ClusterLifecycle,
@@ -34,6 +35,7 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   addNodeMetrics(metrics, node);
   addFastPathMetrics(metrics, node);
   addPairMetrics(metrics, () => node()?.flows.history);
+  addOutlierMetrics(metrics, () => node()?.outliers.board);
   addNamesMetrics(metrics, () => node()?.names);
   addManagerMetrics(metrics, membership);
   addRepairMetrics(metrics, reconciler);

@@ -31,6 +31,7 @@ import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
+import { Outliers } from './outliers/outliers.ts';
 import { Recorder } from './recorder/recorder.ts';
 import { AddressLeases } from './session/address-leases.ts';
 import { withKeptAccess } from './session/kept-access.ts';
@@ -78,6 +79,8 @@ export class Node {
   readonly diagnostics: Diagnostics;
   /** Records and statistics of the accepted and refused flows. */
   readonly flows: Flows;
+  /** Detection of failing backends, and the counts of connections per backend. */
+  readonly outliers: Outliers;
   readonly recorder: Recorder;
   readonly multicast: NodeMulticast;
   /** Queries between this node and the others. */
@@ -181,6 +184,7 @@ export class Node {
       this.#enqueue('assignments', async () => await this.#assigned(newest())),
     );
     this.#session = this.#makeSession();
+    this.outliers = this.#makeOutliers();
     this.flows = this.#makeFlows();
     this.diagnostics = this.#createDiagnostics();
     this.recorder = this.#makeRecorder();
@@ -616,6 +620,26 @@ export class Node {
     );
   }
 
+  #makeOutliers(): Outliers {
+    return new Outliers({
+      clock: this.#deps.clock,
+      log: this.#deps.log,
+      view: this.peers.view,
+      known: this.#cache,
+      queries: this.queries,
+      connections: this.dataPlane.flows,
+      signal: this.#stopped.signal,
+      announce: (key, value) => this.peers.announce(key, value),
+      inNetnsOf: async (id, work) => {
+        const directory =
+          this.tasks.processDirectory(id) ?? this.dockerIntegration?.processDirectory(id);
+        return await (directory ? work(`${directory}/ns/net`) : this.attachments.inNetns(id, work));
+      },
+      onChange: (backend, isEjected) => this.journal.ejectionChanged(backend, isEjected),
+      failed: (error, what) => this.#failed(error, what),
+    });
+  }
+
   #makeFlows(): Flows {
     const { identity, description } = this.#options;
     return new Flows({
@@ -628,7 +652,11 @@ export class Node {
       self: { id: identity.nodeId, name: description.hostname },
       assignments: () => this.assignments,
       ruleName: (rule) => this.rules.nameOf(rule),
-      onEvent: (event) => this.rules.count(event),
+      ejectionOf: (serviceId, taskId) => this.outliers.board.find(serviceId, taskId),
+      onEvent: (event) => {
+        this.rules.count(event);
+        this.outliers.observe(event);
+      },
     });
   }
 
@@ -645,6 +673,7 @@ export class Node {
       slots: this.#tables.slots,
       rules: this.rules,
       flowRecords: this.flows,
+      ejected: () => this.outliers.board.list(),
       assignments: () => this.assignments,
       ports: () => this.#ports.ports(),
       taskPorts: () => publishedPorts.ofTasks,
@@ -795,6 +824,7 @@ export class Node {
     this.#cache.current = assignments;
     if (hasOtherNodes) this.encryption.setPeers(encryptedPeers(assignments));
     this.multicast.define(assignments.networks);
+    this.outliers.servicesChanged();
     await this.#tables.define();
     this.#networkLookups.networksChanged();
     this.dockerIntegration?.assignmentsChanged();

@@ -4,6 +4,7 @@
  */
 
 import type { SwarmInitRequest } from '../../core/docker-api.ts';
+import type { EjectedBackend } from '../../core/ejection.ts';
 
 /** Choice of the cluster store, in `POST /swarm/init` and `POST /weft/store/migrate`. */
 export interface StateRequest {
@@ -299,6 +300,7 @@ export interface Flow {
   readonly network?: string;
   readonly state?: string;
   readonly gone?: boolean;
+  readonly ejected?: boolean;
   readonly ageMs?: number;
   readonly idleMs?: number;
   /** Traffic of the directions that are on the fast path. Absent if neither direction is. */
@@ -332,6 +334,7 @@ export interface FastPathStatus {
  */
 export interface FlowPage {
   readonly flows?: readonly Flow[];
+  readonly ejected?: readonly EjectedBackend[];
   readonly next?: number;
 }
 

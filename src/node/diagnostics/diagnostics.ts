@@ -1,4 +1,5 @@
 import type { Clock, Random } from '../../core/capabilities.ts';
+import type { EjectedBackend } from '../../core/ejection.ts';
 import { formatIp } from '../../core/ip.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import { type DataPlane, FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
@@ -38,6 +39,7 @@ import {
   type FlowRequest,
   type FlowSource,
   flowPage,
+  withEjected,
 } from './flow-report.ts';
 import {
   type LookupReport,
@@ -65,6 +67,7 @@ export interface DiagnosticsDeps {
   readonly queries: NodeQueries;
   /** Path of the memory-mapped file that holds the data plane's flow table. */
   readonly flowFile: string;
+  readonly ejected: () => readonly EjectedBackend[];
   readonly slots: PeerSlots;
   readonly rules: NodeRules;
   readonly flowRecords: Flows;
@@ -165,7 +168,9 @@ export class Diagnostics {
       read: (slot, nowMs) => table.read(slot, nowMs),
       entries: (nowMs) => this.#deps.dataPlane.fastPathEntries?.list(nowMs) ?? [],
     };
-    return flowPage(source, this.#flowNames(), request, this.#deps.clock.epochMs());
+    const names = this.#flowNames();
+    const page = flowPage(source, names, request, this.#deps.clock.epochMs());
+    return withEjected(page, this.#deps.ejected(), names, request);
   }
 
   /** Returns the gossip members, with this node first. */

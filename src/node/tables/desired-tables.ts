@@ -229,13 +229,20 @@ export class DesiredTables {
       changes.remove({ kind: 'removeService', scope: before.scope, vip: before.vip });
       return;
     }
-    const { networks } = this.#definitions;
     const service =
-      mappedService(definition, networks) ??
-      meshService(definition, this.#view.ofService(definition.serviceId), networks, this.#nodes);
+      mappedService(definition, this.#definitions.networks) ?? this.#balancedService(definition);
     if (before !== undefined && isSameService(before, service)) return;
     this.#services.set(key, service);
     changes.set({ kind: 'setService', service });
+  }
+
+  #balancedService(definition: VipDefinition): MeshService {
+    const { serviceId, balancing } = definition;
+    const view = this.#view;
+    const { networks } = this.#definitions;
+    const service = meshService(definition, view.ofService(serviceId), networks, this.#nodes);
+    if (balancing?.outlierDetection === false) return service;
+    return view.ejections.mark(service, serviceId, view.ofService(serviceId), view.self);
   }
 }
 

@@ -11,6 +11,7 @@ import {
   writeEndpointRecord,
   writeVtepRecord,
 } from './announcements.ts';
+import { EjectionIndex } from './ejection-index.ts';
 
 /** Key-value entry that a live node has announced in the gossiped endpoint table. */
 export interface VisibleEntry {
@@ -73,6 +74,8 @@ export interface EndpointFollower {
   readonly touched: (networkId: string, serviceId: string) => void;
   /** Called when the host name or address of any node changes, including this node. */
   readonly hostsTouched: () => void;
+  /** Called when a node announces or withdraws the ejection of a backend. */
+  readonly ejectionsTouched?: (serviceId: string) => void;
 }
 
 interface Owner extends Announcer {
@@ -94,6 +97,7 @@ interface Owner extends Announcer {
 export class EndpointIndex {
   /** Multicast groups of the peers. */
   readonly groups: AnnouncedGroups = new AnnouncedGroups();
+  readonly ejections: EjectionIndex = new EjectionIndex();
   readonly #self: string;
   readonly #owners = new Map<string, Owner>();
   readonly #suspects = new Set<string>();
@@ -144,9 +148,10 @@ export class EndpointIndex {
     else this.#owners.set(node, owner);
   }
 
-  /** Removes the VTEP and all endpoints that a node has announced. */
+  /** Removes the VTEP and all endpoints and ejections that a node has announced. */
   drop(node: string): void {
     this.groups.drop(node);
+    for (const key of this.ejections.keysOf(node)) this.#changeEjection(node, key, undefined);
     const owner = this.#owners.get(node);
     if (owner === undefined) return;
     this.change({ node, added: [], changed: [], removed: [VTEP_KEY, ...owner.endpoints.keys()] });
@@ -313,6 +318,7 @@ export class EndpointIndex {
       this.#setVtep(owner, readVtepRecord(value));
       return;
     }
+    if (this.#changeEjection(owner.node, key, value)) return;
     this.#remove(owner, key);
     const record = readEndpointRecord(value);
     if (record === undefined) return;
@@ -328,12 +334,22 @@ export class EndpointIndex {
       this.#setVtep(owner, undefined);
       return;
     }
+    if (this.#changeEjection(owner.node, key, undefined)) return;
     const announced = owner.endpoints.get(key);
     if (announced === undefined) return;
     owner.endpoints.delete(key);
     this.#unindex(announced);
     this.#touch(announced);
     for (const listener of this.#removalListeners) listener(announced.record);
+  }
+
+  /** Returns false if `key` names no ejection. */
+  #changeEjection(node: string, key: string, value: Json | undefined): boolean {
+    const serviceId = this.ejections.change(node, key, value);
+    if (serviceId === undefined) return false;
+    this.#services.add(serviceId);
+    for (const { ejectionsTouched } of this.#followers) ejectionsTouched?.(serviceId);
+    return true;
   }
 
   #setVtep(owner: Owner, vtep: VtepRecord | undefined): void {
