@@ -5,6 +5,7 @@ import type { Cli } from '../common/command.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { type Filters, filterOption } from '../common/filters.ts';
 import { normalizeImage, withoutDigest } from '../common/image-reference.ts';
+import { describeEjection } from '../output/ejection-text.ts';
 import { isTable } from '../output/format-flag.ts';
 import {
   addListOptions,
@@ -29,7 +30,7 @@ const TASK_COLUMNS: readonly Column[] = [
   ['NODE', 'Node'],
   ['DESIRED STATE', 'DesiredState'],
   ['CURRENT STATE', 'CurrentState'],
-  ['ERROR', (row) => String(row.Error || row.ClosedPorts || '')],
+  ['ERROR', (row) => String(row.Error || row.Ejection || row.ClosedPorts || '')],
   ['PORTS', 'Ports'],
 ];
 const RAW_FIELDS = {
@@ -155,6 +156,7 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
   return named.map(({ task }, index) => {
     const name = shown[index] ?? '';
     const isPredecessor = shown[index - 1] === name;
+    const ejection = task.Status?.Ejection;
     const state = capitalize(task.Status?.State ?? 'unknown');
     return {
       ID: options.trunc ? shortId(task.ID ?? '') : (task.ID ?? ''),
@@ -170,6 +172,7 @@ function taskRows(tasks: readonly Task[], names: Names, options: TaskRowOptions)
         names.spec?.(task.ServiceID ?? ''),
       ),
       ...closedPortsOf(task, options),
+      ...(ejection && { Ejection: describeEjection(ejection, options.nowMs) }),
     };
   });
 }
