@@ -1,4 +1,5 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { EjectionLookup } from '../../core/ejection.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
@@ -65,4 +66,6 @@ export interface LocalNode {
    * fixes the problem.
    */
   readonly warnings?: () => readonly string[];
+  /** Returns a task's current ejection, which this host knows from gossip. */
+  readonly ejectionOf?: EjectionLookup | undefined;
 }
