@@ -169,6 +169,12 @@ export class ContainerDiscovery {
     return this.#endpoints.status;
   }
 
+  /** Returns the procfs directory of a container that joins a service by label. */
+  processDirectory(id: string): string | undefined {
+    const pid = this.#endpoints.pidOf(id);
+    return pid === undefined ? undefined : this.#deps.networks.enginePath(`/proc/${pid}`);
+  }
+
   /**
    * Stops watching Docker events. Leaves the containers' overlay interfaces in place for a
    * restarted agent.
