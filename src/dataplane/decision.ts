@@ -10,8 +10,9 @@ import type { Port } from './port.ts';
  * - `group`: copy the frame to the receivers of its multicast group, see `ThreadMulticast`
  * - `back`: send a reply to the frame's sender (see {@link Decision.answer})
  * - `drop`: drop the frame for the reason {@link Decision.drop}
+ * - `keep`: do nothing, because the data plane has used the frame itself
  */
-export type Action = 'port' | 'vtep' | 'group' | 'back' | 'drop';
+export type Action = 'port' | 'vtep' | 'group' | 'back' | 'drop' | 'keep';
 
 /**
  * Kinds of replies that the data plane generates: ARP reply, Neighbor Advertisement, echo reply,
@@ -90,6 +91,12 @@ export class Decision {
     this.answer = answer;
     this.answerStart = start;
     this.answerBytes = bytes;
+    return this;
+  }
+
+  keep(): this {
+    this.action = 'keep';
+    this.port = undefined;
     return this;
   }
 

@@ -234,7 +234,7 @@ export class World {
     if (this.bytes.subarray(start + frame.length).some((byte) => byte !== 0xee)) {
       throw new Error('The switch wrote behind the frame');
     }
-    return this.#describe(decision);
+    return this.describe(decision);
   }
 
   /** Sets the flags of the blue network, keeping its endpoints. */
@@ -274,11 +274,13 @@ export class World {
   }
 
   /** Formats a decision and its frame as one line. */
-  #describe(decision: Decision): string {
+  describe(decision: Decision): string {
     const { action, port, vni, peer } = decision;
     switch (action) {
       case 'drop':
         return `drop ${DROP_REASONS[decision.drop]}`;
+      case 'keep':
+        return 'keep';
       case 'port': {
         const name = Object.entries(this.ports).find(([, one]) => one === port)?.[0];
         return `port ${name}: ${this.#frameAt(this.start)}`;

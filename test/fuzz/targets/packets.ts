@@ -415,6 +415,8 @@ function kindOf(decision: Decision, length: number): string {
     case 'drop':
       require(DROP_REASONS[drop] !== undefined, 'a drop has a reason');
       return `drop ${DROP_REASONS[drop]}`;
+    case 'keep':
+      return action;
   }
 }
 
