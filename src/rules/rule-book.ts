@@ -14,6 +14,9 @@ export interface RuledService {
   /** Networks to which the service is attached. */
   readonly names?: readonly { readonly networkId: string }[];
   readonly vips?: readonly { readonly address: string; readonly address6?: string }[];
+  /** VIPs of the service's published ports. */
+  readonly ingressVip?: string;
+  readonly ingressVip6?: string;
   readonly rules?: ServiceRules;
 }
 

@@ -75,13 +75,18 @@ export class RuleCompiler {
     service: RuledService,
     networkNames: ReadonlyMap<string, string>,
   ): ServiceEntry {
-    const { id, name, names = [], vips = [] } = service;
+    const { id, name, names = [], vips = [], ingressVip, ingressVip6 } = service;
+    const published = [ingressVip ?? [], ingressVip6 ?? []].flat();
+    const internal = vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat());
+    const [first] = names;
+    const served = book.networks.find((one) => (first ? one.id === first.networkId : one.ingress));
     const numbered = (rules: readonly NamedRule[]) => rules.map((rule) => this.#numbered(rule));
     return {
       id,
       name,
       networks: names.flatMap(({ networkId }) => networkNames.get(networkId) ?? []),
-      vips: vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat()).map(parseIp),
+      vips: [...internal, ...published].map(parseIp),
+      ...(served && published.length > 0 && { publishedVni: served.vni }),
       enforced: numbered(book.rulesOf(service, 'enforced')),
       ...(hasTrial(service) ? { trial: numbered(book.rulesOf(service, 'trial')) } : {}),
     };

@@ -70,8 +70,9 @@ export class RuleJudge implements FlowJudge {
 
   #judgeDirection(flow: FlowParties, judgment: Judgment): void {
     const table = this.#table;
-    const network = table.network(flow.scope);
-    const fdb = this.#networks.get(flow.scope);
+    const scope = this.#scopeOf(flow);
+    const network = table.network(scope);
+    const fdb = this.#networks.get(scope);
     if (network === undefined || fdb === undefined) return;
     const target = fdb.find(flow.server);
     const server =
@@ -96,6 +97,12 @@ export class RuleJudge implements FlowJudge {
     if (!judgment.isAllowed || !isKnown) return;
     const trial = network.decide(this.#question, server, true);
     if (trial?.allows === false) judgment.trialRule = trial.number;
+  }
+
+  /** Returns the server's network. A held client of a published port has not reached it yet. */
+  #scopeOf({ scope, server, isFromHost }: FlowParties): number {
+    if (!isFromHost || !this.#table.isOnIngress(server)) return scope;
+    return this.#table.serviceAt(server)?.publishedVni ?? scope;
   }
 
   /** Fills the question. Returns false if the client's endpoint or service is not known yet. */

@@ -19,6 +19,8 @@ export interface ServiceEntry {
   /** Names of the networks to which the service is attached. */
   readonly networks: readonly string[];
   readonly vips: readonly Ip[];
+  /** Network on which the tasks serve the published ports. Absent without such ports. */
+  readonly publishedVni?: number;
   readonly enforced: readonly NumberedRule[];
   /** Absent if the service has no rules on trial. */
   readonly trial?: readonly NumberedRule[];
@@ -131,14 +133,16 @@ export class CompiledService {
   readonly name: string;
   readonly networks: ReadonlySet<string>;
   readonly vips: readonly Ip[];
+  readonly publishedVni: number | undefined;
   readonly enforced: readonly CompiledRule[];
   /** The same array as `enforced` if the service has no rules on trial. */
   readonly trial: readonly CompiledRule[];
 
-  constructor({ name, networks, vips, enforced, trial }: ServiceEntry) {
+  constructor({ name, networks, vips, publishedVni, enforced, trial }: ServiceEntry) {
     this.name = name;
     this.networks = new Set(networks);
     this.vips = vips;
+    this.publishedVni = publishedVni;
     this.enforced = enforced.map((rule) => new CompiledRule(rule));
     this.trial = trial?.map((rule) => new CompiledRule(rule)) ?? this.enforced;
   }

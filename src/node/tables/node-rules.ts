@@ -81,7 +81,8 @@ export class NodeRules {
     const ids = new Set(services.map(({ id }) => id));
     this.#removed = [...this.#removed, ...this.#assigned]
       .filter((service) => !ids.has(service.id) && hasEndpoints(service))
-      .map((service) => ({ ...service, vips: [] })); // Another service may get these VIPs.
+      // Another service may get the VIPs.
+      .map(({ ingressVip: _v4, ingressVip6: _v6, ...service }) => ({ ...service, vips: [] }));
     this.#assigned = services;
     this.#book = new RuleBook([...services, ...this.#removed], networks);
     const change = this.#compiler.change(this.#book);
