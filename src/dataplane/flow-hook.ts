@@ -149,6 +149,7 @@ export class FlowHook {
   #checkUnforwarded(): void {
     const { decision, verdict } = this.#decide;
     if (this.#sender === undefined) return;
+    if (verdict.followUp !== 'none' && this.#checkHeld()) return;
     if (verdict.kind === 'echo') this.#checkVipPing();
     else if (verdict.dropReason === 'backend-gone') {
       this.#tracker.close(this.#translatedKey(), 'server-gone');
@@ -162,6 +163,18 @@ export class FlowHook {
       this.#tracker.refuse(this.#flow, reason);
       decision.refusal = reason;
     }
+  }
+
+  /**
+   * Has a client judged before it waits for a backend. A held SYN has no connection yet.
+   *
+   * @returns false for an allowed datagram, which is reported as dropped
+   */
+  #checkHeld(): boolean {
+    const { decision, verdict } = this.#decide;
+    const isHold = verdict.followUp === 'hold' || verdict.followUp === 'hold-again';
+    if (isHold) this.#admit(this.#key(), false);
+    return !decision.isTracked || this.#packet.protocol === PROTO_TCP;
   }
 
   #checkVipPing(): void {
@@ -187,7 +200,8 @@ export class FlowHook {
     const { judgment } = tracker;
     const flow = this.#flow;
     this.#describe(key);
-    if (this.#decide.verdict.kind === 'echo') this.#addVipWithoutBackend();
+    const { kind } = this.#decide.verdict;
+    if (kind === 'echo' || kind === 'drop') this.#addVipWithoutBackend();
     judgment.reset();
     judge.judge(flow, judgment, false);
     if (judgment.isPending) refuser.postpone();

@@ -1,23 +1,35 @@
-import { isEchoRequest, Packet, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/packet.ts';
+import { isEchoRequest, Packet, PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_RST } from '../core/packet.ts';
+import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
 import { Balancer, OPEN_NO_BACKEND } from './balancer.ts';
-import { ACTION_FORWARD, ACTION_RETURN, Flow, NO_SLOT } from './flow-entry.ts';
+import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
 import type { FragmentTable } from './fragment-table.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket, rewriteIcmpError } from './icmp-error.ts';
 import { rewritePacket } from './nat.ts';
 import { ReturnFlows } from './return-flows.ts';
-import type { Service, ServiceTable } from './service-table.ts';
+import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
 import {
   FLOW_CLOSING,
   FLOW_STALE_TICKS,
   FLOW_SYN_SENT,
   isSettledStatus,
   MARK_GONE,
+  MARK_GUESSED,
+  MARK_HELD,
+  MARK_REFUSED,
+  MARK_UNANSWERED,
   opensConnection,
 } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
-import { HOST_SCOPE, type HostTarget, type MeshDrop, Verdict, VtepOrigin } from './verdict.ts';
+import {
+  HOST_SCOPE,
+  type HostTarget,
+  type MeshDrop,
+  type Release,
+  Verdict,
+  VtepOrigin,
+} from './verdict.ts';
 
 /**
  * Minimum time after picking a backend at which a repeated SYN counts as a retransmission. Earlier
@@ -33,11 +45,14 @@ const KEEP_BACKEND = -1;
  * pass six arguments along. Only the service, flow and fragment tables carry state between packets.
  */
 export class PacketPath {
+  /** Reason for which the current packet, a held SYN, is here again. See `Mesh.setRelease`. */
+  release: Release = 'none';
   readonly #services: ServiceTable;
   readonly #flows: FlowTable;
   readonly #fragments: FragmentTable;
   readonly #balancer: Balancer;
   readonly #returns: ReturnFlows;
+  readonly #trials: BackendTrials;
   /** Flow key of the current packet before NAT. */
   readonly #key = new FlowKey();
   /** Snapshot of the flow table entry that matches the current packet. */
@@ -69,6 +84,7 @@ export class PacketPath {
     this.#fragments = fragments;
     this.#balancer = new Balancer(flows);
     this.#returns = new ReturnFlows(flows);
+    this.#trials = new BackendTrials(services, flows);
   }
 
   /** Applies load balancing and NAT to a packet from a local switch port. See `Mesh.fromLocal`. */
@@ -109,6 +125,7 @@ export class PacketPath {
     if (packet.family === 0) return;
     this.#mayLeave = true;
     this.#setKey(scope);
+    if (this.release !== 'none' && this.#settleReleased()) return;
     const isFollowed = this.#follow();
     if (!isFollowed) {
       const service = this.#targetService();
@@ -117,6 +134,27 @@ export class PacketPath {
       else return;
     }
     if (packet.isFragment) this.#rememberFragment();
+  }
+
+  /**
+   * Handles a released SYN whose time is over, or whose retransmission has reached a backend.
+   * Returns false if the SYN needs a backend.
+   */
+  #settleReleased(): boolean {
+    const flow = this.#flow;
+    const hasFlow = this.#flows.read(this.#key, flow);
+    const isAnswered = hasFlow && (flow.status & 0xff) !== FLOW_SYN_SENT;
+    if (this.release === 'expired' && !isAnswered) {
+      this.removeFlow();
+      this.#refuse('no-backend');
+      return true;
+    }
+    if (!hasFlow) return false;
+    if (!isAnswered) this.#flows.mark(this.#key, flow.slot, MARK_HELD, true);
+    this.#drop('none');
+    this.#verdict.followUp = isAnswered ? 'accepted' : 'discard';
+    this.#verdict.client.key.copy(this.#key);
+    return true;
   }
 
   /** Applies connection tracking and NAT to a packet from a peer. See `Mesh.fromVtep`. */
@@ -240,23 +278,35 @@ export class PacketPath {
     if (flow.action === ACTION_FORWARD) {
       this.#followForward();
     } else {
-      if (this.#mayLeave || flow.action !== ACTION_RETURN) {
-        this.#flows.observe(this.#key, flow, this.#packet, false);
-      }
+      if (flow.action === ACTION_REVERSE) this.#observeBackend();
+      else if (this.#mayLeave) this.#flows.observe(this.#key, flow, this.#packet, false);
       this.#applyFlow();
     }
     return true;
   }
 
+  /** Updates a NAT flow for a packet of its backend. A hidden reset does not close the flow. */
+  #observeBackend(): void {
+    const packet = this.#packet;
+    const verdict = this.#verdict;
+    if (decidesTrial(this.#flow.status, packet.tcpFlags)) {
+      verdict.followUp = this.#trials.judge(this.#key, this.#view, packet, verdict.client);
+      if (verdict.followUp !== 'none' && verdict.followUp !== 'accepted') return;
+    }
+    this.#flows.observe(this.#key, this.#flow, packet, false);
+  }
+
   #followForward(): void {
     const flow = this.#flow;
+    if (((flow.status >>> 8) & MARK_REFUSED) !== 0 && this.#followRefused()) return;
     const attempt = this.#nextAttempt();
     const isGone = ((flow.status >>> 8) & MARK_GONE) !== 0;
     // A ping never gets a backend, even if a VIP has taken over the address of its endpoint.
     const needsBackend = attempt !== KEEP_BACKEND && !this.#packet.isIcmp;
     const service = needsBackend ? this.#targetService() : undefined;
     if (service !== undefined) {
-      this.#openFlow(service, attempt);
+      const marks = attempt === 0 ? 0 : MARK_UNANSWERED | ((flow.status >>> 8) & MARK_HELD);
+      this.#openFlow(service, attempt, marks);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
     } else if (isGone) {
@@ -265,6 +315,41 @@ export class PacketPath {
     } else {
       this.#flows.observe(this.#key, flow, this.#packet, true);
       this.#applyFlow();
+    }
+  }
+
+  /**
+   * Moves a flow whose backend has refused it to the next backend. Returns false if the packet is
+   * no repetition of the refused segment.
+   */
+  #followRefused(): boolean {
+    const { status, attempt } = this.#flow;
+    const { tcpFlags } = this.#packet;
+    const service = this.#targetService();
+    const state = status & 0xff;
+    if (service === undefined || state === FLOW_CLOSING) return false;
+    if (opensConnection(tcpFlags)) {
+      if (state === FLOW_SYN_SENT) this.#retry(service);
+      else this.#openFlow(service, 0, 0);
+      return true;
+    }
+    if (state === FLOW_SYN_SENT || !isMidStream(tcpFlags)) return false;
+    this.#guess(service, backendAfter(service, this.#flow), attempt + 1);
+    return true;
+  }
+
+  /** Passes a refused SYN to the next backend, unless all have refused the SYN. */
+  #retry(service: Service): void {
+    const { status, attempt } = this.#flow;
+    const marks = (status >>> 8) & (MARK_HELD | MARK_UNANSWERED);
+    if (hasUntried(service, attempt + 1, this.#packet.destinationPort)) {
+      this.#openFlow(service, attempt + 1, marks);
+    } else if ((marks & MARK_UNANSWERED) !== 0) {
+      // A backend that was only slow has not refused, so a second round begins.
+      this.#openFlow(service, 0, marks & MARK_HELD);
+    } else {
+      this.removeFlow();
+      this.#holdOrRefuse(service, marks, true);
     }
   }
 
@@ -309,7 +394,7 @@ export class PacketPath {
     } else if (isLaterFragment) {
       this.#drop('fragment-without-first');
     } else {
-      this.#openFlow(service, 0);
+      this.#openFlow(service, 0, this.release === 'try' ? MARK_HELD : 0);
     }
   }
 
@@ -326,11 +411,67 @@ export class PacketPath {
     } else this.#drop('unsupported-protocol');
   }
 
-  /** Picks a backend and creates the packet's flow, replacing any existing flow. */
-  #openFlow(service: Service, attempt: number): void {
+  /**
+   * Picks a backend and creates the packet's flow, replacing any existing flow.
+   *
+   * @param marks - `MARK_` flags that a TCP flow keeps from its earlier attempts.
+   */
+  #openFlow(service: Service, attempt: number, marks: number): void {
+    this.#flows.lock();
+    const { tcpFlags } = this.#packet;
+    const slot = this.#balancer.open(this.#key, tcpFlags, service, attempt);
+    if (slot !== OPEN_NO_BACKEND) {
+      this.#startTrial(slot, marks);
+      this.#opened(slot);
+      return;
+    }
+    this.#flows.unlock();
+    // The connection of a mid-stream segment may be on a draining backend.
+    if (isMidStream(tcpFlags)) this.#guess(service, backendAfter(service), 0);
+    else this.#holdOrRefuse(service, marks, false);
+  }
+
+  /** Creates the flow of a mid-stream segment to a given backend, replacing any existing flow. */
+  #guess(service: Service, target: BackendTarget | undefined, attempt: number): void {
     this.#lockAndRemoveFlow();
     const { tcpFlags } = this.#packet;
-    this.#opened(this.#balancer.open(this.#key, tcpFlags, service, attempt));
+    const slot =
+      target === undefined
+        ? OPEN_NO_BACKEND
+        : this.#balancer.openTo(this.#key, tcpFlags, service, target);
+    if (slot >= 0) this.#flows.entries.setAttempt(slot, attempt);
+    this.#startTrial(slot, 0);
+    this.#opened(slot);
+  }
+
+  /** Saves what another backend needs if this backend refuses a new TCP flow. Needs the lock. */
+  #startTrial(slot: number, kept: number): void {
+    const packet = this.#packet;
+    if (slot < 0 || packet.protocol !== PROTO_TCP) return;
+    const { entries } = this.#flows;
+    const { segment } = this.#verdict.client;
+    segment.read(this.#view, packet);
+    entries.setSegment(slot, segment);
+    const marks = kept | (isMidStream(packet.tcpFlags) ? MARK_GUESSED : 0);
+    if (marks !== 0) this.#flows.setStatus(slot, entries.status(slot) | (marks << 8));
+  }
+
+  /** Handles a packet that no backend can take. A SYN or datagram may wait for a backend. */
+  #holdOrRefuse(service: Service, marks: number, isRefused: boolean): void {
+    const packet = this.#packet;
+    const isTcp = packet.protocol === PROTO_TCP;
+    if (service.holdMs === 0 || !this.#mayLeave || (isTcp && !opensConnection(packet.tcpFlags))) {
+      this.#refuse('no-backend');
+      return;
+    }
+    this.#drop('no-backend');
+    this.#verdict.followUp = (marks & MARK_HELD) === 0 ? 'hold' : 'hold-again';
+    const { client } = this.#verdict;
+    client.key.copy(this.#key);
+    if (isTcp) client.segment.read(this.#view, packet);
+    client.serviceId = service.serviceId;
+    client.holdMs = service.holdMs;
+    client.isRefused = isRefused;
   }
 
   /**
@@ -434,4 +575,9 @@ export class PacketPath {
     this.#verdict.kind = 'drop';
     this.#verdict.dropReason = reason;
   }
+}
+
+/** Checks whether a segment claims an existing connection, and does not abort it. */
+function isMidStream(tcpFlags: number): boolean {
+  return (tcpFlags & (TCP_ACK | TCP_RST)) === TCP_ACK;
 }

@@ -81,6 +81,8 @@ export const MARK_REFUSED = 8;
 export const MARK_GUESSED = 16;
 /** Flag bit of a flow whose SYN was held, until its backend answers. */
 export const MARK_HELD = 32;
+/** Flag bit of a flow that has left a backend which did not answer the SYN in time. */
+export const MARK_UNANSWERED = 64;
 const BOTH_FINS: number = MARK_CLIENT_FIN | MARK_SERVER_FIN;
 const EVENTFUL: number = TCP_SYN | TCP_FIN | TCP_RST;
 

@@ -383,7 +383,8 @@ const SCENARIOS: Record<string, Scenario> = {
     ],
     steps: [
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', 'reset no-backend'],
-      ['4096 tcp A 10.0.1.5:5000 > 10.0.1.253:80', 'reset no-backend'],
+      ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', 'reset no-backend'],
+      ['4096 tcp S 10.0.1.5:5000 > 10.0.1.253:80', 'reset no-backend'],
       ['4096 tcp R 10.0.1.5:5000 > 10.0.1.254:80', 'drop no-backend'],
       ['4096 udp 10.0.1.5:5000 > 10.0.1.254:80', 'drop no-backend'],
       ['4096 icmp 10.0.1.5:7 > 10.0.1.254', 'echo'],

@@ -1,0 +1,114 @@
+import { type Packet, TCP_ACK, TCP_RST } from '../core/packet.ts';
+import { Flow, NO_SLOT } from './flow-entry.ts';
+import { type FlowKey, scopeOf } from './flow-key.ts';
+import type { FlowTable } from './flow-table.ts';
+import type { BackendTarget, Service, ServiceTable } from './service-table.ts';
+import {
+  FLOW_ESTABLISHED,
+  FLOW_SYN_SENT,
+  MARK_GUESSED,
+  MARK_HELD,
+  MARK_REFUSED,
+  MARK_UNANSWERED,
+} from './tcp-tracking.ts';
+import type { FollowedClient, FollowUp } from './verdict.ts';
+
+/** Maximum number of backends that may refuse a SYN in a row. */
+const SYN_TRIES_MAX = 8;
+/** Maximum number of backends that are asked for the connection of a mid-stream segment. */
+const GUESSES_MAX = 64;
+const TRIAL_BITS: number = (MARK_GUESSED | MARK_HELD | MARK_REFUSED) << 8;
+
+/** Checks whether a backend's packet needs {@link BackendTrials.judge}. Most packets do not. */
+export function decidesTrial(status: number, tcpFlags: number): boolean {
+  if ((status & TRIAL_BITS) !== 0) return true;
+  return (tcpFlags & TCP_RST) !== 0 && (status & 0xff) === FLOW_SYN_SENT;
+}
+
+/** Checks whether a SYN that `tried` backends have not accepted may go to a further backend. */
+export function hasUntried(service: Service, tried: number, tcpPort: number): boolean {
+  return tried < SYN_TRIES_MAX && tried < service.choices(tcpPort);
+}
+
+/** Returns the backend that follows a flow's backend in the service's order, even if it drains. */
+export function backendAfter({ targets }: Service, flow?: Flow): BackendTarget | undefined {
+  for (let index = 0; flow !== undefined && index < targets.length - 1; index++) {
+    const target = targets[index];
+    if (target?.scope === flow.outScope && target.address.equals(flow.rewrite.destination)) {
+      return targets[index + 1];
+    }
+  }
+  return targets[0];
+}
+
+/**
+ * Judge of a backend's first answer to a TCP flow. A reset refuses a SYN, or shows that a mid-stream
+ * segment went to the wrong backend. Allocates nothing.
+ */
+export class BackendTrials {
+  readonly #services: ServiceTable;
+  readonly #flows: FlowTable;
+  readonly #forward = new Flow();
+
+  constructor(services: ServiceTable, flows: FlowTable) {
+    this.#services = services;
+    this.#flows = flows;
+  }
+
+  /**
+   * Marks the flow as refused if another try follows, or ends the trial if the backend has
+   * accepted. Takes the flow table's lock.
+   *
+   * @param replies - Key of the backend's packet.
+   * @param client - Output.
+   */
+  judge(replies: FlowKey, view: DataView, packet: Packet, client: FollowedClient): FollowUp {
+    const flows = this.#flows;
+    const { entries } = flows;
+    flows.lock();
+    const reverse = flows.find(replies);
+    const forward = reverse === NO_SLOT ? NO_SLOT : entries.pair(reverse);
+    let followUp: FollowUp = 'none';
+    if (forward !== NO_SLOT) {
+      entries.readKey(forward, client.key);
+      entries.read(forward, this.#forward);
+      entries.readSegment(forward, client.segment);
+      const { status } = this.#forward;
+      if ((packet.tcpFlags & TCP_RST) === 0) {
+        flows.setStatus(forward, status & ~TRIAL_BITS);
+        if ((status & (MARK_HELD << 8)) !== 0) followUp = 'accepted';
+      } else if (this.#mayTryAgain(view, packet, client)) {
+        flows.setStatus(forward, status | (MARK_REFUSED << 8));
+        followUp = this.#repetition();
+      }
+    }
+    flows.unlock();
+    return followUp;
+  }
+
+  #repetition(): FollowUp {
+    const { status } = this.#forward;
+    if ((status & (MARK_REFUSED << 8)) !== 0) return 'discard';
+    return (status & 0xff) === FLOW_SYN_SENT ? 'retry' : 'search';
+  }
+
+  /** Checks whether a reset answers the client's first segment, and the client can do better. */
+  #mayTryAgain(view: DataView, { tcpFlags, l4Start }: Packet, client: FollowedClient): boolean {
+    const { status, attempt, outScope } = this.#forward;
+    const { owner, destination, ports } = client.key;
+    // The host also reaches the VIPs of a backend's network.
+    const service =
+      this.#services.find(scopeOf(owner), destination) ??
+      this.#services.find(outScope, destination);
+    if (service === undefined) return false;
+    // A host without the connection sets ACK only in its answer to a SYN (RFC 9293 section 3.10.7.1).
+    if ((tcpFlags & TCP_ACK) === 0) {
+      const isGuess = (status & 0xff) === FLOW_ESTABLISHED && (status & (MARK_GUESSED << 8)) !== 0;
+      return isGuess && attempt + 1 < Math.min(service.targets.length, GUESSES_MAX);
+    }
+    if ((status & 0xff) !== FLOW_SYN_SENT) return false;
+    if (!client.segment.isSynOf(view.getInt32(l4Start + 8))) return false;
+    if (service.holdMs > 0 || (status & (MARK_UNANSWERED << 8)) !== 0) return true;
+    return hasUntried(service, attempt + 1, ports & 0xffff);
+  }
+}

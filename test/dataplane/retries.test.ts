@@ -1,0 +1,277 @@
+import { test } from 'tap';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
+import { PROTO_UDP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { Counters } from '../../src/dataplane/counters.ts';
+import type { HoldEvent, UnservedSyn } from '../../src/dataplane/held-syns.ts';
+import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
+import type { MeshBackend } from '../../src/routing-mesh/service-table.ts';
+import type { Release } from '../../src/routing-mesh/verdict.ts';
+import { wrongChecksums } from '../routing-mesh/packets.ts';
+import { ethernetFrame, type FrameSpec, parsedAt } from './frames.ts';
+import { refusing, TestTracking } from './test-tracking.ts';
+import { BLUE, FAMILIES, type Family, frameIn, GATEWAY, NOW_MS, toIpv6, World } from './world.ts';
+
+const VIP = '240.0.1.200';
+const SERVICE = `${VIP}:80`;
+const ALICE = '240.0.1.11:40000';
+const BOB = '240.0.1.12';
+const REMOTE = '240.0.1.13';
+const SEQUENCE = 0xffff_ffff;
+/** Options of Linux: MSS, SACK, timestamp, padding and window scale. */
+const OPTIONS = Uint8Array.from(Buffer.from('020405820402080afedcba980000000001030307', 'hex'));
+const ECN_SETUP = 0xc0;
+const SYN = {
+  tcpFlags: TCP_SYN | ECN_SETUP,
+  sequence: SEQUENCE,
+  acknowledgment: 0,
+  tcpOptions: OPTIONS,
+};
+const SYN_ACK = { tcpFlags: TCP_SYN | TCP_ACK, acknowledgment: 0 };
+const REFUSAL = { tcpFlags: TCP_RST | TCP_ACK, acknowledgment: 0 };
+const DATA = { tcpFlags: TCP_ACK, sequence: 700, acknowledgment: 900, payload: new Uint8Array(9) };
+const STRANGER = { tcpFlags: TCP_RST, sequence: 900 };
+const QUEUE = 2048;
+
+type Extra = Omit<FrameSpec, 'from' | 'to'>;
+
+/** A packet thread without I/O. Alice is the client of a service with the tasks bob and remote. */
+class Thread {
+  readonly world = new World(new DataView(new ArrayBuffer(QUEUE + RETRY_QUEUE_BYTES)));
+  readonly tracking = new TestTracking(this.world);
+  readonly events: HoldEvent[] = [];
+  readonly retries: ThreadRetries;
+  readonly #family: Family;
+  /** Backend that got the last packet. */
+  backend = '';
+  nowMs = NOW_MS;
+
+  constructor(family: Family, states: readonly MeshBackend['state'][], holdMs = 0) {
+    const { view, decide } = this.world;
+    const post = (event: HoldEvent): void => void this.events.push(event);
+    this.retries = new ThreadRetries({
+      view,
+      queue: QUEUE,
+      decide,
+      counters: new Counters(),
+      post,
+    });
+    this.#family = family;
+    this.tracking.thread.serve(NOW_MS);
+    this.setService(states, holdMs);
+  }
+
+  setService(states: readonly MeshBackend['state'][], holdMs: number, vip = VIP): void {
+    const ip = (text: string) => (this.#family === 4 ? parseIpv4(text) : toIpv6(parseIpv4(text)));
+    const backends = states.map((state, index) => {
+      const id = [BOB, REMOTE][index] ?? '';
+      return { id, address: ip(id), scope: BLUE, weight: 1, state };
+    });
+    const names = { serviceId: vip, vip: ip(vip), gateway: ip(GATEWAY) };
+    this.world.mesh.setService({ ...names, scope: BLUE, backends, balancing: { holdMs } });
+  }
+
+  frame(extra: Extra, from = ALICE, to = SERVICE): Uint8Array {
+    return ethernetFrame(frameIn(this.#family, { from, to, toMac: GATEWAY_MAC, ...extra }));
+  }
+
+  /** Sends a frame of the client. Returns `forwarded`, or else the decision. */
+  send(frame: Uint8Array, release: Release = 'none'): string {
+    this.world.mesh.setRelease(release);
+    const decision = this.#pass('alice', frame);
+    this.world.mesh.setRelease('none');
+    if (!/^(port bob|vtep)/.test(decision)) return decision;
+    this.backend = decision.startsWith('port') ? BOB : REMOTE;
+    return 'forwarded';
+  }
+
+  /** Sends a segment of the last backend. */
+  answer(extra: Extra): string {
+    const spec = frameIn(this.#family, { from: `${this.backend}:80`, to: ALICE, ...extra });
+    return this.#pass(this.backend === BOB ? 'bob' : BLUE, ethernetFrame(spec));
+  }
+
+  /** Takes the queued segment. */
+  repeated(): Uint8Array {
+    const { start, bytes } = this.world;
+    return bytes.slice(start, start + this.retries.take(start));
+  }
+
+  /** Takes the only event, which must be a SYN. */
+  held(): UnservedSyn {
+    const [event, ...others] = this.events.splice(0);
+    if (event?.kind !== 'syn' || others.length > 0) throw new Error('Expected one held SYN');
+    return event;
+  }
+
+  #pass(sender: 'alice' | 'bob' | typeof BLUE, frame: Uint8Array): string {
+    const { bytes, start, decide, ports } = this.world;
+    const network = decide.networks.get(BLUE);
+    bytes.set(frame, start);
+    if (sender !== BLUE) decide.fromPort(ports[sender], start, frame.length, false, this.nowMs);
+    else if (network !== undefined)
+      decide.fromVtep(network, start, frame.length, false, this.nowMs);
+    return this.world.describe(decide.decision).replace(/: .*/, '');
+  }
+}
+
+/** Returns a frame's TCP header without the checksum. Throws if a checksum is wrong. */
+function tcpOf(frame: Uint8Array): Buffer {
+  const view = new DataView(frame.slice().buffer);
+  if (wrongChecksums(view).length > 0) throw new Error('The segment is damaged');
+  const { l4Start, l4HeaderBytes } = parsedAt(view, 0, frame.length);
+  return Buffer.from(frame.slice(l4Start, l4Start + l4HeaderBytes)).fill(0, 16, 18);
+}
+
+for (const family of FAMILIES) {
+  test(`IPv${family}: a refused SYN goes to the next backend`, async (t) => {
+    const thread = new Thread(family, ['active', 'active']);
+    thread.send(thread.frame(SYN));
+    const first = thread.backend;
+    t.equal(thread.answer(REFUSAL), 'keep');
+    t.equal(thread.answer(REFUSAL), 'keep', 'a duplicate stays hidden too');
+    const syn = thread.repeated();
+    t.ok(thread.retries.isEmpty, 'and repeats nothing');
+    t.same(tcpOf(syn), tcpOf(thread.frame(SYN)), 'the SYN keeps its numbers, flags and options');
+    t.equal(thread.send(syn), 'forwarded');
+    t.not(thread.backend, first);
+    t.equal(thread.answer(SYN_ACK), 'port alice');
+    t.same(thread.tracking.lines(), [
+      `end port-closed ${ALICE}>${first}:80 via ${VIP}`,
+      `open ${ALICE}>${thread.backend}:80 via ${VIP}`,
+    ]);
+    t.equal(thread.answer(REFUSAL), 'port alice', 'a later reset reaches the client');
+  });
+
+  test(`IPv${family}: a mid-stream segment finds its backend, even a draining one`, async (t) => {
+    for (const states of [
+      ['active', 'draining'],
+      ['draining', 'draining'],
+    ] as const) {
+      const thread = new Thread(family, states);
+      t.equal(thread.send(thread.frame(DATA)), 'forwarded');
+      t.equal(thread.answer(STRANGER), 'keep');
+      const probe = thread.repeated();
+      const keepalive = { tcpFlags: TCP_ACK, sequence: 699, acknowledgment: 900 };
+      t.same(tcpOf(probe), tcpOf(thread.frame(keepalive)));
+      thread.send(probe);
+      t.equal(thread.backend, REMOTE);
+      t.equal(thread.answer({ tcpFlags: TCP_ACK }), 'port alice');
+      thread.send(thread.frame(DATA));
+      t.equal(thread.backend, REMOTE);
+    }
+  });
+
+  test(`IPv${family}: a held SYN is forwarded when a backend arrives`, async (t) => {
+    const thread = new Thread(family, [], 5_000);
+    t.equal(thread.send(thread.frame(SYN)), 'keep');
+    const { frame, client, ...rest } = thread.held();
+    t.has(rest, { serviceId: VIP, holdMs: 5_000, isRefused: false, portId: 1 });
+    t.same(thread.tracking.lines(), [], 'the flow is not refused');
+    thread.setService(['active'], 5_000);
+    t.equal(thread.send(frame, 'try'), 'forwarded');
+    t.equal(thread.answer(REFUSAL), 'keep', 'the only backend does not listen yet');
+    t.equal(thread.send(thread.repeated()), 'keep');
+    t.has(thread.held(), { client, isRefused: true });
+    t.equal(thread.send(frame, 'try'), 'forwarded');
+    t.equal(thread.answer(SYN_ACK), 'port alice');
+    t.same(thread.events, [{ kind: 'accepted', client }]);
+  });
+}
+
+test('the client gets the reset of the last backend', async (t) => {
+  for (const [segment, reset] of [
+    [SYN, REFUSAL],
+    [DATA, STRANGER],
+  ] as const) {
+    const thread = new Thread(4, ['active', 'active']);
+    thread.send(thread.frame(segment));
+    thread.answer(reset);
+    thread.send(thread.repeated());
+    t.equal(thread.answer(reset), 'port alice');
+    t.ok(thread.retries.isEmpty);
+  }
+});
+
+test('a slow backend is tried again before the client gets a reset', async (t) => {
+  const thread = new Thread(4, ['active', 'active']);
+  thread.send(thread.frame(SYN));
+  const slow = thread.backend;
+  thread.nowMs += 1_000;
+  thread.send(thread.frame(SYN));
+  t.not(thread.backend, slow);
+  t.equal(thread.answer(REFUSAL), 'keep');
+  thread.send(thread.repeated());
+  t.equal(thread.backend, slow);
+  t.equal(thread.answer(REFUSAL), 'keep');
+  thread.send(thread.repeated());
+  t.equal(thread.answer(REFUSAL), 'port alice', 'now both have refused');
+});
+
+test('other resets cause no retry', async (t) => {
+  const cases: Record<string, readonly [Extra, ...Extra[]]> = {
+    'a reset for another SYN': [SYN, { ...REFUSAL, acknowledgment: SEQUENCE }],
+    'an abort by the backend that has the connection': [DATA, REFUSAL],
+    'a reset after the backend has answered': [DATA, { tcpFlags: TCP_ACK }, STRANGER],
+  };
+  for (const [name, [segment, ...answers]] of Object.entries(cases)) {
+    const thread = new Thread(4, ['active', 'active']);
+    thread.send(thread.frame(segment));
+    for (const answer of answers) t.equal(thread.answer(answer), 'port alice', name);
+  }
+});
+
+test('a released SYN does not duplicate its retransmission', async (t) => {
+  const thread = new Thread(4, [], 5_000);
+  thread.send(thread.frame(SYN));
+  const { frame, client } = thread.held();
+  thread.setService(['active'], 5_000);
+  t.equal(thread.send(thread.frame(SYN)), 'forwarded');
+  t.equal(thread.send(frame, 'try'), 'keep');
+  thread.answer(SYN_ACK);
+  t.same(thread.events, [{ kind: 'accepted', client }]);
+  t.equal(thread.send(frame, 'expired'), 'keep', 'and never resets the connection');
+});
+
+test('an expired SYN gets a reset and a flow record', async (t) => {
+  const thread = new Thread(4, [], 5_000);
+  thread.send(thread.frame(SYN));
+  t.equal(thread.send(thread.held().frame, 'expired'), 'reset');
+  t.same(thread.tracking.lines(), [`refused no-backend ${ALICE}>${SERVICE} via ${VIP}`]);
+  t.equal(thread.send(thread.frame(DATA)), 'reset', 'a mid-stream segment is never held');
+  t.same(thread.events, []);
+});
+
+test('a client that the rules refuse is not retried or held, and wakes nothing', async (t) => {
+  for (const states of [[], ['active', 'active']] as const) {
+    const thread = new Thread(4, states, 5_000);
+    thread.tracking.setRules(refusing(7), NOW_MS);
+    t.equal(thread.send(thread.frame(SYN)), 'reset');
+    t.equal(thread.send(thread.frame({ protocol: PROTO_UDP })), 'drop rule');
+    t.same([thread.events, thread.retries.isEmpty], [[], true]);
+  }
+});
+
+test('datagrams wake a service once per second', async (t) => {
+  const thread = new Thread(4, [], 5_000);
+  for (const laterMs of [0, 999, 1_000]) {
+    thread.nowMs = NOW_MS + laterMs;
+    t.equal(thread.send(thread.frame({ protocol: PROTO_UDP })), 'drop no-backend');
+  }
+  t.same(thread.events, Array(2).fill({ kind: 'datagram', serviceId: VIP, holdMs: 5_000 }));
+});
+
+test('a SYN flood reaches the control thread only in part, and spares other services', async (t) => {
+  const thread = new Thread(4, [], 5_000);
+  const heldOf = (vip: string, count: number): number => {
+    thread.setService([], 5_000, vip);
+    const frame = thread.frame(SYN, ALICE, `${vip}:80`);
+    for (let sent = 0; sent < count; sent++) thread.send(frame);
+    return thread.events.splice(0).length;
+  };
+  const floods = ['240.0.1.201', '240.0.1.202', '240.0.1.203'].map((vip) => heldOf(vip, 1_100));
+  t.same(floods, [1_024, 1_024, 32]);
+  t.equal(thread.send(thread.frame(SYN, ALICE, '240.0.1.201:80')), 'drop hold-limited');
+  t.equal(heldOf(VIP, 10), 10);
+  thread.nowMs += 1_000;
+  t.equal(heldOf('240.0.1.201', 100), 100);
+});
