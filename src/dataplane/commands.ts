@@ -5,9 +5,11 @@ import type { MembershipEvent, MulticastCommand } from '../multicast/multicast-c
 import type { Keypair } from '../noise/keypairs.ts';
 import type { SessionActivity } from '../noise/secure-peer.ts';
 import type { MeshService } from '../routing-mesh/service-table.ts';
+import type { Release } from '../routing-mesh/verdict.ts';
 import type { RuleChange } from '../rules/rule-table.ts';
 import type { CaptureFilter } from './capture-hooks.ts';
 import type { RecorderPlace } from './capture-memory.ts';
+import type { HoldEvent } from './held-syns.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 
 /**
@@ -142,7 +144,13 @@ export type DataPlaneCommand =
     }
   | { readonly kind: 'clearCapture'; readonly id: number }
   /** Forwards a small frame as if a switch port had sent it. Ignored if the port is unknown. */
-  | { readonly kind: 'inject'; readonly portId: number; readonly frame: Uint8Array }
+  | {
+      readonly kind: 'inject';
+      readonly portId: number;
+      readonly frame: Uint8Array;
+      /** Set if the frame is a held SYN. */
+      readonly release?: Release;
+    }
   | MulticastCommand
   | SecureCommand;
 
@@ -259,6 +267,7 @@ export type DataPlaneEvent =
   /** The TAP of a switch port is gone, for example because its network namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
   | MembershipEvent
+  | { readonly kind: 'hold'; readonly event: HoldEvent }
   | PathEvent
   | SecureEvent;
 

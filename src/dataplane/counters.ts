@@ -52,6 +52,8 @@ export const DROP_REASONS = [
   'no-members',
   'multicast-limited',
   'report-limited',
+  // Reason for dropping a SYN instead of holding it.
+  'hold-limited',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 
@@ -76,6 +78,8 @@ export const TRAFFIC_COUNTERS = [
   'tcp-resets',
   'too-big-answers',
   'taken-ports',
+  'retried-syns',
+  'connection-probes',
   'flows-evicted',
   'untracked-packets',
   'wakeups',

@@ -25,6 +25,7 @@ import { Counters, makeCounterMemory } from './counters.ts';
 import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
+import { SynHolder } from './syn-holder.ts';
 
 /**
  * Maximum number of flow table entries on a node, 128 bytes each. A full hash bucket evicts the
@@ -104,6 +105,12 @@ export class DataPlane {
   readonly flows: ConnectionReader;
   /** Called with each event about the multicast groups of a switch port. */
   onMembership: (event: MembershipEvent) => void = () => {};
+  /** Clients that wait for a backend. Only the first packet thread forwards released SYNs. */
+  readonly waiting: SynHolder = new SynHolder((commands) => {
+    this.#applied = this.#applied.then(() =>
+      this.#threads[0]?.notify({ kind: 'notice', commands }),
+    );
+  });
   readonly #entryMemory: Uint8Array | undefined;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
@@ -202,6 +209,7 @@ export class DataPlane {
     this.#hasNotices = false;
     const applied = this.#applied.then(() => this.#applyToAll(commands));
     this.#applied = applied.catch(() => {});
+    this.waiting.follow(commands);
     return applied;
   }
 
@@ -215,6 +223,7 @@ export class DataPlane {
     this.#applied = this.#applied.then(() => {
       for (const thread of this.#threads) thread.notify({ kind: 'notice', commands });
     });
+    this.waiting.follow(commands);
   }
 
   /** True once the packet threads have started forwarding traffic. */
@@ -264,6 +273,7 @@ export class DataPlane {
     if (this.#closed) return;
     this.#closed = true;
     this.flows.close();
+    this.waiting.close();
     await this.#applied;
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();
@@ -288,7 +298,16 @@ export class DataPlane {
       if (this.#started && isFirst) this.#options.onFailure(error);
     };
     const onMembership = (event: MembershipEvent): void => this.onMembership(event);
-    const events = { onMembership, onPortGone, onPath, onSecureEvent, onNoticeRefused, onFailure };
+    const onHold = this.waiting.receive.bind(this.waiting);
+    const events = {
+      onHold,
+      onMembership,
+      onPortGone,
+      onPath,
+      onSecureEvent,
+      onNoticeRefused,
+      onFailure,
+    };
     const entries = this.#entryMemory && { entriesAddress: addressOf(this.#entryMemory) };
     for (const [index, thread] of this.#threads.entries()) {
       const place = { index, count: sockets.length };

@@ -45,6 +45,7 @@ import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { type PortListener, Tables } from './tables.ts';
 import { ThreadFastPath } from './thread-fast-path.ts';
 import { ThreadMulticast } from './thread-multicast.ts';
+import { RETRY_QUEUE_BYTES, ThreadRetries } from './thread-retries.ts';
 import { ThreadTracking } from './thread-tracking.ts';
 
 /**
@@ -134,6 +135,7 @@ export class PacketLoop {
   readonly #fastPath: ThreadFastPath | undefined;
   readonly #tracking: ThreadTracking;
   readonly #multicast: ThreadMulticast;
+  readonly #retries: ThreadRetries;
   readonly #offload = new Offload();
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
@@ -217,6 +219,7 @@ export class PacketLoop {
     this.#secureControl = this.#makeSecureControl(data);
     this.#tracking = this.#makeTracking(data);
     this.#multicast = this.#makeMulticast();
+    this.#retries = this.#makeRetries();
     this.#fastPath = this.#makeFastPath(data);
     if (!data.held) this.#startServing();
   }
@@ -271,6 +274,16 @@ export class PacketLoop {
       },
       this.#place.index === 0,
     );
+  }
+
+  #makeRetries(): ThreadRetries {
+    return new ThreadRetries({
+      view: this.#arena.view,
+      queue: this.#arena.allocate(RETRY_QUEUE_BYTES),
+      decide: this.#switch,
+      counters: this.#counters,
+      post: (event) => this.#post({ kind: 'hold', event }),
+    });
   }
 
   #makeFastPath({ entriesAddress, place }: DataPlaneWorkerData): ThreadFastPath | undefined {
@@ -360,6 +373,18 @@ export class PacketLoop {
       const port = this.#tables.port(token - TOKEN_PORTS);
       if (port !== undefined) this.#servePort(port, nowMs);
     }
+    if (!this.#retries.isEmpty) this.#repeatRefused(nowMs);
+  }
+
+  /** Forwards the segments that backends have refused, as if their clients had repeated them. */
+  #repeatRefused(nowMs: number): void {
+    while (!this.#retries.isEmpty) {
+      const port = this.#tables.port(this.#retries.nextPortId);
+      const length = this.#retries.take(this.#frame);
+      writePlain(this.#arena.view, this.#frame - VNET_HEADER_BYTES);
+      if (port !== undefined) this.#forward(port, length, nowMs);
+    }
+    this.#flush();
   }
 
   #serveUnderlay(nowMs: number): void {
@@ -548,19 +573,25 @@ export class PacketLoop {
     for (const command of commands) {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
-      else if (command.kind === 'inject') this.#inject(command.portId, command.frame);
+      else if (command.kind === 'inject') this.#inject(command);
       else if (isMulticastCommand(command)) this.#multicast.apply(command, Date.now());
       else this.#tables.apply(command);
     }
   }
 
-  #inject(portId: number, frame: Uint8Array): void {
+  #inject({
+    portId,
+    frame,
+    release = 'none',
+  }: Extract<DataPlaneCommand, { kind: 'inject' }>): void {
     const port = this.#tables.port(portId);
     if (port === undefined || this.#place.index !== 0) return;
     const { view } = this.#arena;
     writePlain(view, this.#frame - VNET_HEADER_BYTES);
     new Uint8Array(view.buffer).set(frame, this.#frame);
+    this.#mesh.setRelease(release);
     this.#forward(port, frame.length, Date.now());
+    this.#mesh.setRelease('none');
     this.#flush();
   }
 

@@ -11,6 +11,7 @@ import type {
   SecureEvent,
   ThreadStatus,
 } from './commands.ts';
+import type { HoldEvent } from './held-syns.ts';
 
 const STOPPED = 'The packet thread has stopped';
 
@@ -29,6 +30,7 @@ export type DataPlaneRequestBody = DataPlaneRequest extends infer Each
 /** Callbacks for the events of a {@link PacketThread}. */
 export interface PacketThreadEvents {
   readonly onPortGone: (portId: number) => void;
+  readonly onHold: (event: HoldEvent) => void;
   readonly onPath: (event: PathEvent) => void;
   readonly onSecureEvent: (event: SecureEvent) => void;
   readonly onMembership: (event: MembershipEvent) => void;
@@ -134,6 +136,10 @@ export class PacketThread {
     }
     if (event.kind === 'membershipReport' || event.kind === 'membershipsEnded') {
       events.onMembership(event);
+      return;
+    }
+    if (event.kind === 'hold') {
+      events.onHold(event.event);
       return;
     }
     if (event.kind === 'noticeRefused') {

@@ -115,6 +115,8 @@ export class Switch {
   needsChecksum = false;
   /** Connection tracking, which can overrule a decision. */
   hook: SwitchHook | undefined = undefined;
+  /** Handler of a verdict's follow-up, which runs after the hook. See `ThreadRetries`. */
+  retries: { follow(sender: Port | undefined, nowMs: number): void } | undefined = undefined;
   /** Multicast. Without it, the switch drops all frames to a group MAC. */
   multicast: SwitchMulticast | undefined = undefined;
   readonly #deps: SwitchDeps;
@@ -184,7 +186,7 @@ export class Switch {
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
     if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);
     else this.#fromTask(port, needsChecksum, nowMs);
-    if (decision.isTracked) this.hook?.check(port, nowMs);
+    if (decision.isTracked) this.#track(port, nowMs);
     if (decision.action === 'back' && decision.answer === 'echo') writeEchoReply(view, packet);
     return decision;
   }
@@ -238,8 +240,14 @@ export class Switch {
     mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);
     if (this.verdict.kind === 'port-taken') return this.#sendBack(network);
     this.#deliver(network);
-    this.hook?.check(undefined, nowMs);
+    this.#track(undefined, nowMs);
     return decision;
+  }
+
+  #track(sender: Port | undefined, nowMs: number): void {
+    this.hook?.check(sender, nowMs);
+    if (this.verdict.followUp === 'none' || !this.decision.isTracked) return;
+    this.retries?.follow(sender, nowMs);
   }
 
   /** Finds the local receiver of a frame from a VTEP. */

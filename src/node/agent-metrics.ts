@@ -6,6 +6,7 @@ import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { addFastPathMetrics } from './diagnostics/fast-path-report.ts';
 import { addNamesMetrics } from './diagnostics/names-metrics.ts';
 import { addPairMetrics } from './flows/pair-metrics.ts';
+import { addHoldMetrics } from './hold-metrics.ts';
 import { HOST_DIFFERENCE_KINDS, type HostReconciler } from './host-network/host-reconciler.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
 import { addNodeMetrics } from './node-metrics.ts';
@@ -33,6 +34,7 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   const node = () => membership.node;
   addIdentityMetrics(metrics, membership, host);
   addNodeMetrics(metrics, node);
+  addHoldMetrics(metrics, node);
   addFastPathMetrics(metrics, node);
   addPairMetrics(metrics, () => node()?.flows.history);
   addOutlierMetrics(metrics, () => node()?.outliers.board);

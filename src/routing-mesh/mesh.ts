@@ -16,7 +16,13 @@ import {
 } from './service-table.ts';
 import { MARK_GONE } from './tcp-tracking.ts';
 import { toTicks } from './ticks.ts';
-import { HOST_SCOPE, type HostTarget, type Verdict, type VtepOrigin } from './verdict.ts';
+import {
+  HOST_SCOPE,
+  type HostTarget,
+  type Release,
+  type Verdict,
+  type VtepOrigin,
+} from './verdict.ts';
 
 /** Backend addresses of a service, by VNI. */
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
@@ -236,6 +242,11 @@ export class Mesh {
    */
   changePort(): boolean {
     return this.#path.changePort();
+  }
+
+  /** Marks the following packets as held SYNs that the control thread has released. */
+  setRelease(release: Release): void {
+    this.#path.release = release;
   }
 
   /** Flow key, before NAT, of the packet that the mesh handled last. */
