@@ -1,5 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { IpamConfig } from '../../core/docker-api.ts';
+import { MULTICAST_OPTION, multicastOf } from '../../core/network-options.ts';
 import { DENY_BY_DEFAULT_OPTION, denyByDefaultOf } from '../../core/traffic-rules.ts';
 import { type HostRoute, POOL_SUBNET_PREFIX_IPV6 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
@@ -65,6 +66,7 @@ export function createNetwork(
   const name = spec.Name;
   refuseKinds(draft, spec);
   admitDefault(draft, spec);
+  admitMulticast(draft, spec);
   if (PREDEFINED_NAMES.includes(name)) {
     throw new ManagerError(
       { code: 'FORBIDDEN' },
@@ -111,6 +113,17 @@ export function setDenyByDefault(
   const spec = { ...network.spec, Options };
   admitDefault(draft, spec);
   draft.save('networks', { ...network, spec, updatedAtMs: nowMs });
+}
+
+function admitMulticast(view: StateView, { Name, Options, Ingress }: NetworkCreate): void {
+  if (multicastOf(Options) === undefined) return;
+  if (Ingress === true) {
+    throw invalid(
+      `Cannot use ${MULTICAST_OPTION}=true on the ingress network: expected an ordinary network`,
+      'Options',
+    );
+  }
+  requireFeature(view.all('nodes'), 'multicast', `enable multicast on network ${Name}`);
 }
 
 function admitDefault(view: StateView, { Name, Options }: NetworkCreate): void {
