@@ -37,7 +37,7 @@ function mayDependOnNode({ spec: { TaskTemplate }, ports }: ServiceRecord): bool
 }
 
 /** Finds a named volume on the node's own disk. With options, the driver `local` can mount NFS. */
-function localVolumeOf({ spec }: ServiceRecord): Mount | undefined {
+export function localVolumeOf({ spec }: ServiceRecord): Mount | undefined {
   return spec.TaskTemplate.ContainerSpec.Mounts?.find(({ Type, Source, VolumeOptions }) => {
     const { Name, Options = {} } = VolumeOptions?.DriverConfig ?? {};
     const isRemote = /^(?:nfs|cifs|smb|ceph|glusterfs)/.test(Options.type ?? '');

@@ -16,6 +16,8 @@ import { MoveTargets } from './move-targets.ts';
 
 /** Delay for batching changes of the cluster state, and interval between checks of a move. */
 const STEP_MS = 1_000;
+/** Factor between the duration of a step and the pause after it, for large clusters. */
+const REST_FACTOR = 20;
 /** Timeout for the new task of a move to serve, which includes the pull of its image. */
 const START_TIMEOUT_MS = 5 * 60_000;
 
@@ -41,6 +43,7 @@ export class Rebalancer {
   /** Services whose tasks may move, by ID. BOUNDED by the number of services. */
   #services: ReadonlyMap<string, ServiceRecord> = new Map();
   #dueAtMs = Number.POSITIVE_INFINITY;
+  #restUntilMs = Number.NEGATIVE_INFINITY;
   #cancel: CancelSchedule | undefined;
   #endSubscription: (() => void) | undefined;
 
@@ -106,7 +109,8 @@ export class Rebalancer {
     }
   }
 
-  #wakeAt(atMs: number): void {
+  #wakeAt(wantedAtMs: number): void {
+    const atMs = Math.max(wantedAtMs, this.#restUntilMs);
     if (this.#endSubscription === undefined || atMs >= this.#dueAtMs) return;
     const { schedule, writer, clock, log } = this.#deps;
     this.#cancel?.();
@@ -114,7 +118,12 @@ export class Rebalancer {
     this.#cancel = schedule(atMs, () => {
       this.#dueAtMs = Number.POSITIVE_INFINITY;
       writer
-        .write((draft) => this.#step(draft))
+        .write((draft) => {
+          const startMs = clock.nowMs();
+          const nextAtMs = this.#step(draft);
+          this.#restUntilMs = startMs + REST_FACTOR * (clock.nowMs() - startMs);
+          return nextAtMs;
+        })
         .then(
           (nextAtMs) => this.#wakeAt(nextAtMs),
           (error: unknown) => {

@@ -29,6 +29,8 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
 
 /** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
+/** Time that clients get at least to finish when autoscaling or rebalancing stops their task. */
+const UNASKED_DRAIN_MS = 30_000;
 /**
  * Number of status requests to send to the packet threads in sequence while draining a task. After
  * that many responses, each thread has polled all its packet sources.
@@ -125,7 +127,7 @@ export class TaskFlows {
   /**
    * Drains a task that is about to stop. After new flows cease, waits up to half the task's grace
    * period for clients to finish. A program that exits on its stop signal would otherwise break
-   * their connections.
+   * their connections. Autoscaling and rebalancing wait longer, and on unpublished ports too.
    */
   async end(task: TaskAssignment): Promise<void> {
     const { log, dataPlane, signal, processDirectory } = this.#deps;
@@ -136,10 +138,13 @@ export class TaskFlows {
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
     if (directory === undefined) return;
+    const isUnasked = this.#stopsUnasked(task);
+    // A task without attachments may share the host's sockets.
+    const listening = isUnasked && task.attachments.length > 0 && (await listeningOf(directory));
     const left = await waitUntilUnused(directory, {
-      ports: [...this.#publishedTargets(task), ...(await this.#otherPorts(task, directory))],
+      ports: [...this.#publishedTargets(task), ...(listening || [])],
       quietMs: IN_FLIGHT_MS,
-      boundMs: Math.max(IN_FLIGHT_MS, task.stopGraceMs / 2),
+      boundMs: Math.max(isUnasked ? UNASKED_DRAIN_MS : IN_FLIGHT_MS, task.stopGraceMs / 2),
       signal,
     });
     if (left > 0)
@@ -154,20 +159,12 @@ export class TaskFlows {
     return hostPorts.length > 0 || this.#deps.known.service(serviceId) !== undefined;
   }
 
-  /**
-   * Returns all listening TCP ports of a task that autoscaling or rebalancing may stop. No user has
-   * chosen the time of such a stop, so clients on overlay networks may finish too.
-   */
-  async #otherPorts(
-    { id, serviceId, attachments }: TaskAssignment,
-    directory: string,
-  ): Promise<Iterable<number>> {
+  /** Checks whether autoscaling or rebalancing stops a task, so that no user waits for the stop. */
+  #stopsUnasked({ id, serviceId }: TaskAssignment): boolean {
     const { known } = this.#deps;
-    const isAutomatic =
-      known.service(serviceId)?.isAutoscaled || known.task(id)?.move === 'leaving';
-    // A task without attachments may share the host's sockets.
-    if (!isAutomatic || attachments.length === 0) return [];
-    return (await listeningOf(directory)) ?? [];
+    const { move, desiredState } = known.task(id) ?? {};
+    const isSurplus = desiredState === 'remove' && known.service(serviceId)?.isAutoscaled === true;
+    return isSurplus || move === 'leaving';
   }
 
   /** Returns the TCP target ports of a task's ingress-mode and host-mode published ports. */
