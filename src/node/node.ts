@@ -29,6 +29,7 @@ import { Flows } from './flows/flows.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
+import { LoadReporter } from './load/load-reporter.ts';
 import { Names } from './names/names.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { Outliers } from './outliers/outliers.ts';
@@ -103,6 +104,7 @@ export class Node {
   readonly #unwatchPorts: () => Promise<void>;
   readonly #tasks: NodeTasks;
   readonly #session: SessionClient;
+  readonly #load: LoadReporter;
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #nextPortId = 1;
@@ -188,6 +190,7 @@ export class Node {
     this.flows = this.#makeFlows();
     this.diagnostics = this.#createDiagnostics();
     this.recorder = this.#makeRecorder();
+    this.#load = this.#makeLoadReporter();
     this.doctor = new Doctor({ ...deps, node: this }, options);
   }
 
@@ -603,6 +606,20 @@ export class Node {
     return [...(ofEngine ?? []), ...attached];
   }
 
+  #makeLoadReporter(): LoadReporter {
+    return new LoadReporter({
+      clock: this.#deps.clock,
+      log: this.#deps.log,
+      view: this.peers.view,
+      known: this.#cache,
+      waiting: this.dataPlane.waiting,
+      results: this.outliers,
+      flowTable: () => this.diagnostics.flowTable(),
+      send: (report) => this.#session.reportLoad(report),
+      signal: this.#stopped.signal,
+    });
+  }
+
   #makeRecorder(): Recorder {
     return new Recorder(
       {
@@ -829,6 +846,7 @@ export class Node {
     this.#networkLookups.networksChanged();
     this.dockerIntegration?.assignmentsChanged();
     this.attachments.assignmentsChanged();
+    this.#load.assignmentsChanged();
   }
 
   /**
