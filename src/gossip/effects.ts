@@ -56,6 +56,8 @@ export type GossipEvent =
    * have applied the changes.
    */
   | { readonly kind: 'settled'; readonly id: number; readonly missing: readonly string[] }
+  /** Payload that a peer has sent with `Gossip.sendDirect`. */
+  | { readonly kind: 'direct'; readonly from: PeerAddress; readonly payload: Uint8Array }
   | { readonly kind: 'leaveFinished' };
 
 /**

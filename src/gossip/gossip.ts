@@ -32,6 +32,8 @@ import { type KeyUse, Wire } from './wire.ts';
  * message with 512 bytes of metadata.
  */
 const ROOM_BYTES_MIN = 900;
+/** First byte of a user message from {@link Gossip.sendDirect}. See also {@link ENDPOINT_MAGIC}. */
+const DIRECT_MAGIC = 0x58;
 
 /**
  * Gossip state machine of one node: SWIM membership plus the endpoint table, without I/O. Each
@@ -220,6 +222,22 @@ export class Gossip {
     this.wire.setKeys(keys, options);
   }
 
+  /** Sends a small payload to one peer's agent, in one packet with the cluster's label and key. */
+  sendDirect(to: PeerAddress, payload: Uint8Array): Effect[] {
+    const message = encodeMessage({
+      kind: 'user',
+      payload: Uint8Array.of(DIRECT_MAGIC, ...payload),
+    });
+    this.#swim.sender.sendUser(to, [message]);
+    return this.#outbox.drain();
+  }
+
+  /** Returns the address of a member in any state. */
+  addressOf(name: string): PeerAddress | undefined {
+    const member = this.#swim.find(name);
+    return member && { address: member.address, port: member.port };
+  }
+
   /** Handles one received gossip UDP packet. Malformed messages are counted and get no response. */
   packet(bytes: Uint8Array, from: PeerAddress, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
@@ -387,7 +405,9 @@ export class Gossip {
 
   #receiveUser(payload: Uint8Array, from: PeerAddress, now: number): void {
     if (payload[0] === ENDPOINT_MAGIC) this.#sync.receive(payload, from, now);
-    else this.#serf.receive(payload, now);
+    else if (payload[0] === DIRECT_MAGIC) {
+      this.#outbox.event({ kind: 'direct', from, payload: payload.subarray(1) });
+    } else this.#serf.receive(payload, now);
   }
 
   /**

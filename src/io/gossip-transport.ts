@@ -242,6 +242,11 @@ export class GossipTransport {
     ]);
   }
 
+  /** See {@link Gossip.sendDirect}. */
+  sendDirect(to: PeerAddress, payload: Uint8Array): void {
+    this.#perform(this.#gossip.sendDirect(to, payload));
+  }
+
   /** Returns the counters of dropped gossip messages and socket failures, by reason. */
   counters(): Record<string, number> {
     return { ...this.#gossip.counters(), ...Object.fromEntries(this.#counters) };
