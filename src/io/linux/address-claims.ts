@@ -42,20 +42,13 @@ export async function findClaimants(
   const link = await getLink(device.name);
   if (first === undefined || link?.isEthernet !== true) return new Map();
   const unused = parseIp(UNUSED[isIpv6(first) ? 6 : 4]);
-  const mac = Buffer.from(device.mac.replaceAll(':', ''), 'hex');
   const asked = [...addresses, unused].map((address) => ({
     address,
-    probe: isIpv6(address) ? solicitation(mac, address) : arpProbe(mac, address),
+    probe: addressProbe(device.mac, address),
     macs: new Set<string>(),
   }));
-  const fd = check(
-    socket(AF_PACKET, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, 0),
-    'socket',
-    'probe',
-  );
+  const fd = openPacketSocket(link.index, isIpv6(first));
   try {
-    const name = linkAddress(link.index, isIpv6(first) ? ETH_P_IPV6 : ETH_P_ARP);
-    check(bind(fd, name, name.length), 'bind', `probe on ${device.name}`);
     for (let round = 0; round < ROUNDS; round += 1) {
       for (const { probe } of asked) writeBuffer(fd, probe, probe.length);
       await delay(PAUSE_MS);
@@ -68,6 +61,30 @@ export async function findClaimants(
   }
   const isHost = (mac: string): boolean => asked.at(-1)?.macs.has(mac) !== true;
   return new Map(asked.map(({ address, macs }) => [address, [...macs].filter(isHost).sort()]));
+}
+
+/**
+ * Opens a packet socket for the ARP frames or the IPv6 frames of an interface.
+ *
+ * @throws {SyscallError} without CAP_NET_RAW
+ */
+export function openPacketSocket(ifindex: number, isForIpv6: boolean): number {
+  const what = 'open a packet socket';
+  const fd = check(socket(AF_PACKET, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), 'socket', what);
+  try {
+    const name = linkAddress(ifindex, isForIpv6 ? ETH_P_IPV6 : ETH_P_ARP);
+    check(bind(fd, name, name.length), 'bind', what);
+    return fd;
+  } catch (error) {
+    close(fd);
+    throw error;
+  }
+}
+
+/** Builds a frame that asks whether a host has `address`. `mac` is the sender's MAC as text. */
+export function addressProbe(mac: string, address: Ip): Buffer {
+  const bytes = Buffer.from(mac.replaceAll(':', ''), 'hex');
+  return isIpv6(address) ? solicitation(bytes, address) : arpProbe(bytes, address);
 }
 
 /** Builds a `struct sockaddr_ll`. */

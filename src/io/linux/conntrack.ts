@@ -1,22 +1,31 @@
-import type { Ip } from '../../core/ip.ts';
+import { setImmediate as endOfTurn } from 'node:timers/promises';
+import { type Ip, isIpv6 } from '../../core/ip.ts';
 import {
   attribute,
   attribute32,
   attributesOf,
+  ignoring,
   ipIn,
   NETLINK_NETFILTER,
   type NetlinkMessage,
+  type NetlinkSocket,
   nested,
   withNetlink,
 } from './netlink.ts';
 
 // Constants from linux/netfilter/nfnetlink.h and nfnetlink_conntrack.h.
 const NFNL_SUBSYS_CTNETLINK = 1 << 8;
+const IPCTNL_MSG_CT_NEW = 0;
 const IPCTNL_MSG_CT_GET = 1;
 const IPCTNL_MSG_CT_DELETE = 2;
 const NFGENMSG_BYTES = 4;
 const CTA_TUPLE_ORIG = 1;
 const CTA_TUPLE_REPLY = 2;
+const CTA_PROTOINFO = 4;
+const CTA_PROTOINFO_TCP = 1;
+const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
+const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
+const IP_CT_TCP_FLAG_BE_LIBERAL = 8;
 const CTA_ID = 12;
 const CTA_ZONE = 18;
 const CTA_FILTER = 25;
@@ -34,8 +43,11 @@ const CTA_PROTO_SRC_PORT = 2;
 const CTA_PROTO_DST_PORT = 3;
 const AF_INET = 2;
 const AF_INET6 = 10;
+const IPPROTO_TCP = 6;
 const IPPROTO_UDP = 17;
 const NOTHING = new Uint8Array();
+/** Maximum number of conntrack entries to examine before other work gets a turn. */
+const ENTRIES_PER_TURN = 512;
 
 /** Conntrack tuple: the addresses and ports of one direction of a flow. */
 export interface FlowEnds {
@@ -71,13 +83,7 @@ export async function forgetUdpFlows(
   return await withNetlink(NETLINK_NETFILTER, async (socket) => {
     let removed = 0;
     for (const family of [AF_INET, AF_INET6]) {
-      const entries = await socket.ask({
-        what: 'list tracked connections',
-        type: NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_GET,
-        isDump: true,
-        body: [header(family), ...udpOnly()],
-      });
-      for (const entry of entries) {
+      for (const entry of await listFlows(socket, family, IPPROTO_UDP)) {
         const flow = parseUdpFlow(entry.body, ports);
         if (flow === undefined || !isStale(flow)) continue;
         const body = [header(family), ...identityOf(entry)];
@@ -94,6 +100,47 @@ export async function forgetUdpFlows(
 }
 
 /**
+ * Makes conntrack accept any sequence number in the existing TCP connections to `destinations`.
+ * Conntrack does the same for a connection that it picks up mid-stream.
+ *
+ * @throws {SyscallError} if the kernel refuses to list entries
+ */
+export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<void> {
+  const valueAndMask = Uint8Array.of(IP_CT_TCP_FLAG_BE_LIBERAL, IP_CT_TCP_FLAG_BE_LIBERAL);
+  const flags = [CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, CTA_PROTOINFO_TCP_FLAGS_REPLY].map((type) =>
+    attribute(type, valueAndMask),
+  );
+  const change = nested(CTA_PROTOINFO, [nested(CTA_PROTOINFO_TCP, flags)]);
+  const families = new Set([...destinations].map((ip) => (isIpv6(ip) ? AF_INET6 : AF_INET)));
+  await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    for (const family of families) {
+      for (const [index, entry] of (await listFlows(socket, family, IPPROTO_TCP)).entries()) {
+        if (index % ENTRIES_PER_TURN === ENTRIES_PER_TURN - 1) await endOfTurn();
+        const tuple = attributesOf(entry.body, NFGENMSG_BYTES).get(CTA_TUPLE_ORIG);
+        const ends = endsOf(tuple, IPPROTO_TCP);
+        if (ends === undefined || !destinations.has(ends.destination)) continue;
+        const body = [header(family), ...identityOf(entry), change];
+        const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_NEW;
+        await socket.ask({ what: 'change a connection', type, body }).catch(ignoring('ENOENT'));
+      }
+    }
+  });
+}
+
+function listFlows(
+  socket: NetlinkSocket,
+  family: number,
+  protocol: number,
+): Promise<readonly NetlinkMessage[]> {
+  return socket.ask({
+    what: 'list tracked connections',
+    type: NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_GET,
+    isDump: true,
+    body: [header(family), ...protocolFilter(protocol)],
+  });
+}
+
+/**
  * Parses a conntrack entry. Returns undefined if the flow is not UDP, or its destination port is
  * outside the optional `ports`.
  */
@@ -102,20 +149,18 @@ export function parseUdpFlow(
   ports?: ReadonlySet<number>,
 ): TrackedFlow | undefined {
   const attributes = attributesOf(body, NFGENMSG_BYTES);
-  const original = endsOf(attributes.get(CTA_TUPLE_ORIG), ports);
+  const original = endsOf(attributes.get(CTA_TUPLE_ORIG), IPPROTO_UDP, ports);
   if (original === undefined) return undefined;
-  const reply = endsOf(attributes.get(CTA_TUPLE_REPLY));
+  const reply = endsOf(attributes.get(CTA_TUPLE_REPLY), IPPROTO_UDP);
   return reply === undefined ? undefined : { original, reply };
 }
 
 /**
- * Builds a conntrack dump filter that selects UDP entries. Kernels before Linux 5.8 ignore the
+ * Builds a conntrack dump filter that selects one protocol. Kernels before Linux 5.8 ignore the
  * filter.
  */
-function udpOnly(): readonly Uint8Array[] {
-  const protocol = nested(CTA_TUPLE_PROTO, [
-    attribute(CTA_PROTO_NUM, new Uint8Array([IPPROTO_UDP])),
-  ]);
+function protocolFilter(number: number): readonly Uint8Array[] {
+  const protocol = nested(CTA_TUPLE_PROTO, [attribute(CTA_PROTO_NUM, Uint8Array.of(number))]);
   const flags = [
     attribute32(CTA_FILTER_ORIG_FLAGS, CTA_FILTER_PROTO_NUM),
     attribute32(CTA_FILTER_REPLY_FLAGS, 0),
@@ -144,13 +189,17 @@ function header(family: number): Uint8Array {
 }
 
 /**
- * Parses the conntrack tuple of a UDP flow. Returns undefined for a destination port outside
+ * Parses the conntrack tuple of a flow. Returns undefined for another protocol, or a destination port outside
  * `ports`, before parsing the addresses.
  */
-function endsOf(tuple: Uint8Array | undefined, ports?: ReadonlySet<number>): FlowEnds | undefined {
+function endsOf(
+  tuple: Uint8Array | undefined,
+  number: number,
+  ports?: ReadonlySet<number>,
+): FlowEnds | undefined {
   const parts = attributesOf(tuple ?? NOTHING);
   const protocol = attributesOf(parts.get(CTA_TUPLE_PROTO) ?? NOTHING);
-  if (protocol.get(CTA_PROTO_NUM)?.[0] !== IPPROTO_UDP) return undefined;
+  if (protocol.get(CTA_PROTO_NUM)?.[0] !== number) return undefined;
   const sourcePort = portIn(protocol.get(CTA_PROTO_SRC_PORT));
   const destinationPort = portIn(protocol.get(CTA_PROTO_DST_PORT));
   if (sourcePort === undefined || destinationPort === undefined) return undefined;

@@ -1,16 +1,14 @@
 import { type Ip, isIpv6 } from '../../core/ip.ts';
-import { addressOf, check, close, setsockopt } from './ffi.ts';
-import { openUdp, SOL_SOCKET, sharePort, udpPort } from './udp-socket.ts';
+import { check, close } from './ffi.ts';
+import { attachFilter } from './socket-filter.ts';
+import { openUdp, sharePort, udpPort } from './udp-socket.ts';
 
 // Constant from asm-generic/socket.h.
 const SO_ATTACH_REUSEPORT_CBPF = 51;
-// Classic BPF opcodes, and the 64-bit sizes of `struct sock_filter` and `struct sock_fprog`
-// (linux/filter.h).
+// Classic BPF opcodes (linux/filter.h).
 const BPF_LOAD_HALF_ABSOLUTE = 0x28;
 const BPF_MODULO = 0x94;
 const BPF_RETURN_ACCUMULATOR = 0x16;
-const SOCK_FILTER_BYTES = 8;
-const SOCK_FPROG_BYTES = 16;
 /** Base offset for BPF loads relative to the network header. */
 const SKF_NET_OFF = -0x10_0000;
 /** Offset of the UDP source port from the start of an IPv4 or IPv6 header without options. */
@@ -85,17 +83,6 @@ function spread(fd: number, sourcePortAt: number, count: number): void {
     [BPF_MODULO, count],
     [BPF_RETURN_ACCUMULATOR, 0],
   ] as const;
-  // `sock_fprog` and the BPF instructions share one buffer, so neither can be garbage-collected
-  // during the system call.
-  const bytes = new Uint8Array(SOCK_FPROG_BYTES + program.length * SOCK_FILTER_BYTES);
-  const view = new DataView(bytes.buffer);
-  view.setUint16(0, program.length, true);
-  view.setBigUint64(8, BigInt(addressOf(bytes) + SOCK_FPROG_BYTES), true);
-  for (const [index, [operation, operand]] of program.entries()) {
-    const at = SOCK_FPROG_BYTES + index * SOCK_FILTER_BYTES;
-    view.setUint16(at, operation, true);
-    view.setInt32(at + 4, operand, true);
-  }
-  const result = setsockopt(fd, SOL_SOCKET, SO_ATTACH_REUSEPORT_CBPF, bytes, SOCK_FPROG_BYTES);
+  const result = attachFilter(fd, SO_ATTACH_REUSEPORT_CBPF, program);
   check(result, 'setsockopt', 'spread a UDP port over several threads');
 }

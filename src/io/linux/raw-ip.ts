@@ -1,0 +1,29 @@
+import { type Ip, isIpv6 } from '../../core/ip.ts';
+import { check, close, sendto, socket } from './ffi.ts';
+import { AF_INET, AF_INET6, SOCK_CLOEXEC, SOCK_NONBLOCK, socketAddress } from './udp-socket.ts';
+
+// Constants from sys/socket.h and netinet/in.h.
+const SOCK_RAW = 3;
+const IPPROTO_RAW = 255;
+
+/**
+ * Sends complete IP packets with any source address, through the host's routes (raw(7)). A packet
+ * that the kernel refuses is lost.
+ *
+ * @throws {SyscallError} without CAP_NET_RAW
+ */
+export function sendIpPackets(
+  packets: readonly { readonly to: Ip; readonly packet: Uint8Array }[],
+): void {
+  for (const [family, group] of Map.groupBy(packets, ({ to }) =>
+    isIpv6(to) ? AF_INET6 : AF_INET,
+  )) {
+    const type = SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC;
+    const fd = check(socket(family, type, IPPROTO_RAW), 'socket', 'send raw IP packets');
+    for (const { to, packet } of group) {
+      const address = socketAddress(to, 0);
+      sendto(fd, packet, packet.length, 0, address, address.length);
+    }
+    close(fd);
+  }
+}
