@@ -106,6 +106,7 @@ export function controlStatus(
       closedPorts: closedPorts.get(taskId),
     })),
     labelled: [...(node.dockerIntegration?.labelled ?? []), ...node.attachments.members.status],
+    floatingAddresses: node.addresses.status(),
     portConflicts: node.publishedPorts.conflicts,
     networkConflicts: node.publishedPorts.networkConflicts,
     names: node.names === undefined ? undefined : namesAddresses(node.names),

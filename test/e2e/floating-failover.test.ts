@@ -1,0 +1,82 @@
+import { type Test, test } from 'tap';
+import { eventually, startCluster } from '../support/cluster.ts';
+import {
+  Download,
+  floatingAddresses,
+  holderAmong,
+  macOf,
+  ownersOf,
+  taskAt,
+} from '../support/floating-lab.ts';
+import { canMakeLab, Lab } from '../support/lab.ts';
+import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, TestClient } from '../support/services.ts';
+
+const IPERF_PORT = 5201;
+
+test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const { manager, agents } = await startCluster(lab, 3);
+  const workers = agents.slice(1);
+  const outside = lab.addHost('client');
+  const [shared] = floatingAddresses(outside, 100);
+  const [ofMail, ofMail6] = floatingAddresses(outside, 101);
+  const create = (name: string, ...rest: readonly string[]) =>
+    manager.weft(
+      ...['service', 'create', '--detach', '--runtime', 'process', '--name', name],
+      ...['--constraint', 'node.role==manager', '--network', 'front', ...rest],
+    );
+  const onWorkers = ['--constraint', 'node.role==worker'];
+  await manager.weft('network', 'create', '--ipv6', 'front');
+  await manager.weft('address', 'add', shared, ...onWorkers);
+  await manager.weft('address', 'pool', 'add', 'edge6', `${ofMail6}/128`, ...onWorkers);
+  await create('web', '-p', `443:${HTTP_PORT}`, '-p', `7:${ECHO_PORT}`, ...SERVER_COMMAND);
+  await create('mail', '--address', `${ofMail},edge6`, '-p', `443:${HTTP_PORT}`, ...SERVER_COMMAND);
+  await create('iperf', '-p', `${IPERF_PORT}:${IPERF_PORT}`, 'iperf3', '--server');
+  const client = await TestClient.start(lab, outside);
+
+  await t.test('two services answer on port 443 at their addresses', async (t) => {
+    t.match(await taskAt(client, shared, 443), /^web\./);
+    t.match(await taskAt(client, ofMail, 443), /^mail\./);
+    t.match(await taskAt(client, ofMail6, 443), /^mail\./);
+    t.match(await taskAt(client, manager.host.address, 443), /^web\./);
+    const { stdout } = await lab.exec(manager.host, ['curl', '-sS', `http://${ofMail}:443/`]);
+    t.match(stdout, /"task":"mail\./);
+  });
+
+  await t.test("an address answers pings, and hides the host's own listeners", async (t) => {
+    for (const address of [shared, ofMail6]) await lab.exec(outside, ['ping', '-c', '1', address]);
+    const [gossip] = await client.get([`http://${shared}:7946/`], 1);
+    t.match(gossip?.error ?? '', /ECONNREFUSED/);
+  });
+
+  const holder = await holderAmong(workers, shared);
+  const hasOneOwner = async (t: Test, address: string, among: typeof agents): Promise<void> => {
+    const [owners, mac] = await eventually(`${address} has an owner`, async () => {
+      const { host } = await holderAmong(among, address);
+      const found = await ownersOf(lab, outside, address);
+      return found.length === 0 ? undefined : [found, await macOf(lab, host)];
+    });
+    t.strictSame(owners, [mac]);
+  };
+
+  await t.test('arping and ndisc6 see one owner', async (t) => {
+    await Promise.all([shared, ofMail6].map((address) => hasOneOwner(t, address, workers)));
+    await manager.shows(new RegExp(`${shared} .* ${holder.host.name}`), 'address', 'ls');
+  });
+
+  await t.test('connections survive the failure of the holder', async (t) => {
+    await manager.shows(/Running/, 'service', 'ps', 'iperf');
+    const download = new Download(lab, outside, shared, IPERF_PORT);
+    await client.open('idle', shared, 7);
+    await download.flows();
+    lab.setLink(holder.host, false);
+    await holder.kill();
+    await download.flows();
+    t.match((await client.say('idle', 'still here')) ?? '', /^web\..* still here$/);
+    lab.setLink(holder.host, true);
+    const survivors = workers.filter((agent) => agent !== holder);
+    await Promise.all([shared, ofMail6].map((address) => hasOneOwner(t, address, survivors)));
+    t.match(await taskAt(client, ofMail6, 443), /^mail\./);
+  });
+});
