@@ -13,6 +13,8 @@ const PROGRAMS = {
   nsenter: { package: 'util-linux', for: 'weft itself' },
   ping: { package: 'iputils-ping', for: 'tests and bench' },
   iperf3: { package: 'iperf3', for: 'tests, demo and bench' },
+  arping: { package: 'iputils-arping', for: 'tests' },
+  ndisc6: { package: 'ndisc6', for: 'tests' },
   curl: { package: 'curl', for: 'tests' },
   git: { package: 'git', for: 'tests' },
   ethtool: { package: 'ethtool', for: 'tests' },
@@ -50,6 +52,7 @@ const PROGRAMS = {
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */
 export const BENCH_PROGRAMS = {
   haproxy: { package: 'haproxy', for: 'bench' },
+  keepalived: { package: 'keepalived', for: 'bench' },
   nginx: { package: 'nginx-light', for: 'bench' },
   wrk: { package: 'wrk', for: 'bench' },
   wg: { package: 'wireguard-tools', for: 'bench' },

@@ -44,7 +44,7 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
   cli: 'cni common output spec service stack cluster host diagnose',
   dashboard: 'data widgets map panels pages',
   manager: 'protocol spec http state objects orchestration scaling session events api',
-  node: 'common files session tables names host-network tasks load containers cni outliers flows diagnostics doctor recorder manager dashboard',
+  node: 'common files session tables names host-network addresses tasks load containers cni outliers flows diagnostics doctor recorder manager dashboard',
 };
 
 /** Pairs of layers that share types, such as the session protocol, but no code. */

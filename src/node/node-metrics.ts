@@ -1,6 +1,7 @@
 import { formatIp } from '../core/ip.ts';
 import type { TrafficCounter } from '../dataplane/counters.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
+import { addAddressMetrics } from './addresses/address-metrics.ts';
 import type { PeerReport } from './diagnostics/peer-report.ts';
 import { addMulticastMetrics } from './multicast-metrics.ts';
 import type { Node } from './node.ts';
@@ -20,6 +21,7 @@ export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): 
   addApplyMetrics(metrics, node);
   addEncryptionMetrics(metrics, node);
   addPathMetrics(metrics, node);
+  addAddressMetrics(metrics, () => node()?.addresses);
   addMulticastMetrics(metrics, node);
   metrics.add({
     name: 'weft_tasks',

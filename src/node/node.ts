@@ -16,6 +16,7 @@ import {
 import type { AssignmentSet, DiscoveredContainer } from '../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../runtime/task-runtime.ts';
+import { NodeAddresses } from './addresses/node-addresses.ts';
 import { CniAttachments } from './cni/cni-attachments.ts';
 import { NewestOnly } from './common/newest-only.ts';
 import { DockerIntegration } from './containers/docker-integration.ts';
@@ -70,6 +71,8 @@ export class Node {
   readonly names: Names | undefined;
   /** Component that makes the services' published ports reachable on this host. */
   readonly publishedPorts: PortPublisher;
+  /** This node's part in the floating addresses. */
+  readonly addresses: NodeAddresses;
   /** Integration with this host's Docker Engine. Undefined if the agent uses no engine. */
   readonly dockerIntegration: DockerIntegration | undefined;
   /** Containers that the CNI plugin has attached to networks. */
@@ -151,6 +154,7 @@ export class Node {
     this.multicast = this.#makeMulticast();
     this.names = this.#makeNames();
     this.publishedPorts = this.#makePublishedPorts();
+    this.addresses = this.#makeAddresses();
     const slowStart = new SlowStart({
       announce: (key, value) => this.peers.announce(key, value),
       durationMsOf: (id) => known.service(id)?.balancing?.slowStartMs,
@@ -341,6 +345,7 @@ export class Node {
 
   /** Stops all tasks and removes this host from the cluster's data plane. */
   async leave(): Promise<void> {
+    await this.addresses.close();
     await this.#session.close();
     await this.#removeTasks();
     await this.attachments.removeAll();
@@ -379,6 +384,7 @@ export class Node {
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#stopped.abort();
+    await this.addresses.close();
     await this.attachments.close();
     await this.#session.close();
     await this.#work;
@@ -416,6 +422,8 @@ export class Node {
         onMember: (change, member) => this.journal.memberChanged(change, member),
         onSide: (nodeId, announced) => recoveries.receiveAnnouncement(nodeId, announced),
         onQuery: (socket) => this.queries.accept(socket),
+        onAddresses: (nodeId, offer) => this.addresses.offerChanged(nodeId, offer),
+        onDirect: (payload, from) => this.addresses.receive(payload, from),
         onChanged: () => this.#viewChanged(),
         onMoved: () => this.#session.managersMoved(),
         applied: () => this.#applied(),
@@ -471,6 +479,22 @@ export class Node {
         ...(names?.stub && { stub: names.stub }),
         rulesetFile: `${runDir}/published-ports.nft`,
       },
+    );
+  }
+
+  #makeAddresses(): NodeAddresses {
+    const { identity, runDir } = this.#options;
+    return new NodeAddresses(
+      {
+        ...this.#deps,
+        peers: this.peers,
+        queries: this.queries,
+        known: this.#cache,
+        signal: this.#stopped.signal,
+        forwarded: () => this.publishedPorts.floating,
+        failed: (error, what) => this.#failed(error, what),
+      },
+      { nodeId: identity.nodeId, flowFile: flowFileIn(runDir) },
     );
   }
 
@@ -735,6 +759,7 @@ export class Node {
     if (cached !== undefined) await this.publishedPorts.publish(cached);
     await this.#gossip.start();
     this.peers.join(cached?.gossipSeeds ?? []);
+    if (cached !== undefined) this.addresses.assign(cached);
     this.dockerIntegration?.start();
     this.attachments.start();
     if (!this.fastPath.report.isActive) return;
@@ -776,6 +801,7 @@ export class Node {
   #connected(manager: string | undefined): void {
     this.#manager = manager;
     this.journal.sessionChanged(manager !== undefined);
+    this.addresses.recount();
     if (manager === undefined) return;
     this.#deps.log.info({ manager }, 'connected to a manager');
     void this.#leases.tend();
@@ -824,6 +850,7 @@ export class Node {
     await this.#cache.write(assignments);
     await this.#tasks.assign(assignments.tasks, contents);
     await this.publishedPorts.publish(assignments);
+    this.addresses.assign(assignments);
   }
 
   async #defineNames(assignments: AssignmentSet | undefined): Promise<void> {

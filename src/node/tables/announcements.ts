@@ -14,6 +14,8 @@ import type { Json } from '../../core/store.ts';
 
 /** Key under which a node announces its VTEP in the gossiped endpoint table. */
 export const VTEP_KEY = 'vtep';
+/** Key under which a node announces the floating addresses that it holds or could hold. */
+export const ADDRESSES_KEY = 'addresses';
 
 /** A node's VXLAN tunnel endpoint. */
 export interface VtepRecord {

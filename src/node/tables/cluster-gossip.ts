@@ -21,6 +21,7 @@ import type { NodeDescription } from '../../manager/protocol/session-protocol.ts
 import type { Identity } from '../files/identity.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
 import {
+  ADDRESSES_KEY,
   type EndpointRecord,
   endpointText,
   VTEP_KEY,
@@ -53,6 +54,10 @@ export interface ClusterGossipDeps {
    * the announcement.
    */
   readonly onSide: (nodeId: string, announced: Json | undefined) => void;
+  /** Called when a peer's entry {@link ADDRESSES_KEY} changes or disappears. */
+  readonly onAddresses?: (nodeId: string, announced: Json | undefined) => void;
+  /** Receives the payloads of {@link ClusterGossip.sendDirect}. */
+  readonly onDirect?: (payload: Uint8Array, from: PeerAddress) => void;
   /** Takes over a TLS connection to the gossip port, which carries queries of another node. */
   readonly onQuery?: (socket: Socket) => void;
 }
@@ -305,6 +310,16 @@ export class ClusterGossip {
     return this.#transport.watchPackets(listener);
   }
 
+  /** Sends a small payload to a peer's agent, authenticated like all gossip. */
+  sendDirect(to: PeerAddress, payload: Uint8Array): void {
+    if (this.isStarted && !this.#closed) this.#transport.sendDirect(to, payload);
+  }
+
+  /** Returns the gossip address of a node, even if gossip has declared the node dead. */
+  gossipAddressOf(nodeId: string): PeerAddress | undefined {
+    return this.#gossip.addressOf(nodeId);
+  }
+
   /** Returns the address of a live node. */
   addressOf(nodeId: string): string | undefined {
     return this.members().find(({ name, state }) => name === nodeId && state === 'alive')?.address;
@@ -372,13 +387,16 @@ export class ClusterGossip {
       case 'endpoints':
         if (event.node !== this.#identity.nodeId) this.applyTimes.received();
         this.#cache.change(event);
-        if (event.node !== this.#identity.nodeId) this.#handleRecoveryEntry(event);
+        if (event.node !== this.#identity.nodeId) this.#handleOtherEntries(event);
         break;
       case 'conflict': {
         const { member, claimed } = event;
         log.error({ node: member.name, claimed }, 'two nodes have the same name');
         return;
       }
+      case 'direct':
+        this.#deps.onDirect?.(event.payload, event.from);
+        return;
       case 'confirm':
         void this.#confirm(event);
         return;
@@ -388,10 +406,15 @@ export class ClusterGossip {
     onChanged();
   }
 
-  #handleRecoveryEntry({ node, added, changed, removed }: EndpointChange): void {
-    const entry = [...added, ...changed].find(({ key }) => key === SIDE_KEY);
-    if (entry !== undefined) this.#deps.onSide(node, entry.value);
-    else if (removed.includes(SIDE_KEY)) this.#deps.onSide(node, undefined);
+  #handleOtherEntries({ node, added, changed, removed }: EndpointChange): void {
+    const { onSide, onAddresses } = this.#deps;
+    for (const [watched, listener] of [
+      [SIDE_KEY, onSide],
+      [ADDRESSES_KEY, onAddresses],
+    ] as const) {
+      const entry = [...added, ...changed].find(({ key }) => key === watched);
+      if (entry !== undefined || removed.includes(watched)) listener?.(node, entry?.value);
+    }
   }
 
   async #confirm(request: { readonly to: PeerAddress; readonly id: number }): Promise<void> {
