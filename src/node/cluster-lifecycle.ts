@@ -147,7 +147,8 @@ export class ClusterLifecycle {
     const room = flowFileProblem(this.#options.runDirectory);
     const hasPorts = this.node?.assignments?.services.some((one) => ingressPortsOf(one).length > 0);
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
-    const others = this.manager?.warnings ?? [];
+    const ejected = this.node?.outliers.board.problems ?? [];
+    const others = [...ejected, ...(this.manager?.warnings ?? [])];
     const clock = this.node?.session.clock.warning;
     return [this.#obstacle, this.#files.problem, room, clock, ...closed, ...others].filter(
       (problem) => problem !== undefined,

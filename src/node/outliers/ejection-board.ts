@@ -1,5 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
-import type { EjectedBackend, EjectionReason, TaskEjection } from '../../core/ejection.ts';
+import { describeFault, type EjectedBackend, type EjectionReason, type TaskEjection } from '../../core/ejection.ts';
 import { namedTask } from '../common/find-named.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import { hasWeight } from '../tables/announcements.ts';
@@ -9,7 +9,7 @@ import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 export interface EjectionBoardDeps {
   readonly log: Log;
-  readonly view: Pick<EndpointIndex, 'ejections' | 'ofService' | 'hosts'>;
+  readonly view: Pick<EndpointIndex, 'ejections' | 'ofService' | 'hosts' | 'self'>;
   readonly known: Pick<AssignmentCache, 'service'>;
   /** Called when an ejection comes into force, and when it ends. */
   readonly onChange: (backend: EjectedBackend, isEjected: boolean) => void;
@@ -45,6 +45,19 @@ export class EjectionBoard {
 
   list(): EjectedBackend[] {
     return [...this.#ejected.values()].flatMap((backends) => [...backends.values()]);
+  }
+
+  /** Descriptions of this node's own ejections, for `weft status`. */
+  get problems(): string[] {
+    const { view } = this.#deps;
+    return [...this.#ejected].flatMap(([serviceId, backends]) =>
+      [...backends.values()]
+        .filter(({ taskId }) => view.ejections.of(serviceId)?.get(taskId)?.has(view.self))
+        .map(
+          ({ service, task, ejection }) =>
+            `Task ${task} is ejected: ${describeFault(ejection)}. See "weft service ps ${service}"`,
+        ),
+    );
   }
 
   /** Returns the numbers of ejections that this agent has seen. */

@@ -2,7 +2,7 @@ import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { EjectionReason } from '../../core/ejection.ts';
 
 /** Time without data from the backend after which a new connection makes the backend suspect. */
-export const SILENCE_MS = 500;
+const SILENCE_MS = 500;
 /** Number of consecutive failures that make a backend suspect. A lost SYN costs a whole second. */
 const SUSPECT_FAILURES = { refused: 3, unanswered: 1 } as const;
 /** Number of consecutive failures for an ejection without a check, as in Envoy's `consecutive_5xx`. */
@@ -12,6 +12,8 @@ export const EJECT_FAILING_MS = 5_000;
 /** Interval between two checks of a backend that stays suspect. The interval doubles each time. */
 const CHECK_INTERVAL_MS = 1_000;
 export const CHECK_INTERVAL_MS_MAX = 8_000;
+/** Maximum time for which a connection waits for its outcome. Leaves time for one check. */
+export const WAITING_MS_MAX: number = 2 * CHECK_INTERVAL_MS_MAX;
 /** Maximum number of watched ports of a service. A further port replaces the oldest. */
 export const PORTS_MAX = 64;
 
@@ -171,7 +173,12 @@ export class OutlierDetector {
         this.#unsettled.delete(health);
       }
     }
-    return [...this.#unsettled].flatMap((health) => this.#judge(health, nowMs));
+    const effects = [...this.#unsettled].flatMap((health) => this.#judge(health, nowMs));
+    // Silence that has needed no check belongs to the service's protocol.
+    for (const health of this.#unsettled) {
+      if (nowMs - (health.waitingSinceMs ?? nowMs) >= WAITING_MS_MAX) health.settle('good');
+    }
+    return effects;
   }
 
   #judge(health: PortHealth, nowMs: number): DetectorEffect[] {
@@ -181,13 +188,7 @@ export class OutlierDetector {
     if (!isFailing && !health.isSilent) return [];
     const reason = isFailing ? failure : 'frozen';
     const suspect = { taskId, port, reason, isStarting: !health.hasAccepted } as const;
-    if (this.#areOthersAlike(health)) {
-      // The service is overloaded or down as a whole, or its protocol is a silent one.
-      if (health.isSilent && nowMs - (health.waitingSinceMs ?? nowMs) >= CHECK_INTERVAL_MS_MAX) {
-        health.settle('good');
-      }
-      return [];
-    }
+    if (this.#areAllAlike(port)) return []; // The service is down or overloaded as a whole.
     const effects: DetectorEffect[] = [];
     if (isFailing && failures >= EJECT_FAILURES && nowMs - failingSinceMs >= EJECT_FAILING_MS) {
       effects.push({ kind: 'eject', ...suspect });
@@ -199,9 +200,9 @@ export class OutlierDetector {
     return effects;
   }
 
-  /** Checks whether this node uses other backends on a port, and all of them fail or are silent. */
-  #areOthersAlike(health: PortHealth): boolean {
-    const backends = this.#ports.get(health.port);
+  /** Checks whether this node uses several backends on a port, and all fail or are silent. */
+  #areAllAlike(port: number): boolean {
+    const backends = this.#ports.get(port);
     if (backends === undefined || backends.size < 2) return false;
     return [...backends.values()].every(({ failures, isSilent }) => failures > 0 || isSilent);
   }

@@ -68,9 +68,10 @@ export class Outliers implements BackendResults {
   readonly board: EjectionBoard;
   readonly #deps: OutliersDeps;
   readonly #own: OwnEjections;
-  /** Watches by service ID, and by VIP. Both maps are BOUNDED by the assignments. */
-  #watches = new Map<string, ServiceWatch>();
-  #byVip = new AddressMap<ServiceWatch>();
+  /** Watches by service ID. The map is BOUNDED by the assignments. */
+  readonly #watches = new Map<string, ServiceWatch>();
+  /** The same watches by VIP. The first event after a change of the services builds the map. */
+  #byVip: AddressMap<ServiceWatch> | undefined;
   #services: readonly ServiceAssignment[] = [];
   /** Watches that need ticks. The set is BOUNDED by the assignments. */
   readonly #busy = new Set<ServiceWatch>();
@@ -110,24 +111,40 @@ export class Outliers implements BackendResults {
   servicesChanged(): void {
     const { known, view } = this.#deps;
     if (known.services === this.#services) return;
-    const before = this.#watches;
+    const unchanged = new Set(this.#services);
     this.#services = known.services;
-    this.#watches = new Map();
-    this.#byVip = new AddressMap();
-    for (const service of this.#services) {
-      const watch = before.get(service.id) ?? new ServiceWatch(view, service.id);
-      this.#watches.set(service.id, watch);
-      for (const vip of vipsOf(service)) this.#byVip.set(parseIp(vip), watch);
+    this.#byVip = undefined;
+    const ids = new Set(this.#services.map(({ id }) => id));
+    for (const id of this.#watches.keys()) {
+      if (ids.has(id)) continue;
+      this.#watches.delete(id);
+      this.#touch(id);
     }
-    for (const id of new Set([...before.keys(), ...this.#watches.keys()])) this.#touch(id);
+    for (const service of this.#services) {
+      if (unchanged.has(service)) continue;
+      const { id } = service;
+      if (!this.#watches.has(id)) this.#watches.set(id, new ServiceWatch(view, id));
+      this.#touch(id);
+    }
   }
 
   /** Takes an event of the data plane. An ordinary connection costs no allocation. */
   observe(event: FlowEvent): void {
-    const watch = event.hasVip ? this.#byVip.find(event.vip) : undefined;
+    if (!event.hasVip) return;
+    this.#byVip ??= this.#indexVips();
+    const watch = this.#byVip.find(event.vip);
     if (watch === undefined || !watch.observe(event)) return;
     this.#busy.add(watch);
     if (this.#timer === undefined) this.#scheduleTick();
+  }
+
+  #indexVips(): AddressMap<ServiceWatch> {
+    const byVip = new AddressMap<ServiceWatch>();
+    for (const service of this.#services) {
+      const watch = this.#watches.get(service.id);
+      if (watch !== undefined) for (const vip of vipsOf(service)) byVip.set(parseIp(vip), watch);
+    }
+    return byVip;
   }
 
   #scheduleTick(): void {

@@ -64,14 +64,15 @@ export class OwnEjections {
     history.count = Math.max(0, history.count - decayed);
     history.reason = reason;
     // A backend that is still frozen stays ejected, because its return would cost connections.
-    do {
+    for (let isLasting = true; isLasting && !signal.aborted; ) {
       const count = Math.min(COUNT_MAX, history.count + 1);
       history.count = count;
       const sinceMs = Math.round(clock.epochMs());
       const ejection: Ejection = { reason, port, sinceMs, durationMs: count * EJECTION_MS, count };
       announce(key, ejection);
       await this.#wait(suspect, ejection, signal);
-    } while (reason === 'frozen' && (await isFrozen(suspect)) && !signal.aborted);
+      isLasting = reason === 'frozen' && !signal.aborted && (await isFrozen(suspect));
+    }
     history.reason = undefined;
     history.endedMs = clock.nowMs();
     if (!signal.aborted) announce(key, undefined);

@@ -1,0 +1,34 @@
+import { test } from 'tap';
+import type { EjectionReason } from '../../../src/core/ejection.ts';
+import type { PortActivity } from '../../../src/io/linux/listeners.ts';
+import { checkBackend } from '../../../src/node/outliers/backend-check.ts';
+
+const open = (unaccepted: number, sentSegments = 7) => ({
+  isListening: true,
+  unaccepted,
+  sentSegments,
+});
+const CLOSED = { ...open(0), isListening: false };
+
+const CASES: Record<string, [EjectionReason, (PortActivity | undefined)[], EjectionReason?]> = {
+  'a stopped process': ['frozen', [open(1), open(3)], 'frozen'],
+  'a stopped process with a full backlog': ['unanswered', [open(512), open(512)], 'frozen'],
+  'a closed port': ['refused', [CLOSED, CLOSED], 'refused'],
+  'a long poll, or refusals by a rule': ['refused', [open(0)]],
+  'a busy program that answers': ['frozen', [open(5), open(9, 8)]],
+  'a busy program that only reads': ['frozen', [open(5), open(4)]],
+  'a program that has begun to listen': ['refused', [CLOSED, open(1)]],
+  'a silent port that a VM serves': ['frozen', [CLOSED]],
+  'a task that ends during the check': ['refused', [CLOSED, undefined]],
+  'a task whose sockets cannot be read': ['refused', [undefined]],
+};
+
+test('a check confirms only faults that the sockets show twice', async (t) => {
+  for (const [name, [suspicion, looks, fault]] of Object.entries(CASES)) {
+    const left = [...looks];
+    let pauses = 0;
+    const deps = { look: async () => left.shift(), pause: async () => void pauses++ };
+    const found = await checkBackend(deps, suspicion);
+    t.strictSame([found, pauses], [fault, looks.length - 1], name);
+  }
+});
