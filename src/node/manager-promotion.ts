@@ -79,6 +79,7 @@ export function managerOptions(
     invitation: (signal) => untilInvited(required().requests, log, signal),
     onConditionChanged: () => member()?.node?.session.managerChanged(),
     recovery: () => member()?.recovery,
+    addressHolders: () => member()?.node?.addresses.holders() ?? [],
     taskLogs: (taskId, options) => member()?.node?.taskLogs(taskId, options),
     ejectionOf: (serviceId, taskId) => member()?.node?.outliers.board.find(serviceId, taskId),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),

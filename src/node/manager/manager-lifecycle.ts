@@ -10,6 +10,7 @@ import type { PortHolders } from '../../manager/api/api-context.ts';
 import type { HostFacts } from '../../manager/api/system-objects.ts';
 import { Manager } from '../../manager/manager.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
+import type { AddressHolder } from '../../manager/protocol/address-holders.ts';
 import type { TaskLogs } from '../../manager/session/log-stream.ts';
 import type { Invite } from '../../manager/session/session-api.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
@@ -102,6 +103,8 @@ export interface ManagerHostOptions {
   readonly onConditionChanged: () => void;
   readonly taskLogs: TaskLogs;
   readonly ejectionOf?: EjectionLookup;
+  /** Returns the holders of the floating addresses. */
+  readonly addressHolders?: () => readonly AddressHolder[];
   /** Returns the names of the processes that listen on given ports of this host. */
   readonly portHolders: PortHolders;
 }
@@ -409,6 +412,7 @@ export class RunningManager {
         log,
         sha256,
         portHolders,
+        addressHolders: () => options.addressHolders?.() ?? [],
         clock: SYSTEM_CLOCK,
         random: SYSTEM_RANDOM,
         schedule: systemSchedule,
