@@ -23,7 +23,7 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
-import { rebalanceWarnings } from '../scaling/movable-services.ts';
+import { scalingWarnings } from '../scaling/scaling-warnings.ts';
 import { malformed } from '../spec/manager-error.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
@@ -172,7 +172,7 @@ function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRec
     ...runtimeWarnings(view, service),
     ...accessWarnings(view, service, before),
     ...floatingWarnings(service, before),
-    ...rebalanceWarnings(service),
+    ...scalingWarnings(service),
   ];
 }
 
