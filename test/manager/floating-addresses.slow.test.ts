@@ -1,9 +1,20 @@
 // Tests floating addresses and their pools in the manager's API and assignments.
+import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import type { Json } from '../../src/core/store.ts';
+import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import type { Json, Store } from '../../src/core/store.ts';
+import { readBackup, restoreBackup, writeBackup } from '../../src/io/store/backup.ts';
+import { EtcdStore } from '../../src/io/store/etcd.ts';
+import { SealedStore } from '../../src/io/store/sealed.ts';
+import { SqliteStore } from '../../src/io/store/sqlite.ts';
+import { StateKeyFile } from '../../src/io/store/state-key.ts';
 import { FLOATING_ADDRESSES_MAX } from '../../src/manager/objects/floating-allocation.ts';
+import { floatingAddressesOf } from '../../src/manager/objects/floating-index.ts';
+import { type AddressHolder, VACANCY_REASONS } from '../../src/manager/protocol/address-holders.ts';
+import { ClusterState } from '../../src/manager/state/cluster-state.ts';
 import { RecordFormats } from '../../src/manager/state/record-formats.ts';
 import { recordKey } from '../../src/manager/state/record-keys.ts';
+import { ETCD_MISSING, EtcdCluster } from '../support/etcd.ts';
 import { describeHost, FakeAgent } from '../support/manager-agent.ts';
 import { change } from '../support/manager-cluster.ts';
 import { type Answer, type LabOptions, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
@@ -218,10 +229,10 @@ test('later networks and nodes keep clear of addresses and pools', async (t) => 
   t.match(await network('a', [{ Subnet: '10.0.3.0/24' }]), refusal('address pool public'));
   await network('a');
   t.equal((await lab.get('/networks/a')).body.IPAM.Config[0].Subnet, '10.0.4.0/24');
-  const join = (advertiseAddress: string) =>
+  const joinAt = (advertiseAddress: string) =>
     FakeAgent.join(lab, 'b', 'worker', { advertiseAddress });
-  await t.rejects(join('10.0.1.7'), /collides with floating address 10.0.1.7/);
-  await t.rejects(join('10.0.3.1'), /collides with address pool public/);
+  await t.rejects(joinAt('10.0.1.7'), /collides with floating address 10.0.1.7/);
+  await t.rejects(joinAt('10.0.3.1'), /collides with address pool public/);
 });
 
 test('the numbers of addresses are bounded', async (t) => {
@@ -253,6 +264,18 @@ test('only suitable nodes may hold an address, and the API says why none does', 
   t.match((await lab.get('/weft/addresses')).body.slice(1), [
     { Message: 'all suitable nodes run an older weft' },
     { Message: 'no node meets the constraints' },
+  ]);
+});
+
+test('the API names the holder that gossip reports, or the reason for none', async (t) => {
+  const holders: AddressHolder[] = [];
+  const { lab, alpha, add } = await start(t, { deps: { addressHolders: () => holders } });
+  for (const address of [A, B, C]) await add(address);
+  holders.push({ address: A, nodeId: alpha.id }, { address: B, reason: 'in-use' });
+  t.match((await lab.get('/weft/addresses')).body, [
+    { Node: { ID: alpha.id, Hostname: 'alpha' }, Message: undefined },
+    { Node: undefined, Message: VACANCY_REASONS['in-use'] },
+    { Node: undefined, Message: VACANCY_REASONS.pending },
   ]);
 });
 
@@ -320,4 +343,39 @@ test('addresses and pools produce events', async (t) => {
       ['address', 'remove', { name: B, service: 'web' }],
     ],
   );
+});
+
+test('a backup of etcd restores addresses and pools into SQLite', {
+  skip: ETCD_MISSING,
+}, async (t) => {
+  const stateKey = new Uint8Array(32).fill(7);
+  const sealed = (store: Store) => new SealedStore(store, stateKey, new RecordFormats());
+  const client = await (await EtcdCluster.start(t, 1)).client(t);
+  const etcd = await EtcdStore.open({ client, prefix: '/weft/', log: SILENT_LOG });
+  t.teardown(() => etcd.close());
+  const { lab, add, pool, create } = await start(t, { store: sealed(etcd) });
+  await pool('public', `${A}-${C}`);
+  await add('public');
+  await create('web', 'public');
+  await create('mail', 'public');
+  const directory = t.testdir();
+  const path = join(directory, 'backup');
+  await writeBackup(path, { store: etcd, stateKey, clusterId: 'cluster', nowMs: 0 });
+  const sqlite = SqliteStore.open({ path: join(directory, 'store.db'), log: SILENT_LOG });
+  const stateKeyFile = new StateKeyFile(join(directory, 'key'));
+  await restoreBackup(await readBackup(path), { store: sqlite, stateKeyFile });
+  const restored = new ClusterState(sealed(sqlite));
+  await restored.start();
+  restored.stop();
+  await sqlite.close();
+  const owners = floatingAddressesOf(restored).map(({ address, service }) => [
+    address,
+    service?.ports.length,
+  ]);
+  t.strictSame(owners.sort(), [
+    [A, undefined],
+    [B, 1],
+    [C, 1],
+  ]);
+  t.strictSame([...restored.all('address-pools')], [...lab.manager.state.all('address-pools')]);
 });

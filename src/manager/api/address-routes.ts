@@ -22,6 +22,7 @@ import {
   type OwnedAddress,
   poolAround,
 } from '../objects/floating-index.ts';
+import { type AddressHolder, VACANCY_REASONS } from '../protocol/address-holders.ts';
 import { candidatesOf } from '../session/floating-assignments.ts';
 import { closedObject } from '../spec/closed-object.ts';
 import { constraintProblem } from '../spec/constraints.ts';
@@ -59,12 +60,19 @@ const poolSchema = closedObject({
 });
 
 /** Registers weft's own routes under `/weft/addresses` and `/weft/address-pools`. */
-export function addressRoutes(app: Hono, { state, writer, clock }: ApiContext): void {
-  app.get('/weft/addresses', (c) =>
-    c.json(sortedAddresses(state).map((owned) => addressObject(state, owned))),
-  );
+export function addressRoutes(app: Hono, context: ApiContext): void {
+  const { state, writer, clock } = context;
+  const objectsOf = (addresses: readonly OwnedAddress[]): FloatingAddress[] => {
+    const holders = new Map(context.addressHolders?.().map((holder) => [holder.address, holder]));
+    return addresses.map((owned) => ({
+      ...addressObject(state, owned),
+      ...describeHolder(state, owned, holders.get(owned.address)),
+    }));
+  };
+
+  app.get('/weft/addresses', (c) => c.json(objectsOf(sortedAddresses(state))));
   app.get('/weft/addresses/:id', (c) =>
-    c.json(addressObject(state, findAddress(state, c.req.param('id')))),
+    c.json(objectsOf([findAddress(state, c.req.param('id'))])[0]),
   );
   app.post('/weft/addresses', async (c) => {
     const request = parseBody(addressSchema, await c.req.text());
@@ -117,13 +125,18 @@ function addressObject(view: StateView, owned: OwnedAddress): FloatingAddress {
     Ports: answering
       .flatMap(({ ports }) => ports.filter(isIngressPort))
       .sort((a, b) => a.PublishedPort - b.PublishedPort),
-    ...holderOf(view, owned),
   };
 }
 
-/** Finds the node that announces an address, or the reason why no node does. */
-function holderOf(view: StateView, owned: OwnedAddress): Pick<FloatingAddress, 'Node' | 'Message'> {
-  return { Message: candidatesOf(view, owned).reason ?? 'no node has reported the address yet' };
+/** Names the node that announces an address, or the reason why no node does. */
+function describeHolder(
+  view: StateView,
+  owned: OwnedAddress,
+  { nodeId, reason = 'pending' }: Partial<AddressHolder> = {},
+): Pick<FloatingAddress, 'Node' | 'Message'> {
+  const node = nodeId === undefined ? undefined : view.find('nodes', nodeId);
+  if (node !== undefined) return { Node: { ID: node.id, Hostname: node.description.hostname } };
+  return { Message: candidatesOf(view, owned).reason ?? VACANCY_REASONS[reason] };
 }
 
 function poolObjects(view: StateView, pools: readonly FloatingPoolRecord[]): FloatingPool[] {
