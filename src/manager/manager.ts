@@ -130,6 +130,7 @@ export class Manager {
       local,
       joinTokens: () => this.joinTokens(),
       portHolders: deps.portHolders,
+      addressHolders: deps.addressHolders,
       hostRoutes: deps.hostRoutes,
       taskLogs: deps.taskLogs,
       logRelay: () => this.#requireLeader().logRelay,
