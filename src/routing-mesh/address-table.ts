@@ -46,6 +46,12 @@ export class AddressTable {
     return this.#word(at + VALUE);
   }
 
+  /** Returns the tick of an entry's last write, or 0 if there is no entry. */
+  writtenAt(tag: number, address: AddressWords): number {
+    const at = this.#find(this.#bucketOf(tag, address), tag, address);
+    return at === ABSENT ? 0 : this.#word(at + WRITTEN);
+  }
+
   /** Writes an entry at the tick `now`. The value 0 removes the entry. */
   set(tag: number, address: AddressWords, value: number, now: number): void {
     const words = this.#words;

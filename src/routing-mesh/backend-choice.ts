@@ -3,6 +3,7 @@ import { rehash } from './flow-hash.ts';
 import { MaglevTable } from './maglev.ts';
 import type { OpenFlows } from './open-flows.ts';
 import type { BackendTarget, MeshBackend } from './service-table.ts';
+import { ticksBetween } from './ticks.ts';
 
 /** Result of a choice among no backends. */
 export const NO_BACKEND = -1;
@@ -164,7 +165,7 @@ export class BackendChoice {
 
   /**
    * Compares the backends of a small tier, or two backends of a large tier that are drawn by weight.
-   * Maglev's choice wins a tie, so a service without concurrent flows follows its weights too.
+   * Maglev's choice wins among idle backends, so a service without concurrent flows follows its weights too.
    */
   #leastLoaded(tier: Tier, hash: number, loads: OpenFlows): number {
     if (tier.members.length > COMPARED_MAX) {
@@ -183,12 +184,21 @@ export class BackendChoice {
     return best;
   }
 
+  /**
+   * Compares two backends by their open flows per weight. Of two equally busy backends, the one
+   * whose flows have stood still for longer loses, because that backend may hang.
+   */
   #isLessLoaded(index: number, other: number, loads: OpenFlows): boolean {
     const weights = this.#weights;
-    return (
-      this.#loadOf(index, loads) * (weights[other] ?? 0) <
-      this.#loadOf(other, loads) * (weights[index] ?? 0)
-    );
+    const load = this.#loadOf(index, loads) * (weights[other] ?? 0);
+    const otherLoad = this.#loadOf(other, loads) * (weights[index] ?? 0);
+    if (load !== otherLoad || load === 0) return load < otherLoad;
+    return ticksBetween(this.#changedAt(other, loads), this.#changedAt(index, loads)) > 0;
+  }
+
+  #changedAt(index: number, loads: OpenFlows): number {
+    const target = this.#targets[index];
+    return target === undefined ? 0 : loads.changedAt(target.scope, target.address);
   }
 
   #loadOf(index: number, loads: OpenFlows): number {

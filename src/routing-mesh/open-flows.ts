@@ -40,6 +40,11 @@ export class OpenFlows {
     return this.#table.get(scope, address);
   }
 
+  /** Returns the tick at which a flow to an address last opened or ended, or 0 if none is open. */
+  changedAt(scope: number, address: AddressWords): number {
+    return this.#table.writtenAt(scope, address);
+  }
+
   /** Changes the number of an address at the tick `now`. The caller must hold the flow table's lock. */
   add(scope: number, address: AddressWords, change: number, now: number): void {
     this.#table.set(scope, address, Math.max(0, this.of(scope, address) + change), now);

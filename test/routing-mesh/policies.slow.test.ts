@@ -231,6 +231,15 @@ test('least-connections keeps open flows in proportion to the weights', (t) => {
   t.end();
 });
 
+test('least-connections avoids the busy backend that has stood still longest', (t) => {
+  const node = new Node(plain(2), LEAST);
+  const hanging = node.open(0);
+  node.flows.now = toTicks(START_MS + 100);
+  node.open(1);
+  t.notOk(node.visits(100).includes(hanging));
+  t.end();
+});
+
 test('least-connections leaves a mid-stream segment to Maglev', (t) => {
   const [loaded, maglev] = [new Node(plain(1), LEAST), new Node(plain(3), {})];
   for (const node of [loaded, maglev]) for (let client = 0; client < 9; client++) node.open(client);
