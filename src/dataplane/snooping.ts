@@ -62,6 +62,7 @@ export class Snooping {
 
   add(port: Port, nowMs: number): void {
     if (this.#ports.has(port.id)) return;
+    if (this.#ports.size === 0) this.#queriedMs = nowMs;
     const reports = new TokenBucket(REPORTS_PER_SECOND, REPORTS_BURST);
     const repairMs = nowMs + REPAIR_DELAY_MS;
     this.#ports.set(port.id, { port, reports, needsRepair: this.#isQuerier, repairMs });
@@ -91,17 +92,18 @@ export class Snooping {
     return true;
   }
 
-  /** Sends the queries that are due. A backward step of the clock makes them due. */
+  /** Sends the queries that are due. A large backward step of the clock makes them due. */
   sweep(nowMs: number): void {
     if (!this.#isServing || this.#ports.size === 0) return;
+    // The prompt queries come last, because each MLD query restarts the timer of a Linux host.
+    const isDue = Math.abs(nowMs - this.#queriedMs) >= QUERY_INTERVAL_MS;
+    if (isDue) this.#queryAll(QUERY_RESPONSE_MS, nowMs);
     for (const snooped of this.#ports.values()) {
       const leftMs = snooped.repairMs - nowMs;
       if (!snooped.needsRepair || (leftMs > 0 && leftMs <= 2 * REPAIR_DELAY_MS)) continue;
       snooped.needsRepair = false;
       this.#query(snooped.port, PROMPT_RESPONSE_MS);
     }
-    const sinceMs = nowMs - this.#queriedMs;
-    if (sinceMs >= QUERY_INTERVAL_MS || sinceMs < 0) this.#queryAll(QUERY_RESPONSE_MS, nowMs);
   }
 
   #queryAll(responseMs: number, nowMs: number): void {

@@ -65,7 +65,7 @@ export class ThreadMulticast implements SwitchMulticast {
   readonly #flow = new FlowParties();
   readonly #judgment = new Judgment();
   readonly #destination = new AddressWords();
-  /** Network, group and sender of the current frame. The group is undefined if nothing is to be sent. */
+  /** Network, group and sender of the latest frame with the action `group`. */
   #network: MulticastNetwork | undefined;
   #group: Group | undefined;
   #sender: Endpoint<Port, Peer> | undefined;
@@ -113,9 +113,8 @@ export class ThreadMulticast implements SwitchMulticast {
     }
     if (!isReport(view, packet)) return this.#decide(network, SPOOFED);
     // A report speaks only for its port, so its source address does not matter.
-    if (!this.snooping.report(port, packet, nowMs)) return decision.toNowhere(REPORT_LIMITED);
-    this.#group = undefined;
-    return decision.toGroup(network.vni);
+    const isTaken = this.snooping.report(port, packet, nowMs);
+    return isTaken ? decision.keep() : decision.toNowhere(REPORT_LIMITED);
   }
 
   /** Decides about the switch's current frame, whose source MAC is not behind another VTEP. */

@@ -286,7 +286,19 @@ export class NetworkDriver implements EngineNetworkDriver {
     await saved.save();
     const asked = driverState.networks.get(endpoint.networkId)?.asked;
     const isInternal = network.internal === true || asked?.internal === true;
-    return { device: endpoint.device, isInternal };
+    const routesGroups =
+      network.multicast !== undefined && !(await this.#hasOtherMulticast(joined));
+    return { device: endpoint.device, isInternal, ...(routesGroups && { routesGroups }) };
+  }
+
+  /** Checks whether a container may have the route for multicast. Docker fails on a second one. */
+  async #hasOtherMulticast({ id, sandboxKey }: EngineEndpointRecord): Promise<boolean> {
+    const { driverState, resolver } = this.#deps;
+    for (const other of driverState.endpoints.values()) {
+      if (other.id === id || other.sandboxKey !== sandboxKey) continue;
+      if ((await resolver.resolve(other.networkId)).multicast !== undefined) return true;
+    }
+    return false;
   }
 
   async leave({ EndpointID }: EndpointRequest): Promise<void> {

@@ -37,6 +37,8 @@ export interface JoinedEndpoint {
    * `docker_gwbridge`.
    */
   readonly isInternal: boolean;
+  /** True if Docker must route IPv4 multicast to the interface, before the container starts. */
+  readonly routesGroups?: true;
 }
 
 /** Response to libnetwork's IPAM request `RequestPool`. */
@@ -190,10 +192,12 @@ function networkHandles(
     [
       'NetworkDriver.Join',
       on(joinSchema, async (request) => {
-        const { device, isInternal } = await requireDriver().join(request);
+        const { device, isInternal, routesGroups } = await requireDriver().join(request);
         return {
           InterfaceName: { SrcName: device, DstPrefix: 'eth' },
           DisableGatewayService: isInternal,
+          // Route type 1 is a route without a next hop.
+          ...(routesGroups && { StaticRoutes: [{ Destination: '224.0.0.0/4', RouteType: 1 }] }),
         };
       }),
     ],

@@ -6,6 +6,7 @@ import { flowFile } from './targets/flow-file.ts';
 import * as gossip from './targets/gossip.ts';
 import { handshakes } from './targets/handshake.ts';
 import { linkMessages } from './targets/links.ts';
+import * as multicast from './targets/multicast.ts';
 import { netlinkMessages } from './targets/netlink.ts';
 import * as packets from './targets/packets.ts';
 import * as serf from './targets/serf.ts';
@@ -21,6 +22,9 @@ export const TARGETS: readonly FuzzTarget[] = [
   packets.offload,
   packets.frames,
   packets.runs,
+  multicast.reports,
+  multicast.groupFrames,
+  multicast.announcedGroups,
   handshakes,
   gossip.packet,
   gossip.member,

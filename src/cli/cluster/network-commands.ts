@@ -168,7 +168,7 @@ function addCreateCommand(network: Command, cli: Cli): void {
     .addOption(
       repeatable(
         '-o, --opt <name=value>',
-        'Set a driver-specific option, such as encrypted or fast-path=off',
+        'Set a driver-specific option, such as encrypted or weft.multicast=true',
         label,
       ),
     );
