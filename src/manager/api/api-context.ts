@@ -7,6 +7,7 @@ import type { CertificateMaker } from '../../pki/authority.ts';
 import type { EventLog } from '../events/event-stream.ts';
 import type { JoinTokens, Sha256 } from '../objects/join-tokens.ts';
 import type { Schedule } from '../orchestration/reconcile-pass.ts';
+import type { AddressHolder } from '../protocol/address-holders.ts';
 import type { LogRelay } from '../session/log-relay.ts';
 import type { TaskLogs } from '../session/log-stream.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
@@ -33,6 +34,8 @@ export interface ApiContext {
   readonly joinTokens: () => JoinTokens;
   readonly local: LocalNode;
   readonly portHolders: PortHolders | undefined;
+  /** Lists the holders of the floating addresses, as this host's gossip reports them. */
+  readonly addressHolders?: (() => readonly AddressHolder[]) | undefined;
   readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
   /** Reader for the logs of this host's tasks. */
   readonly taskLogs: TaskLogs | undefined;
