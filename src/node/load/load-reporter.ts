@@ -113,7 +113,8 @@ export class LoadReporter {
     const period = { endMs: clock.epochMs(), lengthMs: nowMs - this.#measuredAtMs };
     const usages = await measureLoad(this.#deps, ids, period);
     const canaries = services.filter(({ balancing }) => balancing?.canary !== undefined);
-    const counts = new Map(canaries.map(({ id }) => [id, new Map(results.counts(id))]));
+    // The source changes its counters in place, so a comparison needs a deep copy.
+    const counts = new Map(canaries.map(({ id }) => [id, structuredClone(results.counts(id))]));
     // The first counts of a canary update are its baseline.
     this.#sentCounts = new Map(
       Array.from(counts, ([id, now]) => [id, this.#sentCounts.get(id) ?? now]),
