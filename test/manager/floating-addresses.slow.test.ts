@@ -193,8 +193,6 @@ test('unusable addresses and pools are refused with the reason', async (t) => {
     '::ffff:198.51.100.9': 'IPv4-mapped',
     '198.51.100.9/24': 'without a prefix length',
     private: 'there is no such pool',
-    [A]: 'service web has that address',
-    '2001:db8::1': 'all services share that address',
   })) {
     t.match(await add(address), refusal(reason), address);
     t.match(await create('new', address), refusal(reason), `label ${address}`);
@@ -209,6 +207,8 @@ test('unusable addresses and pools are refused with the reason', async (t) => {
   })) {
     t.match(await pool('new', ...ranges.split(' ')), refusal(reason), ranges);
   }
+  t.match(await add(A), { status: 409, body: { message: 'service web has that address' } });
+  t.match(await create('new', '2001:db8::1'), refusal('all services share that address'));
   t.match(await pool('public', '198.51.100.64/28'), { status: 409 });
   t.match(await add(B, { Constraints: ['edge'] }), refusal('Constraints'));
   t.match(await add(B, { Service: 'nothing' }), { status: 404 });

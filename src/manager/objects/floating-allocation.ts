@@ -19,7 +19,13 @@ import { invalid } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry } from '../state/floating-records.ts';
 import type { ServiceRecord } from '../state/records.ts';
-import { floatingAddressesOf, type OccupiedRange, poolAround, rangesOf } from './floating-index.ts';
+import {
+  floatingAddressesOf,
+  type OccupiedRange,
+  type OwnedAddress,
+  poolAround,
+  rangesOf,
+} from './floating-index.ts';
 import { requireManagerFeature } from './node-features.ts';
 
 /** Maximum number of floating addresses in a cluster. */
@@ -100,19 +106,19 @@ export function chooseAddress(
   const used = new Set([...existing, ...pending].map(({ address }) => address));
   const entry = isPoolName(source) ? allocate(view, source, used, field) : { address: source };
   const other = existing.find(({ address }) => address === entry.address);
-  if (other !== undefined) {
-    const use = other.service ? `service ${other.service.spec.Name} has` : 'all services share';
-    throw invalid(
-      `Cannot add floating address ${source}: ${use} that address, expected an unused address`,
-      field,
-    );
-  }
+  if (other !== undefined) throw invalid(inUseMessage(other), field);
   refuseOverlap(parseRange(entry.address), unusableRanges(view), field);
   if (used.size < FLOATING_ADDRESSES_MAX) return entry;
   throw invalid(
     `Cannot add floating address ${entry.address}: the cluster has ${FLOATING_ADDRESSES_MAX} already, which is the maximum`,
     field,
   );
+}
+
+/** Words the refusal of an address that the cluster already has. */
+export function inUseMessage({ address, service }: OwnedAddress): string {
+  const use = service === undefined ? 'all services share' : `service ${service.spec.Name} has`;
+  return `Cannot add floating address ${address}: ${use} that address, expected an unused address`;
 }
 
 function allocate(

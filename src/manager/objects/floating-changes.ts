@@ -18,6 +18,7 @@ import type { Draft } from '../state/state-writer.ts';
 import {
   checkOwnAddresses,
   chooseAddress,
+  inUseMessage,
   parseField,
   refuseOverlap,
   unusableRanges,
@@ -54,10 +55,16 @@ export function findPool(view: StateView, name: string): FloatingPoolRecord {
  *
  * @returns the address
  * @throws {ManagerError} INVALID if the address cannot be used, NOT_FOUND if the service is missing
+ * @throws {ManagerError} NAME_CONFLICT if the cluster already has the address
  */
 export function addAddress(draft: Draft, request: AddressRequest, nowMs: number): string {
   const { Service, Constraints: constraints = [] } = request;
   const source = parseField('Address', () => parseAddressSource(request.Address));
+  const existing = floatingAddressesOf(draft).find(({ address }) => address === source);
+  if (existing !== undefined) {
+    const detail = { code: 'NAME_CONFLICT', kind: 'address', name: source } as const;
+    throw new ManagerError(detail, inUseMessage(existing));
+  }
   const entry = {
     ...chooseAddress(draft, source, 'Address'),
     ...(constraints.length > 0 && { constraints }),
