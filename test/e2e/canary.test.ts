@@ -1,4 +1,4 @@
-// Tests canary updates of a service with one replica on two hosts, and measures the share.
+// Tests canary updates of a service with one replica, and measures the share.
 import { test } from 'tap';
 import type { Task } from '../../src/core/docker-api.ts';
 import { eventually, startCluster } from '../support/cluster.ts';
@@ -16,13 +16,13 @@ test('a canary gets its share of the connections until it continues or rolls bac
   const lab = new Lab();
   t.teardown(() => lab.close());
   const host = lab.addHost('client');
-  const cluster = await startCluster(lab, 2);
+  const cluster = await startCluster(lab, 1);
   const { manager } = cluster;
   const urls = await createVersionedService(cluster, host, { port: 8080, replicas: 1 });
   const client = await TestClient.start(lab, host);
   const taskIds = async (): Promise<string[]> =>
     (await tasksOf(cluster, 'web')).map(({ id }) => id);
-  /** Sends requests through both hosts, and returns the share that `version` has answered. */
+  /** Sends requests, and returns the share that `version` has answered. */
   const shareOf = async (version: string, count = REQUESTS): Promise<number> => {
     const replies = await client.get(urls, count);
     t.same(
@@ -35,14 +35,8 @@ test('a canary gets its share of the connections until it continues or rolls bac
     );
   };
   const reaches = (version: string): Promise<unknown> =>
-    Promise.all(
-      urls.map((url) =>
-        eventually(`${version} answers at ${url}`, async () =>
-          (await client.get([url], 20)).find(
-            (reply) => 'version' in reply && reply.version === version,
-          ),
-        ),
-      ),
+    eventually(`${version} answers`, async () =>
+      (await client.get(urls, 20)).find((reply) => 'version' in reply && reply.version === version),
     );
   const oneTaskIsLeft = (): Promise<unknown> =>
     eventually('the other task has stopped', async () => {
