@@ -5,6 +5,8 @@ import type { Release } from '../routing-mesh/verdict.ts';
 export const HELD_SYNS_MAX = 4_096;
 /** Maximum number of a service's ports that one round tries, so that a port scan costs little. */
 const TRIED_SERVERS_MAX = 4;
+/** Timeout of a try, equal to TCP's first retransmission timeout (RFC 6298 section 2). */
+const TRY_TIMEOUT_MS = 1_000;
 const WAIT_BOUNDS_SECONDS = [0.01, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
 
 /** SYN that no backend can take. */
@@ -50,8 +52,8 @@ export type HoldOutcome = 'accepted' | 'expired' | 'evicted';
 interface Held {
   syn: UnservedSyn;
   readonly sinceMs: number;
-  /** True from a release until the packet threads report the result. */
-  isOut: boolean;
+  /** Time of the release whose result the packet threads have not reported yet. */
+  outSinceMs: number | undefined;
   /** True if a try may succeed: backends exist but refuse, or they have changed since the last try. */
   isPromising: boolean;
 }
@@ -97,7 +99,7 @@ export class HeldSyns {
     const known = this.#byClient.get(syn.client);
     if (known?.syn.sequence === syn.sequence && known.syn.serviceId === syn.serviceId) {
       known.syn = syn; // The client measures its round-trip time by the SYN's timestamp.
-      known.isOut = false;
+      known.outSinceMs = undefined;
       known.isPromising ||= syn.isRefused;
       return;
     }
@@ -107,7 +109,7 @@ export class HeldSyns {
       return;
     }
     // A backend may have arrived while the event was on its way, so each SYN gets one try.
-    const held = { syn, sinceMs: nowMs, isOut: false, isPromising: true };
+    const held = { syn, sinceMs: nowMs, outSinceMs: undefined, isPromising: true };
     this.#byClient.set(syn.client, held);
     this.#byService.set(syn.serviceId, (this.#byService.get(syn.serviceId) ?? new Set()).add(held));
   }
@@ -120,15 +122,15 @@ export class HeldSyns {
     this.waitSeconds.observe((nowMs - held.sinceMs) / 1000);
     const { serviceId, server } = held.syn;
     return [...(this.#byService.get(serviceId) ?? [])]
-      .filter(({ syn, isOut }) => !isOut && syn.server === server)
-      .map((other) => this.#release(other));
+      .filter(({ syn, outSinceMs }) => outSinceMs === undefined && syn.server === server)
+      .map((other) => this.#release(other, nowMs));
   }
 
   /** Tries the backends of a service after they have changed. */
-  changeBackends(serviceId: string): ReleasedSyn[] {
+  changeBackends(serviceId: string, nowMs: number): ReleasedSyn[] {
     const all = this.#byService.get(serviceId) ?? new Set();
     for (const held of all) held.isPromising = true;
-    return this.#tryServers(all);
+    return this.#tryServers(all, nowMs);
   }
 
   /** Ends the holds whose time is over, and tries the backends that have refused again. */
@@ -144,25 +146,27 @@ export class HeldSyns {
       if (this.#expired.size <= HELD_SYNS_MAX) break;
       this.#expired.delete(client);
     }
-    for (const all of this.#byService.values()) released.push(...this.#tryServers(all));
+    for (const all of this.#byService.values()) released.push(...this.#tryServers(all, nowMs));
     return released;
   }
 
-  #tryServers(all: ReadonlySet<Held>): ReleasedSyn[] {
+  #tryServers(all: ReadonlySet<Held>, nowMs: number): ReleasedSyn[] {
     const chosen = new Map<string, Held>();
     for (const held of all) {
       if (chosen.size === TRIED_SERVERS_MAX) break;
       const { server } = held.syn;
-      if (held.isPromising && !held.isOut && !chosen.has(server)) chosen.set(server, held);
+      const { outSinceMs, isPromising } = held;
+      const isDue = outSinceMs === undefined ? isPromising : nowMs - outSinceMs >= TRY_TIMEOUT_MS;
+      if (isDue && !chosen.has(server)) chosen.set(server, held);
     }
-    return Array.from(chosen.values(), (held) => this.#release(held));
+    return Array.from(chosen.values(), (held) => this.#release(held, nowMs));
   }
 
-  #release(held: Held): ReleasedSyn {
+  #release(held: Held, nowMs: number): ReleasedSyn {
     const all = this.#byService.get(held.syn.serviceId);
     all?.delete(held);
     all?.add(held);
-    held.isOut = true;
+    held.outSinceMs = nowMs;
     held.isPromising = false;
     return commandOf(held.syn, 'try');
   }

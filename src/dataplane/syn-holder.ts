@@ -62,7 +62,8 @@ export class SynHolder implements WaitingClients {
     const changed = commands.flatMap((command) =>
       command.kind === 'setService' ? (command.service.serviceId ?? []) : [],
     );
-    for (const serviceId of new Set(changed)) this.#release(this.syns.changeBackends(serviceId));
+    for (const id of new Set(changed))
+      this.#release(this.syns.changeBackends(id, performance.now()));
   }
 
   /** Stops the timer. The clients of held SYNs retransmit them to the next agent. */

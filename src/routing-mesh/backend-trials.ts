@@ -68,13 +68,15 @@ export class BackendTrials {
     flows.lock();
     const reverse = flows.find(replies);
     const forward = reverse === NO_SLOT ? NO_SLOT : entries.pair(reverse);
-    let followUp: FollowUp = 'none';
+    const isReset = (packet.tcpFlags & TCP_RST) !== 0;
+    // Another thread may have moved the flow to the next backend since the lookup.
+    let followUp: FollowUp = isReset && forward === NO_SLOT ? 'discard' : 'none';
     if (forward !== NO_SLOT) {
       entries.readKey(forward, client.key);
       entries.read(forward, this.#forward);
       entries.readSegment(forward, client.segment);
       const { status } = this.#forward;
-      if ((packet.tcpFlags & TCP_RST) === 0) {
+      if (!isReset) {
         flows.setStatus(forward, status & ~TRIAL_BITS);
         if ((status & (MARK_HELD << 8)) !== 0) followUp = 'accepted';
       } else if (this.#mayTryAgain(view, packet, client)) {

@@ -151,6 +151,8 @@ export class PacketPath {
     }
     if (!hasFlow) return false;
     if (!isAnswered) this.#flows.mark(this.#key, flow.slot, MARK_HELD, true);
+    // Like a retransmission, the SYN leaves a backend that is silent or gone.
+    if (!isAnswered && this.#nextAttempt() !== KEEP_BACKEND) return false;
     this.#drop('none');
     this.#verdict.followUp = isAnswered ? 'accepted' : 'discard';
     this.#verdict.client.key.copy(this.#key);
@@ -305,8 +307,8 @@ export class PacketPath {
     const needsBackend = attempt !== KEEP_BACKEND && !this.#packet.isIcmp;
     const service = needsBackend ? this.#targetService() : undefined;
     if (service !== undefined) {
-      const marks = attempt === 0 ? 0 : MARK_UNANSWERED | ((flow.status >>> 8) & MARK_HELD);
-      this.#openFlow(service, attempt, marks);
+      const held = (flow.status & 0xff) === FLOW_SYN_SENT ? (flow.status >>> 8) & MARK_HELD : 0;
+      this.#openFlow(service, attempt, attempt === 0 ? held : held | MARK_UNANSWERED);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
     } else if (isGone) {

@@ -22,8 +22,8 @@ test('one SYN tests the backends, and the others of its port follow', async (t) 
   const syns = new HeldSyns();
   for (const client of [1, 2, 3]) syns.hold(syn(client), 0);
   syns.hold(syn(4, { server: 'db:80' }), 0);
-  t.equal(textOf(syns.changeBackends('web')), '');
-  t.equal(textOf(syns.changeBackends('db')), 'try 1, try 4');
+  t.equal(textOf(syns.changeBackends('web', 0)), '');
+  t.equal(textOf(syns.changeBackends('db', 0)), 'try 1, try 4');
   syns.hold(syn(4, { server: 'db:80' }), 200);
   t.equal(textOf(syns.accept('1', 250)), 'try 2, try 3');
   t.equal(textOf(syns.accept('2', 250)), '', 'no SYN is released twice');
@@ -38,9 +38,18 @@ test('only backends that refuse are polled', async (t) => {
   t.equal(textOf(syns.advance(100)), '');
   syns.hold(syn(1, { isRefused: true }), 100);
   t.equal(textOf(syns.advance(150)), 'try 1');
-  syns.changeBackends('db');
+  syns.changeBackends('db', 150);
   syns.hold(syn(1), 150);
   t.equal(textOf(syns.advance(200)), 'try 1', 'a change during a try is not missed');
+});
+
+test('a try without a result is repeated', async (t) => {
+  const syns = new HeldSyns();
+  syns.hold(syn(1, { holdMs: 5_000 }), 0);
+  t.same(
+    [0, 999, 1_000].map((nowMs) => textOf(syns.advance(nowMs))),
+    ['try 1', '', 'try 1'],
+  );
 });
 
 test('a port scan gets a few tries per round, in turn', async (t) => {

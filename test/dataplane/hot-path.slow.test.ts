@@ -10,10 +10,11 @@ import {
   parseFrame,
   TCP_ACK,
   TCP_FIN,
+  TCP_RST,
   TCP_SYN,
 } from '../../src/core/packet.ts';
 import { Coalescer } from '../../src/dataplane/coalesce.ts';
-import { DROP_REASONS, dropIndex, trafficIndex } from '../../src/dataplane/counters.ts';
+import { Counters, DROP_REASONS, dropIndex, trafficIndex } from '../../src/dataplane/counters.ts';
 import type { Decision } from '../../src/dataplane/decision.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';
@@ -23,6 +24,7 @@ import { PathProbes } from '../../src/dataplane/path-probes.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Port } from '../../src/dataplane/port.ts';
 import { PortWriter } from '../../src/dataplane/port-writer.ts';
+import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
 import { EIO } from '../../src/io/linux/ffi.ts';
 import { SESSION_LANES_MAX } from '../../src/noise/keypairs.ts';
 import { REPLAY_WINDOW_WORDS } from '../../src/noise/replay-window.ts';
@@ -177,6 +179,32 @@ function decideOnce(world: World, from: Case['from'], length: number, nowMs: num
   if (network === undefined) throw new Error('The world has a blue network');
   return decide.fromVtep(network, start, length, false, nowMs);
 }
+
+test('a refused SYN and a flood of held SYNs allocate no memory', (t) => {
+  const queue = 2048;
+  const world = new World(new DataView(new ArrayBuffer(queue + RETRY_QUEUE_BYTES)));
+  const retries = new ThreadRetries({ ...world, queue, counters: new Counters(), post: () => {} });
+  new TestTracking(world).thread.serve(NOW_MS);
+  for (const service of [...world.mesh.services()]) {
+    world.mesh.setService({ ...service, balancing: { holdMs: 1_000 } });
+  }
+  const numbers = { sequence: 0x8000_0000, acknowledgment: 0x8000_0001 };
+  const to = `${VIPS.bob}:80`;
+  const syn = ethernetFrame({ from: ALICE, to, ...toGateway, ...numbers, tcpFlags: TCP_SYN });
+  const reset = ethernetFrame({ from: BOB, to: ALICE, ...numbers, tcpFlags: TCP_RST | TCP_ACK });
+  const bytes = bytesPerCall(CALLS, (calls) => {
+    for (let call = 0; call < calls; call++) {
+      world.bytes.set(syn, world.start);
+      decideOnce(world, 'alice', syn.length, NOW_MS);
+      world.bytes.set(reset, world.start);
+      decideOnce(world, 'bob', reset.length, NOW_MS);
+      decideOnce(world, 'alice', retries.take(world.start), NOW_MS);
+    }
+  });
+  t.ok(bytes < NOISE_BYTES, `${bytes.toFixed(2)} bytes per call`);
+  t.equal(DROP_REASONS[world.decide.decision.drop], 'hold-limited');
+  t.end();
+});
 
 test('the switch allocates no memory for forwarding decisions', (t) => {
   // All cases share one world, so V8's call sites see every kind of frame, as in production.

@@ -232,6 +232,20 @@ test('a released SYN does not duplicate its retransmission', async (t) => {
   t.equal(thread.send(frame, 'expired'), 'keep', 'and never resets the connection');
 });
 
+test('a released SYN leaves a backend that stays silent', async (t) => {
+  const thread = new Thread(4, [], 5_000);
+  thread.send(thread.frame(SYN));
+  const { frame, client } = thread.held();
+  thread.setService(['active', 'active'], 5_000);
+  thread.send(frame, 'try');
+  const silent = thread.backend;
+  thread.nowMs += 1_000;
+  thread.send(frame, 'try');
+  t.not(thread.backend, silent);
+  thread.answer(SYN_ACK);
+  t.same(thread.events, [{ kind: 'accepted', client }]);
+});
+
 test('an expired SYN gets a reset and a flow record', async (t) => {
   const thread = new Thread(4, [], 5_000);
   thread.send(thread.frame(SYN));
