@@ -62,7 +62,8 @@ export function outcomeOf(
   const receiver = steps.find(
     (step) => isDelivery(step) && step.packet === first.packet && !isReply(step, steps),
   );
-  if (isDelivery(last) && last !== receiver) {
+  const tries = countSyns(steps, 'sent');
+  if (isDelivery(last) && last !== receiver && last.packet !== 'SYN') {
     const remote = steps.find(({ action, side }) => action === 'sent' && side === 'node');
     if (receiver === undefined && remote === undefined && last.packet === 'RST') {
       const summary = `Node ${first.node} answered with RST: ${CAUSES['no-backend']} (no-backend).`;
@@ -70,7 +71,11 @@ export function outcomeOf(
     }
     const answerer =
       receiver?.name ?? (remote ? `A task on node ${remote.name}` : `Node ${first.node}`);
-    return answerOf(answerer, last);
+    return answerOf(tries > 1 ? `The last of ${tries} tried tasks` : answerer, last);
+  }
+  if (countSyns(steps, 'received') > tries) {
+    const summary = `Node ${first.node} holds the SYN, because no task accepts it yet.`;
+    return { outcome: 'unanswered', summary };
   }
   if (last.side === 'node' && last.action === 'sent') {
     const fate = silent.includes(last.name) ? 'which cannot report' : 'where it did not arrive';
@@ -85,6 +90,14 @@ export function outcomeOf(
   }
   const summary = `Node ${last.node} received the ${last.packet}, but did not forward it. See the drops in its "weft status".`;
   return { outcome: 'dropped', summary };
+}
+
+/** Counts the SYNs on the source's node, which repeats a refused or held SYN. */
+function countSyns(steps: readonly TraceStep[], action: TraceStep['action']): number {
+  const node = steps[0]?.node;
+  return steps.filter(
+    (step) => step.node === node && step.action === action && step.packet === 'SYN',
+  ).length;
 }
 
 function answerOf(answerer: string, reply: TraceStep): Pick<Trace, 'outcome' | 'summary'> {
