@@ -47,6 +47,7 @@ const PROGRAMS = {
   catatonit: { package: 'catatonit', for: 'tests' },
   dnsmasq: { package: 'dnsmasq-base', for: 'tests and bench' },
   'avahi-daemon': { package: 'avahi-daemon', for: 'tests' },
+  'redis-server': { package: 'redis-server', for: 'tests' },
   unbound: { package: 'unbound', for: 'bench' },
 };
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */
