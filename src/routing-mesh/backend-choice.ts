@@ -165,7 +165,7 @@ export class BackendChoice {
 
   /**
    * Compares the backends of a small tier, or two backends of a large tier that are drawn by weight.
-   * Maglev's choice wins among idle backends, so a service without concurrent flows follows its weights too.
+   * Maglev's choice wins among idle backends, so flows that never overlap follow the weights too.
    */
   #leastLoaded(tier: Tier, hash: number, loads: OpenFlows): number {
     if (tier.members.length > COMPARED_MAX) {
