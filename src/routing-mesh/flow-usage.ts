@@ -9,6 +9,8 @@ import { ticksBetween, toTicks } from './ticks.ts';
 const DATAGRAM_OPEN_TICKS = toTicks(10_000);
 /** Margin for a flow that a packet thread wrote with an earlier time, just after the last scan. */
 const LATE_TICKS = toTicks(1_000);
+/** Maximum duration of a scan. A flow that began still later predates a change of the clock. */
+const SCAN_TICKS_MAX = toTicks(60_000);
 
 /** Use of one backend during a period. */
 export interface BackendUsage {
@@ -45,8 +47,7 @@ export function addFlowUsage(table: FlowTable, first: number, end: number, scan:
     if (usage === undefined) continue;
     const closedTicks = state === FLOW_ESTABLISHED ? 0 : closedTicksOf(table, slot, state);
     const ageTicks = Math.min(ticksBetween(flow.made, table.now), scan.periodTicks);
-    // An open flow with a start in the future is older than a change of the clock.
-    const fromTicks = ageTicks < -LATE_TICKS ? scan.periodTicks : ageTicks;
+    const fromTicks = ageTicks < -SCAN_TICKS_MAX ? scan.periodTicks : ageTicks;
     usage.average += Math.max(0, fromTicks - closedTicks) / scan.periodTicks;
     if (state === FLOW_ESTABLISHED || (state === FLOW_DATAGRAM && closedTicks === 0))
       usage.open += 1;

@@ -103,6 +103,8 @@ test('reports the average number of open flows in the last two seconds', async (
   const cases: readonly [string, Sample[], connections: number, isUsed: boolean][] = [
     ['an old, silent connection', [[FLOW_ESTABLISHED, 1e7, 1e6]], 1, true],
     ['a new connection over IPv6', [[FLOW_ESTABLISHED, 500, 0, 'fd00::5']], 0.25, true],
+    ['a connection that began during the scan', [[FLOW_ESTABLISHED, -3_000, -3_000]], 0, true],
+    ['a connection before the clock went back', [[FLOW_ESTABLISHED, -1e6, 0]], 1, true],
     ['connections between two scans', Array(30).fill([FLOW_CLOSING, 900, 700]), 3, true],
     ['a connection that ended in the period', [[FLOW_CLOSING, 9_000, 1_000]], 0.5, true],
     ['a connection shorter than a tick', [[FLOW_CLOSING, 500, 500]], 0, true],
