@@ -17,15 +17,6 @@ export function isRebalanced(service: ServiceRecord, cluster: ClusterRecord | un
   return isOn && localVolumeOf(service) === undefined;
 }
 
-/** Returns a warning if a service asks for rebalancing, but its tasks cannot move. */
-export function rebalanceWarnings(service: ServiceRecord): string[] {
-  const volume = localVolumeOf(service);
-  if (volume === undefined || readPolicies(service.spec.Labels).rebalance !== true) return [];
-  return [
-    `rebalancing moves no task of service ${service.spec.Name}: the data of volume ${volume.Source} would stay behind`,
-  ];
-}
-
 function mayDependOnNode({ spec: { TaskTemplate }, ports }: ServiceRecord): boolean {
   const { Mounts = [] } = TaskTemplate.ContainerSpec;
   return (
