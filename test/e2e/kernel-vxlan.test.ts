@@ -5,6 +5,7 @@ import { formatMac, macOfIpv4, parseIpv4 } from '../../src/core/address.ts';
 import type { HostTables } from '../support/data-plane-host.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
+import { TrafficEnd } from '../support/traffic-end.ts';
 
 const VNI = 4097;
 const OURS = '10.9.0.11';
@@ -65,26 +66,6 @@ async function setUp(lab: Lab, threads: number): Promise<Setup> {
   return { lab, task, kernel, counters };
 }
 
-async function move(
-  lab: Lab,
-  from: string | LabHost,
-  to: string | LabHost,
-  address: string,
-): Promise<{ readonly sent: string; readonly received: string }> {
-  const script = new URL('../support/stream.ts', import.meta.url).pathname;
-  const received = new Lines(lab.spawn(to, [NODE, script, 'serve', '5000']));
-  await received.until(/^listening$/);
-  const { stdout } = await lab.exec(from, [
-    NODE,
-    script,
-    'send',
-    address,
-    '5000',
-    `${MEGABYTES_100}`,
-  ]);
-  return { sent: stdout.trim(), received: await received.next() };
-}
-
 /** Sends one ping for each payload size from 1 to 1400 bytes. Returns the number of replies. */
 async function answeredSizes(lab: Lab, from: string | LabHost, address: string): Promise<number> {
   const each = `seq 1 1400 | xargs -P 8 -I SIZE ping -c 1 -W 5 -q -s SIZE ${address} || true`;
@@ -107,9 +88,13 @@ async function exchange(t: Test, threads: number): Promise<void> {
   await t.resolves(lab.exec(task, [...large, THEIRS]), 'a 60,000-byte ping from our port');
   await t.resolves(lab.exec(kernel, [...large, OURS]), 'a 60,000-byte ping from the kernel');
 
-  const out = await move(lab, task, kernel, THEIRS);
+  const [ours, theirs] = await Promise.all([
+    TrafficEnd.start(lab, task),
+    TrafficEnd.start(lab, kernel),
+  ]);
+  const out = await ours.stream(THEIRS, MEGABYTES_100);
   t.equal(out.received, out.sent, '100 MB to the kernel arrive intact');
-  const back = await move(lab, kernel, task, OURS);
+  const back = await theirs.stream(OURS, MEGABYTES_100);
   t.equal(back.received, back.sent, '100 MB from the kernel arrive intact');
 
   const { traffic, drops } = await counters();

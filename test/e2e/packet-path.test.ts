@@ -4,16 +4,9 @@
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  startCluster,
-  startScript,
-} from '../support/cluster.ts';
+import { allowLongRestarts, type Cluster, eventually, startCluster } from '../support/cluster.ts';
 import { EstablishedFlows, fastPathIsOpen, PUBLISH_ECHOES } from '../support/established-flows.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
-import { Lines } from '../support/lines.ts';
 import {
   dropsOf,
   HTTP_PORT,
@@ -23,13 +16,11 @@ import {
   TestClient,
   vipOf,
 } from '../support/services.ts';
+import { TrafficEnd } from '../support/traffic-end.ts';
 
-const NODE = process.execPath;
 /** Timeout for each step. An emulated machine needs most of this time. */
 const STEP_MS = 600_000;
 const PUBLISHED = 8080;
-const STREAM_PORT = 5000;
-const BURST_PORT = 5001;
 const BURST_DATAGRAMS = 40;
 const DATAGRAM_BYTES = [100, 1_200];
 const MEGABYTE = 1024 * 1024;
@@ -56,56 +47,19 @@ function partFor(address: string, { streamBytes, datagrams }: Amounts) {
   };
 }
 
-/** One end of a path: a network namespace and its addresses. */
-interface End {
-  readonly netns: string | LabHost;
-  readonly addresses: readonly string[];
-}
-
-async function stream(lab: Lab, from: End, to: End, address: string, bytes: number) {
-  const script = new URL('../support/stream.ts', import.meta.url).pathname;
-  const server = new Lines(lab.spawn(to.netns, [NODE, script, 'serve', `${STREAM_PORT}`]));
-  await server.until(/^listening$/);
-  const command = [NODE, script, 'send', address, `${STREAM_PORT}`, `${bytes}`];
-  const { stdout } = await lab.exec(from.netns, command, STEP_MS);
-  return { sent: stdout.trim(), received: await server.next() };
-}
-
-async function sendBursts(lab: Lab, from: End, address: string, bursts: number, bytes: number) {
-  const script = new URL('../support/bursts.ts', import.meta.url).pathname;
-  const count = [bursts, BURST_DATAGRAMS, bytes].map(String);
-  const command = [NODE, script, 'send', address, `${BURST_PORT}`, ...count];
-  const { stdout } = await lab.exec(from.netns, command, STEP_MS);
-  const [received, sent, arrived] = stdout.trim().split(' ');
-  return { received: Number(received), isWhole: sent === arrived };
-}
-
-/** Sends TCP streams and UDP bursts in both directions, to every address of each end. */
-async function exchange(t: Test, lab: Lab, ends: readonly [End, End], amounts: Amounts) {
-  for (const end of ends) {
-    const server = ['serve', `${BURST_PORT}`];
-    const lines = await startScript(lab, end.netns, '../support/bursts.ts', server);
-    await lines.until(/^listening$/);
-  }
-  for (const [from, to] of [ends, [ends[1], ends[0]]] as const) {
-    for (const address of to.addresses) {
-      const part = partFor(address, amounts);
-      const { sent, received } = await stream(lab, from, to, address, part.bytes);
-      t.equal(received, sent, `${part.bytes} bytes by TCP to ${address}`);
-      for (const size of DATAGRAM_BYTES) {
-        const datagrams = part.bursts * BURST_DATAGRAMS;
-        const result = await sendBursts(lab, from, address, part.bursts, size);
-        const wanted = { received: datagrams, isWhole: true };
-        t.same(result, wanted, `${datagrams} datagrams of ${size} bytes in bursts to ${address}`);
-      }
+/** Sends TCP streams and UDP bursts to every address of a task. */
+async function send(t: Test, from: TrafficEnd, to: PlacedTask, amounts: Amounts) {
+  for (const address of [to.address, to.address6]) {
+    const { bytes, bursts } = partFor(address, amounts);
+    const { sent, received } = await from.stream(address, bytes);
+    t.equal(received, sent, `${bytes} bytes by TCP to ${address}`);
+    for (const size of DATAGRAM_BYTES) {
+      const { sent, received } = await from.bursts(address, bursts, BURST_DATAGRAMS, size);
+      const what = `${bursts * BURST_DATAGRAMS} datagrams of ${size} bytes`;
+      t.equal(received, sent, `${what} in bursts to ${address}`);
     }
   }
 }
-
-const endOf = ({ netns, address, address6 }: PlacedTask): End => ({
-  netns,
-  addresses: [address, address6],
-});
 
 /** Creates a dual-stack network and a service with a task on each host. */
 async function serviceOn(cluster: Cluster, network: string, options: readonly string[]) {
@@ -156,11 +110,14 @@ async function exchangeWhole(
   [first, second]: readonly [PlacedTask, PlacedTask],
   amounts: Amounts,
 ) {
+  const start = ({ netns }: PlacedTask) => TrafficEnd.start(cluster.lab, netns);
+  const [here, there] = await Promise.all([start(first), start(second)]);
   // Opens the encrypted channel before counting drops. On a slow machine, the first packets expire
   // while they wait for the handshake.
-  await stream(cluster.lab, endOf(first), endOf(second), second.address, 1);
+  await here.stream(second.address, 1);
   const before = await dropsOf(cluster);
-  await exchange(t, cluster.lab, [endOf(first), endOf(second)], amounts);
+  await send(t, here, second, amounts);
+  await send(t, there, first, amounts);
   const after = await dropsOf(cluster);
   const more = [...after].filter(([what, count]) => count > (before.get(what) ?? 0));
   t.same(more, [], 'no agent dropped a packet');

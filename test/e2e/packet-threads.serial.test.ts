@@ -13,6 +13,7 @@ import {
   TestClient,
   vipOf,
 } from '../support/services.ts';
+import { TrafficEnd, type Transfer } from '../support/traffic-end.ts';
 
 const SKIP = !canMakeLab() && 'needs root';
 const NODE = process.execPath;
@@ -70,17 +71,19 @@ async function startSide(
   return { netns, address: addresses[0], counted };
 }
 
-/**
- * Sends data over a new TCP connection. Returns the sender's and the receiver's summary of the
- * data.
- */
-async function stream(lab: Lab, from: Side, to: Side, port: number): Promise<[string, string]> {
-  const script = new URL('../support/stream.ts', import.meta.url).pathname;
-  const received = new Lines(lab.spawn(to.netns, [NODE, script, 'serve', `${port}`]));
-  await received.until(/^listening$/);
-  const send = [NODE, script, 'send', to.address, `${port}`, `${STREAM_BYTES}`];
-  const { stdout } = await lab.exec(from.netns, send, 120_000);
-  return [stdout.trim(), await received.next()];
+/** Sends a TCP stream in each direction at the same time. */
+async function streamBothWays(
+  lab: Lab,
+  left: Side,
+  right: Side,
+  port: number,
+): Promise<Transfer[]> {
+  const start = ({ netns }: Side) => TrafficEnd.start(lab, netns, port);
+  const [from, back] = await Promise.all([start(left), start(right)]);
+  return await Promise.all([
+    from.stream(right.address, STREAM_BYTES),
+    back.stream(left.address, STREAM_BYTES),
+  ]);
 }
 
 for (const [here, there] of [
@@ -97,11 +100,10 @@ for (const [here, there] of [
     const left = await startSide(lab, a, b, ['10.9.0.11', '10.9.0.12'], here);
     const right = await startSide(lab, b, a, ['10.9.0.12', '10.9.0.11'], there);
 
-    const ways = [...Array(STREAMS).keys()].flatMap((index) => [
-      stream(lab, left, right, FIRST_PORT + index),
-      stream(lab, right, left, FIRST_PORT + index),
-    ]);
-    for (const [sent, received] of await Promise.all(ways)) t.equal(received, sent);
+    const ways = [...Array(STREAMS).keys()].map((index) =>
+      streamBothWays(lab, left, right, FIRST_PORT + index),
+    );
+    for (const { sent, received } of (await Promise.all(ways)).flat()) t.equal(received, sent);
     // The pings run one at a time. Otherwise a slow machine would collect more fragments than a
     // TAP's queue holds.
     const large = ['ping', '-c', '1', '-W', '20', '-s', '60000', right.address];

@@ -1,15 +1,18 @@
-// Sends bursts of equal-sized UDP datagrams and counts the arrivals. Tests run the sender and the
-// server in two network namespaces.
+// Process of a `TrafficEnd`: `traffic-server.ts PORT`. Receives TCP streams and UDP bursts on the
+// port. Runs the commands of the standard input, and prints a `Transfer` as JSON for each:
 //
-//     bursts.ts serve PORT                          prints "listening", runs until killed
-//     bursts.ts send HOST PORT BURSTS COUNT BYTES   prints "RECEIVED SENT_DIGEST RECEIVED_DIGEST"
+//     stream HOST PORT BYTES
+//     bursts HOST PORT BURSTS COUNT BYTES
 //
-// The digests ignore order, because a busy Linux 6.1 reorders datagrams even on a plain veth. After
-// each burst, the sender waits for the server's count, so two bursts never share a buffer.
+// The digests of datagrams ignore order, because a busy Linux 6.1 reorders them even on a plain
+// veth. After each burst, the sender waits for the count, so two bursts never share a buffer.
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
-import { isIPv6 } from 'node:net';
+import { connect, createServer, isIPv6 } from 'node:net';
+import { createInterface } from 'node:readline';
+import { text } from 'node:stream/consumers';
+import type { Transfer } from './traffic-end.ts';
 
 /** First byte of a count request and of its response. Burst datagrams begin with 0. */
 const COUNT_REQUEST = 1;
@@ -32,7 +35,7 @@ class Digest {
   }
 }
 
-function serve(port: number): void {
+async function serveBursts(port: number): Promise<void> {
   const senders = new Map<string, Digest>();
   const socket = createSocket('udp6');
   socket.on('message', (message, { address, port: from }) => {
@@ -46,7 +49,7 @@ function serve(port: number): void {
       received.add(message);
     }
   });
-  socket.bind(port, () => console.log('listening'));
+  await once(socket.bind(port), 'listening');
 }
 
 /**
@@ -68,11 +71,11 @@ async function ask(socket: Socket, id: number): Promise<readonly string[]> {
   }
 }
 
-async function send(
+async function sendBursts(
   host: string,
   port: number,
   burst: { readonly bursts: number; readonly count: number; readonly bytes: number },
-): Promise<void> {
+): Promise<Transfer> {
   const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4');
   socket.connect(port, host);
   await once(socket, 'connect');
@@ -88,16 +91,44 @@ async function send(
     for (const datagram of datagrams) socket.send(datagram);
     answer = await ask(socket, id);
   }
-  const [received = '0', digest = ''] = answer;
-  console.log(`${received} ${sent} ${digest}`);
   socket.close();
+  return { sent: `${sent.count} ${sent}`, received: answer.join(' ') };
 }
 
-const [mode, ...args] = process.argv.slice(2);
-if (mode === 'serve') {
-  serve(Number(args[0]));
-} else {
-  const [host = '', port = '', bursts, count, bytes] = args;
-  const burst = { bursts: Number(bursts), count: Number(count), bytes: Number(bytes) };
-  await send(host, Number(port), burst);
+/** Responds to each connection with the count and digest of its bytes. */
+async function serveStreams(port: number): Promise<void> {
+  const server = createServer({ allowHalfOpen: true }, (socket) => {
+    const hash = createHash('sha256');
+    socket.on('data', (chunk) => hash.update(chunk));
+    socket.on('end', () => socket.end(`${socket.bytesRead} ${hash.digest('hex')}`));
+  });
+  await once(server.listen(port), 'listening');
+}
+
+async function sendStream(host: string, port: number, total: number): Promise<Transfer> {
+  const socket = connect(port, host);
+  await once(socket, 'connect');
+  const hash = createHash('sha256');
+  let bytes = 0;
+  while (bytes < total) {
+    // The chunk size is prime, so chunk boundaries fall at varying offsets within TCP segments.
+    const chunk = randomBytes(Math.min(65_521, total - bytes));
+    hash.update(chunk);
+    bytes += chunk.length;
+    if (!socket.write(chunk)) await once(socket, 'drain');
+  }
+  socket.end();
+  return { sent: `${bytes} ${hash.digest('hex')}`, received: await text(socket) };
+}
+
+await Promise.all([serveStreams, serveBursts].map((serve) => serve(Number(process.argv[2]))));
+console.log('listening');
+for await (const line of createInterface({ input: process.stdin })) {
+  const [command, host = '', ...numbers] = line.split(' ');
+  const [port = 0, amount = 0, count = 0, bytes = 0] = numbers.map(Number);
+  const transfer =
+    command === 'stream'
+      ? await sendStream(host, port, amount)
+      : await sendBursts(host, port, { bursts: amount, count, bytes });
+  console.log(JSON.stringify(transfer));
 }
