@@ -19,6 +19,7 @@ const TIMEOUT_MS = 3_600_000;
 
 const environment = [
   `PACKET_SHARE=${PACKET_SHARE}`,
+  `TEST_FILES='${PROGRAMS.join(' ')}'`,
   'FAST_PATH_RUNS=1',
   'IS_EMULATED=1',
   `TAP_TIMEOUT=${TIMEOUT_MS / 1_000}`,
@@ -31,11 +32,9 @@ test('the data plane forwards packets under each selected Linux kernel version',
   timeout: 0,
 }, async (t) => {
   for (const series of KERNELS.split(' ')) {
-    for (const program of PROGRAMS) {
-      const command = `${environment} '${process.execPath}' ${program}`;
-      const options = { timeout: TIMEOUT_MS, buffered: false };
-      const name = `${program} on Linux ${series}`;
-      await t.spawn(process.execPath, [MACHINE, series, command], options, name);
-    }
+    // One process runs all files, because booting and loading modules take most of the time.
+    const command = `${environment} '${process.execPath}' scripts/import-tests.mjs`;
+    const options = { timeout: TIMEOUT_MS, buffered: false };
+    await t.spawn(process.execPath, [MACHINE, series, command], options, `Linux ${series}`);
   }
 });
