@@ -250,6 +250,10 @@ export function taskNetns(lab: Lab, agent: LabAgent, taskId: string): string {
   return `${lab.prefix}${agent.host.name}-${taskId}`;
 }
 
+/** Minimum and maximum interval between two quick probes of {@link eventually}. */
+const POLL_INTERVAL_MS_MIN = 50;
+const POLL_INTERVAL_MS_MAX = 400;
+
 /**
  * Polls `probe` until it returns a value other than undefined.
  *
@@ -260,14 +264,17 @@ export async function eventually<Value>(
   probe: () => Promise<Value | undefined>,
   timeoutMs = 30_000,
 ): Promise<Value> {
-  const deadline = performance.now() + timeoutMs;
+  const beganMs = performance.now();
+  const deadline = beganMs + timeoutMs;
   for (;;) {
     const startMs = performance.now();
     const value = await probe();
     if (value !== undefined) return value;
     if (performance.now() > deadline) throw new Error(`Timed out waiting until: ${what}`);
-    // The pause lasts at least as long as the probe, to leave CPU time for the agents. A CLI
-    // command takes a third of a CPU second.
-    await delay(Math.max(50, performance.now() - startMs));
+    // Probes take CPU time from the agents. The pause thus lasts at least as long as the probe, and
+    // grows with the time waited.
+    const nowMs = performance.now();
+    const grownMs = Math.min((nowMs - beganMs) / 10, POLL_INTERVAL_MS_MAX);
+    await delay(Math.max(POLL_INTERVAL_MS_MIN, grownMs, nowMs - startMs));
   }
 }
