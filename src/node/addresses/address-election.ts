@@ -1,6 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
-import { AddressOffers, type Lineup, type Offer, SUBNETS_MAX } from './address-offers.ts';
+import { AddressOffers, type Lineup, type Offer, SUBNETS_MAX, TERM_MAX } from './address-offers.ts';
 import { type Check, PeerLiveness } from './peer-liveness.ts';
 
 /** Number of ticks without an answer to probes after which an address counts as free. */
@@ -185,8 +185,10 @@ export class AddressElection {
       const rivals = this.#rivals(address);
       seat.lastTerm = Math.max(seat.lastTerm, ...lineup.claims.map(({ term }) => term));
       if (rivals.length > 0) seat.lastHolders = rivals;
+      // The offer of a subnet also covers a new address, for which this host cannot probe yet.
+      const isReady = this.#local.subnets.has(address) && lineup.standbys.includes(this.#self);
       if (seat.term !== undefined) this.#decideAsHolder(address, seat, lineup);
-      else if (lineup.standbys.includes(this.#self)) this.#decideAsStandby(address, seat, lineup);
+      else if (isReady) this.#decideAsStandby(address, seat, lineup);
       else seat.waitingSince = undefined;
     }
     this.#publish();
@@ -231,7 +233,7 @@ export class AddressElection {
     const quietSince = Math.max(seat.waitingSince - 1, seat.contestedAt);
     if (!isEntitled && this.#now - quietSince < PROBE_TICKS) return;
     // A claim without managers gets the lowest term, and so loses when a partition heals.
-    seat.term = hasManagers ? seat.lastTerm + 1 : 0;
+    seat.term = hasManagers ? Math.min(seat.lastTerm + 1, TERM_MAX) : 0;
     seat.waitingSince = undefined;
     seat.contestedAt = Number.NEGATIVE_INFINITY;
     seat.announcedAt = this.#now;

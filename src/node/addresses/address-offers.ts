@@ -8,6 +8,8 @@ import { hashString } from '../../routing-mesh/flow-hash.ts';
 
 /** Maximum number of subnets in an offer. With 256 claims, the offer then fits a gossip entry. */
 export const SUBNETS_MAX = 32;
+/** Maximum term of a claim. */
+export const TERM_MAX = 0xffff_ffff;
 /** Maximum number of addresses in a peer's offer, with room for a later version. */
 const ADDRESSES_MAX = 1_024;
 
@@ -43,7 +45,7 @@ const STANDBYS = 3;
 const offerSchema = z.object({
   subnets: z.array(z.string().max(64)).max(SUBNETS_MAX),
   claims: z
-    .record(z.string(), z.int().min(0))
+    .record(z.string(), z.int().min(0).max(TERM_MAX))
     .refine((claims) => Object.keys(claims).length <= ADDRESSES_MAX),
   inUse: z.array(z.string()).max(ADDRESSES_MAX),
 });
