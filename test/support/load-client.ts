@@ -1,6 +1,6 @@
 // Open-loop HTTP load generator. Sends requests on a fixed schedule, each on a new connection.
 //
-//     load-client.ts RATE SLOW_EVERY_MS SLOW_MS URL...
+//     load-client.ts RATE SLOW_EVERY_MS SLOW_MS TIMEOUT_MS URL...
 //
 // Sends RATE requests per second to the URLs in turn. Every SLOW_EVERY_MS (0 for never), adds a
 // request that the server delays by SLOW_MS. Prints `ready` after the first response. When stdin
@@ -10,10 +10,7 @@ import { get } from 'node:http';
 import { text } from 'node:stream/consumers';
 import type { LoadReport } from './load.ts';
 
-/** Timeout of a request. Covers the kernel's first four retransmissions of a lost SYN. */
-const TIMEOUT_MS = 40_000;
-
-const [rateText, slowEveryText, slowText, ...urls] = process.argv.slice(2);
+const [rateText, slowEveryText, slowText, timeoutText, ...urls] = process.argv.slice(2);
 const intervalMs = 1_000 / Number(rateText);
 const slowEveryMs = Number(slowEveryText);
 const slowMs = Number(slowText);
@@ -29,7 +26,7 @@ let turn = 0;
 
 async function ask(query: string): Promise<string> {
   const url = `${urls[turn++ % urls.length]}/${query}`;
-  const request = get(url, { agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const request = get(url, { agent: false, signal: AbortSignal.timeout(Number(timeoutText)) });
   const [response] = await once(request, 'response');
   const { version } = JSON.parse(await text(response)) as { version: string };
   return version;

@@ -37,6 +37,8 @@ export interface LoadOptions {
    */
   readonly slowEveryMs?: number;
   readonly slowMs?: number;
+  /** Timeout of a request. The default covers four retransmissions of a lost SYN. */
+  readonly timeoutMs?: number;
 }
 
 /** Load generator on a lab host that sends requests on a fixed schedule. */
@@ -54,9 +56,9 @@ export class Load {
     lab: Lab,
     host: LabHost,
     urls: readonly string[],
-    { rate, slowEveryMs = 0, slowMs = 0 }: LoadOptions,
+    { rate, slowEveryMs = 0, slowMs = 0, timeoutMs = 40_000 }: LoadOptions,
   ): Promise<Load> {
-    const numbers = [rate, slowEveryMs, slowMs].map(String);
+    const numbers = [rate, slowEveryMs, slowMs, timeoutMs].map(String);
     const load = new Load(lab.spawn(host, [process.execPath, CLIENT, ...numbers, ...urls]));
     await load.#lines.until(/^ready$/);
     return load;

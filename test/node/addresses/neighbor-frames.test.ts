@@ -1,0 +1,42 @@
+import { test } from 'tap';
+import { parseIp } from '../../../src/core/ip.ts';
+import { addressProbe } from '../../../src/io/linux/address-claims.ts';
+import {
+  announcementFrame,
+  answerFrame,
+  readNeighborFrame,
+} from '../../../src/node/addresses/neighbor-frames.ts';
+import { seededRandom } from '../../support/gossip-sim.ts';
+import { mutated } from '../../support/hostile.ts';
+
+const [OWN, OTHER] = ['02:00:00:00:00:01', '02:00:00:00:00:02'];
+
+for (const address of ['192.0.2.100', '2001:db8::100'].map(parseIp)) {
+  const probe = addressProbe(OTHER, address);
+
+  test(`a probe asks for ${address}, and answers and announcements claim it`, async (t) => {
+    t.equal(readNeighborFrame(probe, OWN).asked, address);
+    t.not(readNeighborFrame(probe, OWN).claimed, address);
+    for (const frame of [answerFrame(probe, OWN), announcementFrame(address, OWN)]) {
+      t.equal(readNeighborFrame(frame, OTHER).claimed, address);
+      t.equal(readNeighborFrame(frame, OTHER).asked, undefined);
+      t.strictSame(readNeighborFrame(frame, OWN), {}, 'a reflected frame is ignored');
+    }
+  });
+
+  test(`damaged frames about ${address} cause no exception`, async (t) => {
+    const random = seededRandom(1);
+    t.doesNotThrow(() => {
+      for (let run = 0; run < 500; run++) {
+        const frame = mutated(Uint8Array.from(probe), random);
+        if (readNeighborFrame(frame, OWN).asked !== undefined) answerFrame(frame, OWN);
+      }
+    });
+  });
+}
+
+test('an ARP announcement has the form of RFC 5227', async (t) => {
+  const frame = Buffer.from(announcementFrame(parseIp('192.0.2.100'), OWN)).toString('hex');
+  const arp = '0001 0800 06 04 0001 020000000001 c0000264 000000000000 c0000264';
+  t.equal(frame, `ffffffffffff 020000000001 0806 ${arp}`.replaceAll(' ', ''));
+});
