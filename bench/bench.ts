@@ -9,6 +9,7 @@ import { benchControl, controlPeers, controlRows } from './control.ts';
 import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane.ts';
 import { benchDns, dnsPeers, dnsRows } from './dns.ts';
 import { benchDocker, dockerPeers, dockerRows } from './docker.ts';
+import { benchFailover, failoverPeers, failoverRows } from './failover.ts';
 import { benchGossip, gossipPeers, gossipRows } from './gossip.ts';
 import { describeMachine } from './machine.ts';
 import type { BenchOptions, Row } from './rows.ts';
@@ -17,7 +18,7 @@ import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 import { benchVisibility, visibilityRows } from './visibility.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|start|visibility [FLAG…]
+const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -43,6 +44,7 @@ const AREAS = {
   cluster: { bench: benchCluster, rows: clusterRows, peers: clusterPeers },
   docker: { bench: benchDocker, rows: dockerRows, peers: dockerPeers },
   dns: { bench: benchDns, rows: dnsRows, peers: dnsPeers },
+  failover: { bench: benchFailover, rows: failoverRows, peers: failoverPeers },
   start: { bench: benchStart, rows: startRows, peers: startPeers },
   visibility: { bench: benchVisibility, rows: visibilityRows, peers: () => ['baseline'] },
 };
