@@ -23,12 +23,15 @@ const SHOWN_BY: Readonly<Record<string, { readonly show: string; readonly in?: s
   ConfigCreate: { show: 'ConfigInspect', in: 'Spec' },
   ConfigUpdate: { show: 'ConfigInspect', in: 'Spec' },
   NetworkCreate: { show: 'NetworkInspect' },
+  AddressPoolCreate: { show: 'AddressPoolInspect' },
 };
 const DELETED_BY: Readonly<Record<string, string>> = {
   ServiceCreate: 'ServiceDelete',
   SecretCreate: 'SecretDelete',
   ConfigCreate: 'ConfigDelete',
   NetworkCreate: 'NetworkDelete',
+  AddressCreate: 'AddressDelete',
+  AddressPoolCreate: 'AddressPoolDelete',
 };
 
 /**
@@ -143,7 +146,7 @@ export class Campaign {
 }
 
 function idOf({ id }: ApiRequest, { body }: ApiAnswer): string {
-  return id ?? body?.ID ?? body?.Id ?? 'none';
+  return id ?? body?.ID ?? body?.Id ?? body?.Address ?? body?.Name ?? 'none';
 }
 
 function shorten(text: string, lengthMax: number): string {
