@@ -1,8 +1,8 @@
-import { isInRanges } from '../core/port-ranges.ts';
+import type { AddressWords } from '../core/address-words.ts';
+import { isInRanges, type PortRange } from '../core/port-ranges.ts';
 import { rehash } from './flow-hash.ts';
 import { MaglevTable } from './maglev.ts';
 import type { OpenFlows } from './open-flows.ts';
-import type { BackendTarget, MeshBackend } from './service-table.ts';
 import { ticksBetween } from './ticks.ts';
 
 /** Result of a choice among no backends. */
@@ -23,6 +23,35 @@ const CANARY_SCALE = 0x100_0000;
 const CANARY_SEED = -1;
 const RAMP_SEED = -2;
 const SECOND_CHOICE_SEED = -3;
+
+/** Properties of a backend that decide which flows it gets. */
+export interface BackendTraits {
+  /** Task ID of the backend: unique within the service, and the same on every node. */
+  readonly id: string;
+  /** Weight of the backend: its relative share of new flows. Must be finite and non-negative. */
+  readonly weight: number;
+  /** State of the backend. A draining backend keeps its flows and gets no new flows. */
+  readonly state: 'active' | 'draining';
+  /**
+   * TCP ports on which the backend does not listen. New flows to these ports prefer backends that
+   * listen.
+   */
+  readonly closedPorts?: readonly PortRange[];
+  /** True for a new task of a canary update. */
+  readonly canary?: true;
+  /** True if outlier detection has ejected the backend. New flows then use it only as a last resort. */
+  readonly ejected?: true;
+  /** True if the backend is on this node or in its zone, and the service prefers such backends. */
+  readonly preferred?: true;
+  /** Percentage of its weight that a backend in slow start has reached, from 1 to 99. */
+  readonly ramp?: number;
+}
+
+/** VNI and address under which the open flows of a backend are counted. */
+interface Place {
+  readonly scope: number;
+  readonly address: AddressWords;
+}
 
 /** Backends of equal rank, with their Maglev table. */
 interface Tier {
@@ -51,8 +80,8 @@ export function withTried(tried: number, index: number): number {
  * the table. They thus cost no rebuild, and do not affect the flows of other backends.
  */
 export class BackendChoice {
-  readonly #backends: readonly MeshBackend[];
-  readonly #targets: readonly BackendTarget[];
+  readonly #backends: readonly BackendTraits[];
+  readonly #targets: readonly Place[];
   /** Tiers in the order for a flow outside the canary's share. */
   readonly #tiers: readonly Tier[];
   /** Tiers in the order for a flow within the canary's share. */
@@ -73,8 +102,8 @@ export class BackendChoice {
    * @param others - Choices whose Maglev tables are reused if they have the same backends.
    */
   constructor(
-    backends: readonly MeshBackend[],
-    targets: readonly BackendTarget[],
+    backends: readonly BackendTraits[],
+    targets: readonly Place[],
     canaryShare: number,
     others: readonly BackendChoice[],
   ) {
@@ -140,6 +169,7 @@ export class BackendChoice {
   #search(hash: number, tried: number, tcpPort: number, loads: OpenFlows | undefined): number {
     const isCanary = this.#canaryLimit > 0 && rehash(hash, CANARY_SEED) >>> 8 < this.#canaryLimit;
     const tiers = isCanary ? this.#canaryTiers : this.#tiers;
+    // Each of the three bits of `relaxed` drops one condition.
     for (let relaxed = 0; relaxed < 8; relaxed++) {
       this.#skipsEjected = (relaxed & 1) === 0;
       this.#tried = (relaxed & 2) === 0 ? tried : 0;
@@ -238,12 +268,12 @@ function memberAt({ members }: Tier, hash: number, start: number, round: number)
 
 /** Returns the tiers of one group that have backends, the preferred tier first. */
 function tiersOf(
-  backends: readonly MeshBackend[],
+  backends: readonly BackendTraits[],
   isCanary: boolean,
   tables: readonly MaglevTable[],
 ): Tier[] {
   return [true, false].flatMap((isPreferred) => {
-    const isMember = (backend: MeshBackend): boolean =>
+    const isMember = (backend: BackendTraits): boolean =>
       isEligible(backend) &&
       (backend.canary === true) === isCanary &&
       (backend.preferred === true) === isPreferred;
@@ -255,6 +285,6 @@ function tiersOf(
   });
 }
 
-function isEligible({ state, weight }: MeshBackend): boolean {
+function isEligible({ state, weight }: BackendTraits): boolean {
   return state === 'active' && weight > 0;
 }

@@ -1,36 +1,16 @@
 import { AddressMap } from '../core/address-map.ts';
 import { AddressWords } from '../core/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/ip.ts';
-import type { PortRange } from '../core/port-ranges.ts';
-import { BackendChoice, NO_BACKEND } from './backend-choice.ts';
+import { BackendChoice, type BackendTraits, NO_BACKEND } from './backend-choice.ts';
 import { hashString } from './flow-hash.ts';
 import { MAGLEV_NONE } from './maglev.ts';
 import { toTicks } from './ticks.ts';
 
 /** One endpoint behind a VIP. */
-export interface MeshBackend {
-  /** Task ID of the backend: unique within the service, and the same on every node. */
-  readonly id: string;
+export interface MeshBackend extends BackendTraits {
   readonly address: Ip;
   /** VNI of the network that `address` is on. */
   readonly scope: number;
-  /** Weight of the backend: its relative share of new flows. Must be finite and non-negative. */
-  readonly weight: number;
-  /** State of the backend. A draining backend keeps its flows and gets no new flows. */
-  readonly state: 'active' | 'draining';
-  /**
-   * TCP ports on which the backend does not listen. New flows to these ports prefer backends that
-   * listen.
-   */
-  readonly closedPorts?: readonly PortRange[];
-  /** True for a new task of a canary update. See {@link MeshBalancing.canaryShare}. */
-  readonly canary?: true;
-  /** True if outlier detection has ejected the backend. New flows then use it only as a last resort. */
-  readonly ejected?: true;
-  /** True if the backend is on this node or in its zone, and the service prefers such backends. */
-  readonly preferred?: true;
-  /** Percentage of its weight that a backend in slow start has reached, from 1 to 99. */
-  readonly ramp?: number;
 }
 
 /** Load-balancing settings of a VIP. An absent field has its default. */
