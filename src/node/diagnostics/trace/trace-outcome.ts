@@ -73,7 +73,7 @@ export function outcomeOf(
       receiver?.name ?? (remote ? `A task on node ${remote.name}` : `Node ${first.node}`);
     return answerOf(tries > 1 ? `The last of ${tries} tried tasks` : answerer, last);
   }
-  if (countSyns(steps, 'received') > tries) {
+  if (countSyns(steps, 'received') > Math.max(1, tries)) {
     const summary = `Node ${first.node} holds the SYN, because no task accepts it yet.`;
     return { outcome: 'unanswered', summary };
   }
