@@ -10,6 +10,15 @@ export interface BackendCheckDeps {
   readonly pause: (ms: number) => Promise<void>;
 }
 
+/** Checks whether one look at the sockets leaves a suspicion standing. */
+export function supports(
+  { isListening, unaccepted }: PortActivity,
+  suspicion: EjectionReason,
+): boolean {
+  // A missing listener alone proves nothing: NAT or a VM in the namespace may serve the port.
+  return isListening ? unaccepted > 0 : suspicion === 'refused';
+}
+
 /**
  * Checks a suspicion against the sockets of a local backend, without sending a packet. A frozen
  * program leaves its connections in the accept queue and sends nothing. A slow one does not.
@@ -21,9 +30,7 @@ export async function checkBackend(
   suspicion: EjectionReason,
 ): Promise<EjectionReason | undefined> {
   const before = await look();
-  if (before === undefined) return undefined;
-  // A missing listener alone proves nothing: NAT or a VM in the namespace may serve the port.
-  if (before.isListening ? before.unaccepted === 0 : suspicion !== 'refused') return undefined;
+  if (before === undefined || !supports(before, suspicion)) return undefined;
   await pause(CHECK_MS);
   const after = await look();
   if (after?.isListening !== before.isListening) return undefined;

@@ -1,5 +1,10 @@
 import type { Log } from '../../core/capabilities.ts';
-import { describeFault, type EjectedBackend, type EjectionReason, type TaskEjection } from '../../core/ejection.ts';
+import {
+  describeFault,
+  type EjectedBackend,
+  type EjectionReason,
+  type TaskEjection,
+} from '../../core/ejection.ts';
 import { namedTask } from '../common/find-named.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import { hasWeight } from '../tables/announcements.ts';

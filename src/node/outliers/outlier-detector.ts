@@ -2,7 +2,7 @@ import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { EjectionReason } from '../../core/ejection.ts';
 
 /** Time without data from the backend after which a new connection makes the backend suspect. */
-const SILENCE_MS = 500;
+const SILENCE_MS = 250;
 /** Number of consecutive failures that make a backend suspect. A lost SYN costs a whole second. */
 const SUSPECT_FAILURES = { refused: 3, unanswered: 1 } as const;
 /** Number of consecutive failures for an ejection without a check, as in Envoy's `consecutive_5xx`. */

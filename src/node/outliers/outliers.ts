@@ -16,20 +16,22 @@ import { pause } from '../common/pause.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
-import { CHECK_MS, checkBackend } from './backend-check.ts';
+import { CHECK_MS, checkBackend, supports } from './backend-check.ts';
 import { EjectionBoard, type EjectionBoardDeps } from './ejection-board.ts';
 import type { Suspect } from './outlier-detector.ts';
 import { OwnEjections } from './own-ejections.ts';
 import { type ConnectionPeek, ServiceWatch } from './service-watch.ts';
 
 /** Interval between two ticks of the detectors, while a connection waits for its outcome. */
-const TICK_MS = 250;
+const TICK_MS = 125;
 /** Maximum number of checks that this node requests per tick. */
-const TICK_CHECKS_MAX = 4;
+const TICK_CHECKS_MAX = 2;
 /** Maximum number of checks of local backends at a time. */
 const RUNNING_CHECKS_MAX = 64;
 /** Timeout of a request for a check. */
 const CHECK_TIMEOUT_MS = CHECK_MS + 3_000;
+/** Time that gossip gets to deliver an ejection, before this node's doubt ends. */
+const GOSSIP_MS = 1_000;
 const QUERY_PREFIX = '/outliers';
 
 const checkRequestSchema = z.object({
@@ -39,6 +41,7 @@ const checkRequestSchema = z.object({
   reason: z.enum(EJECTION_REASONS),
   isStarting: z.boolean(),
 });
+const lookResultSchema = z.object({ isSuspect: z.boolean() });
 const checkResultSchema = z.object({ fault: z.string().optional() });
 
 export interface OutliersDeps extends EjectionBoardDeps {
@@ -49,6 +52,8 @@ export interface OutliersDeps extends EjectionBoardDeps {
   readonly queries: Pick<NodeQueries, 'json' | 'serve'>;
   readonly connections: ConnectionPeek;
   readonly announce: (key: string, value: Json | undefined) => void;
+  /** Called after a doubt has changed the index. */
+  readonly onDoubt: () => void;
   /** Runs `work` with the network namespace of a local backend, unless the namespace is unknown. */
   readonly inNetnsOf: <Result>(
     taskId: string,
@@ -185,15 +190,24 @@ export class Outliers implements BackendResults {
     this.#own.eject(serviceId, suspect).catch((error) => this.#deps.failed(error, 'ejection'));
   }
 
+  /**
+   * Has a backend's node take a first look, which clears most suspects. Otherwise avoids the backend
+   * during the full check.
+   */
   async #requestCheck(watch: ServiceWatch, suspect: Suspect): Promise<void> {
     const { queries, clock, log } = this.#deps;
+    const { serviceId } = watch;
     const node = watch.homeOf(suspect.taskId)?.node;
-    const body = { serviceId: watch.serviceId, ...suspect };
-    const options = { body, timeoutMs: CHECK_TIMEOUT_MS };
+    const options = { body: { serviceId, ...suspect }, timeoutMs: CHECK_TIMEOUT_MS };
     let fault: string | undefined;
     try {
       if (node === undefined) return;
-      ({ fault } = await queries.json(node, `${QUERY_PREFIX}/check`, checkResultSchema, options));
+      const look = await queries.json(node, `${QUERY_PREFIX}/look`, lookResultSchema, options);
+      if (!look.isSuspect) return;
+      await this.#doubting(serviceId, suspect, async () => {
+        ({ fault } = await queries.json(node, `${QUERY_PREFIX}/check`, checkResultSchema, options));
+        if (fault !== undefined) await wait(GOSSIP_MS);
+      });
     } catch (error) {
       log.debug({ node, error: String(error) }, 'cannot have a backend checked');
     } finally {
@@ -201,8 +215,33 @@ export class Outliers implements BackendResults {
     }
   }
 
+  /** Avoids a backend during `work`, unless that would move clients who must keep their backend. */
+  async #doubting(
+    serviceId: string,
+    { taskId }: Suspect,
+    work: () => Promise<void>,
+  ): Promise<void> {
+    const { known, view, onDoubt } = this.#deps;
+    if (known.service(serviceId)?.balancing?.policy === 'client') return await work();
+    view.doubt(serviceId, taskId, true);
+    onDoubt();
+    try {
+      await work();
+    } finally {
+      view.doubt(serviceId, taskId, false);
+      onDoubt();
+    }
+  }
+
   #routes(): QueryRoutes {
     const routes: QueryRoutes = new Hono();
+    routes.post('/look', async (context) => {
+      const suspect = parseBody(checkRequestSchema, await context.req.text());
+      const activity = await this.#look(suspect);
+      return context.json({
+        isSuspect: activity !== undefined && supports(activity, suspect.reason),
+      });
+    });
     routes.post('/check', async (context) => {
       const { serviceId, ...suspect } = parseBody(checkRequestSchema, await context.req.text());
       const watch = this.#watches.get(serviceId);
@@ -221,10 +260,7 @@ export class Outliers implements BackendResults {
     const running = this.#checks.get(key);
     if (running !== undefined || this.#checks.size >= RUNNING_CHECKS_MAX) return await running;
     const look = () => this.#look(suspect);
-    const check = checkBackend(
-      { look, pause: (ms) => delay(ms, undefined, { ref: false }) },
-      suspect.reason,
-    );
+    const check = checkBackend({ look, pause: wait }, suspect.reason);
     this.#checks.set(key, check);
     return await check.finally(() => this.#checks.delete(key));
   }
@@ -260,6 +296,11 @@ export class Outliers implements BackendResults {
       this.board.update(serviceId);
     }
   }
+}
+
+/** Waits without keeping a stopped agent alive. */
+function wait(ms: number): Promise<void> {
+  return delay(ms, undefined, { ref: false });
 }
 
 function vipsOf({ vips, ingressVip, ingressVip6 }: ServiceAssignment): string[] {

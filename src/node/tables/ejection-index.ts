@@ -48,6 +48,17 @@ export function ejectionKey(serviceId: string, taskId: string): string {
 export class EjectionIndex {
   /** Ejections by service ID, task ID and the ID of the ejecting node. */
   readonly #services = new Map<string, Map<string, Map<string, Ejection>>>();
+  /** Task IDs by service ID that only this node avoids, during their check. BOUNDED by the checks. */
+  readonly #doubted = new Map<string, Set<string>>();
+
+  /** Sets or clears this node's doubt about a backend. Gossip does not carry doubts. */
+  doubt(serviceId: string, taskId: string, isDoubted: boolean): void {
+    const tasks = this.#doubted.get(serviceId) ?? new Set<string>();
+    if (isDoubted) tasks.add(taskId);
+    else tasks.delete(taskId);
+    if (tasks.size === 0) this.#doubted.delete(serviceId);
+    else this.#doubted.set(serviceId, tasks);
+  }
 
   /**
    * Applies an untrusted entry of the endpoint table. Treats an invalid value as a removal.
@@ -110,7 +121,8 @@ export class EjectionIndex {
   }
 
   /**
-   * Flags the backends of a VIP that the node `viewer` avoids.
+   * Flags the backends of a VIP that this node, `viewer`, avoids. Doubted backends count only while
+   * fewer than half of the backends are ejected.
    *
    * @param endpoints - All endpoints of the VIP's service.
    */
@@ -120,11 +132,14 @@ export class EjectionIndex {
     endpoints: Iterable<EjectionCandidate>,
     viewer: string,
   ): MeshService {
-    if (!this.#services.has(serviceId)) return service;
+    const doubted = this.#doubted.get(serviceId);
+    if (doubted === undefined && !this.#services.has(serviceId)) return service;
     const usable = service.backends.filter(({ state, weight }) => state === 'active' && weight > 0);
     const ids = new Set(usable.map(({ id }) => id));
     const candidates = [...endpoints].filter(({ record }) => ids.has(record.taskId));
-    const ejected = this.select(serviceId, candidates, viewer);
+    const ejected = new Set(this.select(serviceId, candidates, viewer).keys());
+    for (const id of doubted ?? [])
+      if (ids.has(id) && ejected.size < ids.size >> 1) ejected.add(id);
     const backends = service.backends.map((backend) =>
       ejected.has(backend.id) ? { ...backend, ejected: true as const } : backend,
     );
