@@ -4,6 +4,7 @@
 // Result rows go to standard output, and all other messages go to standard error. The exit code is
 // 1 if a measurement failed.
 import { parseArgs } from 'node:util';
+import { balancePeers, balanceRows, benchBalance } from './balance.ts';
 import { benchCluster, clusterPeers, clusterRows } from './cluster.ts';
 import { benchControl, controlPeers, controlRows } from './control.ts';
 import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane.ts';
@@ -18,7 +19,7 @@ import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
 import { benchVisibility, visibilityRows } from './visibility.ts';
 
-const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility [FLAG…]
+const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance [FLAG…]
 
   --seconds N         length of one throughput run (3)
   --runs N            runs of each measurement; rows show the median (5)
@@ -46,6 +47,7 @@ const AREAS = {
   dns: { bench: benchDns, rows: dnsRows, peers: dnsPeers },
   failover: { bench: benchFailover, rows: failoverRows, peers: failoverPeers },
   start: { bench: benchStart, rows: startRows, peers: startPeers },
+  balance: { bench: benchBalance, rows: balanceRows, peers: balancePeers },
   visibility: { bench: benchVisibility, rows: visibilityRows, peers: () => ['baseline'] },
 };
 

@@ -671,6 +671,7 @@ export class Node {
       connections: this.dataPlane.flows,
       signal: this.#stopped.signal,
       announce: (key, value) => this.peers.announce(key, value),
+      onDoubt: () => this.#viewChanged(),
       inNetnsOf: async (id, work) => {
         const directory =
           this.tasks.processDirectory(id) ?? this.dockerIntegration?.processDirectory(id);

@@ -157,6 +157,12 @@ export class EndpointIndex {
     this.change({ node, added: [], changed: [], removed: [VTEP_KEY, ...owner.endpoints.keys()] });
   }
 
+  /** See {@link EjectionIndex.doubt}. */
+  doubt(serviceId: string, taskId: string, isDoubted: boolean): void {
+    this.ejections.doubt(serviceId, taskId, isDoubted);
+    this.#services.add(serviceId);
+  }
+
   /** Marks a peer as suspect, or clears the mark. */
   suspect(node: string, isSuspect: boolean): void {
     if (node === this.#self || isSuspect === this.#suspects.has(node)) return;
