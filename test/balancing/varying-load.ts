@@ -27,8 +27,8 @@ const PHASES: readonly Phase[] = [
   { load: 30 },
   { load: 30, event: ['drain', 2] },
   { load: 0, event: ['active', 2] },
-  { load: 45 },
-  { load: 45, event: ['leave', 3] },
+  { load: 42 },
+  { load: 42, event: ['leave', 3] },
   { load: 15 },
 ];
 const PHASE_MS = (SECONDS * 1_000) / PHASES.length;

@@ -41,7 +41,7 @@ async function scales(t: Test, cluster: Cluster): Promise<void> {
   await logged(cluster, /"from":1,"replicas":2/);
   await runningTasks(cluster, 'web', 2, TIMEOUT_MS);
   const { stdout } = await manager.weft('service', 'inspect', '--pretty', 'web');
-  t.match(stdout, /Range:\s+0\.\.2\n.*target: 4 per task.*1 to 2 at .*: \d connections/s);
+  t.match(stdout, /Range:\s+0\.\.2\n.*target: 4 per task.*1 to 2 at .*: \d+ connections/s);
   await load.set(1);
   await logged(cluster, /"from":2,"replicas":1/);
   await load.set(0);

@@ -37,7 +37,11 @@ export function parseFlag(text: string | undefined, name: string): boolean {
  * @throws {ManagerError} MALFORMED if `text` is not a number, OUT_OF_SEQUENCE if the versions
  *   differ
  */
-export function checkVersion(text: string | undefined, current: number, first = current): void {
+export function checkVersion(
+  text: string | undefined,
+  current: number,
+  first: number = current,
+): void {
   const given = /^\d{1,15}$/.test(text ?? '') ? Number(text) : undefined;
   if (given === undefined) {
     throw malformed(
