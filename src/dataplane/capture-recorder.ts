@@ -15,7 +15,6 @@ import { addressOf, clockGettime, viewAt } from '../io/linux/ffi.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { isNeighborDiscovery } from '../vxlan/nd.ts';
 import type { RecorderPlace } from './capture-memory.ts';
-import type { Action } from './decision.ts';
 
 /** Size of an ARP packet for Ethernet and IPv4 (RFC 826). */
 const ARP_BYTES = 28;
@@ -27,7 +26,7 @@ const TCP_CONTROL = TCP_SYN | TCP_FIN | TCP_RST;
 
 /** Fields of the switch's `Decision` that captures and the recorder read. */
 export interface Outcome {
-  readonly action: Action;
+  readonly action: 'port' | 'vtep' | 'group' | 'back' | 'drop' | 'keep';
   readonly port: { readonly scope: number } | undefined;
   readonly vni: number;
   readonly drop: number;
