@@ -29,6 +29,7 @@ const RUNTIME_TIMEOUT_SECONDS = 3_000;
 const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
 /** Folder of the long tests of load balancing, scaling and floating addresses. */
 const BALANCING_TESTS = 'test/balancing';
+const BALANCING_PROGRAMS = { '/usr/lib/postgresql': { package: 'postgresql', for: 'long tests' } };
 
 /** Tasks by name. A task takes the command line's arguments, and returns the exit status. */
 export const LONG_TESTS = {
@@ -95,7 +96,7 @@ export const LONG_TESTS = {
     return await runTests([{ concurrency: 1, jobs }]);
   },
   balancing: async (names) => {
-    if (!installPrograms()) return 1;
+    if (!installPrograms(BALANCING_PROGRAMS)) return 1;
     process.env.WEFT_PROGRAM = await bundleWeft();
     const all = readdirSync(BALANCING_TESTS).map((file) => basename(file, '.ts'));
     const jobs = (names.length > 0 ? names : all).map((name) => ({
