@@ -10,6 +10,7 @@ import {
   MARK_HELD,
   MARK_REFUSED,
   MARK_UNANSWERED,
+  nextTcpStatus,
 } from './tcp-tracking.ts';
 import type { FollowedClient, FollowUp } from './verdict.ts';
 
@@ -23,6 +24,15 @@ const TRIAL_BITS: number = (MARK_GUESSED | MARK_HELD | MARK_REFUSED) << 8;
 export function decidesTrial(status: number, tcpFlags: number): boolean {
   if ((status & TRIAL_BITS) !== 0) return true;
   return (tcpFlags & TCP_RST) !== 0 && (status & 0xff) === FLOW_SYN_SENT;
+}
+
+/**
+ * Returns the status of a flow after a hidden reset. A wrong guess closes, because the next try may
+ * never come, and an established flow would stay for days.
+ */
+function refusedStatus(status: number): number {
+  const isSyn = (status & 0xff) === FLOW_SYN_SENT;
+  return (isSyn ? status : nextTcpStatus(status, TCP_RST, false)) | (MARK_REFUSED << 8);
 }
 
 /** Checks whether a SYN that `tried` backends have not accepted may go to a further backend. */
@@ -80,7 +90,7 @@ export class BackendTrials {
         flows.setStatus(forward, status & ~TRIAL_BITS);
         if ((status & (MARK_HELD << 8)) !== 0) followUp = 'accepted';
       } else if (this.#mayTryAgain(view, packet, client)) {
-        flows.setStatus(forward, status | (MARK_REFUSED << 8));
+        flows.setStatus(forward, refusedStatus(status));
         followUp = this.#repetition();
       }
     }
@@ -105,7 +115,8 @@ export class BackendTrials {
     if (service === undefined) return false;
     // A host without the connection sets ACK only in its answer to a SYN (RFC 9293 section 3.10.7.1).
     if ((tcpFlags & TCP_ACK) === 0) {
-      const isGuess = (status & 0xff) === FLOW_ESTABLISHED && (status & (MARK_GUESSED << 8)) !== 0;
+      const isOpen = (status & 0xff) === FLOW_ESTABLISHED || (status & (MARK_REFUSED << 8)) !== 0;
+      const isGuess = isOpen && (status & (MARK_GUESSED << 8)) !== 0;
       return isGuess && attempt + 1 < Math.min(service.targets.length, GUESSES_MAX);
     }
     if ((status & 0xff) !== FLOW_SYN_SENT) return false;

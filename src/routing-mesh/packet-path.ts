@@ -1,4 +1,12 @@
-import { isEchoRequest, Packet, PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_RST } from '../core/packet.ts';
+import {
+  isEchoRequest,
+  Packet,
+  PROTO_TCP,
+  PROTO_UDP,
+  TCP_ACK,
+  TCP_FIN,
+  TCP_RST,
+} from '../core/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
 import { Balancer, OPEN_NO_BACKEND } from './balancer.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
@@ -14,6 +22,7 @@ import {
   FLOW_STALE_TICKS,
   FLOW_SYN_SENT,
   isSettledStatus,
+  MARK_CLIENT_FIN,
   MARK_GONE,
   MARK_GUESSED,
   MARK_HELD,
@@ -287,7 +296,7 @@ export class PacketPath {
     return true;
   }
 
-  /** Updates a NAT flow for a packet of its backend. A hidden reset does not close the flow. */
+  /** Updates a NAT flow for a packet of its backend. A hidden reset leaves the flow to the trial. */
   #observeBackend(): void {
     const packet = this.#packet;
     const verdict = this.#verdict;
@@ -300,14 +309,16 @@ export class PacketPath {
 
   #followForward(): void {
     const flow = this.#flow;
-    if (((flow.status >>> 8) & MARK_REFUSED) !== 0 && this.#followRefused()) return;
+    const marks = flow.status >>> 8;
+    const isGone = (marks & MARK_GONE) !== 0;
+    if (isGone && (marks & MARK_GUESSED) !== 0 && this.#guessAgain()) return;
+    if ((marks & MARK_REFUSED) !== 0 && this.#followRefused()) return;
     const attempt = this.#nextAttempt();
-    const isGone = ((flow.status >>> 8) & MARK_GONE) !== 0;
     // A ping never gets a backend, even if a VIP has taken over the address of its endpoint.
     const needsBackend = attempt !== KEEP_BACKEND && !this.#packet.isIcmp;
     const service = needsBackend ? this.#targetService() : undefined;
     if (service !== undefined) {
-      const held = (flow.status & 0xff) === FLOW_SYN_SENT ? (flow.status >>> 8) & MARK_HELD : 0;
+      const held = (flow.status & 0xff) === FLOW_SYN_SENT ? marks & MARK_HELD : 0;
       this.#openFlow(service, attempt, attempt === 0 ? held : held | MARK_UNANSWERED);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
@@ -321,6 +332,17 @@ export class PacketPath {
   }
 
   /**
+   * Restarts the search for a connection whose guessed backend has left without an answer, as the
+   * backends of a dead node do. Returns false if the packet cannot start a search.
+   */
+  #guessAgain(): boolean {
+    const service = this.#targetService();
+    if (service === undefined || !isMidStream(this.#packet.tcpFlags)) return false;
+    this.#openFlow(service, 0, 0);
+    return true;
+  }
+
+  /**
    * Moves a flow whose backend has refused it to the next backend. Returns false if the packet is
    * no repetition of the refused segment.
    */
@@ -329,7 +351,8 @@ export class PacketPath {
     const { tcpFlags } = this.#packet;
     const service = this.#targetService();
     const state = status & 0xff;
-    if (service === undefined || state === FLOW_CLOSING) return false;
+    const isAborted = state === FLOW_CLOSING && ((status >>> 8) & MARK_GUESSED) === 0;
+    if (service === undefined || isAborted) return false;
     if (opensConnection(tcpFlags)) {
       if (state === FLOW_SYN_SENT) this.#retry(service);
       else this.#openFlow(service, 0, 0);
@@ -454,7 +477,8 @@ export class PacketPath {
     const { segment } = this.#verdict.client;
     segment.read(this.#view, packet);
     entries.setSegment(slot, segment);
-    const marks = kept | (isMidStream(packet.tcpFlags) ? MARK_GUESSED : 0);
+    const finished = (packet.tcpFlags & TCP_FIN) === 0 ? 0 : MARK_CLIENT_FIN;
+    const marks = kept | (isMidStream(packet.tcpFlags) ? MARK_GUESSED | finished : 0);
     if (marks !== 0) this.#flows.setStatus(slot, entries.status(slot) | (marks << 8));
   }
 

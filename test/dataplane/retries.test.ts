@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { PROTO_UDP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import type { HoldEvent, UnservedSyn } from '../../src/dataplane/held-syns.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';
@@ -103,6 +103,12 @@ class Thread {
     return event;
   }
 
+  /** Returns the states of the clients' flows. */
+  states(): string[] {
+    const flows = [...this.world.mesh.flows(this.nowMs)];
+    return flows.filter(({ kind }) => kind === 'forward').map(({ state }) => state);
+  }
+
   #pass(sender: 'alice' | 'bob' | typeof BLUE, frame: Uint8Array): string {
     const { bytes, start, decide, ports } = this.world;
     const network = decide.networks.get(BLUE);
@@ -190,6 +196,34 @@ test('the client gets the reset of the last backend', async (t) => {
     t.equal(thread.answer(reset), 'port alice');
     t.ok(thread.retries.isEmpty);
   }
+});
+
+test('a search without its probe leaves no established flow, and continues', async (t) => {
+  const thread = new Thread(4, ['active', 'draining']);
+  thread.send(thread.frame(DATA));
+  t.same([thread.answer(STRANGER), thread.answer(STRANGER)], ['keep', 'keep']);
+  t.same(thread.states(), ['closing'], 'a flood of stray segments must not stay for days');
+  thread.send(thread.frame(DATA));
+  t.same([thread.backend, thread.states()], [REMOTE, ['established']]);
+});
+
+test('a search starts again if a backend leaves without an answer', async (t) => {
+  const thread = new Thread(4, ['draining', 'active']);
+  thread.send(thread.frame(DATA));
+  t.equal(thread.backend, REMOTE);
+  thread.setService(['draining'], 0);
+  t.equal(thread.send(thread.frame(DATA)), 'forwarded');
+  t.equal(thread.backend, BOB);
+  thread.answer({ tcpFlags: TCP_ACK });
+  thread.setService([], 0);
+  t.equal(thread.send(thread.frame(DATA)), 'reset', 'the real backend ends the connection');
+});
+
+test('a flow that begins with the FIN of its client closes', async (t) => {
+  const thread = new Thread(4, ['active']);
+  thread.send(thread.frame({ tcpFlags: TCP_ACK | TCP_FIN }));
+  thread.answer({ tcpFlags: TCP_ACK | TCP_FIN });
+  t.same(thread.states(), ['closing']);
 });
 
 test('a slow backend is tried again before the client gets a reset', async (t) => {
