@@ -8,6 +8,7 @@ import { EtcdStore } from '../../src/io/store/etcd.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
 import { SqliteStore } from '../../src/io/store/sqlite.ts';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
+import { DISCOVERED_SERVICE_KEPT_MS } from '../../src/manager/objects/discovered-services.ts';
 import { FLOATING_ADDRESSES_MAX } from '../../src/manager/objects/floating-allocation.ts';
 import { floatingAddressesOf } from '../../src/manager/objects/floating-index.ts';
 import { type AddressHolder, VACANCY_REASONS } from '../../src/manager/protocol/address-holders.ts';
@@ -378,4 +379,43 @@ test('a backup of etcd restores addresses and pools into SQLite', {
     [C, 1],
   ]);
   t.strictSame([...restored.all('address-pools')], [...lab.manager.state.all('address-pools')]);
+});
+
+test("the rollback of a second address from a pool keeps the first address", async (t) => {
+  const { lab, pool, create, listed } = await start(t);
+  await pool('public', `${A}-${C}`);
+  await create('web', 'public');
+  await change(lab, 'web', labels(`public,${B}`));
+  await change(lab, 'web', {}, '&rollback=previous');
+  t.strictSame(await listed(), [`${A} web`]);
+});
+
+test('a label that an older version stored has no effect until it changes', async (t) => {
+  const { lab, create, listed } = await start(t);
+  const key = recordKey('services', (await create('web')).body.ID);
+  for (const text of ['https://example.org', A]) {
+    const record = (await lab.store.get(key))?.value as Record<string, object>;
+    const value = { ...record, spec: { ...record.spec, ...labels(text) } } as Json;
+    await lab.store.transact([], [{ kind: 'put', key, value }]);
+    await lab.time.advance(PASS_MS);
+    t.match(await change(lab, 'web', {}), { status: 200 });
+    t.strictSame(await listed(), []);
+  }
+  await change(lab, 'web', labels(B));
+  t.strictSame(await listed(), [`${B} web`]);
+});
+
+test('a discovered service without containers stays as long as it has an address', async (t) => {
+  const { lab, alpha, add, remove, listed } = await start(t);
+  await lab.post('/networks/create', { Name: 'app', Driver: 'overlay' });
+  const container = { id: 'c', name: 'c', service: 'db', network: 'app', ports: [], serves: true };
+  await alpha.report([], { labelled: [container] });
+  await lab.time.advance(PASS_MS);
+  await add(A, { Service: 'db' });
+  await alpha.report([], { labelled: [] });
+  await lab.time.advance(DISCOVERED_SERVICE_KEPT_MS + PASS_MS);
+  t.strictSame(await listed(), [`${A} db`]);
+  await remove(A);
+  await lab.time.advance(DISCOVERED_SERVICE_KEPT_MS + PASS_MS);
+  t.equal((await lab.get('/services/db')).status, 404);
 });

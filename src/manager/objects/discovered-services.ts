@@ -121,6 +121,8 @@ function keepEmpty(
   emptySinceMs: number | undefined,
   { nowMs, wakeAt }: DiscoveryPass,
 ): LabelNotice[] {
+  // The removal would release the addresses, and returning containers would publish on every node.
+  if (service.addresses !== undefined) return [];
   const dueAtMs = (emptySinceMs ?? nowMs) + DISCOVERED_SERVICE_KEPT_MS;
   if (dueAtMs <= nowMs) {
     deleteService(draft, service, nowMs);

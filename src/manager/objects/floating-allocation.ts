@@ -20,6 +20,7 @@ import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry } from '../state/floating-records.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import {
+  addressLabelOf,
   floatingAddressesOf,
   type OccupiedRange,
   type OwnedAddress,
@@ -142,16 +143,17 @@ function allocate(
  * Returns the addresses of a service with a new spec. The service keeps each address that its label
  * still requests, by number or by pool. It also keeps the addresses from `weft address add`.
  *
+ * @param before - Service before the change.
  * @throws {ManagerError} as {@link chooseAddress}, or INVALID if the label is malformed
  */
 export function resolveAddresses(
   view: StateView,
   spec: ServiceSpec,
-  previous: readonly FloatingEntry[] = [],
+  before: Partial<ServiceRecord>,
 ): Pick<ServiceRecord, 'addresses'> {
-  const label = spec.Labels?.[ADDRESS_LABEL];
+  const label = addressLabelOf(spec, before);
   const sources = parseField(ADDRESS_FIELD, () => parseAddressSources(label));
-  const unclaimed = new Set(previous);
+  const unclaimed = new Set(before.addresses);
   const claimed: FloatingEntry[] = [];
   // Pools come last, so that they do not choose an address that the label names.
   for (const source of sources.toSorted((a, b) => Number(isPoolName(a)) - Number(isPoolName(b)))) {
@@ -162,6 +164,9 @@ export function resolveAddresses(
     const { pool: _, ...entry } = kept ?? chooseAddress(view, source, ADDRESS_FIELD, claimed);
     claimed.push({ ...entry, ...(isPoolName(source) && { pool: source }), isFromLabel: true });
   }
+  // Keep the oldest address first, so that a pool's name keeps it after a rollback.
+  const order = [...(before.addresses ?? []), ...claimed].map(({ address }) => address);
+  claimed.sort((a, b) => order.indexOf(a.address) - order.indexOf(b.address));
   const addresses = [...claimed, ...[...unclaimed].filter((entry) => entry.isFromLabel !== true)];
   return addresses.length === 0 ? {} : { addresses };
 }

@@ -49,10 +49,20 @@ export function nodePorts(service: ServiceRecord): PortConfig[] {
   return service.ports.filter((port) => isNodePort(service, port));
 }
 
+/**
+ * Returns the label with which `spec` requests addresses. A label that an older version stored has
+ * brought the service no address, and takes effect only when the label changes.
+ */
+export function addressLabelOf(spec: ServiceSpec, before: Partial<ServiceRecord> = {}): string {
+  const label = spec.Labels?.[ADDRESS_LABEL] ?? '';
+  const isInEffect = before.addresses?.some(({ isFromLabel }) => isFromLabel === true) === true;
+  return isInEffect || label !== before.spec?.Labels?.[ADDRESS_LABEL] ? label : '';
+}
+
 /** Checks whether a service would have floating addresses with `spec`. Does not validate the label. */
 export function wantsOwnAddresses(spec: ServiceSpec, before: ServiceRecord | undefined): boolean {
   const keepsOne = before?.addresses?.some(({ isFromLabel }) => isFromLabel !== true) === true;
-  return keepsOne || /[^\s,]/.test(spec.Labels?.[ADDRESS_LABEL] ?? '');
+  return keepsOne || /[^\s,]/.test(addressLabelOf(spec, before));
 }
 
 /** Warns that an update has opened a service's ports on the nodes, as a client does that omits the label. */
