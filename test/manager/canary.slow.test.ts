@@ -1,4 +1,5 @@
 import { type Test, test } from 'tap';
+import { clusterReport } from '../../src/node/dashboard/cluster-report.ts';
 import { type Cluster, change, cluster, replicas } from '../support/manager-cluster.ts';
 import { type Answer, type ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
@@ -336,4 +337,87 @@ test('a service that has scaled to zero starts an old task and a canary for its 
   t.equal(await slots(lab), 'new+old');
   await update(lab, {}, ROLLBACK);
   t.equal(await slots(lab), 'old');
+});
+
+test('a pending canary starts once an update of the placement makes room', async (t) => {
+  const placed = (MaxReplicas: number): object => ({ Placement: { MaxReplicas } });
+  const { lab } = await start(t, 2, command('old', placed(1)));
+  await update(lab, command('new', placed(1)));
+  t.equal(await slots(lab), 'old old');
+  await update(lab, command('new', placed(2)));
+  t.equal(await slots(lab), 'new+old old');
+});
+
+test('a rollback after the canary keeps the replicas that were added during the canary', async (t) => {
+  const { lab } = await start(t, 1);
+  await update(lab, command('new'));
+  await update(lab, replicas(3));
+  await proceed(lab);
+  await update(lab, {}, ROLLBACK);
+  t.equal(await slots(lab), 'old old old');
+});
+
+/** Reports idle nodes until autoscaling has removed all tasks. */
+async function scaleToZero({ lab, agents }: Cluster): Promise<void> {
+  const idle = { connections: 0, isUsed: false, isAwaited: false, tasks: [] };
+  const report = { services: [{ serviceId: (await inspect(lab)).ID, ...idle }], serving: [] };
+  for (const agent of agents) await agent.request('POST', '/weft/v1/load', report);
+  await lab.time.advance(10_000);
+}
+
+const RANGE = {
+  'weft.replicas': '0..4',
+  'weft.target-connections': '10',
+  'weft.scale-down-delay': '5s',
+};
+
+test('a rollback that ends autoscaling restores the fixed number of replicas', async (t) => {
+  const web = await start(t, 2);
+  await update(web.lab, { ...command('new'), ...labels(RANGE) });
+  await scaleToZero(web);
+  t.equal(await slots(web.lab), '');
+  await update(web.lab, {}, ROLLBACK);
+  t.equal(await slots(web.lab), 'old old');
+});
+
+test('scaling down spares the canary, or lets its clients finish', async (t) => {
+  const web = await start(t, 3, labels(RANGE));
+  const { lab, agents } = web;
+  await update(lab, command('new'));
+  const [canary] = await tasksWith(lab, 'new');
+  const busy = (await tasksWith(lab, 'old')).filter(({ Slot }) => Slot !== canary.Slot);
+  const tasks = busy.map(({ ID }) => ({ taskId: ID, open: 1, good: 0, failed: 0 }));
+  const load = { connections: 2, isUsed: true, isAwaited: false, tasks };
+  const services = [{ serviceId: canary.ServiceID, ...load }];
+  await agents[0]!.request('POST', '/weft/v1/load', { services, serving: [] });
+  await update(lab, labels({ ...RANGE, 'weft.replicas': '0..1' }));
+  t.same(await idsWith(lab, 'new'), [canary.ID]);
+  for (const agent of agents) agent.stopsTasks = false;
+  await scaleToZero(web);
+  t.equal((await lab.get(`/tasks/${canary.ID}`)).body.DesiredState, 'remove');
+});
+
+test('the failed connections of a canary outlast scaling to zero', async (t) => {
+  const web = await start(t, 1, labels({ ...RANGE, ...TIMED }));
+  const { lab } = web;
+  await update(lab, command('new'));
+  await reportLoad(web, { new: { good: 970, failed: 30 }, old: { good: 9_000, failed: 0 } });
+  await scaleToZero(web);
+  t.equal(await slots(lab), '');
+  await lab.time.advance(60_000);
+  await reportLoad(web, {}, { isAwaited: true });
+  await lab.time.advance(3_000);
+  t.match((await status(lab)).Message, /^rollback completed: .*30 of 1000 connections failed/);
+});
+
+test('the dashboard shows a waiting canary without a warning', async (t) => {
+  const web = await start(t, 1);
+  const report = () => clusterReport(web.lab.manager, []);
+  await update(web.lab, command('new'));
+  t.equal(report().services[0]?.update, 'canary');
+  const text = 'The canary of service web waits for a decision';
+  t.match(report().events.at(-1), { severity: 'info', text });
+  await fail(web, (await tasksWith(web.lab, 'new'))[0]);
+  await web.lab.time.advance(1_000);
+  t.equal(report().services[0]?.update, 'paused', 'a failed canary needs attention');
 });

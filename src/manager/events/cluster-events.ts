@@ -1,5 +1,6 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import type { StoreEvent } from '../../core/store.ts';
+import { canaryStateOf } from '../objects/canary-updates.ts';
 import { type TableName, tableOfKey } from '../state/record-keys.ts';
 import type {
   ContentRecord,
@@ -180,6 +181,7 @@ function serviceChanges(before: ServiceRecord, after: ServiceRecord): readonly C
       after.scaled?.atMs === before.scaled?.atMs ? undefined : after.scaled?.reason,
     ],
     ['updatestate', before.update?.state, after.update?.state],
+    ['canary', canaryStateOf(before), canaryStateOf(after)],
   ];
 }
 

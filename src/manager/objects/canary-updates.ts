@@ -25,6 +25,15 @@ export function hasCanary(service: ServiceRecord): service is CanaryService {
   return service.update?.canary !== undefined && service.previous !== undefined;
 }
 
+/** Summarizes a service's canary for events and the dashboard. Returns undefined without a canary. */
+export function canaryStateOf(
+  service: ServiceRecord,
+): 'running' | 'waiting' | 'failed' | undefined {
+  if (!hasCanary(service)) return undefined;
+  if (service.update.failures > 0) return 'failed';
+  return service.update.state === 'paused' ? 'waiting' : 'running';
+}
+
 /** Returns the share of new connections that a service's canary tasks get. */
 export function canaryShareOf(service: ServiceRecord): number {
   return hasCanary(service) ? (readPolicies(service.spec.Labels).canaryShare ?? 0) : 0;
@@ -77,19 +86,35 @@ export function applyCanary(
 ): ServiceRecord {
   const isWanted = readPolicies(after.spec.Labels).canaryShare !== undefined;
   if (!hasCanary(before)) {
-    if (!isWanted || !canStart(draft, before, after)) return after;
+    if (!isWanted || after.previous === undefined || !canStart(draft, before, after)) return after;
     const { networkIds, ports, hasHostOptions } = before;
-    return started(after, { networkIds, ports, ...(hasHostOptions && { hasHostOptions }) }, nowMs);
+    const canary = { networkIds, ports, ...(hasHostOptions && { hasHostOptions }) };
+    return started(withPrevious(after, after.previous), canary, nowMs);
   }
   const { previous, update } = before;
+  const staged = withPrevious(after, previous);
   if (after.taskVersion === before.taskVersion) {
-    if (!isWanted) return promoted(draft, { ...after, previous, update }, nowMs);
+    if (!isWanted) return promoted(draft, { ...staged, update }, nowMs);
     refuseBreakingChange(update.canary, after);
-    return { ...after, previous, update };
+    return { ...staged, update };
   }
   stopCanaries(draft, canaryTasksOf(draft, before), nowMs);
   if (after.taskVersion === previous.taskVersion) return after;
-  return isWanted ? started({ ...after, previous }, update.canary, nowMs) : { ...after, previous };
+  return isWanted ? started(staged, update.canary, nowMs) : staged;
+}
+
+/**
+ * Sets the target of a rollback, with the number of replicas that a user has last chosen. A number
+ * from autoscaling, which may be 0, must not become the fixed number of the old spec.
+ */
+function withPrevious(
+  service: ServiceRecord,
+  previous: CanaryService['previous'],
+): Omit<CanaryService, 'update'> {
+  const { Mode, Labels } = service.spec;
+  const isFixed = Mode !== undefined && readPolicies(Labels).replicas === undefined;
+  const spec = isFixed ? { ...previous.spec, Mode } : previous.spec;
+  return { ...service, previous: { ...previous, spec } };
 }
 
 /** Checks whether an update brings a new kind of task, and has old tasks to compare it with. */

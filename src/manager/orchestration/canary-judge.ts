@@ -48,8 +48,10 @@ interface Watch {
   /** Time at which all canary tasks first ran, and the results of the old tasks until then. */
   up?: { readonly atMs: number; readonly old: ConnectionCounts };
   refreshAtMs: number;
-  /** Counts from before the canary, by task ID. The map is BOUNDED by the service's tasks. */
-  readonly baseline: ReadonlyMap<string, ConnectionCounts>;
+  /** Results so far. The sums outlast the tasks, which scaling down deletes. */
+  results: CanaryResults;
+  /** Counts at the last judgment, by task ID. The map is BOUNDED by the service's tasks. */
+  counted: ReadonlyMap<string, ConnectionCounts>;
 }
 
 /** One canary during one reconciliation pass. */
@@ -84,7 +86,10 @@ export class CanaryJudge {
       const watch = this.#watchOf(service, nowMs);
       watches.set(service.id, watch);
       const tasks = canaryTasksOf(draft, service);
-      const results = sumResults(draft, service, this.#deps.load.resultsOf(service.id), watch);
+      const byTask = new Map(this.#deps.load.resultsOf(service.id));
+      const results = sumResults(draft, service, byTask, watch);
+      watch.results = results;
+      watch.counted = byTask;
       judgeTrial({ draft, pass, service, watch, tasks, results }, nowMs);
     }
     this.#watches = watches;
@@ -93,26 +98,27 @@ export class CanaryJudge {
   #watchOf({ id, taskVersion, update: { startedAtMs } }: CanaryService, nowMs: number): Watch {
     const known = this.#watches.get(id);
     if (known?.taskVersion === taskVersion && known.startedAtMs === startedAtMs) return known;
-    const baseline = new Map(this.#deps.load.resultsOf(id));
-    return { taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, baseline };
+    const counted = new Map(this.#deps.load.resultsOf(id));
+    const results = { canary: { good: 0, failed: 0 }, old: { good: 0, failed: 0 } };
+    return { taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, results, counted };
   }
 }
 
-/** Adds up the connections of the canary tasks, and those of the old tasks. */
+/** Adds the new connections of the canary tasks and of the old tasks to the results so far. */
 function sumResults(
   draft: Draft,
   service: CanaryService,
   byTask: ReadonlyMap<string, ConnectionCounts>,
-  { baseline }: Watch,
+  { results, counted }: Watch,
 ): CanaryResults {
-  const sums = { canary: { good: 0, failed: 0 }, old: { good: 0, failed: 0 } };
+  const sums = { canary: { ...results.canary }, old: { ...results.old } };
   for (const task of draft.tasksOfService(service.id)) {
     const isCanary = task.taskVersion === service.taskVersion;
     // The canary of an earlier update may still be draining.
     if (!isCanary && !isLive(task) && task.taskVersion !== service.previous.taskVersion) continue;
     const sum = isCanary ? sums.canary : sums.old;
     for (const kind of ['good', 'failed'] as const) {
-      sum[kind] += (byTask.get(task.id)?.[kind] ?? 0) - (baseline.get(task.id)?.[kind] ?? 0);
+      sum[kind] += (byTask.get(task.id)?.[kind] ?? 0) - (counted.get(task.id)?.[kind] ?? 0);
     }
   }
   return sums;

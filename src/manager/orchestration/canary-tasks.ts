@@ -7,7 +7,7 @@ import {
   stopCanaries,
 } from '../objects/canary-updates.ts';
 import { restrictTaskPorts } from '../objects/service-access.ts';
-import { createTask } from '../objects/task-lifecycle.ts';
+import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
@@ -25,13 +25,12 @@ export function planCanaries(plan: Planning, service: CanaryService): void {
     if (holdsSlot(task, service) && !isCanaryTask(task, service)) freeSlots.add(task.slot);
   }
   const count = canaryCountOf(service);
-  const canaries = canaryTasksOf(draft, service);
-  const kept = canaries
-    .filter((task) => freeSlots.has(task.slot) && !mustMove(plan, service, task))
-    .sort((a, b) => Number(isRunning(b)) - Number(isRunning(a)) || a.slot - b.slot)
-    .slice(0, count);
-  const surplus = canaries.filter((task) => !kept.includes(task));
-  stopCanaries(draft, surplus, pass.nowMs);
+  const kept: TaskRecord[] = [];
+  for (const task of canaryTasksOf(draft, service).sort(bestFirst)) {
+    if (mustMove(plan, service, task)) stopCanaries(draft, [task], pass.nowMs);
+    else if (freeSlots.has(task.slot) && kept.length < count) kept.push(task);
+    else retireTask(draft, task, 'remove', pass.nowMs);
+  }
   let failures = 0;
   for (const task of kept) {
     freeSlots.delete(task.slot);
@@ -41,7 +40,6 @@ export function planCanaries(plan: Planning, service: CanaryService): void {
     draft.save('tasks', counted);
     replaceTask(plan, service, counted, 'finished');
   }
-  // Scaling down prefers the highest slots, so the lowest slots last longest.
   for (const slot of [...freeSlots].sort((a, b) => a - b).slice(0, count - kept.length)) {
     if (!pass.takeCreation()) break;
     createTask(draft, service, { slot }, pass);
@@ -58,6 +56,16 @@ function mustMove(plan: Planning, service: CanaryService, task: TaskRecord): boo
   const reason = reasonToReplace(plan, task);
   if (reason !== undefined) return reason !== 'finished';
   return isLive(task) && isMisplaced(task, nodeOf(plan, task), service);
+}
+
+/** Returns the slots of the canaries that a service still needs. Scaling down spares these slots. */
+export function canarySlotsOf({ draft }: Planning, service: CanaryService): ReadonlySet<number> {
+  const needed = canaryTasksOf(draft, service).sort(bestFirst).slice(0, canaryCountOf(service));
+  return new Set(needed.map(({ slot }) => slot));
+}
+
+function bestFirst(a: TaskRecord, b: TaskRecord): number {
+  return Number(isRunning(b)) - Number(isRunning(a)) || a.slot - b.slot;
 }
 
 function isRunning({ status }: TaskRecord): boolean {

@@ -3,6 +3,7 @@ import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { formatRestriction } from '../../core/port-restrictions.ts';
 import type { ClusterEvent } from '../../manager/events/cluster-events.ts';
 import type { Manager } from '../../manager/manager.ts';
+import { canaryStateOf } from '../../manager/objects/canary-updates.ts';
 import type { AddressAssignment, PortAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskRecord } from '../../manager/state/records.ts';
 import { isLive, slotKeyOf, wasDispatched } from '../../manager/state/task-states.ts';
@@ -36,7 +37,10 @@ export function clusterReport(
       ? tooOld.has(task.nodeId ?? '')
       : isLive(task) || task.status.state === 'rejected';
   const updates = new Map(
-    Array.from(state.all('services'), ({ spec, update }) => [spec.Name, update?.state]),
+    Array.from(state.all('services'), (service) => [
+      service.spec.Name,
+      canaryStateOf(service) === 'waiting' ? 'canary' : service.update?.state,
+    ]),
   );
   return {
     nodes: (health?.nodes() ?? []).map(({ id, description, role, availability, state }) => ({
@@ -126,6 +130,10 @@ function serviceUpdates(service: string, changed: Attributes): Change[] {
   const { 'replicas.old': before, 'replicas.new': after, 'updatestate.new': state } = changed;
   if (before !== undefined && after !== undefined) {
     const text = `Service ${service} was scaled from ${before} to ${after}`;
+    return [{ severity: 'info', text, service }];
+  }
+  if (changed['canary.new'] === 'waiting') {
+    const text = `The canary of service ${service} waits for a decision`;
     return [{ severity: 'info', text, service }];
   }
   if (state === undefined) {

@@ -38,7 +38,7 @@ export interface ClusterReport {
     /** Absent for a job, like `desired`. */
     readonly running?: number | undefined;
     readonly desired?: number | undefined;
-    /** State of the latest update. */
+    /** State of the latest update, or `canary` while a canary without failures waits. */
     readonly update?: string | undefined;
   }[];
   /** Tasks that no node reports, such as tasks without a node. */
