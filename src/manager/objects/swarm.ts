@@ -1,6 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
+import { REBALANCE_LABEL } from '../../core/service-policies.ts';
 import type { ClusterSpec } from '../spec/cluster-spec.ts';
 import { preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
@@ -10,6 +11,7 @@ import type { AuthorityRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { authorityOf } from './cluster-ca.ts';
 import { newTokenSecrets } from './join-tokens.ts';
+import { requireManagerFeature } from './node-features.ts';
 
 /** Prefix and length of an unlock key (swarmkit `manager/encryption/encryption.go`). */
 const UNLOCK_KEY_PREFIX = 'SWMKEY-1-';
@@ -42,6 +44,13 @@ export interface ClusterChange {
 export function updateCluster(draft: Draft, change: ClusterChange): void {
   const cluster = clusterOf(draft);
   checkReservedLabels('cluster', change.spec.labels, cluster.labels);
+  // An older leader would stop the old task of a move before the new task serves.
+  if (
+    change.spec.labels?.[REBALANCE_LABEL] === 'on' &&
+    cluster.labels?.[REBALANCE_LABEL] !== 'on'
+  ) {
+    requireManagerFeature(draft, 'balancing', 'turn rebalancing on');
+  }
   const fresh = newTokenSecrets(change.random);
   const tokenSecrets = { ...cluster.tokenSecrets };
   for (const role of change.rotatedTokens) tokenSecrets[role] = fresh[role];
