@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers/promises';
 import { type Clock, type Random, SILENT_LOG } from '../../src/core/capabilities.ts';
 import type { Store } from '../../src/core/store.ts';
+import { copyStore } from '../../src/io/store/copy.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
 import type { HostFacts } from '../../src/manager/api/system-objects.ts';
 import { Manager, type ManagerDeps } from '../../src/manager/manager.ts';
@@ -131,6 +132,15 @@ export class ManagerLab {
       certificates: FAKE_CERTIFICATES,
       ...options.cluster,
     });
+    await lab.manager.start();
+    lab.manager.lead();
+    return lab;
+  }
+
+  /** Starts another lab on a copy of the cluster store, as the restore of a backup does. */
+  async restored(): Promise<ManagerLab> {
+    const lab = new ManagerLab({ ...this.#options, store: new MemoryStore() });
+    await copyStore(this.store, lab.store);
     await lab.manager.start();
     lab.manager.lead();
     return lab;
