@@ -2,12 +2,13 @@
 // manager therefore refuses a change while a node would ignore that change.
 
 import { multicastOf } from '../../core/network-options.ts';
-import { hasPolicies } from '../../core/service-policies.ts';
+import { hasPolicies, REBALANCE_LABEL } from '../../core/service-policies.ts';
 import type { NodeDescription, NodeFeature } from '../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
 import { preconditionFailed } from '../spec/manager-error.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { findAccessLimit } from './access-limits.ts';
 import { floatingRanges } from './floating-index.ts';
@@ -75,6 +76,7 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
     if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) check('templates', user);
     if (hasHostConfig({ spec: spec.TaskTemplate, hasHostOptions })) check('host-options', user);
   }
+  if (view.get(CLUSTER_KEY)?.labels?.[REBALANCE_LABEL] === 'on') check('balancing', 'rebalancing');
   const [floating] = floatingRanges(view);
   if (floating !== undefined) check('floating-addresses', floating.holder);
   for (const { name, spec } of view.all('networks')) {

@@ -27,13 +27,7 @@ import { nameKey, recordKey } from '../state/record-keys.ts';
 import type { NetworkAddress, ServiceRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { claimAddress, releaseAddresses } from './addresses.ts';
-import {
-  applyCanary,
-  canaryTasksOf,
-  hasCanary,
-  stableServiceOf,
-  stopCanaries,
-} from './canary-updates.ts';
+import { applyCanary, canaryTasksOf, hasCanary, stopCanaries } from './canary-updates.ts';
 import { checkDiscoveredUpdate, staysDiscovered } from './discovered-rules.ts';
 import { checkContents } from './file-references.ts';
 import { ADDRESS_FIELD, checkOwnAddresses, resolveAddresses } from './floating-allocation.ts';
@@ -187,7 +181,7 @@ export function updateService(
 /**
  * Rolls a service back to its previous spec (swarmkit `controlapi/service.go`). A manual rollback
  * keeps the replaced spec as the new previous spec. An automatic rollback discards the replaced
- * spec, so it cannot repeat. The rollback of a canary keeps the current number of replicas.
+ * spec, so it cannot repeat.
  *
  * @param service - Current record in `draft`. The draft is unchanged if this function throws.
  * @throws {ManagerError} PRECONDITION without a previous spec, INVALID or NOT_FOUND if that spec
@@ -204,8 +198,7 @@ export function revertService(
     throw preconditionFailed(`service ${service.id} does not have a previous spec`);
   }
   const { nowMs } = context;
-  const { spec } = hasCanary(service) ? stableServiceOf(service) : previous;
-  const parts = claimParts(draft, service, spec, context);
+  const parts = claimParts(draft, service, previous.spec, context);
   if (hasCanary(service)) stopCanaries(draft, canaryTasksOf(draft, service), nowMs);
   const isManual = cause.kind === 'manual';
   const rollback: UpdateRecord = {
@@ -313,7 +306,7 @@ function claimParts(
   }
   const previous =
     service.ports === undefined ? undefined : { id: service.id, ports: service.ports };
-  const floating = resolveAddresses(draft, spec, service.addresses);
+  const floating = resolveAddresses(draft, spec, service);
   const ports = resolvePorts(draft, { spec, previous, avoid: context.heldPorts, ...floating });
   const networkIds = networkIdsOf(draft, spec);
   checkOwnAddresses(draft, { spec, ports, networkIds, ...floating }, ADDRESS_FIELD);

@@ -1,9 +1,14 @@
 import { isGlobal, isJob, replicasOf } from '../../core/service-spec.ts';
-import { hasCanary, isCanaryTask, stableServiceOf } from '../objects/canary-updates.ts';
+import {
+  canaryTasksOf,
+  hasCanary,
+  isCanaryTask,
+  stableServiceOf,
+} from '../objects/canary-updates.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
-import { listCanaries, planCanaries } from './canary-tasks.ts';
+import { canarySlotsOf, listCanaries, planCanaries } from './canary-tasks.ts';
 import { DeviceNodes } from './device-placement.ts';
 import { planJob } from './jobs.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
@@ -29,8 +34,10 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
   if (hasCanary(recorded)) {
     const tasks = [...plan.draft.tasksOfService(recorded.id)];
     const old = tasks.filter((task) => !isCanaryTask(task, recorded));
-    planSlots(plan, stableServiceOf(recorded), old, { rolls: false });
+    const spared = canarySlotsOf(plan, recorded);
+    planSlots(plan, stableServiceOf(recorded), old, { rolls: false, spared });
     planCanaries(plan, recorded);
+    for (const task of canaryTasksOf(plan.draft, recorded)) adoptPolicies(plan, recorded, task);
   } else {
     const service = checkUpdateFailures(plan, recorded);
     planSlots(plan, service, plan.draft.tasksOfService(service.id), { rolls: true });
@@ -38,19 +45,22 @@ export function planService(plan: Planning, recorded: ServiceRecord): void {
   listCanaries(plan, recorded.id);
 }
 
-/** Gives each slot one task. Replaces outdated tasks only if `rolls` is true. */
+/**
+ * Gives each slot one task. Replaces outdated tasks only if `rolls` is true. Scaling down removes
+ * the `spared` slots last.
+ */
 function planSlots(
   plan: Planning,
   service: ServiceRecord,
   tasks: Iterable<TaskRecord>,
-  { rolls }: { readonly rolls: boolean },
+  { rolls, spared }: { readonly rolls: boolean; readonly spared?: ReadonlySet<number> },
 ): void {
   const slots = slotsOf(tasks, service);
   for (const slot of slots.values()) stopExtraTasks(plan, service, slot);
   const global = isGlobal(service.spec);
   const kept = global
     ? keepEligibleNodes(plan, service, slots)
-    : keepReplicas(plan, service, slots);
+    : keepReplicas(plan, service, slots, spared);
   for (const { holder } of kept) {
     if (holder === undefined) continue;
     const reason = reasonToReplace(plan, holder);
@@ -108,9 +118,11 @@ function keepReplicas(
   plan: Planning,
   service: ServiceRecord,
   slots: ReadonlyMap<string, Slot>,
+  spared: ReadonlySet<number> = new Set(),
 ): Slot[] {
   const filled = [...slots.values()].filter((slot) => slot.holder !== undefined);
-  const surplus = new Set(pickSurplus(plan, filled, filled.length - replicasOf(service.spec)));
+  const count = filled.length - replicasOf(service.spec);
+  const surplus = new Set(pickSurplus(plan, filled, count, spared));
   for (const { holder, others, history } of surplus) {
     for (const task of [holder, ...others, ...history]) {
       if (task !== undefined) retireTask(plan.draft, task, 'remove', plan.pass.nowMs);
@@ -121,10 +133,15 @@ function keepReplicas(
 
 /**
  * Chooses the slots to remove when a service scales down. Prefers slots without a running task,
- * then slots on the node with the most replicas, then slots with few connections, then the highest
- * slot number.
+ * then slots that are not `spared`, then slots on the node with the most replicas, then slots with
+ * few connections, then the highest slot number.
  */
-function pickSurplus({ pass }: Planning, slots: readonly Slot[], count: number): Slot[] {
+function pickSurplus(
+  { pass }: Planning,
+  slots: readonly Slot[],
+  count: number,
+  spared: ReadonlySet<number>,
+): Slot[] {
   if (count <= 0) return [];
   const left = [...slots];
   const perNode = new Map<string, number>();
@@ -140,6 +157,7 @@ function pickSurplus({ pass }: Planning, slots: readonly Slot[], count: number):
     left.sort(
       (a, b) =>
         Number(isIdle(b)) - Number(isIdle(a)) ||
+        Number(spared.has(a.number)) - Number(spared.has(b.number)) ||
         loadOf(b) - loadOf(a) ||
         openOf(a) - openOf(b) ||
         b.number - a.number,
