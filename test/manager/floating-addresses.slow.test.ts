@@ -381,7 +381,7 @@ test('a backup of etcd restores addresses and pools into SQLite', {
   t.strictSame([...restored.all('address-pools')], [...lab.manager.state.all('address-pools')]);
 });
 
-test("the rollback of a second address from a pool keeps the first address", async (t) => {
+test('the rollback of a second address from a pool keeps the first address', async (t) => {
   const { lab, pool, create, listed } = await start(t);
   await pool('public', `${A}-${C}`);
   await create('web', 'public');
