@@ -1,9 +1,9 @@
 // Autoscaling and rebalancing in a real manager, with simulated agents and a fake clock.
 import { type Test, test } from 'tap';
 import type { ServiceLoad } from '../../src/manager/protocol/load-protocol.ts';
-import { FakeAgent } from '../support/manager-agent.ts';
+import { describeHost, FakeAgent } from '../support/manager-agent.ts';
 import { type Cluster, change, cluster, replicas, spread } from '../support/manager-cluster.ts';
-import { serviceSpec } from '../support/manager-lab.ts';
+import { ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
 const PROCESS = { 'weft.runtime': 'process' };
 const RANGE = { ...PROCESS, 'weft.replicas': '0..10', 'weft.target-connections': '50' };
@@ -329,4 +329,27 @@ test('a service gets a warning if it cannot move, or cannot start from zero', as
   t.match((await sim.create('web', 0, RANGE)).join(), /no connection can start service web/);
   t.match(await warnings('db', {}), /moves no task of service db: the data of volume data/);
   t.notMatch(await warnings('files', { type: 'nfs', device: ':/data' }), /moves no task/);
+});
+
+test('an autoscaled service accepts updates in a store with new revisions', async (t) => {
+  const [sim, first] = await simulate(t, 1);
+  await sim.create('web', 0, RANGE);
+  await sim.report(first, { isAwaited: true });
+  await sim.run(2);
+  const lab = await sim.lab.restored();
+  t.teardown(() => lab.stop());
+  t.match(await change(lab, 'web', {}), { status: 200 });
+});
+
+test("the cluster's setting and older managers exclude each other", async (t) => {
+  const lab = await ManagerLab.start({ isStateShared: true });
+  t.teardown(() => lab.stop());
+  const sim = new Simulation({ lab, agents: [await FakeAgent.join(lab, 'alpha', 'manager')] });
+  const description = { ...describeHost('old'), features: [] };
+  const join = () => FakeAgent.join(lab, 'old', 'manager', { description });
+  await sim.setCluster('on');
+  await t.rejects(join(), /a cluster with rebalancing/);
+  await sim.setCluster('off');
+  await join();
+  t.equal(await sim.setCluster('on'), 400);
 });

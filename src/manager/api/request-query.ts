@@ -33,7 +33,8 @@ export function parseFlag(text: string | undefined, name: string): boolean {
  *
  * @param text - Value of the `version` parameter: the `Version.Index` that the client last read.
  * @param current - Current revision of the object.
- * @param first - Oldest revision that counts as current.
+ * @param first - Oldest revision that counts as current. A restored or moved cluster store has new
+ *   revisions, so `first` may exceed `current`.
  * @throws {ManagerError} MALFORMED if `text` is not a number, OUT_OF_SEQUENCE if the versions
  *   differ
  */
@@ -49,7 +50,7 @@ export function checkVersion(
       'version',
     );
   }
-  if (given < first || given > current) {
+  if (given < Math.min(first, current) || given > current) {
     throw new ManagerError({ code: 'OUT_OF_SEQUENCE', given, current }, 'update out of sequence');
   }
 }
