@@ -2,6 +2,7 @@ import type { AddressWords } from '../core/address-words.ts';
 import { ACTION_FORWARD, Flow } from './flow-entry.ts';
 import { FlowKey } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
+import { isOpenStatus } from './open-flows.ts';
 import { FLOW_DATAGRAM, FLOW_ESTABLISHED, FLOW_ICMP, MARK_GONE } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
 
@@ -45,17 +46,17 @@ export function addFlowUsage(table: FlowTable, first: number, end: number, scan:
     if (flow.action !== ACTION_FORWARD || state === FLOW_ICMP || isGone) continue;
     const usage = scan.usageOf(flow.outScope, flow.rewrite.destination);
     if (usage === undefined) continue;
-    const closedTicks = state === FLOW_ESTABLISHED ? 0 : closedTicksOf(table, slot, state);
+    const isConnected = state === FLOW_ESTABLISHED && isOpenStatus(flow.status);
+    const closedTicks = isConnected ? 0 : closedTicksOf(table, slot, state);
     const ageTicks = Math.min(ticksBetween(flow.made, table.now), scan.periodTicks);
     const fromTicks = ageTicks < -SCAN_TICKS_MAX ? scan.periodTicks : ageTicks;
     usage.average += Math.max(0, fromTicks - closedTicks) / scan.periodTicks;
-    if (state === FLOW_ESTABLISHED || (state === FLOW_DATAGRAM && closedTicks === 0))
-      usage.open += 1;
+    if (isConnected || (state === FLOW_DATAGRAM && closedTicks === 0)) usage.open += 1;
     if (closedTicks <= scan.periodTicks + LATE_TICKS) usage.isUsed = true;
   }
 }
 
-/** Returns the time since the end of a flow that is not an established TCP connection. */
+/** Returns the time since the end of a flow that is not an open TCP connection. */
 function closedTicksOf(table: FlowTable, slot: number, state: number): number {
   return Math.max(0, table.idleTicks(slot) - (state === FLOW_DATAGRAM ? DATAGRAM_OPEN_TICKS : 0));
 }

@@ -15,12 +15,14 @@ import {
   FLOW_DATAGRAM,
   FLOW_ESTABLISHED,
   MARK_GONE,
+  MARK_SERVER_FIN,
 } from '../../src/routing-mesh/tcp-tracking.ts';
 import { toTicks } from '../../src/routing-mesh/ticks.ts';
 
 const VNI = 4_097;
 const NOW_MS = Date.UTC(2026, 0, 1);
 const CAPACITY = 1_024;
+const SERVER_CLOSED = FLOW_ESTABLISHED | (MARK_SERVER_FIN << 8);
 const TASK = {
   taskId: 't',
   networkId: 'n',
@@ -109,6 +111,8 @@ test('reports the average number of open flows in the last two seconds', async (
     ['a connection that ended in the period', [[FLOW_CLOSING, 9_000, 1_000]], 0.5, true],
     ['a connection shorter than a tick', [[FLOW_CLOSING, 500, 500]], 0, true],
     ['a connection that ended earlier', [[FLOW_CLOSING, 9_000, 5_000]], 0, false],
+    ['a FIN that a vanished client never answered', [[SERVER_CLOSED, 1e7, 1e6]], 0, false],
+    ['an upload after the FIN of the server', [[SERVER_CLOSED, 1e7, 0]], 1, true],
     ['a recent UDP flow', [[FLOW_DATAGRAM, 5_000, 5_000]], 1, true],
     ['an idle UDP flow', [[FLOW_DATAGRAM, 60_000, 20_000]], 0, false],
     ['a flow to an earlier holder', [[FLOW_ESTABLISHED | (MARK_GONE << 8), 900, 0]], 0, false],
