@@ -23,6 +23,7 @@ const WATCH_MS: Readonly<Record<Case, number>> = {
   healed: 12_000,
   killed: 12_000,
 };
+const WARM_UP_MS = 3_000;
 /** Maximum number of runs, which keeps the benchmark below five minutes. */
 const RUNS_MAX = 3;
 
@@ -67,11 +68,16 @@ export async function* benchFailover(
 async function measure(side: FailoverSide, runs: number): Promise<Record<Case, number[]>> {
   const { lab, client, address } = side;
   const lost: Record<Case, number[]> = { drained: [], partitioned: [], healed: [], killed: [] };
-  const during = async (name: Case, event: () => Promise<void> | void): Promise<void> => {
-    const options = { rate: RATE, timeoutMs: TIMEOUT_MS };
-    const load = await eventually('the address answers', () =>
+  const options = { rate: RATE, timeoutMs: TIMEOUT_MS };
+  const startLoad = (): Promise<Load> =>
+    eventually('the address answers', () =>
       Load.start(lab, client, [`http://${address}`], options).catch(() => undefined),
     );
+  const warmUp = await startLoad();
+  await delay(WARM_UP_MS);
+  await warmUp.stop();
+  const during = async (name: Case, event: () => Promise<void> | void): Promise<void> => {
+    const load = await startLoad();
     await delay(500 + Math.random() * 1_000); // The event falls anywhere between advertisements.
     await event();
     await delay(WATCH_MS[name]);

@@ -13,7 +13,7 @@ const PREEMPTION_MS = 4_500;
 
 /**
  * Starts keepalived on two hosts, with VRRP's default advertisement interval of a second. nftables
- * forwards the connections to two instances of `server` on a third host.
+ * on the host with the address forwards the connections to two instances of `server` on a third host.
  */
 export async function startKeepalived(lab: Lab, server: string): Promise<FailoverSide> {
   const backend = lab.addHost('backend');
@@ -66,7 +66,11 @@ export async function startKeepalived(lab: Lab, server: string): Promise<Failove
 }
 
 function configuration(address: string, priority: number): string {
-  return `vrrp_instance front {
+  // Without this setting, clients can keep the wrong router's MAC after a partition has healed.
+  return `global_defs {
+  vrrp_higher_prio_send_advert true
+}
+vrrp_instance front {
   state BACKUP
   interface eth0
   virtual_router_id 51
@@ -83,6 +87,7 @@ function forwarding(address: string, backend: string): string {
   return `table ip front {
   chain prerouting {
     type nat hook prerouting priority dstnat;
+    fib daddr type != local accept
     ip daddr ${address} tcp dport 80 numgen inc mod 2 == 0 dnat to ${backend}:8000
     ip daddr ${address} tcp dport 80 dnat to ${backend}:8001
   }
