@@ -7,6 +7,7 @@ import * as gossip from './targets/gossip.ts';
 import { handshakes } from './targets/handshake.ts';
 import { linkMessages } from './targets/links.ts';
 import * as multicast from './targets/multicast.ts';
+import { neighborFrames } from './targets/neighbors.ts';
 import { netlinkMessages } from './targets/netlink.ts';
 import * as packets from './targets/packets.ts';
 import * as serf from './targets/serf.ts';
@@ -48,6 +49,7 @@ export const TARGETS: readonly FuzzTarget[] = [
   dns.upstreams,
   linkMessages,
   netlinkMessages,
+  neighborFrames,
   certificates.certificates,
   certificates.certificateRequests,
   cniCalls,

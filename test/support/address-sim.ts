@@ -71,7 +71,10 @@ export class AddressSim {
     this.setLocal(id, {});
   }
 
-  setLocal(id: string, { hasLink = true, isStopping = false }): void {
+  setLocal(
+    id: string,
+    { hasLink = true, isStopping = false }: { hasLink?: boolean; isStopping?: boolean },
+  ): void {
     const node = this.node(id);
     const subnets = new Map(hasLink ? this.addresses.map((address) => [address, SUBNET]) : []);
     node.election.setLocal({ subnets, isStopping });
@@ -84,7 +87,7 @@ export class AddressSim {
   }
 
   /** Cuts nodes off from the others. An empty list heals the partition. */
-  cut(ids: readonly string[], { sharesLink = false } = {}): void {
+  cut(ids: readonly string[], { sharesLink = false }: { sharesLink?: boolean } = {}): void {
     for (const node of this.nodes) {
       node.side = Number(ids.includes(node.id));
       node.link = sharesLink ? 0 : node.side;
@@ -92,7 +95,7 @@ export class AddressSim {
   }
 
   /** Advances the time, and calls `each` after every tick. */
-  run(ticks: number, each = (): void => {}): void {
+  run(ticks: number, each: () => void = () => {}): void {
     for (let tick = 0; tick < ticks; tick++) {
       this.#now += 1;
       const running = this.nodes.filter(({ runs }) => runs);

@@ -6,8 +6,6 @@ import {
   answerFrame,
   readNeighborFrame,
 } from '../../../src/node/addresses/neighbor-frames.ts';
-import { seededRandom } from '../../support/gossip-sim.ts';
-import { mutated } from '../../support/hostile.ts';
 
 const [OWN, OTHER] = ['02:00:00:00:00:01', '02:00:00:00:00:02'];
 
@@ -22,16 +20,6 @@ for (const address of ['192.0.2.100', '2001:db8::100'].map(parseIp)) {
       t.equal(readNeighborFrame(frame, OTHER).asked, undefined);
       t.strictSame(readNeighborFrame(frame, OWN), {}, 'a reflected frame is ignored');
     }
-  });
-
-  test(`damaged frames about ${address} cause no exception`, async (t) => {
-    const random = seededRandom(1);
-    t.doesNotThrow(() => {
-      for (let run = 0; run < 500; run++) {
-        const frame = mutated(Uint8Array.from(probe), random);
-        if (readNeighborFrame(frame, OWN).asked !== undefined) answerFrame(frame, OWN);
-      }
-    });
   });
 }
 
