@@ -91,7 +91,7 @@ export class NodeAddresses {
     const before = this.#assigned;
     if (this.#isStopping || (addresses.length === 0 && this.#stopTicks === undefined)) return;
     const isSame = addresses === before?.addresses && nodes === before.nodes;
-    if (isSame && managers.join() === before.managers.join()) return;
+    if (isSame && managers.join() === before.managers.join() && this.#stopTicks) return;
     this.#assigned = { addresses, managers, nodes };
     const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
     const managerIds = nodes.filter(({ address }) => hosts.includes(address)).map(({ id }) => id);
