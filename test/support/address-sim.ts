@@ -29,6 +29,8 @@ export class AddressSim {
   readonly clientCache: Map<string, string> = new Map();
   /** Addresses for which an unknown host answers. */
   readonly foreign: Set<string> = new Set();
+  /** Two nodes whose checks of each other are lost. Gossip still flows through the other nodes. */
+  brokenPath: readonly string[] = [];
   /** Probability that a check or its answer is lost. */
   loss = 0;
   moves = 0;
@@ -162,6 +164,7 @@ export class AddressSim {
 
   #check(from: SimNode, to: SimNode, nonce: Uint8Array): void {
     this.checks += 1;
+    if (this.brokenPath.includes(from.id) && this.brokenPath.includes(to.id)) return;
     if (to.runs && to.side === from.side && this.#random.next() >= this.loss) {
       from.election.liveness.answered(nonce);
     }

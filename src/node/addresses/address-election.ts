@@ -5,6 +5,8 @@ import { type Check, PeerLiveness } from './peer-liveness.ts';
 
 /** Number of ticks without an answer to probes after which an address counts as free. */
 const PROBE_TICKS = 4;
+/** Number of ticks that each standby gets to take an unclaimed address, before the next one may. */
+const TURN_TICKS = 20;
 /** Number of ticks after which an isolated holder gives up. */
 const ISOLATED_TICKS = 12;
 /** Timeout of a handover, in ticks. */
@@ -54,6 +56,8 @@ interface Seat {
   lastTerm: number;
   /** Other nodes that have claimed the address most recently. */
   lastHolders: readonly string[];
+  /** Holder that took the address from this node, and has not answered a check since. */
+  yieldedTo?: string | undefined;
   /** Start of the wait for a successor as the holder, or of the probes as a standby. */
   waitingSince?: number | undefined;
   /** Last time at which another host answered for the address. */
@@ -164,11 +168,17 @@ export class AddressElection {
     const seat = this.#seats.get(address);
     if (seat === undefined) return [];
     const isNew = this.#now - seat.contestedAt >= DEFEND_TICKS;
+    const strongest = this.offers.lineup(address).claims[0]?.node;
     if (seat.term === undefined) {
-      if (seat.waitingSince !== undefined) seat.contestedAt = this.#now;
+      if (seat.waitingSince === undefined) return [];
+      seat.contestedAt = this.#now;
     } else if (seat.waitingSince !== undefined) this.#release(address, seat, 'handover');
     else if (this.liveness.reach !== 'managers') this.#release(address, seat, 'conflict');
-    else if (isNew) {
+    else if (strongest !== this.#self) {
+      // The link shows that the rival lives, even if no check gets through.
+      seat.yieldedTo = strongest;
+      this.#release(address, seat, 'superseded');
+    } else if (isNew) {
       seat.contestedAt = this.#now;
       // The delay lets gossip deliver the claim of a rightful successor.
       seat.announcedAt = this.#now + PROBE_TICKS;
@@ -220,18 +230,25 @@ export class AddressElection {
   #decideAsStandby(address: string, seat: Seat, { claims, standbys }: Lineup): void {
     const { liveness } = this;
     const holders = claims.filter((one) => one.isEligible).map(({ node }) => node);
+    if (!holders.some((node) => node === seat.yieldedTo && !liveness.isReachable(node))) {
+      seat.yieldedTo = undefined;
+    }
     if (holders.some((node) => !liveness.isLate(node))) {
       seat.waitingSince = undefined;
       return;
     }
     seat.waitingSince ??= this.#now;
+    const quietTicks = this.#now - Math.max(seat.waitingSince - 1, seat.contestedAt);
     const ahead = [...holders, ...standbys.slice(0, standbys.indexOf(this.#self))];
-    if (liveness.reach === 'isolated' || !ahead.every((node) => liveness.hasFailed(node))) return;
+    // A live standby may never act, for example if it has lost its session before the assignment.
+    const isOverdue = holders.length === 0 && quietTicks >= ahead.length * TURN_TICKS;
+    const isNext = isOverdue || ahead.every((node) => liveness.hasFailed(node));
+    if (liveness.reach === 'isolated' || !isNext) return;
     const hasManagers = liveness.reach === 'managers';
     // The side with the managers overrules a holder that is cut off but still answers on the link.
-    const isEntitled = claims.length > 0 && (hasManagers || holders.length === 0);
-    const quietSince = Math.max(seat.waitingSince - 1, seat.contestedAt);
-    if (!isEntitled && this.#now - quietSince < PROBE_TICKS) return;
+    const mayOverrule = hasManagers && seat.yieldedTo === undefined;
+    const isEntitled = claims.length > 0 && (mayOverrule || holders.length === 0);
+    if (!isEntitled && quietTicks < PROBE_TICKS) return;
     // A claim without managers gets the lowest term, and so loses when a partition heals.
     seat.term = hasManagers ? Math.min(seat.lastTerm + 1, TERM_MAX) : 0;
     seat.waitingSince = undefined;

@@ -122,6 +122,25 @@ test('the small side of a partition gives up, and healing moves nothing', async 
   }
 });
 
+test('a broken path between the holder and its standby leaves one holder', async (t) => {
+  const sim = started();
+  sim.brokenPath = [FIRST, SECOND];
+  sim.run(SETTLED);
+  t.strictSame(stateOf(sim), heldBy(SECOND, 2));
+  stop(sim, SECOND);
+  sim.run(TAKEOVER);
+  t.strictSame(stateOf(sim), heldBy(FIRST, 3));
+});
+
+test('a standby that has not heard of an address does not block the others', async (t) => {
+  const older = '192.0.2.99';
+  const sim = new AddressSim(['m1', ...WORKERS], [older, ADDRESS]);
+  sim.setEligible(WORKERS);
+  sim.node(FIRST).election.assign([{ address: older, nodeIds: WORKERS }], ['m1']);
+  sim.run(SETTLED);
+  t.strictSame(sim.holders(ADDRESS), [SECOND]);
+});
+
 test('an isolated manager gives up', async (t) => {
   const managers = ['m1', 'm2', 'm3'];
   const [first = '', second = ''] = rankNodes(ADDRESS, managers);
