@@ -1,4 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
+import { formatIp, parseIp } from '../../core/ip.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import { isEngineProcess } from '../../core/swarm-migration.ts';
 import type { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
@@ -239,6 +240,8 @@ export class PortRules {
     );
     for (const name of this.#takenOver) held.delete(name);
     const holders = wanted.map((port, index) => {
+      const address = port.hostIp && formatIp(parseIp(port.hostIp));
+      if (address && floating?.addresses.includes(address)) return `floating address ${address}`;
       const task = index < ingress.length ? tasks.get(nameOf(port)) : undefined;
       if (task === undefined) return held.get(nameOf(port));
       return `${task.isMapped ? 'container' : 'task'} ${task.taskName}`;
