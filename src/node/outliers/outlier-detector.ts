@@ -173,7 +173,12 @@ export class OutlierDetector {
         this.#unsettled.delete(health);
       }
     }
-    const effects = [...this.#unsettled].flatMap((health) => this.#judge(health, nowMs));
+    const troubled = this.#findTroubledPorts();
+    const effects = [...this.#unsettled].flatMap((health) => {
+      const found = troubled.has(health.port) ? [] : this.#judge(health, nowMs);
+      health.hasNewFailure = false;
+      return found;
+    });
     // Silence that has needed no check belongs to the service's protocol.
     for (const health of this.#unsettled) {
       if (nowMs - (health.waitingSinceMs ?? nowMs) >= WAITING_MS_MAX) health.settle('good');
@@ -183,12 +188,10 @@ export class OutlierDetector {
 
   #judge(health: PortHealth, nowMs: number): DetectorEffect[] {
     const { taskId, port, failures, failure, hasNewFailure, failingSinceMs = nowMs } = health;
-    health.hasNewFailure = false;
     const isFailing = hasNewFailure && failures >= SUSPECT_FAILURES[failure];
     if (!isFailing && !health.isSilent) return [];
     const reason = isFailing ? failure : 'frozen';
     const suspect = { taskId, port, reason, isStarting: !health.hasAccepted } as const;
-    if (this.#areAllAlike(port)) return []; // The service is down or overloaded as a whole.
     const effects: DetectorEffect[] = [];
     if (isFailing && failures >= EJECT_FAILURES && nowMs - failingSinceMs >= EJECT_FAILING_MS) {
       effects.push({ kind: 'eject', ...suspect });
@@ -200,11 +203,21 @@ export class OutlierDetector {
     return effects;
   }
 
-  /** Checks whether this node uses several backends on a port, and all fail or are silent. */
-  #areAllAlike(port: number): boolean {
-    const backends = this.#ports.get(port);
-    if (backends === undefined || backends.size < 2) return false;
-    return [...backends.values()].every(({ failures, isSilent }) => failures > 0 || isSilent);
+  /**
+   * Finds the ports on which the service is down or overloaded as a whole: this node uses several
+   * backends, and all fail or are silent. Restarts their time of failure if all fail.
+   */
+  #findTroubledPorts(): ReadonlySet<number> {
+    const troubled = new Set<number>();
+    for (const [port, backends] of this.#ports) {
+      if (backends.size < 2) continue;
+      if (!backends.values().every(({ failures, isSilent }) => failures > 0 || isSilent)) continue;
+      troubled.add(port);
+      if (backends.values().some(({ failures }) => failures === 0)) continue;
+      // Otherwise the first backend that returns from the outage would get the others ejected.
+      for (const health of backends.values()) health.failingSinceMs = undefined;
+    }
+    return troubled;
   }
 
   #servesOtherPort(taskId: string): boolean {

@@ -111,6 +111,17 @@ test('backends that are all silent, or all fail, are no outliers', async (t) => 
   t.same(down.run(20_000, traffic), []);
 });
 
+test('failures during an outage of all backends eject none after the first has returned', async (t) => {
+  const rig = new Rig('a', 'b');
+  rig.run(2 * EJECT_FAILING_MS, () => {
+    for (const task of ['a', 'b']) rig.fail(task, 'unanswered');
+  });
+  rig.request('a');
+  const failB = () => rig.fail('b', 'unanswered');
+  t.same(rig.run(1_000, failB), ['check b unanswered']);
+  t.ok(rig.run(EJECT_FAILING_MS, failB).includes('eject b unanswered'), 'a lasting fault ejects');
+});
+
 test('a node that uses only one backend still has the backend checked', async (t) => {
   const rig = new Rig('a');
   rig.open('a');
