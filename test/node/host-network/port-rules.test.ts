@@ -88,3 +88,14 @@ test('a takeover publishes a port of the Docker Engine, but no port of another p
   await rules.apply({ ingress, ofTasks: [], gateways: [] });
   t.same(kernel.ports, [port(80)], 'the migration may end before Swarm releases the port');
 });
+
+test('a port mapping at a floating address is a conflict, and the other ports stay published', async (t) => {
+  const { rules, kernel } = countedRules();
+  const hostIp = '2001:db8::1';
+  const floating = { addresses: [hostIp], ports: [{ ...port(443), hostIp }] };
+  const mapped = { ...port(443, '240.86.0.81'), hostIp: '2001:DB8:0::1' };
+  const ofTasks = [{ port: mapped, taskName: 'pod', isMapped: true }];
+  await rules.apply({ ingress: [port(80)], ofTasks, gateways: [], floating });
+  t.same(kernel.ports, [port(80), ...floating.ports]);
+  t.same(rules.conflicts, [{ protocol: 'tcp', port: 443, holder: `floating address ${hostIp}` }]);
+});
