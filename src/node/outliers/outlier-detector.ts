@@ -211,11 +211,12 @@ export class OutlierDetector {
     const troubled = new Set<number>();
     for (const [port, backends] of this.#ports) {
       if (backends.size < 2) continue;
-      if (!backends.values().every(({ failures, isSilent }) => failures > 0 || isSilent)) continue;
+      const all = [...backends.values()];
+      if (!all.every(({ failures, isSilent }) => failures > 0 || isSilent)) continue;
       troubled.add(port);
-      if (backends.values().some(({ failures }) => failures === 0)) continue;
+      if (all.some(({ failures }) => failures === 0)) continue;
       // Otherwise the first backend that returns from the outage would get the others ejected.
-      for (const health of backends.values()) health.failingSinceMs = undefined;
+      for (const health of all) health.failingSinceMs = undefined;
     }
     return troubled;
   }
