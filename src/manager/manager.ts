@@ -1,6 +1,7 @@
 import type { Hono } from 'hono';
 import type { Clock, Log, Random } from '../core/capabilities.ts';
 import type { NodeState, TaskState } from '../core/docker-api.ts';
+import type { EjectionLookup } from '../core/ejection.ts';
 import type { HistogramCounts } from '../core/histogram.ts';
 import type { Store } from '../core/store.ts';
 import type { HostRoute } from '../ipam/address-space.ts';
@@ -161,6 +162,7 @@ export class Manager {
       hostRoutes: this.#deps.hostRoutes,
       isStateShared: () => this.#local.isStateShared(),
       invite: this.#deps.invite ?? refuseInvitation,
+      ejectionOf: this.#local.ejectionOf,
       managers: () => managerAddresses(this.#state, this.#local.leaderId()),
       api: (request) => this.api.fetch(request),
     });
@@ -320,6 +322,7 @@ export interface LeaderDeps {
   readonly managers: () => readonly string[];
   readonly isStateShared: () => boolean;
   readonly invite: Invite;
+  readonly ejectionOf: EjectionLookup | undefined;
   /** Serves the Docker API requests that followers forward to the leader. */
   readonly api: (request: Request) => Response | Promise<Response>;
 }

@@ -397,6 +397,30 @@ test('scaling down spares the canary, or lets its clients finish', async (t) => 
   t.equal((await lab.get(`/tasks/${canary.ID}`)).body.DesiredState, 'remove');
 });
 
+test('a timed canary rolls back if only its task is ejected, twice or at the end', async (t) => {
+  const { lab } = await start(t, 2, labels(TIMED));
+  const eject = async (version: string, Count: number): Promise<void> => {
+    const [id = ''] = await idsWith(lab, version);
+    lab.ejections.set(id, { Reason: 'frozen', Port: 80, Since: '', Until: '', Count });
+  };
+  for (const [count, slotsSoon] of [
+    [1, 'new+old old'],
+    [2, 'old old'],
+  ] as const) {
+    await update(lab, command('new'));
+    await eject('new', count);
+    await lab.time.advance(10_000);
+    t.equal(await slots(lab), slotsSoon);
+    await lab.time.advance(60_000);
+    t.match((await status(lab)).Message, 'canary is ejected as frozen on port 80/tcp');
+  }
+  await update(lab, command('new'));
+  await eject('new', 2);
+  await eject('old', 1);
+  await lab.time.advance(80_000);
+  t.equal(await slots(lab), 'new new', 'a fault of old and new tasks is not due to the update');
+});
+
 test('the failed connections of a canary outlast scaling to zero', async (t) => {
   const web = await start(t, 1, labels({ ...RANGE, ...TIMED }));
   const { lab } = web;

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers/promises';
 import { type Clock, type Random, SILENT_LOG } from '../../src/core/capabilities.ts';
+import type { TaskEjection } from '../../src/core/ejection.ts';
 import type { Store } from '../../src/core/store.ts';
 import { copyStore } from '../../src/io/store/copy.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
@@ -110,6 +111,8 @@ export interface LabOptions {
 /** Real manager with a fake clock and, by default, an in-memory cluster store. */
 export class ManagerLab {
   readonly time: FakeTime = new FakeTime();
+  /** Ejections by task ID, as gossip would report them to the manager. */
+  readonly ejections: Map<string, TaskEjection> = new Map();
   readonly random: Random;
   readonly store: Store;
   readonly #options: LabOptions;
@@ -164,6 +167,7 @@ export class ManagerLab {
       // The lab's manager is the leader even if its host has not joined as a node.
       leaderId: () => this.#options.localNodeId?.() ?? this.#firstManager ?? 'lab',
       isStateShared: () => this.#options.isStateShared ?? false,
+      ejectionOf: (_, taskId) => this.ejections.get(taskId),
     });
   }
 

@@ -1,6 +1,7 @@
 import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { Clock } from '../../core/capabilities.ts';
 import { shortDuration } from '../../core/durations.ts';
+import { describeFault, type EjectionLookup, type TaskEjection } from '../../core/ejection.ts';
 import { countOf, percentOf } from '../../core/phrases.ts';
 import { policyLabel, readPolicies } from '../../core/service-policies.ts';
 import {
@@ -38,6 +39,7 @@ const REFRESH_SHARE_OF_AGE = 0.25;
 export interface CanaryJudgeDeps {
   readonly clock: Clock;
   readonly load: Pick<ClusterLoad, 'resultsOf'>;
+  readonly ejectionOf: EjectionLookup | undefined;
 }
 
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
@@ -62,6 +64,8 @@ interface Trial {
   readonly watch: Watch;
   readonly tasks: readonly TaskRecord[];
   readonly results: CanaryResults;
+  /** Ejection of a canary task, unless an old task is ejected too. */
+  readonly ejection: TaskEjection | undefined;
 }
 
 /**
@@ -90,9 +94,21 @@ export class CanaryJudge {
       const results = sumResults(draft, service, byTask, watch);
       watch.results = results;
       watch.counted = byTask;
-      judgeTrial({ draft, pass, service, watch, tasks, results }, nowMs);
+      const ejection = this.#ejectionOf(draft, service);
+      judgeTrial({ draft, pass, service, watch, tasks, results, ejection }, nowMs);
     }
     this.#watches = watches;
+  }
+
+  #ejectionOf(draft: Draft, service: CanaryService): TaskEjection | undefined {
+    let found: TaskEjection | undefined;
+    for (const task of draft.tasksOfService(service.id)) {
+      const ejection = isLive(task) ? this.#deps.ejectionOf?.(service.id, task.id) : undefined;
+      if (ejection === undefined || ejection.OnlyOn !== undefined) continue;
+      if (task.taskVersion !== service.taskVersion) return undefined;
+      found = ejection;
+    }
+    return found;
   }
 
   #watchOf({ id, taskVersion, update: { startedAtMs } }: CanaryService, nowMs: number): Watch {
@@ -142,8 +158,12 @@ function judgeTrial(trial: Trial, nowMs: number): void {
 
 /** Returns the reason to roll back a canary that has a time, if there is one. */
 function faultOf(trial: Trial, isOver: boolean): string | undefined {
-  const { service, watch, results } = trial;
+  const { service, watch, results, ejection } = trial;
   if (hasBadTasks(trial) || failsMoreOften(results, isOver ? 'final' : 'early')) return 'failed';
+  // An ejected task gets no connections, so its failures stop. A slow start can cause one ejection.
+  if (ejection !== undefined && (isOver || ejection.Count > 1)) {
+    return `is ejected as ${describeFault(ejection)}`;
+  }
   // Under the method `client`, a few busy clients may all stay with the old tasks.
   if (!isOver || readPolicies(service.spec.Labels).balance === 'client') return undefined;
   const isMissed = isUnreached(results, watch.up?.old ?? results.old, canaryShareOf(service));

@@ -1,4 +1,5 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { EjectionLookup } from '../../core/ejection.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
@@ -60,6 +61,7 @@ export interface ReconcilerDeps {
   readonly log: Log;
   readonly schedule: Schedule;
   readonly load: ClusterLoad;
+  readonly ejectionOf: EjectionLookup | undefined;
 }
 
 /**
