@@ -237,6 +237,8 @@ export class AddressElection {
       seat.waitingSince = undefined;
       return;
     }
+    // Probes during isolation prove nothing, so the count starts again when the partition heals.
+    if (liveness.reach === 'isolated') seat.waitingSince = undefined;
     seat.waitingSince ??= this.#now;
     const quietTicks = this.#now - Math.max(seat.waitingSince - 1, seat.contestedAt);
     const ahead = [...holders, ...standbys.slice(0, standbys.indexOf(this.#self))];

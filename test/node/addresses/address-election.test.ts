@@ -141,6 +141,19 @@ test('a standby that has not heard of an address does not block the others', asy
   t.strictSame(sim.holders(ADDRESS), [SECOND]);
 });
 
+test('a node that returns from isolation waits for a slow holder to answer', async (t) => {
+  const sim = started();
+  sim.cut([FIRST]);
+  sim.run(SETTLED);
+  sim.cut([]);
+  stop(sim, SECOND);
+  sim.run(2);
+  t.strictSame(sim.holders(ADDRESS), []);
+  sim.node(SECOND).runs = true;
+  sim.run(SETTLED);
+  t.strictSame(stateOf(sim), heldBy(SECOND, 2));
+});
+
 test('an isolated manager gives up', async (t) => {
   const managers = ['m1', 'm2', 'm3'];
   const [first = '', second = ''] = rankNodes(ADDRESS, managers);
