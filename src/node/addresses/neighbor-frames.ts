@@ -2,6 +2,7 @@
 
 import { macWords, parseMac } from '../../core/address.ts';
 import { type Ip, isIpv6 } from '../../core/ip.ts';
+import { IPV6_HOP_LIMIT_OFFSET } from '../../core/ipv6-headers.ts';
 import { ETHERTYPE_ARP, hasMacAt, Packet, parseFrame } from '../../core/packet.ts';
 import { addressProbe } from '../../io/linux/address-claims.ts';
 import { ipIn } from '../../io/linux/netlink.ts';
@@ -21,6 +22,8 @@ import {
 /** ICMPv6 type of a Neighbor Advertisement, and the offset of its target (RFC 4861 section 4.4). */
 const NEIGHBOR_ADVERTISEMENT = 136;
 const TARGET_OFFSET = 8;
+/** Hop limit that proves that no router forwarded an advertisement (RFC 4861 section 7.1.2). */
+const HOP_LIMIT = 255;
 
 /** Meaning of a received frame. */
 export interface NeighborMessage {
@@ -41,6 +44,7 @@ export function readNeighborFrame(frame: Uint8Array, ownMac: string): NeighborMe
     return { claimed, asked: isQuestion ? target : undefined };
   }
   if (packet.family !== 6) return {};
+  if (view.getUint8(packet.ipStart + IPV6_HOP_LIMIT_OFFSET) !== HOP_LIMIT) return {};
   const at = packet.l4Start + TARGET_OFFSET;
   const target = at + 16 <= frame.length ? ipIn(frame.subarray(at, at + 16)) : undefined;
   if (packet.icmpType === NEIGHBOR_ADVERTISEMENT) return { claimed: target };

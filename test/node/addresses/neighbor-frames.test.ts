@@ -1,5 +1,7 @@
 import { test } from 'tap';
 import { parseIp } from '../../../src/core/ip.ts';
+import { IPV6_HOP_LIMIT_OFFSET } from '../../../src/core/ipv6-headers.ts';
+import { ETHERNET_HEADER_BYTES } from '../../../src/core/packet.ts';
 import { addressProbe } from '../../../src/io/linux/address-claims.ts';
 import {
   announcementFrame,
@@ -27,4 +29,10 @@ test('an ARP announcement has the form of RFC 5227', async (t) => {
   const frame = Buffer.from(announcementFrame(parseIp('192.0.2.100'), OWN)).toString('hex');
   const arp = '0001 0800 06 04 0001 020000000001 c0000264 000000000000 c0000264';
   t.equal(frame, `ffffffffffff 020000000001 0806 ${arp}`.replaceAll(' ', ''));
+});
+
+test('an advertisement that has passed a router claims nothing', async (t) => {
+  const frame = announcementFrame(parseIp('2001:db8::100'), OTHER);
+  frame[ETHERNET_HEADER_BYTES + IPV6_HOP_LIMIT_OFFSET] = 254;
+  t.equal(readNeighborFrame(frame, OWN).claimed, undefined);
 });
