@@ -29,6 +29,8 @@ export class AddressSim {
   readonly clientCache: Map<string, string> = new Map();
   /** Addresses for which an unknown host answers. */
   readonly foreign: Set<string> = new Set();
+  /** Nodes that have reported another host at an address. */
+  readonly reporters: Set<string> = new Set();
   /** Two nodes whose checks of each other are lost. Gossip still flows through the other nodes. */
   brokenPath: readonly string[] = [];
   /** Probability that a check or its answer is lost. */
@@ -143,6 +145,7 @@ export class AddressSim {
     for (const effect of effects) {
       if (effect.kind === 'offer') node.offer = effect.offer;
       else if (effect.kind === 'acquired') this.moves += 1;
+      else if (effect.kind === 'contested') this.reporters.add(node.id);
       else if (effect.kind === 'check') this.#check(node, this.node(effect.node), effect.nonce);
       else if (effect.kind === 'announce') {
         if (node.link === 0) this.clientCache.set(effect.address, node.id);

@@ -11,3 +11,12 @@ export interface AddressHolder {
   readonly nodeId?: string;
   readonly reason?: keyof typeof VACANCY_REASONS;
 }
+
+/** Returns a warning for each address that stays without a holder until the operator acts. */
+export function vacancyWarnings(holders: readonly AddressHolder[]): string[] {
+  return holders.flatMap(({ address, reason }) =>
+    reason === undefined || reason === 'pending'
+      ? []
+      : `No node holds the floating address ${address}: ${VACANCY_REASONS[reason]}. See "weft address ls"`,
+  );
+}

@@ -184,7 +184,10 @@ export class AddressElection {
       seat.announcedAt = this.#now + PROBE_TICKS;
     }
     const isUnexplained = this.#rivals(address).length === 0 && seat.contestedAt === this.#now;
-    if (isNew && isUnexplained) this.#effects.push({ kind: 'contested', address });
+    // The announcement of a standby that precedes this node can arrive before its claim.
+    const isFirst = this.#partners(address).every((node) => this.liveness.hasFailed(node));
+    const mayReport = isFirst || seat.term !== undefined;
+    if (isNew && isUnexplained && mayReport) this.#effects.push({ kind: 'contested', address });
     return this.decide();
   }
 

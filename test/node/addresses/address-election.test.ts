@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { vacancyWarnings } from '../../../src/manager/protocol/address-holders.ts';
 import { AddressElection } from '../../../src/node/addresses/address-election.ts';
 import { AddressOffers, rankNodes } from '../../../src/node/addresses/address-offers.ts';
 import { PeerLiveness, TICK_MS } from '../../../src/node/addresses/peer-liveness.ts';
@@ -201,9 +202,28 @@ test('an address of an unknown host stays unheld until that host is gone', async
   sim.foreign.add(ADDRESS);
   sim.run(SETTLED);
   t.strictSame(sim.node('m1').election.offers.holders(), [{ address: ADDRESS, reason: 'in-use' }]);
+  t.ok(sim.reporters.has(rankNodes(ADDRESS, ['m1', 'w1'])[0] ?? ''));
   sim.foreign.clear();
   sim.run(TAKEOVER);
   t.equal(sim.holders(ADDRESS).length, 1);
+});
+
+test('the announcement of the first holder is no conflict, although it precedes the claim', async (t) => {
+  t.strictSame([...started().reporters], []);
+});
+
+test('an address without a holder causes a warning, unless the nodes are still choosing', async (t) => {
+  const sim = new AddressSim(['m1'], [ADDRESS]);
+  const warnings = () => vacancyWarnings(sim.node('m1').election.offers.holders()).join();
+  t.equal(warnings(), '');
+  sim.foreign.add(ADDRESS);
+  sim.run(SETTLED);
+  t.match(warnings(), `${ADDRESS}: another host answers`);
+  sim.foreign.clear();
+  sim.run(SETTLED);
+  t.equal(warnings(), '');
+  sim.setLocal('m1', { hasLink: false });
+  t.match(warnings(), `${ADDRESS}: no live node`);
 });
 
 test('a node takes a new address only after its own link is ready', async (t) => {
