@@ -12,7 +12,7 @@ import { invalid, type ManagerError } from '../spec/manager-error.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
-import { requireFeature } from './node-features.ts';
+import { requireFeature, requireManagerFeature } from './node-features.ts';
 
 /** Policies that act on the connections to a service's VIP. */
 const VIP_POLICIES: readonly PolicyField[] = [
@@ -61,9 +61,12 @@ export function checkPolicies(
   if (policies.replicas?.min === 0 && policies.holdMs === 0) {
     throw invalidPolicy('holdMs', 'the service scales to zero, expected time for a task to start');
   }
-  const added = changed.find((field) => policies[field] !== undefined);
-  if (added !== undefined) {
-    requireFeature(view.all('nodes'), 'balancing', `use the label ${policyLabel(added)}`);
+  for (const field of changed) {
+    if (policies[field] === undefined) continue;
+    const action = `use the label ${policyLabel(field)}`;
+    // An older worker already behaves as if every switch were off.
+    if (policies[field] === false) requireManagerFeature(view, 'balancing', action);
+    else requireFeature(view.all('nodes'), 'balancing', action);
   }
 }
 
