@@ -27,8 +27,11 @@ const REQUEST_BYTES = 56;
 const STATES_OFFSET = 4;
 /** Offset of the local port in `inet_diag_msg`. */
 const PORT_OFFSET = 4;
+/** Offset of the local address in `inet_diag_msg`. */
+const ADDRESS_OFFSET = 8;
 /** Offset of `idiag_rqueue`, which is the length of the accept queue for a listener. */
 const QUEUE_OFFSET = 56;
+const IPV6_LOOPBACK = Buffer.alloc(16).fill(1, 15);
 
 /** A socket that holds a port on this host. */
 export interface Listener {
@@ -55,6 +58,8 @@ export interface Connection {
 /** Signs of life of the program behind a TCP port. */
 export interface PortActivity {
   readonly isListening: boolean;
+  /** True if the namespace listens on another TCP port, and not only on a loopback address. */
+  readonly hasOtherPort: boolean;
   /** Number of established connections that the program has not accepted. */
   readonly unaccepted: number;
   /** Number of segments with new data or a FIN that all sockets of the namespace have sent. */
@@ -182,11 +187,13 @@ export async function listeningPortsIn(
  * @throws {SyscallError} if the namespace is gone, or the kernel lacks `tcp_diag`
  */
 export async function portActivityIn(netnsPath: string, port: number): Promise<PortActivity> {
-  const listeners = (await tcpListeners(netnsPath)).filter((one) => one.port === port);
+  const all = await tcpListeners(netnsPath);
+  const listeners = all.filter((one) => one.port === port);
   const text = runInNetns(netnsPath, () => readFileSync('/proc/thread-self/net/netstat', 'utf8'));
   const [names = [], values = []] = (text.match(/^TcpExt:.*/gm) ?? []).map((row) => row.split(' '));
   return {
     isListening: listeners.length > 0,
+    hasOtherPort: all.some((one) => one.port !== port && !one.isLoopback),
     unaccepted: listeners.reduce((sum, { unaccepted }) => sum + unaccepted, 0),
     sentSegments: Number(values[names.indexOf('TCPOrigDataSent')]),
   };
@@ -258,7 +265,9 @@ export async function tcpListeningPorts(netnsPath?: string): Promise<readonly nu
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */
-async function tcpListeners(netnsPath?: string): Promise<{ port: number; unaccepted: number }[]> {
+async function tcpListeners(
+  netnsPath?: string,
+): Promise<{ port: number; unaccepted: number; isLoopback: boolean }[]> {
   return await withNetlink(
     NETLINK_SOCK_DIAG,
     async (socket) => {
@@ -277,7 +286,10 @@ async function tcpListeners(netnsPath?: string): Promise<{ port: number; unaccep
         for (const { body } of found) {
           const view = new DataView(body.buffer, body.byteOffset);
           const unaccepted = view.getUint32(QUEUE_OFFSET, true);
-          listeners.push({ port: view.getUint16(PORT_OFFSET), unaccepted });
+          const address = body.subarray(ADDRESS_OFFSET, ADDRESS_OFFSET + IPV6_LOOPBACK.length);
+          const isLoopback =
+            family === AF_INET ? address[0] === 127 : IPV6_LOOPBACK.equals(address);
+          listeners.push({ port: view.getUint16(PORT_OFFSET), unaccepted, isLoopback });
         }
       }
       return listeners;

@@ -44,6 +44,11 @@ export class EjectionBoard {
     return this.#totals.has(serviceId);
   }
 
+  /** Returns a service's ejected backends by task ID, if it has any. */
+  of(serviceId: string): ReadonlyMap<string, EjectedBackend> | undefined {
+    return this.#ejected.get(serviceId);
+  }
+
   find(serviceId: string, taskId: string): TaskEjection | undefined {
     return this.#ejected.get(serviceId)?.get(taskId)?.ejection;
   }

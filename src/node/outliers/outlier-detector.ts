@@ -25,6 +25,9 @@ export interface ConnectionId {
   readonly startMs: number;
 }
 
+/** IDs of the ejected backends. */
+export type EjectedTasks = Pick<ReadonlySet<string>, 'has'>;
+
 /** Backend that seems to fail on a port. */
 export interface Suspect {
   readonly taskId: string;
@@ -160,7 +163,11 @@ export class OutlierDetector {
    *
    * @param hasData - Checks whether the server has sent data on an open connection.
    */
-  tick(nowMs: number, hasData: (connection: ConnectionId) => boolean): DetectorEffect[] {
+  tick(
+    nowMs: number,
+    hasData: (connection: ConnectionId) => boolean,
+    ejected?: EjectedTasks,
+  ): DetectorEffect[] {
     for (const health of this.#unsettled) {
       if (health.failures > 0) health.failingSinceMs ??= nowMs;
       if (health.waiting > 0) {
@@ -173,7 +180,7 @@ export class OutlierDetector {
         this.#unsettled.delete(health);
       }
     }
-    const troubled = this.#findTroubledPorts();
+    const troubled = this.#findTroubledPorts(ejected);
     const effects = [...this.#unsettled].flatMap((health) => {
       const found = troubled.has(health.port) ? [] : this.#judge(health, nowMs);
       health.hasNewFailure = false;
@@ -193,7 +200,9 @@ export class OutlierDetector {
     const reason = isFailing ? failure : 'frozen';
     const suspect = { taskId, port, reason, isStarting: !health.hasAccepted } as const;
     const effects: DetectorEffect[] = [];
-    if (isFailing && failures >= EJECT_FAILURES && nowMs - failingSinceMs >= EJECT_FAILING_MS) {
+    const isLasting = failures >= EJECT_FAILURES && nowMs - failingSinceMs >= EJECT_FAILING_MS;
+    // Only the backend's node can tell a starting task from one that serves other ports.
+    if (isFailing && isLasting && (health.hasAccepted || failure !== 'refused')) {
       effects.push({ kind: 'eject', ...suspect });
     }
     if (nowMs >= health.nextCheckMs) {
@@ -205,13 +214,14 @@ export class OutlierDetector {
 
   /**
    * Finds the ports on which the service is down or overloaded as a whole: this node uses several
-   * backends, and all fail or are silent. Restarts their time of failure if all fail.
+   * backends, and all fail or are silent. Restarts their time of failure if all fail. Leaves out the
+   * ejected backends, which get no connection that could show a recovery.
    */
-  #findTroubledPorts(): ReadonlySet<number> {
+  #findTroubledPorts(ejected: EjectedTasks | undefined): ReadonlySet<number> {
     const troubled = new Set<number>();
     for (const [port, backends] of this.#ports) {
-      if (backends.size < 2) continue;
-      const all = [...backends.values()];
+      const all = [...backends.values()].filter(({ taskId }) => !ejected?.has(taskId));
+      if (all.length < 2) continue;
       if (!all.every(({ failures, isSilent }) => failures > 0 || isSilent)) continue;
       troubled.add(port);
       if (all.some(({ failures }) => failures === 0)) continue;

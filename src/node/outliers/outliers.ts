@@ -95,6 +95,8 @@ export class Outliers implements BackendResults {
       pause,
       isListening: async (suspect) => (await this.#look(suspect))?.isListening === true,
       isFrozen: async (suspect) => (await this.#check(suspect)) === 'frozen',
+      isCrowded: (id) =>
+        2 * (view.ejections.of(id)?.size ?? 0) > (this.#watches.get(id)?.taskIds.size ?? 0),
     });
     view.follow({
       touched: (_, serviceId) => this.#touch(serviceId),
@@ -166,7 +168,7 @@ export class Outliers implements BackendResults {
       // A canary needs the outcome of silent connections, also while detection is off.
       const hasCanary = known.service(serviceId)?.balancing?.canary !== undefined;
       const mayCheck = watch.hasChoice && (this.#isOn(serviceId) || hasCanary);
-      for (const { kind, ...suspect } of watch.tick(nowMs, connections)) {
+      for (const { kind, ...suspect } of watch.tick(nowMs, connections, this.board.of(serviceId))) {
         if (kind === 'eject') this.#ejectUnchecked(watch, suspect);
         else if (mayCheck && checks++ < TICK_CHECKS_MAX) void this.#requestCheck(watch, suspect);
         else detector.checked(suspect, false, nowMs);
@@ -239,7 +241,7 @@ export class Outliers implements BackendResults {
       const suspect = parseBody(checkRequestSchema, await context.req.text());
       const activity = await this.#look(suspect);
       return context.json({
-        isSuspect: activity !== undefined && supports(activity, suspect.reason),
+        isSuspect: activity !== undefined && supports(activity, suspect),
       });
     });
     routes.post('/check', async (context) => {
@@ -260,7 +262,7 @@ export class Outliers implements BackendResults {
     const running = this.#checks.get(key);
     if (running !== undefined || this.#checks.size >= RUNNING_CHECKS_MAX) return await running;
     const look = () => this.#look(suspect);
-    const check = checkBackend({ look, pause: wait }, suspect.reason);
+    const check = checkBackend({ look, pause: wait }, suspect);
     this.#checks.set(key, check);
     return await check.finally(() => this.#checks.delete(key));
   }

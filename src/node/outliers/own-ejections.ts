@@ -10,8 +10,8 @@ export const EJECTION_MS = 30_000;
 const COUNT_MAX = 10;
 /** Time without an ejection after which one earlier ejection is forgotten. */
 export const DECAY_MS = 60_000;
-/** Interval between looks at a starting backend. The kernel reports no event for a new listener. */
-const LISTEN_POLL_MS = 500;
+/** Interval between looks at a starting or frozen backend. The kernel reports no recovery. */
+const POLL_MS = 500;
 
 export interface OwnEjectionsDeps {
   readonly clock: Clock;
@@ -22,6 +22,8 @@ export interface OwnEjectionsDeps {
   readonly isListening: (suspect: Suspect) => Promise<boolean>;
   /** Checks whether a backend runs on this node and is still frozen. */
   readonly isFrozen: (suspect: Suspect) => Promise<boolean>;
+  /** Checks whether a service has more ejections than can be in force. */
+  readonly isCrowded: (serviceId: string) => boolean;
 }
 
 interface History {
@@ -70,7 +72,7 @@ export class OwnEjections {
       const sinceMs = Math.round(clock.epochMs());
       const ejection: Ejection = { reason, port, sinceMs, durationMs: count * EJECTION_MS, count };
       announce(key, ejection);
-      await this.#wait(suspect, ejection, signal);
+      await this.#wait(serviceId, suspect, ejection, signal);
       isLasting = reason === 'frozen' && !signal.aborted && (await isFrozen(suspect));
     }
     history.reason = undefined;
@@ -97,16 +99,27 @@ export class OwnEjections {
     }
   }
 
-  /** Waits for the end of an ejection. A backend that was only starting returns once it listens. */
-  async #wait(suspect: Suspect, ejection: Ejection, signal: AbortSignal): Promise<void> {
-    const { clock, pause, isListening } = this.#deps;
+  /**
+   * Waits for the end of an ejection. A backend that was only starting returns once it listens. A
+   * backend that is no longer frozen returns once another ejection needs its place.
+   */
+  async #wait(
+    serviceId: string,
+    suspect: Suspect,
+    ejection: Ejection,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { clock, pause, isListening, isFrozen, isCrowded } = this.#deps;
     const endMs = clock.nowMs() + ejection.durationMs;
-    if (!suspect.isStarting || ejection.reason !== 'refused') {
+    const wasFrozen = ejection.reason === 'frozen';
+    if (!wasFrozen && !(suspect.isStarting && ejection.reason === 'refused')) {
       await pause(ejection.durationMs, signal);
       return;
     }
-    do await pause(LISTEN_POLL_MS, signal);
-    while (!signal.aborted && clock.nowMs() < endMs && !(await isListening(suspect)));
+    const mayReturn = async (): Promise<boolean> =>
+      wasFrozen ? isCrowded(serviceId) && !(await isFrozen(suspect)) : await isListening(suspect);
+    do await pause(POLL_MS, signal);
+    while (!signal.aborted && clock.nowMs() < endMs && !(await mayReturn()));
   }
 
   #historyOf(serviceId: string, taskId: string): History {

@@ -2,7 +2,7 @@ import { FlowEvent } from '../../connections/flow-event.ts';
 import { AddressMap } from '../../core/address-map.ts';
 import { PROTO_TCP } from '../../core/packet.ts';
 import type { Announcer, EndpointIndex } from '../tables/endpoint-index.ts';
-import { type DetectorEffect, OutlierDetector } from './outlier-detector.ts';
+import { type DetectorEffect, type EjectedTasks, OutlierDetector } from './outlier-detector.ts';
 
 /** Size of a frame with a bare TCP acknowledgment that has timestamps. */
 const ACK_BYTES = { ipv4: 66, ipv6: 86 } as const;
@@ -73,12 +73,13 @@ export class ServiceWatch {
     return !detector.isIdle;
   }
 
-  tick(nowMs: number, connections: ConnectionPeek): DetectorEffect[] {
+  tick(nowMs: number, connections: ConnectionPeek, ejected?: EjectedTasks): DetectorEffect[] {
     this.#update();
     return this.detector.tick(
       nowMs,
       ({ id, startMs }) =>
         connections.peek(id, PEEKED) && PEEKED.startMs === startMs && hasServerData(PEEKED),
+      ejected,
     );
   }
 

@@ -148,9 +148,11 @@ export class EjectionIndex {
 }
 
 /**
- * Orders ejections by their harm. A node's private ejections come first: a node that is cut off
- * must keep its local backends, which all others eject.
+ * Orders ejections by their harm. Frozen backends come first, because their own nodes confirm them.
+ * A node's private ejections follow: a node that is cut off must keep its local backends, which all
+ * others eject.
  */
 function rankOf({ reason, isShared }: ActiveEjection): number {
-  return isShared ? EJECTION_REASONS.indexOf(reason) : -1;
+  if (reason === 'frozen') return -1;
+  return isShared ? EJECTION_REASONS.indexOf(reason) : 0;
 }

@@ -5,6 +5,7 @@ import { checkBackend } from '../../../src/node/outliers/backend-check.ts';
 
 const open = (unaccepted: number, sentSegments = 7) => ({
   isListening: true,
+  hasOtherPort: false,
   unaccepted,
   sentSegments,
 });
@@ -28,7 +29,18 @@ test('a check confirms only faults that the sockets show twice', async (t) => {
     const left = [...looks];
     let pauses = 0;
     const deps = { look: async () => left.shift(), pause: async () => void pauses++ };
-    const found = await checkBackend(deps, suspicion);
+    const found = await checkBackend(deps, { reason: suspicion, isStarting: false });
     t.strictSame([found, pauses], [fault, looks.length - 1], name);
   }
+});
+
+test('a backend that listens on other ports need not open a port that it never served', async (t) => {
+  const check = (isStarting: boolean, ...others: boolean[]) => {
+    const look = async () => ({ ...CLOSED, hasOtherPort: others.shift() === true });
+    return checkBackend({ look, pause: async () => {} }, { reason: 'refused', isStarting });
+  };
+  t.equal(await check(true, true, true), undefined);
+  t.equal(await check(true, false, true), undefined);
+  t.equal(await check(true, false, false), 'refused');
+  t.equal(await check(false, true, true), 'refused');
 });

@@ -20,6 +20,7 @@ class Rig {
   readonly frozen = new Set<string>();
   /** Open connections on which the server has sent data. */
   readonly spoken = new Set<number>();
+  readonly ejected = new Set<string>();
   #nowMs = 0;
   #nextId = 1;
 
@@ -47,7 +48,8 @@ class Rig {
     for (const endMs = this.#nowMs + ms; this.#nowMs < endMs; ) {
       traffic();
       this.#nowMs += TICK_MS;
-      for (const effect of this.detector.tick(this.#nowMs, ({ id }) => this.spoken.has(id))) {
+      const hasData = ({ id }: { id: number }) => this.spoken.has(id);
+      for (const effect of this.detector.tick(this.#nowMs, hasData, this.ejected)) {
         this.effects.push(`${effect.kind} ${effect.taskId} ${effect.reason}`);
         if (effect.kind !== 'check') continue;
         this.detector.checked(effect, this.frozen.has(effect.taskId), this.#nowMs);
@@ -120,6 +122,23 @@ test('failures during an outage of all backends eject none after the first has r
   const failB = () => rig.fail('b', 'unanswered');
   t.same(rig.run(1_000, failB), ['check b unanswered']);
   t.ok(rig.run(EJECT_FAILING_MS, failB).includes('eject b unanswered'), 'a lasting fault ejects');
+});
+
+test('the last failures of an ejected backend do not excuse the other backend', async (t) => {
+  const rig = new Rig('a', 'b');
+  rig.fail('a', 'refused', 3);
+  t.same(rig.run(1_000), ['check a refused']);
+  rig.ejected.add('a');
+  rig.open('b');
+  t.same(rig.run(1_000), ['check b frozen']);
+});
+
+test('refusals on a port that a backend never served eject only through a check', async (t) => {
+  const rig = new Rig('a');
+  t.same(
+    rig.run(2 * EJECT_FAILING_MS, () => rig.fail('b', 'refused')),
+    ['check b refused'],
+  );
 });
 
 test('a node that uses only one backend still has the backend checked', async (t) => {

@@ -6,7 +6,7 @@ import type { Ejection } from '../../../src/node/tables/ejection-index.ts';
 const REFUSING: Suspect = { taskId: 't', port: 80, reason: 'refused', isStarting: false };
 
 /** Creates ejections on a clock that each pause advances. The backend recovers at `repairedMs`. */
-function rig(repairedMs = 0) {
+function rig(repairedMs = 0, crowdedMs = Number.POSITIVE_INFINITY) {
   const time = { nowMs: 0 };
   /** Announcements as `SECOND: LENGTH`, or `SECOND: end`. */
   const said: string[] = [];
@@ -20,6 +20,7 @@ function rig(repairedMs = 0) {
       const length = value === undefined ? 'end' : (value as Ejection).durationMs / 1_000;
       said.push(`${time.nowMs / 1_000}: ${length}`);
     },
+    isCrowded: () => time.nowMs >= crowdedMs,
     isListening: async () => time.nowMs >= repairedMs,
     isFrozen: async () => time.nowMs < repairedMs,
   });
@@ -47,6 +48,17 @@ test('a backend that is still frozen does not return in between', async (t) => {
   const { own, said } = rig(100_000);
   await own.eject('s', { ...REFUSING, reason: 'frozen' });
   t.same(said, ['0: 30', '30: 60', '90: 90', '180: end']);
+});
+
+test('a backend that has thawed makes room for another ejection', async (t) => {
+  for (const [repairedMs, end] of [
+    [5_000, '10: end'],
+    [20_000, '20: end'],
+  ] as const) {
+    const { own, said } = rig(repairedMs, 10_000);
+    await own.eject('s', { ...REFUSING, reason: 'frozen' });
+    t.same(said, ['0: 30', end]);
+  }
 });
 
 test('a starting backend returns once it listens, or when its time is up', async (t) => {

@@ -42,6 +42,14 @@ test('a frozen backend displaces a refusing one', async (t) => {
   t.same(avoided(3, 'n2', entries), ['t1']);
 });
 
+test('a frozen backend displaces one that only this node has ejected', async (t) => {
+  const entries = [
+    ['n2', 't0', 'unanswered'],
+    ['n1', 't1', 'frozen'],
+  ];
+  t.same(avoided(2, 'n2', entries), ['t1']);
+});
+
 test('a node that is cut off keeps its own backend', async (t) => {
   const entries = [
     ['n1', 't0', 'unanswered'],
