@@ -23,6 +23,7 @@ import {
  */
 export const OPEN_NO_BACKEND = -1;
 export const OPEN_NO_PORT = -2;
+export const OPEN_OVERTAKEN = -3;
 
 /**
  * Maximum number of source ports to try for a flow. Most ports are free, so more tries would only
@@ -41,12 +42,15 @@ const PORT_STEP = 7919;
  */
 export class Balancer {
   readonly #flows: FlowTable;
+  readonly #isOvertaken: (slot: number) => boolean;
   readonly #key = new FlowKey();
   readonly #rewrite = new Rewrite();
   readonly #flow = new Flow();
 
-  constructor(flows: FlowTable) {
+  /** @param isOvertaken - Checks whether {@link Balancer.open} must keep the flow in a slot. */
+  constructor(flows: FlowTable, isOvertaken: (slot: number) => boolean = () => false) {
     this.#flows = flows;
+    this.#isOvertaken = isOvertaken;
   }
 
   /**
@@ -65,12 +69,13 @@ export class Balancer {
    * @param client - Flow key of the packet, whose destination is the VIP of `service`.
    * @param tcpFlags - TCP flags of the packet; 0 for UDP.
    * @param attempt - Number of backends already tried. The replaced flow knows which they are.
-   * @returns the slot of the forward entry, {@link OPEN_NO_BACKEND} or {@link OPEN_NO_PORT}
+   * @returns the slot of the forward entry, or an `OPEN_` code
    */
   open(client: FlowKey, tcpFlags: number, service: Service, attempt: number): number {
     const flows = this.#flows;
     const { entries } = flows;
     const known = flows.find(client);
+    if (known !== NO_SLOT && this.#isOvertaken(known)) return OPEN_OVERTAKEN;
     const isRetry = attempt > 0 && known !== NO_SLOT && entries.action(known) === ACTION_FORWARD;
     const tried = isRetry ? entries.tried(entries.pair(known)) : 0;
     if (known !== NO_SLOT) flows.remove(known);

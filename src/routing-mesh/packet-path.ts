@@ -8,7 +8,7 @@ import {
   TCP_RST,
 } from '../core/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
-import { Balancer, OPEN_NO_BACKEND } from './balancer.ts';
+import { Balancer, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
@@ -91,7 +91,7 @@ export class PacketPath {
     this.#services = services;
     this.#flows = flows;
     this.#fragments = fragments;
-    this.#balancer = new Balancer(flows);
+    this.#balancer = new Balancer(flows, (slot) => this.#isOvertaken(slot));
     this.#returns = new ReturnFlows(flows);
     this.#trials = new BackendTrials(services, flows);
   }
@@ -445,6 +445,10 @@ export class PacketPath {
     this.#flows.lock();
     const { tcpFlags } = this.#packet;
     const slot = this.#balancer.open(this.#key, tcpFlags, service, attempt);
+    if (slot === OPEN_OVERTAKEN) {
+      this.#joinCurrent(marks);
+      return;
+    }
     if (slot !== OPEN_NO_BACKEND) {
       this.#startTrial(slot, marks);
       this.#opened(slot);
@@ -454,6 +458,34 @@ export class PacketPath {
     // The connection of a mid-stream segment may be on a draining backend.
     if (isMidStream(tcpFlags)) this.#guess(service, backendAfter(service), 0);
     else this.#holdOrRefuse(service, marks, false);
+  }
+
+  /**
+   * Checks whether another thread has created, replaced or confirmed the packet's flow since this
+   * thread's lookup. Leaves the entry in `#currentFlow`. Needs the lock.
+   */
+  #isOvertaken(slot: number): boolean {
+    const seen = this.#flow;
+    const current = this.#currentFlow;
+    this.#flows.entries.read(slot, current);
+    const state = current.status & 0xff;
+    if (current.action !== ACTION_FORWARD || state === FLOW_CLOSING) return false;
+    if (seen.slot === NO_SLOT || state !== (seen.status & 0xff)) return true;
+    if ((seen.status & ~current.status & (MARK_REFUSED << 8)) !== 0) return true;
+    return (
+      current.made !== seen.made || current.attempt !== seen.attempt || !current.hasSameEffect(seen)
+    );
+  }
+
+  /** Lets the packet follow `#currentFlow`, and releases the lock. */
+  #joinCurrent(marks: number): void {
+    const { slot, status } = this.#currentFlow;
+    // The backend's answer must still release the other held SYNs.
+    if ((status & 0xff) === FLOW_SYN_SENT)
+      this.#flows.setStatus(slot, status | ((marks & MARK_HELD) << 8));
+    if (this.#packet.protocol === PROTO_TCP)
+      this.#flows.follow(this.#key, slot, this.#packet, true);
+    this.#opened(slot);
   }
 
   /** Creates the flow of a mid-stream segment to a given backend, replacing any existing flow. */
