@@ -2,7 +2,7 @@ import { AddressMap } from '../core/address-map.ts';
 import type { AddressWords } from '../core/address-words.ts';
 import type { Ip } from '../core/ip.ts';
 import type { Packet } from '../core/packet.ts';
-import { ACTION_FORWARD, Flow } from './flow-entry.ts';
+import { ACTION_FORWARD, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, scopeOf } from './flow-key.ts';
 import { type FlowRecord, listFlows } from './flow-listing.ts';
 import { FlowTable, type FlowTableOptions } from './flow-table.ts';
@@ -270,6 +270,19 @@ export class Mesh {
   /** Removes the flow of the last packet, which the caller has refused. Takes the lock. */
   removeFlow(): void {
     this.#path.removeFlow();
+  }
+
+  /** Copies the entry with `key` into `flow`. Returns false without an entry. May take the lock. */
+  readFlow(key: FlowKey, flow: Flow): boolean {
+    return this.#flows.read(key, flow);
+  }
+
+  /** Removes both directions of the flow with `key`, if there is one. Takes the lock. */
+  endFlow(key: FlowKey): void {
+    this.#flows.lock();
+    const slot = this.#flows.find(key);
+    if (slot !== NO_SLOT) this.#flows.remove(slot);
+    this.#flows.unlock();
   }
 
   /** Acquires the lock of the flow table, which all packet threads share. */
