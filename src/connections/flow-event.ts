@@ -33,7 +33,8 @@ export type FlowRefusal = (typeof FLOW_REFUSALS)[number];
  * - `no-answer`: the server never answered a SYN or a ping
  * - `idle`: the flow timed out
  * - `rule`: a changed rule forbids the flow
- * - `client-gone`, `server-gone`: that endpoint was removed, or the backend left its service
+ * - `client-gone`, `server-gone`: that endpoint was removed, the backend left its service, or the
+ *   client now enters through another node
  * - `replaced`: a new connection took the same addresses and ports
  * - `evicted`: the connection table was full
  */

@@ -5,8 +5,14 @@ import {
 } from '../connections/connection-tracker.ts';
 import type { FlowEnd } from '../connections/flow-event.ts';
 import type { FlowJudge, FlowParties } from '../connections/flow-judge.ts';
+import { AddressWords } from '../core/address-words.ts';
 import { PROTO_TCP } from '../core/packet.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
+import type { FlowEnds } from '../io/linux/conntrack.ts';
+import { Flow } from '../routing-mesh/flow-entry.ts';
+import { FlowKey, packOwner, packPorts } from '../routing-mesh/flow-key.ts';
+import type { Mesh } from '../routing-mesh/mesh.ts';
+import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { FlowHook } from './flow-hook.ts';
 import { FlowRefuser, type FlowRefuserDeps } from './flow-refuser.ts';
 import type { Switch } from './switch.ts';
@@ -22,6 +28,7 @@ export interface ThreadTrackingDeps extends ConnectionTrackerDeps, FlowRefuserDe
 export class ThreadTracking {
   readonly tracker: ConnectionTracker;
   readonly #judge: FlowJudge;
+  readonly #mesh: Mesh;
   readonly #networks: Switch['networks'];
   readonly #refuser: FlowRefuser;
   readonly #reviews: ConnectionReviews;
@@ -38,6 +45,7 @@ export class ThreadTracking {
     this.tracker = tracker;
     this.#judge = deps.judge;
     this.#generation = deps.judge.generation;
+    this.#mesh = deps.mesh;
     this.#networks = deps.decide.networks;
     this.#refuser = refuser;
     this.#reviews = new ConnectionReviews(tracker);
@@ -75,6 +83,32 @@ export class ThreadTracking {
           client.isLinkLocal ||
           server.isLinkLocal,
       );
+    }
+  }
+
+  /**
+   * Ends the flows and connections of clients that now enter through another node. A local backend
+   * keeps its flow, which is its only way to the client until the client's next segment replaces it.
+   */
+  endHostFlows(flows: readonly FlowEnds[], nowMs: number): void {
+    if (!this.#isFirst) return;
+    this.tracker.log.setTime(nowMs);
+    const [key, translated, flow] = [new FlowKey(), new FlowKey(), new Flow()];
+    for (const { source, sourcePort, destination, destinationPort } of flows) {
+      const [client, vip] = [AddressWords.of(source), AddressWords.of(destination)];
+      key.set(
+        packOwner(HOST_SCOPE, PROTO_TCP),
+        client,
+        vip,
+        packPorts(sourcePort, destinationPort),
+      );
+      if (!this.#mesh.readFlow(key, flow)) continue;
+      const { outScope, rewrite } = flow;
+      if (this.#networks.get(outScope)?.find(rewrite.destination)?.port !== undefined) continue;
+      const ports = packPorts(rewrite.sourcePort, rewrite.destinationPort);
+      translated.set(packOwner(outScope, PROTO_TCP), rewrite.source, rewrite.destination, ports);
+      this.tracker.close(translated, 'client-gone');
+      this.#mesh.endFlow(key);
     }
   }
 

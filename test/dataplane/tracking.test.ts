@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap';
 import { NO_CONNECT_TIME } from '../../src/connections/flow-event.ts';
 import { GATEWAY_MAC } from '../../src/core/address.ts';
+import { parseIp } from '../../src/core/ip.ts';
 import {
   PROTO_ICMP,
   PROTO_ICMPV6,
@@ -12,6 +13,7 @@ import {
   TCP_SYN,
 } from '../../src/core/packet.ts';
 import { TableChanges } from '../../src/fast-path/table-changes.ts';
+import { endpoint } from '../routing-mesh/packets.ts';
 import { ethernetFrame, type FrameSpec } from './frames.ts';
 import { refusing, TestTracking } from './test-tracking.ts';
 import {
@@ -214,6 +216,28 @@ inBothFamilies('a connection keeps its entry when NAT changes the source port', 
   t.not(moved, OUTSIDE);
   node.send(BLUE, REMOTE, moved, { ...SYN_ACK, ...ROUTED });
   t.same(node.wait(20_000), [`open ${OUTSIDE}>${REMOTE} via ${VIPS.publishedRemote} from-host`]);
+});
+
+inBothFamilies('a moved client loses its flow, unless its task is local', (t, node) => {
+  const moved = [VIPS.publishedRemote, VIPS.publishedBob, VIPS.nobody].map((vip) => {
+    const { address, port } = endpoint(inFamily(node.family, OUTSIDE));
+    const destination = parseIp(inFamily(node.family, vip));
+    return { source: address, sourcePort: port, destination, destinationPort: 80 };
+  });
+  for (const vip of [VIPS.publishedRemote, VIPS.publishedBob]) {
+    node.send('host', OUTSIDE, `${vip}:80`, SYN);
+  }
+  node.send(BLUE, REMOTE, OUTSIDE, { ...SYN_ACK, ...ROUTED });
+  node.send('bob', BOB, OUTSIDE, SYN_ACK);
+  node.lines();
+  node.tracking.thread.endHostFlows(moved, node.nowMs);
+  t.same(node.lines(), [
+    `end client-gone ${OUTSIDE}>${REMOTE} via ${VIPS.publishedRemote} from-host`,
+  ]);
+  t.equal(node.world.mesh.activeFlows(PROTO_TCP), 1);
+  t.equal(node.send('bob', BOB, OUTSIDE, ACK), 'port host');
+  t.match(node.send(BLUE, REMOTE, OUTSIDE, { ...ACK, ...ROUTED }), /^drop/, 'with no reset');
+  t.same(node.tracking.sent, []);
 });
 
 inBothFamilies('a connection is picked up in mid-stream', (t, node) => {
