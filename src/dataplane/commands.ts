@@ -1,5 +1,6 @@
 import type { Ipv4, Mac } from '../core/address.ts';
 import type { Ip, Ipv6 } from '../core/ip.ts';
+import type { FlowEnds } from '../io/linux/conntrack.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
 import type { MembershipEvent, MulticastCommand } from '../multicast/multicast-commands.ts';
 import type { Keypair } from '../noise/keypairs.ts';
@@ -151,6 +152,11 @@ export type DataPlaneCommand =
       /** Set if the frame is a held SYN. */
       readonly release?: Release;
     }
+  /**
+   * Ends TCP flows from the host interface without a reset, except those to local backends. `flows`
+   * has the addresses and ports of the clients' packets, as the host interface passes them on.
+   */
+  | { readonly kind: 'endHostFlows'; readonly flows: readonly FlowEnds[] }
   | MulticastCommand
   | SecureCommand;
 

@@ -574,6 +574,8 @@ export class PacketLoop {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
       else if (command.kind === 'inject') this.#inject(command);
+      else if (command.kind === 'endHostFlows')
+        this.#tracking.endHostFlows(command.flows, Date.now());
       else if (isMulticastCommand(command)) this.#multicast.apply(command, Date.now());
       else this.#tables.apply(command);
     }
