@@ -22,6 +22,7 @@ import {
   HTTP_PORT,
   runningTasks,
   SERVER_COMMAND,
+  statusOf,
   TestClient,
   UDP_PORT,
 } from '../support/services.ts';
@@ -121,6 +122,37 @@ async function keepsTasks(t: Test, scene: Scene, policy: string): Promise<void> 
   t.strictSame(await ask(), before);
 }
 
+/** Lists the clients of a host's established conntrack entries to the IPv4 floating address. */
+async function trackedClients({ lab, address }: Scene, { host }: LabAgent): Promise<string[]> {
+  const { stdout } = await lab.exec(host, ['cat', '/proc/net/nf_conntrack']);
+  const entries = stdout.matchAll(/ESTABLISHED src=(\S+) dst=(\S+) /g);
+  return [...entries].filter(([, , to]) => to === address).map(([, from]) => from!);
+}
+
+async function forgotten(scene: Scene, agent: LabAgent): Promise<void> {
+  await eventually('the earlier holder has no conntrack entry of the client', async () => {
+    return !(await trackedClients(scene, agent)).includes(scene.outside.address) || undefined;
+  });
+}
+
+async function forgetsMoved(t: Test, scene: Scene): Promise<void> {
+  const { lab, client, outside, address } = scene;
+  const [holder] = await roles(scene, address);
+  const local = await TestClient.start(lab, holder.host);
+  const ids = Array.from({ length: CONNECTIONS }, (_, index) => `moved-${index}`);
+  for (const id of ids) await client.open(id, address, 7);
+  await local.open('local', address, 7);
+  const flows = async () => (await statusOf(holder)).dataPlane!.flows.tcp!;
+  const before = await flows();
+  t.ok((await trackedClients(scene, holder)).includes(outside.address));
+  await moveByDrain(scene, address);
+  await forgotten(scene, holder);
+  t.ok((await flows()) <= before - CONNECTIONS, 'and no flow');
+  t.equal((await trackedClients(scene, holder)).length, 1, "the host's own connection stays");
+  for (const id of ids) t.match(await client.say(id, 'hello'), /hello$/);
+  t.match(await local.say('local', 'hello'), /hello$/);
+}
+
 async function restricts(t: Test, scene: Scene): Promise<void> {
   const { lab, manager, client, outside } = scene;
   const [own] = floatingAddresses(outside, 101);
@@ -163,11 +195,14 @@ async function stopsInOrder(t: Test, scene: Scene): Promise<void> {
   const { lab, outside, address } = scene;
   const [holder, standby] = await roles(scene, address);
   const load = await Load.start(lab, outside, [`http://${address}`], { rate: 50 });
+  await scene.client.open('restart', address, 7);
   await holder.stop();
   t.match(await viewOf(standby, address), { isHeld: true }, 'the successor holds before the exit');
   await holder.start();
   t.strictSame(await roles(scene, address), [standby, holder], 'the returning node takes nothing');
   t.match(await load.stop(), { failed: 0 });
+  await forgotten(scene, holder);
+  t.match(await scene.client.say('restart', 'hello'), /hello$/);
 }
 
 async function needsNoManager(t: Test, scene: Scene): Promise<void> {
@@ -205,6 +240,7 @@ test('failover of floating addresses', {
     'the doctor has no complaint': async (t) => {
       t.match((await scene.manager.weft('doctor')).stdout, /No problem/i);
     },
+    'an earlier holder forgets the moved connections': forgetsMoved,
     'connections survive a move away and back': movesBack,
     'connections keep their tasks with least-connections': (t) =>
       keepsTasks(t, scene, 'least-connections'),

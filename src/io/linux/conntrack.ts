@@ -57,7 +57,7 @@ export interface FlowEnds {
   readonly destinationPort: number;
 }
 
-/** Conntrack entry of a UDP flow. */
+/** Conntrack entry of a UDP or TCP flow. */
 export interface TrackedFlow {
   /** Conntrack tuple of the client's packets before NAT. */
   readonly original: FlowEnds;
@@ -86,16 +86,30 @@ export async function forgetUdpFlows(
       for (const entry of await listFlows(socket, family, IPPROTO_UDP)) {
         const flow = parseUdpFlow(entry.body, ports);
         if (flow === undefined || !isStale(flow)) continue;
-        const body = [header(family), ...identityOf(entry)];
-        const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_DELETE;
-        const isRemoved = await socket.ask({ what: 'forget a connection', type, body }).then(
-          () => true,
-          () => false, // The conntrack entry expired after it was listed.
-        );
-        if (isRemoved) removed += 1;
+        if (await forget(socket, family, entry)) removed += 1;
       }
     }
     return removed;
+  });
+}
+
+/**
+ * Deletes conntrack entries of TCP connections to `destinations`.
+ *
+ * @param select - Gets all these connections, and resolves to those whose entries to delete.
+ * @throws {SyscallError} if the kernel refuses to list entries
+ */
+export async function forgetTcpFlows(
+  destinations: ReadonlySet<Ip>,
+  select: (flows: readonly TrackedFlow[]) => Promise<readonly TrackedFlow[]>,
+): Promise<void> {
+  await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const found = new Map<TrackedFlow, TcpEntry>(); // The map is BOUNDED by the conntrack table.
+    for await (const one of tcpFlowsTo(socket, destinations)) found.set(one.flow, one);
+    const selected = new Set(await select([...found.keys()]));
+    for (const { flow, family, entry } of found.values()) {
+      if (selected.has(flow)) await forget(socket, family, entry);
+    }
   });
 }
 
@@ -111,20 +125,46 @@ export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<void
     attribute(type, valueAndMask),
   );
   const change = nested(CTA_PROTOINFO, [nested(CTA_PROTOINFO_TCP, flags)]);
-  const families = new Set([...destinations].map((ip) => (isIpv6(ip) ? AF_INET6 : AF_INET)));
   await withNetlink(NETLINK_NETFILTER, async (socket) => {
-    for (const family of families) {
-      for (const [index, entry] of (await listFlows(socket, family, IPPROTO_TCP)).entries()) {
-        if (index % ENTRIES_PER_TURN === ENTRIES_PER_TURN - 1) await endOfTurn();
-        const tuple = attributesOf(entry.body, NFGENMSG_BYTES).get(CTA_TUPLE_ORIG);
-        const ends = endsOf(tuple, IPPROTO_TCP);
-        if (ends === undefined || !destinations.has(ends.destination)) continue;
-        const body = [header(family), ...identityOf(entry), change];
-        const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_NEW;
-        await socket.ask({ what: 'change a connection', type, body }).catch(ignoring('ENOENT'));
-      }
+    for await (const { family, entry } of tcpFlowsTo(socket, destinations)) {
+      const body = [header(family), ...identityOf(entry), change];
+      const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_NEW;
+      await socket.ask({ what: 'change a connection', type, body }).catch(ignoring('ENOENT'));
     }
   });
+}
+
+interface TcpEntry {
+  readonly family: number;
+  readonly entry: NetlinkMessage;
+  readonly flow: TrackedFlow;
+}
+
+async function* tcpFlowsTo(
+  socket: NetlinkSocket,
+  destinations: ReadonlySet<Ip>,
+): AsyncGenerator<TcpEntry> {
+  const families = new Set([...destinations].map((ip) => (isIpv6(ip) ? AF_INET6 : AF_INET)));
+  for (const family of families) {
+    for (const [index, entry] of (await listFlows(socket, family, IPPROTO_TCP)).entries()) {
+      if (index % ENTRIES_PER_TURN === ENTRIES_PER_TURN - 1) await endOfTurn();
+      const attributes = attributesOf(entry.body, NFGENMSG_BYTES);
+      const original = endsOf(attributes.get(CTA_TUPLE_ORIG), IPPROTO_TCP);
+      if (original === undefined || !destinations.has(original.destination)) continue;
+      const reply = endsOf(attributes.get(CTA_TUPLE_REPLY), IPPROTO_TCP);
+      if (reply !== undefined) yield { family, entry, flow: { original, reply } };
+    }
+  }
+}
+
+/** Deletes a conntrack entry. Returns false if the entry has expired since it was listed. */
+function forget(socket: NetlinkSocket, family: number, entry: NetlinkMessage): Promise<boolean> {
+  const body = [header(family), ...identityOf(entry)];
+  const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_DELETE;
+  return socket.ask({ what: 'forget a connection', type, body }).then(
+    () => true,
+    () => false,
+  );
 }
 
 function listFlows(

@@ -1,36 +1,46 @@
-import { setTimeout as delay, setImmediate as endOfTurn } from 'node:timers/promises';
+import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { Hono } from 'hono';
 import { z } from 'zod';
 import { AddressWords } from '../../core/address-words.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/ip.ts';
 import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/packet.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
-import { relaxTcpFlows } from '../../io/linux/conntrack.ts';
+import { type FlowEnds, forgetTcpFlows, relaxTcpFlows } from '../../io/linux/conntrack.ts';
 import { mapFile } from '../../io/linux/mapped-file.ts';
 import { sendIpPackets } from '../../io/linux/raw-ip.ts';
 import { FlowKey, packPorts } from '../../routing-mesh/flow-key.ts';
+import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
 import { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../routing-mesh/replies.ts';
+import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
 import type { NodeQueries, QueryRoutes } from '../common/node-queries.ts';
+import { pause } from '../common/pause.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import { portsAt } from '../host-network/floating-ports.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
+import { localClientTest } from './local-clients.ts';
+import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
 
 const QUERY_PREFIX = '/addresses';
 /** Pauses before the rounds of probes. Linux answers one such probe per 500 ms and connection. */
 const PAUSES_MS = [0, 600, 1_200, 2_400];
+/** Maximum number of probes in all rounds of one takeover. */
+const PROBES_MAX = 131_072;
+/** Time for which an earlier holder keeps its flows, while the new holder's rounds run. */
+const FORGET_MS = 5_000;
 const QUERY_TIMEOUT_MS = 3_000;
 const QUERIES_MAX = 16;
 /** Maximum number of connections that one node reports. */
 const CONNECTIONS_MAX = 32_768;
 /** Maximum number of earlier holders in a query. */
 const HOLDERS_MAX = 256;
-/** Numbers of flow table slots to read, and of connections to probe, before other work gets a turn. */
+/** Numbers of flow table slots to read, and of connections to end, before other work gets a turn. */
 const SLOTS_PER_TURN = 8_192;
-const CONNECTIONS_PER_TURN = 64;
+const CONNECTIONS_PER_TURN = 512;
 
 const ipText = z.string().max(45).refine(isIpAddress);
 const port = z.int().min(1).max(65_535);
@@ -46,6 +56,7 @@ export interface MovedConnectionsDeps {
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly holds: (address: string) => boolean;
+  readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
   readonly signal: AbortSignal;
 }
 
@@ -55,8 +66,14 @@ interface Front {
   readonly port: number;
 }
 
+interface Probe {
+  readonly to: Ip;
+  readonly packet: Uint8Array;
+}
+
 /**
- * Recovery of the TCP connections of addresses that this node has taken over.
+ * Recovery of the TCP connections of addresses that this node has taken over, and removal of those
+ * that have moved away.
  *
  * A client's next segment restores its connection, but a client that only receives sends none. The
  * backends' nodes therefore list the connections whose replies still go to the earlier holder. This
@@ -67,11 +84,13 @@ interface Front {
 export class MovedConnections {
   readonly #deps: MovedConnectionsDeps;
   readonly #flowFile: string;
+  readonly #pacer: ProbePacer<Probe>;
   #flows: FlowTableReader | undefined;
 
   constructor(deps: MovedConnectionsDeps, flowFile: string) {
     this.#deps = deps;
     this.#flowFile = flowFile;
+    this.#pacer = new ProbePacer({ ...deps, pause, send: sendIpPackets });
     const routes: QueryRoutes = new Hono();
     routes.post('/connections', async (context) => {
       const request = requestSchema.safeParse(await context.req.json().catch(() => undefined));
@@ -96,14 +115,59 @@ export class MovedConnections {
     // Conntrack entries from an earlier hold have outdated sequence numbers.
     await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed);
     if (vteps.length === 0) return;
+    const budget = { left: PROBES_MAX };
     for (const pauseMs of PAUSES_MS) {
-      await delay(pauseMs, undefined, { signal }).catch(() => {});
+      await pause(pauseMs, signal);
       if (signal.aborted) return;
-      await this.#probeClients(addresses.filter(this.#deps.holds), vteps).catch(failed);
+      await this.#probeClients(addresses.filter(this.#deps.holds), vteps, budget).catch(failed);
+      if (budget.left > 0) continue;
+      log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
+      return;
     }
   }
 
-  async #probeClients(addresses: readonly string[], vteps: readonly string[]): Promise<void> {
+  /**
+   * Waits, and then removes this node's state of the connections to those `addresses` that the node
+   * does not hold. The node would never see these connections end. Logs any failure.
+   */
+  async forget(addresses: readonly string[]): Promise<void> {
+    const { holds, log, signal } = this.#deps;
+    await pause(FORGET_MS, signal);
+    const left = addresses.filter((address) => !holds(address));
+    if (signal.aborted || left.length === 0) return;
+    await forgetTcpFlows(new Set(left.map(parseIp)), async (flows) => {
+      if (flows.length === 0) return [];
+      const isLocal = localClientTest();
+      const away = new Set(left.filter((address) => !holds(address)).map(parseIp));
+      const moved = flows.filter((flow) => away.has(flow.original.destination) && !isLocal(flow));
+      const kept = await this.#endFlows(moved.map(({ reply }) => reversed(reply)));
+      return moved.filter(({ reply }) => !kept.has(nameOf(reversed(reply))));
+    }).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ error: String(error) }, 'cannot forget moved connections');
+    });
+  }
+
+  /** Has the data plane end flows from the host. Returns the names of all such flows that remain. */
+  async #endFlows(ends: readonly FlowEnds[]): Promise<ReadonlySet<string>> {
+    const { apply, signal } = this.#deps;
+    for (let start = 0; start < ends.length; start += CONNECTIONS_PER_TURN) {
+      signal.throwIfAborted();
+      await apply([
+        { kind: 'endHostFlows', flows: ends.slice(start, start + CONNECTIONS_PER_TURN) },
+      ]);
+    }
+    const kept = new Set<string>(); // The set is BOUNDED by the flow table.
+    for await (const flow of this.#tcpFlows('forward')) {
+      if (flow.scope === HOST_SCOPE) kept.add(nameOf(flow));
+    }
+    return kept;
+  }
+
+  async #probeClients(
+    addresses: readonly string[],
+    vteps: readonly string[],
+    budget: ProbeBudget,
+  ): Promise<void> {
     const { queries, signal } = this.#deps;
     const { nodes, fronts } = this.#backendsOf(addresses);
     const options = { body: { vteps }, timeoutMs: QUERY_TIMEOUT_MS, signal };
@@ -111,15 +175,7 @@ export class MovedConnections {
       const connections = await queries
         .json(node, `${QUERY_PREFIX}/connections`, connectionsSchema, options)
         .catch(() => []); // The node may be the failed holder, or too old.
-      for (let start = 0; start < connections.length; start += CONNECTIONS_PER_TURN) {
-        const some = connections.slice(start, start + CONNECTIONS_PER_TURN);
-        const probes = some.flatMap(([client, clientPort, backend, targetPort]) => {
-          const ways = fronts.get(`${backend} ${targetPort}`) ?? [];
-          return ways.flatMap((front) => probeOf(front, parseIp(client), clientPort));
-        });
-        sendIpPackets(probes);
-        await delay(1, undefined, { signal });
-      }
+      await this.#pacer.send(probesOf(connections, fronts), budget);
     });
   }
 
@@ -153,27 +209,58 @@ export class MovedConnections {
   /** Lists the open TCP connections to local backends whose replies go to one of `vteps`. */
   async #returningTo(vteps: readonly string[]): Promise<Connection[]> {
     const wanted = new Set(vteps.map(parseIp));
+    const found: Connection[] = [];
+    for await (const flow of this.#tcpFlows('return')) {
+      if (flow.state !== 'established' || !wanted.has(flow.vtep)) continue;
+      // The key of a return flow is that of the replies.
+      const { destination, destinationPort, source, sourcePort } = flow;
+      found.push([formatIp(destination), destinationPort, formatIp(source), sourcePort]);
+      if (found.length === CONNECTIONS_MAX) break;
+    }
+    return found;
+  }
+
+  async *#tcpFlows(kind: FlowRecord['kind']): AsyncGenerator<FlowRecord> {
     this.#flows ??= new FlowTableReader(
       mapFile(this.#flowFile, flowTableBytes(FLOW_CAPACITY)),
       FLOW_CAPACITY,
     );
     const nowMs = this.#deps.clock.epochMs();
-    const found: Connection[] = [];
-    for (let slot = 0; slot < FLOW_CAPACITY && found.length < CONNECTIONS_MAX; slot++) {
+    for (let slot = 0; slot < FLOW_CAPACITY; slot++) {
       if (slot % SLOTS_PER_TURN === 0) await endOfTurn();
       const flow = this.#flows.read(slot, nowMs);
-      if (flow?.kind !== 'return' || flow.protocol !== PROTO_TCP) continue;
-      if (flow.state !== 'established' || !wanted.has(flow.vtep)) continue;
-      // The key of a return flow is that of the replies.
-      const { destination, destinationPort, source, sourcePort } = flow;
-      found.push([formatIp(destination), destinationPort, formatIp(source), sourcePort]);
+      if (flow?.kind === kind && flow.protocol === PROTO_TCP) yield flow;
     }
-    return found;
+  }
+}
+
+function reversed({ source, sourcePort, destination, destinationPort }: FlowEnds): FlowEnds {
+  return {
+    source: destination,
+    sourcePort: destinationPort,
+    destination: source,
+    destinationPort: sourcePort,
+  };
+}
+
+function nameOf({ source, sourcePort, destination, destinationPort }: FlowEnds): string {
+  return `${source} ${sourcePort} ${destination} ${destinationPort}`;
+}
+
+/** Yields a probe for each connection and each front that leads to its backend's port. */
+function* probesOf(
+  connections: readonly Connection[],
+  fronts: ReadonlyMap<string, readonly Front[]>,
+): Generator<Probe> {
+  for (const [client, clientPort, backend, targetPort] of connections) {
+    for (const front of fronts.get(`${backend} ${targetPort}`) ?? []) {
+      yield* probeOf(front, parseIp(client), clientPort);
+    }
   }
 }
 
 /** Builds an IP packet with an empty TCP segment, unless the client has another address family. */
-function probeOf(front: Front, client: Ip, port: number): { to: Ip; packet: Uint8Array }[] {
+function probeOf(front: Front, client: Ip, port: number): Probe[] {
   if (isIpv6(client) !== isIpv6(front.address)) return [];
   const key = new FlowKey();
   key.set(0, AddressWords.of(front.address), AddressWords.of(client), packPorts(front.port, port));

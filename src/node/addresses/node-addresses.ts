@@ -60,6 +60,8 @@ export class NodeAddresses {
   /** Addresses that the links were last set up for. Undefined after a change of the interfaces. */
   #followed: readonly string[] | undefined;
   #following: Promise<void> | undefined;
+  /** Addresses from this agent's start that have had no holder since. BOUNDED by the assignments. */
+  #inherited: ReadonlySet<string> = new Set();
   #isStopping = false;
   #isDecisionDue = false;
 
@@ -92,6 +94,7 @@ export class NodeAddresses {
     if (this.#isStopping || (addresses.length === 0 && this.#stopTicks === undefined)) return;
     const isSame = addresses === before?.addresses && nodes === before.nodes;
     if (isSame && managers.join() === before.managers.join() && this.#stopTicks) return;
+    if (before === undefined) this.#inherited = new Set(addresses.map(({ address }) => address));
     this.#assigned = { addresses, managers, nodes };
     const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
     const managerIds = nodes.filter(({ address }) => hosts.includes(address)).map(({ id }) => id);
@@ -170,6 +173,16 @@ export class NodeAddresses {
     const isCurrent = addresses.join() === this.#followed?.join() && !this.#links.hasFailed;
     if (!isCurrent && this.#following === undefined) void this.#follow(addresses);
     this.#perform(this.#election.tick());
+    if (this.#inherited.size > 0) this.#forgetInherited();
+  }
+
+  /** Forgets the connections of the previous agent, as soon as their addresses have a holder. */
+  #forgetInherited(): void {
+    const holders = this.holders().filter(({ address }) => this.#inherited.has(address));
+    const taken = holders.flatMap(({ address, nodeId }) => (nodeId === undefined ? [] : address));
+    const vacant = holders.filter(({ nodeId }) => nodeId === undefined);
+    this.#inherited = new Set(vacant.map(({ address }) => address));
+    if (taken.length > 0) void this.#connections.forget(taken);
   }
 
   #follow(addresses: readonly string[]): Promise<void> {
@@ -208,6 +221,10 @@ export class NodeAddresses {
         this.#events.emit('released');
       }
     }
+    const released = effects.flatMap((effect) =>
+      effect.kind === 'released' ? effect.address : [],
+    );
+    if (released.length > 0 && !this.#isStopping) void this.#connections.forget(released);
     const acquired = effects.filter((effect) => effect.kind === 'acquired');
     if (acquired.length === 0) return;
     this.takeovers += acquired.length;
