@@ -491,6 +491,7 @@ export class Node {
         queries: this.queries,
         known: this.#cache,
         signal: this.#stopped.signal,
+        apply: (commands) => this.dataPlane.apply(commands),
         forwarded: () => this.publishedPorts.floating,
         failed: (error, what) => this.#failed(error, what),
       },
