@@ -33,6 +33,11 @@ const BALANCING_PROGRAMS = { '/usr/lib/postgresql': { package: 'postgresql', for
 
 /** Tasks by name. A task takes the command line's arguments, and returns the exit status. */
 export const LONG_TESTS = {
+  long: () => {
+    if (!installPrograms()) return 1;
+    const files = readdirSync('test/e2e').filter((file) => file.endsWith('.long.ts'));
+    return runTests(planPools(files.map((file) => `test/e2e/${file}`)));
+  },
   kernels: (series) => {
     if (!installPrograms()) return 1;
     process.env.KERNELS = series.length > 0 ? series.join(' ') : '6.1 6.12';
