@@ -1,8 +1,8 @@
 // Runs the tests of the packet path in an emulated machine under Debian's kernels.
 //
 //   KERNELS       space-separated kernel series (default 6.1, the oldest that weft supports)
-//   PACKET_SHARE  fraction of the full traffic volume to send (default 0.04). The full volume
-//                 also selects the longer test of the fast path.
+//   PACKET_SHARE  fraction of the full traffic volume to send (default 0.04). Only the full
+//                 volume selects all kinds of networks, and the longer test of the fast path.
 import { test } from 'tap';
 import { canMakeLab } from '../support/lab.ts';
 
@@ -22,6 +22,7 @@ const environment = [
   `TEST_FILES='${PROGRAMS.join(' ')}'`,
   'FAST_PATH_RUNS=1',
   'IS_EMULATED=1',
+  `IS_SMOKE_TEST=${!IS_FULL}`,
   `TAP_TIMEOUT=${TIMEOUT_MS / 1_000}`,
   `WEFT_PROGRAM='${process.env.WEFT_PROGRAM ?? ''}'`,
   `NODE_COMPILE_CACHE='${process.env.NODE_COMPILE_CACHE ?? ''}'`,

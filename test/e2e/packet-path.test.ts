@@ -26,6 +26,8 @@ const DATAGRAM_BYTES = [100, 1_200];
 const MEGABYTE = 1024 * 1024;
 /** Fraction of the full traffic volume to send. Values below 1 shorten the run. */
 const SHARE = Number(process.env.PACKET_SHARE ?? 1);
+/** True to test only a network with the default options. */
+const IS_SMOKE_TEST = process.env.IS_SMOKE_TEST === 'true';
 
 /** Traffic volume to send in each direction. */
 interface Amounts {
@@ -143,6 +145,8 @@ test(`packets pass between two agents on Linux ${release()}`, {
     checkPublishedPort(t, lab, cluster, outside),
   );
   await t.test('a service name resolves to its VIPs', (t) => checkNames(t, lab, cluster, plain[0]));
+  if (IS_SMOKE_TEST) return;
+
   await t.test('established flows of every kind need no agent', async (t) => {
     const vips = await vipOf(cluster, 'on-plain', 'plain');
     const flows = await EstablishedFlows.open(cluster, { tasks: plain, vips, outside });
