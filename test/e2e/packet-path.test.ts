@@ -57,8 +57,10 @@ async function send(t: Test, from: TrafficEnd, to: PlacedTask, amounts: Amounts)
     t.equal(received, sent, `${bytes} bytes by TCP to ${address}`);
     for (const size of DATAGRAM_BYTES) {
       const { sent, received } = await from.bursts(address, bursts, BURST_DATAGRAMS, size);
-      const what = `${bursts * BURST_DATAGRAMS} datagrams of ${size} bytes`;
-      t.equal(received, sent, `${what} in bursts to ${address}`);
+      const datagrams = bursts * BURST_DATAGRAMS;
+      const what = `${datagrams} datagrams of ${size} bytes`;
+      const [, digest] = sent.split(' ');
+      t.equal(received, `${datagrams} ${digest}`, `${what} in bursts to ${address}`);
     }
   }
 }
