@@ -13,6 +13,8 @@ const CACHE = fileURLToPath(new URL('../../node_modules/.cache/weft/releases', i
 
 /** First commit whose state and program are stored as fixtures. */
 export const FIRST_RELEASE = 'f6d55af';
+/** Latest commit whose state and program are stored as fixtures. */
+export const LATEST_RELEASE = 'da68d87';
 /** All commits whose state is stored as a fixture. */
 export const RELEASES: readonly string[] = [FIRST_RELEASE];
 
