@@ -843,13 +843,14 @@ export class Node {
     await this.#deps.onAssigned(assignments, this.assignments);
     await this.#gossip.takeKeys(gossipKeys);
     this.#gossip.compareSettings(assignments.gossip);
+    // Save first, so that a crash cannot take back a rule. A failed write must not delay a rule.
+    await this.#cache.write(assignments).catch((error) => this.#failed(error, 'saved assignments'));
     // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
     await this.#define(assignments);
     void this.#leases.tend();
     await this.#defineNames(assignments);
     await this.publishedPorts.prepare(assignments);
     this.peers.join(assignments.gossipSeeds);
-    await this.#cache.write(assignments);
     await this.#tasks.assign(assignments.tasks, contents);
     await this.publishedPorts.publish(assignments);
     this.addresses.assign(assignments);
