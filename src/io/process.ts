@@ -237,11 +237,11 @@ export function parseProcessStat(line: string): ProcessStat | undefined {
   return state === '' || !Number.isInteger(startTicks) ? undefined : { state, startTicks };
 }
 
-let bootId: Promise<string> | undefined;
+let bootId: string | undefined;
 
 /** Returns the kernel's boot ID, which changes with every reboot. */
-export function readBootId(): Promise<string> {
-  bootId ??= readFile('/proc/sys/kernel/random/boot_id', 'utf8').then((text) => text.trim());
+export async function readBootId(): Promise<string> {
+  bootId ??= (await readFile('/proc/sys/kernel/random/boot_id', 'utf8')).trim();
   return bootId;
 }
 

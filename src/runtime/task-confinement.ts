@@ -89,7 +89,10 @@ export class Confiner {
 
   /** Cgroup hierarchies of this host, discovered on first use. */
   get groups(): Promise<ControlGroups> {
-    this.#groups ??= ControlGroups.find();
+    this.#groups ??= ControlGroups.find().catch((error: unknown) => {
+      this.#groups = undefined; // The next task tries again.
+      throw error;
+    });
     return this.#groups;
   }
 

@@ -1,4 +1,4 @@
-import { addressOf, bpf, check, errno, SyscallError } from './ffi.ts';
+import { addressOf, bpf, check, EAGAIN, errno, SyscallError } from './ffi.ts';
 
 // Constants from linux/bpf.h.
 const BPF_MAP_CREATE = 0;
@@ -21,6 +21,8 @@ export const BPF_F_MMAPABLE: number = 1 << 10;
 const ATTRIBUTES_BYTES = 128;
 /** Maximum size of the verifier's log for a rejected program. */
 const LOG_BYTES = 1 << 20;
+/** Maximum attempts at a call. The verifier gives up with EAGAIN whenever a signal is pending. */
+const ATTEMPTS_MAX = 100;
 
 /** Type and size of a BPF map. */
 export interface MapDefinition {
@@ -43,10 +45,10 @@ export interface ProgramDefinition {
   readonly maps: readonly (readonly [offset: number, fd: number])[];
 }
 
-/** Argument of bpf(2), a `union bpf_attr`. The object keeps the buffers that it points to alive. */
+/** Argument of bpf(2), a `union bpf_attr`. */
 export class BpfAttributes {
-  readonly #bytes = Buffer.alloc(ATTRIBUTES_BYTES);
-  readonly #buffers: Uint8Array[] = [];
+  /** Bytes of the union. They reference the targets of their pointers, which so outlive a call. */
+  readonly #bytes = Object.assign(Buffer.alloc(ATTRIBUTES_BYTES), { targets: [] as Uint8Array[] });
 
   /** Sets consecutive 32-bit fields. */
   numbers(offset: number, ...values: readonly number[]): this {
@@ -58,7 +60,7 @@ export class BpfAttributes {
 
   /** Sets a 64-bit field to the address of a buffer. */
   pointer(offset: number, buffer: Uint8Array): this {
-    this.#buffers.push(buffer);
+    this.#bytes.targets.push(buffer);
     this.#bytes.writeBigUInt64LE(BigInt(addressOf(buffer)), offset);
     return this;
   }
@@ -73,9 +75,12 @@ export class BpfAttributes {
     return this.#bytes.readUInt32LE(offset);
   }
 
-  /** Calls bpf(2). Returns a negative number on failure. */
+  /** Calls bpf(2), and repeats an interrupted call. Returns a negative number on failure. */
   call(command: number): number {
-    return bpf(command, this.#bytes);
+    for (let attempt = 1; ; attempt++) {
+      const result = bpf(command, this.#bytes);
+      if (result >= 0 || errno() !== EAGAIN || attempt === ATTEMPTS_MAX) return result;
+    }
   }
 }
 

@@ -202,10 +202,13 @@ export function pidfdGetfd(pidfd: number, fd: number): number {
 
 /** Number of the bpf system call on this architecture. glibc has no wrapper. */
 const SYS_BPF = process.arch === 'x64' ? 321 : 280;
+const syscallWithBuffer: Syscall<[number: number, a: number, b: Uint8Array, c: number]> = declare(
+  'long syscall(long number, long a, void *b, long c)',
+);
 
-/** Calls bpf(2). `attributes` is a `union bpf_attr`. */
+/** Calls bpf(2). `attributes` is a `union bpf_attr`, and stays referenced during the call. */
 export function bpf(command: number, attributes: Uint8Array): number {
-  return syscall3(SYS_BPF, command, addressOf(attributes), attributes.length);
+  return syscallWithBuffer(SYS_BPF, command, attributes, attributes.length);
 }
 
 /** Stores a clock's time as a `struct timespec`, with clock_gettime(2). */

@@ -114,11 +114,11 @@ export class LinkEvents {
 }
 
 /**
- * Treats a timeout (EAGAIN) and a receive buffer overflow (ENOBUFS) as empty reads. Rethrows other
- * errors.
+ * Treats a timeout (EAGAIN), an interruption (EINTR) and a buffer overflow (ENOBUFS) as empty reads.
+ * Linux never restarts a read with a timeout, not even after SIGSTOP and SIGCONT (signal(7)).
  */
 function mayFail(error: NodeJS.ErrnoException): { readonly bytesRead: number } {
-  if (error.code === 'EAGAIN' || error.code === 'ENOBUFS') return { bytesRead: 0 };
+  if (['EAGAIN', 'EINTR', 'ENOBUFS'].includes(error.code ?? '')) return { bytesRead: 0 };
   throw error;
 }
 
