@@ -108,6 +108,7 @@ test('the manager queues only a limited number of task log requests for one node
       gossipKeys: undefined,
       recovery: undefined,
       addresses: [],
+      liveness: { downNodeIds: [], restartGraceMs: 0, silenceGraceMs: 0, outageGraceMs: 0 },
     }),
     onEnd: () => {
       ends += 1;

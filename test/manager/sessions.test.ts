@@ -206,6 +206,44 @@ test('every node receives the public keys of all nodes, except those that left o
   t.match(await refused.json(), { message: /publicKey.*expected 32 bytes in base64/ });
 });
 
+test('every node learns which nodes are down, and the grace times', async (t) => {
+  const lab = await startLab(t, { cluster: { spec: { Labels: { 'weft.silence-grace': '2s' } } } });
+  const alpha = await FakeAgent.join(lab, 'alpha');
+  const beta = await FakeAgent.join(lab, 'beta');
+  const times = { restartGraceMs: 60_000, silenceGraceMs: 2_000, outageGraceMs: 300_000 };
+  t.strictSame(alpha.assignments?.liveness, { downNodeIds: [], ...times });
+  beta.kill();
+  await lab.time.advance(16_000);
+  t.strictSame(alpha.assignments?.liveness, { downNodeIds: [beta.id], ...times });
+  await beta.connect();
+  await lab.time.advance(100);
+  t.strictSame(alpha.assignments?.liveness?.downNodeIds, [], 'a node that returns is not down');
+  const { Version } = (await lab.get('/swarm')).body;
+  const Labels = { 'weft.restart-grace': '2m', 'weft.outage-grace': '0' };
+  await lab.post(`/swarm/update?version=${Version.Index}`, { Labels });
+  await lab.time.advance(100);
+  t.strictSame(alpha.assignments?.liveness, {
+    downNodeIds: [],
+    restartGraceMs: 120_000,
+    silenceGraceMs: 30_000,
+    outageGraceMs: 0,
+  });
+});
+
+test('an invalid grace time is refused with its range', async (t) => {
+  const lab = await startLab(t);
+  const { Version } = (await lab.get('/swarm')).body;
+  for (const value of ['', 'soon', '30', '-1s', '11m']) {
+    const Labels = { 'weft.silence-grace': value };
+    const { status, body } = await lab.post(`/swarm/update?version=${Version.Index}`, { Labels });
+    t.equal(status, 400);
+    t.match(
+      body.message,
+      `Invalid Labels["weft.silence-grace"]: expected a duration from 0s to 10m; "${value}" was given`,
+    );
+  }
+});
+
 test('only the certificate of a cluster node opens a session with the leader', async (t) => {
   const lab = await startLab(t);
   const agent = await FakeAgent.join(lab, 'alpha');

@@ -214,6 +214,7 @@ export class FakeAgent {
       ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
       ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
       ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
+      ...(change.liveness === undefined ? {} : { liveness: change.liveness }),
     };
   }
 

@@ -43,6 +43,7 @@
 
 import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.ts';
 import type { TaskState } from '../../core/docker-api.ts';
+import type { GraceTimes } from '../../core/grace-times.ts';
 import type { HostConfig } from '../../core/host-config-labels.ts';
 import type { MulticastSettings } from '../../core/network-options.ts';
 import type { PortRestriction } from '../../core/port-restrictions.ts';
@@ -552,6 +553,17 @@ export interface AssignmentSet {
   readonly recovery?: Recovery;
   /** Floating addresses of the cluster. Absent or empty if there are none. */
   readonly addresses?: readonly FloatingAssignment[];
+  /** Leader's verdict on the nodes. Older leaders omit the field. */
+  readonly liveness?: LivenessAssignment;
+}
+
+/** Nodes that the leader has given up, and the times for which it waits before that. */
+export interface LivenessAssignment extends GraceTimes {
+  /**
+   * Sorted IDs of the nodes that are down or have left, whose tasks the leader has replaced. A
+   * removed node is not listed.
+   */
+  readonly downNodeIds: readonly string[];
 }
 
 /** Required properties of a node's certificate. */
@@ -594,6 +606,8 @@ export interface AssignmentChange {
   readonly recovery?: Recovery;
   /** All floating addresses. Absent if none has changed. */
   readonly addresses?: readonly FloatingAssignment[];
+  /** Absent if unchanged. */
+  readonly liveness?: LivenessAssignment;
 }
 
 /**

@@ -1,5 +1,6 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
+import { graceTimesOf } from '../../core/grace-times.ts';
 import { formatHostPort } from '../../core/ip.ts';
 import { multicastOf } from '../../core/network-options.ts';
 import { readPolicies } from '../../core/service-policies.ts';
@@ -17,6 +18,7 @@ import {
   type AssignmentSet,
   type CertificateAssignment,
   type ContentAssignment,
+  type LivenessAssignment,
   type NetworkAssignment,
   NODE_FEATURES,
   type NodeAssignment,
@@ -66,6 +68,7 @@ export interface Assignments {
   readonly gossipKeys: GossipKeysAssignment | undefined;
   readonly recovery: Recovery | undefined;
   readonly addresses: readonly FloatingAssignment[];
+  readonly liveness: LivenessAssignment;
 }
 
 /**
@@ -96,6 +99,14 @@ export class AssignmentBuilder {
    * Cached gossip seeds, with the store revision of the node list from which they were computed.
    */
   #seeds: { readonly changedAt: number; readonly nodes: readonly NodeRecord[] } | undefined;
+  /** Cached verdict on the nodes, with the records from which it was computed. */
+  #liveness:
+    | {
+        readonly changedAt: number;
+        readonly cluster: ClusterRecord | undefined;
+        readonly assignment: LivenessAssignment;
+      }
+    | undefined;
 
   /** @param managers - Returns the `host:port` of every manager. */
   constructor(view: ClusterState, managers: () => readonly string[]) {
@@ -143,7 +154,19 @@ export class AssignmentBuilder {
       gossipKeys: gossipKeysOf(this.#view),
       recovery: cluster?.recovery,
       addresses: this.#floating.current,
+      liveness: this.#livenessOf(cluster),
     };
+  }
+
+  #livenessOf(cluster: ClusterRecord | undefined): LivenessAssignment {
+    const changedAt = this.#view.changedAt('nodes');
+    if (this.#liveness?.changedAt !== changedAt || this.#liveness.cluster !== cluster) {
+      const down = [...this.#view.all('nodes')].filter(({ state }) => state === 'down');
+      const downNodeIds = down.map(({ id }) => id).sort();
+      const assignment = { downNodeIds, ...graceTimesOf(cluster?.labels) };
+      this.#liveness = { changedAt, cluster, assignment };
+    }
+    return this.#liveness.assignment;
   }
 
   #seedsFor({ id }: NodeRecord): string[] {
@@ -386,6 +409,7 @@ export function completeSet(
     ...gossipPart(assignments.gossip, assignments.gossipKeys),
     ...(assignments.recovery === undefined ? {} : { recovery: assignments.recovery }),
     ...(assignments.addresses.length === 0 ? {} : { addresses: assignments.addresses }),
+    liveness: assignments.liveness,
   };
 }
 
@@ -430,6 +454,7 @@ export function changeBetween(
     ...gossipPart(gossip, gossipKeys),
     ...(recovery === undefined ? {} : { recovery }),
     ...(before.addresses === after.addresses ? {} : { addresses: after.addresses }),
+    ...(isEqual(before.liveness, after.liveness) ? {} : { liveness: after.liveness }),
   };
   const nothingMoved =
     change.networks.length + change.services.length + change.tasks.length === 0 &&
@@ -442,6 +467,7 @@ export function changeBetween(
     gossipKeys === undefined &&
     recovery === undefined &&
     change.addresses === undefined &&
+    change.liveness === undefined &&
     isEqual(before.managers, after.managers) &&
     isEqual(before.certificate, after.certificate) &&
     isEqual(before.gossipSeeds, after.gossipSeeds);
@@ -470,5 +496,5 @@ function removed(
  * matches.
  */
 function isEqual(a: unknown, b: unknown): boolean {
-  return JSON.stringify(a) === JSON.stringify(b);
+  return a === b || JSON.stringify(a) === JSON.stringify(b);
 }

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import { GRACE_SETTINGS, parseGraceMs } from '../../core/grace-times.ts';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
 import { REBALANCE_LABEL } from '../../core/service-policies.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
@@ -143,6 +144,7 @@ export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
       'Labels',
     );
   }
+  checkGraceTimes(Labels);
   return {
     labels: Labels,
     taskHistoryLimit: historyLimit(Orchestration.TaskHistoryRetentionLimit),
@@ -201,6 +203,17 @@ export function mergeSpecs(current: SwarmSpec, request: ClusterSpecRequest): Swa
 /** Drops the fields with zero values, which Go clients send in place of absent fields. */
 function givenFields(fields: object = {}): object {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value));
+}
+
+function checkGraceTimes(labels: Readonly<Record<string, string>>): void {
+  for (const setting of Object.values(GRACE_SETTINGS)) {
+    const value = labels[setting.label];
+    if (value === undefined || parseGraceMs(setting, value) !== undefined) continue;
+    throw invalid(
+      `Invalid Labels["${setting.label}"]: expected a duration from 0s to ${setting.max}; ${JSON.stringify(value)} was given`,
+      'Labels',
+    );
+  }
 }
 
 function historyLimit(limit = TASK_HISTORY_LIMIT): number {

@@ -1,6 +1,7 @@
 import { ACCESS_LABELS } from '../../core/access-labels.ts';
 import type { Labels } from '../../core/docker-api.ts';
 import { ADDRESS_LABEL } from '../../core/floating-addresses.ts';
+import { GRACE_SETTINGS } from '../../core/grace-times.ts';
 import {
   HOST_CONFIG_LABELS,
   isHostConfigLabel,
@@ -25,7 +26,12 @@ const RESERVED = /^weft\./i;
 
 /** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
-  cluster: [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL, REBALANCE_LABEL],
+  cluster: [
+    HOST_REACH_LABEL,
+    PRIVILEGED_SERVICES_LABEL,
+    REBALANCE_LABEL,
+    ...Object.values(GRACE_SETTINGS).map(({ label }) => label),
+  ],
   container: [
     'weft.service',
     'weft.network',

@@ -29,6 +29,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
     ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
     ...(change.recovery === undefined ? {} : { recovery: change.recovery }),
     ...(change.addresses === undefined ? {} : { addresses: change.addresses }),
+    ...(change.liveness === undefined ? {} : { liveness: change.liveness }),
   };
 }
 

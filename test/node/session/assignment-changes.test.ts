@@ -42,6 +42,7 @@ function node(id: string, publicKey = 'old'): NodeAssignment {
 }
 
 const GOSSIP = { encryption: true, profile: 'wan', compression: true } as const;
+const LIVENESS = { downNodeIds: ['w1'], restartGraceMs: 1, silenceGraceMs: 2, outageGraceMs: 3 };
 
 const KNOWN: AssignmentSet = {
   clusterId: 'cluster',
@@ -88,6 +89,7 @@ const CASES: readonly [string, Partial<AssignmentChange>, Partial<AssignmentSet>
     { nodes: [node('w1', 'new')], removedNodes: ['w2'] },
     { nodes: [node('w1', 'new')] },
   ],
+  ['with a node that is down', { liveness: LIVENESS }, { liveness: LIVENESS }],
   ['that removes what is not known', { removedTasks: ['t9'] }, {}],
   [
     'that removes an object and adds it again',
