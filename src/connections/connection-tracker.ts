@@ -9,8 +9,11 @@ import {
   ESTABLISHED,
   FORBIDDEN,
   FRAGMENTS,
+  HAS_VIP,
+  IS_FROM_HOST,
   IS_ORIGIN,
   IS_PICKED_UP,
+  IS_ROUTED,
   IS_SERVER_FIRST,
   isLive,
   NEW,
@@ -77,8 +80,8 @@ export interface FastPathRemover {
 
 /**
  * A packet thread's access to the connection table. The methods take the table's lock where they
- * need it. A caller may hold the flow table's lock only for {@link countFast} and
- * {@link enterFastPath}. Allocates nothing.
+ * need it. A caller may hold the flow table's lock only for {@link countFast},
+ * {@link enterFastPath} and {@link hasDirect}. Allocates nothing.
  */
 export class ConnectionTracker {
   readonly table: ConnectionTable;
@@ -102,16 +105,24 @@ export class ConnectionTracker {
     this.#nowUs = nowUs;
   }
 
+  /** Checks whether `key` belongs to a current or recent flow to a task's own address, from a task. */
+  hasDirect(key: FlowKey): boolean {
+    const { table } = this;
+    if (table.find(key) === NO_CONNECTION) return false;
+    return (table.status & (HAS_VIP | IS_FROM_HOST | IS_ROUTED)) === 0;
+  }
+
   /**
    * Accounts for an ordinary packet that changes no status, as most packets do. The packet must be
    * no SYN, FIN, reset or echo request. Takes no lock if the connection exists.
    *
+   * @param isDirect - True for a SYN or datagram that the routing mesh has left alone.
    * @returns false if the packet needs {@link follow}
    */
-  followQuickly(key: FlowKey, bytes: number): boolean {
+  followQuickly(key: FlowKey, bytes: number, isDirect: boolean): boolean {
     const { table } = this;
     const slot = table.find(key);
-    if (slot === NO_CONNECTION) return false;
+    if (slot === NO_CONNECTION || (isDirect && this.#isOfVipClient())) return false;
     const state = table.status & (STATE_MASK | IS_SERVER_FIRST);
     const isOneWay = state === NEW && table.isFromClient;
     if ((state & STATE_MASK) !== ESTABLISHED && !isOneWay) return false;
@@ -140,6 +151,19 @@ export class ConnectionTracker {
     if (opens && tcpFlags !== 0) return 'known';
     if (nextStatus(status, tcpFlags, isFromClient) !== status) this.#advance(key, tcpFlags);
     return 'known';
+  }
+
+  /**
+   * Ends a connection through a VIP whose NAT flow has gone, because a direct flow now sends a SYN
+   * or datagram with its `key`. The direct flow needs its own entry for {@link hasDirect}.
+   */
+  yieldToDirect(key: FlowKey): void {
+    const { table } = this;
+    if (table.find(key) === NO_CONNECTION || !this.#isOfVipClient()) return;
+    table.lock();
+    const slot = table.findLocked(key);
+    if (slot !== NO_CONNECTION && this.#isOfVipClient()) this.log.remove(slot, 'replaced');
+    table.unlock();
   }
 
   /** Adds the connection of a flow that {@link judgment} allows. Replaces one with the same key. */
@@ -281,23 +305,36 @@ export class ConnectionTracker {
     // The fast path has a ping's identifier in both ports.
     if (isPing) key.ports = packPorts(flow.clientPort, flow.clientPort);
     this.fastPath?.lockAndRemove(key);
-    if (!flow.hasVip && !flow.isFromHost) return;
+    if (!flow.hasVip && !flow.isFromHost && flow.clientPort === key.ports >>> 16) return;
     const owner = packOwner(flow.isFromHost ? HOST_SCOPE : flow.scope, flow.protocol);
     const ports = packPorts(flow.clientPort, key.ports & 0xffff);
     key.set(owner, flow.client, flow.hasVip ? flow.vip : flow.server, ports);
     this.fastPath?.lockAndRemove(key);
   }
 
-  /** Adds traffic of the fast path to a connection. Returns false without a live connection. */
-  countFast(key: FlowKey, { packets, bytes }: { packets: number; bytes: number }): boolean {
+  /**
+   * Adds traffic of the fast path to a connection. Returns false without a live connection.
+   *
+   * @param isClientOnly - True to ignore a connection whose server sends packets with `key`.
+   */
+  countFast(
+    key: FlowKey,
+    { packets, bytes }: { packets: number; bytes: number },
+    isClientOnly: boolean,
+  ): boolean {
     const { table } = this;
     const slot = table.find(key);
     const { entries, status, isFromClient } = table;
-    if (slot === NO_CONNECTION || !isLive(status)) return false;
+    if (slot === NO_CONNECTION || !isLive(status) || (isClientOnly && !isFromClient)) return false;
     entries.count(slot, isFromClient, packets, bytes);
     entries.set(slot, LAST_SEEN, this.log.nowTicks);
     if (nextStatus(status, 0, isFromClient) !== status) this.#advance(key, 0);
     return true;
+  }
+
+  /** Checks whether the last lookup had the key of a client's packets through a VIP. */
+  #isOfVipClient(): boolean {
+    return this.table.isFromClient && (this.table.status & HAS_VIP) !== 0;
   }
 
   #followEnded(key: FlowKey, status: number, isFromClient: boolean): Following {

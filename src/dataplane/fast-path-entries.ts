@@ -174,10 +174,10 @@ export class FastPathEntries {
     // DNS queries to the gateway are not tracked.
     if (target === TO_HOST && (from.key.ports & 0xffff) === DNS_PORT) return true;
     // A connection has the key of the server's side, which is behind NAT for the client's packets.
-    return this.#countFor(to.key) || this.#countFor(from.key);
+    return this.#countFor(to.key, true) || this.#countFor(from.key, false);
   }
 
-  #countFor(side: FlowKey): boolean {
+  #countFor(side: FlowKey, isClientOnly: boolean): boolean {
     const { icmpType } = this.#entry;
     const key = this.#connectionKey;
     const protocol = protocolOf(side.owner);
@@ -186,7 +186,7 @@ export class FastPathEntries {
       const isRequest = icmpType === ICMP_ECHO_REQUEST || icmpType === ICMPV6_ECHO_REQUEST;
       key.ports = pingPorts(side.ports >>> 16, isRequest);
     }
-    return this.#deps.tracker.countFast(key, this.#counts);
+    return this.#deps.tracker.countFast(key, this.#counts, isClientOnly);
   }
 
   /** Reads an entry into `#entry`, and counts its new traffic. Returns false without traffic. */

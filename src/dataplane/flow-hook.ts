@@ -19,6 +19,7 @@ import {
   isEchoRequest,
   type Packet,
   PROTO_TCP,
+  PROTO_UDP,
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
@@ -87,7 +88,8 @@ export class FlowHook {
     }
     const isOrdinary = (packet.tcpFlags & TCP_EVENTS) === 0 && !packet.isIcmp && !packet.isFragment;
     const isForwarded = action === 'port' || action === 'vtep';
-    if (isOrdinary && isForwarded && tracker.followQuickly(this.#key(), packet.length)) return;
+    const isQuick = isOrdinary && isForwarded;
+    if (isQuick && tracker.followQuickly(this.#key(), packet.length, this.#mayOpenDirect())) return;
     this.#sender = sender;
     if (!isForwarded) this.#checkUnforwarded();
     else if (packet.isLaterFragment) this.#checkLaterFragment();
@@ -108,6 +110,7 @@ export class FlowHook {
     const tracker = this.#tracker;
     const { decision } = this.#decide;
     const key = this.#key();
+    if (this.#mayOpenDirect()) tracker.yieldToDirect(key);
     const following = tracker.follow(key, packet.tcpFlags, opensFlow(packet), packet.length);
     if (following === 'unknown') this.#admit(key, !isStray(packet));
     else if (following === 'forbidden') this.#deps.refuser.cut(this.#sender, tracker.judgment.rule);
@@ -302,6 +305,13 @@ export class FlowHook {
     const { decision, verdict } = this.#decide;
     if (decision.action !== 'port' || verdict.kind !== 'pass') return false;
     return decision.port?.has(this.#deps.mesh.key.destination) === false;
+  }
+
+  /** Checks whether the current packet is a SYN or datagram that the routing mesh has left alone. */
+  #mayOpenDirect(): boolean {
+    const { protocol, tcpFlags } = this.#packet;
+    const mayOpen = protocol === PROTO_UDP || opensConnection(tcpFlags);
+    return mayOpen && this.#decide.verdict.kind === 'pass';
   }
 
   /** Checks whether a flow of the routing mesh has decided the current packet. */

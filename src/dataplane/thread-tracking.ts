@@ -51,6 +51,7 @@ export class ThreadTracking {
     this.#reviews = new ConnectionReviews(tracker);
     this.#isFirst = isFirst;
     if (isFirst) this.#reviews.forgetJudgments();
+    deps.mesh.avoid(tracker);
     deps.decide.hook = new FlowHook({ ...deps, tracker, refuser });
   }
 

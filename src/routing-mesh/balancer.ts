@@ -36,11 +36,18 @@ const PORTS = 0x1_0000 - FIRST_PORT;
 /** Step between candidate source ports. A prime step visits every port before repeating. */
 const PORT_STEP = 7919;
 
+/** Register of the flows between tasks that need no NAT, and so have no flow table entry. */
+export interface DirectFlows {
+  /** Checks whether either side of such a flow sends packets with `key`. Runs under the lock. */
+  hasDirect(key: FlowKey): boolean;
+}
+
 /**
  * Load balancer for new flows: picks a backend and adds a flow table entry for each direction.
  * Allocates nothing.
  */
 export class Balancer {
+  directFlows: DirectFlows | undefined = undefined;
   readonly #flows: FlowTable;
   readonly #isOvertaken: (slot: number) => boolean;
   readonly #key = new FlowKey();
@@ -61,10 +68,7 @@ export class Balancer {
    * - Hairpin: if the backend is the client itself, the source becomes the gateway address.
    *   Otherwise the reply would bypass NAT.
    * - Port conflict: if another flow to the same backend port uses the source port, the port is
-   *   replaced. Otherwise replies would be ambiguous.
-   *
-   * Direct connections from the client to the backend are not tracked, so conflicts with them go
-   * undetected.
+   *   replaced. Otherwise replies would be ambiguous. The other flow may be a direct one.
    *
    * @param client - Flow key of the packet, whose destination is the VIP of `service`.
    * @param tcpFlags - TCP flags of the packet; 0 for UDP.
@@ -124,9 +128,9 @@ export class Balancer {
   }
 
   /**
-   * Creates a flow from the host directly to an endpoint in `scope`. Addresses are preserved. The
-   * source port is replaced only if a VIP flow to the same endpoint uses it. The caller must hold
-   * the flow table's lock.
+   * Creates a flow directly to an endpoint in `scope`. Addresses are preserved. The source port is
+   * replaced only if another flow to the same endpoint uses it. The caller must hold the flow
+   * table's lock.
    *
    * @param client - Flow key of a TCP, UDP or echo request packet to the endpoint.
    * @param tcpFlags - TCP flags of the packet; 0 for other protocols.
@@ -138,6 +142,20 @@ export class Balancer {
     rewrite.destination.copy(client.destination);
     if (!this.#claimSourcePort(client, tcpFlags, scope, hashOf(client))) return OPEN_NO_PORT;
     return this.#insert(client, tcpFlags, scope);
+  }
+
+  /**
+   * Frees the key of a direct flow's replies from a NAT flow that has ended. The caller must hold
+   * the flow table's lock.
+   *
+   * @returns false if an open NAT flow keeps the key
+   */
+  vacate(replies: FlowKey, tcpFlags: number): boolean {
+    const taken = this.#flows.find(replies);
+    if (taken === NO_SLOT) return true;
+    if (!this.#mayTakeOver(taken, tcpFlags)) return false;
+    this.#flows.remove(taken);
+    return true;
   }
 
   /**
@@ -227,12 +245,7 @@ export class Balancer {
       const port = attempt === 0 ? client.ports >>> 16 : portAfter(hash >>> 1, attempt);
       key.set(owner, rewrite.destination, rewrite.source, packPorts(destinationPort, port));
       rewrite.sourcePort = port;
-      const taken = this.#flows.find(key);
-      if (taken === NO_SLOT) return true;
-      if (this.#mayTakeOver(taken, tcpFlags)) {
-        this.#flows.remove(taken);
-        return true;
-      }
+      if (this.directFlows?.hasDirect(key) !== true && this.vacate(key, tcpFlags)) return true;
     }
     return false;
   }

@@ -2,6 +2,7 @@ import { AddressMap } from '../core/address-map.ts';
 import type { AddressWords } from '../core/address-words.ts';
 import type { Ip } from '../core/ip.ts';
 import type { Packet } from '../core/packet.ts';
+import type { DirectFlows } from './balancer.ts';
 import { ACTION_FORWARD, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, scopeOf } from './flow-key.ts';
 import { type FlowRecord, listFlows } from './flow-listing.ts';
@@ -242,6 +243,11 @@ export class Mesh {
    */
   changePort(): boolean {
     return this.#path.changePort();
+  }
+
+  /** Keeps new NAT flows from the source ports that direct flows to the same backend use. */
+  avoid(directFlows: DirectFlows): void {
+    this.#path.avoid(directFlows);
   }
 
   /** Marks the following packets as held SYNs that the control thread has released. */

@@ -8,7 +8,7 @@ import {
   TCP_RST,
 } from '../core/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
-import { Balancer, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
+import { Balancer, type DirectFlows, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
@@ -96,6 +96,11 @@ export class PacketPath {
     this.#trials = new BackendTrials(services, flows);
   }
 
+  /** Keeps new flows from the source ports of direct flows. See `Mesh.avoid`. */
+  avoid(directFlows: DirectFlows): void {
+    this.#balancer.directFlows = directFlows;
+  }
+
   /** Applies load balancing and NAT to a packet from a local switch port. See `Mesh.fromLocal`. */
   fromLocal(
     packet: Packet,
@@ -140,9 +145,37 @@ export class PacketPath {
       const service = this.#targetService();
       if (service !== undefined) this.#handleVip(service);
       else if (this.#isDirect) this.#handleEndpoint();
-      else return;
+      else if (!this.#avoidNatFlow()) return;
     }
     if (packet.isFragment) this.#rememberFragment();
+  }
+
+  /**
+   * Gives a task's direct flow another source port if an open NAT flow would take its replies. A
+   * client may use one port for a VIP and for the backend's own address.
+   *
+   * @returns false if the packet passes unchanged
+   */
+  #avoidNatFlow(): boolean {
+    const { protocol, tcpFlags, isLaterFragment } = this.#packet;
+    const mayOpen = protocol === PROTO_UDP ? !isLaterFragment : opensConnection(tcpFlags);
+    if (!mayOpen) return false;
+    const flows = this.#flows;
+    const replies = this.#repliesKey;
+    const other = this.#currentFlow;
+    replies.setReplyTo(this.#key);
+    if (!flows.read(replies, other) || other.action !== ACTION_REVERSE) return false;
+    flows.lock();
+    if (this.#balancer.vacate(replies, tcpFlags)) {
+      flows.unlock();
+      return false;
+    }
+    // Another thread may have created the flow since this thread's lookup.
+    const known = flows.find(this.#key);
+    this.#opened(
+      known === NO_SLOT ? this.#balancer.openDirect(this.#key, tcpFlags, this.#scope) : known,
+    );
+    return true;
   }
 
   /**
@@ -236,13 +269,20 @@ export class PacketPath {
     const slot = this.#flows.find(this.#key);
     if (this.#verdict.kind === 'pass') {
       if (slot !== NO_SLOT) return false;
-      const isRouted = !this.#mayLeave && this.#origin.routed;
-      return !isRouted || this.#returns.isSettled(this.#key, this.#origin);
+      if (this.#mayLeave) return !this.#isShadowed();
+      return !this.#origin.routed || this.#returns.isSettled(this.#key, this.#origin);
     }
     if (slot === NO_SLOT) return false;
     const current = this.#currentFlow;
     this.#flows.entries.read(slot, current);
     return isSettledStatus(current.status) && current.hasSameEffect(this.#flow);
+  }
+
+  /** Checks whether a NAT flow takes the replies to the current packet. Needs the lock. */
+  #isShadowed(): boolean {
+    this.#repliesKey.setReplyTo(this.#key);
+    const slot = this.#flows.find(this.#repliesKey);
+    return slot !== NO_SLOT && this.#flows.entries.action(slot) === ACTION_REVERSE;
   }
 
   #begin(
@@ -322,6 +362,9 @@ export class PacketPath {
       this.#openFlow(service, attempt, attempt === 0 ? held : held | MARK_UNANSWERED);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
+    } else if (attempt === 0 && flow.rewrite.destination.equals(this.#key.destination)) {
+      this.removeFlow();
+      this.#avoidNatFlow();
     } else if (isGone) {
       this.removeFlow();
       this.#refuse('backend-gone');
