@@ -36,6 +36,11 @@ export interface EndpointChange {
   readonly added: readonly Endpoint[];
   readonly changed: readonly Endpoint[];
   readonly removed: readonly string[];
+  /**
+   * True if the node may have further endpoints that have not arrived yet. A change without this
+   * flag follows, even if that change is empty.
+   */
+  readonly isPartial?: true;
 }
 
 /**

@@ -170,6 +170,7 @@ function readDeltaFields(fields: FieldReader): Delta | undefined {
     version: fields.integer('Version', VERSION_MAX),
     atMs: fields.integer('At', VERSION_MAX),
     full: fields.flag('Full'),
+    ...(fields.value('Head') !== null && { head: fields.integer('Head', VERSION_MAX) }),
   };
   const entries = readAll(fields.array('Entries'), readEntry);
   if (entries === undefined || delta.since >= delta.version) return undefined;

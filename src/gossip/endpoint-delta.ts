@@ -34,6 +34,11 @@ export interface Delta {
    * stored endpoint that falls in the batch's version range but is not listed.
    */
   readonly full: boolean;
+  /**
+   * Newest version of the record that the sender knows of. All parts of a split delta carry the
+   * same head. Absent if the sender is an older agent, or has its copy from one.
+   */
+  readonly head?: number;
   /** Changed and deleted endpoints, sorted by version. */
   readonly entries: readonly DeltaEntry[];
 }

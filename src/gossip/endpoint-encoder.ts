@@ -69,12 +69,13 @@ function recordFields({ node, generation, version }: RecordVersion): MsgpackInpu
 }
 
 function deltaFields(delta: Delta): Readonly<Record<string, MsgpackInput>> {
-  const { node, generation, since, version, atMs, full, entries } = delta;
+  const { node, generation, since, version, atMs, full, head, entries } = delta;
   return {
     At: atMs,
     Entries: entries.map(entryFields),
     Full: full,
     Generation: generation,
+    ...(head !== undefined && { Head: head }),
     Node: node,
     Since: since,
     Version: version,

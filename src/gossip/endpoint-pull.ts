@@ -4,6 +4,7 @@ import { encodeEndpointPayload } from './endpoint-encoder.ts';
 import type { LeafRange, PullRequest, Resume } from './endpoint-messages.ts';
 import { cutDelta } from './endpoint-packing.ts';
 import type { EndpointTable } from './endpoint-table.ts';
+import { TREE_LEAVES } from './hash-tree.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 
 /**
@@ -115,7 +116,12 @@ export class EndpointPull {
     const answer = decodeEndpointMessage(payload);
     if (typeof answer === 'string' || answer.kind !== 'pulled') return false;
     let news = false;
-    for (const delta of answer.deltas) news = this.#parts.apply(delta, nowMs) || news;
+    // Older agents state no head, but they cut only the last delta of an unfinished transfer.
+    const maybeCut = answer.next < (walk?.last ?? TREE_LEAVES) ? answer.deltas.at(-1) : undefined;
+    for (const delta of answer.deltas) {
+      const stated = delta === maybeCut ? delta : { head: delta.version, ...delta };
+      news = this.#parts.apply(stated, nowMs) || news;
+    }
     // Stop the transfer when all requested endpoint records have arrived, or when the peer's
     // response makes no progress.
     const hasProgress = news || answer.resume !== undefined || answer.next > (walk?.first ?? 0);

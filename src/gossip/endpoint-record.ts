@@ -40,6 +40,9 @@ export type ApplyResult = 'applied' | 'stale' | 'gap' | 'full';
  *
  * Every change increments `version`. A restarted node starts a new record with a higher
  * `generation`. The map is BOUNDED by {@link RECORD_ENTRIES_MAX}.
+ *
+ * A copy arrives in parts, so the absence of an endpoint proves nothing until the copy is complete.
+ * Until then, the copy also shows the endpoints that it showed before.
  */
 export class EndpointRecord {
   readonly node: string;
@@ -60,6 +63,13 @@ export class EndpointRecord {
    */
   #ahead: { readonly since: number; readonly version: number }[] = [];
   readonly #entries = new Map<string, Entry>();
+  /** See {@link Delta.head}. */
+  #head: number | undefined;
+  /**
+   * Endpoints that this incomplete copy shows, but has not received. They are never sent to peers.
+   * The map is BOUNDED by the table's size limit, because {@link bytes} includes the endpoints.
+   */
+  readonly #presumed = new Map<string, Entry>();
   /**
    * Keys of the endpoints that this node changed most recently, one key per change. The list is
    * BOUNDED by twice {@link RECENT_MAX}.
@@ -72,6 +82,15 @@ export class EndpointRecord {
   constructor(node: string, generation: number) {
     this.node = node;
     this.#generation = generation;
+  }
+
+  /** Returns an empty copy of a later generation, which presumes that no endpoint has changed. */
+  successor(generation: number): EndpointRecord {
+    const next = new EndpointRecord(this.node, generation);
+    for (const entries of [this.#entries, this.#presumed]) {
+      for (const entry of entries.values()) next.#presume(entry);
+    }
+    return next;
   }
 
   get generation(): number {
@@ -107,6 +126,31 @@ export class EndpointRecord {
     return this.#ahead.length === 0;
   }
 
+  /** True if a sender has stated the version at which this copy is complete. */
+  get hasHead(): boolean {
+    return this.#head !== undefined;
+  }
+
+  /** True if this copy has every change that its senders knew of. */
+  get isComplete(): boolean {
+    return this.#head !== undefined && this.#version >= this.#head;
+  }
+
+  /**
+   * Notes that the record has reached version `head`. Removes the presumed endpoints if this copy
+   * has that version.
+   *
+   * @param touched - Output map that receives the previous value of each removed endpoint.
+   */
+  raiseHead(head: number, touched: Map<string, EntryContent>): void {
+    this.#head = Math.max(this.#head ?? 0, head);
+    if (!this.isComplete) return;
+    for (const { key, content } of this.#presumed.values()) {
+      if (!touched.has(key)) touched.set(key, content);
+      this.#remove(key);
+    }
+  }
+
   /**
    * Hash of the endpoint record's node name, generation and version. These values identify the
    * record's content, because only one node writes the record.
@@ -125,6 +169,8 @@ export class EndpointRecord {
     copy.#ahead = [...this.#ahead];
     copy.#recent = [...this.#recent];
     for (const [key, entry] of this.#entries) copy.#entries.set(key, entry);
+    for (const [key, entry] of this.#presumed) copy.#presumed.set(key, entry);
+    copy.#head = this.#head;
     copy.#bytes = this.#bytes;
     copy.#deletions = this.#deletions;
     return copy;
@@ -141,13 +187,15 @@ export class EndpointRecord {
 
   /** Returns the JSON text of the endpoint `key`, or undefined if the endpoint does not exist. */
   get(key: string): EntryContent {
-    return this.#entries.get(key)?.content;
+    return (this.#entries.get(key) ?? this.#presumed.get(key))?.content;
   }
 
   /** Yields the key and JSON text of each endpoint, skipping tombstones. */
   *live(): Iterable<{ readonly key: string; readonly content: string }> {
-    for (const { key, content } of this.#entries.values()) {
-      if (content !== undefined) yield { key, content };
+    for (const entries of [this.#entries, this.#presumed]) {
+      for (const { key, content } of entries.values()) {
+        if (content !== undefined) yield { key, content };
+      }
     }
   }
 
@@ -159,6 +207,7 @@ export class EndpointRecord {
    */
   write(key: string, content: EntryContent, nowMs: number, atMs = 0): void {
     this.#version++;
+    this.#head = this.#version;
     this.#fingerprint = undefined;
     this.#atMs = atMs;
     this.#put({ key, content, version: this.#version }, nowMs);
@@ -181,17 +230,21 @@ export class EndpointRecord {
       // Skip endpoint changes that this record already covers. If such an endpoint is absent here,
       // a later change deleted it.
       if (entry.version <= Math.max(known, held?.version ?? 0)) continue;
-      if (!touched.has(entry.key)) touched.set(entry.key, held?.content);
+      if (!touched.has(entry.key)) touched.set(entry.key, this.get(entry.key));
       this.#put(entry, nowMs);
     }
-    if (delta.full) this.#dropUnlisted(delta, touched);
-    if (delta.since > this.version) {
-      this.#noteAhead(delta);
-      return 'gap';
+    if (delta.full) this.#dropUnlisted(delta);
+    const isGap = delta.since > known;
+    if (isGap) this.#noteAhead(delta);
+    else {
+      this.version = Math.max(known, delta.version);
+      this.#atMs = Math.max(this.#atMs, delta.atMs);
+      this.#closeGaps();
     }
-    this.version = Math.max(known, delta.version);
-    this.#atMs = Math.max(this.#atMs, delta.atMs);
-    this.#closeGaps();
+    if (this.hasHead || delta.head !== undefined) {
+      this.raiseHead(Math.max(delta.head ?? 0, delta.version), touched);
+    }
+    if (isGap) return 'gap';
     return this.version > known || touched.size > 0 ? 'applied' : 'stale';
   }
 
@@ -206,7 +259,8 @@ export class EndpointRecord {
     const since = full ? fullUntil : copied;
     const entries = this.#recentSince(since) ?? this.#since(since);
     const { node, generation, version, atMs } = this;
-    return { node, generation, since, version, atMs, full, entries };
+    const head = this.#head !== undefined && { head: Math.max(this.#head, version) };
+    return { node, generation, since, version, atMs, full, ...head, entries };
   }
 
   /**
@@ -266,11 +320,18 @@ export class EndpointRecord {
   }
 
   #remove(key: string): void {
-    const known = this.#entries.get(key);
+    const known = this.#entries.get(key) ?? this.#presumed.get(key);
     if (known === undefined) return;
     this.#bytes -= entryBytes(known);
     if (known.content === undefined) this.#deletions--;
     this.#entries.delete(key);
+    this.#presumed.delete(key);
+  }
+
+  #presume(entry: Entry): void {
+    if (entry.content === undefined) return;
+    this.#presumed.set(entry.key, entry);
+    this.#bytes += entryBytes(entry);
   }
 
   #hasRoomFor(delta: Delta): boolean {
@@ -295,10 +356,10 @@ export class EndpointRecord {
     }
   }
 
-  #dropUnlisted(delta: Delta, touched: Map<string, EntryContent>): void {
-    for (const { key, content } of this.#unlisted(delta)) {
-      if (!touched.has(key)) touched.set(key, content);
-      this.#remove(key);
+  #dropUnlisted(delta: Delta): void {
+    for (const entry of this.#unlisted(delta)) {
+      this.#remove(entry.key);
+      this.#presume(entry); // A changed endpoint has moved to a later part.
     }
     this.#floor = Math.max(this.#floor, delta.version);
   }

@@ -19,6 +19,11 @@ import { type OwnerState, RecordStore } from './record-store.ts';
  * nodes may hold `membersMax / UNKNOWN_SHARE` records.
  */
 const UNKNOWN_SHARE = 4;
+/**
+ * Time after which a copy without a {@link Delta.head} counts as complete. The time covers several
+ * anti-entropy rounds.
+ */
+const HEADLESS_MS = 5_000;
 
 /**
  * Result of merging received endpoint changes into the endpoint table with
@@ -78,6 +83,8 @@ export class EndpointTable {
   readonly #parts: TableParts;
   readonly #node: string;
   readonly #store = new RecordStore();
+  /** Arrival times of the copies that have no head, by node. The map is BOUNDED by the records. */
+  readonly #headless = new Map<string, number>();
   #nowMs: number;
 
   /**
@@ -92,6 +99,7 @@ export class EndpointTable {
     // Start this node's empty endpoint record at version 1, so that it replaces the peers' copies
     // from before a restart.
     own.version = 1;
+    own.raiseHead(1, new Map());
     this.#store.setOwner(node, 'live', nowMs);
     this.#store.put(own, nowMs);
   }
@@ -182,19 +190,44 @@ export class EndpointTable {
       if (delta.since > 0) return { ...NOTHING_NEW, result: 'gap' };
       const full = known === undefined && !this.#hasRoomFor(delta.node);
       if (full || delta.entries.length > RECORD_ENTRIES_MAX) return NO_ROOM;
-      for (const { key, content } of known?.live() ?? []) touched.set(key, content);
-      record = new EndpointRecord(delta.node, delta.generation);
+      record =
+        known?.successor(delta.generation) ?? new EndpointRecord(delta.node, delta.generation);
+      if (delta.head === undefined) this.#headless.set(delta.node, nowMs);
     } else if (known.isShared) record = known.clone();
     if (record === undefined) return NOTHING_NEW;
-    const before = new Map(touched);
+    const wasPartial = known?.isComplete === false;
     this.#store.take(delta.node);
     const result = record.apply(delta, nowMs, touched);
     this.#keep(record, nowMs);
-    for (const [key, content] of before) touched.set(key, content);
     const news = result === 'applied' || (result === 'gap' && touched.size > 0);
-    const change = this.isLive(delta.node) ? changeOf(record, touched, delta) : undefined;
+    const change = this.isLive(delta.node)
+      ? changeOf(record, touched, delta.entries, wasPartial)
+      : undefined;
     const isUpdate = result === 'applied' && known !== undefined;
     return { result, news, isUpdate, ...(change && { change }) };
+  }
+
+  /**
+   * Completes the copies that came from older agents {@link HEADLESS_MS} ago. Those agents do not
+   * state where a record ends.
+   *
+   * @returns the resulting changes of live nodes
+   */
+  completeHeadless(nowMs: number): EndpointChange[] {
+    const changes: EndpointChange[] = [];
+    for (const [node, sinceMs] of this.#headless) {
+      const record = this.#store.get(node);
+      if (record === undefined || record.hasHead) this.#headless.delete(node);
+      else if (nowMs - sinceMs >= HEADLESS_MS && record.isWhole && this.isLive(node)) {
+        const touched = new Map<string, EntryContent>();
+        this.#store.take(node);
+        record.raiseHead(record.version, touched);
+        this.#keep(record, nowMs);
+        const change = changeOf(record, touched, [], true);
+        if (change !== undefined) changes.push(change);
+      }
+    }
+    return changes;
   }
 
   /** Returns the endpoint records of all live members. Callers must not modify the records. */
@@ -354,7 +387,8 @@ export class EndpointTable {
    */
   #keep(record: EndpointRecord, nowMs: number): void {
     const { share } = this.#parts;
-    this.#store.put(share !== undefined && record.isWhole ? share(record) : record, nowMs);
+    const isShareable = share !== undefined && record.isWhole && record.isComplete;
+    this.#store.put(isShareable ? share(record) : record, nowMs);
   }
 }
 
@@ -362,12 +396,14 @@ export class EndpointTable {
  * Computes which endpoints of a live node were added, changed or removed by a received update.
  *
  * @param touched - Previous value of each endpoint that may have changed.
- * @returns undefined if no endpoint changed
+ * @param wasPartial - True if the copy was incomplete before the update.
+ * @returns undefined if no endpoint changed, and the copy has not become complete
  */
 export function changeOf(
   record: EndpointRecord,
   touched: ReadonlyMap<string, EntryContent>,
-  { entries }: Delta,
+  entries: Delta['entries'],
+  wasPartial = false,
 ): EndpointChange | undefined {
   const parsed = new Map(entries.map((entry) => [entry.key, entry]));
   const added: Endpoint[] = [];
@@ -385,7 +421,8 @@ export function changeOf(
     }
   }
   const count = added.length + changed.length + removed.length;
-  return count === 0 ? undefined : { node: record.node, added, changed, removed };
+  if (count === 0 && !(wasPartial && record.isComplete)) return undefined;
+  return { node: record.node, added, changed, removed, ...partialFlag(record) };
 }
 
 /**
@@ -396,8 +433,12 @@ function visibilityChange(record: EndpointRecord, isVisible: boolean): EndpointC
   const { node } = record;
   const entries = [...record.live()];
   if (entries.length === 0) return undefined;
-  if (isVisible) return { node, added: entries.map(endpointOf), changed: [], removed: [] };
-  return { node, added: [], changed: [], removed: entries.map(({ key }) => key) };
+  if (!isVisible) return { node, added: [], changed: [], removed: entries.map(({ key }) => key) };
+  return { node, added: entries.map(endpointOf), changed: [], removed: [], ...partialFlag(record) };
+}
+
+function partialFlag({ isComplete }: EndpointRecord): Pick<EndpointChange, 'isPartial'> {
+  return isComplete ? {} : { isPartial: true };
 }
 
 function endpointOf({

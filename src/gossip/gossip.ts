@@ -266,6 +266,9 @@ export class Gossip {
     this.#leaveWhenAnnounced(now);
     this.#sync.tick(now);
     if (this.#summaryTurn.take(now, this.tuning.summaryIntervalMs)) {
+      for (const change of this.table.completeHeadless(now)) {
+        this.#outbox.event({ kind: 'endpoints', ...change });
+      }
       this.table.collect(now);
       this.#serf.collect(now);
       this.#sync.sendSummaries(this.#peersToCompare());

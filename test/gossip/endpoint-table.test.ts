@@ -9,6 +9,7 @@ import {
   jsonDepth,
   RECORD_BYTES_MAX,
 } from '../../src/gossip/endpoint-limits.ts';
+import { cutDelta } from '../../src/gossip/endpoint-packing.ts';
 import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
 import { differingSums, HashTree, leafOf, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
 import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
@@ -74,6 +75,46 @@ test('a node’s endpoint record is replaced by one with a higher generation num
     ['both', 'new'],
     'an empty generation also replaces it',
   );
+  t.end();
+});
+
+test('the first part of an older agent’s new record removes no endpoint for five seconds', (t) => {
+  const observer = newTable('o');
+  observer.setOwner('a', 'live', 0);
+  const [first, second] = [newTable('a', 1), newTable('a', 2)];
+  for (const key of ['x', 'y', 'ended']) first.setLocal(key, 1);
+  copy(first, observer, 'a');
+  for (const key of ['x', 'y']) {
+    second.setLocal(key, 2);
+    const { head: _, ...part } = second.deltaFor('a', observer.versionOf('a'))!;
+    const changed = [{ key, value: 2 }];
+    const change = { node: 'a', added: [], changed, removed: [], isPartial: true };
+    t.same(observer.apply(part, 1_000).change, change);
+  }
+  t.same(observer.completeHeadless(5_999), []);
+  t.same(observer.completeHeadless(6_000), [
+    { node: 'a', added: [], changed: [], removed: ['ended'] },
+  ]);
+  t.equal(dumpTable(observer), 'a/x=2 a/y=2');
+  t.end();
+});
+
+test('a resend of a whole record does not remove an endpoint that a later part lists', (t) => {
+  const [owner, observer] = [newTable('a'), newTable('o')];
+  observer.setOwner('a', 'live', 0);
+  for (const key of ['changed', 'same', 'ended']) owner.setLocal(key, 1);
+  copy(owner, observer, 'a');
+  owner.deleteLocal('ended');
+  owner.setLocal('changed', 2);
+  owner.collect(LAN_TUNING.tombstoneMs + 1);
+  const { part } = cutDelta(owner.deltaFor('a', observer.versionOf('a'))!, 0);
+  t.equal(observer.apply(part, 0).change, undefined);
+  t.same(copy(owner, observer, 'a')?.change, {
+    node: 'a',
+    added: [],
+    changed: [{ key: 'changed', value: 2 }],
+    removed: ['ended'],
+  });
   t.end();
 });
 

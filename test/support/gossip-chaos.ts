@@ -33,6 +33,8 @@ const CLOCK_JUMP_MS_MAX = 3_600_000;
 const SEEDS = ['n0', 'n1', 'n2'];
 /** Number of endpoint keys that changes choose from: the initial keys plus some new keys. */
 const KEYS = 120;
+/** Number of the first endpoints of a node that survive its restarts. They fill several packets. */
+const LASTING = 40;
 
 /**
  * Fault injector for a {@link GossipSim}. Injects network and host faults, chosen by the
@@ -63,6 +65,7 @@ export class GossipChaos {
       );
       this.#own.set(name, new Map(entries));
       this.#generations.set(name, 1);
+      sim.lasting.set(name, new Set(entries.slice(1, LASTING).map(([key]) => key)));
     }
   }
 
@@ -113,7 +116,7 @@ export class GossipChaos {
     if (!node.running) return;
     const key = `endpoint/${Math.floor(this.#sim.random.next() * KEYS)}`;
     const own = this.#own.get(name)!;
-    if (this.#sim.random.next() < 0.3) {
+    if (this.#sim.random.next() < 0.3 && !this.#sim.lasting.get(name)!.has(key)) {
       node.gossip.table.deleteLocal(key);
       own.delete(key);
     } else {
@@ -125,8 +128,8 @@ export class GossipChaos {
   }
 
   /**
-   * Kills a node and restarts it after a random delay, with a higher generation and different
-   * endpoints.
+   * Kills a node and restarts it after a random delay, with a higher generation. Only the lasting
+   * endpoints survive.
    */
   #restart(name: string): void {
     if (!this.#sim.get(name).running) return;
@@ -136,8 +139,11 @@ export class GossipChaos {
       this.#generations.set(name, generation);
       const { gossip } = this.#sim.add(name, SEEDS, generation);
       const value = { life: generation };
-      gossip.table.setLocal('endpoint/0', value);
-      this.#own.set(name, new Map([['endpoint/0', value]]));
+      const own = new Map(
+        ['endpoint/0', ...this.#sim.lasting.get(name)!].map((key) => [key, value]),
+      );
+      for (const key of own.keys()) gossip.table.setLocal(key, value);
+      this.#own.set(name, own);
     });
   }
 

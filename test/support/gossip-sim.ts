@@ -3,6 +3,7 @@ import type { GossipTuning } from '../../src/gossip/config.ts';
 import type {
   AskEffect,
   Effect,
+  EndpointChange,
   GossipEvent,
   PushPullEffect,
   StreamPingEffect,
@@ -86,6 +87,11 @@ export class GossipSim {
   packets = 0;
   readonly random: Random;
   readonly nodes: Map<string, SimNode> = new Map();
+  /**
+   * Keys of the endpoints that a node announces in all its generations, by node. The simulator
+   * throws at the first event that removes such an endpoint of a live member.
+   */
+  readonly lasting: Map<string, ReadonlySet<string>> = new Map();
   readonly #options: SimOptions;
   readonly #sharing = new SimSharing();
   readonly #byAddress = new Map<string, SimNode>();
@@ -315,7 +321,22 @@ export class GossipSim {
     this.#arm(node, gossip);
   }
 
+  /**
+   * Checks that a node loses an endpoint of a live member only if that member has lacked the
+   * endpoint in some version of its record.
+   *
+   * @throws {Error} if every announced version of the record has the endpoint
+   */
+  #checkRemovals(observer: SimNode, { node, removed }: EndpointChange): void {
+    if (!observer.gossip.table.isLive(node)) return;
+    const lost = removed.filter((key) => this.lasting.get(node)?.has(key));
+    if (lost.length === 0) return;
+    const when = `at ${this.nowMs} ms with seed ${this.#options.seed}`;
+    throw new Error(`${observer.name} lost living endpoints of ${node} ${when}: ${lost.join()}`);
+  }
+
   #report(node: SimNode, event: GossipEvent): void {
+    if (event.kind === 'endpoints') this.#checkRemovals(node, event);
     if (this.#options.onEvent !== undefined) this.#options.onEvent(node, event);
     else node.events.push({ atMs: this.nowMs, event });
     if (event.kind === 'confirm') this.#perform(node, node.gossip, node.gossip.confirm(event));

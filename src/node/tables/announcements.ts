@@ -11,11 +11,20 @@ import {
 import { formatIp, type Ip, type Ipv6, parseIp, parseIpv6 } from '../../core/ip.ts';
 import type { PortRange } from '../../core/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
+import { LAN_TUNING } from '../../gossip/config.ts';
 
 /** Key under which a node announces its VTEP in the gossiped endpoint table. */
 export const VTEP_KEY = 'vtep';
 /** Key under which a node announces the floating addresses that it holds or could hold. */
 export const ADDRESSES_KEY = 'addresses';
+/**
+ * Entry that exceeds a gossip packet. Agents of every version send a record with such an entry over
+ * TCP, and therefore in one piece. See {@link VtepRecord.awaitsParts}.
+ */
+export const PADDING: { readonly key: string; readonly value: string } = {
+  key: 'padding',
+  value: ' '.repeat(LAN_TUNING.packetBytesMax),
+};
 
 /** A node's VXLAN tunnel endpoint. */
 export interface VtepRecord {
@@ -28,6 +37,11 @@ export interface VtepRecord {
    * path. Older agents ignore this field.
    */
   readonly fastPathPort?: number;
+  /**
+   * True if the node keeps a restarted peer's endpoints until all parts of the new record have
+   * arrived. Older agents drop the endpoints at the first part.
+   */
+  readonly awaitsParts?: true;
 }
 
 /**
@@ -103,6 +117,7 @@ const vtepSchema = z.object({
   port: z.number().int().min(1).max(65_535),
   hostname: z.string().regex(HOSTNAME).optional().catch(undefined),
   fastPathPort: portSchema.optional().catch(undefined),
+  awaitsParts: z.literal(true).optional().catch(undefined),
 });
 const endpointSchema = z.object({
   networkId: z.string(),
@@ -151,12 +166,13 @@ export function endpointKey(networkId: string, address: string): string {
 export function readVtepRecord(value: Json): VtepRecord | undefined {
   const parsed = vtepSchema.safeParse(value);
   if (!parsed.success) return undefined;
-  const { address, port, hostname, fastPathPort } = parsed.data;
+  const { address, port, hostname, fastPathPort, awaitsParts } = parsed.data;
   return guard(() => ({
     address: parseIp(address),
     port,
     ...(hostname === undefined ? {} : { hostname }),
     ...(fastPathPort === undefined ? {} : { fastPathPort }),
+    ...(awaitsParts && { awaitsParts }),
   }));
 }
 
@@ -178,12 +194,14 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
 }
 
 /** Serializes a VTEP for announcement. The inverse of {@link readVtepRecord}. */
-export function writeVtepRecord({ address, port, hostname, fastPathPort }: VtepRecord): Json {
+export function writeVtepRecord(record: VtepRecord): Json {
+  const { address, port, hostname, fastPathPort, awaitsParts } = record;
   return {
     address: formatIp(address),
     port,
     ...(hostname === undefined ? {} : { hostname }),
     ...(fastPathPort === undefined ? {} : { fastPathPort }),
+    ...(awaitsParts && { awaitsParts }),
   };
 }
 

@@ -24,6 +24,7 @@ import {
   ADDRESSES_KEY,
   type EndpointRecord,
   endpointText,
+  PADDING,
   VTEP_KEY,
   type VtepRecord,
   writeVtepRecord,
@@ -168,7 +169,12 @@ export class ClusterGossip {
     this.applyTimes = new ApplyTimes(() => clock.nowMs());
     this.#cache = new EndpointCache(this.view, nodeId, memoryFile, () => deps.onChanged());
     // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
-    this.#vtep = { address: parseIp(advertiseAddress), port: dataPathPort, hostname };
+    this.#vtep = {
+      address: parseIp(advertiseAddress),
+      port: dataPathPort,
+      hostname,
+      awaitsParts: true,
+    };
     this.#set(VTEP_KEY, writeVtepRecord(this.#vtep));
   }
 
@@ -178,6 +184,10 @@ export class ClusterGossip {
    */
   async loadSaved(): Promise<void> {
     await this.#cache.load();
+    // The padding precedes all endpoints, so no packet can carry the start of the record.
+    if ([...this.view.vteps()].some(({ awaitsParts }) => !awaitsParts)) {
+      this.#set(PADDING.key, PADDING.value);
+    }
   }
 
   /**
@@ -193,7 +203,8 @@ export class ClusterGossip {
   }
 
   /**
-   * Starts gossip. Does nothing if gossip has already started.
+   * Starts gossip. Does nothing if gossip has already started. Announce all restored endpoints
+   * first, because peers end the connections of every endpoint that the first record lacks.
    *
    * @throws {Error} if the gossip port is in use
    */

@@ -38,7 +38,7 @@ type Line = z.infer<typeof lineSchema>;
 /**
  * Cache of the peers' announcements that survives an agent restart. Passes gossip's changes to the
  * endpoint index and saves them to a file. A new agent uses a peer's cached endpoints until gossip
- * reports that peer, so open flows continue.
+ * reports that peer's complete record, so open flows continue.
  */
 export class EndpointCache {
   readonly #view: EndpointIndex;
@@ -46,10 +46,10 @@ export class EndpointCache {
   readonly #log: EndpointLog;
   readonly #onExpired: () => void;
   /**
-   * Nodes whose endpoints still come from the cache file, because gossip has not reported them
-   * since the agent restarted.
+   * Keys of the entries that still come from the cache file, by node. Gossip has not reported these
+   * nodes' complete records since the agent restarted.
    */
-  readonly #cachedNodes = new Set<string>();
+  readonly #cachedNodes = new Map<string, Set<string>>();
   #expiry: NodeJS.Timeout | undefined;
 
   /**
@@ -73,13 +73,13 @@ export class EndpointCache {
   async load(): Promise<void> {
     for (const [node, entries] of await this.#log.read()) {
       if (entries.size === 0 || node === this.#self) continue;
-      this.#cachedNodes.add(node);
+      this.#cachedNodes.set(node, new Set(entries.keys()));
       const added = Array.from(entries, ([key, value]) => ({ key, value }));
       this.#view.change({ node, added, changed: [], removed: [] });
     }
     if (this.#cachedNodes.size === 0) return;
     this.#expiry = setTimeout(() => {
-      for (const node of this.#cachedNodes) this.#forget(node);
+      for (const node of this.#cachedNodes.keys()) this.#forget(node);
       this.#onExpired();
     }, EXPIRY_MS);
   }
@@ -90,11 +90,14 @@ export class EndpointCache {
   }
 
   /**
-   * Applies a gossiped change of any node's endpoints, including this node's. First discards that
-   * node's endpoints that came from the cache file.
+   * Applies a gossiped change of any node's endpoints, including this node's. A complete record
+   * replaces that node's endpoints from the cache file.
    */
   change(change: EndpointChange): void {
-    this.#forget(change.node);
+    if (change.isPartial) {
+      const cached = this.#cachedNodes.get(change.node);
+      for (const { key } of [...change.added, ...change.changed]) cached?.delete(key);
+    } else this.#forget(change.node);
     this.#view.change(change);
     if (change.node !== this.#self) this.#log.append(change);
   }
@@ -115,9 +118,11 @@ export class EndpointCache {
   }
 
   #forget(node: string): void {
+    const removed = [...(this.#cachedNodes.get(node) ?? [])];
     if (!this.#cachedNodes.delete(node)) return;
-    this.#view.drop(node);
-    this.#log.forget(node);
+    const change = { node, added: [], changed: [], removed };
+    this.#view.change(change);
+    this.#log.append(change);
   }
 }
 
@@ -179,11 +184,6 @@ class EndpointLog {
     for (const { key, value } of added) this.#add({ node, key, value });
     for (const { key, value } of changed) this.#add({ node, key, value });
     for (const key of removed) this.#add({ node, key, isGone: true });
-  }
-
-  /** Queues the deletion of all of a node's endpoints for writing to the cache file. */
-  forget(node: string): void {
-    this.#add({ node, isGone: true });
   }
 
   /** Flushes pending changes to the cache file. */

@@ -129,10 +129,34 @@ test('a peer learns when a node announces, changes and withdraws its fast path p
   t.teardown(() => Promise.all([a.peers.close(), b.peers.close()]));
   await Promise.all([a.peers.start(), b.peers.start()]);
   a.peers.join(['127.0.0.3:47946']);
-  const vtep = { node: 'b', address: parseIpv4('127.0.0.3'), port: 4789, hostname: 'host-b' };
+  const vtep = {
+    node: 'b',
+    address: parseIpv4('127.0.0.3'),
+    port: 4789,
+    hostname: 'host-b',
+    awaitsParts: true,
+  };
   for (const fastPathPort of [4790, 5000, undefined]) {
     b.peers.announceFastPathPort(fastPathPort);
     await a.until(() => [...a.peers.view.vteps()][0]?.fastPathPort === fastPathPort);
     t.same([...a.peers.view.vteps()], [{ ...vtep, ...(fastPathPort && { fastPathPort }) }]);
+  }
+});
+
+test('a restarted agent pads its record only if a saved peer is an older agent', async (t) => {
+  const file = join(t.testdir(), 'a.jsonl');
+  for (const [fields, keys] of [
+    [{}, ['vtep', 'padding']],
+    [{ awaitsParts: true }, ['vtep']],
+  ] as const) {
+    const value = { address: '127.0.0.3', port: 4789, ...fields };
+    await writeFile(file, `${JSON.stringify({ node: 'b', key: 'vtep', value })}\n`);
+    const { peers } = makePeers(file, 'a', '127.0.0.2');
+    await peers.loadSaved();
+    t.same(
+      peers.visible().map(({ key }) => key),
+      keys,
+    );
+    await peers.close();
   }
 });

@@ -64,7 +64,7 @@ for (const [name, reported, gone, expected] of [
     [entry('b'), entry('b', KEY, TASK), entry('c')],
   ],
   [
-    'any report of a node replaces its cached entries',
+    'a complete report of a node replaces its cached entries',
     [entry('b')],
     undefined,
     [entry('c'), entry('b')],
@@ -100,6 +100,20 @@ for (const [name, reported, gone, expected] of [
     }
   });
 }
+
+test('a cached endpoint stays until the complete record of its node lacks the endpoint', async (t) => {
+  stopClock(t);
+  const [kept, gone] = [entry('b', KEY, TASK), entry('b', 'gone', { ...TASK, taskId: 'gone' })];
+  const path = await fileWith(t, [entry('b'), kept, gone]);
+  const { cache, shown } = makeCache(t, path);
+  await cache.load();
+  cache.change({ node: 'b', added: [entry('b')], changed: [], removed: [], isPartial: true });
+  t.same(shown(), [entry('b'), kept, gone]);
+  cache.change({ node: 'b', added: [kept], changed: [], removed: [] });
+  t.same(shown(), [entry('b'), kept]);
+  await cache.close();
+  t.same(await nextShows(t, path), [entry('b'), kept]);
+});
 
 test('a cached endpoint entry does not reappear after its node deletes the entry', async (t) => {
   stopClock(t);
