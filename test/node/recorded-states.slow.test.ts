@@ -5,7 +5,9 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
+import type { Attachment } from '../../src/cni/attachment-protocol.ts';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import type { Service } from '../../src/core/docker-api.ts';
 import type { Store } from '../../src/core/store.ts';
 import { readBackup, restoreBackup } from '../../src/io/store/backup.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
@@ -13,21 +15,34 @@ import { SealedStore } from '../../src/io/store/sealed.ts';
 import { StateKeyFile } from '../../src/io/store/state-key.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../src/io/system.ts';
 import { Manager } from '../../src/manager/manager.ts';
+import { RecordFormats } from '../../src/manager/state/record-formats.ts';
+import { CniAttachments, type CniAttachmentsDeps } from '../../src/node/cni/cni-attachments.ts';
 import { NodeFiles } from '../../src/node/files/node-files.ts';
 import { hostFacts } from '../../src/node/host-options.ts';
 import { ClusterStore } from '../../src/node/manager/cluster-store.ts';
 import { ManagerFiles } from '../../src/node/manager/manager-files.ts';
+import { AddressLeases, type AddressLeasesDeps } from '../../src/node/session/address-leases.ts';
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
-import { dropAddedValues, dropOmittedValues } from '../support/recorded-objects.ts';
-import { RELEASES, unpackFixture } from '../support/release.ts';
+import { dropAddedValues, dropHolders, dropOmittedValues } from '../support/recorded-objects.ts';
+import { FIRST_RELEASE, RELEASES, unpackFixture } from '../support/release.ts';
 
 /** Backup passphrase that `test/support/record-state.ts` uses. */
 const PASSPHRASE = 'correct horse';
 
 type Objects = Readonly<Record<string, unknown>>;
 
-const readJson = (path: string): Objects => JSON.parse(readFileSync(path, 'utf8'));
+/** Folder with one agent's state directory and API objects. */
+interface Recording {
+  readonly release: string;
+  readonly folder: string;
+}
+
+/** Reads a JSON file without its format version. */
+function readJson(path: string): Objects {
+  const { version: _, ...content } = JSON.parse(readFileSync(path, 'utf8'));
+  return content;
+}
 
 /**
  * Compares the objects that a manager's API returns with the recorded objects.
@@ -37,7 +52,7 @@ const readJson = (path: string): Objects => JSON.parse(readFileSync(path, 'utf8'
 async function sameObjects(
   t: Test,
   store: Store,
-  folder: string,
+  { release, folder }: Recording,
   read: (text: string) => unknown = JSON.parse,
 ): Promise<void> {
   const recorded = read(readFileSync(join(folder, 'objects.json'), 'utf8')) as Objects;
@@ -64,14 +79,50 @@ async function sameObjects(
     for (const path of Object.keys(recorded)) {
       objects[path] = read(await (await manager.api.request(`/${path}`)).text());
     }
-    dropOmittedValues(recorded);
-    dropAddedValues(objects);
+    if (release === FIRST_RELEASE) {
+      dropOmittedValues(recorded);
+      dropAddedValues(objects);
+    } else {
+      dropHolders(recorded);
+      dropHolders(objects);
+      hasFeatures(t, objects);
+    }
     for (const [path, expected] of Object.entries(recorded)) {
       t.ok(Array.isArray(expected) ? expected.length > 0 : expected, `there are ${path}`);
       t.same(objects[path], expected, path);
     }
   } finally {
     manager.stop();
+  }
+}
+
+/** Checks that the objects have the features of `test/support/release-features.ts`. */
+function hasFeatures(t: Test, objects: Objects): void {
+  const services = objects.services as readonly Service[];
+  const guarded = services.find(({ Spec }) => Spec.Name === 'guarded');
+  const Labels = { 'weft.allow-from': 'friend:80/tcp', 'weft.deny-from': 'any:udp' };
+  t.match(guarded?.Spec, { Labels }, 'rules');
+  t.match(JSON.stringify(guarded?.Spec), '192.0.2.0/24', 'a restricted port');
+  t.match(guarded?.UpdateStatus, { State: 'paused', Canary: Object }, 'a running canary');
+  t.match(objects['weft/addresses'], { length: 2 }, 'floating addresses');
+}
+
+/** Compares the CNI attachments in a run directory with the recorded list, and with the leases. */
+async function sameAttachments(t: Test, folder: string): Promise<void> {
+  const recorded: Attachment[] = JSON.parse(readFileSync(`${folder}/attachments.json`, 'utf8'));
+  t.equal(recorded.length, 2, 'there are attachments');
+  // Reading the files needs no other dependency.
+  const attachments = new CniAttachments({} as CniAttachmentsDeps, `${folder}/run`);
+  const file = `${folder}/state/address-leases.json`;
+  const leases = new AddressLeases({ file } as AddressLeasesDeps);
+  await Promise.all([attachments.loadSaved(), leases.loadSaved()]);
+  t.same(JSON.parse(JSON.stringify(attachments.list())), recorded);
+  const { networks } =
+    (await new NodeFiles(`${folder}/state`, SILENT_LOG).assignments.read()) ?? {};
+  for (const { network, addresses, name } of recorded) {
+    const networkId = networks?.find((one) => one.name === network)?.id ?? '';
+    const [address = ''] = addresses[0]?.address.split('/') ?? [];
+    t.ok(leases.find(networkId, address), `${name} keeps the lease of ${address}`);
   }
 }
 
@@ -114,11 +165,12 @@ for (const release of RELEASES) {
 async function openAll(t: Test, release: string): Promise<void> {
   const folder = t.testdir();
   unpackFixture(`states/${release}`, folder);
+  const recording = (name: string): Recording => ({ release, folder: join(folder, name) });
 
   t.test(
     "the current version opens a manager's state directory from an earlier release",
     async (t) => {
-      await sameObjects(t, await openState(t, join(folder, 'manager')), join(folder, 'manager'));
+      await sameObjects(t, await openState(t, join(folder, 'manager')), recording('manager'));
     },
   );
 
@@ -127,14 +179,14 @@ async function openAll(t: Test, release: string): Promise<void> {
     async (t) => {
       const unlockKey = readFileSync(join(folder, 'unlock-key'), 'utf8');
       const locked = join(folder, 'locked');
-      await sameObjects(t, await openState(t, locked, unlockKey), locked);
+      await sameObjects(t, await openState(t, locked, unlockKey), recording('locked'));
     },
   );
 
   t.test(
     "the current version opens an earlier release's state directory of a manager with managed etcd",
     async (t) => {
-      await sameObjects(t, await openState(t, join(folder, 'etcd')), join(folder, 'etcd'));
+      await sameObjects(t, await openState(t, join(folder, 'etcd')), recording('etcd'));
     },
   );
 
@@ -148,7 +200,8 @@ async function openAll(t: Test, release: string): Promise<void> {
       // Object versions are store revisions, which differ after a restore.
       const read = (text: string) =>
         JSON.parse(text, (key, value) => (key === 'Version' ? undefined : value));
-      await sameObjects(t, new SealedStore(store, backup.stateKey), join(folder, 'manager'), read);
+      const sealed = new SealedStore(store, backup.stateKey, new RecordFormats());
+      await sameObjects(t, sealed, recording('manager'), read);
     },
   );
 
@@ -170,5 +223,10 @@ async function openAll(t: Test, release: string): Promise<void> {
         tasks.map((file) => readJson(join(directory, 'assigned-tasks', file))),
       );
     }
+  });
+
+  if (release === FIRST_RELEASE) return;
+  t.test('the current version reads the CNI attachments of an earlier release', async (t) => {
+    for (const name of ['worker', 'etcd']) await sameAttachments(t, join(folder, name));
   });
 }

@@ -41,8 +41,11 @@ export class CniChain {
   /** Result of each container's ADD. BOUNDED by the containers of a test. */
   readonly #results = new Map<string, CniResult>();
 
-  /** @param list - List whose `weft-cni` entry gets the socket of `agent`. */
-  constructor(lab: Lab, agent: LabAgent, list: ConfigList) {
+  /**
+   * @param list - List whose `weft-cni` entry gets the socket of `agent`.
+   * @param weft - Path of the `weft.mjs` whose plugin runs.
+   */
+  constructor(lab: Lab, agent: LabAgent, list: ConfigList, weft: string = WEFT) {
     this.#lab = lab;
     this.#agent = agent;
     const plugins = list.plugins.map((plugin) =>
@@ -52,7 +55,7 @@ export class CniChain {
     this.#folder = join(lab.folder, `${agent.host.name}-cni-${list.name}`);
     mkdirSync(join(this.#folder, 'lib'), { recursive: true });
     writeFileSync(join(this.#folder, 'list.conflist'), JSON.stringify(this.#list));
-    const program = `'${process.execPath}' '${dirname(WEFT)}/weft-cni.mjs'`;
+    const program = `'${process.execPath}' '${dirname(weft)}/weft-cni.mjs'`;
     writeFileSync(join(this.#folder, 'weft-cni'), `#!/bin/sh\nexec ${program}\n`, { mode: 0o755 });
   }
 

@@ -1,7 +1,7 @@
 // Records the state directories that a commit's weft writes, together with the objects that its API
 // returns:
 //
-//     node test/support/record-state.ts [COMMIT]
+//     node test/support/record-state.ts COMMIT
 //
 // Needs root, and that commit's program in `test/fixtures/releases` (see
 // `scripts/bundle-release.mjs`). Writes `test/fixtures/states/COMMIT.tar.br`. Every later weft
@@ -10,21 +10,28 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { brotliCompressSync, constants } from 'node:zlib';
-import { eventually, LabAgent } from './cluster.ts';
+import { ATTACHMENT_PATHS } from '../../src/cni/attachment-protocol.ts';
+import { type Cluster, eventually, LabAgent } from './cluster.ts';
 import { Lab } from './lab.ts';
 import { join as joinCluster } from './manager-hosts.ts';
-import { FIRST_RELEASE, releaseProgram } from './release.ts';
+import { releaseProgram } from './release.ts';
+import { createFeatures, FeatureProbe } from './release-features.ts';
 
 /** Passphrase of the recorded backup. */
 const PASSPHRASE = 'correct horse';
 /** API paths whose responses are recorded. */
-const PATHS = ['swarm', 'nodes', 'networks', 'services', 'tasks', 'secrets', 'configs'];
+const PATHS = [
+  ...['swarm', 'nodes', 'networks', 'services', 'tasks', 'secrets', 'configs'],
+  ...['weft/addresses', 'weft/address-pools'],
+];
 
-const [commit = FIRST_RELEASE] = process.argv.slice(2);
+const [commit] = process.argv.slice(2);
+if (commit === undefined) throw new Error('Cannot record states: expected a commit');
 const program = releaseProgram(commit);
 const lab = new Lab();
 const target = join(lab.folder, 'states');
 mkdirSync(target);
+const outside = lab.addHost('client');
 try {
   const agents = ['host1', 'host2', 'host3'].map(
     (name) => new LabAgent(lab, lab.addHost(name), program),
@@ -36,7 +43,7 @@ try {
   }
   await manager.weft('init', '--default-addr-pool', '10.20.0.0/16', '--host-reach', 'off');
   await joinCluster(manager, worker, 'worker');
-  await fill(manager);
+  await fill({ lab, manager, agents: [manager, worker] });
   await manager.weft('store', 'backup', join(target, 'passphrase.backup'), ...passphrase());
   await keep('manager', manager);
   await keep('worker', worker);
@@ -46,7 +53,7 @@ try {
   writeFileSync(join(target, 'unlock-key'), stdout.trim());
   await keep('locked', manager);
   await shared.weft('init', '--ha');
-  await fill(shared);
+  await fill({ lab, manager: shared, agents: [shared] });
   await keep('etcd', shared);
   pack(join('test/fixtures/states', `${commit}.tar.br`));
 } finally {
@@ -58,7 +65,9 @@ function passphrase(): readonly string[] {
 }
 
 /** Creates objects of every kind. */
-async function fill(agent: LabAgent): Promise<void> {
+async function fill(cluster: Cluster): Promise<void> {
+  const agent = cluster.manager;
+  await FeatureProbe.start(cluster, await createFeatures(cluster, outside, program));
   const file = join(lab.folder, 'content');
   writeFileSync(file, 'a text that nobody sees');
   await agent.weft('secret', 'create', '--label', 'kind=secret', 'password', file);
@@ -88,7 +97,7 @@ async function fill(agent: LabAgent): Promise<void> {
   );
 }
 
-/** Saves a manager's API objects, stops the agent, and copies its state directory. */
+/** Saves an agent's API objects, stops the agent, and copies its state and its attachments. */
 async function keep(name: string, agent: LabAgent): Promise<void> {
   const folder = join(target, name);
   mkdirSync(folder);
@@ -98,7 +107,12 @@ async function keep(name: string, agent: LabAgent): Promise<void> {
   for (const path of isManager ? PATHS : [])
     objects[path] = await agent.api.json('GET', `/${path}`);
   writeFileSync(join(folder, 'objects.json'), JSON.stringify(objects, null, 1));
+  const attachments = (await agent.api.json('GET', ATTACHMENT_PATHS.list)) as readonly unknown[];
+  writeFileSync(join(folder, 'attachments.json'), JSON.stringify(attachments, null, 1));
   await agent.stop();
+  if (attachments.length > 0) {
+    cpSync(join(agent.runDirectory, 'attachments.json'), join(folder, 'run/attachments.json'));
+  }
   // etcd keeps running after its agent stops.
   for (const pid of etcdProcesses(agent)) process.kill(pid, 'SIGTERM');
   await eventually('etcd has exited', async () => etcdProcesses(agent).length === 0 || undefined);

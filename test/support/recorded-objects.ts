@@ -67,6 +67,14 @@ export function dropAddedValues({ services, tasks }: Body): void {
   }
 }
 
+/** Removes the holders of the floating addresses, which the nodes elect and no manager stores. */
+export function dropHolders(objects: Body): void {
+  for (const address of objects['weft/addresses']) {
+    delete address.Node;
+    delete address.Message;
+  }
+}
+
 function dropIfZero(object: Body, name: string): void {
   if (['0', 'false', '[]', '{}'].includes(JSON.stringify(object?.[name]))) delete object[name];
 }

@@ -16,7 +16,7 @@ export const FIRST_RELEASE = 'f6d55af';
 /** Latest commit whose state and program are stored as fixtures. */
 export const LATEST_RELEASE = 'da68d87';
 /** All commits whose state is stored as a fixture. */
-export const RELEASES: readonly string[] = [FIRST_RELEASE];
+export const RELEASES: readonly string[] = [FIRST_RELEASE, LATEST_RELEASE];
 
 /** Unpacks a `.tar.br` file of `test/fixtures` into a directory. */
 export function unpackFixture(name: string, directory: string): void {
