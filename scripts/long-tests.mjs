@@ -1,8 +1,6 @@
 // Defines the tasks `npm run test:NAME`, which are too long for CI or need further downloads. This
 // file loads before any package is installed.
 import { spawnSync } from 'node:child_process';
-import { readdirSync } from 'node:fs';
-import { basename } from 'node:path';
 import { bundleWeft } from './bundle.mjs';
 import { installCnitool } from './cnitool.mjs';
 import { CURRENT_ENGINE, hasCurrentEngine } from './current-engine.mjs';
@@ -15,7 +13,7 @@ import {
   PINNED_NODE,
   runNode,
 } from './setup.mjs';
-import { KERNELS_TEST, planPools } from './test-plan.mjs';
+import { KERNELS_TEST, planPools, TASK_TESTS } from './test-plan.mjs';
 
 /** Timeout of the comparison with Ansible, including the installation of Ansible. */
 const ANSIBLE_TIMEOUT_SECONDS = 1_800;
@@ -25,19 +23,10 @@ const KUBERNETES_TIMEOUT_SECONDS = 1_800;
 const PACKAGES_TIMEOUT_SECONDS = 1_800;
 /** Timeout of one run with podman, Nomad or the doctor's clusters, including the installation. */
 const RUNTIME_TIMEOUT_SECONDS = 3_000;
-/** Test of the migration from Docker Swarm that needs a kernel with `ip_vs`. */
-const MIGRATION_TEST = 'test/e2e/swarm-ingress-migration.ts';
-/** Folder of the long tests of load balancing, scaling and floating addresses. */
-const BALANCING_TESTS = 'test/balancing';
 const BALANCING_PROGRAMS = { '/usr/lib/postgresql': { package: 'postgresql', for: 'long tests' } };
 
 /** Tasks by name. A task takes the command line's arguments, and returns the exit status. */
 export const LONG_TESTS = {
-  long: () => {
-    if (!installPrograms()) return 1;
-    const files = readdirSync('test/e2e').filter((file) => file.endsWith('.long.ts'));
-    return runTests(planPools(files.map((file) => `test/e2e/${file}`)));
-  },
   kernels: (series) => {
     if (!installPrograms()) return 1;
     process.env.KERNELS = series.length > 0 ? series.join(' ') : '6.1 6.12';
@@ -51,7 +40,7 @@ export const LONG_TESTS = {
     const forward = 'sysctl -qw net.ipv4.ip_forward=1';
     // dockerd gives up on containerd before a busy guest has read that program from the host.
     const preload = 'containerd --version >/dev/null';
-    const test = `WEFT_PROGRAM='${await bundleWeft()}' TAP_TIMEOUT=0 '${PINNED_NODE}' ${MIGRATION_TEST}`;
+    const test = `WEFT_PROGRAM='${await bundleWeft()}' TAP_TIMEOUT=0 '${PINNED_NODE}' ${TASK_TESTS.migration[0]}`;
     return await runNode(
       'scripts/kernel-machine.mjs',
       '6.1',
@@ -63,14 +52,14 @@ export const LONG_TESTS = {
     if (spawnSync('python3', ['-c', 'import ensurepip']).status !== 0) {
       installDebianPackages(['python3-venv']);
     }
-    const job = { files: ['test/clients/ansible.ts'], timeoutSeconds: ANSIBLE_TIMEOUT_SECONDS };
+    const job = { files: TASK_TESTS.ansible, timeoutSeconds: ANSIBLE_TIMEOUT_SECONDS };
     const jobs = [job, { ...job, env: { WEFT_TEST_DOCKERD: CURRENT_ENGINE } }];
     return await runTests([{ concurrency: 1, jobs }]);
   },
   kubernetes: async () => {
     if (!installPrograms()) return 1;
     const job = {
-      files: ['test/kubernetes/helm-release.ts'],
+      files: TASK_TESTS.kubernetes,
       timeoutSeconds: KUBERNETES_TIMEOUT_SECONDS,
     };
     const jobs = [job, { ...job, env: { WEFT_TEST_FAMILY: 'ipv6' } }];
@@ -88,14 +77,14 @@ export const LONG_TESTS = {
   nomad: async () => {
     if (!installPrograms()) return 1;
     process.env.WEFT_PROGRAM = await bundleWeft();
-    const job = { files: ['test/nomad/job.ts'], timeoutSeconds: RUNTIME_TIMEOUT_SECONDS };
+    const job = { files: TASK_TESTS.nomad, timeoutSeconds: RUNTIME_TIMEOUT_SECONDS };
     return await runTests([{ concurrency: 1, jobs: [job] }]);
   },
   doctor: async () => {
     if (!installPrograms()) return 1;
     process.env.WEFT_PROGRAM = await bundleWeft();
-    const jobs = ['fresh-clusters', 'further-faults'].map((name) => ({
-      files: [`test/doctor/${name}.ts`],
+    const jobs = TASK_TESTS.doctor.map((file) => ({
+      files: [file],
       timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
     }));
     return await runTests([{ concurrency: 1, jobs }]);
@@ -103,9 +92,9 @@ export const LONG_TESTS = {
   balancing: async (names) => {
     if (!installPrograms(BALANCING_PROGRAMS)) return 1;
     process.env.WEFT_PROGRAM = await bundleWeft();
-    const all = readdirSync(BALANCING_TESTS).map((file) => basename(file, '.ts'));
-    const jobs = (names.length > 0 ? names : all).map((name) => ({
-      files: [`${BALANCING_TESTS}/${name}.ts`],
+    const named = names.map((name) => `test/balancing/${name}.ts`);
+    const jobs = (named.length > 0 ? named : TASK_TESTS.balancing).map((file) => ({
+      files: [file],
       timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
     }));
     return await runTests([{ concurrency: 1, jobs }]);
@@ -120,8 +109,7 @@ export const LONG_TESTS = {
     const job = { timeoutSeconds: PACKAGES_TIMEOUT_SECONDS };
     const jobs = [
       { ...job, files: ['test/e2e/installed-forms.test.ts'], env: { WEFT_FORMS: 'all' } },
-      { ...job, files: ['test/packages/debian-package.ts'] },
-      { ...job, files: ['test/packages/daemon-set.ts'] },
+      ...TASK_TESTS.packages.map((file) => ({ ...job, files: [file] })),
     ];
     return await runTests([{ concurrency: 1, jobs }]);
   },

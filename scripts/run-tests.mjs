@@ -1,6 +1,7 @@
 // Runs pools of tests and reports their results. This file loads before any package is installed.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createInterface } from 'node:readline';
 import { bundleWeft } from './bundle.mjs';
 import { BIN, environment, PINNED_NODE } from './setup.mjs';
 import { isSystemTest } from './test-plan.mjs';
@@ -11,7 +12,7 @@ import { isSystemTest } from './test-plan.mjs';
  * @param options - `failFast` skips the remaining pools after a failure.
  */
 export async function runTests(pools, { failFast = false } = {}) {
-  const jobs = pools.flatMap((pool) => pool.jobs).flatMap((job) => job.sequence ?? job);
+  const jobs = pools.flatMap((pool) => [pool, ...(pool.stages ?? [])]).flatMap(({ jobs }) => jobs);
   if (jobs.some(({ files }) => files.some(isSystemTest))) {
     process.env.WEFT_PROGRAM = await bundleWeft();
   }
@@ -31,7 +32,8 @@ export async function runTests(pools, { failFast = false } = {}) {
 /** Runs one pool of tests. Prints tap's report on a terminal, and plain TAP otherwise. */
 async function runPool(pool) {
   const options = { env: environment() };
-  const child = spawn(PINNED_NODE, ['scripts/run-pool.mjs', JSON.stringify(pool)], {
+  const plan = JSON.stringify({ ...pool, isQuiet: process.stdout.isTTY });
+  const child = spawn(PINNED_NODE, ['scripts/run-pool.mjs', plan], {
     ...options,
     stdio: ['ignore', 'pipe', 'inherit'],
   });
@@ -42,9 +44,10 @@ async function runPool(pool) {
       })
     : undefined;
   let text = '';
-  child.stdout.on('data', (chunk) => {
-    (viewer?.stdin ?? process.stdout).write(chunk);
-    text += chunk;
+  // Write whole lines, so that a line of standard error does not land inside one.
+  createInterface(child.stdout).on('line', (line) => {
+    (viewer?.stdin ?? process.stdout).write(`${line}\n`);
+    text += `${line}\n`;
   });
   const drawn = viewer && once(viewer, 'close');
   const [status] = await once(child, 'close');

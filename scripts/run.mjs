@@ -70,7 +70,8 @@ const TASKS = {
 };
 
 /**
- * Checks types, lint, generated code, imports and comments in parallel. Prints only failures.
+ * Checks types, lint, generated code, imports, comments and the selection of tests in parallel.
+ * Prints only failures.
  *
  * @param projects - TypeScript configurations that select the files for the type check.
  */
@@ -82,6 +83,7 @@ async function check(...projects) {
     ['scripts/build-bpf.mjs', '--check'],
     ['test/layers.test.ts'],
     ['test/comments.test.ts'],
+    ['scripts/check-selection.mjs'],
   ];
   const results = await Promise.all(commands.map(capture));
   const failed = results.filter(({ status }) => status !== 0);

@@ -9,8 +9,9 @@ import { dirname, join } from 'node:path';
 export const KERNELS_TEST = 'test/e2e/kernels.test.ts';
 /** Timeout of {@link KERNELS_TEST}. */
 const KERNELS_TIMEOUT_SECONDS = 3_600;
-/** Pattern of the unit tests that use the CPU time which that VM leaves idle, one at a time. */
-const BESIDE_KERNELS = /^test\/(gossip|manager|node)\//;
+/** Pattern of the system tests that run much longer than the size of their files suggests. */
+const LONG_FOR_THEIR_SIZE =
+  /\/(address-(change|renumbering)|docker-(api|cli|plugin)\b|doctor|fault-run|host-replacement)/;
 /**
  * Maximum number of quick test files in one process. Most of these files take less time than
  * starting a process.
@@ -23,7 +24,18 @@ export const isSystemTest = (file) => file.startsWith('test/e2e/');
 export const isQuickTest = (file) => !isSystemTest(file) && !file.endsWith('.slow.test.ts');
 const isSerialTest = (file) => file.endsWith('.serial.test.ts');
 
-/** Lists all test files. */
+/** Tests that only `npm run test:NAME` runs, by NAME. Each task takes its files from here. */
+export const TASK_TESTS = {
+  ansible: ['test/clients/ansible.ts'],
+  balancing: readdirSync('test/balancing').map((file) => join('test/balancing', file)),
+  doctor: ['test/doctor/fresh-clusters.ts', 'test/doctor/further-faults.ts'],
+  kubernetes: ['test/kubernetes/helm-release.ts'],
+  migration: ['test/e2e/swarm-ingress-migration.ts'],
+  nomad: ['test/nomad/job.ts'],
+  packages: ['test/packages/debian-package.ts', 'test/packages/daemon-set.ts'],
+};
+
+/** Lists the test files of `npm test -- --matrix`. */
 export function listTests() {
   return readdirSync('test', { recursive: true, encoding: 'utf8' })
     .map((file) => join('test', file))
@@ -34,11 +46,13 @@ export function listTests() {
 /** Selects the tests that changed or that import a changed file directly. */
 export function testsOfChanges(tests) {
   const changed = new Set(changedFiles());
-  const importsOf = (test) =>
-    [...readFileSync(test, 'utf8').matchAll(/from '(\.[^']+)'/g)].map(([, path]) =>
-      join(dirname(test), path),
-    );
   return tests.filter((test) => [test, ...importsOf(test)].some((file) => changed.has(file)));
+}
+
+/** Lists the files that a file imports by a relative path, for more than their types. */
+export function importsOf(file) {
+  const imports = readFileSync(file, 'utf8').matchAll(/^import (?!type )[^']*'(\.[^']+)'/gm);
+  return Array.from(imports, ([, path]) => join(dirname(file), path));
 }
 
 /** Lists the uncommitted files, or the files of the last commit if the checkout is clean. */
@@ -53,17 +67,20 @@ function changedFiles() {
 }
 
 /**
- * Groups test files into pools that run one after another. `run-pool.mjs` documents the format of a
- * pool.
+ * Plans the run of test files as a list of at most one pool, whose format `run-pool.mjs` documents.
+ * The system tests form the stages, and the unit tests fill the lanes that those leave idle.
  *
  * @param secondEngine - Path of a `dockerd` for a second run of the `.engines.test.ts` files.
  */
 export function planPools(files, secondEngine) {
   const cores = Math.min(availableParallelism(), CORES_MAX);
+  // Run more jobs than cores, because system tests spend a third of their time waiting for agents.
+  // Still more jobs take longer, because waiting agents and tests use CPU time too.
+  const systemLanes = Math.ceil(cores * 1.5);
   const units = files.filter((file) => !isSystemTest(file));
   const system = files.filter((file) => isSystemTest(file) && file !== KERNELS_TEST);
   const serial = system.filter(isSerialTest).map(jobOf);
-  const parallel = largestFirst(system.filter((file) => !isSerialTest(file))).flatMap((file) =>
+  const parallel = longestFirst(system.filter((file) => !isSerialTest(file))).flatMap((file) =>
     secondEngine !== undefined && file.endsWith('.engines.test.ts')
       ? [jobOf(file), { files: [file], env: { WEFT_TEST_DOCKERD: secondEngine } }]
       : [jobOf(file)],
@@ -71,22 +88,14 @@ export function planPools(files, secondEngine) {
   const kernels = files
     .filter((file) => file === KERNELS_TEST)
     .map((file) => ({ files: [file], timeoutSeconds: KERNELS_TIMEOUT_SECONDS }));
-  const besideKernels = kernels.length > 0 ? units.filter((file) => BESIDE_KERNELS.test(file)) : [];
-  const pools = [
-    {
-      // A serial test shares the host with unit tests, but never with another system test.
-      concurrency: cores,
-      jobs: [
-        ...(serial.length > 0 ? [{ name: 'serial system tests', sequence: serial }] : []),
-        ...unitJobs(units.filter((file) => !besideKernels.includes(file))),
-      ],
-    },
-    // Run more jobs than cores, because system tests spend a third of their time waiting for
-    // agents. Still more jobs take longer, because waiting agents and tests use CPU time too.
-    { concurrency: Math.ceil(cores * 1.5), jobs: parallel },
-    { concurrency: 2, jobs: [...kernels, ...unitJobs(besideKernels)] },
+  const stages = [
+    // A serial test shares the host with unit tests, but never with another system test.
+    { concurrency: 1, lanes: cores, jobs: serial },
+    { concurrency: systemLanes, lanes: systemLanes, jobs: parallel },
+    // The VM leaves much of a core idle.
+    { concurrency: 1, lanes: 2, jobs: kernels },
   ];
-  return pools.filter(({ jobs }) => jobs.length > 0);
+  return files.length > 0 ? [{ concurrency: cores, jobs: unitJobs(units), stages }] : [];
 }
 
 function jobOf(file) {
@@ -104,10 +113,8 @@ function sharedJobs(files) {
   }));
 }
 
-/**
- * Sorts files by descending size, as an estimate of their duration, so that a pool ends with short
- * jobs.
- */
-function largestFirst(files) {
-  return files.toSorted((a, b) => statSync(b).size - statSync(a).size);
+/** Sorts files by their estimated duration, so that a stage ends with short jobs. */
+function longestFirst(files) {
+  const estimate = (file) => statSync(file).size * (LONG_FOR_THEIR_SIZE.test(file) ? 10 : 1);
+  return files.toSorted((a, b) => estimate(b) - estimate(a));
 }

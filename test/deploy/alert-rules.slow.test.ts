@@ -1,4 +1,4 @@
-// Checks the files in deploy/monitoring with promtool. test/e2e/monitoring.long.ts uses real metrics.
+// Checks the files in deploy/monitoring with promtool. test/e2e/monitoring.test.ts uses real metrics.
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';

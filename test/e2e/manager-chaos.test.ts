@@ -3,9 +3,8 @@
 // cluster with `--force-new-cluster` or from a backup. In the end, every acknowledged write must
 // exist, unless a recovery has listed the write as lost.
 //
-// `npm test` runs this file only if it is named explicitly. CHAOS_SEED and CHAOS_SECONDS select a
-// different or longer run:
-// `TAP_TIMEOUT=1500 CHAOS_SECONDS=600 npm test -- test/e2e/manager-chaos.ts`.
+// CHAOS_SEED and CHAOS_SECONDS select a different or longer run:
+// `TAP_TIMEOUT=1500 CHAOS_SECONDS=600 npm test -- test/e2e/manager-chaos.test.ts`.
 import { setTimeout as delay } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import type { Random } from '../../src/core/capabilities.ts';
