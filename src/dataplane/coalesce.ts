@@ -13,7 +13,7 @@ import {
 } from '../core/packet.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
 import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
-import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4 } from './offload.ts';
+import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, type Offload } from './offload.ts';
 import { TCP_CHECKSUM_OFFSET, UDP_CHECKSUM_OFFSET } from './partial-checksum.ts';
 
 /** Maximum size of a superframe's IP packet, limited by the 16-bit length field. */
@@ -135,6 +135,22 @@ export class Coalescer {
       next += stride;
     }
     if (this.segments > 1) this.#finish(datagram + VXLAN_HEADER_BYTES, flags);
+  }
+
+  /** Makes the superframe at the arena offset `frame` contiguous, and describes it in `offload`. */
+  gather(frame: number, offload: Offload): void {
+    const { gsoBytes, payloadBytes, stride } = this;
+    const payload = frame + this.headerBytes;
+    for (let index = 1; index < this.segments; index++) {
+      const from = payload + index * stride;
+      const bytes = Math.min(gsoBytes, payloadBytes - index * gsoBytes);
+      this.#arena.bytes.copyWithin(payload + index * gsoBytes, from, from + bytes);
+    }
+    offload.needsChecksum = true;
+    offload.gsoType = this.gsoType;
+    offload.gsoBytes = gsoBytes;
+    offload.checksumStart = this.checksumStart;
+    offload.checksumOffset = this.checksumOffset;
   }
 
   /**

@@ -105,6 +105,8 @@ export type DataPlaneCommand =
        * peers without an index.
        */
       readonly slot?: number;
+      /** Set if the peer resends a returned datagram with another source port. */
+      readonly changesUdpPorts?: true;
     }
   | { readonly kind: 'removeVtep'; readonly address: Ip }
   /** Sets the PMTU to a VTEP, as an outer packet size. Ignored if the VTEP is unknown. */

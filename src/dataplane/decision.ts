@@ -16,7 +16,7 @@ export type Action = 'port' | 'vtep' | 'group' | 'back' | 'drop' | 'keep';
 
 /**
  * Kinds of replies that the data plane generates: ARP reply, Neighbor Advertisement, echo reply,
- * TCP reset and ICMP "too big". `port-taken` is a SYN returned because its source port is in use.
+ * TCP reset and ICMP "too big". `port-taken` is a packet returned because its source port is in use.
  */
 export type Answer = 'arp' | 'nd' | 'echo' | 'reset' | 'too-big' | 'port-taken';
 

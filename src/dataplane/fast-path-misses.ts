@@ -111,7 +111,7 @@ export class FastPathMisses {
     if (decision.action === 'group') decision.toNowhere(MULTICAST);
     hooks.decided(decision);
     if (decision.action === 'drop') this.#drop(peer, decision.drop, datagrams);
-    else if (decision.action === 'back') ingress.answer(vni, peer);
+    else if (decision.action === 'back') ingress.answer(vni, peer, offload);
     else if (decision.port !== undefined) {
       if ((packet.tcpFlags & TCP_SYN) !== 0) {
         clampMss(arena.view, packet, peer.innerMtuBytes, offload.needsChecksum);

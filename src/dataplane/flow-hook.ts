@@ -19,7 +19,6 @@ import {
   isEchoRequest,
   type Packet,
   PROTO_TCP,
-  PROTO_UDP,
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
@@ -28,7 +27,7 @@ import { ACTION_REVERSE } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket } from '../routing-mesh/icmp-error.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
-import { opensConnection } from '../routing-mesh/tcp-tracking.ts';
+import { mayOpenFlow, opensConnection } from '../routing-mesh/tcp-tracking.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { DROP_REASONS } from './counters.ts';
 import type { FlowRefuser } from './flow-refuser.ts';
@@ -97,7 +96,7 @@ export class FlowHook {
     else this.#checkPacket();
   }
 
-  /** Follows the current packet, a returned SYN, to the source port that NAT has just given it. */
+  /** Follows the current packet, which a peer returned, to the source port that NAT has just given it. */
   portChanged(): void {
     const { key } = this.#deps.mesh;
     const ports = packPorts(this.#packet.sourcePort, this.#packet.destinationPort);
@@ -309,9 +308,7 @@ export class FlowHook {
 
   /** Checks whether the current packet is a SYN or datagram that the routing mesh has left alone. */
   #mayOpenDirect(): boolean {
-    const { protocol, tcpFlags } = this.#packet;
-    const mayOpen = protocol === PROTO_UDP || opensConnection(tcpFlags);
-    return mayOpen && this.#decide.verdict.kind === 'pass';
+    return mayOpenFlow(this.#packet) && this.#decide.verdict.kind === 'pass';
   }
 
   /** Checks whether a flow of the routing mesh has decided the current packet. */

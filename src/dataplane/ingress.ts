@@ -74,6 +74,7 @@ export class Ingress {
   /** Observer of the switch's decisions. Undefined without a fast path. */
   fastPath: Pick<FastPathFlows, 'removeIfClosing'> | undefined = undefined;
   readonly #deps: IngressDeps;
+  readonly #offload = new Offload();
   readonly #coalescer: Coalescer;
   /**
    * Number of forged messages found while decrypting the last batch. At most 1, because
@@ -311,8 +312,11 @@ export class Ingress {
     if (decision.action === 'drop') {
       counters.drop(decision.drop);
       peer.count(PEER_DROPS_IN, joined.segments);
-    } else if (decision.action === 'back') this.answer(network.vni, peer);
-    else if (decision.action === 'group') this.#writeToMembers(partialStart, nowMs);
+    } else if (decision.action === 'back') {
+      this.#offload.clear();
+      if (isSuperframe) joined.gather(frame, this.#offload);
+      this.answer(network.vni, peer, this.#offload);
+    } else if (decision.action === 'group') this.#writeToMembers(partialStart, nowMs);
     else if (decision.port !== undefined) {
       // Clamp the MSS of an incoming SYN, because it sets the size of segments sent back to the
       // peer.
@@ -370,14 +374,17 @@ export class Ingress {
   /**
    * Sends a generated reply (ARP, ND, echo) to the peer. Flushes at once, because the next reply
    * may reuse the buffer.
+   *
+   * @param received - Offloads of the received frame, which apply if that frame itself goes back.
    */
-  answer(vni: number, peer: Peer): void {
+  answer(vni: number, peer: Peer, received: Offload): void {
     const { counters, decide, egress, ports } = this.#deps;
     const { decision, packet } = decide;
     ports.countAnswer(decision.answer);
     packet.start = decision.answerStart;
     packet.length = decision.answerBytes;
-    const mtuBytes = egress.send(packet, NOTHING_TO_OFFLOAD, vni, peer);
+    const offload = decision.answer === 'port-taken' ? received : NOTHING_TO_OFFLOAD;
+    const mtuBytes = egress.send(packet, offload, vni, peer);
     if (mtuBytes !== 0) counters.drop(TOO_BIG); // Drop an oversized reply frame without ICMP.
     egress.flush();
   }

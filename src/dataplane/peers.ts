@@ -30,6 +30,8 @@ export class Peer implements Destination {
   port = 0;
   /** UDP port to which the fast path may send. 0 until a probe has confirmed the port. */
   fastPathPort = 0;
+  /** True if the peer resends a returned datagram with another source port. */
+  changesUdpPorts = false;
   /**
    * Errno with which the kernel refused UDP GSO to the peer. See {@link Destination.segmentError}.
    */

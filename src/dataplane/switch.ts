@@ -6,6 +6,7 @@ import {
   isEchoRequest,
   Packet,
   type ParseFault,
+  PROTO_UDP,
   parseFrame,
   writeMacWords,
 } from '../core/packet.ts';
@@ -219,7 +220,7 @@ export class Switch {
     nowMs: number,
   ): Decision {
     const { packet, decision, origin } = this;
-    const { view, mesh } = this.#deps;
+    const { view, mesh, peers } = this.#deps;
     decision.begin();
     const fault = parseFrame(view, start, length, packet);
     if (fault !== 'none') return decision.toNowhere(FAULT_DROPS[fault]);
@@ -237,8 +238,13 @@ export class Switch {
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
     this.#enterMesh(network.vni, needsChecksum);
+    const receiver = origin.routed ? network.byMacAt(view, start) : undefined;
+    origin.isStray = origin.routed && receiver?.port === undefined;
+    const isToTask = packet.protocol === PROTO_UDP && receiver !== undefined;
+    origin.changesUdpPorts = isToTask && peers.find(origin.vtep)?.changesUdpPorts === true;
     mesh.fromVtep(packet, view, origin, needsChecksum, nowMs, this.verdict);
-    if (this.verdict.kind === 'port-taken') return this.#sendBack(network);
+    if (this.verdict.kind === 'port-taken') return this.#sendBack();
+    if (this.verdict.kind === 'pass' && receiver?.peer !== undefined) return this.#changePort();
     this.#deliver(network);
     this.#track(undefined, nowMs);
     return decision;
@@ -406,18 +412,19 @@ export class Switch {
   }
 
   /**
-   * Sends a SYN back to the node that sent it, to resolve a 4-tuple conflict. The backend's node
-   * detects the conflict and sends the SYN back to the client's node. That node assigns another
-   * source port and resends the SYN.
+   * Sends a SYN or datagram back to the node that sent it, to resolve a 4-tuple conflict. The
+   * backend's node detects the conflict and returns the packet. The client's node assigns another
+   * source port and returns the packet again.
    */
-  #sendBack(network: Network<Port, Peer>): Decision {
-    const { packet, decision } = this;
-    const { view, mesh } = this.#deps;
-    const endpoint = network.byMacAt(view, packet.start);
-    const isHere = endpoint?.port !== undefined;
-    if (!isHere && !mesh.changePort()) return decision.toNowhere(NOT_LOCAL);
-    if (!isHere) this.hook?.portChanged();
-    return decision.toSender('port-taken', packet.start, packet.length);
+  #sendBack(): Decision {
+    return this.decision.toSender('port-taken', this.packet.start, this.packet.length);
+  }
+
+  /** Resends a routed packet that a peer has returned, with another source port. */
+  #changePort(): Decision {
+    if (!this.#deps.mesh.changePort()) return this.decision.toNowhere(NOT_LOCAL);
+    this.hook?.portChanged();
+    return this.#sendBack();
   }
 
   /**

@@ -310,11 +310,12 @@ export class Tables {
     this.#released(endpoint);
   }
 
-  #setVtep({ address, port, slot }: Command<'setVtep'>): void {
+  #setVtep({ address, port, slot, changesUdpPorts }: Command<'setVtep'>): void {
     const peer = this.#peers.at(address);
     // A return flow records the port, and learns another port only from the next packet.
     if (peer.isKnown && peer.port !== port) this.changes.vtep(peer.words);
     this.#peers.add(address, port, slot);
+    peer.changesUdpPorts = changesUdpPorts === true;
   }
 
   #setPathMtu({ address, mtuBytes }: Command<'setPathMtu'>): void {

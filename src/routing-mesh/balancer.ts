@@ -159,8 +159,8 @@ export class Balancer {
   }
 
   /**
-   * Assigns another source port to a flow in state SYN_SENT. Used when the backend already has a
-   * connection with the current port. The caller must hold the flow table's lock.
+   * Assigns another source port to a UDP flow or an unanswered SYN. Used when the backend already
+   * has a flow with the current port. The caller must hold the flow table's lock.
    *
    * @param replies - Flow key of the reply direction.
    * @returns the slot of the forward entry, or {@link OPEN_NO_PORT}
@@ -170,10 +170,12 @@ export class Balancer {
     const { entries } = flows;
     const flow = this.#flow;
     const before = flows.find(replies);
-    if (before === NO_SLOT) return OPEN_NO_PORT;
+    // Further datagrams may have left before the first one returned.
+    if (before === NO_SLOT) return this.#changedFlow(replies);
     entries.read(before, flow);
-    const isWaiting = flow.action === ACTION_REVERSE && (flow.status & 0xff) === FLOW_SYN_SENT;
-    const port = isWaiting ? this.#freePort(replies) : 0;
+    const state = flow.status & 0xff;
+    const mayChange = state === FLOW_SYN_SENT || state === FLOW_DATAGRAM;
+    const port = flow.action === ACTION_REVERSE && mayChange ? this.#freePort(replies) : 0;
     if (port === 0) return OPEN_NO_PORT;
     const forward = entries.pair(before);
     const tried = entries.tried(before);
@@ -195,15 +197,36 @@ export class Balancer {
    * Returns an unused source port for a client's flow, or 0 if none is found. Leaves the new flow
    * key of the reply direction in `#key`.
    */
-  #freePort({ owner, source, destination, ports }: FlowKey): number {
-    const key = this.#key;
-    const present = (ports & 0xffff) + PORTS - FIRST_PORT;
+  #freePort(replies: FlowKey): number {
     for (let attempt = 1; attempt <= PORT_TRIES; attempt++) {
-      const port = portAfter(present, attempt);
-      key.set(owner, source, destination, packPorts(ports >>> 16, port));
-      if (this.#flows.find(key) === NO_SLOT) return port;
+      if (this.#findOtherPort(replies, attempt) === NO_SLOT) return this.#key.ports & 0xffff;
     }
     return 0;
+  }
+
+  /** Returns the forward entry of a flow that has just given up its client's port, or a code. */
+  #changedFlow(replies: FlowKey): number {
+    const { entries } = this.#flows;
+    const flow = this.#flow;
+    for (let attempt = 1; attempt <= PORT_TRIES; attempt++) {
+      const slot = this.#findOtherPort(replies, attempt);
+      if (slot === NO_SLOT) break;
+      entries.read(slot, flow);
+      const isChanged = flow.rewrite.destinationPort === (replies.ports & 0xffff);
+      if (flow.action === ACTION_REVERSE && isChanged) return entries.pair(slot);
+    }
+    return OPEN_NO_PORT;
+  }
+
+  /**
+   * Looks up `replies` with another port of the client, and leaves that key in `#key`. The ports
+   * differ per node, so that two nodes do not meet again.
+   */
+  #findOtherPort(replies: FlowKey, attempt: number): number {
+    const { owner, source, destination, ports } = replies;
+    const port = portAfter(this.#flows.hash(replies) & 0xffff, attempt);
+    this.#key.set(owner, source, destination, packPorts(ports >>> 16, port));
+    return this.#flows.find(this.#key);
   }
 
   /**
@@ -255,14 +278,15 @@ export class Balancer {
    *
    * A flow that has lost its backend is always replaceable. A NAT flow is also replaceable while
    * closing. A flow that entered through another node is replaceable by any packet except a SYN.
-   * The task's kernel may still hold that connection, at least in TIME-WAIT.
+   * The task's kernel may still hold that connection, at least in TIME-WAIT. A datagram does not
+   * replace a flow that its client has just claimed.
    */
   #mayTakeOver(slot: number, tcpFlags: number): boolean {
     const { entries } = this.#flows;
     const status = entries.status(slot);
     if (((status >>> 8) & MARK_GONE) !== 0) return true;
-    if (entries.action(slot) === ACTION_RETURN) return !opensConnection(tcpFlags);
-    return (status & 0xff) === FLOW_CLOSING;
+    if (entries.action(slot) !== ACTION_RETURN) return (status & 0xff) === FLOW_CLOSING;
+    return !opensConnection(tcpFlags) && !this.#flows.isClaimed(slot);
   }
 }
 

@@ -51,6 +51,8 @@ const SEGMENT_SEQUENCE = 56;
 const SEGMENT_STAMP = 60;
 /** Offset of the bit set of the backends that were tried, in a reverse entry. */
 const TRIED = 56;
+/** Offset of the time at which the client of a UDP flow began or resumed sending through a node. */
+const CLAIMED = 60;
 const FIRST_LINE_BYTES = 64;
 // Offsets of the upper 96 bits of each IP address in a flow table entry. An IPv4 flow uses them
 // only for a stored VTEP address.
@@ -165,6 +167,7 @@ export class FlowEntries {
     view.setInt32(at + PAIR, NO_SLOT, true);
     view.setInt32(at + LAST_SEEN, now, true);
     view.setInt32(at + MADE, now, true);
+    view.setInt32(at + CLAIMED, now, true);
     if (isIpv4) return;
     this.#writeUpper(at + SOURCE_UPPER, key.source);
     this.#writeUpper(at + DESTINATION_UPPER, key.destination);
@@ -299,6 +302,14 @@ export class FlowEntries {
 
   setLastSeen(slot: number, time: number): void {
     this.#view.setInt32(this.#at(slot) + LAST_SEEN, time, true);
+  }
+
+  claimed(slot: number): number {
+    return this.#view.getInt32(this.#at(slot) + CLAIMED, true);
+  }
+
+  setClaimed(slot: number, time: number): void {
+    this.#view.setInt32(this.#at(slot) + CLAIMED, time, true);
   }
 
   /**

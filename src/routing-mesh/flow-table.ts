@@ -1,4 +1,4 @@
-import { type Packet, PROTO_TCP } from '../core/packet.ts';
+import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
 import type { ClientTable } from './client-table.ts';
 import {
   ACTION_FORWARD,
@@ -15,7 +15,7 @@ import { FlowLock } from './flow-lock.ts';
 import { FreePages, type ReleaseMemory } from './free-pages.ts';
 import { isOpenStatus, type OpenFlows } from './open-flows.ts';
 import { FLOW_ICMP, FLOW_SYN_SENT, flowIdleLimit, nextTcpStatus } from './tcp-tracking.ts';
-import { ticksBetween } from './ticks.ts';
+import { ticksBetween, toTicks } from './ticks.ts';
 
 // Memory layout of a flow table:
 // 1. The table header.
@@ -51,6 +51,12 @@ const SET_TAGS = 8;
 const CAPACITY_MAX = 0x80_0000;
 /** Length of the secret key of the flow table's hash function, in bytes. */
 export const FLOW_HASH_KEY_BYTES = 8;
+
+/**
+ * Time for which a UDP flow that begins or resumes keeps its ports from the flows of other nodes.
+ * The time exceeds the interval at which the fast path refreshes its flows.
+ */
+const CLAIM_TICKS = toTicks(2_000);
 
 /** Returns the memory size in bytes of a flow table with `capacity` slots. */
 export function flowTableBytes(capacity: number): number {
@@ -240,7 +246,7 @@ export class FlowTable {
    * @returns true if the flow exists
    */
   read(key: FlowKey, flow: Flow): boolean {
-    const hash = this.#hash(key);
+    const hash = this.hash(key);
     const set = hash & this.#setMask;
     let version: number;
     do {
@@ -283,7 +289,7 @@ export class FlowTable {
    * `find`, `insert` or `remove`.
    */
   find(key: FlowKey): number {
-    const slot = this.#search(key, this.#hash(key));
+    const slot = this.#search(key, this.hash(key));
     if (slot === NO_SLOT || !this.#hasExpired(slot)) return slot;
     this.remove(slot);
     return NO_SLOT;
@@ -298,7 +304,7 @@ export class FlowTable {
    * @returns the slot of the new entry
    */
   insert(key: FlowKey, action: number, keep: number): number {
-    const hash = this.#hash(key);
+    const hash = this.hash(key);
     const set = hash & this.#setMask;
     const slot = this.#vacate(set * FLOW_WAYS, keep);
     this.#lock.open(set);
@@ -344,7 +350,7 @@ export class FlowTable {
    * @returns true if the flow exists
    */
   refresh(key: FlowKey): boolean {
-    const slot = this.#search(key, this.#hash(key));
+    const slot = this.#search(key, this.hash(key));
     if (slot !== NO_SLOT) this.touch(slot);
     return slot !== NO_SLOT;
   }
@@ -357,12 +363,32 @@ export class FlowTable {
    * @param fromClient - True if the side that opened the flow sent the packet.
    */
   observe(key: FlowKey, flow: Flow, packet: Packet, fromClient: boolean): void {
+    if (fromClient && packet.protocol === PROTO_UDP) this.renewClaim(flow.slot);
     this.touch(flow.slot);
     if (packet.protocol !== PROTO_TCP) return;
     if (nextTcpStatus(flow.status, packet.tcpFlags, fromClient) === flow.status) return;
     this.lock();
     this.follow(key, flow.slot, packet, fromClient);
     this.unlock();
+  }
+
+  /** Notes a client's datagram that ends a pause. Call before {@link FlowTable.touch}. */
+  renewClaim(slot: number): void {
+    const { entries, now } = this;
+    if (ticksBetween(entries.lastSeen(slot), now) >= CLAIM_TICKS) entries.setClaimed(slot, now);
+  }
+
+  /**
+   * Checks whether the client of a UDP flow has just begun or resumed sending. A datagram with the
+   * same ports through another node is then a second flow. Otherwise the client has moved.
+   *
+   * @param slot - Reverse entry or return flow.
+   */
+  isClaimed(slot: number): boolean {
+    const { entries } = this;
+    if (entries.protocol(slot) !== PROTO_UDP) return false;
+    const client = entries.action(slot) === ACTION_REVERSE ? entries.pair(slot) : slot;
+    return Math.abs(ticksBetween(entries.claimed(client), this.now)) < CLAIM_TICKS;
   }
 
   /**
@@ -485,7 +511,8 @@ export class FlowTable {
     return removed;
   }
 
-  #hash({ owner, source, destination, ports }: FlowKey): number {
+  /** Returns the hash of a key, which differs from node to node. */
+  hash({ owner, source, destination, ports }: FlowKey): number {
     return keyedTupleHash(this.#hashKey, owner, source, destination, ports);
   }
 
@@ -580,7 +607,7 @@ export class FlowTable {
     const { entries } = this;
     const key = new FlowKey();
     entries.readKey(slot, key);
-    const hash = this.#hash(key);
+    const hash = this.hash(key);
     const state = entries.status(slot) & 0xff;
     const action = entries.action(slot);
     return (

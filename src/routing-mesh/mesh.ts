@@ -235,11 +235,10 @@ export class Mesh {
   }
 
   /**
-   * Assigns another source port to a SYN that the backend's node sent back because of a 4-tuple
-   * conflict. The SYN is the packet of the last {@link Mesh.fromVtep} call, whose verdict was
-   * `port-taken`.
+   * Assigns another source port to a SYN or datagram that the backend's node sent back because of
+   * a 4-tuple conflict. The packet is that of the last {@link Mesh.fromVtep} call.
    *
-   * @returns false if this node did not send the SYN recently, or finds no free port
+   * @returns false if this node did not send the packet recently, or finds no free port
    */
   changePort(): boolean {
     return this.#path.changePort();

@@ -28,6 +28,7 @@ import {
   MARK_HELD,
   MARK_REFUSED,
   MARK_UNANSWERED,
+  mayOpenFlow,
   opensConnection,
 } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
@@ -157,9 +158,8 @@ export class PacketPath {
    * @returns false if the packet passes unchanged
    */
   #avoidNatFlow(): boolean {
-    const { protocol, tcpFlags, isLaterFragment } = this.#packet;
-    const mayOpen = protocol === PROTO_UDP ? !isLaterFragment : opensConnection(tcpFlags);
-    if (!mayOpen) return false;
+    if (!mayOpenFlow(this.#packet)) return false;
+    const { tcpFlags } = this.#packet;
     const flows = this.#flows;
     const replies = this.#repliesKey;
     const other = this.#currentFlow;
@@ -218,7 +218,7 @@ export class PacketPath {
     this.#isDirect = false;
     this.#setKey(origin.scope);
     const isFollowed = this.#follow();
-    if (!isFollowed && origin.routed && !packet.isLaterFragment) {
+    if (!isFollowed && origin.routed && !origin.isStray && !packet.isLaterFragment) {
       const isRecorded = this.#returns.record(packet, this.#key, origin);
       if (!isRecorded) verdict.kind = 'port-taken';
     }
@@ -226,19 +226,22 @@ export class PacketPath {
   }
 
   /**
-   * Assigns another source port to a SYN that a peer sent back because of a 4-tuple conflict. See
+   * Assigns another source port to a packet that a peer sent back because of a 4-tuple conflict. See
    * `Mesh.changePort`.
    */
   changePort(): boolean {
+    if (!mayOpenFlow(this.#packet)) return false;
     this.#repliesKey.setReplyTo(this.#key);
     const flow = this.#flow;
     this.#flows.lock();
     const slot = this.#balancer.changePort(this.#repliesKey);
     if (slot >= 0) this.#flows.entries.read(slot, flow);
     this.#flows.unlock();
+    if (slot < 0) return false;
     // Stop trying other source ports once the client is due to retransmit its SYN. The
     // retransmission goes to another backend.
-    if (slot < 0 || ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS) return false;
+    const isLate = ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS;
+    if (isLate && this.#packet.protocol === PROTO_TCP) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
   }

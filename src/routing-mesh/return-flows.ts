@@ -1,4 +1,4 @@
-import { isEchoRequest, type Packet, PROTO_TCP, TCP_RST } from '../core/packet.ts';
+import { isEchoRequest, type Packet, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/packet.ts';
 import { ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
@@ -31,8 +31,7 @@ export class ReturnFlows {
    * Records that replies to a packet must go back through the peer that routed it (a return flow).
    *
    * @param client - Flow key of the packet.
-   * @returns false for a SYN whose 4-tuple matches a current or recent connection through another
-   *   node
+   * @returns false for a SYN or datagram whose 4-tuple belongs to a flow through another node
    */
   record(packet: Packet, client: FlowKey, origin: VtepOrigin): boolean {
     if (packet.isIcmp && !isEchoRequest(packet)) return true;
@@ -40,6 +39,7 @@ export class ReturnFlows {
     const key = this.#key;
     key.setReplyTo(client);
     if (flows.read(key, this.#flow) && this.#isUpToDate(packet, origin)) {
+      if (packet.protocol === PROTO_UDP) flows.renewClaim(this.#flow.slot);
       flows.touch(this.#flow.slot);
       return true;
     }
@@ -106,6 +106,7 @@ export class ReturnFlows {
     } else {
       flows.touch(slot);
       if (packet.protocol === PROTO_TCP) flows.follow(key, slot, packet, true);
+      else flows.entries.setClaimed(slot, flows.now);
     }
     flows.change(slot);
     flows.entries.setVtep(slot, origin.vtep, origin.vtepPort);
@@ -120,14 +121,15 @@ export class ReturnFlows {
   }
 
   /**
-   * Checks whether a SYN conflicts with the flow in `slot`, which came through a different node.
+   * Checks whether a packet conflicts with the flow in `slot`, which came through a different node.
    * A client may use one source port for connections to several nodes. The task could not
    * distinguish those connections.
    * Closed connections conflict too: the task's kernel keeps them in TIME-WAIT, and the client's
    * sequence numbers differ per node.
    */
   #conflicts(slot: number, packet: Packet, origin: VtepOrigin): boolean {
-    if (!opensConnection(packet.tcpFlags)) return false;
+    const isSecondFlow = origin.changesUdpPorts && this.#flows.isClaimed(slot);
+    if (!isSecondFlow && !opensConnection(packet.tcpFlags)) return false;
     this.#flows.entries.read(slot, this.#flow);
     return !this.#leadsTo(origin);
   }

@@ -1,4 +1,4 @@
-import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../core/packet.ts';
+import { type Packet, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../core/packet.ts';
 import { toTicks } from './ticks.ts';
 
 /** Flow states. The flow table stores these numbers in one byte: never renumber them. */
@@ -89,6 +89,11 @@ const EVENTFUL: number = TCP_SYN | TCP_FIN | TCP_RST;
 /** Checks whether a segment requests a new connection: SYN set, ACK and RST clear. */
 export function opensConnection(tcpFlags: number): boolean {
   return (tcpFlags & (TCP_SYN | TCP_ACK | TCP_RST)) === TCP_SYN;
+}
+
+/** Checks whether a packet is a SYN, or a datagram with its ports. */
+export function mayOpenFlow({ protocol, tcpFlags, isLaterFragment }: Packet): boolean {
+  return protocol === PROTO_UDP ? !isLaterFragment : opensConnection(tcpFlags);
 }
 
 /**

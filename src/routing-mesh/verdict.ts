@@ -15,7 +15,7 @@ export const HOST_SCOPE = 0;
  *   interface
  * - `viaVtep`: send to {@link Verdict.vtep} as a routed packet in the same scope
  * - `echo`: reply to a ping of a VIP (`writeEchoReply`)
- * - `port-taken`: the SYN's 4-tuple conflicts with a connection through another node
+ * - `port-taken`: the 4-tuple of a SYN or datagram conflicts with a flow through another node
  * - `reset`: reply with a TCP reset (`writeTcpReset`)
  * - `drop`: drop for {@link Verdict.dropReason}
  */
@@ -105,4 +105,8 @@ export class VtepOrigin {
    * overlay.
    */
   routed = false;
+  /** True if the frame is routed, but not to a local task. Such a frame starts no return flow. */
+  isStray = false;
+  /** True if the frame is a datagram that the peer would resend with another source port. */
+  changesUdpPorts = false;
 }

@@ -333,6 +333,34 @@ test('replies to both Neighbor Solicitations of one GRO batch', (t) => {
   t.end();
 });
 
+test('returns coalesced datagrams whose source port is taken as they came', (t) => {
+  const host = makeHost(t);
+  const { world, underlay, arena } = host;
+  const routed = { from: '192.0.2.7:7000', to: BOB, protocol: PROTO_UDP, fromMac: GATEWAY_MAC };
+  const { decide } = world;
+  const first = ethernetFrame(routed);
+  arena.bytes.set(first, world.start);
+  decide.fromVtep(decide.networks.get(BLUE)!, world.start, first.length, false, NOW_MS);
+  world.peers.at(LOOPBACK).changesUdpPorts = true;
+  const superframe = ethernetFrame({
+    ...routed,
+    payload: randomBytes(250, 3),
+    partial: true,
+    dontFragment: true,
+  });
+  host.sendFrame(superframe, offloadOf(GSO_UDP_L4, 100));
+  t.equal(host.receive(), '');
+  t.equal(host.counters.traffic()['taken-ports'], 1, 'as one superframe');
+  const returned: string[] = [];
+  underlay.drain(3, (first, stride, end) => {
+    for (let at = first; at < end; at += stride) {
+      returned.push(hex(arena.bytes.subarray(at + 8, Math.min(at + stride, end))));
+    }
+  });
+  t.strictSame(returned, slowSegments(superframe, 100).map(hex));
+  t.end();
+});
+
 test('counts a failed TAP write as a drop', (t) => {
   const host = makeHost(t);
   const datagram = vxlanDatagram(BLUE, ethernetFrame({ from: REMOTE, to: BOB }));

@@ -42,6 +42,8 @@ export interface VtepRecord {
    * arrived. Older agents drop the endpoints at the first part.
    */
   readonly awaitsParts?: true;
+  /** Set if the node resends a returned datagram with another source port. Older agents drop it. */
+  readonly changesUdpPorts?: true;
 }
 
 /**
@@ -118,6 +120,7 @@ const vtepSchema = z.object({
   hostname: z.string().regex(HOSTNAME).optional().catch(undefined),
   fastPathPort: portSchema.optional().catch(undefined),
   awaitsParts: z.literal(true).optional().catch(undefined),
+  changesUdpPorts: z.literal(true).optional().catch(undefined),
 });
 const endpointSchema = z.object({
   networkId: z.string(),
@@ -166,13 +169,14 @@ export function endpointKey(networkId: string, address: string): string {
 export function readVtepRecord(value: Json): VtepRecord | undefined {
   const parsed = vtepSchema.safeParse(value);
   if (!parsed.success) return undefined;
-  const { address, port, hostname, fastPathPort, awaitsParts } = parsed.data;
+  const { address, port, hostname, fastPathPort, awaitsParts, changesUdpPorts } = parsed.data;
   return guard(() => ({
     address: parseIp(address),
     port,
     ...(hostname === undefined ? {} : { hostname }),
     ...(fastPathPort === undefined ? {} : { fastPathPort }),
     ...(awaitsParts && { awaitsParts }),
+    ...(changesUdpPorts && { changesUdpPorts }),
   }));
 }
 
@@ -195,13 +199,14 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
 
 /** Serializes a VTEP for announcement. The inverse of {@link readVtepRecord}. */
 export function writeVtepRecord(record: VtepRecord): Json {
-  const { address, port, hostname, fastPathPort, awaitsParts } = record;
+  const { address, port, hostname, fastPathPort, awaitsParts, changesUdpPorts } = record;
   return {
     address: formatIp(address),
     port,
     ...(hostname === undefined ? {} : { hostname }),
     ...(fastPathPort === undefined ? {} : { fastPathPort }),
     ...(awaitsParts && { awaitsParts }),
+    ...(changesUdpPorts && { changesUdpPorts }),
   };
 }
 

@@ -174,6 +174,7 @@ export class ClusterGossip {
       port: dataPathPort,
       hostname,
       awaitsParts: true,
+      changesUdpPorts: true,
     };
     this.#set(VTEP_KEY, writeVtepRecord(this.#vtep));
   }

@@ -148,8 +148,9 @@ export class DesiredTables {
     // Sort by node id, so that every node picks the same UDP port if two nodes claim one VTEP
     // address.
     placed.sort((a, b) => (a.node < b.node ? -1 : 1));
-    for (const { address, port, slot } of placed) {
-      after.set(address, { kind: 'setVtep', address, port, slot });
+    for (const { address, port, slot, changesUdpPorts } of placed) {
+      const abilities = changesUdpPorts && { changesUdpPorts };
+      after.set(address, { kind: 'setVtep', address, port, slot, ...abilities });
     }
     this.#vteps = after;
     for (const address of before.keys()) {
@@ -157,7 +158,8 @@ export class DesiredTables {
     }
     for (const [address, set] of after) {
       const was = before.get(address);
-      if (was?.port !== set.port || was.slot !== set.slot) changes.set(set);
+      const isSame = was?.port === set.port && was.slot === set.slot;
+      if (!isSame || was.changesUdpPorts !== set.changesUdpPorts) changes.set(set);
     }
   }
 

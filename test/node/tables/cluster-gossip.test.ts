@@ -139,7 +139,10 @@ test('a peer learns when a node announces, changes and withdraws its fast path p
   for (const fastPathPort of [4790, 5000, undefined]) {
     b.peers.announceFastPathPort(fastPathPort);
     await a.until(() => [...a.peers.view.vteps()][0]?.fastPathPort === fastPathPort);
-    t.same([...a.peers.view.vteps()], [{ ...vtep, ...(fastPathPort && { fastPathPort }) }]);
+    t.same(
+      [...a.peers.view.vteps()],
+      [{ ...vtep, changesUdpPorts: true, ...(fastPathPort && { fastPathPort }) }],
+    );
   }
 });
 
