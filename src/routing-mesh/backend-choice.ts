@@ -71,6 +71,11 @@ export function withTried(tried: number, index: number): number {
   return (tried & bit) === 0 ? tried | bit : bit;
 }
 
+/** Checks whether a backend at `ramp` percent of its slow start takes a flow. A higher ramp takes it too. */
+export function admits(hash: number, ramp: number = FULL_RAMP): boolean {
+  return ramp === FULL_RAMP || (rehash(hash, RAMP_SEED) >>> 8) % FULL_RAMP < ramp;
+}
+
 /**
  * Choice among the backends of one service. Allocates nothing once the Maglev tables are built.
  *
@@ -138,11 +143,16 @@ export class BackendChoice {
     return this.#search(hash, tried, tcpPort, loads);
   }
 
-  /** Checks whether a client with this hash may stay with the backend that it has used. */
-  mayKeep(hash: number, index: number): boolean {
-    const backend = this.#backends[index];
+  /** Checks whether a flow's hash is within the canary's share. */
+  isCanary(hash: number): boolean {
+    return this.#canaryLimit > 0 && rehash(hash, CANARY_SEED) >>> 8 < this.#canaryLimit;
+  }
+
+  /** Checks whether a backend is eligible, is not ejected, and listens on a TCP port. */
+  serves(index: number, tcpPort: number): boolean {
+    const backend = index === NO_BACKEND ? undefined : this.#backends[index];
     if (backend === undefined || !isEligible(backend) || backend.ejected) return false;
-    return backend.canary === this.#backends[this.byHash(hash, 0, 0)]?.canary;
+    return this.listens(index, tcpPort);
   }
 
   /** Checks whether a backend listens on a TCP port. Every backend passes for the port 0. */
@@ -167,8 +177,7 @@ export class BackendChoice {
    * backends, then tried backends, and last backends that do not listen.
    */
   #search(hash: number, tried: number, tcpPort: number, loads: OpenFlows | undefined): number {
-    const isCanary = this.#canaryLimit > 0 && rehash(hash, CANARY_SEED) >>> 8 < this.#canaryLimit;
-    const tiers = isCanary ? this.#canaryTiers : this.#tiers;
+    const tiers = this.isCanary(hash) ? this.#canaryTiers : this.#tiers;
     // Each of the three bits of `relaxed` drops one condition.
     for (let relaxed = 0; relaxed < 8; relaxed++) {
       this.#skipsEjected = (relaxed & 1) === 0;
@@ -243,8 +252,7 @@ export class BackendChoice {
     for (let lookup = 0; lookup < LOOKUPS_MAX; lookup++) {
       const drawn = lookup === 0 ? hash : rehash(hash, lookup);
       position = table.lookUp(drawn);
-      const ramp = this.#ramps[members[position] ?? 0] ?? 0;
-      if (ramp === FULL_RAMP || (rehash(drawn, RAMP_SEED) >>> 8) % FULL_RAMP < ramp) break;
+      if (admits(drawn, this.#ramps[members[position] ?? 0] ?? 0)) break;
     }
     return position;
   }

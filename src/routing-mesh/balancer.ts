@@ -115,9 +115,8 @@ export class Balancer {
     const isTcp = protocolOf(client.owner) === PROTO_TCP;
     const tcpPort = isTcp ? client.ports & 0xffff : 0;
     if (policy === 'client') {
-      const own = clients?.backendOf(service, client.source, now) ?? NO_BACKEND;
-      // A failed attempt or a closed port diverts only this flow, so the nodes keep agreeing.
-      const isUsable = own !== NO_BACKEND && tried === 0 && choice.listens(own, tcpPort);
+      const own = clients?.backendOf(service, client.source, tcpPort, now) ?? NO_BACKEND;
+      const isUsable = own !== NO_BACKEND && tried === 0;
       return isUsable ? own : choice.byHash(clientHash(client.source), tried, tcpPort);
     }
     // The loads say nothing about the backend of a connection that is already open.

@@ -1,6 +1,6 @@
 import type { AddressWords } from '../core/address-words.ts';
 import { ADDRESS_ENTRY_BYTES, AddressTable } from './address-table.ts';
-import { NO_BACKEND } from './backend-choice.ts';
+import { admits, NO_BACKEND } from './backend-choice.ts';
 import { pickHash } from './flow-hash.ts';
 import type { Service } from './service-table.ts';
 
@@ -20,8 +20,9 @@ export function clientTableBytes(capacity: number): number {
 export const CLIENT_TABLE_BYTES: number = clientTableBytes(65_536);
 
 /**
- * Policy `client`. A hash of the client's address picks the backend, so all nodes agree. The table
- * remembers the choice, because the hash alone would move clients to each new backend.
+ * Policy `client`. A hash of the client's address picks a slot, so all nodes agree. The table
+ * remembers the slot's task, because the hash alone would move clients to each new slot. Only a task
+ * that has lost its slot is forgotten. Any other obstacle diverts a flow, and changes no entry.
  *
  * Packet threads share the table under the flow table's lock, and the table outlives the agent.
  */
@@ -45,20 +46,35 @@ export class ClientTable {
   }
 
   /**
-   * Returns the index of the backend that a client belongs to, or {@link NO_BACKEND}. Restarts the
-   * client's timeout. Allocates nothing.
+   * Returns the index of the backend that a client belongs to, or {@link NO_BACKEND} if that backend
+   * cannot take a flow now. Restarts the client's timeout. Allocates nothing.
    *
+   * @param tcpPort - TCP destination port, or 0 for other protocols.
    * @param now - Current time in ticks.
    */
-  backendOf(service: Service, client: AddressWords, now: number): number {
-    const { choice, targets, tag } = service;
+  backendOf(service: Service, client: AddressWords, tcpPort: number, now: number): number {
+    const { choice, backends } = service;
+    const hash = clientHash(client);
+    // A canary's client also keeps its old task, for the time after a rollback.
+    const old = this.#visit(service, false, client, now);
+    if (choice.isCanary(hash)) {
+      const own = this.#visit(service, true, client, now);
+      const canary = choice.serves(own, tcpPort) ? own : choice.byHash(hash, 0, tcpPort);
+      if (choice.serves(canary, tcpPort) && backends[canary]?.canary) return canary;
+    }
+    return choice.serves(old, tcpPort) ? old : NO_BACKEND;
+  }
+
+  /** Finds and remembers a client's task among the canaries or the other tasks. Returns its backend. */
+  #visit(service: Service, isCanary: boolean, client: AddressWords, now: number): number {
+    const slots = isCanary ? service.canarySlots : service.slots;
+    const tag = isCanary ? ~service.tag : service.tag;
     const hash = clientHash(client);
     const since = (now - service.clientTimeoutTicks) | 0;
-    const known = service.indexOfMark(this.#table.getRecent(tag, client, since));
-    const index =
-      known !== NO_BACKEND && choice.mayKeep(hash, known) ? known : choice.byHash(hash, 0, 0);
-    if (index !== NO_BACKEND) this.#table.set(tag, client, targets[index]?.mark ?? 0, now);
-    return index;
+    const task = slots?.taskOf(this.#table.getRecent(tag, client, since), hash);
+    if (task === undefined) return NO_BACKEND;
+    this.#table.set(tag, client, task.mark, now);
+    return admits(hash, task.ramp) ? task.backend : NO_BACKEND;
   }
 }
 

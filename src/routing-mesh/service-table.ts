@@ -2,6 +2,7 @@ import { AddressMap } from '../core/address-map.ts';
 import { AddressWords } from '../core/address-words.ts';
 import { formatIp, type Ip, isIpv6 } from '../core/ip.ts';
 import { BackendChoice, type BackendTraits, NO_BACKEND } from './backend-choice.ts';
+import { ClientSlots, type MeshSlot } from './client-slots.ts';
 import { hashString } from './flow-hash.ts';
 import { MAGLEV_NONE } from './maglev.ts';
 import { toTicks } from './ticks.ts';
@@ -42,6 +43,8 @@ export interface MeshService {
   readonly gateway: Ip;
   readonly backends: readonly MeshBackend[];
   readonly balancing?: MeshBalancing;
+  /** Slots of the policy `client`. A slot that has a canary appears once more, for the canary. */
+  readonly slots?: readonly MeshSlot[];
 }
 
 /** Backend picked for a flow. */
@@ -49,8 +52,6 @@ export interface BackendTarget {
   readonly id: string;
   readonly scope: number;
   readonly address: AddressWords;
-  /** Non-zero hash of `id`, under which the client table remembers the backend. */
-  readonly mark: number;
 }
 
 /** Backend with its flow counter, for status output and metrics. */
@@ -92,9 +93,10 @@ export class Service {
   /** VNI and address of each backend, in the order of `backends`. */
   readonly targets: readonly BackendTarget[];
   readonly choice: BackendChoice;
+  /** Slots of the tasks that are no canaries, and of the canaries. Only the policy `client` has them. */
+  readonly slots: ClientSlots | undefined;
+  readonly canarySlots: ClientSlots | undefined;
   readonly #newFlows: Float64Array;
-  /** Indexes of the backends by {@link BackendTarget.mark}. Only the policy `client` needs them. */
-  readonly #byMark: ReadonlyMap<number, number> | undefined;
 
   /**
    * @param previous - Earlier version of this service. The flow counters of its backends carry
@@ -121,14 +123,18 @@ export class Service {
       id,
       scope,
       address: AddressWords.of(address),
-      mark: hashString(id, 0) | 1,
     }));
     const others = [previous, sibling].flatMap((other) => other?.choice ?? []);
     this.choice = new BackendChoice(this.backends, this.targets, canaryShare, others);
     const counts = new Map(previous?.status().map(({ id, newFlows }) => [id, newFlows]));
     this.#newFlows = Float64Array.from(this.backends, ({ id }) => counts.get(id) ?? 0);
-    this.#byMark =
-      policy === 'client' ? new Map(this.targets.map(({ mark }, at) => [mark, at])) : undefined;
+    const indexes = new Map(spec.slots && this.backends.map(({ id }, at) => [id, at]));
+    const { old, canary } = Object.groupBy(spec.slots ?? [], (slot) =>
+      slot.canary ? 'canary' : 'old',
+    );
+    this.slots = old && new ClientSlots(old, indexes, [previous?.slots, sibling?.slots]);
+    this.canarySlots =
+      canary && new ClientSlots(canary, indexes, [previous?.canarySlots, sibling?.canarySlots]);
   }
 
   /** Counts a new flow of the backend at `index`, and returns that backend. Allocates nothing. */
@@ -141,11 +147,6 @@ export class Service {
   /** Counts the backends that the attempts of a SYN visit. Returns 0 if no backend listens. */
   choices(tcpPort: number): number {
     return this.choice.count(tcpPort);
-  }
-
-  /** Returns the index of the backend with a {@link BackendTarget.mark}, or {@link NO_BACKEND}. */
-  indexOfMark(mark: number): number {
-    return this.#byMark?.get(mark) ?? NO_BACKEND;
   }
 
   /** Checks whether both services have the same backend addresses, including draining backends. */
@@ -181,7 +182,7 @@ export class Service {
 
 /**
  * Load-balanced services by VNI (or HOST_SCOPE) and VIP. The table is BOUNDED by the number of VIPs
- * that the manager sends to this node. Each VIP has up to four Maglev tables of 32 KiB.
+ * that the manager sends to this node. Each VIP has up to eight Maglev tables of 32 KiB.
  */
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();

@@ -31,7 +31,8 @@ const POLICIES = [{}, { policy: 'least-connections' }, { policy: 'client' }] as 
 const LEAST = POLICIES[1];
 const CLIENT = POLICIES[2];
 
-type Traits = Partial<MeshBackend>;
+/** Traits of a backend. `slotId` makes the backend the replacement of that task. */
+type Traits = Partial<MeshBackend> & { readonly slotId?: string };
 
 /** Returns host number `host` of a subnet. */
 function addressOf(family: 4 | 6, subnet: number, host: number): Ip {
@@ -48,7 +49,12 @@ function specOf(traits: readonly Traits[], balancing: MeshBalancing, family: 4 |
     }),
   );
   const [vip, gateway] = [addressOf(family, 1, 2), addressOf(family, 1, 1)];
-  return { serviceId: 'web', scope: NET, vip, gateway, backends, balancing };
+  const slots = backends.flatMap(({ ejected: _, closedPorts: __, ...backend }, at) =>
+    backend.state === 'active'
+      ? { ...backend, id: traits[at]?.slotId ?? backend.id, taskId: backend.id }
+      : [],
+  );
+  return { serviceId: 'web', scope: NET, vip, gateway, backends, balancing, slots };
 }
 
 const plain = (count: number): Traits[] => Array.from({ length: count }, () => ({}));
@@ -275,7 +281,8 @@ for (const family of [4, 6] as const) {
       const moved = other.visits(300);
       t.ok(first.every((was, at) => (was === 0 ? moved[at] !== 0 : moved[at] === was)));
       other.update(plain(6), balancing);
-      t.same(other.visits(300), moved, 'and then keeps the next backend');
+      if ('ejected' in end) t.same(other.visits(300), first, 'and returns after an ejection');
+      else t.same(other.visits(300), moved, 'and then keeps the next backend');
     }
     node.flows.now += toTicks(61_000);
     t.same(node.visits(300), new Node(plain(6), balancing, { family }).visits(300), 'timeout');
@@ -290,6 +297,42 @@ test('a canary takes its share of known clients, and gives them back', (t) => {
   hasShares(t, node.visits(2_000), [2, 2, 1], 'during the update');
   node.update([{}, {}, { canary }], { ...CLIENT, canaryShare: 0 });
   t.same(node.visits(2_000), first);
+  t.end();
+});
+
+test('the clients of a canary stay with it when a second canary starts', (t) => {
+  const balancing = { ...CLIENT, canaryShare: 0.5 };
+  const node = new Node([{}, { canary }], balancing);
+  const first = node.visits(200);
+  node.update([{}, { canary }, { canary }], balancing);
+  t.same(node.visits(200), first);
+  t.end();
+});
+
+test('a replacement in slow start takes the clients of its slot back step by step', (t) => {
+  const node = new Node(plain(2), CLIENT);
+  const first = node.visits(2_000);
+  const counts = [10, 50, 100].map((ramp) => {
+    node.update([{ id: 'task-099', slotId: 'task-100', ...(ramp < 100 && { ramp }) }, {}], CLIENT);
+    return tally(node.visits(2_000), 2)[0]!;
+  });
+  t.ok(counts[0]! < 250 && counts[0]! < counts[1]! && counts[1]! < 800, `${counts}`);
+  t.same(node.visits(2_000), first);
+  t.end();
+});
+
+test('a client table of release da68d879 keeps its clients on their tasks', (t) => {
+  // That release wrote this table for the clients 0 to 7, with two backends.
+  const recorded = [
+    'AWNmdwMBBAEFCQIGAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAADuW',
+    '6c2xO9spAAAAAAAAAAD//wAAAAACCgA+O60AAAAAO5bpzbE72ykAAAAAAAAAAP//AAABAAIKAD47rQAAAAA7lunN',
+    'sTvbKQAAAAAAAAAA//8AAAIAAgoAPjutAAAAAMGHjKGxO9spAAAAAAAAAAD//wAAAwACCgA+O60AAAAAwYeMobE7',
+    '2ykAAAAAAAAAAP//AAAEAAIKAD47rQAAAADBh4yhsTvbKQAAAAAAAAAA//8AAAUAAgoAPjutAAAAAMGHjKGxO9sp',
+    'AAAAAAAAAAD//wAABgACCgA+O60AAAAAwYeMobE72ykAAAAAAAAAAP//AAAHAAIKAD47rQAAAAA=',
+  ];
+  const clients = new Uint8Array(Buffer.from(recorded.join(''), 'base64'));
+  const node = new Node([{}, {}, { weight: 65_535 }], CLIENT, { clients });
+  t.same(node.visits(8), [0, 0, 0, 1, 1, 1, 1, 1]);
   t.end();
 });
 

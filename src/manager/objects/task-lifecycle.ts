@@ -1,10 +1,12 @@
 import type { Random } from '../../core/capabilities.ts';
+import { readPolicies } from '../../core/service-policies.ts';
 import { newId } from '../state/ids.ts';
 import type { DesiredState, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isNodeBound, wasDispatched, withStatus } from '../state/task-states.ts';
 import { releaseTaskAddresses } from './addresses.ts';
 import { hostPortsOf } from './service-access.ts';
+import { inheritedSlotId } from './slot-ids.ts';
 
 /** Service slot of a new task, and the task's relation to the task that it replaces. */
 export interface TaskPlace {
@@ -81,8 +83,11 @@ export function createTask(
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
     ...(round === undefined ? {} : { round }),
   };
-  draft.save('tasks', task);
-  return task;
+  const isSticky = readPolicies(service.spec.Labels).balance === 'client';
+  const slotId = isSticky ? inheritedSlotId(draft, task) : undefined;
+  const record = slotId === undefined ? task : { ...task, slotId };
+  draft.save('tasks', record);
+  return record;
 }
 
 function goalOf(service: ServiceRecord): DesiredState {

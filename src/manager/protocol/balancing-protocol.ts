@@ -7,6 +7,11 @@ export interface BalancingAssignment {
   readonly policy?: 'least-connections' | 'client';
   /** Time for which a client keeps its backend after its last new flow, under the policy `client`. */
   readonly clientTimeoutMs?: number;
+  /**
+   * Slots to which the policy `client` hashes clients. Without the list, as for discovered containers
+   * or from an older leader, each active backend is a slot.
+   */
+  readonly slots?: readonly SlotAssignment[];
   /** Backends that a node prefers: its own, or those on nodes with the same value of a label. */
   readonly prefer?: { readonly sameNode: true } | { readonly label: string };
   /** Weights of the backends. The first weight that selects a backend applies. */
@@ -18,6 +23,16 @@ export interface BalancingAssignment {
   /** False if failing backends are never ejected. */
   readonly outlierDetection?: false;
   readonly canary?: CanaryAssignment;
+}
+
+/** Replica of a service, or node of a global service, whose tasks replace each other. */
+export interface SlotAssignment {
+  /** ID of the slot's first task. */
+  readonly id: string;
+  /** Node of the slot's current or last task. */
+  readonly nodeId?: string;
+  /** Tasks that should run, from the oldest, and then the stopping tasks. */
+  readonly taskIds: readonly string[];
 }
 
 /** Weight of the backends that are certain tasks, or that run on certain nodes. */

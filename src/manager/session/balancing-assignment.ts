@@ -5,6 +5,7 @@ import {
   type WeightRule,
 } from '../../core/service-policies.ts';
 import { canaryAssignmentOf } from '../objects/canary-updates.ts';
+import { slotAssignmentsOf } from '../objects/slot-ids.ts';
 import type { BalancingAssignment, WeightAssignment } from '../protocol/balancing-protocol.ts';
 import type { NodeAssignment, ServiceAssignment } from '../protocol/session-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
@@ -24,7 +25,7 @@ interface Shared {
 export class BalancingAssignments {
   readonly #view: ClusterState;
   readonly #policies = new WeakMap<ServiceRecord, ServicePolicies>();
-  /** Last input and result. `tasksAt` is the revision of the tasks, if a weight selects a slot. */
+  /** Last input and result. `tasksAt` is the revision of the tasks, if any setting names slots. */
   #last: { plain: Shared; result: Shared; tasksAt: number | undefined } | undefined;
 
   constructor(view: ClusterState) {
@@ -59,9 +60,11 @@ export class BalancingAssignments {
     const { balance = 'maglev', clientTimeoutMs, prefer, weights, slowStartMs = 0 } = policies;
     const holdMs = holdMsOf(policies);
     const canary = canaryAssignmentOf(service);
+    const slots = balance === 'client' ? slotAssignmentsOf(this.#view, service) : [];
     return {
       ...(balance !== 'maglev' && { policy: balance }),
       ...(balance === 'client' && clientTimeoutMs !== undefined && { clientTimeoutMs }),
+      ...(slots.length > 0 && { slots }),
       ...(prefer?.kind === 'same-node' && { prefer: { sameNode: true } }),
       ...(prefer?.kind === 'label' && { prefer: { label: prefer.name } }),
       ...(weights && { weights: weights.map((rule) => this.#weightOf(service, rule)) }),
@@ -99,7 +102,9 @@ function usedTraits(settings: readonly BalancingAssignment[]): UsedTraits {
   return {
     hostnames: new Set(selectors.flatMap((one) => ('hostname' in one ? one.hostname : []))),
     labels: new Set(selectors.flatMap((one) => ('label' in one ? one.label : []))),
-    hasSlots: selectors.some((one) => 'taskIds' in one),
+    hasSlots:
+      selectors.some((one) => 'taskIds' in one) ||
+      settings.some(({ policy }) => policy === 'client'),
   };
 }
 

@@ -504,6 +504,8 @@ export interface TaskRecord extends ObjectRecord {
    * global services and global jobs.
    */
   readonly slot: number;
+  /** ID of the slot's first task. Only a later task of a service with the policy `client` has it. */
+  readonly slotId?: string;
   /** True for tasks of replicated jobs, where 0 is a regular slot number. */
   readonly isNumbered?: true;
   readonly nodeId?: string;

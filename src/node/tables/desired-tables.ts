@@ -339,7 +339,8 @@ export function meshService(
     };
     return [backend];
   });
-  return { scope, vip, gateway, backends, ...policies.settingsOf(serviceId) };
+  const slots = policies.slotsOf(candidates.map(({ announced }) => announced));
+  return { scope, vip, gateway, backends, ...slots, ...policies.settingsOf(serviceId) };
 }
 
 /** Checks whether two load-balancer entries for the same VIP are equal. */
@@ -348,6 +349,7 @@ function isSameService(a: MeshService, b: MeshService): boolean {
     a.gateway === b.gateway &&
     a.serviceId === b.serviceId &&
     JSON.stringify(a.balancing) === JSON.stringify(b.balancing) &&
+    JSON.stringify(a.slots) === JSON.stringify(b.slots) &&
     a.backends.length === b.backends.length &&
     a.backends.every((backend, index) => isSameBackend(backend, b.backends[index]))
   );
