@@ -1,17 +1,14 @@
 // System calls that a signal interrupts, although the handler has SA_RESTART.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import { loadProgram } from '../../src/io/linux/bpf.ts';
-import { close } from '../../src/io/linux/ffi.ts';
+import { BpfAttributes } from '../../src/io/linux/bpf.ts';
+import { EAGAIN, EINVAL } from '../../src/io/linux/ffi.ts';
 import { LinkEvents } from '../../src/io/linux/link-events.ts';
 import { canMakeLab } from '../support/lab.ts';
 
 const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };
-/** Program that keeps the verifier busy: 50,000 times `r0 = 0`, then `exit`. */
-const LONG_PROGRAM = Buffer.from(`${'b700000000000000'.repeat(50_000)}9500000000000000`, 'hex');
 
 /** Sends this process the signals in turn, and resolves after the last. */
 async function receive(signals: readonly string[]): Promise<void> {
@@ -19,20 +16,20 @@ async function receive(signals: readonly string[]): Promise<void> {
   await once(spawn('sh', ['-c', script], { stdio: 'ignore' }), 'exit');
 }
 
-test('a BPF program loads while signals arrive', NEEDS_ROOT, async (t) => {
-  let signals = 0;
-  const count = () => signals++;
-  process.on('SIGWINCH', count);
-  t.teardown(() => void process.off('SIGWINCH', count));
-  let isDone = false;
-  void receive(Array(20).fill('WINCH')).then(() => {
-    isDone = true;
-  });
-  while (!isDone) {
-    close(loadProgram({ name: 'weft_long', code: LONG_PROGRAM, license: 'GPL', maps: [] }));
-    await endOfTurn();
-  }
-  t.ok(signals > 0);
+test('bpf(2) is repeated after EAGAIN, but not after another error and not forever', (t) => {
+  /** Returns the result of a call that first fails with each of `errors`. */
+  const resultAfter = (...errors: number[]): number => {
+    let error = 0;
+    const bpf = () => {
+      error = errors.shift() ?? 0;
+      return error === 0 ? 7 : -1;
+    };
+    return new BpfAttributes({ bpf, errno: () => error }).call(5);
+  };
+  t.equal(resultAfter(...Array(10).fill(EAGAIN)), 7);
+  t.equal(resultAfter(EAGAIN, EINVAL), -1);
+  t.equal(resultAfter(...Array(1_000).fill(EAGAIN)), -1);
+  t.end();
 });
 
 test('a wait for an interface outlasts a pause of the process', NEEDS_ROOT, async (t) => {

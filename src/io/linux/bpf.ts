@@ -45,10 +45,21 @@ export interface ProgramDefinition {
   readonly maps: readonly (readonly [offset: number, fd: number])[];
 }
 
+/** System call and its error number. Tests replace both. */
+interface BpfCalls {
+  readonly bpf: typeof bpf;
+  readonly errno: typeof errno;
+}
+
 /** Argument of bpf(2), a `union bpf_attr`. */
 export class BpfAttributes {
   /** Bytes of the union. They reference the targets of their pointers, which so outlive a call. */
   readonly #bytes = Object.assign(Buffer.alloc(ATTRIBUTES_BYTES), { targets: [] as Uint8Array[] });
+  readonly #calls: BpfCalls;
+
+  constructor(calls: BpfCalls = { bpf, errno }) {
+    this.#calls = calls;
+  }
 
   /** Sets consecutive 32-bit fields. */
   numbers(offset: number, ...values: readonly number[]): this {
@@ -78,8 +89,8 @@ export class BpfAttributes {
   /** Calls bpf(2), and repeats an interrupted call. Returns a negative number on failure. */
   call(command: number): number {
     for (let attempt = 1; ; attempt++) {
-      const result = bpf(command, this.#bytes);
-      if (result >= 0 || errno() !== EAGAIN || attempt === ATTEMPTS_MAX) return result;
+      const result = this.#calls.bpf(command, this.#bytes);
+      if (result >= 0 || this.#calls.errno() !== EAGAIN || attempt === ATTEMPTS_MAX) return result;
     }
   }
 }
