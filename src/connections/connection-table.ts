@@ -39,9 +39,14 @@ export const CONNECTION_CAPACITY = 131_072;
 /** Result of a failed lookup. The slot with this number is never used, and serves as scratch. */
 export const NO_CONNECTION = 0;
 
-/** Returns the size of everything but the entries. These bytes must be allocated up front. */
+/** Returns the size of everything but the entries. */
 export function connectionHeaderBytes(capacity: number): number {
   return Math.ceil(((BITMAP + capacity / 32 + capacity / 2) * 4) / PAGE_BYTES) * PAGE_BYTES;
+}
+
+/** Returns the size of the header and the scratch slot, which must be allocated up front. */
+export function connectionFixedBytes(capacity: number): number {
+  return connectionHeaderBytes(capacity) + PAGE_BYTES;
 }
 
 /** Returns the memory size of a connection table with `capacity` slots. */
@@ -77,7 +82,8 @@ export class ConnectionTable {
    *   memory has {@link connectionTableBytes}. A reader joins with the sharing `further`.
    * @throws {Error} if this thread joins a table that the first thread has not initialized
    */
-  constructor({ memory, capacity, hashKey, sharing = 'alone', release }: FlowTableOptions) {
+  constructor(options: FlowTableOptions) {
+    const { memory, capacity, hashKey, sharing = 'alone', release } = options;
     const { buffer, byteOffset } = memory;
     const headerBytes = connectionHeaderBytes(capacity);
     const words = new Int32Array(buffer, byteOffset, headerBytes / 4);
@@ -102,7 +108,7 @@ export class ConnectionTable {
       isShared,
     });
     if (sharing !== 'further') this.#takeOver();
-    this.#freePages = release && new FreePages(this, headerBytes, CONNECTION_BYTES, release);
+    this.#freePages = release && new FreePages(this, headerBytes, CONNECTION_BYTES, options);
   }
 
   /** Acquires the writer lock. Every change except of counts and timestamps needs the lock. */
@@ -152,6 +158,7 @@ export class ConnectionTable {
    */
   insert(key: FlowKey, status: number, time: Moment): number {
     const slot = this.#firstFree();
+    this.#freePages?.prepare(slot);
     if (slot !== NO_CONNECTION) this.#lock.open(slot % STRIPES);
     this.entries.start(slot, key, time);
     this.entries.set(slot, STATUS, status);
@@ -192,6 +199,7 @@ export class ConnectionTable {
 
   /** Checks whether a range of slots is free. Both numbers are multiples of 32. */
   areFree(first: number, count: number): boolean {
+    if (first === NO_CONNECTION) return false; // The scratch slot needs its page at all times.
     for (let slot = first; slot < first + count; slot += 32) {
       if (this.#words[BITMAP + (slot >> 5)] !== 0) return false;
     }

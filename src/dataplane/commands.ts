@@ -1,6 +1,7 @@
 import type { Ipv4, Mac } from '../core/address.ts';
 import type { Ip, Ipv6 } from '../core/ip.ts';
 import type { FlowEnds } from '../io/linux/conntrack.ts';
+import type { TableFilePlace } from '../io/linux/table-file.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
 import type { MembershipEvent, MulticastCommand } from '../multicast/multicast-commands.ts';
 import type { Keypair } from '../noise/keypairs.ts';
@@ -12,6 +13,7 @@ import type { CaptureFilter } from './capture-hooks.ts';
 import type { RecorderPlace } from './capture-memory.ts';
 import type { HoldEvent } from './held-syns.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
+import type { TableName } from './table-files.ts';
 
 /**
  * Command from the control thread to every packet thread. Commands are plain values, because they
@@ -349,12 +351,8 @@ export interface DataPlaneWorkerData {
   readonly counters: SharedArrayBuffer;
   readonly peerCounters: SharedArrayBuffer;
   readonly hashKey: Uint8Array;
-  readonly flowCapacity: number;
-  /**
-   * Path of the memory-mapped flow table that all threads share. The file lets flows survive an
-   * agent restart.
-   */
-  readonly flowFile: string;
+  /** Mapped tables that all threads share, and that survive an agent restart. */
+  readonly tables: Readonly<Record<TableName, TableFilePlace>>;
   /** Shared memory of the ring of flow events. */
   readonly flowEvents: SharedArrayBuffer;
   /** Shared memory for the table that tracks fragmented datagrams. */

@@ -4,9 +4,12 @@ import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/ip.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
+import type { SpareStore } from '../io/linux/fd-store.ts';
 import { addressOf, close } from '../io/linux/ffi.ts';
 import { mapDescriptor, releaseMapping } from '../io/linux/mapped-file.ts';
+import type { TableFile } from '../io/linux/table-file.ts';
 import type { MembershipEvent } from '../multicast/multicast-commands.ts';
+import { FlowTableReader } from '../routing-mesh/flow-table-reader.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../routing-mesh/open-flows.ts';
 import { type CaptureFilter, ringBytesFor } from './capture-hooks.ts';
@@ -20,18 +23,13 @@ import type {
   PathEvent,
   SecureEvent,
 } from './commands.ts';
-import { ConnectionReader } from './connection-file.ts';
+import { ConnectionReader } from './connection-reader.ts';
 import { Counters, makeCounterMemory } from './counters.ts';
 import { reportOffloads } from './offload-report.ts';
 import { PacketThread } from './packet-thread.ts';
 import { makePeerCounterMemory, PeerCounters } from './peer-counters.ts';
 import { SynHolder } from './syn-holder.ts';
-
-/**
- * Maximum number of flow table entries on a node, 128 bytes each. A full hash bucket evicts the
- * flow closest to expiry.
- */
-export const FLOW_CAPACITY = 262_144;
+import { FLOW_CAPACITY, openTableFiles, type TableName } from './table-files.ts';
 
 export interface DataPlaneOptions {
   /**
@@ -57,6 +55,8 @@ export interface DataPlaneOptions {
    * reboot.
    */
   readonly flowFile: string;
+  /** Store that keeps the tables for the next agent if their file system is full. */
+  readonly fdStore?: SpareStore;
   /** Descriptor of the BPF map with the fast path's entries. Absent without a fast path. */
   readonly fastPathEntriesFd?: number | undefined;
   /** Rings of the recorder, which must outlive the data plane. Absent if the recorder is off. */
@@ -112,6 +112,8 @@ export class DataPlane {
     );
   });
   readonly #entryMemory: Uint8Array | undefined;
+  readonly #files: Readonly<Record<TableName, TableFile>>;
+  #flowTable: FlowTableReader | undefined;
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
@@ -134,14 +136,16 @@ export class DataPlane {
     options: DataPlaneOptions,
     shared: SharedData,
     threads: readonly PacketThread[],
+    files: Readonly<Record<TableName, TableFile>>,
   ) {
     invariant(threads.length === options.sockets.length, 'each packet thread has a socket');
     this.#options = options;
     this.#threads = threads;
+    this.#files = files;
     this.#isServing = options.held !== true;
     this.counters = new Counters(shared.counters);
     this.peerCounters = new PeerCounters(shared.peerCounters);
-    this.flows = new ConnectionReader(shared.flowEvents, options.flowFile, async () =>
+    this.flows = new ConnectionReader(shared.flowEvents, files.connections.memory, async () =>
       threads[0]?.request({ kind: 'status' }),
     );
     const { fastPathEntriesFd: fd } = options;
@@ -164,6 +168,8 @@ export class DataPlane {
   ): Promise<DataPlane> {
     const { vtepAddress, linkMtuBytes, sockets, flowFile, held = false } = options;
     const { udpSegmentation = true } = options;
+    const files = openTableFiles(flowFile, options.fdStore);
+    const { flows, connections, clients } = files;
     const shared: SharedData = {
       vtepAddress,
       held,
@@ -172,14 +178,13 @@ export class DataPlane {
       counters: makeCounterMemory(sockets.length),
       peerCounters: makePeerCounterMemory(sockets.length),
       hashKey: random.bytes(8),
-      flowCapacity: FLOW_CAPACITY,
-      flowFile,
+      tables: { flows: flows.place, connections: connections.place, clients: clients.place },
       recorder: options.recorder,
       flowEvents: makeFlowEventMemory(),
       fragments: new SharedArrayBuffer(FRAGMENT_TABLE_BYTES),
       openFlows: new SharedArrayBuffer(OPEN_FLOWS_BYTES),
     };
-    const dataPlane = new DataPlane(options, shared, threads);
+    const dataPlane = new DataPlane(options, shared, threads, files);
     try {
       await dataPlane.#begin(shared);
       return dataPlane;
@@ -187,6 +192,12 @@ export class DataPlane {
       await dataPlane.close();
       throw error;
     }
+  }
+
+  /** Reader of the live flow table. The table is empty after {@link close}. */
+  get flowTable(): FlowTableReader {
+    invariant(this.#flowTable !== undefined, 'the data plane has started');
+    return this.#flowTable;
   }
 
   /** Number of packet threads. */
@@ -277,6 +288,7 @@ export class DataPlane {
     await this.#applied;
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();
+    for (const file of Object.values(this.#files)) file.close();
     if (this.#entryMemory !== undefined) releaseMapping(this.#entryMemory);
   }
 
@@ -315,6 +327,7 @@ export class DataPlane {
       if (index === 0) await thread.request({ kind: 'status' });
     }
     await this.status();
+    this.#flowTable = new FlowTableReader(this.#files.flows.memory, FLOW_CAPACITY);
     this.#started = true;
   }
 

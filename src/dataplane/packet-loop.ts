@@ -1,4 +1,5 @@
 import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { CONNECTION_CAPACITY, ConnectionTable } from '../connections/connection-table.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
 import type { Clock } from '../core/capabilities.ts';
 import { loadChecksumKernel } from '../core/checksum.ts';
@@ -9,16 +10,16 @@ import { Arena } from '../io/linux/arena.ts';
 import { DatagramQueue } from '../io/linux/datagram-queue.ts';
 import { clearWakeUp, Epoll } from '../io/linux/epoll.ts';
 import { EAGAIN, errno, readAt } from '../io/linux/ffi.ts';
-import { mapFile, releaseMapped } from '../io/linux/mapped-file.ts';
+import { TableFile } from '../io/linux/table-file.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
 import { isMulticastCommand } from '../multicast/multicast-commands.ts';
-import { type FlowSharing, flowHeaderBytes, flowTableBytes } from '../routing-mesh/flow-table.ts';
+import { ClientTable } from '../routing-mesh/client-table.ts';
+import type { FlowSharing } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
 import { openRecorder } from './capture-recorder.ts';
-import { openClientTable } from './client-file.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
@@ -27,7 +28,6 @@ import type {
   DataPlaneWorkerData,
   ThreadPlace,
 } from './commands.ts';
-import { openConnectionTable } from './connection-file.ts';
 import { Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Decision } from './decision.ts';
 import { Egress } from './egress.ts';
@@ -42,6 +42,7 @@ import { PortWriter } from './port-writer.ts';
 import { isSecureCommand, SecureControl } from './secure-control.ts';
 import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
+import { FLOW_CAPACITY } from './table-files.ts';
 import { type PortListener, Tables } from './tables.ts';
 import { ThreadFastPath } from './thread-fast-path.ts';
 import { ThreadMulticast } from './thread-multicast.ts';
@@ -239,7 +240,7 @@ export class PacketLoop {
     });
   }
 
-  #makeTracking({ flowFile, flowEvents, hashKey, place }: DataPlaneWorkerData): ThreadTracking {
+  #makeTracking({ tables, flowEvents, hashKey, place }: DataPlaneWorkerData): ThreadTracking {
     const { view } = this.#arena;
     const deps = {
       view,
@@ -248,7 +249,12 @@ export class PacketLoop {
       scratch: this.#scratch,
       outlet: makeFrameOutlet(view, this.#ports, this.#egress),
       judge: this.#tables.rules,
-      table: openConnectionTable(flowFile, hashKey, sharingOf(place)),
+      table: new ConnectionTable({
+        ...new TableFile(tables.connections),
+        capacity: CONNECTION_CAPACITY,
+        hashKey,
+        sharing: sharingOf(place),
+      }),
       events: new FlowEventRing(flowEvents),
       nowUs: () => ((TIME_ORIGIN_MS + performance.now()) * 1000) | 0,
     };
@@ -621,24 +627,21 @@ export class PacketLoop {
   }
 }
 
-function makeMesh({
-  flowFile,
-  flowCapacity,
-  hashKey,
-  place,
-  fragments,
-  openFlows,
-}: DataPlaneWorkerData): Mesh {
-  const memory = mapFile(flowFile, flowTableBytes(flowCapacity), flowHeaderBytes(flowCapacity));
+function makeMesh({ tables, hashKey, place, fragments, openFlows }: DataPlaneWorkerData): Mesh {
+  const { memory, reserve, release } = new TableFile(tables.flows);
+  const clients = new TableFile(tables.clients);
   return new Mesh({
     memory,
-    capacity: flowCapacity,
+    capacity: FLOW_CAPACITY,
     hashKey,
-    release: (offset, bytes) => releaseMapped(memory, offset, bytes),
+    reserve,
+    release,
     sharing: sharingOf(place),
     fragments: new Uint8Array(fragments),
     openFlows: new OpenFlows(openFlows),
-    clients: openClientTable(flowFile, hashKey),
+    clients: new ClientTable(clients.memory, hashKey, () =>
+      clients.reserve(0, tables.clients.bytes),
+    ),
   });
 }
 

@@ -1,9 +1,10 @@
+import { closeSync } from 'node:fs';
 import { formatHostPort, isIpAddress } from '../core/ip.ts';
 import type { PortName } from '../core/service-spec.ts';
 import { monotonicMs } from '../dataplane/capture-memory.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
-import { FdStore } from '../io/linux/fd-store.ts';
+import { FdStore, openSpare } from '../io/linux/fd-store.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
@@ -25,7 +26,7 @@ import { ClusterQueries } from './diagnostics/cluster-queries.ts';
 import { Diagnostics } from './diagnostics/diagnostics.ts';
 import { Doctor } from './doctor/doctor.ts';
 import { AssignmentCache } from './files/assignment-cache.ts';
-import { flowFileIn, removeFlowFiles } from './files/flow-file.ts';
+import { flowFileIn, removeFlowFiles, watchRoom } from './files/flow-file.ts';
 import { Flows } from './flows/flows.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
@@ -97,6 +98,7 @@ export class Node {
   readonly #options: NodeOptions;
   readonly #gossip: NodeGossip;
   readonly #fdStore: FdStore;
+  readonly #endpointSpare: number;
   readonly #cache: AssignmentCache;
   readonly #transport: UnderlayTransport;
   readonly #opener: TapOpener;
@@ -133,6 +135,7 @@ export class Node {
     this.#options = options;
     this.#isAddressMissing = options.isAddressMissing;
     this.#fdStore = fdStore;
+    this.#endpointSpare = openSpare(this.#fdStore, 'endpoints');
     this.#cache = known;
     this.#transport = transport;
     this.#opener = new TapOpener(fdStore);
@@ -404,6 +407,7 @@ export class Node {
     this.publishedPorts.close();
     await this.#ports.detach();
     await this.#opener.close();
+    closeSync(this.#endpointSpare);
     this.#fdStore.close();
   }
 
@@ -430,7 +434,7 @@ export class Node {
         keysChanged: () => this.#session.gossipKeysChanged(),
         failed: (error, what) => this.#failed(error, what),
       },
-      { ...this.#options, settings },
+      { ...this.#options, settings, spareFd: this.#endpointSpare },
     );
   }
 
@@ -483,7 +487,6 @@ export class Node {
   }
 
   #makeAddresses(): NodeAddresses {
-    const { identity, runDir } = this.#options;
     return new NodeAddresses(
       {
         ...this.#deps,
@@ -491,11 +494,12 @@ export class Node {
         queries: this.queries,
         known: this.#cache,
         signal: this.#stopped.signal,
+        flowTable: this.dataPlane.flowTable,
         apply: (commands) => this.dataPlane.apply(commands),
         forwarded: () => this.publishedPorts.floating,
         failed: (error, what) => this.#failed(error, what),
       },
-      { nodeId: identity.nodeId, flowFile: flowFileIn(runDir) },
+      this.#options.identity.nodeId,
     );
   }
 
@@ -639,7 +643,7 @@ export class Node {
       known: this.#cache,
       waiting: this.dataPlane.waiting,
       results: this.outliers,
-      flowTable: () => this.diagnostics.flowTable(),
+      flowTable: () => this.dataPlane.flowTable,
       send: (report) => this.#session.reportLoad(report),
       signal: this.#stopped.signal,
     });
@@ -712,7 +716,6 @@ export class Node {
       names,
       queries: this.queries,
       view: peers.view,
-      flowFile: flowFileIn(this.#options.runDir),
       slots: this.#tables.slots,
       rules: this.rules,
       flowRecords: this.flows,
@@ -764,6 +767,9 @@ export class Node {
     if (cached !== undefined) this.addresses.assign(cached);
     this.dockerIntegration?.start();
     this.attachments.start();
+    watchRoom(this.#options.runDir, this.#deps.log, this.#stopped.signal).catch((error: unknown) =>
+      this.#failed(error, 'run directory'),
+    );
     if (!this.fastPath.report.isActive) return;
     this.#endFastPathWatch = this.#deps.reconciler.add(fastPathPart(this.fastPath));
   }

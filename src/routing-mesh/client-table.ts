@@ -28,16 +28,22 @@ export const CLIENT_TABLE_BYTES: number = clientTableBytes(65_536);
  */
 export class ClientTable {
   readonly #table: AddressTable;
+  #onFirstUse: (() => void) | undefined;
 
   /**
    * @param memory - Memory of {@link clientTableBytes}: zeroed, or with the table of an earlier run.
    * @param hashKey - 8 secret bytes for a new table.
+   * @param onFirstUse - Called before this object first touches the entries.
    */
-  constructor(memory: Uint8Array, hashKey: Uint8Array) {
+  constructor(memory: Uint8Array, hashKey: Uint8Array, onFirstUse?: () => void) {
+    this.#onFirstUse = onFirstUse;
     const words = new Int32Array(memory.buffer, memory.byteOffset, memory.byteLength / 4);
     if (words[FORMAT] !== FORMAT_1) {
       // Clearing a new file would allocate all its pages.
-      if (words[FORMAT] !== 0) words.fill(0);
+      if (words[FORMAT] !== 0) {
+        this.#reserve();
+        words.fill(0);
+      }
       memory.set(hashKey, HASH_KEY * 4);
       words[FORMAT] = FORMAT_1;
     }
@@ -67,6 +73,7 @@ export class ClientTable {
 
   /** Finds and remembers a client's task among the canaries or the other tasks. Returns its backend. */
   #visit(service: Service, isCanary: boolean, client: AddressWords, now: number): number {
+    this.#reserve();
     const slots = isCanary ? service.canarySlots : service.slots;
     const tag = isCanary ? ~service.tag : service.tag;
     const hash = clientHash(client);
@@ -75,6 +82,11 @@ export class ClientTable {
     if (task === undefined) return NO_BACKEND;
     this.#table.set(tag, client, task.mark, now);
     return admits(hash, task.ramp) ? task.backend : NO_BACKEND;
+  }
+
+  #reserve(): void {
+    this.#onFirstUse?.();
+    this.#onFirstUse = undefined;
   }
 }
 

@@ -12,7 +12,7 @@ import {
 import { type FlowHashKey, keyedTupleHash } from './flow-hash.ts';
 import { FlowKey } from './flow-key.ts';
 import { FlowLock } from './flow-lock.ts';
-import { FreePages, type ReleaseMemory } from './free-pages.ts';
+import { FreePages, type PagedMemory } from './free-pages.ts';
 import { isOpenStatus, type OpenFlows } from './open-flows.ts';
 import { FLOW_ICMP, FLOW_SYN_SENT, flowIdleLimit, nextTcpStatus } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
@@ -80,7 +80,7 @@ export function flowHeaderBytes(capacity: number): number {
  */
 export type FlowSharing = 'alone' | 'first' | 'further';
 
-export interface FlowTableOptions {
+export interface FlowTableOptions extends PagedMemory {
   /**
    * Memory of at least {@link flowTableBytes} bytes, 4-byte aligned. A flow table that is already
    * in this memory is reused.
@@ -98,11 +98,6 @@ export interface FlowTableOptions {
   readonly hashKey: Uint8Array;
   /** Role of this thread in sharing the flow table. Default 'alone': the only thread. */
   readonly sharing?: FlowSharing;
-  /**
-   * Callback that releases the empty pages that {@link FlowTable.sweep} finds. If absent, no memory
-   * is released.
-   */
-  readonly release?: ReleaseMemory;
   /** Counts of the open flows per backend, for the table to maintain. They must start at zero. */
   readonly openFlows?: OpenFlows;
   /** Backends of the clients under the policy `client`. This table's lock guards them too. */
@@ -206,7 +201,7 @@ export class FlowTable {
     });
     if (sharing !== 'further') this.#takeOver();
     const entriesAt = HEADER_BYTES + setBytes;
-    this.#freePages = release && new FreePages(this, entriesAt, FLOW_ENTRY_BYTES, release);
+    this.#freePages = release && new FreePages(this, entriesAt, FLOW_ENTRY_BYTES, options);
   }
 
   /**
@@ -307,6 +302,7 @@ export class FlowTable {
     const hash = this.hash(key);
     const set = hash & this.#setMask;
     const slot = this.#vacate(set * FLOW_WAYS, keep);
+    this.#freePages?.prepare(slot);
     this.#lock.open(set);
     this.entries.write(slot, key, action, this.now);
     this.#tags[tagAt(slot)] = tagOf(hash); // Mark the slot used only now, for crash safety.

@@ -23,6 +23,14 @@ const RELEASED = 3;
  */
 export type ReleaseMemory = (offset: number, bytes: number) => void;
 
+/** Owner of a table's memory. Without `reserve`, all memory is safe to touch. */
+export interface PagedMemory {
+  /** Releases the pages that stay empty. Without this function, no memory is released. */
+  readonly release?: ReleaseMemory;
+  /** Makes a range safe to touch, before its first entry. Called under the table's lock. */
+  readonly reserve?: (offset: number, bytes: number) => void;
+}
+
 /** Flow table whose empty memory pages {@link FreePages} releases to the kernel. */
 export interface PagedSlots {
   readonly capacity: number;
@@ -40,7 +48,7 @@ export interface PagedSlots {
  */
 export class FreePages {
   readonly #slots: PagedSlots;
-  readonly #release: ReleaseMemory;
+  readonly #memory: PagedMemory;
   /**
    * Byte offset and first slot of the first memory page that holds only flow table entries and no
    * headers.
@@ -55,14 +63,24 @@ export class FreePages {
    *   `entryBytes`.
    * @param entryBytes - Size of an entry: a power of two up to 4096.
    */
-  constructor(slots: PagedSlots, entriesAt: number, entryBytes: number, release: ReleaseMemory) {
+  constructor(slots: PagedSlots, entriesAt: number, entryBytes: number, memory: PagedMemory) {
     this.#slots = slots;
-    this.#release = release;
+    this.#memory = memory;
     this.#firstByte = Math.ceil(entriesAt / PAGE_BYTES) * PAGE_BYTES;
     this.#firstSlot = (this.#firstByte - entriesAt) / entryBytes;
     this.#slotsPerPage = PAGE_BYTES / entryBytes;
     const pages = Math.floor((slots.capacity - this.#firstSlot) / this.#slotsPerPage);
     this.#states = new Uint8Array(Math.max(0, pages));
+  }
+
+  /** Reserves the page of a slot if the page is empty. Call under the lock, before an insertion. */
+  prepare(slot: number): void {
+    if (this.#memory.reserve === undefined || slot < this.#firstSlot) return;
+    const page = ((slot - this.#firstSlot) / this.#slotsPerPage) | 0;
+    const first = this.#firstSlot + page * this.#slotsPerPage;
+    const count = Math.min(this.#slotsPerPage, this.#slots.capacity - first);
+    if (!this.#slots.areFree(first, count)) return;
+    this.#memory.reserve(this.#firstByte + page * PAGE_BYTES, PAGE_BYTES);
   }
 
   /**
@@ -103,7 +121,7 @@ export class FreePages {
     // Check under the lock that the pages are still empty, because another thread may have added a
     // flow since the scan.
     if (this.#areFree(page, end - page)) {
-      this.#release(this.#firstByte + page * PAGE_BYTES, (end - page) * PAGE_BYTES);
+      this.#memory.release?.(this.#firstByte + page * PAGE_BYTES, (end - page) * PAGE_BYTES);
       this.#states.fill(RELEASED, page, end);
     }
     this.#slots.unlock();

@@ -6,7 +6,7 @@ import { ConnectionReviews } from '../../src/connections/connection-reviews.ts';
 import {
   CONNECTION_CAPACITY,
   ConnectionTable,
-  connectionHeaderBytes,
+  connectionFixedBytes,
   connectionTableBytes,
   NO_CONNECTION,
 } from '../../src/connections/connection-table.ts';
@@ -74,7 +74,7 @@ test('short connections take little memory, and give it back', (t) => {
   tracker.log.setTime(11_000);
   for (let count = 0; count < 2; count++) new ConnectionReviews(tracker).sweep();
   t.same(usedSlots(table), []);
-  t.equal(released[0], connectionHeaderBytes(CONNECTION_CAPACITY));
+  t.equal(released[0], connectionFixedBytes(CONNECTION_CAPACITY));
   t.end();
 });
 

@@ -1,31 +1,15 @@
-// Tests an agent whose state directory is full or read-only. The agent must start, forward traffic
-// and report the problem.
+// Tests an agent whose state directory is full or read-only, or whose run directory is full. The
+// agent must start, forward traffic and report the problem.
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { eventually, LabAgent } from '../support/cluster.ts';
+import { fill, makeRoom } from '../support/full-directory.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
-import { HTTP_PORT, SERVER_COMMAND, statusOf, TestClient } from '../support/services.ts';
+import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, statusOf, TestClient } from '../support/services.ts';
 
 const PORT = 8080;
 const DISK = 'size=8m,mode=700';
-
-/** Fills the file system of a directory to its last block. */
-function fill(directory: string): void {
-  const block = Buffer.alloc(4_096);
-  for (let number = 0; ; number += 1) {
-    try {
-      writeFileSync(`${directory}/fill-${number % 8}`, block, { flag: 'a' });
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'ENOSPC') return;
-      throw error;
-    }
-  }
-}
-
-function makeRoom(directory: string): void {
-  for (let number = 0; number < 8; number += 1) rmSync(`${directory}/fill-${number}`);
-}
 
 test('an agent keeps serving when it cannot write to its disk', {
   skip: !canMakeLab() && 'needs root',
@@ -35,9 +19,11 @@ test('an agent keeps serving when it cannot write to its disk', {
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
   const agent = new LabAgent(lab, lab.addHost('host1'));
-  const { stateDirectory } = agent;
+  const { stateDirectory, runDirectory } = agent;
   mkdirSync(stateDirectory);
   execFileSync('mount', ['-t', 'tmpfs', '-o', DISK, 'tmpfs', stateDirectory]);
+  mkdirSync(runDirectory, { recursive: true });
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m', 'tmpfs', runDirectory]);
   await agent.start();
 
   const create = ['service', 'create', '--detach', '--runtime', 'process', '--name'];
@@ -71,8 +57,35 @@ test('an agent keeps serving when it cannot write to its disk', {
     t.match(await agent.refused('init'), 'no space is left on its disk (ENOSPC)');
     makeRoom(stateDirectory);
     await agent.weft('init');
-    await agent.weft(...create, 'web', '--publish', `${PORT}:${HTTP_PORT}`, ...SERVER_COMMAND);
+    const published = ['-p', `${PORT}:${HTTP_PORT}`, '-p', `${PORT + 1}:${ECHO_PORT}`];
+    await agent.weft(...create, 'web', ...published, ...SERVER_COMMAND);
     await client.firstAnswer(url);
+  });
+
+  t.test('connections open and survive restarts while the run directory is full', async (t) => {
+    const published = ['--publish', `${ECHO_PORT}:${ECHO_PORT}`, '--publish', `81:${HTTP_PORT}`];
+    const { address } = agent.host;
+    await client.open('before', address, PORT + 1);
+    fill(runDirectory);
+    await agent.weft(...create, 'sticky', '--balance', 'client', ...published, ...SERVER_COMMAND);
+    await client.firstAnswer(`http://${address}:81`);
+    await client.open('during', address, ECHO_PORT);
+    for (const end of [() => agent.kill(), () => agent.stop(), async () => {}]) {
+      const replies = await client.get([url], 50);
+      t.same(
+        replies.filter(({ ok }) => !ok),
+        [],
+        'new connections work',
+      );
+      for (const id of ['before', 'during']) t.match(await client.say(id, 'x'), / x$/, id);
+      await eventually('the agent warns', async () => /lacks room/.test(agent.log) || undefined);
+      await end();
+      fill(runDirectory); // A table that moves frees its file.
+      if (!agent.isRunning) await agent.start();
+    }
+    t.match((await statusOf(agent)).problems?.[0], /is almost full: 0 MiB are free/);
+    makeRoom(runDirectory);
+    await recovered();
   });
 
   t.test('an agent restarts on a full disk, reports the problem and recovers', async (t) => {

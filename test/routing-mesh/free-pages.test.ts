@@ -18,11 +18,12 @@ class World {
 
   constructor(capacity: number, entriesAt: number) {
     this.capacity = capacity;
-    this.pages = new FreePages(this, entriesAt, ENTRY, (offset, bytes) => {
+    const release = (offset: number, bytes: number): void => {
       if (!this.isLocked) throw new Error('Released without the lock');
       if (offset % PAGE !== 0 || bytes % PAGE !== 0) throw new Error(`Released ${offset} ${bytes}`);
       for (let at = offset; at < offset + bytes; at += PAGE) this.released.push(at / PAGE);
-    });
+    };
+    this.pages = new FreePages(this, entriesAt, ENTRY, { release });
   }
 
   areFree(first: number, count: number): boolean {

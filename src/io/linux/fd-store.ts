@@ -1,9 +1,10 @@
 import { readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import type { Log } from '../../core/capabilities.ts';
+import { diskFault } from '../file-error.ts';
 import { killProcess, runCommand, spawnDetached } from '../process.ts';
 import { seesContainerHost } from './container-host.ts';
 import { FdQueue, socketPair } from './fd-queue.ts';
-import { check, close, pidfdGetfd, pidfdOpen } from './ffi.ts';
+import { check, close, memfdCreate, pidfdGetfd, pidfdOpen } from './ffi.ts';
 
 const SHELL = '/bin/sh';
 /**
@@ -22,6 +23,8 @@ const KEEPER_SCRIPT = 'read -r never';
  */
 const KEEPER_INLET = 3;
 const KEEPER_OUTLET = 4;
+// Constant from linux/memfd.h.
+const MFD_CLOEXEC = 1;
 
 /**
  * Store that keeps file descriptors open while no agent runs. TAPs keep their carrier, ports stay
@@ -190,6 +193,22 @@ export class FdStore {
   }
 }
 
+export type SpareStore = Pick<FdStore, 'take' | 'keep'>;
+
+/**
+ * Opens a memfd that stands in for a file while the run directory is full. The memfd has the
+ * content that the previous agent left. The caller owns the descriptor.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export function openSpare(store: SpareStore | undefined, name: string): number {
+  const kept = store?.take(`spare ${name}`);
+  if (kept !== undefined) return kept;
+  const fd = check(memfdCreate(`weft-${name}`, MFD_CLOEXEC), 'memfd_create', 'make a spare file');
+  store?.keep(`spare ${name}`, fd);
+  return fd;
+}
+
 /**
  * Returns the name under which the `index`th file descriptor of a group is stored. Index 0 uses the
  * group's name.
@@ -213,8 +232,11 @@ async function findKeeper(file: string, directory: string): Promise<number | und
   return pids.find((_, index) => keepers[index]);
 }
 
+/** Writes the PID file, unless the directory is full. The file only saves a search. */
 async function noteKeeper(file: string, pid: number): Promise<void> {
-  await writeFile(file, `${pid}\n`, { mode: 0o600 });
+  await writeFile(file, `${pid}\n`, { mode: 0o600 }).catch((error: unknown) => {
+    if (diskFault(error) === undefined) throw error;
+  });
 }
 
 async function isKeeper(pid: number, directory: string): Promise<boolean> {

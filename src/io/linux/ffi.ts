@@ -26,12 +26,12 @@ export function open(path: string, flags: number, mode = 0): number {
 export const ftruncate: Syscall<[fd: number, length: number]> = declare(
   'int ftruncate(int fd, int64_t length)',
 );
-/**
- * Preallocates file space with posix_fallocate(3). Returns the error number instead of setting
- * errno.
- */
-export const posixFallocate: Syscall<[fd: number, offset: number, length: number]> = declare(
-  'int posix_fallocate(int fd, int64_t offset, int64_t length)',
+/** Allocates or frees a range of a file with fallocate(2). */
+export const fallocate: Syscall<[fd: number, mode: number, offset: number, length: number]> =
+  declare('int fallocate(int fd, int mode, int64_t offset, int64_t length)');
+/** Makes the descriptor `to` refer to the file of `from`, with dup3(2). */
+export const dup3: Syscall<[from: number, to: number, flags: number]> = declare(
+  'int dup3(int from, int to, int flags)',
 );
 /** Closes a descriptor with close(2). */
 export const close: Syscall<[fd: number]> = declare('int close(int fd)');
@@ -360,6 +360,7 @@ export const EEXIST = 17;
 export const EINVAL = 22;
 export const ENOSYS = 38;
 export const EMSGSIZE = 90;
+export const EOPNOTSUPP = 95;
 export const EADDRINUSE = 98;
 
 const ERRNO_NAMES: ReadonlyMap<number, string> = new Map(

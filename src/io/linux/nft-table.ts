@@ -1,6 +1,9 @@
+import { closeSync, writeFileSync } from 'node:fs';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { diskFault } from '../file-error.ts';
 import { type RunCommand, runCommand } from '../process.ts';
+import { openSpare } from './fd-store.ts';
 import { changeNftElements, ELEMENTS_MAX } from './nft-elements.ts';
 import { readNftGeneration, readNftTable } from './nft-reader.ts';
 import { type ElementChange, type ElementSet, renderChanges } from './published-port-elements.ts';
@@ -106,12 +109,25 @@ export class NftTable {
 
   /**
    * Writes nftables commands to a file and runs `nft -f` on the file. `nft -f -` would fail to
-   * reopen /dev/stdin, because Node.js passes a socket as stdin.
+   * reopen /dev/stdin, because Node.js passes a socket as stdin. A memfd replaces the file on a full
+   * file system.
    */
   async #runFile(text: string): Promise<void> {
-    await mkdir(dirname(this.#file), { recursive: true, mode: 0o755 });
-    await writeFile(this.#file, text, { mode: 0o600 });
-    await this.#run(['nft', '-f', this.#file]);
+    let spare: number | undefined;
+    try {
+      await mkdir(dirname(this.#file), { recursive: true, mode: 0o755 });
+      await writeFile(this.#file, text, { mode: 0o600 });
+    } catch (error) {
+      if (diskFault(error) === undefined) throw error;
+      spare = openSpare(undefined, 'nft');
+    }
+    try {
+      if (spare !== undefined) writeFileSync(spare, text);
+      const path = spare === undefined ? this.#file : `/proc/${process.pid}/fd/${spare}`;
+      await this.#run(['nft', '-f', path]);
+    } finally {
+      if (spare !== undefined) closeSync(spare);
+    }
   }
 }
 

@@ -6,14 +6,11 @@ import type { Clock, Log } from '../../core/capabilities.ts';
 import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/ip.ts';
 import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/packet.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
-import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
 import { type FlowEnds, forgetTcpFlows, relaxTcpFlows } from '../../io/linux/conntrack.ts';
-import { mapFile } from '../../io/linux/mapped-file.ts';
 import { sendIpPackets } from '../../io/linux/raw-ip.ts';
 import { FlowKey, packPorts } from '../../routing-mesh/flow-key.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
-import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
-import { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
+import type { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../routing-mesh/replies.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
@@ -55,6 +52,7 @@ export interface MovedConnectionsDeps {
   readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
+  readonly flowTable: FlowTableReader;
   readonly holds: (address: string) => boolean;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
   readonly signal: AbortSignal;
@@ -83,13 +81,10 @@ interface Probe {
  */
 export class MovedConnections {
   readonly #deps: MovedConnectionsDeps;
-  readonly #flowFile: string;
   readonly #pacer: ProbePacer<Probe>;
-  #flows: FlowTableReader | undefined;
 
-  constructor(deps: MovedConnectionsDeps, flowFile: string) {
+  constructor(deps: MovedConnectionsDeps) {
     this.#deps = deps;
-    this.#flowFile = flowFile;
     this.#pacer = new ProbePacer({ ...deps, pause, send: sendIpPackets });
     const routes: QueryRoutes = new Hono();
     routes.post('/connections', async (context) => {
@@ -221,14 +216,11 @@ export class MovedConnections {
   }
 
   async *#tcpFlows(kind: FlowRecord['kind']): AsyncGenerator<FlowRecord> {
-    this.#flows ??= new FlowTableReader(
-      mapFile(this.#flowFile, flowTableBytes(FLOW_CAPACITY)),
-      FLOW_CAPACITY,
-    );
+    const { flowTable } = this.#deps;
     const nowMs = this.#deps.clock.epochMs();
-    for (let slot = 0; slot < FLOW_CAPACITY; slot++) {
+    for (let slot = 0; slot < flowTable.capacity; slot++) {
       if (slot % SLOTS_PER_TURN === 0) await endOfTurn();
-      const flow = this.#flows.read(slot, nowMs);
+      const flow = flowTable.read(slot, nowMs);
       if (flow?.kind === kind && flow.protocol === PROTO_TCP) yield flow;
     }
   }

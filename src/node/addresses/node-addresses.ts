@@ -30,11 +30,6 @@ export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 
   readonly failed: StepFailed;
 }
 
-export interface NodeAddressesOptions {
-  readonly nodeId: string;
-  readonly flowFile: string;
-}
-
 /** State of a floating address, as this node sees it. */
 export interface AddressStatus extends AddressHolder {
   readonly isHeld: boolean;
@@ -65,14 +60,14 @@ export class NodeAddresses {
   #isStopping = false;
   #isDecisionDue = false;
 
-  constructor(deps: NodeAddressesDeps, { nodeId, flowFile }: NodeAddressesOptions) {
+  constructor(deps: NodeAddressesDeps, nodeId: string) {
     const election = new AddressElection(deps.random, nodeId);
     const holds = (address: string): boolean => election.holds(address);
     const contested = (address: string): void => this.#perform(election.contested(address));
     this.#deps = deps;
     this.#election = election;
     this.#links = new AddressLinks({ log: deps.log, holds, contested });
-    this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds }, flowFile);
+    this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds });
   }
 
   /** Returns the holder of each address, or the reason why the address has none. */

@@ -2,13 +2,10 @@ import type { Clock, Random } from '../../core/capabilities.ts';
 import type { EjectedBackend } from '../../core/ejection.ts';
 import { formatIp } from '../../core/ip.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
-import { type DataPlane, FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { MemberView } from '../../gossip/member.ts';
-import { mapFile } from '../../io/linux/mapped-file.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
-import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
-import { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
 import { type NamedPort, namedTask } from '../common/find-named.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { NodeQueries } from '../common/node-queries.ts';
@@ -65,8 +62,6 @@ export interface DiagnosticsDeps {
   readonly random: Random;
   readonly dataPlane: DataPlane;
   readonly queries: NodeQueries;
-  /** Path of the memory-mapped file that holds the data plane's flow table. */
-  readonly flowFile: string;
   readonly ejected: () => readonly EjectedBackend[];
   readonly slots: PeerSlots;
   readonly rules: NodeRules;
@@ -100,7 +95,6 @@ export class Diagnostics {
   readonly captures: Captures;
   readonly tracer: Tracer;
   readonly #deps: DiagnosticsDeps;
-  #flows: FlowTableReader | undefined;
 
   constructor(deps: DiagnosticsDeps) {
     this.#deps = deps;
@@ -145,15 +139,6 @@ export class Diagnostics {
     return { ...fastPath.report, entries: size, capacity, tapEndpoints: tapEndpoints() };
   }
 
-  /** Returns a reader of the live flow table. The first call maps the table's file. */
-  flowTable(): FlowTableReader {
-    this.#flows ??= new FlowTableReader(
-      mapFile(this.#deps.flowFile, flowTableBytes(FLOW_CAPACITY)),
-      FLOW_CAPACITY,
-    );
-    return this.#flows;
-  }
-
   /**
    * Returns one page of the tracked connections. Reads the memory-mapped flow table and fast path
    * entries without involving a packet thread.
@@ -162,7 +147,7 @@ export class Diagnostics {
    *   lists the known names.
    */
   flows(request: FlowRequest): FlowPage {
-    const table = this.flowTable();
+    const table = this.#deps.dataPlane.flowTable;
     const source: FlowSource = {
       capacity: table.capacity,
       read: (slot, nowMs) => table.read(slot, nowMs),

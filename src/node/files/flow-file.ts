@@ -1,13 +1,13 @@
 import { existsSync, statfsSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
-import { clientFileOf } from '../../dataplane/client-file.ts';
-import { CONNECTION_FILE_BYTES, connectionFileOf } from '../../dataplane/connection-file.ts';
-import { FLOW_CAPACITY } from '../../dataplane/data-plane.ts';
+import type { Log } from '../../core/capabilities.ts';
+import { TABLE_FILES } from '../../dataplane/table-files.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { replaceFile } from '../../io/replace-file.ts';
-import { CLIENT_TABLE_BYTES } from '../../routing-mesh/client-table.ts';
-import { flowTableBytes } from '../../routing-mesh/flow-table.ts';
+import { pause } from '../common/pause.ts';
 
+/** Interval between checks of the run directory's free space. */
+const WATCH_INTERVAL_MS = 5_000;
 const MIB = 1024 * 1024;
 /** Unit of `blocks` in stat(2). */
 const BLOCK_BYTES = 512;
@@ -19,14 +19,11 @@ export function flowFileIn(runDirectory: string): string {
 
 /** Deletes the flow table, the connection table and the client table. */
 export async function removeFlowFiles(runDirectory: string): Promise<void> {
-  await removeFile(flowFileIn(runDirectory));
-  await removeFile(connectionFileOf(flowFileIn(runDirectory)));
-  await removeFile(clientFileOf(flowFileIn(runDirectory)));
+  for (const { path } of tablesIn(runDirectory)) await removeFile(path);
 }
 
 /**
- * Checks that the file system has room for the memory-mapped flow table at its full size. Otherwise
- * a new flow can crash the agent with SIGBUS.
+ * Checks that the file system has room for the tables at their full size.
  *
  * @returns a message with the problem and its remedy; undefined if there is room
  */
@@ -35,19 +32,36 @@ export function flowFileProblem(runDirectory: string): string | undefined {
   if (!existsSync(path)) return undefined; // A host outside a cluster has no flow table.
   const { blocks, bavail, bsize } = statfsSync(runDirectory);
   const isUnlimited = blocks === 0; // A tmpfs with size=0 has no limit.
-  const neededBytes =
-    missingBytes(path, flowTableBytes(FLOW_CAPACITY)) +
-    missingBytes(connectionFileOf(path), CONNECTION_FILE_BYTES) +
-    missingBytes(clientFileOf(path), CLIENT_TABLE_BYTES);
+  const neededBytes = tablesIn(runDirectory).reduce((sum, table) => sum + missingBytes(table), 0);
   if (isUnlimited || bavail * bsize >= neededBytes) return undefined;
   const [free, needed] = [bavail * bsize, neededBytes].map((bytes) => Math.ceil(bytes / MIB));
-  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or the agent may crash`;
+  return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or new containers may fail to start`;
+}
+
+/** Logs a warning whenever the run directory begins to lack room, until `signal` is aborted. */
+export async function watchRoom(
+  runDirectory: string,
+  log: Log,
+  signal: AbortSignal,
+): Promise<void> {
+  let hadRoom = true;
+  while (!signal.aborted) {
+    const problem = flowFileProblem(runDirectory);
+    if (hadRoom && problem !== undefined) log.warn({ problem }, 'the run directory lacks room');
+    hadRoom = problem === undefined;
+    await pause(WATCH_INTERVAL_MS, signal);
+  }
+}
+
+function tablesIn(runDirectory: string): readonly { path: string; bytes: number }[] {
+  const path = flowFileIn(runDirectory);
+  return Object.values(TABLE_FILES).map(({ suffix, bytes }) => ({ path: path + suffix, bytes }));
 }
 
 /** Returns the bytes that a sparse file can still allocate. 0 if the file does not exist. */
-function missingBytes(path: string, fullBytes: number): number {
+function missingBytes({ path, bytes }: { path: string; bytes: number }): number {
   const file = statSync(path, { throwIfNoEntry: false });
-  return file === undefined ? 0 : fullBytes - file.blocks * BLOCK_BYTES;
+  return file === undefined ? 0 : bytes - file.blocks * BLOCK_BYTES;
 }
 
 /**

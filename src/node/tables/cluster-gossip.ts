@@ -71,6 +71,8 @@ export interface ClusterGossipOptions {
   readonly description: Pick<NodeDescription, 'hostname' | 'agentVersion'>;
   /** Path of the tmpfs file that caches the gossiped endpoints across an agent restart. */
   readonly memoryFile: string;
+  /** Memfd that replaces `memoryFile` while its file system is full. */
+  readonly spareFd?: number;
 }
 
 /** Endpoint that a node has announced through gossip. */
@@ -167,7 +169,12 @@ export class ClusterGossip {
     const { nodeId, advertiseAddress, dataPathPort } = identity;
     this.view = new EndpointIndex(nodeId);
     this.applyTimes = new ApplyTimes(() => clock.nowMs());
-    this.#cache = new EndpointCache(this.view, nodeId, memoryFile, () => deps.onChanged());
+    this.#cache = new EndpointCache(
+      this.view,
+      nodeId,
+      { path: memoryFile, spareFd: options.spareFd },
+      () => deps.onChanged(),
+    );
     // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
     this.#vtep = {
       address: parseIp(advertiseAddress),

@@ -1,7 +1,9 @@
+import { existsSync, writeFileSync } from 'node:fs';
 import { z } from 'zod';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import type { MemberState } from '../../gossip/member.ts';
+import { removeFile } from '../../io/json-file.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
 import type { EndpointIndex, VisibleEntry } from './endpoint-index.ts';
 
@@ -35,6 +37,13 @@ const lineSchema = z.union([
 
 type Line = z.infer<typeof lineSchema>;
 
+export interface CacheFile {
+  /** Path on a tmpfs, because the contents are stale after a reboot. */
+  readonly path: string;
+  /** Memfd that outlives the agent, and replaces the file while its file system is full. */
+  readonly spareFd?: number | undefined;
+}
+
 /**
  * Cache of the peers' announcements that survives an agent restart. Passes gossip's changes to the
  * endpoint index and saves them to a file. A new agent uses a peer's cached endpoints until gossip
@@ -54,15 +63,13 @@ export class EndpointCache {
 
   /**
    * @param self - Id of this node.
-   * @param path - Path of the cache file. Must be on a tmpfs, because the contents are stale after
-   *   a reboot.
    * @param onExpired - Called after the cached entries have expired and been removed from the
    *   index.
    */
-  constructor(view: EndpointIndex, self: string, path: string, onExpired: () => void) {
+  constructor(view: EndpointIndex, self: string, file: CacheFile, onExpired: () => void) {
     this.#view = view;
     this.#self = self;
-    this.#log = new EndpointLog(path, () => view.others());
+    this.#log = new EndpointLog(file, () => view.others());
     this.#onExpired = onExpired;
   }
 
@@ -136,6 +143,7 @@ export class EndpointCache {
  */
 class EndpointLog {
   readonly #path: string;
+  readonly #sparePath: string | undefined;
   readonly #snapshot: () => Iterable<VisibleEntry>;
   #pending: Line[] = [];
   #timer: NodeJS.Timeout | undefined;
@@ -148,13 +156,12 @@ class EndpointLog {
   #changesChars = 0;
 
   /**
-   * @param path - Path of the cache file. Must be on a tmpfs, because the contents are stale after
-   *   a reboot.
    * @param snapshot - Returns all current endpoint table entries of the peers. The entries may
    *   change during iteration, provided that {@link append} receives each change.
    */
-  constructor(path: string, snapshot: () => Iterable<VisibleEntry>) {
+  constructor({ path, spareFd }: CacheFile, snapshot: () => Iterable<VisibleEntry>) {
     this.#path = path;
+    this.#sparePath = spareFd === undefined ? undefined : `/proc/self/fd/${spareFd}`;
     this.#snapshot = snapshot;
   }
 
@@ -165,7 +172,8 @@ class EndpointLog {
   async read(): Promise<Map<string, Map<string, Json>>> {
     const nodes = new Map<string, Map<string, Json>>();
     try {
-      for (const text of await readLines(this.#path)) {
+      const path = existsSync(this.#path) ? this.#path : (this.#sparePath ?? this.#path);
+      for (const text of await readLines(path)) {
         const line = lineSchema.parse(JSON.parse(text));
         const entries = nodes.get(line.node) ?? new Map<string, Json>();
         nodes.set(line.node, entries);
@@ -222,9 +230,16 @@ class EndpointLog {
         this.#snapshotChars = snapshotChars;
       }
     } catch {
-      // Ignore the write error: the endpoint cache only smooths an agent restart. The next change
-      // retries the write.
+      // The next change tries the file again. The cache only smooths a restart, so nothing fails.
+      await this.#writeSpare().catch(() => {});
     }
+  }
+
+  /** Writes a snapshot to the spare, and removes the outdated file. */
+  async #writeSpare(): Promise<void> {
+    if (this.#sparePath === undefined) return;
+    writeFileSync(this.#sparePath, Array.from(this.#entryLines(), (line) => `${line}\n`).join(''));
+    await removeFile(this.#path);
   }
 
   *#entryLines(): Generator<string> {

@@ -28,6 +28,8 @@ export interface NodeGossipOptions {
   readonly gossipKeyFile: GossipKeyFile;
   /** Directory on a tmpfs for state that survives an agent restart but not a reboot. */
   readonly runDir: string;
+  /** Memfd that holds the endpoints of peers while `runDir` is full. */
+  readonly spareFd: number;
   /** True if no interface has the advertised address. The node then does not gossip. */
   readonly isAddressMissing: boolean;
   /** Gossip settings, which stay fixed until the node restarts. */
@@ -56,12 +58,12 @@ export class NodeGossip {
   #hasWarned = false;
 
   constructor(deps: NodeGossipDeps, options: NodeGossipOptions) {
-    const { identity, description, gossipKeyFile: file, runDir, settings } = options;
+    const { identity, description, gossipKeyFile: file, runDir, settings, spareFd } = options;
     this.#deps = deps;
     this.#settings = settings;
     this.#isAddressMissing = options.isAddressMissing;
     const memoryFile = `${runDir}/endpoints.jsonl`;
-    this.peers = new ClusterGossip(deps, { identity, settings, description, memoryFile });
+    this.peers = new ClusterGossip(deps, { identity, settings, description, memoryFile, spareFd });
     this.keys = new GossipKeys({
       file,
       log: deps.log,

@@ -142,6 +142,7 @@ export class UnderlayTransport {
         vtepAddress,
         held: true,
         flowFile,
+        fdStore,
         linkMtuBytes,
         udpSegmentation,
         fastPathEntriesFd: fastPath.entriesFd,

@@ -2,9 +2,11 @@ import { appendFile, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { mock } from 'node:test';
 import { type Test, test } from 'tap';
+import { openSpare } from '../../../src/io/linux/fd-store.ts';
 import { EndpointCache } from '../../../src/node/tables/endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from '../../../src/node/tables/endpoint-index.ts';
 import { TASK } from '../../support/endpoint-value.ts';
+import { fill, tmpfsDirectory } from '../../support/full-directory.ts';
 
 const KEY = 'endpoint/blue/10.0.1.5';
 
@@ -18,10 +20,10 @@ function entry(
 }
 
 /** Creates the endpoint cache of the node `self`, backed by the file at `path`. */
-function makeCache(t: Test, path: string) {
+function makeCache(t: Test, path: string, spareFd?: number) {
   let expired = 0;
   const view = new EndpointIndex('self');
-  const cache = new EndpointCache(view, 'self', path, () => {
+  const cache = new EndpointCache(view, 'self', { path, spareFd }, () => {
     expired += 1;
   });
   t.teardown(() => cache.close());
@@ -290,4 +292,22 @@ test('a failed endpoint cache write is harmless, and a later change rewrites the
   other.report(entry('d'));
   await other.cache.close();
   t.same(await nextShows(t, path), [entry('b'), entry('c'), entry('d')]);
+});
+
+test('the next agent gets the changes that a full file system refused', {
+  skip: process.getuid?.() !== 0 && 'needs root',
+}, async (t) => {
+  const directory = tmpfsDirectory(t, '64k');
+  const spareFd = openSpare(undefined, 'endpoints');
+  const entries = [entry('a', 'vtep'), entry('b', 'vtep')];
+  for (const added of entries) {
+    const { cache, report } = makeCache(t, join(directory, 'endpoints.jsonl'), spareFd);
+    await cache.load();
+    report(added);
+    await cache.close();
+    fill(directory);
+  }
+  const { cache, shown } = makeCache(t, join(directory, 'endpoints.jsonl'), spareFd);
+  await cache.load();
+  t.same(shown(), entries);
 });

@@ -116,7 +116,7 @@ test('the forwarding tables match the endpoint table while nodes die and return'
   const desired = new DesiredTables(view, (vteps) => vteps.map((vtep) => ({ ...vtep, slot: 0 })));
   const sync = new TableSync(plane, SILENT_LOG, () => desired.changes());
   const file = join(t.testdir(), 'endpoints.jsonl');
-  const cache = new EndpointCache(view, SELF, file, () => {});
+  const cache = new EndpointCache(view, SELF, { path: file }, () => {});
   t.teardown(() => cache.close());
   const returned: string[] = [];
   const handle = (event: GossipEvent): void => {
