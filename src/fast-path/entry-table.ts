@@ -1,5 +1,6 @@
 import { AddressWords } from '../core/address-words.ts';
 import type { Ip } from '../core/ip.ts';
+import { fenceBeforeWrites, loadAfterReads } from '../core/memory-order.ts';
 import { ETHERTYPE_IPV4, ETHERTYPE_IPV6 } from '../core/packet.ts';
 import { NO_SLOT } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
@@ -166,6 +167,7 @@ export class EntryTable {
    */
   add(slot: number, entry: Entry, now: number): void {
     this.remove(slot);
+    fenceBeforeWrites();
     const encoded = this.#encode(entry);
     encoded.setInt32(LAYOUT.lastUsed, now, true);
     const at = entryAt(slot);
@@ -245,7 +247,7 @@ export class EntryTable {
       const tag = Atomics.load(this.#words, tagAt(slot));
       this.read(slot, entry);
       const record = this.#record(slot, entry, nowMs);
-      const isWhole = Atomics.load(this.#words, tagAt(slot)) === (tag | LAYOUT.tagUsed);
+      const isWhole = loadAfterReads(this.#words, tagAt(slot)) === (tag | LAYOUT.tagUsed);
       if (isWhole) records.push(record);
     }
     return records;

@@ -1,3 +1,4 @@
+import { fenceBeforeWrites, loadAfterReads } from '../core/memory-order.ts';
 import { LAYOUT } from './bytecode.ts';
 import { ENTRY_SETS } from './entry-table.ts';
 
@@ -96,6 +97,7 @@ export class RecordRings {
     const at = slot * RECORD_WORDS;
     const seconds = (timeMs / 1_000) | 0;
     Atomics.store(words, at, 0);
+    fenceBeforeWrites();
     for (let word = 1; word < RECORD_WORDS; word++) words[at + word] = record[word] ?? 0;
     words[at + LAYOUT.recordSeconds / 4] = seconds;
     Atomics.store(words, at, STAMP_USED | ((timeMs - seconds * 1_000) * 1e6));
@@ -147,7 +149,7 @@ export class RecordRings {
       }
       const timeUs = timeOf(copy, index);
       times[index] = timeUs ?? 0;
-      if (Atomics.load(words, at) === stamp && stamp !== 0 && isWanted(timeUs)) order.push(index);
+      if (loadAfterReads(words, at) === stamp && stamp !== 0 && isWanted(timeUs)) order.push(index);
     }
     order.sort((left, right) => (times[left] ?? 0) - (times[right] ?? 0));
     return {

@@ -1,3 +1,5 @@
+import { fenceBeforeWrites, loadAfterReads } from '../core/memory-order.ts';
+
 /**
  * Maximum number of hash buckets (sets) that a writer changes while it holds the flow table's lock.
  * Covers a new flow and the flows that it evicts or replaces.
@@ -63,6 +65,7 @@ export class FlowLock {
     const word = this.#versions + set * this.#stride;
     if ((Atomics.load(this.#words, word) & 1) !== 0) return;
     Atomics.add(this.#words, word, 1);
+    fenceBeforeWrites();
     this.#open[this.#openCount] = word;
     this.#openCount += 1;
   }
@@ -97,7 +100,7 @@ export class FlowLock {
    */
   isAt(set: number, version: number): boolean {
     if (!this.isShared) return true;
-    return Atomics.load(this.#words, this.#versions + set * this.#stride) === version;
+    return loadAfterReads(this.#words, this.#versions + set * this.#stride) === version;
   }
 
   /**

@@ -112,8 +112,7 @@ export interface FlowTableOptions extends PagedMemory {
  * flood therefore evicts half-open flows before idle established flows.
  *
  * Several threads may share the memory. Lookups take no lock: {@link FlowTable.read} copies an
- * entry and retries if its bucket changed (a seqlock per bucket). The copy relies on ordered loads,
- * which x86-64 guarantees.
+ * entry and retries if its bucket changed (a seqlock per bucket).
  *
  * Writers hold the table's single lock from {@link FlowTable.lock} to {@link FlowTable.unlock}. A
  * thread killed while holding the lock ends its process, and the next process resets the lock.
