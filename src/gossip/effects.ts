@@ -41,6 +41,8 @@ export interface EndpointChange {
    * flag follows, even if that change is empty.
    */
   readonly isPartial?: true;
+  /** True if the endpoints are removed only because gossip has declared the node dead. */
+  readonly isSilent?: true;
 }
 
 /**

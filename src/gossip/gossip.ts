@@ -478,7 +478,8 @@ export class Gossip {
       if (effect.kind !== 'event' || effect.event.kind !== 'member') continue;
       const { member, change } = effect.event;
       const shown = this.table.setOwner(member.name, ownerState(member), now);
-      if (shown !== undefined) this.#outbox.event({ kind: 'endpoints', ...shown });
+      const reason = member.state === 'dead' && ({ isSilent: true } as const);
+      if (shown !== undefined) this.#outbox.event({ kind: 'endpoints', ...shown, ...reason });
       this.#serf.memberChanged(change, member.name);
     }
     if (effects.length > 0) this.#settleOwners(now); // Repeat, because serf may add 'left' events.

@@ -423,6 +423,7 @@ export class Node {
         random,
         log,
         onFailed: onPeerFailed,
+        graceTimes: () => this.assignments?.liveness,
         onMember: (change, member) => this.journal.memberChanged(change, member),
         onSide: (nodeId, announced) => recoveries.receiveAnnouncement(nodeId, announced),
         onQuery: (socket) => this.queries.accept(socket),
@@ -598,7 +599,10 @@ export class Node {
           return this.dockerIntegration?.describe(described) ?? described;
         },
         events: {
-          assigned: (assignments) => this.#assignments.offer(assignments),
+          assigned: (assignments) => {
+            this.peers.judge(assignments);
+            this.#assignments.offer(assignments);
+          },
           connected: (manager) => this.#connected(manager),
           removed: onRemoved,
           recovered: (side) => void recoveries.follow(side),
@@ -810,6 +814,7 @@ export class Node {
     this.#manager = manager;
     this.journal.sessionChanged(manager !== undefined);
     this.addresses.recount();
+    if (manager === undefined) this.peers.judge(undefined);
     if (manager === undefined) return;
     this.#deps.log.info({ manager }, 'connected to a manager');
     void this.#leases.tend();

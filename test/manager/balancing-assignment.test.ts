@@ -12,7 +12,7 @@ import { serviceSpec } from '../support/manager-lab.ts';
 
 function endpointOf(node: string, taskId: string, weight = 1): Announced {
   return {
-    by: { node, isSelf: false, vtep: undefined, isSuspect: false },
+    by: { node, isSelf: false, vtep: undefined, isSuspect: false, isSilent: false },
     key: taskId,
     record: {
       ...{ networkId: 'blue', address: 1, mac: macOfIpv4(1), serviceId: 'web' },

@@ -190,8 +190,8 @@ export class ZoneBuilder {
     }
     // Endpoints without a service cannot replace each other, so check each endpoint's eligibility
     // for DNS answers separately.
-    const isEligible =
-      serviceId === '' ? (one: Announced) => eligibleBackends([one])(one) : eligibleBackends(all);
+    const isEligibleAlone = (one: Announced) => !one.by.isSilent && eligibleBackends([one])(one);
+    const isEligible = serviceId === '' ? isEligibleAlone : eligibleBackends(all);
     return all
       .sort((a, b) => a.record.address - b.record.address)
       .map((one) => {

@@ -29,10 +29,10 @@ import {
   type VtepRecord,
   writeVtepRecord,
 } from './announcements.ts';
-import { EndpointCache } from './endpoint-cache.ts';
+import { EndpointCache, type EndpointCacheDeps, type Verdicts } from './endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
 
-export interface ClusterGossipDeps {
+export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'graceTimes'> {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
@@ -87,8 +87,8 @@ export interface AnnouncedEndpoint {
    */
   readonly text: string;
   /**
-   * True if the endpoint comes from the cache file, because gossip has not reported its node since
-   * the agent restarted.
+   * True if the endpoint comes from the cache, because its node is dead or gossip has not reported
+   * the node since the agent restarted.
    */
   readonly isRemembered: boolean;
 }
@@ -104,7 +104,7 @@ const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5,
  * announcements.
  */
 export class ClusterGossip {
-  /** Index of the endpoints and VTEPs that all live nodes announce. */
+  /** Index of the endpoints and VTEPs that all nodes announce, including silent nodes. */
   readonly view: EndpointIndex;
   /**
    * Latency from receiving a peer's change through gossip until the data plane has applied the
@@ -169,12 +169,8 @@ export class ClusterGossip {
     const { nodeId, advertiseAddress, dataPathPort } = identity;
     this.view = new EndpointIndex(nodeId);
     this.applyTimes = new ApplyTimes(() => clock.nowMs());
-    this.#cache = new EndpointCache(
-      this.view,
-      nodeId,
-      { path: memoryFile, spareFd: options.spareFd },
-      () => deps.onChanged(),
-    );
+    const file = { path: memoryFile, spareFd: options.spareFd };
+    this.#cache = new EndpointCache({ ...deps, view: this.view }, file);
     // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
     this.#vtep = {
       address: parseIp(advertiseAddress),
@@ -196,6 +192,11 @@ export class ClusterGossip {
     if ([...this.view.vteps()].some(({ awaitsParts }) => !awaitsParts)) {
       this.#set(PADDING.key, PADDING.value);
     }
+  }
+
+  /** See {@link EndpointCache.judge}. */
+  judge(verdicts: Verdicts | undefined): void {
+    if (!this.#closed) this.#cache.judge(verdicts);
   }
 
   /**
@@ -370,8 +371,8 @@ export class ClusterGossip {
   }
 
   /**
-   * Stops gossip without announcing a leave. To peers, this looks like a crash until the agent
-   * restarts.
+   * Stops gossip without announcing a leave. Peers keep this node's endpoints until the leader
+   * declares the node down.
    */
   async close(): Promise<void> {
     if (this.#closed) return;

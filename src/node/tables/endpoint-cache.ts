@@ -1,17 +1,19 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { z } from 'zod';
+import { type GraceTimes, graceTimesOf } from '../../core/grace-times.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { appendLines, readLines, replaceLines } from '../../io/line-file.ts';
+import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
 import type { EndpointIndex, VisibleEntry } from './endpoint-index.ts';
 
-/**
- * Timeout after which endpoints loaded from the cache file expire, unless gossip has reported their
- * node.
- */
-const EXPIRY_MS = 15_000;
+/** Timeout for gossip to report a node from the cache file. The node then counts as silent. */
+const REPORT_MS = 15_000;
+
+/** Interval in which the cache counts time. A stall of this agent thus counts as one interval. */
+const TICK_MS = 1_000;
 
 /** Delay for batching endpoint changes before they are written to the cache file. */
 const WRITE_DELAY_MS = 250;
@@ -44,33 +46,48 @@ export interface CacheFile {
   readonly spareFd?: number | undefined;
 }
 
+/** Nodes of the cluster, and those that are down, as the connected leader has sent them. */
+export type Verdicts = Pick<AssignmentSet, 'liveness'> & {
+  readonly nodes: readonly { readonly id: string }[];
+};
+
+/** Entries of one node that the index has, although gossip does not show them. */
+interface Kept {
+  readonly keys: Set<string>;
+  /** Time since the node fell silent or was loaded, counted while no leader judges the node. */
+  waitedMs: number;
+  isSilent: boolean;
+}
+
+export interface EndpointCacheDeps {
+  readonly view: EndpointIndex;
+  /** Returns the cluster's grace times, if a leader has ever sent them. */
+  readonly graceTimes: () => GraceTimes | undefined;
+  /** Called after a timer or a verdict has changed the index. */
+  readonly onChanged: () => void;
+}
+
 /**
- * Cache of the peers' announcements that survives an agent restart. Passes gossip's changes to the
- * endpoint index and saves them to a file. A new agent uses a peer's cached endpoints until gossip
- * reports that peer's complete record, so open flows continue.
+ * Cache of the peers' announcements between gossip and the endpoint index. Keeps the entries of a
+ * node that gossip does not show, so that open flows continue. Gossip does not show a dead member,
+ * and shows no peer right after an agent restart. A file carries the entries across that restart.
+ *
+ * Only a fact removes the entries: the node leaves, its complete record lacks them, or the leader
+ * has given the node up. Without a leader's verdicts, a grace time takes their place.
  */
 export class EndpointCache {
+  readonly #deps: EndpointCacheDeps;
   readonly #view: EndpointIndex;
-  readonly #self: string;
   readonly #log: EndpointLog;
-  readonly #onExpired: () => void;
-  /**
-   * Keys of the entries that still come from the cache file, by node. Gossip has not reported these
-   * nodes' complete records since the agent restarted.
-   */
-  readonly #cachedNodes = new Map<string, Set<string>>();
-  #expiry: NodeJS.Timeout | undefined;
+  /** Kept entries by node. The map is BOUNDED by the nodes that gossip has shown. */
+  readonly #kept = new Map<string, Kept>();
+  #verdicts: Verdicts | undefined;
+  #timer: NodeJS.Timeout | undefined;
 
-  /**
-   * @param self - Id of this node.
-   * @param onExpired - Called after the cached entries have expired and been removed from the
-   *   index.
-   */
-  constructor(view: EndpointIndex, self: string, file: CacheFile, onExpired: () => void) {
-    this.#view = view;
-    this.#self = self;
-    this.#log = new EndpointLog(file, () => view.others());
-    this.#onExpired = onExpired;
+  constructor(deps: EndpointCacheDeps, file: CacheFile) {
+    this.#deps = deps;
+    this.#view = deps.view;
+    this.#log = new EndpointLog(file, () => deps.view.others());
   }
 
   /**
@@ -79,57 +96,124 @@ export class EndpointCache {
    */
   async load(): Promise<void> {
     for (const [node, entries] of await this.#log.read()) {
-      if (entries.size === 0 || node === this.#self) continue;
-      this.#cachedNodes.set(node, new Set(entries.keys()));
+      if (entries.size === 0 || node === this.#view.self) continue;
+      this.#keep(node, entries.keys());
       const added = Array.from(entries, ([key, value]) => ({ key, value }));
       this.#view.change({ node, added, changed: [], removed: [] });
     }
-    if (this.#cachedNodes.size === 0) return;
-    this.#expiry = setTimeout(() => {
-      for (const node of this.#cachedNodes.keys()) this.#forget(node);
-      this.#onExpired();
-    }, EXPIRY_MS);
   }
 
-  /** Checks whether a node's endpoints still come from the cache file rather than from gossip. */
+  /** Checks whether some endpoints of a node come from the cache rather than from gossip. */
   isCached(node: string): boolean {
-    return this.#cachedNodes.has(node);
+    return this.#kept.has(node);
   }
 
   /**
    * Applies a gossiped change of any node's endpoints, including this node's. A complete record
-   * replaces that node's endpoints from the cache file.
+   * replaces the kept entries of its node.
    */
   change(change: EndpointChange): void {
-    if (change.isPartial) {
-      const cached = this.#cachedNodes.get(change.node);
-      for (const { key } of [...change.added, ...change.changed]) cached?.delete(key);
-    } else this.#forget(change.node);
-    this.#view.change(change);
-    if (change.node !== this.#self) this.#log.append(change);
+    const { node, added, changed, removed } = change;
+    if (change.isSilent) {
+      // An ejection is itself a guess, which a silent node cannot withdraw.
+      const ejections = this.#view.ejections.keysOf(node);
+      this.#apply({ node, added: [], changed: [], removed: ejections });
+      this.#silence(node, this.#keep(node, removed));
+      return;
+    }
+    const kept = this.#kept.get(node);
+    if (kept !== undefined && change.isPartial) {
+      for (const { key } of [...added, ...changed]) kept.keys.delete(key);
+      kept.waitedMs = 0;
+      kept.isSilent = false;
+      this.#view.silence(node, false);
+    } else this.#forget(node);
+    this.#apply(change);
+  }
+
+  /** Applies a member's new gossip state, such as suspect or dead, to the endpoint index. */
+  setMember(node: string, state: MemberState): void {
+    const kept = this.#kept.get(node);
+    if (state === 'left') this.#forget(node);
+    else if (state === 'dead' && kept !== undefined) this.#silence(node, kept);
+    this.#view.suspect(node, state === 'suspect');
   }
 
   /**
-   * Applies a member's new gossip state, such as suspect or dead, to the endpoint index and the
-   * cache.
+   * Removes the silent nodes that the leader has given up, now and until the next call.
+   *
+   * @param verdicts - Undefined without a session, because old verdicts may no longer hold.
    */
-  setMember(node: string, state: MemberState): void {
-    if (state === 'dead' || state === 'left') this.#forget(node);
-    this.#view.suspect(node, state === 'suspect');
+  judge(verdicts: Verdicts | undefined): void {
+    this.#verdicts = verdicts;
+    const { size } = this.#kept;
+    for (const [node, { isSilent }] of this.#kept) {
+      if (isSilent && this.#isGivenUp(node)) this.#forget(node);
+    }
+    if (this.#kept.size < size) this.#deps.onChanged();
   }
 
   /** Flushes pending changes to the cache file. */
   async close(): Promise<void> {
-    clearTimeout(this.#expiry);
+    clearTimeout(this.#timer);
     await this.#log.close();
   }
 
-  #forget(node: string): void {
-    const removed = [...(this.#cachedNodes.get(node) ?? [])];
-    if (!this.#cachedNodes.delete(node)) return;
-    const change = { node, added: [], changed: [], removed };
+  #apply(change: EndpointChange): void {
     this.#view.change(change);
-    this.#log.append(change);
+    if (change.node !== this.#view.self) this.#log.append(change);
+  }
+
+  #keep(node: string, keys: Iterable<string>): Kept {
+    const kept = this.#kept.get(node) ?? { keys: new Set(), waitedMs: 0, isSilent: false };
+    this.#kept.set(node, kept);
+    for (const key of keys) kept.keys.add(key);
+    this.#timer ??= setTimeout(() => this.#tick(), TICK_MS);
+    return kept;
+  }
+
+  #silence(node: string, kept: Kept): void {
+    if (!kept.isSilent) kept.waitedMs = 0;
+    kept.isSilent = true;
+    if (this.#isGivenUp(node)) this.#forget(node);
+    else this.#view.silence(node, true);
+  }
+
+  #isGivenUp(node: string): boolean {
+    const { nodes, liveness } = this.#verdicts ?? {};
+    const isRemoved = nodes?.every(({ id }) => id !== node) === true;
+    return isRemoved || liveness?.downNodeIds.includes(node) === true;
+  }
+
+  #forget(node: string): void {
+    const removed = [...(this.#kept.get(node)?.keys ?? [])];
+    if (!this.#kept.delete(node)) return;
+    this.#apply({ node, added: [], changed: [], removed });
+    this.#view.silence(node, false);
+  }
+
+  #tick(): void {
+    const graceMs = this.#graceMs();
+    const isJudged = this.#verdicts?.liveness !== undefined;
+    let isChanged = false;
+    for (const [node, kept] of this.#kept) {
+      kept.waitedMs = kept.isSilent && isJudged ? 0 : kept.waitedMs + TICK_MS;
+      if (kept.waitedMs < (kept.isSilent ? Math.max(graceMs, TICK_MS) : REPORT_MS)) continue;
+      if (kept.isSilent) this.#forget(node);
+      else this.#silence(node, kept);
+      isChanged = true;
+    }
+    this.#timer = this.#kept.size === 0 ? undefined : setTimeout(() => this.#tick(), TICK_MS);
+    if (isChanged) this.#deps.onChanged();
+  }
+
+  /** Returns the longest time for which a leader would keep the tasks of a silent node. */
+  #graceMs(): number {
+    const { restartGraceMs, silenceGraceMs, outageGraceMs } =
+      this.#deps.graceTimes() ?? graceTimesOf();
+    const silent = [...this.#kept.values()].filter(({ isSilent }) => isSilent).length;
+    const isOutage = silent > 1 && 2 * silent > [...this.#view.vteps()].length;
+    return Math.max(restartGraceMs, silenceGraceMs, isOutage ? outageGraceMs : 0);
   }
 }
 

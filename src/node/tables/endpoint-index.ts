@@ -42,8 +42,10 @@ export interface Announcer {
   readonly isSelf: boolean;
   /** VTEP of the node. A peer's endpoints are unreachable until the peer announces its VTEP. */
   readonly vtep: VtepRecord | undefined;
-  /** True if gossip suspects the node. Always false for this node. */
+  /** True if gossip suspects the node, or the node is silent. Always false for this node. */
   readonly isSuspect: boolean;
+  /** True if gossip has lost the node, but nothing proves yet that the node's tasks have ended. */
+  readonly isSilent: boolean;
 }
 
 /**
@@ -81,6 +83,7 @@ export interface EndpointFollower {
 interface Owner extends Announcer {
   vtep: VtepRecord | undefined;
   isSuspect: boolean;
+  isSilent: boolean;
   /**
    * Endpoints of the node, by their key in the gossiped endpoint table. The map is BOUNDED by
    * gossip's limit on entries per node.
@@ -101,6 +104,7 @@ export class EndpointIndex {
   readonly #self: string;
   readonly #owners = new Map<string, Owner>();
   readonly #suspects = new Set<string>();
+  readonly #silent = new Set<string>();
   /**
    * Endpoints, keyed by network id and then by address. The value is a list only if several
    * endpoints claim the address.
@@ -141,11 +145,11 @@ export class EndpointIndex {
    */
   change({ node, added, changed, removed }: EndpointChange): void {
     const owner = this.#owners.get(node) ?? this.#newOwner(node);
+    this.#owners.set(node, owner);
     for (const { key, value } of added) this.#put(owner, key, value);
     for (const { key, value } of changed) this.#put(owner, key, value);
     for (const key of removed) this.#remove(owner, key);
     if (owner.vtep === undefined && owner.endpoints.size === 0) this.#owners.delete(node);
-    else this.#owners.set(node, owner);
   }
 
   /** Removes the VTEP and all endpoints and ejections that a node has announced. */
@@ -168,13 +172,53 @@ export class EndpointIndex {
     if (node === this.#self || isSuspect === this.#suspects.has(node)) return;
     if (isSuspect) this.#suspects.add(node);
     else this.#suspects.delete(node);
+    this.#trustChanged(node);
+  }
+
+  /**
+   * Marks a peer as silent, or clears the mark. A silent node loses each endpoint whose address a
+   * living node claims, and all entries if a living node claims its VTEP address.
+   */
+  silence(node: string, isSilent: boolean): void {
+    if (node === this.#self || isSilent === this.#silent.has(node)) return;
+    if (isSilent) this.#silent.add(node);
+    else this.#silent.delete(node);
+    this.#trustChanged(node);
+    const owner = this.#owners.get(node);
+    for (const { record } of owner?.endpoints.values() ?? []) this.#settleAddress(record);
+    this.#settleVtep(owner?.vtep);
+  }
+
+  #trustChanged(node: string): void {
     const owner = this.#owners.get(node);
     if (owner === undefined) return;
-    owner.isSuspect = isSuspect;
+    Object.assign(owner, this.#trustOf(node));
     for (const { record } of owner.endpoints.values()) {
       this.#services.add(record.serviceId);
       this.#notify(record.networkId, record.serviceId);
     }
+  }
+
+  #trustOf(node: string): Pick<Announcer, 'isSuspect' | 'isSilent'> {
+    const isSilent = this.#silent.has(node);
+    return { isSuspect: isSilent || this.#suspects.has(node), isSilent };
+  }
+
+  /** Removes the claims of silent nodes to an address that a living node claims. */
+  #settleAddress({ networkId, address }: EndpointRecord): void {
+    const claims = listOf(this.#byNetwork.get(networkId)?.get(address));
+    if (claims.every(({ by }) => by.isSilent)) return;
+    for (const { by, key } of claims) {
+      if (by.isSilent) this.change({ node: by.node, added: [], changed: [], removed: [key] });
+    }
+  }
+
+  /** Removes the silent nodes at the address of `vtep`, if a living node has that address. */
+  #settleVtep(vtep: VtepRecord | undefined): void {
+    if (vtep === undefined || this.#silent.size === 0) return;
+    const claims = [...this.#owners.values()].filter((one) => one.vtep?.address === vtep.address);
+    if (claims.every(({ isSilent }) => isSilent)) return;
+    for (const { node, isSilent } of claims) if (isSilent) this.drop(node);
   }
 
   /**
@@ -297,12 +341,12 @@ export class EndpointIndex {
     return this.#byService.get(serviceId) ?? [];
   }
 
-  /** Yields the number of reachable endpoints per service and state. */
+  /** Yields the number of reachable endpoints per service and state, without silent nodes. */
   *counts(): Generator<{ serviceId: string; state: EndpointRecord['state']; count: number }> {
     for (const [serviceId, endpoints] of this.#byService) {
       const states = new Map<EndpointRecord['state'], number>();
       for (const { by, record } of endpoints) {
-        if (!isReachable(by)) continue;
+        if (!isReachable(by) || by.isSilent) continue;
         states.set(record.state, (states.get(record.state) ?? 0) + 1);
       }
       for (const [state, count] of states) yield { serviceId, state, count };
@@ -311,8 +355,7 @@ export class EndpointIndex {
 
   #newOwner(node: string): Owner {
     const isSelf = node === this.#self;
-    const isSuspect = this.#suspects.has(node);
-    return { node, isSelf, vtep: undefined, isSuspect, endpoints: new Map() };
+    return { node, isSelf, vtep: undefined, ...this.#trustOf(node), endpoints: new Map() };
   }
 
   #put(owner: Owner, key: string, value: Json): void {
@@ -322,6 +365,7 @@ export class EndpointIndex {
     }
     if (key === VTEP_KEY) {
       this.#setVtep(owner, readVtepRecord(value));
+      this.#settleVtep(owner.vtep);
       return;
     }
     if (this.#changeEjection(owner.node, key, value)) return;
@@ -332,6 +376,7 @@ export class EndpointIndex {
     owner.endpoints.set(key, announced);
     this.#index(announced);
     this.#touch(announced);
+    if (this.#silent.size > 0) this.#settleAddress(record);
   }
 
   #remove(owner: Owner, key: string): void {

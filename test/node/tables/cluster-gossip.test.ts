@@ -32,6 +32,7 @@ function makePeers(memoryFile: string, name: string, address: string) {
       applied: async () => {},
       onChanged: () => onChange(),
       onMoved: () => {},
+      graceTimes: () => undefined,
       onFailed: (node) => failed.push(node),
       onSide: () => {},
     },

@@ -9,12 +9,14 @@ import { TASK } from '../../support/endpoint-value.ts';
 import { fill, tmpfsDirectory } from '../../support/full-directory.ts';
 
 const KEY = 'endpoint/blue/10.0.1.5';
+const GRACE = { restartGraceMs: 40_000, silenceGraceMs: 20_000, outageGraceMs: 100_000 };
+const NODES = ['b', 'c', 'd', 'self'].map((id) => ({ id }));
 
 /** Creates an endpoint table entry, which is a VTEP by default. */
 function entry(
   node: string,
   key = 'vtep',
-  value: VisibleEntry['value'] = { address: '192.0.2.2', port: 4789 },
+  value: VisibleEntry['value'] = { address: `192.0.2.${node.charCodeAt(0)}`, port: 4789 },
 ): VisibleEntry {
   return { node, key, value };
 }
@@ -23,9 +25,10 @@ function entry(
 function makeCache(t: Test, path: string, spareFd?: number) {
   let expired = 0;
   const view = new EndpointIndex('self');
-  const cache = new EndpointCache(view, 'self', { path, spareFd }, () => {
+  const onChanged = (): void => {
     expired += 1;
-  });
+  };
+  const cache = new EndpointCache({ view, graceTimes: () => GRACE, onChanged }, { path, spareFd });
   t.teardown(() => cache.close());
   const report = (...entries: readonly VisibleEntry[]): void => {
     for (const { node, key, value } of entries) {
@@ -34,13 +37,35 @@ function makeCache(t: Test, path: string, spareFd?: number) {
   };
   const forget = (node: string, ...removed: readonly string[]): void =>
     cache.change({ node, added: [], changed: [], removed });
-  return { cache, view, report, forget, shown: () => [...view.others()], expired: () => expired };
+  /** Reports a node's death, as gossip does. */
+  const silence = (node: string, ...removed: readonly string[]): void => {
+    cache.setMember(node, 'dead');
+    cache.change({ node, added: [], changed: [], removed, isSilent: true });
+  };
+  const shown = () => [...view.others()];
+  return { cache, view, report, forget, silence, shown, expired: () => expired };
 }
 
 /** Replaces `setTimeout` with a mock that only the test advances. */
 function stopClock(t: Test): void {
   mock.timers.enable({ apis: ['setTimeout'] });
   t.teardown(() => mock.timers.reset());
+}
+
+/** Advances the mock clock like the clock of an agent that is not stalled. */
+function pass(seconds: number): void {
+  for (let second = 0; second < seconds; second++) mock.timers.tick(1_000);
+}
+
+/** Creates a cache with the peers `b`, `c` and `d`. Gossip has declared `b` dead, which has a task. */
+function withSilentNode(t: Test) {
+  stopClock(t);
+  const made = makeCache(t, join(t.testdir(), 'endpoints.jsonl'));
+  made.report(entry('b'), entry('b', KEY, TASK), entry('c'), entry('d'));
+  made.silence('b', 'vtep', KEY);
+  const keysOf = (node: string): string[] =>
+    made.shown().flatMap((one) => (one.node === node ? one.key : []));
+  return { ...made, keysOf };
 }
 
 async function fileWith(t: Test, lines: readonly unknown[]): Promise<string> {
@@ -71,7 +96,12 @@ for (const [name, reported, gone, expected] of [
     undefined,
     [entry('c'), entry('b')],
   ],
-  ['a node that has failed is forgotten', [], ['b', 'dead'], [entry('c')]],
+  [
+    'a dead node keeps its cached entries',
+    [],
+    ['b', 'dead'],
+    [entry('b'), entry('b', KEY, TASK), entry('c')],
+  ],
   ['a node that has left is forgotten', [], ['b', 'left'], [entry('c')]],
   [
     'a suspect node keeps its cached entries',
@@ -139,14 +169,103 @@ test('a service is marked as changed only once when gossip repeats the endpoints
   t.same([...view.takeTouched().services], []);
 });
 
-test('cached endpoints expire after 15 seconds', async (t) => {
+test('a cached node falls silent after 15 seconds, and expires after the grace time', async (t) => {
   stopClock(t);
-  const { cache, shown, expired } = makeCache(t, await fileWith(t, [entry('b')]));
+  const entries = [entry('b'), entry('b', KEY, TASK)];
+  const { cache, view, shown, expired } = makeCache(t, await fileWith(t, entries));
+  const isSilent = () => [...view.announced()].map(({ by }) => by.isSilent);
   await cache.load();
-  mock.timers.tick(14_999);
-  t.same([shown(), expired()], [[entry('b')], 0]);
-  mock.timers.tick(1);
-  t.same([shown(), expired()], [[], 1]);
+  pass(14);
+  t.same([isSilent(), expired()], [[false], 0]);
+  pass(1);
+  t.same([isSilent(), expired()], [[true], 1]);
+  pass(39);
+  t.same(shown(), entries);
+  pass(1);
+  t.same([shown(), expired()], [[], 2]);
+});
+
+test('a silent node keeps its entries while the leader does not give it up', async (t) => {
+  const { cache, keysOf, expired } = withSilentNode(t);
+  cache.judge({ nodes: NODES, liveness: { ...GRACE, downNodeIds: ['c'] } });
+  pass(1_000);
+  t.same(
+    [keysOf('b'), keysOf('c')],
+    [['vtep', KEY], ['vtep']],
+    'a living node stays, even if down',
+  );
+  cache.judge({ nodes: NODES, liveness: { ...GRACE, downNodeIds: ['b'] } });
+  t.same([keysOf('b'), expired()], [[], 1]);
+});
+
+for (const [name, verdicts] of [
+  ['is down', { nodes: NODES, liveness: { ...GRACE, downNodeIds: ['c'] } }],
+  ['was removed', { nodes: NODES.filter(({ id }) => id !== 'c') }],
+] as const) {
+  test(`a node that ${name} loses its entries when it falls silent`, async (t) => {
+    const { cache, keysOf, silence } = withSilentNode(t);
+    cache.judge(verdicts);
+    silence('c', 'vtep');
+    t.same([keysOf('b'), keysOf('c')], [['vtep', KEY], []]);
+  });
+}
+
+for (const [name, verdicts] of [
+  ['without a session', undefined],
+  ['with an older leader', { nodes: NODES }],
+] as const) {
+  test(`${name}, a silent node loses its entries after the grace time`, async (t) => {
+    const { cache, keysOf, silence } = withSilentNode(t);
+    cache.judge({ nodes: NODES, liveness: { ...GRACE, downNodeIds: ['c'] } });
+    pass(100);
+    cache.judge(verdicts);
+    pass(38);
+    mock.timers.tick(600_000);
+    t.same(keysOf('b'), ['vtep', KEY], 'a stall of this agent counts as a second');
+    pass(1);
+    t.same(keysOf('b'), []);
+    silence('c', 'vtep');
+    t.same(keysOf('c'), ['vtep'], 'an earlier verdict no longer counts');
+  });
+}
+
+test('without a session, most nodes that fall silent get the grace time of an outage', async (t) => {
+  const { keysOf, silence, shown } = withSilentNode(t);
+  silence('c', 'vtep');
+  pass(99);
+  t.same([keysOf('b'), keysOf('c')], [['vtep', KEY], ['vtep']]);
+  pass(1);
+  t.same(shown(), [entry('d')]);
+});
+
+test('a silent node loses its entries when it leaves, or returns without them', async (t) => {
+  const { cache, view, keysOf, report, silence } = withSilentNode(t);
+  report(entry('b'));
+  t.same(keysOf('b'), ['vtep']);
+  report(entry('b', KEY, TASK));
+  t.match([...view.announced()], [{ by: { isSilent: false, isSuspect: false } }]);
+  silence('b', 'vtep', KEY);
+  cache.setMember('b', 'left');
+  t.same(keysOf('b'), []);
+});
+
+test('a living node takes the addresses of a silent node', async (t) => {
+  const { view, keysOf, report, silence } = withSilentNode(t);
+  report(entry('a'), entry('a', KEY, { ...TASK, taskId: 'new' }), entry('d', KEY, TASK));
+  t.same(keysOf('b'), ['vtep'], 'the later claim wins');
+  silence('d', 'vtep', KEY);
+  t.same([keysOf('d'), [...view.ofService('web')].length], [['vtep'], 1], 'so does the earlier');
+  report({ ...entry('b'), node: 'rejoined' });
+  t.same(keysOf('b'), [], 'a host that joins again replaces its earlier node');
+});
+
+test('the ejections of a silent node end at once', async (t) => {
+  const { view, report, silence } = withSilentNode(t);
+  const ejection = { reason: 'frozen', port: 80, sinceMs: 0, durationMs: 1, count: 1 };
+  report(entry('c', 'ejection/web/t1', ejection));
+  t.ok(view.ejections.of('web'));
+  silence('c', 'vtep', 'ejection/web/t1');
+  t.equal(view.ejections.of('web'), undefined);
 });
 
 test('an endpoint loaded from the disk cache does not expire if gossip confirms the endpoint in time', async (t) => {
@@ -154,7 +273,7 @@ test('an endpoint loaded from the disk cache does not expire if gossip confirms 
   const { cache, report, shown } = makeCache(t, await fileWith(t, [entry('b'), entry('c')]));
   await cache.load();
   report(entry('c'));
-  mock.timers.tick(15_000);
+  pass(55);
   t.same(shown(), [entry('c')]);
 });
 
@@ -163,7 +282,7 @@ test('a closed endpoint cache never expires its entries', async (t) => {
   const { cache, expired } = makeCache(t, await fileWith(t, [entry('b')]));
   await cache.load();
   await cache.close();
-  mock.timers.tick(60_000);
+  pass(60);
   t.equal(expired(), 0);
 });
 
@@ -181,7 +300,7 @@ for (const [name, lines] of [
     const { cache, shown, expired } = makeCache(t, await fileWith(t, lines));
     await cache.load();
     t.same(shown(), []);
-    mock.timers.tick(60_000);
+    pass(60);
     t.equal(expired(), 0, 'and nothing expires');
   });
 }

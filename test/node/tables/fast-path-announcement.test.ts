@@ -17,12 +17,13 @@ test('a VTEP with an invalid fast path port counts as a VTEP without one', (t) =
 
 test("a restarted agent remembers its peers' fast path ports", async (t) => {
   const path = join(t.testdir(), 'endpoints.jsonl');
-  const first = new EndpointCache(new EndpointIndex('a'), 'a', { path }, () => {});
+  const deps = { graceTimes: () => undefined, onChanged: () => {} };
+  const first = new EndpointCache({ ...deps, view: new EndpointIndex('a') }, { path });
   const added = [{ key: VTEP_KEY, value: { ...VALUE, fastPathPort: 4790 } }];
   first.change({ node: 'b', added, changed: [], removed: [] });
   await first.close();
   const view = new EndpointIndex('a');
-  const second = new EndpointCache(view, 'a', { path }, () => {});
+  const second = new EndpointCache({ ...deps, view }, { path });
   await second.load();
   await second.close();
   t.strictSame([...view.vteps()], [{ node: 'b', ...RECORD, fastPathPort: 4790 }]);

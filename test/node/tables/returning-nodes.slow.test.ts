@@ -116,7 +116,12 @@ test('the forwarding tables match the endpoint table while nodes die and return'
   const desired = new DesiredTables(view, (vteps) => vteps.map((vtep) => ({ ...vtep, slot: 0 })));
   const sync = new TableSync(plane, SILENT_LOG, () => desired.changes());
   const file = join(t.testdir(), 'endpoints.jsonl');
-  const cache = new EndpointCache(view, SELF, { path: file }, () => {});
+  const cache = new EndpointCache(
+    { view, graceTimes: () => undefined, onChanged: () => {} },
+    { path: file },
+  );
+  // The leader gives every node up, so the tables show exactly the live members.
+  cache.judge({ nodes: [] });
   t.teardown(() => cache.close());
   const returned: string[] = [];
   const handle = (event: GossipEvent): void => {

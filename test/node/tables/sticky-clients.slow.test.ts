@@ -60,7 +60,7 @@ class Entry {
     const announced = Array.from(
       endpoints,
       ([taskId, { node, address, state }]): Announced => ({
-        by: { node, isSelf: false, vtep, isSuspect: avoided?.has(node) === true },
+        by: { node, isSelf: false, vtep, isSilent: false, isSuspect: avoided?.has(node) === true },
         key: taskId,
         record: {
           ...{ networkId: 'app', address, mac: macOfIpv4(address), serviceId: 'web' },
