@@ -99,6 +99,11 @@ export const LONG_TESTS = {
     }));
     return await runTests([{ concurrency: 1, jobs }]);
   },
+  faults: async (flags) => {
+    if (!installPrograms()) return 1;
+    process.env.WEFT_PROGRAM = await bundleWeft();
+    return runNode('test/faults/main.ts', ...flags);
+  },
   cni: () => {
     if (!installPrograms()) return 1;
     process.env.WEFT_TEST_CNITOOL = installCnitool();

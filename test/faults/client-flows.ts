@@ -1,0 +1,246 @@
+// Sends the numbered messages of a client, and records their fate.
+import { createSocket, type Socket as UdpSocket } from 'node:dgram';
+import { Resolver } from 'node:dns/promises';
+import { connect, type Socket } from 'node:net';
+import { type Exchange, nowMs, type Outcome, type Route, type Style } from './history.ts';
+import type { Journal } from './journal.ts';
+
+/** Time after which an answer is recorded as late. The judge decides whether that was allowed. */
+const LATE_MS = 5_000;
+/** Timeout of an answer. Exceeds the longest fault. */
+const ANSWER_TIMEOUT_MS = 40_000;
+const OUTCOMES: Readonly<Record<string, Outcome>> = {
+  ECONNREFUSED: 'refused',
+  EHOSTUNREACH: 'unreachable',
+  ENETUNREACH: 'unreachable',
+  ETIMEDOUT: 'unanswered',
+};
+
+const resolver = new Resolver({ timeout: 1_000, tries: 30, maxTimeout: 1_000 });
+
+/** Client's name, and its place of record. A client that only probes has no journal. */
+export interface Recorder {
+  readonly client: string;
+  readonly journal?: Journal;
+}
+
+/** Local end of a connection. */
+export interface Source {
+  readonly address: string | undefined;
+  readonly port: number;
+}
+
+/** Returns the addresses of a route. Asks the DNS each time, so that no cache outlives a task. */
+async function addressesOf({ entrance, host, family }: Route): Promise<readonly string[]> {
+  if (entrance !== 'task') return [host];
+  return await (family === 4 ? resolver.resolve4(host) : resolver.resolve6(host));
+}
+
+function anyOf(addresses: readonly string[]): string {
+  return addresses[Math.floor(Math.random() * addresses.length)]!;
+}
+
+/** TCP connection with at most one unanswered message. */
+export class Connection {
+  readonly route: Route;
+  readonly #recorder: Recorder;
+  readonly #style: Style;
+  readonly #source: Source;
+  readonly #openedMs: number = nowMs();
+  #socket: Socket | undefined;
+  #address: string | undefined;
+  #localAddress: string | undefined;
+  #answer: Exchange['answer'];
+  #number = 0;
+  #question: { askedMs: number; timer: NodeJS.Timeout; settle: () => void } | undefined;
+  #asked: Promise<void> = Promise.resolve();
+  isOpen = true;
+
+  constructor(recorder: Recorder, route: Route, style: Style, source: Source) {
+    this.#recorder = recorder;
+    this.route = route;
+    this.#style = style;
+    this.#source = source;
+  }
+
+  /**
+   * Sends the next message, unless one is unanswered. The first message opens the connection.
+   * Resolves at the answer, or at the end of the connection.
+   */
+  ask(): Promise<void> {
+    if (!this.isOpen || this.#question !== undefined) return this.#asked;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(() => this.end('unanswered'), ANSWER_TIMEOUT_MS);
+    this.#question = { askedMs: nowMs(), timer, settle: resolve };
+    this.#asked = promise;
+    this.#number += 1;
+    if (this.#socket !== undefined) this.#send();
+    else {
+      addressesOf(this.route).then(
+        (addresses) => this.#connect(anyOf(addresses)),
+        (error: NodeJS.ErrnoException) => this.end('unresolved', error.code),
+      );
+    }
+    return promise;
+  }
+
+  /** Records the outcome, and closes the connection. */
+  end(outcome: Outcome, error?: string): void {
+    if (!this.isOpen) return;
+    this.isOpen = false;
+    this.record(outcome, error);
+    this.#socket?.destroy();
+    this.#settle();
+  }
+
+  record(outcome: Outcome, error?: string): void {
+    this.#recorder.journal?.record({
+      kind: 'exchange',
+      client: this.#recorder.client,
+      style: this.#style,
+      route: this.route,
+      source: this.#localAddress,
+      sourcePort: this.#source.port,
+      address: this.#address,
+      openedMs: this.#openedMs,
+      askedMs: this.#question?.askedMs ?? nowMs(),
+      answer: this.#answer,
+      outcome,
+      error,
+    });
+  }
+
+  #connect(host: string): void {
+    if (!this.isOpen) return;
+    const { address, port } = this.#source;
+    const local = { localPort: port, ...(address !== undefined && { localAddress: address }) };
+    this.#address = host;
+    this.#socket = connect({ host, port: this.route.port, noDelay: true, ...local })
+      .on('connect', () => {
+        this.#localAddress = this.#socket?.localAddress;
+        this.#send();
+      })
+      .on('data', (data) => this.#receive(String(data)))
+      .on('end', () => this.end('broken', 'FIN'))
+      .on('error', ({ code = '' }: NodeJS.ErrnoException) =>
+        this.end(OUTCOMES[code] ?? 'broken', code),
+      );
+  }
+
+  #send(): void {
+    this.#socket?.write(`${this.#number} ${this.#recorder.client} ${nowMs()}\n`);
+  }
+
+  #receive(text: string): void {
+    const [task = '', number, client] = text.split(' ');
+    if (Number(number) !== this.#number || client !== this.#recorder.client) {
+      this.end('misdirected', text);
+      return;
+    }
+    if (nowMs() - (this.#question?.askedMs ?? 0) > LATE_MS) this.record('late');
+    this.#answer = { task, atMs: nowMs() };
+    this.#settle();
+  }
+
+  #settle(): void {
+    clearTimeout(this.#question?.timer);
+    this.#question?.settle();
+    this.#question = undefined;
+  }
+}
+
+/** Flow of a {@link DatagramPort} on one route. */
+interface Flow {
+  readonly route: Route;
+  readonly openedMs: number;
+  address?: string;
+  answer?: Exchange['answer'];
+  isResolving?: boolean;
+}
+
+/** Datagram without an answer, with the state of its flow when it left. */
+interface Datagram {
+  readonly flow: Flow;
+  readonly sent: Flow;
+  readonly askedMs: number;
+}
+
+/** UDP socket that sends numbered datagrams on any number of routes. */
+export class DatagramPort {
+  readonly #recorder: Recorder;
+  readonly #port: number;
+  readonly #socket: UdpSocket;
+  /** BOUNDED by the routes. */
+  readonly #flows = new Map<Route, Flow>();
+  /** Datagrams by number. BOUNDED by the duration of the run. */
+  readonly #unanswered = new Map<number, Datagram>();
+  #number = 0;
+
+  constructor(recorder: Recorder, family: 4 | 6, { address, port }: Source) {
+    this.#recorder = recorder;
+    this.#port = port;
+    this.#socket = createSocket(`udp${family}`)
+      .on('message', (message, sender) => this.#receive(String(message), sender.address))
+      .bind(port, address);
+  }
+
+  send(route: Route): void {
+    const flow = this.#flows.get(route) ?? { route, openedMs: nowMs() };
+    this.#flows.set(route, flow);
+    if (flow.isResolving) return;
+    flow.isResolving = true;
+    void addressesOf(route)
+      .then((addresses) => {
+        if (!addresses.includes(flow.address ?? '')) {
+          flow.address = anyOf(addresses);
+          flow.answer = undefined;
+        }
+        const number = ++this.#number;
+        this.#unanswered.set(number, { flow, sent: { ...flow }, askedMs: nowMs() });
+        const message = `${number} ${this.#recorder.client} ${nowMs()}\n`;
+        // A datagram that the kernel refuses stays unanswered.
+        this.#socket.send(message, route.port, flow.address, () => {});
+      })
+      .catch(() => {}) // The connections of the route record failed lookups.
+      .finally(() => {
+        flow.isResolving = false;
+      });
+  }
+
+  /** Checks whether a datagram is still young enough for a timely answer. */
+  get isWaiting(): boolean {
+    return [...this.#unanswered.values()].some(({ askedMs }) => nowMs() - askedMs < LATE_MS);
+  }
+
+  /** Records the lost datagrams, and the flows that have had an answer. */
+  end(): void {
+    for (const { sent, askedMs } of this.#unanswered.values()) {
+      this.#record(sent, askedMs, 'unanswered');
+    }
+    for (const flow of this.#flows.values()) {
+      if (flow.answer !== undefined) this.#record(flow, flow.answer.atMs, 'answered');
+    }
+    this.#socket.close();
+  }
+
+  #receive(text: string, sender: string): void {
+    const [task = '', number] = text.split(' ');
+    const datagram = this.#unanswered.get(Number(number));
+    if (datagram === undefined) return;
+    this.#unanswered.delete(Number(number));
+    const { flow, sent, askedMs } = datagram;
+    if (sender !== sent.address) this.#record(sent, askedMs, 'misdirected', `from ${sender}`);
+    else if (sender === flow.address) flow.answer = { task, atMs: nowMs() };
+  }
+
+  #record(flow: Flow, askedMs: number, outcome: Outcome, error?: string): void {
+    const { route, address, openedMs, answer } = flow;
+    this.#recorder.journal?.record({
+      kind: 'exchange',
+      client: this.#recorder.client,
+      style: 'datagram',
+      sourcePort: this.#port,
+      ...{ route, address, openedMs, askedMs, answer, outcome, error },
+    });
+  }
+}

@@ -1,0 +1,88 @@
+// Executes a plan on real agents, and has its history judged.
+import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { type Event, nowMs } from './history.ts';
+import { findLeftovers, takeCensus } from './inspector.ts';
+import { judge, type Violation } from './judge.ts';
+import { inject } from './nemesis.ts';
+import { operate } from './operator.ts';
+import type { Plan, Step } from './plan.ts';
+import { Testbed } from './testbed.ts';
+import { Workload } from './workload.ts';
+
+/** Duration of the traffic before the first step. Takes the long flows to the fast path. */
+const WARM_UP_MS = 3_000;
+/** Folder with the evidence of failed runs. */
+const EVIDENCE = join(tmpdir(), 'weft-fault-runs');
+
+export interface RunResult {
+  readonly history: readonly Event[];
+  readonly violations: readonly Violation[];
+  /** Folder with the history and the agents' logs, if the run has failed. */
+  readonly evidence?: string;
+}
+
+export async function run(plan: Plan): Promise<RunResult> {
+  const bed = new Testbed(plan);
+  try {
+    bed.journal.record({ kind: 'plan', plan, epochMs: Date.now() });
+    await execute(bed).catch((error: Error) => {
+      bed.journal.record({ kind: 'problem', text: `The run ended early: ${error.message}` });
+    });
+    const history = bed.journal.read();
+    const violations = judge(history);
+    return { history, violations, ...(violations.length > 0 && { evidence: saveEvidence(bed) }) };
+  } finally {
+    await bed.close();
+  }
+}
+
+async function execute(bed: Testbed): Promise<void> {
+  const workload = new Workload(bed);
+  await bed.formCluster();
+  await workload.deploy();
+  workload.enter('running');
+  await delay(WARM_UP_MS);
+  for (const step of bed.plan.steps) {
+    if (step.operation?.kind !== 'upgrade') workload.order({ sharesPorts: true });
+    await takeStep(bed, workload, step);
+    await delay(step.calmMs);
+  }
+  workload.enter('steady');
+  await takeCensus(bed);
+  workload.enter('removal');
+  await workload.remove();
+  await findLeftovers(bed, workload);
+}
+
+async function takeStep(bed: Testbed, workload: Workload, step: Step): Promise<void> {
+  const { operation, fault, isFaultFirst } = step;
+  const suffer = async () => fault && (await inject(bed, fault));
+  if (operation === undefined) {
+    await suffer();
+    return await workload.settle();
+  }
+  const beganMs = nowMs();
+  let success = {};
+  const issue = async () => {
+    const unconfirmed = await operate(bed, workload, operation);
+    if (unconfirmed !== undefined) success = { succeededMs: nowMs(), unconfirmed };
+  };
+  try {
+    await (isFaultFirst ? Promise.all([suffer(), issue()]) : issue().then(suffer));
+    await workload.settle();
+  } finally {
+    bed.journal.record({ kind: 'operation', beganMs, operation, ...success });
+  }
+}
+
+function saveEvidence({ plan, journal, nodes }: Testbed): string {
+  mkdirSync(EVIDENCE, { recursive: true });
+  const folder = mkdtempSync(join(EVIDENCE, `seed-${plan.seed}-`));
+  for (const path of [journal.path, ...nodes.map(({ logPath }) => logPath)].filter(existsSync)) {
+    copyFileSync(path, join(folder, basename(path)));
+  }
+  return folder;
+}

@@ -1,0 +1,148 @@
+// Defines the events of a fault run. All processes of a run append them to one file, as JSON lines.
+// The tasks report on themselves, so the history does not depend on what weft believes.
+import type { Fault, Operation, Plan } from './plan.ts';
+
+/** Returns the time of the machine's monotonic clock, which all processes of a run share. */
+export function nowMs(): number {
+  return Number(process.hrtime.bigint() / 1_000_000n);
+}
+
+/** Way from a client to a service. */
+export interface Route {
+  readonly service: string;
+  readonly entrance: 'vip' | 'task' | 'published' | 'floating';
+  /** Address, or the name of the service's tasks. */
+  readonly host: string;
+  readonly port: number;
+  readonly family: 4 | 6;
+  /** Node whose address a published port has. */
+  readonly node?: string;
+}
+
+/**
+ * Kind of traffic. A `request` is a connection with one echo. A `long` connection has several
+ * echoes per second, and an `idle` one has only a first and a last echo.
+ */
+export type Style = 'request' | 'long' | 'idle' | 'datagram';
+
+/**
+ * Result of a message. A `late` answer ends nothing. `unresolved` is a failed lookup, and
+ * `misdirected` is an answer from an address that the client has not asked.
+ */
+export type Outcome =
+  | 'answered'
+  | 'late'
+  | 'unanswered'
+  | 'refused'
+  | 'unreachable'
+  | 'unresolved'
+  | 'broken'
+  | 'misdirected';
+
+/** Last message of a connection or UDP flow, or any message that had no timely answer. */
+export interface Exchange {
+  readonly kind: 'exchange';
+  readonly atMs: number;
+  /** Task ID of the client, or `outside`. */
+  readonly client: string;
+  readonly style: Style;
+  readonly route: Route;
+  readonly source?: string | undefined;
+  readonly sourcePort: number;
+  /** Address that the route's host stood for. */
+  readonly address?: string | undefined;
+  readonly openedMs: number;
+  /** Time since which the client has waited for this outcome. */
+  readonly askedMs: number;
+  /** Task and time of the latest answer. */
+  readonly answer?: { readonly task: string; readonly atMs: number } | undefined;
+  readonly outcome: Outcome;
+  readonly error?: string | undefined;
+}
+
+/** Operation, from its command until the cluster has settled. */
+export interface OperationEvent {
+  readonly kind: 'operation';
+  readonly atMs: number;
+  readonly beganMs: number;
+  readonly operation: Operation;
+  /** Time at which the command returned with success. */
+  readonly succeededMs?: number | undefined;
+  /** Nodes that the command has named, because they have not confirmed. */
+  readonly unconfirmed?: readonly string[] | undefined;
+}
+
+/** Fault, from its injection until the host is whole and its agent is ready. */
+export interface FaultEvent {
+  readonly kind: 'fault';
+  readonly atMs: number;
+  readonly beganMs: number;
+  readonly fault: Fault;
+}
+
+/** Numbers of one service's connections through VIPs, published ports and floating addresses. */
+export interface Count {
+  readonly service: string;
+  /** Connections that the clients keep open, and on which they have just had an answer. */
+  readonly held: number;
+  /** Sockets of the tasks. Exceeds `held` by the sockets whose client has vanished. */
+  readonly sockets: number;
+  /** Counts of weft, by their origin. */
+  readonly weft: Readonly<Record<string, number>>;
+}
+
+/**
+ * Phase of a run. Clients try their routes while `probing`, and then wait. From `steady` on, they
+ * open no connection. `removal` begins with the removal of the services.
+ */
+export type Phase = 'probing' | 'running' | 'steady' | 'removal';
+
+export type Event =
+  | Exchange
+  | OperationEvent
+  | FaultEvent
+  | ({ readonly atMs: number } & ( // `epochMs` is the wall-clock time of this first event.
+      | { readonly kind: 'plan'; readonly plan: Plan; readonly epochMs: number }
+      | { readonly kind: 'phase'; readonly phase: Phase }
+      | {
+          readonly kind: 'started';
+          readonly task: string;
+          readonly service: string;
+          readonly node: string;
+        }
+      // A server listens, or a client has had an answer on all its routes.
+      | { readonly kind: 'ready'; readonly task: string; readonly addresses: readonly string[] }
+      // A task has got its stop signal, and exits at once.
+      | { readonly kind: 'signalled'; readonly task: string }
+      // A task that has neither got a signal nor lost its power no longer runs.
+      | { readonly kind: 'vanished'; readonly task: string }
+      | { readonly kind: 'sockets'; readonly task: string; readonly count: number }
+      // A client has had the last answers, and keeps one connection per entry open.
+      | { readonly kind: 'held'; readonly client: string; readonly services: readonly string[] }
+      // A message has reached a task of the guarded service.
+      | {
+          readonly kind: 'arrival';
+          readonly task: string;
+          readonly client: string;
+          readonly sentMs: number;
+        }
+      | {
+          readonly kind: 'holder';
+          readonly node: string;
+          readonly address: string;
+          readonly isHeld: boolean;
+        }
+      | { readonly kind: 'census'; readonly counts: readonly Count[] }
+      | { readonly kind: 'leftovers'; readonly found: readonly string[] }
+      // An agent has crashed, or the driver could not go on.
+      | { readonly kind: 'problem'; readonly text: string }
+    ));
+
+export type EventOf<Kind extends Event['kind']> = Extract<Event, { readonly kind: Kind }>;
+
+export function eventsOf<Kind extends Event['kind']>(
+  history: readonly Event[],
+  kind: Kind,
+): EventOf<Kind>[] {
+  return history.filter((event): event is EventOf<Kind> => event.kind === kind);
+}

@@ -1,0 +1,138 @@
+// Compares weft's tables with the world at the end of a run, and records the findings.
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Task } from '../../src/core/docker-api.ts';
+import type { ScalingStatus } from '../../src/core/scaling-status.ts';
+import { controlGroups } from '../support/leftovers.ts';
+import { type Count, eventsOf, nowMs } from './history.ts';
+import { isBalanced } from './judge.ts';
+import type { LabNode } from './lab-node.ts';
+import { CLIENTS, OUTSIDE } from './plan.ts';
+import type { Testbed } from './testbed.ts';
+import { Timeline } from './timeline.ts';
+import { OVERLAY_ADDRESS, type Workload } from './workload.ts';
+
+/** Time that weft's tables get to follow the world. */
+const SOON_MS = 30_000;
+const POLL_MS = 1_000;
+/** Pattern of the names of the endpoints' interfaces. */
+const ENDPOINT_INTERFACE = /\bweft[vt][0-9a-z]{4,}/;
+/** Commands that list the state of a host's kernel, one object per line. */
+const LISTINGS = `ip -o link; ip -o addr; ss -Hanu; ss -Hlnt; nft list ruleset
+  for family in -4 -6; do ip $family rule; ip $family route show table all; done`;
+
+interface Flow {
+  readonly way: string;
+  readonly protocol: string;
+  readonly state: string;
+  readonly client: string;
+  readonly backend: string;
+  readonly service?: string;
+  readonly gone: boolean;
+}
+
+interface DataPlaneStatus {
+  readonly fastPath: { readonly entries?: number };
+}
+
+/** Repeats a look until its result is good, for at most {@link SOON_MS}. Returns the last result. */
+async function soon<Result>(look: () => Promise<Result>, isGood: (result: Result) => boolean) {
+  for (const endMs = nowMs() + SOON_MS; ; await delay(POLL_MS)) {
+    const result = await look();
+    if (isGood(result) || nowMs() > endMs) return result;
+  }
+}
+
+/** Waits for the clients' last answers, and records the counts of connections. */
+export async function takeCensus(bed: Testbed): Promise<void> {
+  const { journal } = bed;
+  const living = () => new Timeline(journal.read()).tasks.filter((task) => task.endedMs > nowMs());
+  const filters = JSON.stringify({ 'desired-state': ['running'] });
+  const running = await bed.call<readonly Task[]>('GET', '/tasks', { query: { filters } });
+  for (const { id } of living()) {
+    if (id !== OUTSIDE && !running.some(({ ID }) => ID === id)) {
+      journal.record({ kind: 'vanished', task: id });
+    }
+  }
+  const tasks = living();
+  const clients = tasks.filter(({ service }) => service === CLIENTS || service === OUTSIDE);
+  await bed.until('the traffic is steady', async () => {
+    const done = eventsOf(journal.read(), 'held').map(({ client }) => client);
+    return clients.filter(({ id }) => !done.includes(id)).map(({ id }) => `${id} still waits`);
+  });
+  const held = eventsOf(journal.read(), 'held').flatMap(({ services }) => services);
+  const count = async (): Promise<Count[]> => {
+    const flows = (await Promise.all(bed.nodes.map(flowsOf))).flat();
+    const open = flows.filter(
+      ({ way, protocol, state, gone }) =>
+        /vip|published/.test(way) && protocol === 'tcp' && state === 'established' && !gone,
+    );
+    const scaling = await bed.call<readonly ScalingStatus[]>('GET', '/weft/scaling');
+    const sockets = new Map(eventsOf(journal.read(), 'sockets').map((e) => [e.task, e.count]));
+    return bed.plan.services.map(({ name }) => {
+      const metered = scaling.find(({ Name }) => Name === name);
+      return {
+        service: name,
+        held: held.filter((service) => service === name).length,
+        sockets: tasks
+          .filter(({ service }) => service === name)
+          .reduce((sum, { id }) => sum + (sockets.get(id) ?? 0), 0),
+        weft: {
+          flows: open.filter(({ service }) => service === name).length,
+          ...(metered && { autoscaler: metered.Connections }),
+        },
+      };
+    });
+  };
+  journal.record({ kind: 'census', counts: await soon(count, (all) => all.every(isBalanced)) });
+}
+
+/** Records all that the nodes keep of the removed workload. */
+export async function findLeftovers(bed: Testbed, workload: Workload): Promise<void> {
+  const ports = bed.plan.services.flatMap(({ publishedPort }) => publishedPort ?? []);
+  const words = new RegExp(`\\b(${[...ports, ...Object.values(workload.floating)].join('|')})\\b`);
+  const isTrace = (line: string) =>
+    [OVERLAY_ADDRESS, ENDPOINT_INTERFACE, words].some((pattern) => pattern.test(line));
+  const leftoversOf = async (node: LabNode): Promise<string[]> => {
+    const { api, pid } = node.agent;
+    const { stdout } = await bed.lab.exec(node.host, ['sh', '-ec', LISTINGS]);
+    const { dataPlane } = (await api.json('GET', '/weft/status')) as { dataPlane: DataPlaneStatus };
+    const { endpoints } = (await api.json('GET', '/weft/endpoints')) as { endpoints: object[] };
+    const { entries = 0 } = dataPlane.fastPath;
+    return [
+      ...stdout.split('\n').filter(isTrace),
+      ...node.taskNamespaces().map((name) => `namespace ${name}`),
+      ...controlGroups(`${node.host.netns}-`).map((path) => `cgroup ${path}`),
+      ...descriptorsOf(pid).filter((text) => /\/tasks\/|\/netns\//.test(text) || isTrace(text)),
+      ...endpoints.map((endpoint) => `endpoint ${JSON.stringify(endpoint)}`).filter(isTrace),
+      ...(await flowsOf(node)).map((flow) => `flow ${JSON.stringify(flow)}`),
+      ...(entries > 0 ? [`${entries} entries of the fast path`] : []),
+    ].map((text) => `${node.name}: ${text.trim()}`);
+  };
+  const look = async () => (await Promise.all(bed.nodes.map(leftoversOf))).flat();
+  bed.journal.record({ kind: 'leftovers', found: await soon(look, (all) => all.length === 0) });
+}
+
+async function flowsOf({ agent }: LabNode): Promise<Flow[]> {
+  const all: Flow[] = [];
+  for (let cursor: number | undefined = 0; cursor !== undefined; ) {
+    const page = await agent.api.json('GET', '/weft/flows', { query: { cursor } });
+    const { flows, next } = page as { readonly flows: readonly Flow[]; readonly next?: number };
+    all.push(...flows);
+    cursor = next;
+  }
+  return all;
+}
+
+/** Describes each descriptor of a process by its file, and a TAP also by its interface. */
+function descriptorsOf(pid: number): string[] {
+  return readdirSync(`/proc/${pid}/fd`).flatMap((number) => {
+    try {
+      const [tap = ''] =
+        /^iff:.*/m.exec(readFileSync(`/proc/${pid}/fdinfo/${number}`, 'utf8')) ?? [];
+      return `descriptor ${readlinkSync(`/proc/${pid}/fd/${number}`)} ${tap}`;
+    } catch {
+      return []; // The process has closed the descriptor meanwhile.
+    }
+  });
+}

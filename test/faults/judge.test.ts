@@ -1,0 +1,329 @@
+import { test } from 'tap';
+import type { Count, Event, Exchange, Route } from './history.ts';
+import { judge } from './judge.ts';
+import {
+  type Barrier,
+  drawPlan,
+  type Fault,
+  type Operation,
+  type Plan,
+  type ServicePlan,
+} from './plan.ts';
+import { explain, summarize } from './report.ts';
+
+const SERVICE: ServicePlan = {
+  name: 'web',
+  network: 'fast',
+  family: 4,
+  runtime: 'process',
+  replicas: 2,
+  balance: 'maglev',
+  holds: false,
+  isMetered: false,
+  hasAllowList: false,
+  publishedPort: undefined,
+  backlog: 5,
+  listenDelayMs: 0,
+};
+/** Cluster whose only manager is host1. The client runs there, and the servers on host2 and host3. */
+const PLAN: Plan = {
+  ...drawPlan(7, 180),
+  startsOld: false,
+  nodes: [1, 2, 3, 4].map((n) => ({ name: `host${n}`, isManager: n === 1, hasEngine: false })),
+  services: [
+    SERVICE,
+    { ...SERVICE, name: 'sticky', balance: 'client' },
+    { ...SERVICE, name: 'holding', holds: true },
+    { ...SERVICE, name: 'guarded', network: 'encrypted' },
+  ],
+};
+const VIP: Route = { service: 'web', entrance: 'vip', host: '10.0.0.2', port: 7, family: 4 };
+const FLOATING: Route = { ...VIP, entrance: 'floating', host: '192.0.2.1' };
+const UPDATE: Operation = { kind: 'update', service: 'web', order: 'stop-first' };
+
+// The builders take times in seconds.
+
+function task(id: string, service: string, node: string, at = 0): Event[] {
+  return [
+    { kind: 'started', atMs: at * 1_000, task: id, service, node },
+    { kind: 'ready', atMs: at * 1_000, task: id, addresses: [`address of ${id}`] },
+  ];
+}
+
+function fault(kind: Fault['kind'], node: string, from: number, to: number): Event {
+  const [beganMs, atMs] = [from * 1_000, to * 1_000];
+  return { kind: 'fault', beganMs, atMs, fault: { kind, node, durationMs: atMs - beganMs } };
+}
+
+function operation(operation: Operation, from: number, to: number, more = {}): Event {
+  const [beganMs, atMs] = [from * 1_000, to * 1_000];
+  return { kind: 'operation', operation, beganMs, atMs, succeededMs: atMs, ...more };
+}
+
+function stop(id: string, at: number): Event {
+  return { kind: 'signalled', atMs: at * 1_000, task: id };
+}
+
+function request(outcome: Exchange['outcome'], asked: number, at = asked, more = {}): Exchange {
+  const times = { openedMs: asked * 1_000, askedMs: asked * 1_000, atMs: at * 1_000 };
+  const fields = { client: 'client1', route: VIP, sourcePort: 1, outcome };
+  return { kind: 'exchange', style: 'request', ...fields, ...times, ...more };
+}
+
+/** Returns a connection that `web2` has answered until shortly before `asked`. */
+function long(outcome: Exchange['outcome'], asked: number, at = asked, more = {}): Exchange {
+  const answer = { task: 'web2', atMs: asked * 1_000 - 200 };
+  return request(outcome, asked, at, { style: 'long', openedMs: 0, answer, ...more });
+}
+
+function lostDatagram(at: number, more = {}): Exchange {
+  return long('unanswered', at, 500, { style: 'datagram', ...more });
+}
+
+/** Returns one request per second of a sticky client, all answered by one task. */
+function visits(id: string, from: number, to: number): Exchange[] {
+  return Array.from({ length: to - from }, (_, index) => {
+    const answer = { task: id, atMs: (from + index) * 1_000 };
+    return request('answered', from + index, undefined, { route: vipOf('sticky'), answer });
+  });
+}
+
+function vipOf(service: string): Route {
+  return { ...VIP, service };
+}
+
+function historyOf(events: readonly (Event | Event[])[], plan = PLAN): Event[] {
+  return [
+    { kind: 'plan', atMs: 0, epochMs: 0, plan },
+    ...task('client1', 'client', 'host1'),
+    ...task('outside', 'outside', 'outside'),
+    ...task('holding2', 'holding', 'host2'),
+    ...['web', 'sticky', 'guarded'].flatMap((service) =>
+      [2, 3].flatMap((n) => task(`${service}${n}`, service, `host${n}`)),
+    ),
+    ...events.flat(),
+  ];
+}
+
+/** Returns the numbers of the guarantees that the events break. */
+function brokenBy(...events: readonly (Event | Event[])[]): number[] {
+  return brokenIn(historyOf(events));
+}
+
+function brokenIn(history: readonly Event[]): number[] {
+  const numbers = judge(history).flatMap(({ guarantee }) => (guarantee === 'run' ? [] : guarantee));
+  return [...new Set(numbers)];
+}
+
+test('1: a connection breaks only with an end, by a rule, or beyond a grace time', async (t) => {
+  const broken = long('broken', 20);
+  t.same(brokenBy(broken), [1], 'without a fault');
+  t.same(brokenBy(broken, operation({ kind: 'restart', node: 'host2' }, 19, 22)), [1]);
+  t.same(brokenBy(broken, fault('sigstop', 'host2', 1, 26)), [1]);
+  t.same(brokenBy(broken, fault('partition', 'host2', 18, 21)), [1]);
+  t.same(brokenBy(broken, fault('partition', 'host2', 18, 40)), [1], 'before the grace time ends');
+  t.same(brokenBy(broken, fault('partition', 'host3', 10, 40)), [1], 'another node is lost');
+  t.same(brokenBy(broken, fault('partition', 'host2', 1, 10)), [1], 'it has survived the fault');
+  t.same(brokenBy(broken, operation(UPDATE, 10, 30), stop('web3', 19)), [1], 'another task ends');
+  t.same(brokenBy(broken, operation(UPDATE, 10, 30), stop('web2', 21)), [1], 'its task ends later');
+
+  t.same(brokenBy(broken, operation(UPDATE, 10, 30), stop('web2', 19)), []);
+  t.same(brokenBy(broken, fault('partition', 'host2', 10, 40)), []);
+  t.same(brokenBy(broken, fault('power-cut', 'host2', 19, 21)), []);
+  t.same(brokenBy(long('broken', 40), fault('sigkill', 'host2', 1, 50)), []);
+  t.same(brokenBy(long('broken', 40), fault('sigterm', 'host2', 1, 50)), [1]);
+  const idle = long('broken', 90, 90, { answer: { task: 'web2', atMs: 0 } });
+  t.same(brokenBy(idle, fault('partition', 'host2', 10, 40)), [], 'an idle one notices it late');
+});
+
+test('1: a rule ends only the connections that it forbids', async (t) => {
+  const rule = [
+    operation({ kind: 'forbid', barrier: 'rule' }, 10, 11),
+    operation({ kind: 'permit', barrier: 'rule' }, 20, 21),
+  ];
+  const guarded = { route: vipOf('guarded') };
+  t.same(brokenBy(rule, long('broken', 10.5, 10.5, guarded)), []);
+  t.same(brokenBy(rule, request('refused', 15, 15, guarded)), []);
+  t.same(brokenBy(rule, long('broken', 15)), [1], 'another service');
+  t.same(brokenBy(rule, long('broken', 15, 15, { ...guarded, client: 'outside' })), [1]);
+  t.same(brokenBy(rule, request('refused', 22, 22, guarded)), [2], 'after the rule');
+});
+
+test('1: a connection waits only as long as an outage and TCP explain', async (t) => {
+  t.same(brokenBy(long('unanswered', 10, 50)), [1]);
+  t.same(brokenBy(long('late', 10, 16)), [], 'a busy machine');
+  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 10, 13)), [1]);
+  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 10, 35)), []);
+  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host3', 10, 35)), [1]);
+  t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 25, 50)), [1]);
+  t.same(brokenBy(long('unanswered', 10, 50), fault('full-run-directory', 'host2', 9, 35)), [1]);
+});
+
+test('1: a floating address carries its connections beyond the loss of its holder', async (t) => {
+  const holder: Event = {
+    kind: 'holder',
+    atMs: 0,
+    node: 'host4',
+    address: FLOATING.host,
+    isHeld: true,
+  };
+  const floating = { client: 'outside', route: FLOATING };
+  const cut = fault('power-cut', 'host4', 10, 30);
+  t.same(brokenBy(holder, cut, long('broken', 12, 12, floating)), [1]);
+  t.same(brokenBy(holder, cut, request('unreachable', 11, 14, floating)), []);
+  t.same(brokenBy(cut, request('unreachable', 11, 14, floating)), [2], 'another node has failed');
+  const route = { ...VIP, entrance: 'published', node: 'host4' };
+  t.same(brokenBy(cut, long('broken', 31, 31, { ...floating, route })), []);
+});
+
+test('1: a new connection is refused only if a fault has left no task or entrance', async (t) => {
+  const refused = request('refused', 15);
+  t.same(brokenBy(refused, fault('sigstop', 'host2', 10, 20)), [1], 'another task is left');
+  t.same(brokenBy(refused, fault('partition', 'host1', 14, 17)), []);
+  t.same(brokenBy(request('broken', 15), fault('sigstop', 'host1', 12, 15)), [1], 'a reset');
+  const held = request('refused', 15, 15, { route: vipOf('holding') });
+  t.same(brokenBy(held, fault('sigstop', 'host2', 10, 20)), []);
+});
+
+test('1: the last release is excused until its upgrade', async (t) => {
+  const upgrade = operation({ kind: 'upgrade', node: 'host1' }, 10, 12);
+  const judged = (event: Event) =>
+    brokenIn(historyOf([upgrade, event], { ...PLAN, startsOld: true }));
+  t.same(judged(long('broken', 5)), []);
+  t.same(judged(long('broken', 15)), [1]);
+});
+
+test('2: a planned operation fails no request', async (t) => {
+  const update = [operation(UPDATE, 10, 30), stop('web2', 15)];
+  for (const outcome of ['refused', 'broken', 'unresolved'] as const) {
+    t.same(brokenBy(update, request(outcome, 15)), [2], outcome);
+  }
+  t.same(brokenBy(update, request('unanswered', 15, 55)), [2]);
+  t.same(brokenBy(update, request('refused', 15), fault('sigkill', 'host4', 10, 20)), [2]);
+  const restart = operation({ kind: 'restart', node: 'host1' }, 10, 22);
+  t.same(brokenBy(restart, request('unreachable', 11, 14)), [2]);
+  t.same(brokenBy(restart, request('late', 11, 23)), []);
+
+  const gap = [operation({ ...UPDATE, service: 'holding' }, 10, 30), stop('holding2', 15)];
+  const holding = { route: vipOf('holding') };
+  t.same(brokenBy(gap, request('late', 11, 25, holding)), []);
+  t.same(brokenBy(gap, request('refused', 16, 16, holding)), [2]);
+});
+
+test('2: a datagram is lost only beside a fault or a stop on its path', async (t) => {
+  const restart = operation({ kind: 'restart', node: 'host2' }, 10, 22);
+  t.same(brokenBy(lostDatagram(15)), [2]);
+  t.same(brokenBy(lostDatagram(15, { outcome: 'misdirected' })), [2]);
+  t.same(brokenBy(lostDatagram(15), restart), [2]);
+  t.same(brokenBy(lostDatagram(15, { route: vipOf('guarded') }), restart), [], 'encrypted');
+  t.same(brokenBy(lostDatagram(15), fault('sigkill', 'host2', 10, 20)), []);
+  t.same(brokenBy(lostDatagram(15), fault('sigkill', 'host3', 10, 20)), [2]);
+  t.same(brokenBy(lostDatagram(15), operation(UPDATE, 10, 30), stop('web2', 15)), []);
+  t.same(brokenBy(lostDatagram(25), operation(UPDATE, 10, 30), stop('web2', 15)), [2]);
+});
+
+test('3: no forbidden packet arrives after the command has succeeded', async (t) => {
+  const arrival = (sent: number, at = sent, client = 'client1'): Event => ({
+    ...{ kind: 'arrival', task: 'guarded2', client },
+    ...{ sentMs: sent * 1_000, atMs: at * 1_000 },
+  });
+  const closure = (barrier: Barrier, more = {}) => [
+    operation({ kind: 'forbid', barrier }, 10, 12, more),
+    operation({ kind: 'permit', barrier }, 20, 21),
+  ];
+  t.same(brokenBy(closure('rule'), arrival(13)), [3]);
+  t.same(brokenBy(closure('rule'), arrival(13), fault('sigstop', 'host2', 9, 15)), [3]);
+  t.same(brokenBy(closure('rule', { unconfirmed: ['host2'] }), arrival(13)), [3]);
+  t.same(brokenBy(closure('restriction'), arrival(13, 13, 'outside')), [3]);
+
+  t.same(brokenBy(closure('rule'), arrival(11, 13)), [], 'sent during the command');
+  t.same(brokenBy(closure('rule'), arrival(19, 20.5)), [], 'arrived after the next command');
+  t.same(brokenBy(closure('rule'), arrival(13, 13, 'outside')), [], 'another client');
+  t.same(brokenBy(closure('rule', { succeededMs: undefined }), arrival(13)), [], 'a failure');
+  t.same(brokenBy(closure('rule', { unconfirmed: ['host1', 'host2'] }), arrival(13)), []);
+});
+
+test('4: a sticky client keeps a living task', async (t) => {
+  const home = visits('sticky2', 0, 10);
+  const pause = fault('sigstop', 'host2', 10, 30);
+  t.same(brokenBy(home, visits('sticky3', 10, 20)), [4]);
+  t.same(brokenBy(home, pause, visits('sticky3', 10, 50)), [4], 'it stays away after a pause');
+  t.same(brokenBy(home, fault('sigstop', 'host4', 10, 30), visits('sticky3', 10, 30)), [4]);
+
+  t.same(brokenBy(home, pause, visits('sticky3', 10, 35), visits('sticky2', 35, 50)), []);
+  t.same(brokenBy(home, visits('sticky3', 10, 13), visits('sticky2', 13, 30)), [], 'a suspicion');
+  const update = [operation({ ...UPDATE, service: 'sticky' }, 10, 30), stop('sticky2', 11)];
+  const replaced = [...task('next', 'sticky', 'host2', 25), ...visits('next', 25, 50)];
+  t.same(brokenBy(home, update, visits('sticky3', 10, 25), replaced), []);
+});
+
+test('5: no short fault stops a healthy task', async (t) => {
+  const stopped = stop('web2', 40);
+  t.same(brokenBy(stopped), [5]);
+  t.same(brokenBy(stopped, fault('sigstop', 'host2', 10, 35)), [5]);
+  t.same(brokenBy(stopped, fault('slow-start', 'host2', 1, 38)), [5]);
+  t.same(brokenBy(stopped, fault('partition', 'host2', 35, 38)), [5]);
+  t.same(brokenBy(stopped, fault('partition', 'host3', 10, 38)), [5]);
+  t.same(brokenBy(stopped, operation({ kind: 'drain', node: 'host3' }, 30, 50)), [5]);
+  t.same(brokenBy({ kind: 'vanished', atMs: 40_000, task: 'web2' }), [5]);
+
+  t.same(brokenBy(stopped, fault('sigstop', 'host2', 1, 38)), []);
+  t.same(brokenBy(stopped, fault('partition', 'host2', 30, 38)), []);
+  t.same(brokenBy(stopped, fault('partition', 'host1', 30, 38)), [], 'the only manager');
+  t.same(brokenBy(stopped, operation({ kind: 'drain', node: 'host2' }, 30, 50)), []);
+  t.same(brokenBy(stopped, operation(UPDATE, 30, 50)), []);
+  t.same(brokenBy(stopped, { kind: 'phase', atMs: 39_000, phase: 'removal' }), []);
+});
+
+test("6: weft's count equals the tasks' sockets", async (t) => {
+  const census = (sockets: number, weft: Count['weft']): Event => ({
+    kind: 'census',
+    atMs: 0,
+    counts: [{ service: 'web', held: 6, sockets, weft }],
+  });
+  t.same(brokenBy(census(6, { flows: 6, autoscaler: 6 })), []);
+  t.same(brokenBy(census(6, { flows: 6, autoscaler: 7 })), [6]);
+  t.same(brokenBy(census(6, { flows: 5 })), [6]);
+  t.same(brokenBy(census(8, { flows: 6 })), [], 'the clients of two sockets have vanished');
+});
+
+test('7: nothing is left', async (t) => {
+  t.same(brokenBy({ kind: 'leftovers', atMs: 0, found: [] }), []);
+  t.same(brokenBy({ kind: 'leftovers', atMs: 0, found: ['host1: namespace weft-1'] }), [7]);
+});
+
+test('a run must be complete, and have traffic of each kind', async (t) => {
+  const flaws = (...events: Event[]) =>
+    judge(historyOf(events, { ...PLAN, services: [SERVICE] })).map(({ text }) => text);
+  const complete: Event[] = [
+    ...['request', 'long', 'idle', 'datagram'].flatMap((style) =>
+      ['vip', 'task'].map((entrance) =>
+        long('answered', 1, 1, { style, route: { ...VIP, entrance } }),
+      ),
+    ),
+    { kind: 'arrival', atMs: 0, task: 'guarded2', client: 'client1', sentMs: 0 },
+    { kind: 'census', atMs: 0, counts: [] },
+    { kind: 'leftovers', atMs: 0, found: [] },
+  ];
+  t.same(flaws(...complete), []);
+  t.same(flaws(...complete.slice(1)), ['the history has no request to web by vip']);
+  t.same(flaws(...complete.slice(0, -1)), ['the history has no leftovers']);
+  t.same(flaws(...complete, { kind: 'problem', atMs: 0, text: 'a crash' }), ['a crash']);
+});
+
+test('a report has the seed, the command, and the events of a violation', async (t) => {
+  const history = historyOf([
+    fault('sigkill', 'host4', 1, 2),
+    fault('sigstop', 'host2', 50, 58),
+    long('broken', 55),
+  ]);
+  const violations = judge(history).filter(({ guarantee }) => guarantee !== 'run');
+  t.match(summarize(history, violations), /^seed 7: FAILED \(1\); 4 nodes, 1 manager/);
+  t.match(explain(history, violations).split('\n'), [
+    /^Broken \(1\): A connection breaks only/,
+    /1 x long to web by vip: broken$/,
+    /00:00:50.000 fault .*sigstop node=host2/,
+    /00:00:55.000 exchange .*task=web.web2@host2/,
+    /^Repeat: npm run test:faults -- --seeds 7 --seconds 180$/,
+  ]);
+});

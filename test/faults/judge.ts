@@ -1,0 +1,189 @@
+// Judges the history of a fault run by the seven guarantees.
+import { type Count, type Event, type Exchange, eventsOf } from './history.ts';
+import { OUTSIDE } from './plan.ts';
+import { isWithin, NEVER, overlap, type Span, Timeline } from './timeline.ts';
+import { guaranteeBrokenBy } from './traffic-judge.ts';
+
+export const GUARANTEES = {
+  1: 'A connection breaks only if an end has ended, a rule forbids it, or its node was lost',
+  2: 'A planned operation fails no request',
+  3: 'No forbidden packet arrives after the command has returned with success',
+  4: 'A sticky client keeps a living task',
+  5: 'No healthy task is stopped by a fault that is shorter than its grace time',
+  6: "weft's count of connections equals the tasks' sockets",
+  7: 'Nothing is left after the removal of all services',
+  run: 'The run is complete, has traffic of each kind, and no agent crashes',
+} as const;
+
+export interface Violation {
+  readonly guarantee: keyof typeof GUARANTEES;
+  readonly text: string;
+  /** Events that prove the violation. */
+  readonly events: readonly Event[];
+}
+
+/** Time for which a client must meet the same task before that task counts as the client's own. */
+const STAY_MS = 8_000;
+/** Time after which a client repeats its SYN, which diverts the connection. */
+const SYN_RETRY_MS = 1_000;
+
+export function judge(history: readonly Event[]): Violation[] {
+  const timeline = new Timeline(history);
+  const checks = [
+    failedTraffic,
+    forbiddenArrivals,
+    movedClients,
+    stoppedTasks,
+    wrongCounts,
+    leftovers,
+    flawsOfRun,
+  ];
+  return checks.flatMap((check) => check(timeline));
+}
+
+function failedTraffic(timeline: Timeline): Violation[] {
+  return eventsOf(timeline.history, 'exchange').flatMap((exchange) => {
+    const guarantee = guaranteeBrokenBy(timeline, exchange);
+    const { style, route, outcome } = exchange;
+    const text = `${style} to ${route.service} by ${route.entrance}: ${outcome}`;
+    return guarantee === undefined ? [] : [{ guarantee, text, events: [exchange] }];
+  });
+}
+
+/** Finds the messages that left after a barrier's command, and arrived before the next command. */
+function forbiddenArrivals(timeline: Timeline): Violation[] {
+  const arrivals = eventsOf(timeline.history, 'arrival');
+  return (['rule', 'restriction'] as const).flatMap((barrier) =>
+    timeline.closures(barrier).flatMap(({ forbid, permit }): Violation[] => {
+      const { succeededMs = NEVER, unconfirmed = [] } = forbid;
+      const events = arrivals.filter(({ client, task, sentMs, atMs }) => {
+        if ((client === OUTSIDE) !== (barrier === 'restriction')) return false;
+        if (sentMs <= succeededMs || atMs >= (permit?.beganMs ?? NEVER)) return false;
+        // The entry node alone enforces a restriction. Either end's node enforces a rule.
+        const guards = [client, task].map((id) => timeline.task(id)?.node ?? '');
+        return barrier === 'restriction'
+          ? unconfirmed.length === 0
+          : !guards.every((node) => unconfirmed.includes(node));
+      });
+      const text = `${events.length} messages passed a ${barrier}`;
+      return events.length === 0 ? [] : [{ guarantee: 3, text, events }];
+    }),
+  );
+}
+
+/**
+ * Finds the clients that have settled with another task although their own task lives. A suspicion
+ * or an update may divert connections, so a client must only return afterwards. Each node remembers
+ * clients on its own, so each entrance counts separately.
+ */
+function movedClients(timeline: Timeline): Violation[] {
+  const visits = eventsOf(timeline.history, 'exchange').filter(
+    ({ style, outcome, route, atMs, openedMs }) =>
+      style === 'request' &&
+      outcome === 'answered' &&
+      timeline.service(route.service)?.balance === 'client' &&
+      (route.entrance === 'vip' || route.entrance === 'published') &&
+      atMs - openedMs < SYN_RETRY_MS,
+  );
+  const clients = Map.groupBy(visits, (one) => `${one.client} ${one.source} ${one.route.host}`);
+  return [...clients.values()].flatMap((own) => movesOf(timeline, own));
+}
+
+function movesOf(timeline: Timeline, visits: readonly Exchange[]): Violation[] {
+  const violations: Violation[] = [];
+  const entryOutages = timeline.entryOutages(visits[0]!);
+  const entry = visits[0]!.route.node ?? timeline.task(visits[0]!.client)?.node ?? '';
+  /** Latest visit to the client's own task. */
+  let home: Exchange | undefined;
+  /** First of the undisturbed visits that have met the same task. */
+  let since: Exchange | undefined;
+  for (const visit of visits.filter(({ openedMs }) => openedMs > timeline.upgradedMs(entry))) {
+    const own = timeline.task(home?.answer?.task);
+    const away = { fromMs: home?.atMs ?? NEVER, toMs: visit.atMs };
+    const isForgotten = entryOutages.some((one) => one.cause === 'power-cut' && overlap(one, away));
+    if (isForgotten || (own !== undefined && own.endedMs <= visit.atMs)) home = undefined;
+    // Without a task of its own, the client may be on a substitute for any task of the service.
+    const concerned = timeline.tasks.filter(({ id, service }) =>
+      home === undefined ? service === visit.route.service : id === own?.id,
+    );
+    const disturbances: Span[] = [
+      ...entryOutages,
+      ...concerned.flatMap((task) => [
+        ...timeline.changesOf(task),
+        ...timeline.outagesOf(task.node),
+      ]),
+    ];
+    const stay = { fromMs: since?.openedMs ?? NEVER, toMs: visit.atMs };
+    const isSame = since?.answer?.task === visit.answer?.task;
+    if (since === undefined || !isSame || disturbances.some((span) => overlap(span, stay))) {
+      since = visit;
+    }
+    const isAtHome = home?.answer?.task === visit.answer?.task;
+    if (!isAtHome && visit.openedMs - since.openedMs < STAY_MS) continue;
+    if (!isAtHome && home !== undefined) {
+      const text = `a client of ${visit.route.service} has left its living task`;
+      violations.push({ guarantee: 4, text, events: [home, since, visit] });
+    }
+    home = visit;
+  }
+  return violations;
+}
+
+function stoppedTasks(timeline: Timeline): Violation[] {
+  const { history } = timeline;
+  const removal = eventsOf(history, 'phase').find(({ phase }) => phase === 'removal');
+  const stops = [...eventsOf(history, 'signalled'), ...eventsOf(history, 'vanished')];
+  return stops.flatMap((stop): Violation[] => {
+    const task = timeline.task(stop.task)!;
+    const isAllowed =
+      stop.atMs >= (removal?.atMs ?? NEVER) ||
+      task.lostMs < NEVER ||
+      (stop.kind === 'signalled' && timeline.changesOf(task).some((op) => isWithin(stop.atMs, op)));
+    const text = `a task on ${task.node} has ${stop.kind === 'signalled' ? 'been stopped' : 'vanished'}`;
+    return isAllowed ? [] : [{ guarantee: 5, text, events: [stop] }];
+  });
+}
+
+/** Checks that weft counts each held connection, and no more connections than there are sockets. */
+export function isBalanced({ held, sockets, weft }: Count): boolean {
+  return Object.values(weft).every((count) => held <= count && count <= sockets);
+}
+
+function wrongCounts({ history }: Timeline): Violation[] {
+  return eventsOf(history, 'census').flatMap((census) =>
+    census.counts
+      .filter((count) => !isBalanced(count))
+      .map((count) => ({
+        guarantee: 6 as const,
+        text: `the count of ${count.service} is wrong`,
+        events: [{ ...census, counts: [count] }],
+      })),
+  );
+}
+
+function leftovers({ history }: Timeline): Violation[] {
+  return eventsOf(history, 'leftovers')
+    .filter(({ found }) => found.length > 0)
+    .map((event) => ({ guarantee: 7, text: `${event.found.length} leftovers`, events: [event] }));
+}
+
+/** Finds the reasons for which a run without another violation would prove nothing. */
+function flawsOfRun({ history, plan }: Timeline): Violation[] {
+  const problems = eventsOf(history, 'problem');
+  if (problems.length > 0) {
+    return problems.map((event) => ({ guarantee: 'run', text: event.text, events: [event] }));
+  }
+  const seen = new Set<string>(history.map(({ kind }) => kind));
+  for (const { style, route, answer } of eventsOf(history, 'exchange')) {
+    if (answer !== undefined) seen.add(`${style} to ${route.service} by ${route.entrance}`);
+  }
+  const traffic = plan.services.flatMap(({ name, holds, isMetered, publishedPort }) => {
+    const outer = publishedPort === undefined ? [] : ['published', 'floating'];
+    const entrances = ['vip', ...(holds ? [] : ['task']), ...outer];
+    const styles = ['request', 'long', 'idle', ...(isMetered ? [] : ['datagram'])];
+    return entrances.flatMap((entrance) => styles.map((one) => `${one} to ${name} by ${entrance}`));
+  });
+  return [...traffic, 'arrival', 'census', 'leftovers']
+    .filter((expected) => !seen.has(expected))
+    .map((missing) => ({ guarantee: 'run', text: `the history has no ${missing}`, events: [] }));
+}

@@ -1,0 +1,147 @@
+import { execFileSync } from 'node:child_process';
+import { appendFileSync, mkdirSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { LabAgent, WEFT } from '../support/cluster.ts';
+import { DockerEngine } from '../support/docker-engine.ts';
+import { engineFlags } from '../support/engine-hosts.ts';
+import type { Lab, LabHost } from '../support/lab.ts';
+import { unmountBelow } from '../support/leftovers.ts';
+import type { Journal } from './journal.ts';
+import type { NodePlan } from './plan.ts';
+
+/** Size of the run directory. Has room for the agent's tables at their maximum. */
+const RUN_DIRECTORY_MIB = 64;
+/** Interval of the check for a crashed agent. */
+const SUPERVISION_MS = 200;
+
+/** Host of a node, with its agent and engine. Restarts a crashed agent, as systemd does. */
+export class LabNode {
+  readonly name: string;
+  readonly plan: NodePlan;
+  readonly host: LabHost;
+  /** File with the log lines of all agents of this host. */
+  readonly logPath: string;
+  agent: LabAgent;
+  readonly #lab: Lab;
+  readonly #journal: Journal;
+  /** Floating addresses that the agent holds. BOUNDED by the addresses of the run. */
+  readonly #held = new Set<string>();
+  #engine: DockerEngine | undefined;
+  #supervision: NodeJS.Timeout | undefined;
+
+  /** @param program - Path of the `weft.mjs` that runs until {@link install}. */
+  constructor(lab: Lab, journal: Journal, plan: NodePlan, program: string) {
+    this.name = plan.name;
+    this.plan = plan;
+    this.#lab = lab;
+    this.#journal = journal;
+    this.host = lab.addHost(plan.name);
+    this.logPath = join(lab.folder, `${plan.name}.log`);
+    this.agent = this.#agentOf(program);
+  }
+
+  /** Starts the agent with an empty run directory, and then the engine. */
+  async boot(): Promise<void> {
+    const { runDirectory } = this.agent;
+    mkdirSync(runDirectory, { recursive: true });
+    const options = ['-t', 'tmpfs', '-o', `size=${RUN_DIRECTORY_MIB}m,mode=755`];
+    execFileSync('mount', [...options, 'weft-test', runDirectory]);
+    await this.start();
+    if (this.plan.hasEngine) this.#engine = await DockerEngine.start(this.#lab, this.host);
+  }
+
+  /** Starts the agent, and waits until it is ready. */
+  async start(): Promise<void> {
+    await this.agent.start();
+    this.#supervision = setInterval(() => {
+      if (this.agent.isRunning) return;
+      this.#forgetAgent();
+      const text = `The agent of ${this.name} has crashed: ${this.agent.log.slice(-500)}`;
+      this.#journal.record({ kind: 'problem', text });
+      this.start().catch(() => {}); // The cluster then fails to settle, which ends the run.
+    }, SUPERVISION_MS);
+  }
+
+  async stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
+    clearInterval(this.#supervision);
+    await (signal === 'SIGTERM' ? this.agent.stop() : this.agent.kill());
+    this.#forgetAgent();
+  }
+
+  /** Makes the next start run the program under test. */
+  install(): void {
+    this.agent = this.#agentOf(WEFT);
+  }
+
+  /** Stops the agent's process for a time. */
+  async pause(durationMs: number): Promise<void> {
+    const { pid } = this.agent;
+    process.kill(pid, 'SIGSTOP');
+    await delay(durationMs);
+    process.kill(pid, 'SIGCONT');
+  }
+
+  /** Returns the network namespaces of the node's process tasks. */
+  taskNamespaces(): string[] {
+    return readdirSync('/run/netns').filter((name) => name.startsWith(`${this.host.netns}-`));
+  }
+
+  /**
+   * Ends all processes without a last packet, and discards all state of the kernel. The link stays
+   * down.
+   */
+  async cutPower(): Promise<void> {
+    const lab = this.#lab;
+    const { netns, address, address6 } = this.host;
+    lab.setLink(this.host, false);
+    await this.close();
+    const namespaces = this.taskNamespaces();
+    for (const pid of [netns, ...namespaces].flatMap((name) => lab.pids(name))) {
+      try {
+        process.kill(pid, 'SIGKILL');
+      } catch {
+        // The process has already exited.
+      }
+    }
+    unmountBelow(this.agent.runDirectory);
+    // The interface waits in another namespace, and so keeps its MAC and its port of the switch.
+    const shelf = `${lab.prefix}shelf`;
+    lab.ip([`netns add ${shelf}`]);
+    lab.ip([`link set eth0 netns ${shelf}`], netns);
+    lab.ip([...[netns, ...namespaces].map((name) => `netns del ${name}`), `netns add ${netns}`]);
+    lab.ip([`link set eth0 netns ${netns}`], shelf);
+    lab.ip([`netns del ${shelf}`]);
+    const addresses = [`addr add ${address}/24 dev eth0`, `addr add ${address6}/64 dev eth0 nodad`];
+    lab.ip(['link set lo up', 'link set eth0 up', ...addresses], netns);
+  }
+
+  /** Kills the agent and the engine. */
+  async close(): Promise<void> {
+    await Promise.all([this.stop('SIGKILL'), this.#engine?.stop()]);
+    this.#engine = undefined;
+  }
+
+  #agentOf(program: string): LabAgent {
+    const flags = this.plan.hasEngine ? engineFlags(this.#lab, this.host) : {};
+    const agent = new LabAgent(this.#lab, this.host, program, flags);
+    agent.onLog = (line) => {
+      appendFileSync(this.logPath, `${line}\n`);
+      const change = /"floating address (taken|released)"/.exec(line)?.[1];
+      if (change === undefined) return;
+      this.#recordHolder((JSON.parse(line) as { address: string }).address, change === 'taken');
+    };
+    return agent;
+  }
+
+  #forgetAgent(): void {
+    clearInterval(this.#supervision);
+    for (const address of this.#held) this.#recordHolder(address, false);
+  }
+
+  #recordHolder(address: string, isHeld: boolean): void {
+    if (isHeld) this.#held.add(address);
+    else this.#held.delete(address);
+    this.#journal.record({ kind: 'holder', node: this.name, address, isHeld });
+  }
+}

@@ -1,0 +1,91 @@
+// Runs the fault runs of `npm run test:faults`, and prints one line per seed. CONTRIBUTING.md
+// describes the flags.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { parseArgs } from 'node:util';
+import { canMakeLab } from '../support/lab.ts';
+import { run } from './driver.ts';
+import type { Event } from './history.ts';
+import { Journal } from './journal.ts';
+import { judge, type Violation } from './judge.ts';
+import { drawPlan } from './plan.ts';
+import { explain, summarize } from './report.ts';
+
+/** Shell script that keeps one core busy until its parent has exited. */
+const BUSY_LOOP = 'while kill -0 $PPID; do :; done';
+
+const { values: flags } = parseArgs({
+  options: {
+    seeds: { type: 'string', default: '1-30' },
+    seconds: { type: 'string', default: '180' },
+    'busy-loops': { type: 'string', default: '0' },
+    jobs: { type: 'string', default: '1' },
+    judge: { type: 'string' },
+  },
+});
+
+function refuse(message: string): never {
+  console.error(message);
+  process.exit(2);
+}
+
+function countOf(flag: 'seconds' | 'busy-loops' | 'jobs', min: number): number {
+  const text = flags[flag];
+  if (/^\d+$/.test(text) && Number(text) >= min) return Number(text);
+  return refuse(`Cannot use --${flag} "${text}": expected a whole number of at least ${min}`);
+}
+
+function parseSeeds(text: string): number[] {
+  return text.split(',').flatMap((part) => {
+    const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(part) ?? [];
+    const length = Number(last) - Number(first) + 1;
+    if (!(length > 0)) refuse(`Cannot use --seeds "${text}": expected a list such as 1-30,42`);
+    return Array.from({ length }, (_, index) => Number(first) + index);
+  });
+}
+
+/** Prints a result in one write, so that concurrent runs do not mix their lines. */
+function print(history: readonly Event[], violations: readonly Violation[], evidence?: string) {
+  const details = violations.length === 0 ? [] : [explain(history, violations)];
+  const place = evidence === undefined ? [] : [`History and logs: ${evidence}`];
+  console.log([summarize(history, violations), ...details, ...place].join('\n'));
+  process.exitCode = violations.length === 0 ? 0 : 1;
+}
+
+/** Gives each seed a process, because a lab blocks its process while it runs `ip`. */
+async function runInProcesses(seeds: readonly number[], seconds: number, jobs: number) {
+  const waiting = [...seeds];
+  const failed: number[] = [];
+  const work = async () => {
+    for (let seed = waiting.shift(); seed !== undefined; seed = waiting.shift()) {
+      const args = [import.meta.filename, '--seeds', `${seed}`, '--seconds', `${seconds}`];
+      const [status] = await once(spawn(process.execPath, args, { stdio: 'inherit' }), 'exit');
+      if (status !== 0) failed.push(seed);
+    }
+  };
+  await Promise.all(Array.from({ length: jobs }, work));
+  console.log(`${seeds.length - failed.length} passed, ${failed.length} failed ${failed}`.trim());
+  process.exitCode = failed.length === 0 ? 0 : 1;
+}
+
+if (flags.judge !== undefined) {
+  if (!existsSync(flags.judge)) refuse(`Cannot use --judge "${flags.judge}": expected a history`);
+  const history = new Journal(flags.judge).read();
+  print(history, judge(history));
+} else {
+  const seeds = parseSeeds(flags.seeds);
+  const [seconds, jobs, loops] = [
+    countOf('seconds', 1),
+    countOf('jobs', 1),
+    countOf('busy-loops', 0),
+  ];
+  if (!canMakeLab()) refuse('Cannot start a fault run: expected root');
+  for (let loop = 0; loop < loops; loop++)
+    spawn('sh', ['-c', BUSY_LOOP], { stdio: 'ignore' }).unref();
+  if (seeds.length > 1) await runInProcesses(seeds, seconds, jobs);
+  else {
+    const { history, violations, evidence } = await run(drawPlan(seeds[0]!, seconds));
+    print(history, violations, evidence);
+  }
+}

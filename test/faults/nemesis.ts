@@ -1,0 +1,82 @@
+// Injects the faults of a plan.
+import { rmSync, statfsSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { killMember } from '../support/faults.ts';
+import { nowMs } from './history.ts';
+import type { LabNode } from './lab-node.ts';
+import type { Fault } from './plan.ts';
+import type { Testbed } from './testbed.ts';
+
+/** Times for which a slowly starting agent runs and stands still, in turn. */
+const SLOW_RUN_MS = 20;
+const SLOW_PAUSE_MS = 180;
+/** Ruleset of a client that gets no answers, but still finds its neighbors. */
+const DEAF = `add table inet deaf
+  add chain inet deaf input { type filter hook input priority 0; }
+  add rule inet deaf input meta l4proto { tcp, udp } drop`;
+
+/** Injects a fault, and repairs it after `durationMs`. Resolves when the host is whole again. */
+type Injection = (bed: Testbed, node: LabNode, durationMs: number) => Promise<void>;
+
+const INJECTIONS: Readonly<Record<Fault['kind'], Injection>> = {
+  sigterm: (_, node, durationMs) => keepAway(node, 'SIGTERM', durationMs),
+  sigkill: (_, node, durationMs) => keepAway(node, 'SIGKILL', durationMs),
+  sigstop: (_, node, durationMs) => node.pause(durationMs),
+  'slow-start': async (_, node, durationMs) => {
+    await node.stop('SIGTERM');
+    const throttle = async () => {
+      for (const endMs = nowMs() + durationMs; nowMs() < endMs; await delay(SLOW_RUN_MS)) {
+        await node.pause(SLOW_PAUSE_MS);
+      }
+    };
+    await Promise.all([node.start(), throttle()]);
+  },
+  'lost-leader': (_, node, durationMs) => {
+    killMember(node.agent);
+    return keepAway(node, 'SIGKILL', durationMs);
+  },
+  partition: async ({ lab }, node, durationMs) => {
+    lab.cut([node.host]);
+    await delay(durationMs);
+    lab.mend();
+  },
+  'lost-replies': async ({ lab, outside }, _, durationMs) => {
+    await lab.exec(outside, ['nft', DEAF]);
+    await delay(durationMs);
+    await lab.exec(outside, ['nft', 'delete table inet deaf']);
+  },
+  'full-run-directory': async (_, { agent }, durationMs) => {
+    const filler = join(agent.runDirectory, 'filler');
+    const { blocks, bsize } = statfsSync(agent.runDirectory);
+    await writeFile(filler, Buffer.alloc(blocks * bsize)).catch((error: NodeJS.ErrnoException) => {
+      if (error.code !== 'ENOSPC') throw error;
+    });
+    await delay(durationMs);
+    rmSync(filler);
+  },
+  'power-cut': async ({ lab }, node, durationMs) => {
+    await node.cutPower();
+    await delay(durationMs);
+    lab.setLink(node.host, true);
+    await node.boot();
+  },
+};
+
+async function keepAway(node: LabNode, signal: 'SIGTERM' | 'SIGKILL', durationMs: number) {
+  await node.stop(signal);
+  await delay(durationMs);
+  await node.start();
+}
+
+/** Injects a fault, repairs it, and records both times. */
+export async function inject(bed: Testbed, planned: Fault): Promise<void> {
+  const node = planned.kind === 'lost-leader' ? (await bed.leader()).name : planned.node;
+  const beganMs = nowMs();
+  try {
+    await INJECTIONS[planned.kind](bed, bed.node(node), planned.durationMs);
+  } finally {
+    bed.journal.record({ kind: 'fault', beganMs, fault: { ...planned, node } });
+  }
+}

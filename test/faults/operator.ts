@@ -1,0 +1,107 @@
+// Carries out the planned operations of a plan.
+import { setTimeout as delay } from 'node:timers/promises';
+import type { NodeSpec, Service } from '../../src/core/docker-api.ts';
+import type { ServiceSpec } from '../../src/core/service-spec.ts';
+import { CLIENTS, GUARDED, type Operation } from './plan.ts';
+import type { Testbed } from './testbed.ts';
+import type { Workload } from './workload.ts';
+
+/** Time for which a canary gets traffic. */
+const CANARY_MS = 3_000;
+/** Subnet without a client (RFC 5737). */
+const NOBODY = '192.0.2.0/24';
+
+/**
+ * Issues an operation, and returns when its last command has returned.
+ *
+ * @returns the nodes that the command has named as unconfirmed, or undefined if it has failed
+ */
+export async function operate(
+  bed: Testbed,
+  workload: Workload,
+  operation: Operation,
+): Promise<readonly string[] | undefined> {
+  switch (operation.kind) {
+    case 'update':
+      await editService(bed, operation.service, (spec) => ({
+        ...withNewTasks(spec, undefined),
+        UpdateConfig: { ...spec.UpdateConfig!, Order: operation.order },
+      }));
+      return [];
+    case 'canary':
+      await runCanary(bed, workload, operation.service, operation.isPromoted);
+      return [];
+    case 'scale': {
+      const Mode = { Replicated: { Replicas: operation.replicas } };
+      await editService(bed, operation.service, (spec) => ({ ...spec, Mode }));
+      return [];
+    }
+    case 'drain':
+      for (const Availability of ['drain', 'active'] as const) {
+        await bed.edit<NodeSpec>(`/nodes/${operation.node}`, (spec) => ({ ...spec, Availability }));
+        await workload.settle();
+      }
+      return [];
+    case 'restart':
+    case 'upgrade': {
+      const node = bed.node(operation.node);
+      await node.stop('SIGTERM');
+      node.install();
+      await node.start();
+      return [];
+    }
+    case 'forbid':
+    case 'permit':
+      return await changeBarrier(bed, operation);
+  }
+}
+
+function editService(bed: Testbed, name: string, change: (spec: ServiceSpec) => ServiceSpec) {
+  return bed.edit(`/services/${name}`, change);
+}
+
+function withNewTasks(spec: ServiceSpec, canary: string | undefined): ServiceSpec {
+  const { 'weft.canary': _, ...labels } = spec.Labels ?? {};
+  return {
+    ...spec,
+    Labels: canary === undefined ? labels : { ...labels, 'weft.canary': canary },
+    TaskTemplate: { ...spec.TaskTemplate, ForceUpdate: (spec.TaskTemplate.ForceUpdate ?? 0) + 1 },
+  };
+}
+
+async function runCanary(bed: Testbed, workload: Workload, name: string, isPromoted: boolean) {
+  const path = `/services/${name}`;
+  await editService(bed, name, (spec) => withNewTasks(spec, '30%'));
+  await bed.until(`the canary of ${name} waits`, async () => {
+    const { UpdateStatus } = await bed.call<Service>('GET', path);
+    return UpdateStatus?.State === 'paused' ? [] : [`${UpdateStatus?.Message}`];
+  });
+  await workload.settle();
+  await delay(CANARY_MS);
+  if (!isPromoted) return await bed.edit(path, (spec) => spec, { rollback: 'previous' });
+  await bed.until(`the update of ${name} continues`, async () => {
+    const { Version } = await bed.call<Service>('GET', path);
+    await bed.call('POST', `/weft${path}/continue`, { query: { version: Version.Index } });
+    return [];
+  });
+}
+
+/** Uses the command line, because its success is the promise that the change is in force. */
+async function changeBarrier(
+  { manager, nodes, plan }: Testbed,
+  { kind, barrier }: Extract<Operation, { readonly barrier: unknown }>,
+): Promise<readonly string[] | undefined> {
+  const { publishedPort } = plan.services.find(({ name }) => name === GUARDED)!;
+  const restriction = ['tcp', 'udp'].map((name) => `${publishedPort}/${name},from=${NOBODY}`);
+  const flags =
+    barrier === 'rule'
+      ? ['--deny-from', kind === 'forbid' ? CLIENTS : '']
+      : ['--label-add', `weft.publish=${kind === 'forbid' ? restriction.join(' ') : ''}`];
+  try {
+    const { stderr } = await manager.agent.weft('service', 'update', '--quiet', ...flags, GUARDED);
+    return nodes.map(({ name }) => name).filter((name) => stderr.includes(name));
+  } catch (error) {
+    if (kind === 'permit') throw error;
+    return undefined;
+  }
+}

@@ -1,0 +1,44 @@
+import { test } from 'tap';
+import { drawPlan, FAULT_KINDS } from './plan.ts';
+
+const PLANS = Array.from({ length: 30 }, (_, index) => drawPlan(index + 1, 180));
+const STEPS = PLANS.flatMap(({ steps }) => steps);
+const SERVICES = PLANS.flatMap(({ services }) => services);
+
+function distinct(values: readonly unknown[]): string[] {
+  return [...new Set(values.filter((value) => value !== undefined).map(String))].sort();
+}
+
+test('a seed determines its plan, and a shorter plan is the start of a longer one', async (t) => {
+  const [short, full] = [drawPlan(1, 60), drawPlan(1, 180)];
+  t.strictSame(full, PLANS[0]);
+  t.notSame(full.steps, PLANS[1]?.steps);
+  t.ok(short.steps.length < full.steps.length);
+  t.strictSame(short, { ...full, seconds: 60, steps: full.steps.slice(0, short.steps.length) });
+});
+
+test('the default seeds draw every kind of cluster and service', async (t) => {
+  t.same(distinct(PLANS.map(({ nodes }) => nodes.length)), ['3', '4', '5']);
+  t.same(distinct(PLANS.map(({ nodes }) => nodes.filter((n) => n.isManager).length)), ['1', '3']);
+  t.same(distinct(SERVICES.map(({ runtime }) => runtime)), ['container', 'process']);
+  const combinations = SERVICES.map(({ network, family, balance, publishedPort, backlog }) =>
+    [network, family, balance, publishedPort === undefined, backlog].join(),
+  );
+  t.ok(distinct(combinations).length > 36, 'more than half of the 72 combinations');
+});
+
+test('the default seeds draw every operation and fault', async (t) => {
+  const operations = 'canary drain forbid permit restart scale update upgrade'.split(' ');
+  t.same(distinct(STEPS.map(({ operation }) => operation?.kind)), operations);
+  t.same(distinct(STEPS.map(({ fault }) => fault?.kind)), FAULT_KINDS.toSorted());
+  t.ok(
+    PLANS.some(({ steps }) => steps.every(({ fault }) => fault === undefined)),
+    'no fault',
+  );
+  const durations = STEPS.flatMap(({ fault }) => fault?.durationMs ?? []);
+  t.ok(Math.min(...durations) >= 1_000 && Math.max(...durations) <= 25_000);
+  const duringRules = STEPS.filter(
+    (step) => step.operation?.kind === 'forbid' && step.isFaultFirst,
+  );
+  t.same(distinct(duringRules.map(({ fault }) => fault?.kind)), ['sigkill', 'sigstop']);
+});

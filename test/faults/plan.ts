@@ -1,0 +1,246 @@
+// Draws the cluster, the services and the steps of a fault run from a seed.
+import { seededRandom } from '../support/manager-lab.ts';
+
+/** Name of the host that is no node, and whose client uses published ports and floating addresses. */
+export const OUTSIDE = 'outside';
+/** Name of the service whose rules change during a run. */
+export const GUARDED = 'guarded';
+/** Name of the global service whose tasks use VIPs and task addresses. */
+export const CLIENTS = 'client';
+
+export interface NodePlan {
+  readonly name: string;
+  readonly isManager: boolean;
+  readonly hasEngine: boolean;
+}
+
+export interface NetworkPlan {
+  readonly name: 'fast' | 'userspace' | 'encrypted';
+  readonly hasIpv6: boolean;
+}
+
+export interface ServicePlan {
+  readonly name: string;
+  readonly network: NetworkPlan['name'];
+  /** IP version that the clients use. */
+  readonly family: 4 | 6;
+  readonly runtime: 'process' | 'container';
+  readonly replicas: number | 'global';
+  readonly balance: 'maglev' | 'least-connections' | 'client';
+  /** True if SYNs wait while the service has no task. */
+  readonly holds: boolean;
+  /** True if the autoscaler counts the connections. The count never suffices for another task. */
+  readonly isMetered: boolean;
+  /** True if an allow list names the clients. */
+  readonly hasAllowList: boolean;
+  readonly publishedPort: number | undefined;
+  readonly backlog: number;
+  /** Time between the start of a task and its `listen`. */
+  readonly listenDelayMs: number;
+}
+
+/** Means of closing {@link GUARDED}: a rule against the client tasks, or a restriction of its port. */
+export type Barrier = 'rule' | 'restriction';
+
+const ORDERS = ['start-first', 'stop-first'] as const;
+
+/** Planned change, as an operator makes it. */
+export type Operation =
+  | { readonly kind: 'update'; readonly service: string; readonly order: (typeof ORDERS)[number] }
+  | { readonly kind: 'canary'; readonly service: string; readonly isPromoted: boolean }
+  | { readonly kind: 'scale'; readonly service: string; readonly replicas: number }
+  | { readonly kind: 'drain' | 'restart' | 'upgrade'; readonly node: string }
+  | { readonly kind: 'forbid' | 'permit'; readonly barrier: Barrier };
+
+export const FAULT_KINDS = [
+  'sigterm',
+  'sigkill',
+  'sigstop',
+  'slow-start',
+  'lost-leader',
+  'partition',
+  'lost-replies',
+  'full-run-directory',
+  'power-cut',
+] as const;
+
+export interface Fault {
+  readonly kind: (typeof FAULT_KINDS)[number];
+  /** Host that suffers the fault. A lost leader is looked up when the fault begins. */
+  readonly node: string;
+  readonly durationMs: number;
+}
+
+/** Operation, fault, or both. The cluster settles after each step. */
+export interface Step {
+  readonly operation?: Operation;
+  readonly fault?: Fault;
+  /** True if the operation begins during the fault. Otherwise the fault follows its command. */
+  readonly isFaultFirst?: boolean;
+  /** Time without a change after the cluster has settled. */
+  readonly calmMs: number;
+}
+
+export interface Plan {
+  readonly seed: number;
+  readonly seconds: number;
+  readonly nodes: readonly NodePlan[];
+  /** True if the agents start as the last release. The first steps then upgrade them. */
+  readonly startsOld: boolean;
+  readonly networks: readonly NetworkPlan[];
+  readonly services: readonly ServicePlan[];
+  readonly steps: readonly Step[];
+}
+
+/** Share of the runs that have operations, but no fault. */
+const FAULTLESS_SHARE = 0.1;
+/** Usual duration of each operation, until the cluster has settled. */
+const OPERATION_MS: Readonly<Record<Operation['kind'], number>> = {
+  update: 14_000,
+  canary: 16_000,
+  scale: 4_000,
+  drain: 12_000,
+  restart: 3_000,
+  upgrade: 3_000,
+  forbid: 2_000,
+  permit: 2_000,
+};
+/** Usual time that the cluster needs to settle after a fault. */
+const SETTLING_MS = 3_000;
+
+/** Source of the choices of one seed. */
+class Dice {
+  readonly #next: () => number;
+
+  constructor(seed: number) {
+    this.#next = seededRandom(seed).next;
+  }
+
+  chance(share: number): boolean {
+    return this.#next() < share;
+  }
+
+  /** Returns an integer from `min` to `max`, both included. */
+  between(min: number, max: number): number {
+    return min + Math.floor(this.#next() * (max - min + 1));
+  }
+
+  pick<Item>(items: readonly Item[]): Item {
+    return items[this.between(0, items.length - 1)]!;
+  }
+
+  shuffle<Item>(items: readonly Item[]): Item[] {
+    const rest = [...items];
+    return items.flatMap(() => rest.splice(this.between(0, rest.length - 1), 1));
+  }
+}
+
+/** Draws a plan whose steps usually take `seconds`. A longer plan begins like a shorter one. */
+export function drawPlan(seed: number, seconds: number): Plan {
+  const dice = new Dice(seed);
+  const managers = dice.pick([1, 3]);
+  const count = dice.between(3, 5);
+  const engines = dice.chance(1 / 3) ? 2 : 0;
+  const nodes = Array.from({ length: count }, (_, index) => ({
+    name: `host${index + 1}`,
+    isManager: index < managers,
+    hasEngine: index >= count - engines,
+  }));
+  const startsOld = dice.chance(1 / 4);
+  const networks = (['fast', 'userspace', 'encrypted'] as const).map((name) => ({
+    name,
+    hasIpv6: dice.chance(1 / 2),
+  }));
+  const services = drawServices(dice, networks, engines > 0);
+  const steps: Step[] = startsOld
+    ? nodes.map(({ name }) => ({ operation: { kind: 'upgrade', node: name }, calmMs: 2_000 }))
+    : [];
+  for (const step of drawSteps(dice, nodes, services)) {
+    if (steps.reduce((sum, one) => sum + usualMs(one), 0) >= seconds * 1_000) break;
+    steps.push(step);
+  }
+  return { seed, seconds, nodes, startsOld, networks, services, steps };
+}
+
+function usualMs({ operation, fault, calmMs }: Step): number {
+  const operationMs = operation === undefined ? 0 : OPERATION_MS[operation.kind];
+  return Math.max(operationMs, fault === undefined ? 0 : fault.durationMs + SETTLING_MS) + calmMs;
+}
+
+function drawServices(
+  dice: Dice,
+  networks: readonly NetworkPlan[],
+  hasEngines: boolean,
+): ServicePlan[] {
+  let port = 8000;
+  const draw = (name: string, network: NetworkPlan, fixed: Partial<ServicePlan>): ServicePlan => ({
+    name,
+    network: network.name,
+    family: network.hasIpv6 && dice.chance(2 / 3) ? 6 : 4,
+    runtime: 'process',
+    replicas: dice.between(2, 3),
+    balance: 'maglev',
+    holds: false,
+    isMetered: false,
+    hasAllowList: dice.chance(1 / 2),
+    publishedPort: dice.chance(1 / 2) ? ++port : undefined,
+    backlog: dice.pick([5, 128]),
+    listenDelayMs: dice.pick([0, 2_000]),
+    ...fixed,
+  });
+  const [first, second, third] = dice.shuffle(networks) as [NetworkPlan, NetworkPlan, NetworkPlan];
+  return [
+    draw('hashed', first, { runtime: hasEngines ? 'container' : 'process' }),
+    draw('metered', second, { balance: 'least-connections', isMetered: true }),
+    draw('sticky', third, { balance: 'client' }),
+    draw('holding', dice.pick(networks), { replicas: 1, holds: true }),
+    // Only the fast path forwards for an agent that is away, and so can outlive a new rule.
+    draw(GUARDED, networks[0]!, { replicas: 'global', hasAllowList: false, publishedPort: 8000 }),
+  ];
+}
+
+/** Deals the kinds of steps from a shuffled deck, so that a run repeats a kind as late as possible. */
+function* drawSteps(
+  dice: Dice,
+  nodes: readonly NodePlan[],
+  services: readonly ServicePlan[],
+): Generator<Step> {
+  const hasFaults = !dice.chance(FAULTLESS_SHARE);
+  const operations = ['update', 'canary', 'scale', 'drain', 'restart', 'rule', 'rule'] as const;
+  const anyNode = () => dice.pick(nodes).name;
+  const nameOf = (test: (service: ServicePlan) => boolean) =>
+    dice.pick(services.filter((service) => service.name !== GUARDED && test(service))).name;
+  const fault = (kind: Fault['kind'], node: string): Fault => ({
+    kind,
+    node: kind === 'lost-replies' ? OUTSIDE : node,
+    durationMs: dice.chance(1 / 2) ? dice.between(1_000, 4_000) : dice.between(4_000, 25_000),
+  });
+  for (;;) {
+    for (const card of dice.shuffle([...operations, ...(hasFaults ? FAULT_KINDS : [])])) {
+      const calmMs = dice.between(2_000, 6_000);
+      if (card === 'update') {
+        const order = dice.pick(ORDERS);
+        const operation = { kind: card, service: nameOf(() => true), order };
+        const losesLeader = hasFaults && dice.chance(1 / 4);
+        yield { operation, ...(losesLeader && { fault: fault('lost-leader', anyNode()) }), calmMs };
+      } else if (card === 'canary') {
+        const service = nameOf(({ holds }) => !holds);
+        yield { operation: { kind: card, service, isPromoted: dice.chance(1 / 2) }, calmMs };
+      } else if (card === 'scale') {
+        const service = nameOf(({ holds, isMetered }) => !holds && !isMetered);
+        yield { operation: { kind: card, service, replicas: dice.between(2, 5) }, calmMs };
+      } else if (card === 'drain' || card === 'restart') {
+        yield { operation: { kind: card, node: anyNode() }, calmMs };
+      } else if (card === 'rule') {
+        const barrier = dice.chance(3 / 4) ? 'rule' : 'restriction';
+        // The first node takes the command, and so must stay.
+        const away = fault(dice.pick(['sigstop', 'sigkill']), dice.pick(nodes.slice(1)).name);
+        const beside = hasFaults && { fault: away, isFaultFirst: dice.chance(3 / 4) };
+        yield { operation: { kind: 'forbid', barrier }, ...beside, calmMs: 2_000 };
+        yield { operation: { kind: 'permit', barrier }, calmMs };
+      } else {
+        yield { fault: fault(card, anyNode()), calmMs };
+      }
+    }
+  }
+}

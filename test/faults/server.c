@@ -1,0 +1,165 @@
+// Echo server for the tasks of a fault run. A static C program starts in a millisecond, and runs in
+// any container.
+//
+//     server JOURNAL BACKLOG LISTEN_DELAY_MS [arrivals]
+//
+// Answers each message `NUMBER CLIENT SENT_MS` on TCP or UDP port 7 with `TASK` and the message.
+// Appends the events of history.ts to JOURNAL. Exits at SIGTERM without any grace of its own, so
+// that only weft's drain protects the requests. TASK, SERVICE and NODE come from the environment.
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <err.h>
+#include <fcntl.h>
+#include <ifaddrs.h>
+#include <signal.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/signalfd.h>
+#include <time.h>
+#include <unistd.h>
+
+#define PORT 7
+#define TEXT_BYTES 1024
+// Minimum interval between two reports of the number of sockets.
+#define REPORT_MS 1000
+
+static const char *task;
+static int journal, poller, sockets, records_arrivals;
+
+static int must(int result, const char *call)
+{
+	if (result < 0)
+		err(1, "%s", call);
+	return result;
+}
+
+static long long now_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return now.tv_sec * 1000LL + now.tv_nsec / 1000000;
+}
+
+// Appends an event with one write. `format` gives the further fields, each after a comma.
+static void record(const char *kind, const char *format, ...)
+{
+	char fields[TEXT_BYTES];
+	va_list values;
+
+	va_start(values, format);
+	vsnprintf(fields, sizeof(fields), format, values);
+	va_end(values);
+	dprintf(journal, "{\"atMs\":%lld,\"kind\":\"%s\",\"task\":\"%s\"%s}\n", now_ms(), kind, task, fields);
+}
+
+static int watch(int fd)
+{
+	struct epoll_event event = {.events = EPOLLIN, .data.fd = fd};
+
+	must(epoll_ctl(poller, EPOLL_CTL_ADD, fd, &event), "epoll_ctl");
+	return fd;
+}
+
+// Opens a socket for both IP versions.
+static int open_port(int type)
+{
+	struct sockaddr_in6 any = {.sin6_family = AF_INET6, .sin6_port = htons(PORT)};
+	int fd = must(socket(AF_INET6, type | SOCK_NONBLOCK, 0), "socket");
+
+	must(bind(fd, (struct sockaddr *)&any, sizeof(any)), "bind");
+	return fd;
+}
+
+static void record_ready(void)
+{
+	char list[TEXT_BYTES] = "", text[INET6_ADDRSTRLEN];
+	struct ifaddrs *all;
+
+	must(getifaddrs(&all), "getifaddrs");
+	for (struct ifaddrs *one = all; one; one = one->ifa_next) {
+		int family = one->ifa_addr ? one->ifa_addr->sa_family : AF_UNSPEC;
+
+		if (family == AF_INET)
+			inet_ntop(family, &((struct sockaddr_in *)one->ifa_addr)->sin_addr, text, sizeof(text));
+		else if (family == AF_INET6)
+			inet_ntop(family, &((struct sockaddr_in6 *)one->ifa_addr)->sin6_addr, text, sizeof(text));
+		else
+			continue;
+		snprintf(list + strlen(list), sizeof(list) - strlen(list), "%s\"%s\"", *list ? "," : "", text);
+	}
+	freeifaddrs(all);
+	record("ready", ",\"addresses\":[%s]", list);
+}
+
+// Answers one message, which always fits into one segment. Returns 0 at the end of a connection.
+static int echo(int fd)
+{
+	char message[128], answer[TEXT_BYTES], client[64];
+	struct sockaddr_in6 peer;
+	socklen_t peer_bytes = sizeof(peer);
+	long long sent_ms;
+	ssize_t bytes = recvfrom(fd, message, sizeof(message) - 1, 0, (struct sockaddr *)&peer, &peer_bytes);
+
+	if (bytes <= 0)
+		return 0;
+	message[bytes] = 0;
+	if (records_arrivals && sscanf(message, "%*d %63s %lld", client, &sent_ms) == 2)
+		record("arrival", ",\"client\":\"%s\",\"sentMs\":%lld", client, sent_ms);
+	bytes = snprintf(answer, sizeof(answer), "%s %s", task, message);
+	sendto(fd, answer, bytes, MSG_NOSIGNAL, peer_bytes ? (struct sockaddr *)&peer : NULL, peer_bytes);
+	return 1;
+}
+
+int main(int count, char **arguments)
+{
+	int stop, tcp = -1, udp = -1, reported = 0;
+	long long due_ms;
+	sigset_t signals;
+
+	task = getenv("TASK");
+	if (count < 4 || !task)
+		errx(1, "expected TASK=ID server JOURNAL BACKLOG LISTEN_DELAY_MS [arrivals]");
+	records_arrivals = count > 4;
+	journal = must(open(arguments[1], O_WRONLY | O_APPEND), arguments[1]);
+	poller = must(epoll_create1(0), "epoll_create1");
+	sigemptyset(&signals);
+	sigaddset(&signals, SIGTERM);
+	sigprocmask(SIG_BLOCK, &signals, NULL);
+	stop = watch(must(signalfd(-1, &signals, 0), "signalfd"));
+	record("started", ",\"service\":\"%s\",\"node\":\"%s\"", getenv("SERVICE"), getenv("NODE"));
+	due_ms = now_ms() + atoi(arguments[3]);
+
+	for (;;) {
+		struct epoll_event event;
+		int has_duty = tcp < 0 || sockets != reported;
+		long long wait_ms = due_ms - now_ms();
+
+		if (has_duty && wait_ms <= 0) {
+			if (tcp < 0) {
+				udp = watch(open_port(SOCK_DGRAM));
+				tcp = open_port(SOCK_STREAM);
+				must(listen(tcp, atoi(arguments[2])), "listen");
+				watch(tcp);
+				record_ready();
+			} else {
+				record("sockets", ",\"count\":%d", reported = sockets);
+			}
+			due_ms = now_ms() + REPORT_MS;
+		} else if (epoll_wait(poller, &event, 1, has_duty ? wait_ms : -1) < 1) {
+			continue;
+		} else if (event.data.fd == stop) {
+			record("signalled", "");
+			return 0;
+		} else if (event.data.fd == tcp) {
+			for (int fd; (fd = accept4(tcp, NULL, NULL, SOCK_NONBLOCK)) >= 0; sockets++)
+				watch(fd);
+		} else if (!echo(event.data.fd) && event.data.fd != udp) {
+			close(event.data.fd);
+			sockets--;
+		}
+	}
+}

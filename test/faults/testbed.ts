@@ -1,0 +1,104 @@
+import { join } from 'node:path';
+import type { Node } from '../../src/core/docker-api.ts';
+import { formatHostPort } from '../../src/core/ip.ts';
+import type { HttpRequestOptions } from '../../src/io/http-client.ts';
+import { allReady, eventually, WEFT } from '../support/cluster.ts';
+import { Lab, type LabHost } from '../support/lab.ts';
+import { LATEST_RELEASE, releaseProgram } from '../support/release.ts';
+import { Journal } from './journal.ts';
+import { LabNode } from './lab-node.ts';
+import { OUTSIDE, type Plan } from './plan.ts';
+
+/** Timeout of each wait for the cluster. */
+export const SETTLE_TIMEOUT_MS = 120_000;
+
+/** Hosts and agents of one run. All timing settings of the cluster keep their defaults. */
+export class Testbed {
+  readonly plan: Plan;
+  readonly lab: Lab = new Lab();
+  readonly journal: Journal = new Journal(join(this.lab.folder, 'history.jsonl'));
+  readonly nodes: readonly LabNode[];
+  readonly outside: LabHost;
+
+  constructor(plan: Plan) {
+    this.plan = plan;
+    const program = plan.startsOld ? releaseProgram(LATEST_RELEASE) : WEFT;
+    this.nodes = plan.nodes.map((node) => new LabNode(this.lab, this.journal, node, program));
+    this.outside = this.lab.addHost(OUTSIDE);
+  }
+
+  /** Manager that takes all commands. */
+  get manager(): LabNode {
+    return this.nodes[0]!;
+  }
+
+  node(name: string): LabNode {
+    return this.nodes.find((node) => node.name === name)!;
+  }
+
+  async formCluster(): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.boot()));
+    const { manager, nodes } = this;
+    const State = { HighlyAvailable: nodes[1]!.plan.isManager };
+    await this.call('POST', '/swarm/init', {
+      body: { AdvertiseAddr: manager.host.address, State },
+    });
+    const { JoinTokens } = await this.call<{ JoinTokens: Record<string, string> }>('GET', '/swarm');
+    for (const { agent, host, plan } of nodes.slice(1)) {
+      const body = {
+        RemoteAddrs: [formatHostPort(manager.host.address, 2377)],
+        JoinToken: JoinTokens[plan.isManager ? 'Manager' : 'Worker'],
+        AdvertiseAddr: host.address,
+        ListenAddr: '',
+      };
+      await agent.api.json('POST', '/swarm/join', { body });
+    }
+    await allReady(manager.agent, nodes.length);
+  }
+
+  /** Sends a request to the API of {@link manager}. */
+  async call<Body>(method: string, path: string, options?: HttpRequestOptions): Promise<Body> {
+    return (await this.manager.agent.api.json(method, path, options)) as Body;
+  }
+
+  /** Changes the spec of a service or node. Starts again if the object has changed meanwhile. */
+  async edit<Spec>(path: string, change: (spec: Spec) => Spec, query = {}): Promise<void> {
+    await this.until(`${path} is updated`, async () => {
+      const { Version, Spec } = await this.call<{ Version: { Index: number }; Spec: Spec }>(
+        'GET',
+        path,
+      );
+      const options = { query: { version: Version.Index, ...query }, body: change(Spec) };
+      await this.call('POST', `${path}/update`, options);
+      return [];
+    });
+  }
+
+  async leader(): Promise<LabNode> {
+    const nodes = await this.call<readonly Node[]>('GET', '/nodes');
+    const leader = nodes.find(({ ManagerStatus }) => ManagerStatus?.Leader);
+    return this.node(leader?.Description?.Hostname ?? this.manager.name);
+  }
+
+  /**
+   * Waits until `findObstacles` neither returns nor throws an obstacle.
+   *
+   * @throws {Error} with the last obstacles after {@link SETTLE_TIMEOUT_MS}
+   */
+  async until(goal: string, findObstacles: () => Promise<readonly string[]>): Promise<void> {
+    let obstacles: readonly string[] = [];
+    const probe = async () => {
+      obstacles = await findObstacles().catch((error: Error) => [error.message]);
+      return obstacles.length === 0 || undefined;
+    };
+    await eventually(goal, probe, SETTLE_TIMEOUT_MS).catch((cause: Error) => {
+      throw new Error(`${cause.message}: ${obstacles.join('; ')}`, { cause });
+    });
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.close()));
+    await this.lab.close();
+    this.journal.close();
+  }
+}

@@ -1,0 +1,246 @@
+import { execFile } from 'node:child_process';
+import { renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import type { Node, Service, Task } from '../../src/core/docker-api.ts';
+import { NANOSECONDS_PER_MS } from '../../src/core/durations.ts';
+import { BUSYBOX_IMAGE } from '../support/docker-images.ts';
+import { floatingAddresses } from '../support/floating-lab.ts';
+import { statusOf, vipOf } from '../support/services.ts';
+import type { Orders } from './client.ts';
+import { eventsOf, type Phase, type Route } from './history.ts';
+import { CLIENTS, GUARDED, OUTSIDE, type ServicePlan } from './plan.ts';
+import type { Testbed } from './testbed.ts';
+
+const SERVER_SOURCE = fileURLToPath(new URL('./server.c', import.meta.url));
+const CLIENT = fileURLToPath(new URL('./client.ts', import.meta.url));
+/** Port of server.c. */
+const SERVER_PORT = 7;
+/** Global services without traffic. With the client, they give each node twelve endpoints. */
+const FILLERS = ['filler1', 'filler2', 'filler3'];
+const NETWORK_OPTIONS = {
+  fast: {},
+  userspace: { 'fast-path': 'off' },
+  encrypted: { encrypted: '' },
+};
+/** Host numbers, on the underlay, of the floating addresses and of the outside clients. */
+const FLOATING_NUMBER = 200;
+const SOURCE_NUMBERS = [101, 102, 103, 104];
+const IDENTITY = ['TASK={{.Task.ID}}', 'SERVICE={{.Service.Name}}', 'NODE={{.Node.Hostname}}'];
+/** Pattern of the addresses of the run's networks. */
+export const OVERLAY_ADDRESS: RegExp = /\b(10\.77\.|fd77:)/;
+
+/** Networks, services, floating addresses and clients of a run. */
+export class Workload {
+  readonly floating: Readonly<Record<4 | 6, string>>;
+  readonly #bed: Testbed;
+  readonly #server: string;
+  readonly #ordersPath: string;
+  #orders: Orders | undefined;
+
+  constructor(bed: Testbed) {
+    this.#bed = bed;
+    this.#server = join(bed.lab.folder, 'server');
+    this.#ordersPath = join(bed.lab.folder, 'orders.json');
+    const [four, six] = floatingAddresses(bed.outside, FLOATING_NUMBER);
+    this.floating = { 4: four, 6: six };
+  }
+
+  /** Creates everything, and waits until each client has had an answer on each route. */
+  async deploy(): Promise<void> {
+    const bed = this.#bed;
+    const create = (path: string, body: object) => bed.call('POST', path, { body });
+    await promisify(execFile)('gcc', ['-static', '-O1', '-o', this.#server, SERVER_SOURCE]);
+    for (const [index, { name, hasIpv6 }] of bed.plan.networks.entries()) {
+      const subnets = [`10.77.${index}.0/24`, ...(hasIpv6 ? [`fd77:${index + 1}::/64`] : [])];
+      const IPAM = { Config: subnets.map((Subnet) => ({ Subnet })) };
+      const body = { Name: name, Driver: 'overlay', EnableIPv6: hasIpv6, IPAM };
+      await create('/networks/create', { ...body, Options: NETWORK_OPTIONS[name] });
+    }
+    for (const Address of Object.values(this.floating))
+      await create('/weft/addresses', { Address });
+    for (const service of bed.plan.services) await create('/services/create', this.#spec(service));
+    for (const name of FILLERS) {
+      const command = [this.#server, bed.journal.path, '1', '0'];
+      await create('/services/create', this.#globalSpec(name, command));
+    }
+    await this.settle();
+    await this.#writeFirstOrders();
+    const client = [process.execPath, CLIENT, bed.journal.path, this.#ordersPath];
+    await create('/services/create', this.#globalSpec(CLIENTS, client));
+    const env = { ...process.env, TASK: OUTSIDE, SERVICE: OUTSIDE, NODE: OUTSIDE };
+    bed.lab.spawn(bed.outside, client, { env, stdio: 'inherit' });
+    await this.settle();
+    await bed.until('the outside client is ready', async () =>
+      eventsOf(bed.journal.read(), 'ready').some(({ task }) => task === OUTSIDE) ? [] : ['probes'],
+    );
+  }
+
+  enter(phase: Phase): void {
+    this.#bed.journal.record({ kind: 'phase', phase });
+    this.order({ phase });
+  }
+
+  order(change: Partial<Orders>): void {
+    this.#orders = { ...this.#orders!, ...change };
+    writeFileSync(`${this.#ordersPath}.new`, JSON.stringify(this.#orders));
+    renameSync(`${this.#ordersPath}.new`, this.#ordersPath);
+  }
+
+  /** Waits until all nodes are ready, no update runs, and exactly the desired tasks serve. */
+  async settle(): Promise<void> {
+    await this.#bed.until('the cluster has settled', async () => {
+      const obstacles = await this.#nodeObstacles();
+      return obstacles.length > 0 ? obstacles : await this.#taskObstacles();
+    });
+  }
+
+  /** Removes the services and floating addresses, and then the networks. */
+  async remove(): Promise<void> {
+    const bed = this.#bed;
+    for (const pid of bed.lab.pids(bed.outside)) process.kill(pid, 'SIGTERM');
+    for (const { ID } of await bed.call<readonly Service[]>('GET', '/services')) {
+      await bed.call('DELETE', `/services/${ID}`);
+    }
+    for (const address of Object.values(this.floating)) {
+      await bed.call('DELETE', `/weft/addresses/${address}`);
+    }
+    for (const { name } of bed.plan.networks) {
+      await bed.until(`network ${name} is removed`, async () => {
+        await bed.call('DELETE', `/networks/${name}`);
+        return [];
+      });
+    }
+  }
+
+  async #nodeObstacles(): Promise<string[]> {
+    const obstacles: string[] = [];
+    for (const node of await this.#bed.call<readonly Node[]>('GET', '/nodes')) {
+      const { name, agent } = this.#bed.node(node.Description?.Hostname ?? '');
+      const { cluster, gossip } = await statusOf(agent);
+      if (node.Status.State !== 'ready') obstacles.push(`${name} is ${node.Status.State}`);
+      if (node.ManagerStatus?.Reachability === 'unreachable') obstacles.push(`${name} cannot lead`);
+      if (cluster?.connected !== true) obstacles.push(`${name} has no session`);
+      const alive = gossip?.members.filter(({ state }) => state === 'alive').length;
+      if (alive !== this.#bed.nodes.length) obstacles.push(`${name} sees ${alive} live members`);
+    }
+    return obstacles;
+  }
+
+  async #taskObstacles(): Promise<string[]> {
+    const bed = this.#bed;
+    const services = await bed.call<readonly Service[]>('GET', '/services', {
+      query: { status: 'true' },
+    });
+    const filters = JSON.stringify({ 'desired-state': ['running'] });
+    const desired = await bed.call<readonly Task[]>('GET', '/tasks', { query: { filters } });
+    const ready = new Set(eventsOf(bed.journal.read(), 'ready').map(({ task }) => task));
+    const obstacles = desired
+      .filter(({ ID, Status }) => Status.State !== 'running' || !ready.has(ID))
+      .map(({ ID, Status }) => `task ${ID} is ${Status.State}, and not ready ${Status.Err ?? ''}`);
+    for (const { ID, Spec, UpdateStatus, ServiceStatus } of services) {
+      const count = desired.filter(({ ServiceID }) => ServiceID === ID).length;
+      if (count < Math.max(ServiceStatus?.DesiredTasks ?? 0, 1)) {
+        obstacles.push(`${Spec.Name} has only ${count} tasks`);
+      }
+      if (/updating|rollback_started/.test(UpdateStatus?.State ?? '')) {
+        obstacles.push(`${Spec.Name}: ${UpdateStatus?.Message}`);
+      }
+    }
+    for (const { name, agent } of bed.nodes) {
+      for (const { id, state } of (await statusOf(agent)).tasks ?? []) {
+        const isSurplus = state === 'running' && !desired.some(({ ID }) => ID === id);
+        if (isSurplus) obstacles.push(`task ${id} still runs on ${name}`);
+      }
+    }
+    return obstacles;
+  }
+
+  #globalSpec(Name: string, Command: readonly string[]): object {
+    const Networks = this.#bed.plan.networks.map(({ name }) => ({ Target: name }));
+    return {
+      Name,
+      Labels: { 'weft.runtime': 'process' },
+      Mode: { Global: {} },
+      TaskTemplate: { ContainerSpec: { Command, Env: IDENTITY }, Networks },
+    };
+  }
+
+  #spec(service: ServicePlan): object {
+    const { name, replicas, publishedPort: PublishedPort, backlog, listenDelayMs } = service;
+    const { journal } = this.#bed;
+    const isGuarded = name === GUARDED;
+    const Command = [this.#server, journal.path, `${backlog}`, `${listenDelayMs}`];
+    const Mounts = [this.#server, journal.path].map((path) => ({
+      Type: 'bind',
+      Source: path,
+      Target: path,
+    }));
+    const Labels = {
+      'weft.balance': service.balance,
+      ...(service.runtime === 'process' && { 'weft.runtime': 'process' }),
+      ...(service.holds && { 'weft.hold': '60s' }),
+      ...(service.hasAllowList && { 'weft.allow-from': `${CLIENTS},outside` }),
+      ...(service.isMetered && {
+        'weft.replicas': `${replicas}..10`,
+        'weft.target-connections': '10000',
+      }),
+      // A flow within one node has no second node that could enforce a rule.
+      ...(isGuarded && { 'weft.prefer': 'same-node' }),
+    };
+    const ContainerSpec = {
+      Command: isGuarded ? [...Command, 'arrivals'] : Command,
+      Env: IDENTITY,
+      ...(service.runtime === 'container' && { Image: BUSYBOX_IMAGE, Mounts }),
+    };
+    const Ports = (PublishedPort === undefined ? [] : ['tcp', 'udp']).map((Protocol) => ({
+      Protocol,
+      PublishedPort,
+      TargetPort: SERVER_PORT,
+    }));
+    return {
+      Name: name,
+      Labels,
+      Mode: replicas === 'global' ? { Global: {} } : { Replicated: { Replicas: replicas } },
+      TaskTemplate: { ContainerSpec, Networks: [{ Target: service.network }] },
+      UpdateConfig: { Parallelism: 1, Monitor: 1_000 * NANOSECONDS_PER_MS },
+      EndpointSpec: { Ports },
+    };
+  }
+
+  async #writeFirstOrders(): Promise<void> {
+    const { plan, lab, nodes, manager, outside } = this.#bed;
+    const cluster = { lab, agents: nodes.map(({ agent }) => agent), manager: manager.agent };
+    const routes = { task: [] as Route[], outside: [] as Route[] };
+    for (const { name: service, network, family, holds, publishedPort } of plan.services) {
+      const { vip, vip6 } = await vipOf(cluster, service, network);
+      const inner = { service, family, port: SERVER_PORT };
+      routes.task.push({ ...inner, entrance: 'vip', host: family === 4 ? vip : vip6 });
+      // The name of the tasks holds nothing, so a service with one task has gaps there.
+      if (!holds) routes.task.push({ ...inner, entrance: 'task', host: `tasks.${service}` });
+      if (publishedPort === undefined) continue;
+      const outer = { service, family, port: publishedPort };
+      routes.outside.push({ ...outer, entrance: 'floating', host: this.floating[family] });
+      for (const { name: node, host } of nodes) {
+        const address = family === 4 ? host.address : host.address6;
+        routes.outside.push({ ...outer, entrance: 'published', host: address, node });
+      }
+    }
+    const pairs = SOURCE_NUMBERS.map((number) => floatingAddresses(outside, number));
+    const commands = pairs.flatMap(([four, six]) => [
+      `addr add ${four}/24 dev eth0`,
+      `addr add ${six}/64 dev eth0 nodad`,
+    ]);
+    lab.ip(commands, outside);
+    this.order({
+      phase: 'probing',
+      // The last release confuses the flows of a shared port.
+      sharesPorts: !plan.startsOld,
+      routes,
+      // The autoscaler counts UDP flows too, for which a task has no sockets.
+      tcpOnly: plan.services.filter(({ isMetered }) => isMetered).map(({ name }) => name),
+      sources: { 4: pairs.map(([four]) => four), 6: pairs.map(([, six]) => six) },
+    });
+  }
+}
