@@ -36,6 +36,7 @@ const PROGRAMS = {
   'iptables-legacy': { package: 'iptables', for: 'tests' },
   faketime: { package: 'faketime', for: 'tests' },
   gcc: { package: 'gcc', for: 'tests' },
+  gdb: { package: 'gdb', for: 'stacks of crashed agents in tests' },
   strip: { package: 'binutils', for: 'tests' },
   'musl-gcc': { package: 'musl-tools', for: 'tests' },
   busybox: { package: 'busybox-static', for: 'tests and bench' },

@@ -26,7 +26,7 @@ class ContainedAgent {
       ...['env', 'WEFT_IN_CONTAINER=1', process.execPath, WEFT, 'agent', '--standby'],
       ...[`--ready-file=${this.#readyFile}`, '--engine-socket=none', '--config=none'],
     ];
-    const child = host.spawn(command, this.#groups);
+    const child = host.spawnAgent(command, this.#groups);
     child.stderr?.on('data', (chunk) => {
       this.log += String(chunk);
     });

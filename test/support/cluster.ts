@@ -76,7 +76,7 @@ export class LabAgent {
     const command = [...this.#command, 'agent', ...args];
     // Tests must not read the real host's settings. Earlier releases lack the flag `--config`.
     const env = { ...process.env, WEFT_CONFIG: 'none', ...this.environment };
-    const child = this.#lab.spawn(this.host, command, { env });
+    const child = this.#lab.spawnAgent(this.host, command, env);
     this.#process = child;
     this.log = '';
     if (child.stderr !== null) createInterface(child.stderr).on('line', (line) => this.onLog(line));

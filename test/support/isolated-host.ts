@@ -145,6 +145,11 @@ export class IsolatedHost {
     return this.#lab.spawn(this.host, this.command(command, groups));
   }
 
+  /** Starts a weft agent on the host. See {@link Lab.spawnAgent}. */
+  spawnAgent(command: readonly string[], groups?: readonly string[]): ChildProcess {
+    return this.#lab.spawnAgent(this.host, this.command(command, groups));
+  }
+
   /** Creates a cgroup in each of the host's hierarchies. Returns their paths on this machine. */
   makeGroups(name: string): readonly string[] {
     return this.#roots.map((root) => makeGroup(root, name));

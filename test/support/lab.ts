@@ -5,6 +5,7 @@ import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { type Crash, isCrash, reportCrash, withCoreFile } from './agent-crash.ts';
 import { removeControlGroups, unmountBelow } from './leftovers.ts';
 
 const run = promisify(execFile);
@@ -31,6 +32,9 @@ const UNDERLAY_PREFIX6 = 'fd30:0:0:30';
 /** Minimum MTU of an IPv6 link (RFC 8200 section 5). */
 const IPV6_MTU_MIN = 1280;
 
+/** Number of characters of an agent's log in the report of its crash. */
+const CRASH_LOG_CHARS = 4_000;
+
 /** Settings of a lab's underlay. */
 export interface LabOptions {
   /** True if hosts get IPv4 addresses in addition to IPv6 addresses. True by default. */
@@ -53,7 +57,13 @@ export class Lab {
   readonly hosts: LabHost[] = [];
   readonly #hasIpv4: boolean;
   readonly #children = new Set<ChildProcess>();
-  readonly #exitHook = (): void => this.#removeNow();
+  readonly #crashes: Crash[] = [];
+  readonly #exitHook = (): void => {
+    for (const report of this.#removeNow()) {
+      console.error(report);
+      process.exitCode = 1;
+    }
+  };
   /** Signal handler that exits the process normally, so the exit hook cleans up the lab. */
   readonly #signalHook = (): void => process.exit(1);
   #nextHost = 1;
@@ -152,6 +162,27 @@ export class Lab {
     return child;
   }
 
+  /**
+   * Starts a weft agent on a host, like {@link Lab.spawn}. If the agent crashes, its core file is
+   * kept and {@link Lab.close} fails.
+   */
+  spawnAgent(
+    host: LabHost,
+    command: readonly string[],
+    env: NodeJS.ProcessEnv = process.env,
+  ): ChildProcess {
+    const directory = mkdtempSync(join(this.folder, 'agent-'));
+    const child = this.spawn(host, withCoreFile(command, directory), { env });
+    let log = '';
+    child.stderr?.on('data', (chunk) => {
+      log = (log + String(chunk)).slice(-CRASH_LOG_CHARS);
+    });
+    child.once('exit', (_, signal) => {
+      if (isCrash(signal)) this.#crashes.push({ host: host.name, signal, directory, log });
+    });
+    return child;
+  }
+
   /** Runs several `ip` commands, in `netns` if given. */
   ip(commands: readonly string[], netns?: string | LabHost): void {
     this.#batch(commands, typeof netns === 'object' ? netns.netns : netns);
@@ -167,25 +198,35 @@ export class Lab {
     return processesIn(typeof netns === 'object' ? netns.netns : netns);
   }
 
-  /** Kills all processes of the lab and removes its namespaces and files. */
+  /**
+   * Kills all processes of the lab and removes its namespaces and files.
+   *
+   * @throws {Error} with the stacks if an agent has crashed
+   */
   async close(): Promise<void> {
     const children = [...this.#children].filter((child) => child.exitCode === null);
     const ended = children.map((child) => once(child, 'exit'));
     this.#killAll();
     await Promise.all(ended);
-    this.#removeNow();
+    const reports = this.#removeNow();
     process.removeListener('exit', this.#exitHook);
     for (const signal of ['SIGINT', 'SIGTERM']) process.removeListener(signal, this.#signalHook);
+    if (reports.length === 0) return;
+    // tap joins the lines of a message, but prints other properties as they are.
+    throw Object.assign(new Error('An agent has crashed'), { crashes: reports.join('\n\n') });
   }
 
-  #removeNow(): void {
+  /** @returns the report of each crash of an agent */
+  #removeNow(): readonly string[] {
     this.#killAll();
+    const reports = this.#crashes.splice(0).map(reportCrash);
     for (const netns of this.#namespaces()) {
       execFileSync('ip', ['netns', 'delete', netns], { stdio: 'ignore' });
     }
     removeControlGroups(this.prefix);
     unmountBelow(this.folder);
     rmSync(this.folder, { recursive: true, force: true });
+    return reports;
   }
 
   #namespaces(): string[] {
