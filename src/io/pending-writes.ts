@@ -32,6 +32,11 @@ export class PendingWrites {
     return `Cannot write to ${this.#directory}: ${this.#fault}. weft tries again every ${this.#retryMs / 1000} s`;
   }
 
+  /** Checks whether a failed write of a file awaits a retry. */
+  has(path: string): boolean {
+    return this.#attempts.has(path);
+  }
+
   /**
    * Queues a failed file write for retries. Retries continue until the write succeeds or
    * {@link settle} cancels them.

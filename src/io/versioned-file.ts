@@ -46,6 +46,11 @@ export class VersionedFile<Value extends object> {
     this.#pending = pending;
   }
 
+  /** Error message of the write that {@link keep} still retries. Undefined if there is none. */
+  get problem(): string | undefined {
+    return this.#pending?.has(this.path) === true ? this.#pending.problem : undefined;
+  }
+
   /**
    * Reads and validates the JSON file. Rewrites the file in the latest format if its format is
    * older.

@@ -135,6 +135,7 @@ export class Manager {
       hostRoutes: deps.hostRoutes,
       taskLogs: deps.taskLogs,
       logRelay: () => this.#requireLeader().logRelay,
+      unconfirmedRules: () => this.#requireLeader().rules.unconfirmed(),
       scaling: () => this.#requireLeader().autoscaling.statuses(),
     });
   }
@@ -339,6 +340,7 @@ export class Leader {
   readonly health: ClusterHealth;
   readonly autoscaling: Autoscaling;
   readonly rebalancer: Rebalancer;
+  readonly rules: Dispatcher['rules'];
   readonly #load: ClusterLoad;
   readonly #dispatcher: Dispatcher;
   readonly #reconciler: Reconciler;
@@ -352,6 +354,7 @@ export class Leader {
       ...deps,
       onSessionEnd: (nodeId) => this.logRelay.sessionEnded(nodeId),
     });
+    this.rules = this.#dispatcher.rules;
     const load = new ClusterLoad({ ...deps, onAwaited: (id) => this.autoscaling.wake(id) });
     this.#load = load;
     this.#reconciler = new Reconciler({ ...deps, load });

@@ -49,6 +49,7 @@ import { NodeMulticast } from './tables/node-multicast.ts';
 import type { NodeRules } from './tables/node-rules.ts';
 import { NodeTables } from './tables/node-tables.ts';
 import type { PathMonitor } from './tables/path-monitor.ts';
+import { RulesInForce } from './tables/rules-in-force.ts';
 import { SlowStart } from './tables/slow-start.ts';
 import { UnderlayTransport } from './tables/underlay.ts';
 import { EndpointPorts } from './tasks/endpoint-ports.ts';
@@ -103,6 +104,7 @@ export class Node {
   readonly #transport: UnderlayTransport;
   readonly #opener: TapOpener;
   readonly #tables: NodeTables;
+  readonly #rulesInForce: RulesInForce;
   readonly #ports: EndpointPorts;
   readonly #leases: AddressLeases;
   readonly #networkLookups: NetworkLookups;
@@ -157,6 +159,7 @@ export class Node {
     this.multicast = this.#makeMulticast();
     this.names = this.#makeNames();
     this.publishedPorts = this.#makePublishedPorts();
+    this.#rulesInForce = new RulesInForce(known, this.publishedPorts);
     this.addresses = this.#makeAddresses();
     const slowStart = new SlowStart({
       announce: (key, value) => this.peers.announce(key, value),
@@ -619,6 +622,7 @@ export class Node {
         allStatuses: () => this.tasks.statuses(),
         portConflicts: () => this.publishedPorts.conflicts,
         gossipKeys: () => this.gossipKeys.report,
+        rules: () => this.#rulesInForce.report(),
         leases: () => this.#leases.ids,
         labelled: () => this.#labelReports(),
         taskLog: (taskId, logOptions) => this.taskLogs(taskId, logOptions),
@@ -854,6 +858,7 @@ export class Node {
     await this.#deps.onAssigned(assignments, this.assignments);
     await this.#gossip.takeKeys(gossipKeys);
     this.#gossip.compareSettings(assignments.gossip);
+    this.#rulesInForce.begin();
     // Save first, so that a crash cannot take back a rule. A failed write must not delay a rule.
     await this.#cache.write(assignments).catch((error) => this.#failed(error, 'saved assignments'));
     // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
@@ -864,6 +869,7 @@ export class Node {
     this.peers.join(assignments.gossipSeeds);
     await this.#tasks.assign(assignments.tasks, contents);
     await this.publishedPorts.publish(assignments);
+    if (this.#rulesInForce.applied(assignments)) this.#session.rulesChanged();
     this.addresses.assign(assignments);
   }
 

@@ -67,8 +67,8 @@ test('a network denies by default, also on trial', async (t) => {
   const { lab, must, run } = await start(t);
   for (const [line, value] of [
     ['create --deny-by-default --trial', 'trial'],
-    ['update --deny-by-default', 'true'],
-    ['update --deny-by-default=false', 'false'],
+    ['update -d --deny-by-default', 'true'],
+    ['update -d --deny-by-default=false', 'false'],
   ]) {
     await must(`network ${line} app`);
     t.equal((await lab.get('/networks/app')).body.Options['weft.deny-by-default'], value);

@@ -226,7 +226,8 @@ test('`service create` waits until the tasks run and keep running', async (t) =>
     ),
   );
   t.equal(plain.sleeps, 8);
-  t.same(agent.requests.at(-1)?.query, { filters: `{"service":["${ID}"]}` });
+  t.same(agent.requests.at(-2)?.query, { filters: `{"service":["${ID}"]}` });
+  t.same(agent.requests.at(-1), { request: 'GET /weft/rules/unconfirmed' });
 });
 
 test('the CLI redraws service progress on a terminal, and hides the progress with --quiet', async (t) => {

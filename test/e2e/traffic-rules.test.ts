@@ -1,8 +1,9 @@
 // Tests traffic rules between five services on two workers. Each service has a task on each worker,
 // and is on two networks: one with the fast path and one without. The receivers' kernels count every
 // packet that arrives.
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { rm } from 'node:fs/promises';
+import { readFile, rename, rm } from 'node:fs/promises';
 import { isIPv6 } from 'node:net';
 import { type Test, test } from 'tap';
 import {
@@ -428,6 +429,39 @@ async function checkOpenFlows(t: Test, world: World) {
   return { passed, survivor: survivor.child };
 }
 
+/** Forbids a flood within one node, while that node's agent is paused. */
+async function checkPausedNode(t: Test, { manager, workers, tasks }: World): Promise<void> {
+  const [[proxy], [db], [near]] = [tasks.proxy, tasks.db, tasks.cache];
+  const deny = ['service', 'update', '--deny-from-add', 'proxy:9', 'cache'];
+  await proxy.party.flood(near.address);
+  await flows(proxy, [near]);
+  process.kill(workers[0].pid, 'SIGSTOP');
+  const refusal = await manager
+    .refused(...deny, '--wait-timeout', '1s')
+    .finally(() => process.kill(workers[0].pid, 'SIGCONT'));
+  t.match(refusal, `node ${workers[0].host.name} has not confirmed the rules`);
+  await manager.weft('service', 'update', 'cache');
+  const passed = await bulkFrom(proxy, [near]);
+  await flows(db, [tasks.cache[1]]);
+  t.strictSame(await bulkFrom(proxy, [near]), passed, 'no packet passed after the success');
+}
+
+/** Adds a rule while a FIFO blocks a node's write. The write then fails, as on a broken disk. */
+async function checkSlowDisk(t: Test, world: World): Promise<void> {
+  const { manager, workers } = world;
+  const path = `${workers[0].stateDirectory}/assignments.json.new`;
+  const deny = ['service', 'update', '--wait-timeout', '2s', '--deny-from', 'proxy:7', 'web'];
+  execFileSync('mkfifo', [path]);
+  t.match(await manager.refused(...deny), `node ${workers[0].host.name} has not confirmed`);
+  await workers[1].shows(/proxy:7/, 'rules', 'ls', 'web');
+  t.notMatch(JSON.stringify(await workers[0].api.json('GET', '/weft/rules')), /proxy:7/);
+  await rename(path, `${path}.moved`);
+  await readFile(`${path}.moved`);
+  await enforced(world, /deny-from=proxy:7/);
+  await manager.shows(/cannot save them/, ...deny);
+  await manager.weft('service', 'update', '--deny-from', '', 'web');
+}
+
 /** Adds a rule that the client's node does not receive. */
 async function checkStaleNode(t: Test, world: World): Promise<void> {
   const { lab, manager, workers, tasks } = world;
@@ -458,6 +492,10 @@ test('traffic rules', { skip: !canMakeLab() && 'needs root', timeout: 900_000 },
   await t.test('a network denies by default, first on trial', (t) => checkDefault(t, world));
   await t.test('a new task is never refused by mistake', (t) => checkNewTasks(t, world));
   const { passed, survivor } = await checkOpenFlows(t, world);
+  await t.test('a command fails until a paused node has its rule', (t) =>
+    checkPausedNode(t, world),
+  );
+  await t.test('a node tries to save a rule before applying it', (t) => checkSlowDisk(t, world));
   await t.test('a node with outdated rules passes nothing', (t) => checkStaleNode(t, world));
 
   await t.test('agents restart without a manager', async (t) => {

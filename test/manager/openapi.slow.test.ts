@@ -262,6 +262,7 @@ const STEPS: readonly Step[] = [
   { operation: 'AttachmentReady', query: { network: 'app' }, status: 204 },
   { operation: 'AttachmentReady', query: { network: '' }, status: 400 },
   { operation: 'ScalingList', status: 200 },
+  { operation: 'RuleUnconfirmedList', status: 200 },
   { operation: 'GossipMembers', status: 200 },
   { operation: 'GossipKeyInstall', body: { Key: 'x' }, status: 400 },
   { operation: 'GossipKeyInstall', body: { Key: GOSSIP_KEY }, status: 201 },

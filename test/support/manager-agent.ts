@@ -211,6 +211,7 @@ export class FakeAgent {
       managers: change.managers,
       certificate: change.certificate,
       gossipSeeds: change.gossipSeeds,
+      ...(change.rulesRevision === undefined ? {} : { rulesRevision: change.rulesRevision }),
       ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
       ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),
       ...(change.addresses === undefined ? {} : { addresses: change.addresses }),

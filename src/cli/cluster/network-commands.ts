@@ -29,6 +29,8 @@ import {
   type Row,
   shortId,
 } from '../output/output.ts';
+import { waitForServices } from '../service/service-progress.ts';
+import { addRuleWaitFlags, type WaitFlags } from '../service/wait-flags.ts';
 
 const NETWORK_COLUMNS: readonly Column[] = [
   ['NETWORK ID', 'ID'],
@@ -186,13 +188,19 @@ function addUpdateCommand(network: Command, cli: Cli): void {
     .command('update')
     .description('Change whether a network denies by default')
     .argument('<network>', 'Name or ID');
-  addDefaultFlags(update).action(async (reference: string, options: DefaultFlags) => {
+  addRuleWaitFlags(addDefaultFlags(update));
+  update.action(async (reference: string, options: DefaultFlags & WaitFlags) => {
     const value = defaultOf(options);
     if (value === undefined) {
       throw usageError('No change given: expected --deny-by-default or --deny-by-default=false');
     }
-    await cli.client().updateNetwork(reference, value);
+    const client = cli.client();
+    await client.updateNetwork(reference, value);
     cli.terminal.write(`${reference}\n`);
+    if (options.detach === true) return;
+    const { Id: id = reference } = await client.network(reference);
+    const target = { id, only: 'rules', isNetwork: true } as const;
+    await waitForServices(client, cli.terminal, [target], options);
   });
 }
 

@@ -11,6 +11,7 @@ import type { AddressPoolRequest, AddressRequest } from '../../core/floating-add
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { Trace, TraceRequest } from '../../core/trace-types.ts';
+import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
@@ -380,6 +381,11 @@ export class AgentClient {
     request: NetworkCreateRequest,
   ): Promise<{ readonly Id?: string; readonly Warning?: string }> {
     return asObject(await this.#http.json('POST', '/networks/create', { body: request }));
+  }
+
+  /** Lists the nodes that have not confirmed the current traffic rules and restricted ports. */
+  unconfirmedRules(): Promise<UnconfirmedNode[]> {
+    return this.#list('/weft/rules/unconfirmed', {});
   }
 
   /** Sets the option `weft.deny-by-default` of a network. */

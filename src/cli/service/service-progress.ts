@@ -1,3 +1,4 @@
+import { accessLabelsOf } from '../../core/access-labels.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
@@ -7,6 +8,7 @@ import { assessCanary, canaryNextSteps, refuseFailedCanary } from './canary-prog
 import { assessConvergence, type Convergence, latestFailure } from './convergence.ts';
 import { waitForPorts } from './port-progress.ts';
 import { ProgressDisplay } from './progress-display.ts';
+import { waitForRules } from './rule-progress.ts';
 import { STALL_TIMEOUT_MS, StallDetector } from './stall-detector.ts';
 import type { WaitFlags } from './wait-flags.ts';
 
@@ -31,19 +33,22 @@ const NS_PER_MS = 1e6;
 /** Scheduling error of a container task if no node has an engine. */
 const NO_ENGINE = /no suitable node \(runtime "docker" not available on \d+ nodes?\)/;
 
-/** Service to wait for. */
+/** Service or network to wait for. */
 export interface WaitTarget {
   readonly id: string;
   /** Heading of the service's progress output. */
   readonly name?: string;
+  /** Part of the wait to which the target is limited. */
+  readonly only?: 'tasks' | 'rules';
+  readonly isNetwork?: true;
 }
 
 /**
  * Waits until the tasks of each service match its spec and its published ports accept connections,
- * and shows the progress. Returns at once with `--detach`. Ctrl-C stops waiting and leaves the
- * services running.
+ * and shows the progress. Then waits until the nodes have confirmed the services' traffic rules.
+ * Returns at once with `--detach`. Ctrl-C stops waiting and leaves the services running.
  *
- * @throws {CliError} after the last service, if a service has not converged
+ * @throws {CliError} after the last service, if a service has not converged or a node lacks a rule
  */
 export async function waitForServices(
   client: AgentClient,
@@ -55,9 +60,12 @@ export async function waitForServices(
   const interrupt = new AbortController();
   const restore = terminal.onInterrupt(() => interrupt.abort());
   const wait = new ServiceWait(client, terminal, flags, interrupt.signal);
-  const names = new Map(targets.map(({ id, name }) => [id, name]));
+  const names = new Map(
+    targets.filter(({ only }) => only !== 'rules').map(({ id, name }) => [id, name]),
+  );
   try {
     await forEachTarget([...names.keys()], (id) => wait.run(id, names.get(id)));
+    await wait.confirm(targets.filter(({ only }) => only !== 'tasks'));
   } finally {
     restore();
   }
@@ -90,6 +98,7 @@ class ServiceWait {
   #lastPauseAtMs: number;
   #elapsedMs = 0;
   #hasStalled = false;
+  #hasLimits = false;
 
   constructor(client: AgentClient, terminal: Terminal, flags: WaitFlags, interrupt: AbortSignal) {
     this.#client = client;
@@ -112,6 +121,7 @@ class ServiceWait {
       return;
     }
     const { service, tasks } = last;
+    this.#hasLimits ||= Object.values(accessLabelsOf(service.Spec?.Labels)).some(Boolean);
     const pause = (ms: number) => this.#pause(ms);
     for (const late of await waitForPorts(this.#client, service, pause)) display.note(late);
     if (!this.#wasRolledBack(service)) {
@@ -123,6 +133,19 @@ class ServiceWait {
     this.#terminal.writeError(
       `Warning: the update of service ${service.Spec?.Name} failed and was rolled back${failure ? `: ${failure}` : ''}\n`,
     );
+  }
+
+  /** Waits until the nodes have confirmed the rules of some services or networks. */
+  async confirm(targets: readonly WaitTarget[]): Promise<void> {
+    if (targets.length === 0) return;
+    const { waitTimeout: ns } = this.#flags;
+    const limitMs = ns === 0 ? Number.POSITIVE_INFINITY : ns && ns / NS_PER_MS;
+    await waitForRules(this.#client, this.#terminal, {
+      objects: targets.map(({ id }) => id),
+      hasLimits: this.#hasLimits || targets.some(({ isNetwork }) => isNetwork),
+      timeoutMs: limitMs && limitMs - this.#elapsedMs,
+      pause: (ms) => this.#pause(ms),
+    });
   }
 
   /** Polls a service until it has converged. Returns the last poll, or undefined after Ctrl-C. */

@@ -9,6 +9,17 @@ export interface WaitFlags {
   readonly waitTimeout?: number;
 }
 
+/** Adds `--detach` and `--wait-timeout` to a command that only changes traffic rules. */
+export function addRuleWaitFlags(command: Command): Command {
+  return command
+    .option('-d, --detach', 'Exit immediately instead of waiting for the nodes to confirm')
+    .option(
+      '--wait-timeout <duration>',
+      'Maximum time to wait for the nodes; 0 for no limit (default: 30s)',
+      duration,
+    );
+}
+
 /** Adds `--detach`, `--quiet` and `--wait-timeout` to a command. */
 export function addWaitFlags(command: Command): void {
   command

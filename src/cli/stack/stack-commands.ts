@@ -5,7 +5,7 @@ import { planStack } from '../../stack/stack-plan.ts';
 import { writeYaml } from '../../stack/write-yaml.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
 import { nonEmpty } from '../common/values.ts';
-import { waitForServices } from '../service/service-progress.ts';
+import { type WaitTarget, waitForServices } from '../service/service-progress.ts';
 import { addWaitFlags, type WaitFlags } from '../service/wait-flags.ts';
 import { type ImageOptions, ImageResolver, RESOLVE_MODES } from '../spec/image-resolver.ts';
 import { StackDeployment } from './stack-deploy.ts';
@@ -99,6 +99,8 @@ async function deployStack(cli: Cli, name: string, options: DeployOptions): Prom
   const images = new ImageResolver(client, terminal, options);
   const deployment = new StackDeployment(client, terminal, images, plan);
   const deployed = await deployment.run(options.prune === true);
-  const waited = deployed.filter(({ isExpectedToRun }) => isExpectedToRun);
+  const waited = deployed.map(
+    (one): WaitTarget => (one.isExpectedToRun ? one : { ...one, only: 'rules' }),
+  );
   await waitForServices(client, terminal, waited, options);
 }

@@ -2,6 +2,7 @@ import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { PortName } from '../../core/service-spec.ts';
+import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import type { EventLog } from '../events/event-stream.ts';
@@ -51,6 +52,12 @@ export interface ApiContext {
    * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
    */
   readonly scaling: () => readonly ScalingStatus[];
+  /**
+   * Lists the nodes that have not confirmed the current traffic rules.
+   *
+   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
+   */
+  readonly unconfirmedRules: () => readonly UnconfirmedNode[];
 }
 
 /** Information about the host on which this manager runs. */

@@ -22,6 +22,7 @@ const NAMES: Readonly<Record<NodeFeature, string>> = {
   'host-options': 'host options and the networks host and bridge',
   'ingress-replacement': 'the replacement of the ingress network',
   multicast: 'multicast',
+  'rule-confirmation': 'the confirmation of traffic rules',
   'swarm-migration': 'the migration from Docker Swarm',
   templates: 'template functions and drivers',
   'traffic-rules': 'traffic rules and restricted ports',

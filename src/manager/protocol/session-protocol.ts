@@ -93,6 +93,7 @@ export const NODE_FEATURES = [
   'host-options',
   'ingress-replacement',
   'multicast',
+  'rule-confirmation',
   'swarm-migration',
   'templates',
   'traffic-rules',
@@ -514,6 +515,8 @@ export interface ContainerAssignment {
 export interface AssignmentSet {
   /** {@link NODE_FEATURES} of the leader. Older leaders omit the field. */
   readonly leaderFeatures?: readonly string[];
+  /** Number that the node reports once these assignments are in force. See {@link RulesReport}. */
+  readonly rulesRevision?: number;
   readonly clusterId: string;
   readonly nodeId: string;
   /** This node's own address on the ingress network, `a.b.c.d`. */
@@ -594,6 +597,8 @@ export interface AssignmentChange {
   readonly removedServices: readonly string[];
   readonly removedTasks: readonly string[];
   readonly removedNodes: readonly string[];
+  /** Absent if no traffic rule, port restriction or network default has changed. */
+  readonly rulesRevision?: number;
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
@@ -698,6 +703,14 @@ export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unrea
 
 export type ReportedManagerState = (typeof MANAGER_STATES)[number];
 
+/** Confirmation of the traffic rules, port restrictions and network defaults. */
+export interface RulesReport {
+  /** `rulesRevision` of the last assignments that the node has both saved and applied. */
+  readonly revision: number;
+  /** Reason why later assignments are not saved or not applied. */
+  readonly fault?: string;
+}
+
 /**
  * Status report from a node to the leader, with the changes since the last report. A report without
  * changes is a plain heartbeat.
@@ -731,6 +744,8 @@ export interface StatusReport {
   }[];
   /** Gossip keys that this node uses. Agents that do not support gossip keys omit the field. */
   readonly gossipKeys?: GossipKeysReport;
+  /** Rules that are in force on this node. Older agents omit the field. */
+  readonly rules?: RulesReport;
   /**
    * IDs of all address leases that the node holds or has requested. Sent in the first status report
    * of a session. The leader releases the node's other leases, except those requested during this

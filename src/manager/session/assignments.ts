@@ -67,6 +67,8 @@ export interface Assignments {
   readonly gossip: GossipSettings | undefined;
   readonly gossipKeys: GossipKeysAssignment | undefined;
   readonly recovery: Recovery | undefined;
+  /** See {@link AssignmentSet.rulesRevision}. 0 or absent while the cluster limits no access. */
+  readonly rulesRevision?: number;
   readonly addresses: readonly FloatingAssignment[];
   readonly liveness: LivenessAssignment;
 }
@@ -394,6 +396,7 @@ export function completeSet(
 ): AssignmentSet {
   return {
     leaderFeatures: NODE_FEATURES,
+    ...(assignments.rulesRevision ? { rulesRevision: assignments.rulesRevision } : {}),
     clusterId,
     nodeId: node.id,
     ingressAddress: node.ingressAddress,
@@ -448,6 +451,9 @@ export function changeBetween(
     removedServices: removed(before.services, after.services),
     removedTasks: removed(before.tasks, after.tasks),
     removedNodes: removed(before.nodes, after.nodes),
+    ...(before.rulesRevision !== after.rulesRevision && {
+      rulesRevision: after.rulesRevision ?? 0,
+    }),
     managers: after.managers,
     certificate: after.certificate,
     gossipSeeds: after.gossipSeeds,
@@ -463,6 +469,7 @@ export function changeBetween(
     change.removedTasks.length + change.nodes.length + change.removedNodes.length === 0;
   const isSame =
     nothingMoved &&
+    change.rulesRevision === undefined &&
     gossip === undefined &&
     gossipKeys === undefined &&
     recovery === undefined &&

@@ -18,6 +18,7 @@ import { Admission, type AdmissionDeps } from './admission.ts';
 import { AssignmentBuilder, type Assignments, changeBetween, completeSet } from './assignments.ts';
 import { LeaseRequests } from './lease-requests.ts';
 import { NodeLiveness } from './node-liveness.ts';
+import { RuleConfirmations } from './rule-confirmations.ts';
 import { applyReport, hasChanges } from './status-reports.ts';
 
 /**
@@ -71,6 +72,7 @@ export class Dispatcher {
   readonly admission: Admission;
   /** Handler of the nodes' requests for address leases. */
   readonly leases: LeaseRequests;
+  readonly rules: RuleConfirmations;
   readonly #deps: DispatcherDeps;
   readonly #builder: AssignmentBuilder;
   readonly #liveness = new NodeLiveness(() => this.#heartbeatMs);
@@ -87,6 +89,7 @@ export class Dispatcher {
     this.#deps = deps;
     this.admission = new Admission(deps);
     this.leases = new LeaseRequests(deps);
+    this.rules = new RuleConfirmations(deps.state);
     this.#builder = new AssignmentBuilder(deps.state, deps.managers);
     this.#reports = new WriteBatcher((reports) =>
       deps.writer.write((draft) => {
@@ -155,7 +158,7 @@ export class Dispatcher {
     const session = new Session({
       node: () => state.find('nodes', nodeId) ?? node,
       clusterId: clusterOf(state).id,
-      assignments: () => this.#builder.build(node),
+      assignments: () => ({ ...this.#builder.build(node), rulesRevision: this.rules.revision }),
       onEnd: () => {
         if (this.#sessions.get(nodeId) === session) this.#sessions.delete(nodeId);
         this.leases.sessionEnded(nodeId);
@@ -183,6 +186,7 @@ export class Dispatcher {
       );
     }
     this.#liveness.recordHeartbeat(node.id, this.#deps.clock.nowMs());
+    this.rules.record(node.id, report.rules);
     if (hasChanges(this.#deps.state, node, report))
       await this.#reports.add({ nodeId: node.id, report });
     const earlyMs = Math.floor(this.#deps.random.next() * HEARTBEAT_EPSILON_MS);

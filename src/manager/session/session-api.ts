@@ -188,6 +188,9 @@ const reportSchema: z.ZodType<StatusReport> = z.object({
     .transform((containers) => containers.slice(0, DISCOVERED_CONTAINERS_MAX))
     .exactOptional(),
   leases: z.array(leaseIdSchema).max(LEASES_MAX).exactOptional(),
+  rules: z
+    .object({ revision: z.int().min(0), fault: cutText(256).exactOptional() })
+    .exactOptional(),
 });
 
 /**

@@ -44,9 +44,15 @@ export class AssignmentCache {
    */
   current: AssignmentSet | undefined;
   readonly #file: AssignmentFile;
+  #failure: string | undefined;
 
   constructor(file: AssignmentFile) {
     this.#file = file;
+  }
+
+  /** Reason why the last {@link write} has not reached the disk. Undefined once it has. */
+  get problem(): string | undefined {
+    return this.#failure ?? this.#file.problem;
   }
 
   get networks(): readonly NetworkAssignment[] {
@@ -84,7 +90,13 @@ export class AssignmentCache {
    * refuses the write.
    */
   async write(assignments: AssignmentSet): Promise<void> {
-    await this.#file.keep(assignments);
+    try {
+      await this.#file.keep(assignments);
+      this.#failure = undefined;
+    } catch (error) {
+      this.#failure = String(error);
+      throw error;
+    }
   }
 
   async removeFile(): Promise<void> {

@@ -122,6 +122,11 @@ export class PortPublisher implements HostPorts {
     return [...(this.#hostInterface?.conflicts ?? []), ...this.#taskPorts.refused];
   }
 
+  /** True while the nftables rules may be outdated, because their last update has failed. */
+  get hasFailed(): boolean {
+    return this.#hasFailed;
+  }
+
   /** Networks whose subnets overlap the host's own addresses or routes. */
   get networkConflicts(): readonly NetworkConflict[] {
     return this.#hostInterface?.networkConflicts ?? [];

@@ -37,7 +37,7 @@ const NOT_LEADING_HEADER = 'weft-not-leading';
  * API paths for logs and for the load of services. Only the leader can serve them, because all
  * nodes are connected to the leader.
  */
-const FOR_LEADER = /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/scaling)$/;
+const FOR_LEADER = /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:scaling|rules\/unconfirmed))$/;
 /** Path on which a node uploads a task's log. The body has no size limit. */
 const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
 /** Paths on which nodes report task status and load. These requests are frequent and may repeat. */

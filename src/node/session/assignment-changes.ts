@@ -24,6 +24,7 @@ export function applyChange(known: AssignmentSet, change: AssignmentChange): Ass
     managers: change.managers,
     certificate: change.certificate,
     gossipSeeds: change.gossipSeeds,
+    ...(change.rulesRevision === undefined ? {} : { rulesRevision: change.rulesRevision }),
     ...(contents.length === 0 ? {} : { contents }),
     ...(change.gossip === undefined ? {} : { gossip: change.gossip }),
     ...(change.gossipKeys === undefined ? {} : { gossipKeys: change.gossipKeys }),

@@ -18,6 +18,7 @@ import type {
   LabelRefusal,
   NodeDescription,
   ReportedManagerState,
+  RulesReport,
   SessionMessage,
   StatusReport,
   TaskStatusReport,
@@ -92,6 +93,8 @@ export interface SessionClientDeps {
   readonly allStatuses: () => readonly TaskStatusReport[];
   readonly portConflicts: () => StatusReport['portConflicts'];
   readonly gossipKeys: () => GossipKeysReport;
+  /** Returns the traffic rules that are in force on this node. */
+  readonly rules?: () => RulesReport;
   /**
    * Returns the IDs of this node's IP address leases, for the first report after connecting.
    * Returns undefined if this node uses no leases.
@@ -271,6 +274,12 @@ export class SessionClient {
 
   /** Schedules a report to the leader of the gossip encryption keys that this node uses. */
   gossipKeysChanged(): void {
+    this.#hasPendingChanges = true;
+    this.#reportIn(REPORT_DELAY_MS);
+  }
+
+  /** Schedules a report to the leader of the traffic rules that are in force. */
+  rulesChanged(): void {
     this.#hasPendingChanges = true;
     this.#reportIn(REPORT_DELAY_MS);
   }
@@ -537,6 +546,7 @@ export class SessionClient {
         ...(managerState !== undefined && { managerState }),
         portConflicts: this.#deps.portConflicts(),
         gossipKeys: this.#deps.gossipKeys(),
+        ...(this.#deps.rules && { rules: this.#deps.rules() }),
         ...labelled,
         ...(describes ? this.#described() : {}),
         ...(full ? this.#leases() : {}),

@@ -1,0 +1,55 @@
+import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
+import { type AgentClient, isNotFound } from '../common/agent-client.ts';
+import { refused } from '../common/cli-error.ts';
+import type { Terminal } from '../common/terminal.ts';
+
+/** Interval between polls of the nodes' confirmations. */
+const POLL_MS = 100;
+/** Default timeout of the confirmations. It covers an agent's restart on a busy host. */
+const CONFIRM_TIMEOUT_MS = 30_000;
+
+export interface RuleWait {
+  /** IDs of the services and networks. */
+  readonly objects: readonly string[];
+  /** True if these objects limit access. An older leader then causes a warning. */
+  readonly hasLimits: boolean;
+  /** Maximum time to wait, if the user has set one. */
+  readonly timeoutMs: number | undefined;
+  /** Sleeps for `ms`. Resolves to false if the user has interrupted the wait. */
+  readonly pause: (ms: number) => Promise<boolean>;
+}
+
+/**
+ * Waits until the nodes have saved and applied the traffic rules, port restrictions and defaults of
+ * some services and networks. Warns about the nodes that are down or too old to confirm.
+ *
+ * @throws {CliError} if another node has not confirmed by the timeout or an interruption
+ */
+export async function waitForRules(
+  client: AgentClient,
+  terminal: Terminal,
+  { objects, hasLimits, timeoutMs = CONFIRM_TIMEOUT_MS, pause }: RuleWait,
+): Promise<void> {
+  const warn = (text: string): void => terminal.writeError(`Warning: ${text}\n`);
+  const startMs = terminal.epochMs();
+  for (let sleptMs = 0; ; sleptMs += POLL_MS) {
+    const all = await client.unconfirmedRules().catch((error: unknown) => {
+      if (!isNotFound(error)) throw error;
+      if (hasLimits) warn('no node has confirmed the rules: the leader runs an older weft');
+      return [];
+    });
+    const nodes = all.filter(({ Objects }) => Objects.some((id) => objects.includes(id)));
+    const awaited = nodes.filter(({ State }) => State === 'awaited');
+    // The wall clock also counts the time of the requests, but may be set back.
+    const isLate = Math.max(sleptMs, terminal.epochMs() - startMs) >= timeoutMs;
+    if (awaited.length > 0 && !isLate && (await pause(POLL_MS))) continue;
+    for (const node of nodes) if (!awaited.includes(node)) warn(describe(node));
+    if (awaited.length === 0) return;
+    const advice = 'The cluster keeps the change. Repeat the command to wait again';
+    throw refused(['The rules are not in force yet', ...awaited.map(describe), advice].join('\n'));
+  }
+}
+
+function describe({ Hostname, Reason }: UnconfirmedNode): string {
+  return `node ${Hostname} has not confirmed the rules: ${Reason}`;
+}

@@ -1,0 +1,99 @@
+import { accessLabelsOf } from '../../core/access-labels.ts';
+import { denyByDefaultOf } from '../../core/traffic-rules.ts';
+import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
+import { limitsAccess } from '../objects/access-limits.ts';
+import { hasFeature } from '../objects/node-features.ts';
+import type { RulesReport } from '../protocol/session-protocol.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import type { NodeRecord } from '../state/records.ts';
+
+/** Access limits of a service or network, with the store revision at which the leader saw them. */
+interface Limits {
+  readonly text: string;
+  readonly revision: number;
+}
+
+/**
+ * Record of the traffic rules, port restrictions and network defaults that each node has in force.
+ * The assignments carry {@link revision}, and a node reports that number once it has saved and
+ * applied them. A new leader learns the numbers from the nodes' next reports.
+ */
+export class RuleConfirmations {
+  readonly #state: ClusterState;
+  /** Limits by the ID of their object. The map is BOUNDED by the services and networks. */
+  #limits: ReadonlyMap<string, Limits> = new Map();
+  /** Last reports by node ID. The map is BOUNDED by the nodes. */
+  readonly #reports = new Map<string, RulesReport>();
+  #readAt = 0;
+  #revision = 0;
+
+  constructor(state: ClusterState) {
+    this.#state = state;
+  }
+
+  /** Store revision of the last change of any limit. 0 if this leader has seen no limit. */
+  get revision(): number {
+    this.#read();
+    return this.#revision;
+  }
+
+  /** Records a node's report. The first report after an agent restart confirms nothing new. */
+  record(nodeId: string, report: RulesReport | undefined): void {
+    // After a restore, a node may still report a revision of the lost state.
+    if (report === undefined || report.revision > this.revision) return;
+    const revision = Math.max(report.revision, this.#reports.get(nodeId)?.revision ?? 0);
+    this.#reports.set(nodeId, { ...report, revision });
+  }
+
+  /** Lists the nodes that have not confirmed the current limits of a service or network. */
+  unconfirmed(): UnconfirmedNode[] {
+    this.#read();
+    const nodes = [...this.#state.all('nodes')].filter(({ hasLeft }) => hasLeft !== true);
+    return nodes.flatMap((node) => {
+      const { revision = 0, fault } = this.#reports.get(node.id) ?? {};
+      if (revision >= this.#revision) return [];
+      const isNewer = (id: string): boolean => (this.#limits.get(id)?.revision ?? 0) > revision;
+      const services = [...this.#state.all('services')].filter(
+        ({ id, networkIds }) => isNewer(id) || networkIds.some(isNewer),
+      );
+      const networks = [...this.#state.all('networks')].filter(({ id }) => isNewer(id));
+      const objects = [...services, ...networks].map(({ id }) => id);
+      if (objects.length === 0) return [];
+      const { hostname } = node.description;
+      return [{ ID: node.id, Hostname: hostname, ...obstacleOf(node, fault), Objects: objects }];
+    });
+  }
+
+  #read(): void {
+    const state = this.#state;
+    for (const id of this.#reports.keys()) {
+      if (state.find('nodes', id) === undefined) this.#reports.delete(id);
+    }
+    const revision = Math.max(state.changedAt('services'), state.changedAt('networks'));
+    if (revision === this.#readAt) return;
+    this.#readAt = revision;
+    const limits = new Map<string, Limits>();
+    const note = (id: string, text: string): void => {
+      const known = this.#limits.get(id) ?? { text: '', revision: 0 };
+      if (known.text !== text) this.#revision = revision;
+      limits.set(id, known.text === text ? known : { text, revision });
+    };
+    for (const service of state.all('services')) {
+      const { id, spec } = service;
+      note(id, limitsAccess(service) ? JSON.stringify(accessLabelsOf(spec.Labels)) : '');
+    }
+    for (const { id, spec } of state.all('networks')) note(id, denyByDefaultOf(spec.Options) ?? '');
+    this.#limits = limits;
+  }
+}
+
+function obstacleOf(
+  { state, description }: NodeRecord,
+  fault: string | undefined,
+): Pick<UnconfirmedNode, 'State' | 'Reason'> {
+  if (state === 'down') return { State: 'down', Reason: 'it is down' };
+  if (!hasFeature(description, 'rule-confirmation')) {
+    return { State: 'too-old', Reason: 'it runs an older weft, which cannot confirm rules' };
+  }
+  return { State: 'awaited', Reason: fault ?? 'its agent has not answered' };
+}
