@@ -2,6 +2,7 @@
 import { type Test, test } from 'tap';
 import type { RulesReport } from '../../src/manager/protocol/session-protocol.ts';
 import { describeHost, FakeAgent } from '../support/manager-agent.ts';
+import { startFakeAgent, weft } from './fake-agent.ts';
 import { startRealManager } from './real-manager.ts';
 
 const WAIT = '--wait-timeout 2s';
@@ -99,4 +100,25 @@ test('nodes that are down or too old cause a warning', async (t) => {
   t.equal(code, 0);
   t.match(stderr, 'Warning: node alpha has not confirmed the rules: it runs an older weft');
   t.match(stderr, 'Warning: node beta has not confirmed the rules: it is down');
+});
+
+test('a node that goes down during the wait fails the command', async (t) => {
+  const node = { ID: 'n', Hostname: 'beta', Objects: ['id'] };
+  const agent = await startFakeAgent(t, {
+    'POST /weft/networks/app/update': {},
+    'GET /networks/app': { Id: 'id' },
+    'GET /weft/rules/unconfirmed': (times: number) => [
+      { ...node, State: times === 1 ? 'awaited' : 'down', Reason: 'it is down' },
+    ],
+  });
+  const update = () => weft(agent, ['network', 'update', '--deny-by-default', 'app']);
+  t.match(await update(), { code: 1, stderr: 'node beta has not confirmed the rules: it is down' });
+  t.match(await update(), { code: 0, stderr: 'Warning: node beta' });
+});
+
+test('a leader that is too old to collect confirmations causes a warning', async (t) => {
+  const routes = { 'POST /weft/networks/app/update': {}, 'GET /networks/app': { Id: 'id' } };
+  const agent = await startFakeAgent(t, routes);
+  const result = await weft(agent, ['network', 'update', '--deny-by-default', 'app']);
+  t.match(result, { code: 0, stderr: 'the leader runs an older weft' });
 });

@@ -274,7 +274,7 @@ test('`service create` waits until all nodes serve the published ports', async (
   t.match(stdout, /1 out of 1 tasks\nverify: Service converged\n$/);
   const sent = agent.requests.map(({ request }) => request);
   t.equal(sent.filter((request) => request === 'GET /weft/endpoints').length, 3);
-  t.equal(sent.at(-1), 'POST /weft/endpoints/confirm');
+  t.same(sent.slice(-2), ['POST /weft/endpoints/confirm', 'GET /weft/rules/unconfirmed']);
 
   const silent = {
     ...routes,

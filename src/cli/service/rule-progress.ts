@@ -21,7 +21,8 @@ export interface RuleWait {
 
 /**
  * Waits until the nodes have saved and applied the traffic rules, port restrictions and defaults of
- * some services and networks. Warns about the nodes that are down or too old to confirm.
+ * some services and networks. Warns about the nodes that are down from the start, or too old to
+ * confirm.
  *
  * @throws {CliError} if another node has not confirmed by the timeout or an interruption
  */
@@ -31,6 +32,8 @@ export async function waitForRules(
   { objects, hasLimits, timeoutMs = CONFIRM_TIMEOUT_MS, pause }: RuleWait,
 ): Promise<void> {
   const warn = (text: string): void => terminal.writeError(`Warning: ${text}\n`);
+  /** IDs of the nodes that were ever awaited. The set is BOUNDED by the nodes. */
+  const expected = new Set<string>();
   const startMs = terminal.epochMs();
   for (let sleptMs = 0; ; sleptMs += POLL_MS) {
     const all = await client.unconfirmedRules().catch((error: unknown) => {
@@ -40,13 +43,16 @@ export async function waitForRules(
     });
     const nodes = all.filter(({ Objects }) => Objects.some((id) => objects.includes(id)));
     const awaited = nodes.filter(({ State }) => State === 'awaited');
+    for (const { ID } of awaited) expected.add(ID);
     // The wall clock also counts the time of the requests, but may be set back.
     const isLate = Math.max(sleptMs, terminal.epochMs() - startMs) >= timeoutMs;
     if (awaited.length > 0 && !isLate && (await pause(POLL_MS))) continue;
-    for (const node of nodes) if (!awaited.includes(node)) warn(describe(node));
-    if (awaited.length === 0) return;
+    // A node that went down during the wait may only have a silent agent, and still forward packets.
+    const missing = nodes.filter(({ ID }) => expected.has(ID));
+    for (const node of nodes) if (!missing.includes(node)) warn(describe(node));
+    if (missing.length === 0) return;
     const advice = 'The cluster keeps the change. Repeat the command to wait again';
-    throw refused(['The rules are not in force yet', ...awaited.map(describe), advice].join('\n'));
+    throw refused(['The rules are not in force yet', ...missing.map(describe), advice].join('\n'));
   }
 }
 
