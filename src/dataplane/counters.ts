@@ -77,6 +77,7 @@ export const TRAFFIC_COUNTERS = [
   'echo-replies',
   'tcp-resets',
   'too-big-answers',
+  'unreachable-answers',
   'taken-ports',
   'retried-syns',
   'connection-probes',

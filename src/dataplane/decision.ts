@@ -16,9 +16,10 @@ export type Action = 'port' | 'vtep' | 'group' | 'back' | 'drop' | 'keep';
 
 /**
  * Kinds of replies that the data plane generates: ARP reply, Neighbor Advertisement, echo reply,
- * TCP reset and ICMP "too big". `port-taken` is a packet returned because its source port is in use.
+ * TCP reset, ICMP "too big" and "port unreachable".
+ * `port-taken` is a packet returned because its source port is in use.
  */
-export type Answer = 'arp' | 'nd' | 'echo' | 'reset' | 'too-big' | 'port-taken';
+export type Answer = 'arp' | 'nd' | 'echo' | 'reset' | 'too-big' | 'unreachable' | 'port-taken';
 
 /**
  * Forwarding decision for one frame. The object is reused: each decision overwrites the previous

@@ -28,6 +28,7 @@ import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-m
 import { isIcmpError, QuotedPacket, readQuotedPacket } from '../routing-mesh/icmp-error.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { mayOpenFlow, opensConnection } from '../routing-mesh/tcp-tracking.ts';
+import { PORT_UNREACHABLE, PORT_UNREACHABLE_6 } from '../routing-mesh/too-big.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { DROP_REASONS } from './counters.ts';
 import type { FlowRefuser } from './flow-refuser.ts';
@@ -344,9 +345,8 @@ function looksLikeReply({ sourcePort, destinationPort }: Packet): boolean {
   return destinationPort >= EPHEMERAL_PORT_MIN && sourcePort < destinationPort;
 }
 
-/** Checks for ICMP's "port unreachable" (RFC 792, RFC 4443 section 3.1). */
 function isPortUnreachable(view: DataView, { family, l4Start }: Packet): boolean {
-  return view.getUint16(l4Start) === (family === 6 ? 0x0104 : 0x0303);
+  return view.getUint16(l4Start) === (family === 6 ? PORT_UNREACHABLE_6 : PORT_UNREACHABLE);
 }
 
 function resetReason(reason: string): FlowRefusal {

@@ -486,6 +486,7 @@ export class PacketLoop {
         return;
       case 'drop':
         this.#counters.drop(decision.drop);
+        if (this.#switch.refuseDatagram(port, nowMs)) this.#answer(port, decision);
         return;
     }
   }

@@ -22,6 +22,7 @@ const ANSWERS: Readonly<Record<Answer, number>> = {
   echo: trafficIndex('echo-replies'),
   reset: trafficIndex('tcp-resets'),
   'too-big': trafficIndex('too-big-answers'),
+  unreachable: trafficIndex('unreachable-answers'),
   'port-taken': trafficIndex('taken-ports'),
 };
 

@@ -57,8 +57,10 @@ export class Port implements PortFields, MacWords {
   readonly macLow: number;
   /** Maximum number of frames to read from this switch port per epoll event. Adapts to the load. */
   burst = 1;
-  /** Rate limiter for ICMP errors sent to this switch port. */
+  /** Rate limiter for "too big" errors sent to this switch port. */
   readonly errors: TokenBucket = new TokenBucket(ERRORS_PER_SECOND, ERRORS_BURST);
+  /** Rate limiter for "port unreachable". A flood of such errors must not stop path MTU discovery. */
+  readonly refusals: TokenBucket = new TokenBucket(ERRORS_PER_SECOND, ERRORS_BURST);
   /** Rate limiter for ARP and ND replies sent to this switch port. */
   readonly neighborAnswers: TokenBucket = new TokenBucket(
     NEIGHBOR_ANSWERS_PER_SECOND,

@@ -12,7 +12,11 @@ import {
 } from '../core/packet.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
-import { TOO_BIG_FRAME_BYTES_MAX, writeTooBig } from '../routing-mesh/too-big.ts';
+import {
+  TOO_BIG_FRAME_BYTES_MAX,
+  writePortUnreachable,
+  writeTooBig,
+} from '../routing-mesh/too-big.ts';
 import {
   HOST_SCOPE,
   HostTarget,
@@ -306,6 +310,23 @@ export class Switch {
     mesh.fromVtep(this.#answer, view, this.#answerOrigin, false, nowMs, this.verdict);
     writeMacWords(view, scratch, port);
     return this.decision.toSender('too-big', scratch, bytes);
+  }
+
+  /**
+   * Answers the current, dropped frame with "port unreachable", if it is a datagram to a service
+   * that has no backend and does not hold its clients.
+   *
+   * @returns true if the decision is now that answer
+   */
+  refuseDatagram(port: Port, nowMs: number): boolean {
+    const { view, mesh, scratch } = this.#deps;
+    const { decision, packet, verdict } = this;
+    if (decision.drop !== NO_BACKEND || packet.protocol !== PROTO_UDP) return false;
+    if (verdict.dropReason !== 'no-backend' || verdict.followUp !== 'none') return false;
+    if (!port.refusals.take(nowMs)) return false;
+    const bytes = writePortUnreachable(view, scratch, packet, mesh.key.destination);
+    decision.toSender('unreachable', scratch, bytes);
+    return true;
   }
 
   /**

@@ -129,7 +129,7 @@ function addDropMetrics(metrics: Metrics, node: () => Node | undefined): void {
   metrics.add({
     name: 'weft_answers_total',
     kind: 'counter',
-    help: 'Frames that the agent answered itself: ARP, pings of a VIP or gateway, TCP resets, packets too big, SYNs and datagrams to and from other nodes whose source port is taken.',
+    help: 'Frames that the agent answered itself: ARP, pings of a VIP or gateway, TCP resets, packets too big, unreachable ports, SYNs and datagrams to and from other nodes whose source port is taken.',
     labels: ['kind'],
     read: () => {
       const traffic = node()?.dataPlane.counters.traffic();
@@ -140,6 +140,7 @@ function addDropMetrics(metrics: Metrics, node: () => Node | undefined): void {
           echo: traffic['echo-replies'],
           reset: traffic['tcp-resets'],
           'too-big': traffic['too-big-answers'],
+          unreachable: traffic['unreachable-answers'],
           'port-taken': traffic['taken-ports'],
         },
         'kind',

@@ -28,7 +28,7 @@ export const IPV6_MTU_BYTES_MIN = 1280;
  */
 const ICMPV4_ERROR_BYTES_MAX = 576;
 const ICMPV6_ERROR_BYTES_MAX = IPV6_MTU_BYTES_MIN;
-/** Maximum size of a frame from {@link writeTooBig}. */
+/** Maximum size of a frame from {@link writeTooBig} or {@link writePortUnreachable}. */
 export const TOO_BIG_FRAME_BYTES_MAX: number = ETHERNET_HEADER_BYTES + ICMPV6_ERROR_BYTES_MAX;
 
 const DEFAULT_TTL = 64;
@@ -39,6 +39,9 @@ const DEFAULT_TTL = 64;
 const FRAGMENTATION_NEEDED = 0x0304;
 /** ICMPv6 type and code for "packet too big" (RFC 4443 section 3.2). */
 const PACKET_TOO_BIG = 0x0200;
+/** ICMP and ICMPv6 type and code for "port unreachable" (RFC 792, RFC 4443 section 3.1). */
+export const PORT_UNREACHABLE = 0x0303;
+export const PORT_UNREACHABLE_6 = 0x0104;
 /**
  * ICMPv4 query types, which may trigger an ICMP error. All other types count as errors and must not
  * (RFC 1122 section 3.2.2).
@@ -67,13 +70,39 @@ export function writeTooBig(
   mtuBytes: number,
 ): number {
   if (!isAnswerable(packet)) return 0;
+  const isIpv6 = packet.family === 6;
+  const icmp = icmpStart(offset, packet);
+  view.setUint16(icmp, isIpv6 ? PACKET_TOO_BIG : FRAGMENTATION_NEEDED);
+  view.setUint32(icmp + 4, isIpv6 ? Math.max(mtuBytes, IPV6_MTU_BYTES_MIN) : mtuBytes & 0xffff);
+  return finishError(view, offset, packet, from);
+}
+
+/** Writes a "port unreachable" error for a datagram, as {@link writeTooBig} writes its error. */
+export function writePortUnreachable(
+  view: DataView,
+  offset: number,
+  packet: Packet,
+  from: AddressWords,
+): number {
+  const icmp = icmpStart(offset, packet);
+  view.setUint16(icmp, packet.family === 6 ? PORT_UNREACHABLE_6 : PORT_UNREACHABLE);
+  view.setUint32(icmp + 4, 0);
+  return finishError(view, offset, packet, from);
+}
+
+function icmpStart(frame: number, { family }: Packet): number {
+  return frame + ETHERNET_HEADER_BYTES + (family === 6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES_MIN);
+}
+
+/** Writes the headers, the quote and the checksum around an error's type, code and MTU. */
+function finishError(view: DataView, offset: number, packet: Packet, from: AddressWords): number {
   copyMac(view, packet.start + 6, offset);
   writeMacWords(view, offset + 6, GATEWAY_MAC_WORDS);
   view.setUint16(offset + 12, packet.etherType);
   const ip = offset + ETHERNET_HEADER_BYTES;
   return packet.family === 6
-    ? writePacketTooBig(view, ip, packet, from, mtuBytes)
-    : writeFragmentationNeeded(view, ip, packet, from, mtuBytes);
+    ? finishIpv6Error(view, ip, packet, from)
+    : finishIpv4Error(view, ip, packet, from);
 }
 
 function isAnswerable(packet: Packet): boolean {
@@ -84,13 +113,7 @@ function isAnswerable(packet: Packet): boolean {
   return !packet.isIcmp || ICMP_QUERIES.includes(packet.icmpType);
 }
 
-function writeFragmentationNeeded(
-  view: DataView,
-  ip: number,
-  packet: Packet,
-  from: AddressWords,
-  mtuBytes: number,
-): number {
+function finishIpv4Error(view: DataView, ip: number, packet: Packet, from: AddressWords): number {
   const headerBytes = IPV4_HEADER_BYTES_MIN + ICMP_HEADER_BYTES;
   const quoted = Math.min(packet.ipTotalBytes, ICMPV4_ERROR_BYTES_MAX - headerBytes);
   const icmp = ip + IPV4_HEADER_BYTES_MIN;
@@ -104,23 +127,14 @@ function writeFragmentationNeeded(
   const ipSum = sum16BigEndian(view, ip, IPV4_HEADER_BYTES_MIN);
   view.setUint16(ip + IPV4_CHECKSUM_OFFSET, ~ipSum & 0xffff);
 
-  view.setUint16(icmp, FRAGMENTATION_NEEDED);
   view.setUint16(icmp + 2, 0);
-  view.setUint16(icmp + 4, 0);
-  view.setUint16(icmp + 6, mtuBytes);
   copy(view, packet.ipStart, icmp + ICMP_HEADER_BYTES, quoted);
   const sum = sum16BigEndian(view, icmp, ICMP_HEADER_BYTES + quoted);
   view.setUint16(icmp + 2, ~sum & 0xffff);
   return ETHERNET_HEADER_BYTES + headerBytes + quoted;
 }
 
-function writePacketTooBig(
-  view: DataView,
-  ip: number,
-  packet: Packet,
-  from: AddressWords,
-  mtuBytes: number,
-): number {
+function finishIpv6Error(view: DataView, ip: number, packet: Packet, from: AddressWords): number {
   const headerBytes = IPV6_HEADER_BYTES + ICMP_HEADER_BYTES;
   const quoted = Math.min(packet.ipTotalBytes, ICMPV6_ERROR_BYTES_MAX - headerBytes);
   const icmpBytes = ICMP_HEADER_BYTES + quoted;
@@ -134,9 +148,7 @@ function writePacketTooBig(
   view.setInt32(ip + IPV6_SOURCE_OFFSET + 12, from.w3);
   copy(view, packet.sourceStart, ip + IPV6_DESTINATION_OFFSET, 16);
 
-  view.setUint16(icmp, PACKET_TOO_BIG);
   view.setUint16(icmp + 2, 0);
-  view.setUint32(icmp + 4, Math.max(mtuBytes, IPV6_MTU_BYTES_MIN));
   copy(view, packet.ipStart, icmp + ICMP_HEADER_BYTES, quoted);
   // The pseudo-header's addresses directly precede the ICMPv6 header. Length and next header are
   // added separately.
