@@ -83,6 +83,11 @@ export function isDormant(status: number): boolean {
   return (status & (STATE_MASK | IS_DORMANT)) === (NEW | IS_DORMANT);
 }
 
+/** Checks whether a connection began with a SYN that this node saw, and no side has ended it. */
+export function mayRepeatSyn(status: number): boolean {
+  return isLive(status) && (status & (IS_PICKED_UP | BOTH_FINS)) === 0;
+}
+
 /** Returns `status` with another state. */
 export function withState(status: number, state: number): number {
   return (status & ~STATE_MASK) | state;

@@ -1,5 +1,6 @@
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/packet.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
+import { SYN_RETRY_TICKS } from '../routing-mesh/tcp-tracking.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { CONNECT, JUDGED, LAST_SEEN, RULE, STATUS, TRIAL_RULE } from './connection-entries.ts';
@@ -16,6 +17,7 @@ import {
   IS_ROUTED,
   IS_SERVER_FIRST,
   isLive,
+  mayRepeatSyn,
   NEW,
   nextStatus,
   REFUSED,
@@ -33,8 +35,8 @@ import { FlowParties, Judgment } from './flow-judge.ts';
  */
 const REOPEN_TICKS = toTicks(5_000);
 
-/** Fate of a packet: part of a known connection, of a forbidden one, or of none. */
-export type Following = 'known' | 'forbidden' | 'unknown';
+/** Fate of a packet: part of a known connection, of a forbidden one, of none, or a surplus SYN. */
+export type Following = 'known' | 'forbidden' | 'unknown' | 'duplicate';
 
 /** First packet of a flow, as {@link ConnectionTracker} needs it. The object is reused. */
 export class NewFlow extends FlowParties {
@@ -144,6 +146,7 @@ export class ConnectionTracker {
     const { entries, status, isFromClient } = table;
     this.judgment.rule = entries.get(slot, RULE);
     this.judgment.trialRule = entries.get(slot, TRIAL_RULE);
+    if (opens && tcpFlags !== 0 && this.#isDuplicateSyn()) return 'duplicate';
     if (opens && !(isFromClient && continuesOpening(status, key))) return 'unknown';
     if (!isLive(status)) return this.#followEnded(key, status, isFromClient);
     entries.touch(slot, isFromClient, bytes, this.log.nowTicks);
@@ -335,6 +338,13 @@ export class ConnectionTracker {
   /** Checks whether the last lookup had the key of a client's packets through a VIP. */
   #isOfVipClient(): boolean {
     return this.table.isFromClient && (this.table.status & HAS_VIP) !== 0;
+  }
+
+  /** Checks whether the current SYN follows its connection's last packet too soon. */
+  #isDuplicateSyn(): boolean {
+    const { entries, status, isFromClient } = this.table;
+    const idleTicks = ticksBetween(entries.get(this.slot, LAST_SEEN), this.log.nowTicks);
+    return isFromClient && mayRepeatSyn(status) && Math.abs(idleTicks) < SYN_RETRY_TICKS;
   }
 
   #followEnded(key: FlowKey, status: number, isFromClient: boolean): Following {

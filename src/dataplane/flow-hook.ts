@@ -30,12 +30,13 @@ import type { Mesh } from '../routing-mesh/mesh.ts';
 import { mayOpenFlow, opensConnection } from '../routing-mesh/tcp-tracking.ts';
 import { PORT_UNREACHABLE, PORT_UNREACHABLE_6 } from '../routing-mesh/too-big.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
-import { DROP_REASONS } from './counters.ts';
+import { DROP_REASONS, dropIndex } from './counters.ts';
 import type { FlowRefuser } from './flow-refuser.ts';
 import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
 
 const TCP_EVENTS = TCP_SYN | TCP_FIN | TCP_RST;
+const DUPLICATE_SYN = dropIndex('duplicate-syn');
 /** Refusals by the index of a drop reason. Other drops concern single packets, not flows. */
 const REFUSAL_OF_DROP: readonly (FlowRefusal | undefined)[] = DROP_REASONS.map((reason) =>
   FLOW_REFUSALS.find((refusal) => refusal === reason),
@@ -114,6 +115,7 @@ export class FlowHook {
     const following = tracker.follow(key, packet.tcpFlags, opensFlow(packet), packet.length);
     if (following === 'unknown') this.#admit(key, !isStray(packet));
     else if (following === 'forbidden') this.#deps.refuser.cut(this.#sender, tracker.judgment.rule);
+    else if (following === 'duplicate') decision.toNowhere(DUPLICATE_SYN);
     if (decision.refusal === 'none') {
       decision.allowRule = tracker.judgment.rule;
       decision.trialRule = tracker.judgment.trialRule;

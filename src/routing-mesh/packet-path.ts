@@ -30,6 +30,7 @@ import {
   MARK_UNANSWERED,
   mayOpenFlow,
   opensConnection,
+  SYN_RETRY_TICKS,
 } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
 import {
@@ -41,12 +42,6 @@ import {
   VtepOrigin,
 } from './verdict.ts';
 
-/**
- * Minimum time after picking a backend at which a repeated SYN counts as a retransmission. Earlier
- * SYNs are duplicates from the network. The first retransmission is due after 1 s (RFC 6298 section
- * 2).
- */
-const SYN_RETRY_TICKS: number = toTicks(500);
 /** Value returned instead of a retry count when a flow keeps its current backend. */
 const KEEP_BACKEND = -1;
 

@@ -70,6 +70,12 @@ export function flowIdleLimit(state: number): number {
  */
 export const FLOW_STALE_TICKS: number = toTicks(120_000);
 
+/**
+ * Minimum time after which a repeated SYN counts as a retransmission. Earlier SYNs are duplicates
+ * from a queue or the network. The first retransmission is due after 1 s (RFC 6298 section 2).
+ */
+export const SYN_RETRY_TICKS: number = toTicks(500);
+
 /** Flag bits of a TCP flow, set when the client or the server has sent a FIN. */
 export const MARK_CLIENT_FIN = 1;
 export const MARK_SERVER_FIN = 2;

@@ -159,6 +159,7 @@ inBothFamilies('each way to end has its own reason', (t, node) => {
   node.send('alice', ALICE, BOB, SYN);
   node.send('bob', BOB, ALICE, RST);
   node.connect(BOB);
+  node.nowMs += 1_000;
   node.connect(BOB);
   t.same(ends(), ['client-reset', 'server-reset', 'port-closed', 'replaced']);
   node.connect(REMOTE, BLUE, REMOTE);
@@ -176,6 +177,28 @@ inBothFamilies('each way to end has its own reason', (t, node) => {
   node.send('alice', ALICE, BOB, UDP);
   t.equal(node.sendError('bob', BOB, ALICE), 'port alice');
   t.same(ends(), ['port-closed']);
+});
+
+inBothFamilies('a SYN that has waited with its retransmissions passes once', (t, node) => {
+  for (const [sender, from, to, extra] of [
+    ['alice', ALICE, `${VIPS.remote}:80`, SYN],
+    ['alice', ALICE, BOB, SYN],
+    [BLUE, REMOTE_CLIENT, BOB, SYN],
+    [BLUE, OUTSIDE, BOB, { ...SYN, ...ROUTED }],
+  ] as const) {
+    const send = () => node.send(sender, from, to, extra);
+    const forwarded = send();
+    t.match(forwarded, /^(port|vtep)/);
+    node.nowMs += 400;
+    t.equal(send(), 'drop duplicate-syn');
+    node.nowMs += 600;
+    t.same([send(), send()], [forwarded, 'drop duplicate-syn'], 'a retransmission passes');
+  }
+  const client = '240.0.1.11:40001';
+  node.connect(BOB, 'bob', BOB, client);
+  t.equal(node.send('alice', client, BOB, SYN), 'drop duplicate-syn', 'also after the handshake');
+  node.send('alice', client, BOB, RST);
+  t.equal(node.send('alice', client, BOB, SYN), 'port bob', 'a new connection passes at once');
 });
 
 inBothFamilies('flows without a reply show after a second, and time out', (t, node) => {
