@@ -2,6 +2,7 @@ import { PROTO_TCP } from '../core/packet.ts';
 import { FlowKey } from '../routing-mesh/flow-key.ts';
 import { JUDGED, STATUS } from './connection-entries.ts';
 import {
+  ANSWERED,
   CLOSED,
   FORBIDDEN,
   IS_ORIGIN,
@@ -82,8 +83,15 @@ export class ConnectionReviews {
     }
   }
 
-  /** Ends the connections that have lost an endpoint, for which `endOf` returns a reason. */
-  endOrphans(endOf: (flow: FlowParties) => FlowEnd): void {
+  /**
+   * Ends the connections that have lost an endpoint, for which `endOf` returns a reason.
+   *
+   * @param mayResume - Selects the connections that may become dormant.
+   */
+  endOrphans(
+    endOf: (flow: FlowParties) => FlowEnd,
+    mayResume: (flow: FlowParties) => boolean,
+  ): void {
     const { table, log } = this.#tracker;
     for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
       const startMs = table.entries.startMs(slot);
@@ -92,7 +100,10 @@ export class ConnectionReviews {
       if (end === 'none') continue;
       this.#tracker.leaveFastPath(slot);
       table.lock();
-      if (table.isUsed(slot) && table.entries.startMs(slot) === startMs) log.orphan(slot, end);
+      if (table.isUsed(slot) && table.entries.startMs(slot) === startMs) {
+        if (mayResume(this.#flow)) log.orphan(slot, end);
+        else log.remove(slot, end);
+      }
       table.unlock();
     }
   }
@@ -138,7 +149,7 @@ export class ConnectionReviews {
 
 /**
  * Calls `visit` for each live connection that this node is the origin of. Takes no lock, and omits
- * a connection that is replaced while it is read.
+ * a connection that is replaced while it is read. Also omits one that awaits its client's ACK.
  */
 export function listConnections(
   table: ConnectionTable,
@@ -151,6 +162,7 @@ export function listConnections(
   for (let slot = table.usedAfter(0); slot !== NO_CONNECTION; slot = table.usedAfter(slot)) {
     const status = entries.get(slot, STATUS);
     if (!isLive(status) || (status & IS_ORIGIN) === 0 || isUnconfirmed(status)) continue;
+    if ((status & STATE_MASK) === ANSWERED && entries.protocol(slot) === PROTO_TCP) continue;
     const startMs = entries.startMs(slot);
     entries.readEvent(slot, flow);
     if (!table.isUsed(slot) || entries.startMs(slot) !== startMs) continue;

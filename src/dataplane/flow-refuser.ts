@@ -57,6 +57,7 @@ export class FlowRefuser {
   refuse(sender: Port | undefined, rule: number): void {
     const { decision } = this.#deps.decide;
     this.#withdraw();
+    this.#endReturnFlow(sender);
     decision.toNowhere(RULE);
     decision.refusal = 'rule';
     decision.rule = rule;
@@ -111,6 +112,18 @@ export class FlowRefuser {
     original.sourcePort = mesh.key.ports >>> 16;
     original.destinationPort = mesh.key.ports & 0xffff;
     rewritePacket(view, packet, original, decide.needsChecksum);
+  }
+
+  /** Removes the return flow of a refused segment. No generated reset passes that flow. */
+  #endReturnFlow(sender: Port | undefined): void {
+    const { decide, mesh } = this.#deps;
+    const { packet, verdict, origin } = decide;
+    if (packet.protocol !== PROTO_TCP) return;
+    if (verdict.kind === 'viaVtep') mesh.removeFlow();
+    else if (verdict.kind === 'pass' && sender === undefined && origin.routed) {
+      this.#key.setReplyTo(mesh.key);
+      mesh.endFlow(this.#key);
+    }
   }
 
   #resetSender(sender: Port | undefined): void {

@@ -225,7 +225,10 @@ export class Tables {
     this.#switch.removeNetwork(vni);
     this.changes.scope(vni);
     this.#secure.encryptedVnis.delete(vni);
-    for (const endpoint of network?.endpoints() ?? []) this.#released(endpoint);
+    for (const endpoint of network?.endpoints() ?? []) {
+      this.changes.departed.add(vni, endpoint);
+      this.#released(endpoint);
+    }
   }
 
   #addPort(command: Command<'addPort'>): void {

@@ -12,9 +12,13 @@ import type { FlowEnds } from '../io/linux/conntrack.ts';
 import { Flow } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from '../routing-mesh/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
+import type { IsGone } from '../routing-mesh/orphan-flows.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
+import type { Endpoint } from '../vxlan/fdb.ts';
 import { FlowHook } from './flow-hook.ts';
 import { FlowRefuser, type FlowRefuserDeps } from './flow-refuser.ts';
+import type { Peer } from './peers.ts';
+import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
 
 /** Time after the start by which gossip has announced all endpoints that still exist. */
@@ -71,9 +75,13 @@ export class ThreadTracking {
     if (!this.#isServing) return;
     this.tracker.log.setTime(nowMs);
     if (!departed.isEmpty) {
-      this.#reviews.endOrphans(({ scope, client, server }) =>
+      this.#endOrphans(({ scope, client, server }) =>
         endOf(departed.has(scope, client), departed.has(scope, server)),
       );
+      // An endpoint that gets a new TAP leaves and returns in one batch.
+      const isGone: IsGone = (scope, address) =>
+        departed.has(scope, address) && this.#find(scope, address) === undefined;
+      this.#mesh.endOrphans(isGone, nowMs);
     }
     if (hasNewRules) this.#judgeAgain();
     else if (!arrived.isEmpty) {
@@ -105,7 +113,7 @@ export class ThreadTracking {
       );
       if (!this.#mesh.readFlow(key, flow)) continue;
       const { outScope, rewrite } = flow;
-      if (this.#networks.get(outScope)?.find(rewrite.destination)?.port !== undefined) continue;
+      if (this.#find(outScope, rewrite.destination)?.port !== undefined) continue;
       const ports = packPorts(rewrite.sourcePort, rewrite.destinationPort);
       translated.set(packOwner(outScope, PROTO_TCP), rewrite.source, rewrite.destination, ports);
       this.tracker.close(translated, 'client-gone');
@@ -120,7 +128,21 @@ export class ThreadTracking {
     this.#reviews.sweep();
     if (nowMs < this.#adoptionEndMs) return;
     this.#adoptionEndMs = Number.POSITIVE_INFINITY;
-    this.#reviews.endOrphans((flow) => this.#endOfAdopted(flow));
+    this.#endOrphans((flow) => this.#endOfAdopted(flow));
+    this.#mesh.endOrphans((scope, address) => this.#find(scope, address) === undefined, nowMs);
+  }
+
+  /** Ends connections. Only those of a remaining local task wait for the return of the other end. */
+  #endOrphans(endOfFlow: (flow: FlowParties) => FlowEnd): void {
+    this.#reviews.endOrphans(
+      endOfFlow,
+      ({ scope, client, server }) =>
+        (this.#find(scope, client)?.port ?? this.#find(scope, server)?.port) !== undefined,
+    );
+  }
+
+  #find(scope: number, address: AddressWords): Endpoint<Port, Peer> | undefined {
+    return this.#networks.get(scope)?.find(address);
   }
 
   /** Finds the endpoint that a TCP connection has lost while no agent ran. Other flows time out. */

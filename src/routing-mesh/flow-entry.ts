@@ -1,6 +1,6 @@
 import { AddressWords } from '../core/address-words.ts';
 import type { ClientSegment } from './client-segment.ts';
-import type { FlowKey } from './flow-key.ts';
+import { type FlowKey, scopeOf } from './flow-key.ts';
 import { Rewrite } from './nat.ts';
 
 /**
@@ -117,6 +117,11 @@ export class Flow {
    */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
+
+  /** Checks whether this forward entry, with `key`, only changes the port of a task's direct flow. */
+  isBetweenTasks({ owner, destination }: FlowKey): boolean {
+    return scopeOf(owner) === this.outScope && destination.equals(this.rewrite.destination);
+  }
 
   /** Checks whether another flow rewrites and forwards packets as this flow does. */
   hasSameEffect({ action, outScope, rewrite, vtep }: Flow): boolean {

@@ -2,7 +2,13 @@ import type { Ip } from '../core/ip.ts';
 import { ACTION_RETURN, FLOW_ACTION_NAMES, Flow, type FlowActionName } from './flow-entry.ts';
 import { FlowKey, protocolOf, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
-import { FLOW_STATE_NAMES, type FlowStateName, MARK_GONE } from './tcp-tracking.ts';
+import {
+  FLOW_ESTABLISHED,
+  FLOW_STATE_NAMES,
+  type FlowStateName,
+  isHalfOpen,
+  MARK_GONE,
+} from './tcp-tracking.ts';
 import { TICK_MS, ticksBetween } from './ticks.ts';
 
 /**
@@ -59,10 +65,11 @@ export function readFlow(table: FlowTable, slot: number): FlowRecord | undefined
   const flow = new Flow();
   if (!table.readSlot(slot, key, flow)) return undefined;
   const { action, status, rewrite } = flow;
+  const isAwaitingAck = (status & 0xff) === FLOW_ESTABLISHED && isHalfOpen(status);
   const isReturn = action === ACTION_RETURN;
   return {
     kind: FLOW_ACTION_NAMES[action] ?? 'none',
-    state: FLOW_STATE_NAMES[status & 0xff] ?? 'free',
+    state: isAwaitingAck ? 'syn-sent' : (FLOW_STATE_NAMES[status & 0xff] ?? 'free'),
     gone: ((status >>> 8) & MARK_GONE) !== 0,
     scope: scopeOf(key.owner),
     protocol: protocolOf(key.owner),

@@ -141,6 +141,7 @@ export class FlowTable {
   readonly openFlows: OpenFlows | undefined;
   readonly clients: ClientTable | undefined;
   readonly #changedKey = new FlowKey();
+  readonly #countedKey = new FlowKey();
   readonly #countedFlow = new Flow();
   #evictions = 0;
   /**
@@ -528,7 +529,7 @@ export class FlowTable {
   }
 
   #hasExpired(slot: number): boolean {
-    const limit = flowIdleLimit(this.entries.status(slot) & 0xff);
+    const limit = flowIdleLimit(this.entries.status(slot));
     // Check the flow's opposite direction only if this direction has expired. That check reads
     // another cache line.
     if (ticksBetween(this.entries.lastSeen(slot), this.now) <= limit) return false;
@@ -544,7 +545,7 @@ export class FlowTable {
     for (let slot = first; slot < first + FLOW_WAYS; slot++) {
       if (!this.isUsed(slot)) return slot;
       if (slot === keep) continue;
-      const left = flowIdleLimit(this.entries.status(slot) & 0xff) - this.idleTicks(slot);
+      const left = flowIdleLimit(this.entries.status(slot)) - this.idleTicks(slot);
       if (left >= shortest) continue;
       victim = slot;
       shortest = left;
@@ -571,6 +572,8 @@ export class FlowTable {
     if (this.openFlows === undefined || this.entries.action(slot) !== ACTION_FORWARD) return;
     const flow = this.#countedFlow;
     this.entries.read(slot, flow);
+    this.entries.readKey(slot, this.#countedKey);
+    if (flow.isBetweenTasks(this.#countedKey)) return;
     this.openFlows.add(flow.outScope, flow.rewrite.destination, change, this.now);
   }
 

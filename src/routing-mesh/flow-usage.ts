@@ -3,7 +3,13 @@ import { ACTION_FORWARD, Flow } from './flow-entry.ts';
 import { FlowKey } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
 import { isOpenStatus } from './open-flows.ts';
-import { FLOW_DATAGRAM, FLOW_ESTABLISHED, FLOW_ICMP, MARK_GONE } from './tcp-tracking.ts';
+import {
+  FLOW_DATAGRAM,
+  FLOW_ESTABLISHED,
+  FLOW_ICMP,
+  isHalfOpen,
+  MARK_GONE,
+} from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
 
 /** Time after its last packet for which a UDP flow counts as open. */
@@ -34,7 +40,8 @@ export interface UsageScan {
  *
  * A closed flow stays in the table with the times of its first and last packet. The average
  * therefore includes connections that began and ended between two scans. A connection that is
- * shorter than a tick counts as one tick or none, which is correct on average.
+ * shorter than a tick counts as one tick or none, which is correct on average. An incomplete
+ * handshake only marks its backend as used.
  */
 export function addFlowUsage(table: FlowTable, first: number, end: number, scan: UsageScan): void {
   const key = new FlowKey();
@@ -44,13 +51,15 @@ export function addFlowUsage(table: FlowTable, first: number, end: number, scan:
     const state = flow.status & 0xff;
     const isGone = ((flow.status >>> 8) & MARK_GONE) !== 0;
     if (flow.action !== ACTION_FORWARD || state === FLOW_ICMP || isGone) continue;
+    if (flow.isBetweenTasks(key)) continue;
     const usage = scan.usageOf(flow.outScope, flow.rewrite.destination);
     if (usage === undefined) continue;
-    const isConnected = state === FLOW_ESTABLISHED && isOpenStatus(flow.status);
+    const isComplete = !isHalfOpen(flow.status);
+    const isConnected = state === FLOW_ESTABLISHED && isOpenStatus(flow.status) && isComplete;
     const closedTicks = isConnected ? 0 : closedTicksOf(table, slot, state);
     const ageTicks = Math.min(ticksBetween(flow.made, table.now), scan.periodTicks);
     const fromTicks = ageTicks < -SCAN_TICKS_MAX ? scan.periodTicks : ageTicks;
-    usage.average += Math.max(0, fromTicks - closedTicks) / scan.periodTicks;
+    if (isComplete) usage.average += Math.max(0, fromTicks - closedTicks) / scan.periodTicks;
     if (isConnected || (state === FLOW_DATAGRAM && closedTicks === 0)) usage.open += 1;
     if (closedTicks <= scan.periodTicks + LATE_TICKS) usage.isUsed = true;
   }

@@ -8,6 +8,7 @@ import { FlowKey, scopeOf } from './flow-key.ts';
 import { type FlowRecord, listFlows } from './flow-listing.ts';
 import { FlowTable, type FlowTableOptions } from './flow-table.ts';
 import { FRAGMENT_TABLE_BYTES, FragmentTable } from './fragment-table.ts';
+import { endOrphanFlows, type IsGone } from './orphan-flows.ts';
 import { PacketPath } from './packet-path.ts';
 import {
   type BackendStatus,
@@ -288,6 +289,12 @@ export class Mesh {
     const slot = this.#flows.find(key);
     if (slot !== NO_SLOT) this.#flows.remove(slot);
     this.#flows.unlock();
+  }
+
+  /** Ends the NAT flows and return flows of endpoints that have gone. Scans the flow table. */
+  endOrphans(isGone: IsGone, nowMs: number): void {
+    this.#flows.now = toTicks(nowMs);
+    endOrphanFlows(this.#flows, isGone);
   }
 
   /** Acquires the lock of the flow table, which all packet threads share. */

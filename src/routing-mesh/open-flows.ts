@@ -5,18 +5,24 @@ import {
   FLOW_ESTABLISHED,
   FLOW_SYN_SENT,
   MARK_GONE,
+  MARK_HALF_OPEN,
   MARK_SERVER_FIN,
+  MARK_UNANSWERED,
 } from './tcp-tracking.ts';
 
 /** Size of the memory for the counts, with room for 32,768 backends that have open flows. */
 export const OPEN_FLOWS_BYTES: number = 32_768 * ADDRESS_ENTRY_BYTES;
 
+const STALLED = MARK_HALF_OPEN | MARK_UNANSWERED;
+
 /**
  * Checks whether a flow with this status occupies its backend. A client's FIN alone does not end
- * that, because the backend may still be working on the request, or may hang.
+ * that, because the backend may still be working on the request, or may hang. A handshake
+ * counts, so that a burst of SYNs spreads, but only until the backend repeats its SYN-ACK.
  */
 export function isOpenStatus(status: number): boolean {
   if (((status >>> 8) & (MARK_GONE | MARK_SERVER_FIN)) !== 0) return false;
+  if (((status >>> 8) & STALLED) === STALLED) return false;
   const state = status & 0xff;
   return state === FLOW_ESTABLISHED || state === FLOW_SYN_SENT || state === FLOW_DATAGRAM;
 }

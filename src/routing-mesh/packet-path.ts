@@ -360,7 +360,7 @@ export class PacketPath {
       this.#openFlow(service, attempt, attempt === 0 ? held : held | MARK_UNANSWERED);
     } else if (attempt === 0 && this.#isDirect) {
       this.#openDirect();
-    } else if (attempt === 0 && flow.rewrite.destination.equals(this.#key.destination)) {
+    } else if (attempt === 0 && flow.isBetweenTasks(this.#key)) {
       this.removeFlow();
       this.#avoidNatFlow();
     } else if (isGone) {

@@ -45,11 +45,11 @@ const ICMP_IDLE_TICKS: number = toTicks(30_000);
 /** Timeout of a fragmented datagram, equal to Linux's reassembly timeout `ipfrag_time`. */
 const FRAGMENTS_IDLE_TICKS: number = toTicks(30_000);
 
-/** Returns the idle timeout of a flow in a connection tracking state, in 10 ms ticks. */
-export function flowIdleLimit(state: number): number {
-  switch (state) {
+/** Returns the idle timeout of a flow with a status, in 10 ms ticks. */
+export function flowIdleLimit(status: number): number {
+  switch (status & 0xff) {
     case FLOW_ESTABLISHED:
-      return ESTABLISHED_IDLE_TICKS;
+      return isHalfOpen(status) ? SYN_SENT_IDLE_TICKS : ESTABLISHED_IDLE_TICKS;
     case FLOW_DATAGRAM:
       return DATAGRAM_IDLE_TICKS;
     case FLOW_CLOSING:
@@ -87,14 +87,21 @@ export const MARK_REFUSED = 8;
 export const MARK_GUESSED = 16;
 /** Flag bit of a flow whose SYN was held, until its backend answers. */
 export const MARK_HELD = 32;
-/** Flag bit of a flow that has left a backend which did not answer the SYN in time. */
+/** Flag bit of a flow that has left a silent backend, or whose backend has repeated its SYN-ACK. */
 export const MARK_UNANSWERED = 64;
+/** Flag bit of a flow from its backend's first answer until its client's acknowledgment. */
+export const MARK_HALF_OPEN = 128;
 const BOTH_FINS: number = MARK_CLIENT_FIN | MARK_SERVER_FIN;
 const EVENTFUL: number = TCP_SYN | TCP_FIN | TCP_RST;
 
 /** Checks whether a segment requests a new connection: SYN set, ACK and RST clear. */
 export function opensConnection(tcpFlags: number): boolean {
   return (tcpFlags & (TCP_SYN | TCP_ACK | TCP_RST)) === TCP_SYN;
+}
+
+/** Checks whether a TCP flow has not completed its handshake, or has closed before that. */
+export function isHalfOpen(status: number): boolean {
+  return (status & 0xff) === FLOW_SYN_SENT || ((status >>> 8) & MARK_HALF_OPEN) !== 0;
 }
 
 /** Checks whether a packet is a SYN, or a datagram with its ports. */
@@ -108,10 +115,9 @@ export function mayOpenFlow({ protocol, tcpFlags, isLaterFragment }: Packet): bo
  * @param status - Flow state in the low byte, `MARK_` bits in the high byte.
  */
 export function isSettledStatus(status: number): boolean {
-  const state = status & 0xff;
   return (
-    state !== FLOW_SYN_SENT &&
-    state !== FLOW_CLOSING &&
+    !isHalfOpen(status) &&
+    (status & 0xff) !== FLOW_CLOSING &&
     ((status >>> 8) & (MARK_GONE | MARK_REFUSED)) === 0
   );
 }
@@ -136,13 +142,16 @@ export function firstTcpState(tcpFlags: number): number {
  */
 export function nextTcpStatus(status: number, tcpFlags: number, fromClient: boolean): number {
   const state = status & 0xff;
-  if ((tcpFlags & EVENTFUL) === 0 && state !== FLOW_SYN_SENT) return status;
+  if ((tcpFlags & EVENTFUL) === 0 && !isHalfOpen(status)) return status;
   let marks = status >>> 8;
   if ((tcpFlags & TCP_RST) !== 0) return FLOW_CLOSING | (marks << 8);
   if ((tcpFlags & TCP_FIN) !== 0) marks |= fromClient ? MARK_CLIENT_FIN : MARK_SERVER_FIN;
   if ((marks & BOTH_FINS) === BOTH_FINS) return FLOW_CLOSING | (marks << 8);
-  // Any ACK establishes the flow: the server's SYN-ACK, or a segment from a client that received
-  // it.
-  const answered = state === FLOW_SYN_SENT && (tcpFlags & TCP_ACK) !== 0;
-  return (answered ? FLOW_ESTABLISHED : state) | (marks << 8);
+  if ((tcpFlags & TCP_ACK) === 0 || state === FLOW_CLOSING || !isHalfOpen(status)) {
+    return state | (marks << 8);
+  }
+  // Only the client's ACK completes the handshake. A server gives up without a packet.
+  if (fromClient) marks &= ~MARK_HALF_OPEN;
+  else marks |= state === FLOW_SYN_SENT ? MARK_HALF_OPEN : MARK_UNANSWERED;
+  return FLOW_ESTABLISHED | (marks << 8);
 }

@@ -201,6 +201,37 @@ inBothFamilies('a SYN that has waited with its retransmissions passes once', (t,
   t.equal(node.send('alice', client, BOB, SYN), 'port bob', 'a new connection passes at once');
 });
 
+inBothFamilies('a rule that ends a routed connection removes its return flow', (t, node) => {
+  for (const sender of ['bob', BLUE] as const) {
+    const client = `192.0.2.7:${sender === 'bob' ? 7000 : 7001}`;
+    node.setRules(undefined);
+    node.send(BLUE, client, BOB, { ...SYN, ...ROUTED });
+    node.send('bob', BOB, client, SYN_ACK);
+    node.send(BLUE, client, BOB, { ...ACK, ...ROUTED });
+    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 1);
+    node.setRules(refusing(7));
+    if (sender === 'bob') node.send('bob', BOB, client, ACK);
+    else node.send(BLUE, client, BOB, { ...ACK, ...ROUTED });
+    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 0);
+  }
+});
+
+inBothFamilies(
+  'an endpoint keeps its flows with a new TAP, but not after it has gone',
+  (t, node) => {
+    node.connect(`${VIPS.remote}:80`, BLUE, REMOTE);
+    const changes = new TableChanges();
+    changes.departed.add(BLUE, namesOf('alice'));
+    node.tracking.thread.follow(changes, node.nowMs);
+    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 1);
+    node.world.decide.networks.get(BLUE)?.delete(namesOf('alice').address);
+    node.tracking = new TestTracking(node.world, undefined, node.tracking.memory);
+    node.tracking.thread.serve(node.nowMs);
+    node.wait(31_000);
+    t.equal(node.world.mesh.activeFlows(PROTO_TCP), 0, 'also if it went while no agent ran');
+  },
+);
+
 inBothFamilies('flows without a reply show after a second, and time out', (t, node) => {
   node.send('alice', ALICE, REMOTE, SYN);
   node.send('alice', ALICE, BOB, UDP);

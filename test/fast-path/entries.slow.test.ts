@@ -458,7 +458,9 @@ test('the next agent keeps the flows that the entries served, and counts only ne
   for (const slot of slots()) countHits(memory, slot, 1, 100);
   const next = new TestThread(table, { flowMemory: old.flowMemory });
   next.nowMs = old.nowMs;
-  next.wait(600_000);
+  next.nowMs += 600_000;
+  next.entries.sweep(next.nowMs);
+  next.mesh.sweep(4096, next.nowMs);
   next.entries.removeOutdated();
   t.equal(table.size, 0);
   t.equal(next.counters.traffic()['fast-path-packets'], 2);

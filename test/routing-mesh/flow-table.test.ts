@@ -355,7 +355,13 @@ test('flows still expire after the wall clock is set back', (t) => {
 // Columns: status before (state and marks), TCP flags, sender, status after.
 for (const [before, flags, side, after] of [
   ['syn-sent', TCP_SYN, 'client', 'syn-sent'],
-  ['syn-sent', TCP_SYN | TCP_ACK, 'server', 'established'],
+  ['syn-sent', TCP_SYN | TCP_ACK, 'server', 'established half-open'],
+  ['established half-open', TCP_SYN, 'client', 'established half-open'],
+  ['established half-open', TCP_SYN | TCP_ACK, 'server', 'established half-open unanswered'],
+  ['established half-open', TCP_ACK, 'client', 'established'],
+  ['established half-open', TCP_FIN | TCP_ACK, 'client', 'established client-fin'],
+  ['established half-open', TCP_RST, 'client', 'closing half-open'],
+  ['closing half-open', TCP_ACK, 'client', 'closing half-open'],
   ['syn-sent', TCP_ACK, 'client', 'established'], // The SYN-ACK took another path.
   ['syn-sent', TCP_RST | TCP_ACK, 'server', 'closing'],
   ['established', TCP_ACK, 'client', 'established'],
@@ -384,7 +390,8 @@ for (const [before, flags, side, after] of [
 
 function statusOf(text: string): number {
   const [stateName = '', ...marks] = text.split(' ');
-  const bits = marks.map((mark) => ({ 'client-fin': 1, 'server-fin': 2, gone: 4 })[mark] ?? 0);
+  const known = { 'client-fin': 1, 'server-fin': 2, gone: 4, unanswered: 64, 'half-open': 128 };
+  const bits = marks.map((mark) => known[mark as keyof typeof known]);
   const stateNumber = FLOW_STATE_NAMES.indexOf(stateName as FlowStateName);
   return stateNumber | (bits.reduce((sum, bit) => sum | bit, 0) << 8);
 }

@@ -273,6 +273,7 @@ const SCENARIOS: Record<string, Scenario> = {
     steps: [
       ['4096 tcp S 10.0.1.11:5000 > 10.0.1.254:80', '4096 10.0.1.1:5000 > 10.0.1.11:80'],
       ['4096 tcp SA 10.0.1.11:80 > 10.0.1.1:5000', '4096 10.0.1.254:80 > 10.0.1.11:5000'],
+      ['4096 tcp A 10.0.1.11:5000 > 10.0.1.254:80', '4096 10.0.1.1:5000 > 10.0.1.11:80'],
     ],
     flows: '1 forward established, 1 reverse established',
   },
@@ -285,6 +286,7 @@ const SCENARIOS: Record<string, Scenario> = {
         '4096 routed 172.16.0.2:4789 tcp A 10.0.1.11:80 > 192.0.2.7:5000',
         'host 10.255.0.9:80 > 192.0.2.7:5000',
       ],
+      ['host tcp A 192.0.2.7:5000 > 10.255.0.9:80', '4096 192.0.2.7:5000 > 10.0.1.11:80'],
     ],
     flows: '1 forward established, 1 reverse established',
   },
@@ -334,7 +336,7 @@ const SCENARIOS: Record<string, Scenario> = {
       ['4096 routed 172.16.0.3:4789 tcp S 192.0.2.7:5001 > 10.0.1.11:80', 'pass'],
       ['4096 tcp SA 10.0.1.11:80 > 192.0.2.7:5001', 'viaVtep 4096 172.16.0.3:4789'],
     ],
-    flows: '2 return established',
+    flows: '1 return established, 1 return syn-sent',
   },
   'a client that moves to this node takes its return flow over': {
     services: ({ service, ingress }) => [service(ingress)],
@@ -438,10 +440,24 @@ const SCENARIOS: Record<string, Scenario> = {
     steps: [
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
       ['4096 tcp SA 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
+      ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
       [4 * 86_400_000],
       ['4096 tcp A 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
     ],
     flows: '1 forward established, 1 reverse established',
+  },
+  'a handshake that the client never completes expires after a minute': {
+    services: ONE,
+    steps: [
+      ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
+      ['4096 tcp SA 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
+      ['4096 routed 172.16.0.2:4789 tcp S 192.0.2.7:5000 > 10.0.1.11:80', 'pass'],
+      ['4096 tcp SA 10.0.1.11:80 > 192.0.2.7:5000', 'viaVtep 4096 172.16.0.2:4789'],
+      [61_000],
+      ['4096 tcp SA 10.0.1.11:80 > 10.0.1.5:5000', 'pass'],
+      ['4096 tcp SA 10.0.1.11:80 > 192.0.2.7:5000', 'pass'],
+    ],
+    flows: '',
   },
   'a ping of a VIP is answered without creating a flow': {
     services: ONE,
@@ -525,7 +541,7 @@ eachFamily(
         'a retransmitted SYN keeps a backend that has replied',
       );
     }
-    t.equal(node.flows(), '50 forward established, 50 reverse established');
+    t.equal(node.flows(), '50 forward syn-sent, 50 reverse syn-sent');
     t.end();
   },
 );
@@ -941,6 +957,7 @@ eachFamily(
     const picked = ports.map((port) => before.send(syn(port)));
     for (const [index, port] of ports.entries()) {
       before.send(`4096 tcp SA ${pickedBy(picked[index]!)}:80 > 10.0.1.5:${port}`);
+      before.send(`4096 tcp A 10.0.1.5:${port} > ${VIP}:80`);
     }
     const after = make([], before.memory);
     after.nowMs = before.nowMs + 3_600_000;

@@ -35,7 +35,7 @@ const PAIR_METRICS: readonly PairMetric[] = [
   {
     name: 'weft_pair_open_flows',
     kind: 'gauge',
-    help: 'Flows from one service to another that have not ended.',
+    help: 'Flows from one service to another that have not ended, without incomplete handshakes.',
     values: ({ openFlows }) => ({ openFlows }),
   },
 ];

@@ -147,7 +147,7 @@ export class Pair {
     const sample = this.#sample;
     sample.sentBytes += row.sentBytes;
     sample.receivedBytes += row.receivedBytes;
-    sample.flows += 1;
+    if (row.end === 'open') sample.flows += 1;
     if (row.protocol === PROTO_TCP && row.end === 'open') sample.connections += 1;
     this.#notePort(row);
   }
