@@ -14,7 +14,7 @@ export interface TaskEjection {
   readonly Port: number;
   readonly Since: string;
   readonly Until: string;
-  /** Number of the task's recent ejections, including this one. */
+  /** Number of the task's ejections since its last recovery, including this one. */
   readonly Count: number;
   /** Name of the only node that avoids the task. Absent if all nodes do. */
   readonly OnlyOn?: string;

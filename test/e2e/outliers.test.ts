@@ -1,5 +1,4 @@
 // Tests outlier detection on three hosts, with real faults of a service's four tasks.
-import { setTimeout as delay } from 'node:timers/promises';
 import { test } from 'tap';
 import type { TaskEjection } from '../../src/core/ejection.ts';
 import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
@@ -95,8 +94,7 @@ test('outlier detection', { skip: !canMakeLab() && 'needs root', timeout: 400_00
   process.kill(refusing.pid, 'SIGUSR2');
   const areBack = async () => {
     const views = await Promise.all(agents.map(ejectedOn));
-    if (views.every((view) => Object.keys(view).length === 0)) return true;
-    return await delay(1_000, undefined); // An ejection lasts 30 s, so poll slowly.
+    return views.every((view) => Object.keys(view).length === 0) || undefined;
   };
   await eventually('the ejections end', areBack, TIMEOUT_MS);
   for (const url of urls) await allAnswer(url);

@@ -1,7 +1,7 @@
 import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { EjectionReason } from '../../core/ejection.ts';
 
-/** Time without data from the backend after which a new connection makes the backend suspect. */
+/** Time without any answer from the backend after which a new connection makes the backend suspect. */
 const SILENCE_MS = 250;
 /** Number of consecutive failures that make a backend suspect. A lost SYN costs a whole second. */
 const SUSPECT_FAILURES = { refused: 3, unanswered: 1 } as const;
@@ -123,8 +123,12 @@ export class OutlierDetector {
   /** Notes the end of a connection on which the backend's program has sent data or a FIN. */
   answered(taskId: string, port: number, { startMs }: ConnectionId): void {
     const health = this.#ports.get(port)?.get(taskId);
-    // The answer on an older connection may precede the fault.
-    if (health === undefined || startMs < health.oldest.startMs) return;
+    if (health === undefined) return;
+    if (startMs < health.oldest.startMs) {
+      // The answer may precede a fault. But a backend that works through its queue is not silent.
+      health.waitingSinceMs = undefined;
+      return;
+    }
     if (health.waiting > 0 && !health.isSilent) health.checkIntervalMs = CHECK_INTERVAL_MS;
     health.settle('good');
   }

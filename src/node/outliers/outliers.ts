@@ -1,4 +1,3 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { Hono } from 'hono';
 import { z } from 'zod';
 import type { FlowEvent } from '../../connections/flow-event.ts';
@@ -16,10 +15,10 @@ import { pause } from '../common/pause.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
-import { CHECK_MS, checkBackend, supports } from './backend-check.ts';
+import { CHECK_MS, checkBackend, supports, watchRecovery } from './backend-check.ts';
 import { EjectionBoard, type EjectionBoardDeps } from './ejection-board.ts';
 import type { Suspect } from './outlier-detector.ts';
-import { OwnEjections } from './own-ejections.ts';
+import { type Fault, OwnEjections } from './own-ejections.ts';
 import { type ConnectionPeek, ServiceWatch } from './service-watch.ts';
 
 /** Interval between two ticks of the detectors, while a connection waits for its outcome. */
@@ -30,6 +29,8 @@ const TICK_CHECKS_MAX = 2;
 const RUNNING_CHECKS_MAX = 64;
 /** Timeout of a request for a check. */
 const CHECK_TIMEOUT_MS = CHECK_MS + 3_000;
+/** Timeout after which the agent of an ejected backend counts as silent. */
+const SILENT_AGENT_MS = 1_000;
 /** Time that gossip gets to deliver an ejection, before this node's doubt ends. */
 const GOSSIP_MS = 1_000;
 const QUERY_PREFIX = '/outliers';
@@ -93,10 +94,7 @@ export class Outliers implements BackendResults {
     this.#own = new OwnEjections({
       ...deps,
       pause,
-      isListening: async (suspect) => (await this.#look(suspect))?.isListening === true,
       isFrozen: async (suspect) => (await this.#check(suspect)) === 'frozen',
-      isCrowded: (id) =>
-        2 * (view.ejections.of(id)?.size ?? 0) > (this.#watches.get(id)?.taskIds.size ?? 0),
     });
     view.follow({
       touched: (_, serviceId) => this.#touch(serviceId),
@@ -183,13 +181,30 @@ export class Outliers implements BackendResults {
     const home = watch.homeOf(suspect.taskId);
     if (home === undefined || home.isSuspect) return; // Gossip handles the failure of a node.
     const ejecting = this.#deps.view.ejections.of(watch.serviceId)?.get(suspect.taskId);
-    // The program may well listen, so a listener does not end this ejection.
-    if (!ejecting?.has(home.node)) this.#eject(watch, { ...suspect, isStarting: false });
+    if (ejecting?.has(home.node)) return;
+    const hasEnded = this.#watchAgent(home.node, watch.serviceId, suspect);
+    this.#eject(watch, { ...suspect, isConfirmed: false, hasEnded });
   }
 
-  #eject({ serviceId, hasChoice }: ServiceWatch, suspect: Suspect): void {
+  /**
+   * Returns a function that checks whether a node's agent was silent at the first call, and answers
+   * again. A stalled or restarting agent forwards no SYN to its healthy tasks.
+   */
+  #watchAgent(node: string, serviceId: string, suspect: Suspect): Fault['hasEnded'] {
+    const options = { body: { serviceId, ...suspect }, timeoutMs: SILENT_AGENT_MS };
+    let wasSilent: boolean | undefined;
+    return async () => {
+      if (wasSilent === false) return false;
+      const look = this.#deps.queries.json(node, `${QUERY_PREFIX}/look`, lookResultSchema, options);
+      const isSilent = (await look.catch(() => undefined)) === undefined;
+      wasSilent ??= isSilent;
+      return wasSilent && !isSilent;
+    };
+  }
+
+  #eject({ serviceId, hasChoice }: ServiceWatch, fault: Fault): void {
     if (!hasChoice || !this.#isOn(serviceId) || this.#deps.signal.aborted) return;
-    this.#own.eject(serviceId, suspect).catch((error) => this.#deps.failed(error, 'ejection'));
+    this.#own.eject(serviceId, fault).catch((error) => this.#deps.failed(error, 'ejection'));
   }
 
   /**
@@ -197,7 +212,7 @@ export class Outliers implements BackendResults {
    * during the full check.
    */
   async #requestCheck(watch: ServiceWatch, suspect: Suspect): Promise<void> {
-    const { queries, clock, log } = this.#deps;
+    const { queries, clock, log, signal } = this.#deps;
     const { serviceId } = watch;
     const node = watch.homeOf(suspect.taskId)?.node;
     const options = { body: { serviceId, ...suspect }, timeoutMs: CHECK_TIMEOUT_MS };
@@ -208,7 +223,7 @@ export class Outliers implements BackendResults {
       if (!look.isSuspect) return;
       await this.#doubting(serviceId, suspect, async () => {
         ({ fault } = await queries.json(node, `${QUERY_PREFIX}/check`, checkResultSchema, options));
-        if (fault !== undefined) await wait(GOSSIP_MS);
+        if (fault !== undefined) await pause(GOSSIP_MS, signal);
       });
     } catch (error) {
       log.debug({ node, error: String(error) }, 'cannot have a backend checked');
@@ -217,7 +232,7 @@ export class Outliers implements BackendResults {
     }
   }
 
-  /** Avoids a backend during `work`, unless that would move clients who must keep their backend. */
+  /** Avoids a backend during `work`, unless that would divert clients who need their own backend. */
   async #doubting(
     serviceId: string,
     { taskId }: Suspect,
@@ -250,7 +265,10 @@ export class Outliers implements BackendResults {
       const isLocal = () => watch?.homeOf(suspect.taskId)?.isSelf === true;
       if (watch === undefined || !isLocal()) return context.json({});
       const fault = this.#own.reasonOf(serviceId, suspect.taskId) ?? (await this.#check(suspect));
-      if (fault !== undefined && isLocal()) this.#eject(watch, { ...suspect, reason: fault });
+      if (fault !== undefined && isLocal()) {
+        const hasEnded = watchRecovery(() => this.#look(suspect), fault);
+        this.#eject(watch, { ...suspect, reason: fault, isConfirmed: true, hasEnded });
+      }
       return context.json({ fault });
     });
     return routes;
@@ -262,7 +280,7 @@ export class Outliers implements BackendResults {
     const running = this.#checks.get(key);
     if (running !== undefined || this.#checks.size >= RUNNING_CHECKS_MAX) return await running;
     const look = () => this.#look(suspect);
-    const check = checkBackend({ look, pause: wait }, suspect);
+    const check = checkBackend({ look, pause: (ms) => pause(ms, this.#deps.signal) }, suspect);
     this.#checks.set(key, check);
     return await check.finally(() => this.#checks.delete(key));
   }
@@ -298,11 +316,6 @@ export class Outliers implements BackendResults {
       this.board.update(serviceId);
     }
   }
-}
-
-/** Waits without keeping a stopped agent alive. */
-function wait(ms: number): Promise<void> {
-  return delay(ms, undefined, { ref: false });
 }
 
 function vipsOf({ vips, ingressVip, ingressVip6 }: ServiceAssignment): string[] {

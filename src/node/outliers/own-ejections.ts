@@ -2,28 +2,36 @@ import type { Clock } from '../../core/capabilities.ts';
 import type { EjectionReason } from '../../core/ejection.ts';
 import type { Json } from '../../core/store.ts';
 import { type Ejection, ejectionKey } from '../tables/ejection-index.ts';
+import { LOOK_INTERVAL_MS } from './backend-check.ts';
 import type { Suspect } from './outlier-detector.ts';
 
-/** Length of a first ejection, as Envoy's `base_ejection_time`. */
+/** Maximum length of a first ejection, as Envoy's `base_ejection_time`. */
 export const EJECTION_MS = 30_000;
+/**
+ * Length of a first ejection that no check has confirmed. Only new connections can show the end of
+ * such a fault, so the length grows no further than {@link EJECTION_MS}.
+ */
+const UNCONFIRMED_MS = 5_000;
 /** Maximum number of ejections that count, which gives Envoy's `max_ejection_time` of 300 s. */
 const COUNT_MAX = 10;
 /** Time without an ejection after which one earlier ejection is forgotten. */
 export const DECAY_MS = 60_000;
-/** Interval between looks at a starting or frozen backend. The kernel reports no recovery. */
-const POLL_MS = 500;
 
 export interface OwnEjectionsDeps {
   readonly clock: Clock;
   /** Waits for `ms` milliseconds, or until `signal` is aborted. */
   readonly pause: (ms: number, signal: AbortSignal) => Promise<void>;
   readonly announce: (key: string, value: Json | undefined) => void;
-  /** Checks whether a backend runs on this node and listens on its port. */
-  readonly isListening: (suspect: Suspect) => Promise<boolean>;
   /** Checks whether a backend runs on this node and is still frozen. */
   readonly isFrozen: (suspect: Suspect) => Promise<boolean>;
-  /** Checks whether a service has more ejections than can be in force. */
-  readonly isCrowded: (serviceId: string) => boolean;
+}
+
+/** Fault for which this node ejects a backend. */
+export interface Fault extends Suspect {
+  /** True if the sockets of a local backend show the fault. */
+  readonly isConfirmed: boolean;
+  /** Checks whether the fault has ended. The first call is at the start of the ejection. */
+  readonly hasEnded: () => Promise<boolean>;
 }
 
 interface History {
@@ -34,7 +42,10 @@ interface History {
   readonly forgotten: AbortController;
 }
 
-/** Ejections that this node announces. Only this node's clock decides when they end. */
+/**
+ * Ejections that this node announces. An ejection ends with its fault. A longer one would take
+ * capacity from the service, so that the other backends would queue and be ejected in turn.
+ */
 export class OwnEjections {
   readonly #deps: OwnEjectionsDeps;
   /** Histories by service ID and task ID. The map is BOUNDED by the endpoint table. */
@@ -55,9 +66,9 @@ export class OwnEjections {
   }
 
   /** Ejects a backend, and resolves after its return. Does nothing during an ejection. */
-  async eject(serviceId: string, suspect: Suspect): Promise<void> {
+  async eject(serviceId: string, fault: Fault): Promise<void> {
     const { clock, announce, isFrozen } = this.#deps;
-    const { taskId, port, reason } = suspect;
+    const { taskId, port, reason } = fault;
     const history = this.#historyOf(serviceId, taskId);
     if (history.reason !== undefined) return;
     const { signal } = history.forgotten;
@@ -70,10 +81,13 @@ export class OwnEjections {
       const count = Math.min(COUNT_MAX, history.count + 1);
       history.count = count;
       const sinceMs = Math.round(clock.epochMs());
-      const ejection: Ejection = { reason, port, sinceMs, durationMs: count * EJECTION_MS, count };
-      announce(key, ejection);
-      await this.#wait(serviceId, suspect, ejection, signal);
-      isLasting = reason === 'frozen' && !signal.aborted && (await isFrozen(suspect));
+      const durationMs = fault.isConfirmed
+        ? count * EJECTION_MS
+        : Math.min(count * UNCONFIRMED_MS, EJECTION_MS);
+      announce(key, { reason, port, sinceMs, durationMs, count } satisfies Ejection);
+      const hasEnded = await this.#wait(fault, durationMs, signal);
+      if (hasEnded) history.count = 0;
+      isLasting = !hasEnded && reason === 'frozen' && !signal.aborted && (await isFrozen(fault));
     }
     history.reason = undefined;
     history.endedMs = clock.nowMs();
@@ -99,27 +113,14 @@ export class OwnEjections {
     }
   }
 
-  /**
-   * Waits for the end of an ejection. A backend that was only starting returns once it listens. A
-   * backend that is no longer frozen returns once another ejection needs its place.
-   */
-  async #wait(
-    serviceId: string,
-    suspect: Suspect,
-    ejection: Ejection,
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { clock, pause, isListening, isFrozen, isCrowded } = this.#deps;
-    const endMs = clock.nowMs() + ejection.durationMs;
-    const wasFrozen = ejection.reason === 'frozen';
-    if (!wasFrozen && !(suspect.isStarting && ejection.reason === 'refused')) {
-      await pause(ejection.durationMs, signal);
-      return;
+  /** Waits for the end of a fault. Returns false if the fault outlasts `durationMs`. */
+  async #wait({ hasEnded }: Fault, durationMs: number, signal: AbortSignal): Promise<boolean> {
+    const { clock, pause } = this.#deps;
+    for (const endMs = clock.nowMs() + durationMs; !signal.aborted && clock.nowMs() < endMs; ) {
+      if (await hasEnded()) return true;
+      await pause(LOOK_INTERVAL_MS, signal);
     }
-    const mayReturn = async (): Promise<boolean> =>
-      wasFrozen ? isCrowded(serviceId) && !(await isFrozen(suspect)) : await isListening(suspect);
-    do await pause(POLL_MS, signal);
-    while (!signal.aborted && clock.nowMs() < endMs && !(await mayReturn()));
+    return false;
   }
 
   #historyOf(serviceId: string, taskId: string): History {

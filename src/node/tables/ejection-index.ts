@@ -10,7 +10,7 @@ export type Ejection = {
   /** Start on the wall clock of the ejecting node. The time serves only for display. */
   readonly sinceMs: number;
   readonly durationMs: number;
-  /** Number of the backend's recent ejections, including this one. */
+  /** Number of the backend's ejections since its last recovery, including this one. */
   readonly count: number;
 };
 

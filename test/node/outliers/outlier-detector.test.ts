@@ -82,6 +82,19 @@ test('the end of an older connection does not excuse a silent one', async (t) =>
   t.same(rig.run(1_000), ['check b frozen']);
 });
 
+test('a backend that works through its queue causes no check', async (t) => {
+  const rig = new Rig('a', 'b');
+  const queue = Array.from({ length: 20 }, () => rig.open('b'));
+  rig.request('b');
+  t.same(rig.run(TICK_MS), []);
+  rig.open('b');
+  t.same(
+    rig.run(queue.length * TICK_MS, () => rig.detector.answered('b', 80, queue.shift()!)),
+    [],
+  );
+  t.same(rig.run(1_000), ['check b frozen']);
+});
+
 test('long polls between answered requests cause no check', async (t) => {
   const rig = new Rig('a', 'b');
   const traffic = () => {
