@@ -1,5 +1,6 @@
 import { type Test, test } from 'tap';
 import { clusterReport } from '../../src/node/dashboard/cluster-report.ts';
+import { rehash } from '../../src/routing-mesh/flow-hash.ts';
 import { type Cluster, change, cluster, replicas } from '../support/manager-cluster.ts';
 import { type Answer, type ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 
@@ -398,7 +399,8 @@ test('scaling down spares the canary, or lets its clients finish', async (t) => 
 });
 
 test('a timed canary rolls back if only its task is ejected, twice or at the end', async (t) => {
-  const { lab } = await start(t, 2, labels(TIMED));
+  const web = await start(t, 2, labels(TIMED));
+  const { lab } = web;
   const eject = async (version: string, Count: number): Promise<void> => {
     const [id = ''] = await idsWith(lab, version);
     lab.ejections.set(id, { Reason: 'frozen', Port: 80, Since: '', Until: '', Count });
@@ -417,6 +419,7 @@ test('a timed canary rolls back if only its task is ejected, twice or at the end
   await update(lab, command('new'));
   await eject('new', 2);
   await eject('old', 1);
+  await reportLoad(web, { new: { good: 1, failed: 0 } });
   await lab.time.advance(80_000);
   t.equal(await slots(lab), 'new new', 'a fault of old and new tasks is not due to the update');
 });
@@ -431,8 +434,84 @@ test('the failed connections of a canary outlast scaling to zero', async (t) => 
   await lab.time.advance(60_000);
   await reportLoad(web, {}, { isAwaited: true });
   await lab.time.advance(3_000);
+  t.match(await status(lab), { State: 'updating' }, 'the time without tasks does not count');
+  await keepBusy(web, 60);
   t.match((await status(lab)).Message, /^rollback completed: .*30 of 1000 connections failed/);
 });
+
+/** Reports a connection each second, so that autoscaling keeps a task. */
+async function keepBusy(web: Cluster, seconds: number): Promise<void> {
+  for (let second = 0; second < seconds; second++) {
+    await reportLoad(web, {});
+    await web.lab.time.advance(1_000);
+  }
+}
+
+test('a timed canary waits until it listens and has had a flow', async (t) => {
+  const { lab, agents } = await start(t, 1, labels(TIMED));
+  await update(lab, command('new'));
+  const [{ ID, NodeID, ServiceID }] = await tasksWith(lab, 'new');
+  const after = async (open: number, deaf: readonly string[]): Promise<string> => {
+    const tasks = [{ taskId: ID, open, good: 0, failed: 0 }];
+    const load = { serviceId: ServiceID, connections: open, isUsed: true, isAwaited: false, tasks };
+    const agent = agents.find(({ id }) => id === NodeID)!;
+    await agent.request('POST', '/weft/v1/load', { services: [load], serving: [], deaf });
+    await lab.time.advance(90_000);
+    return (await status(lab)).Message;
+  };
+  t.match(await after(0, []), /after 1m00s, and waits for a successful connection to the canary$/);
+  t.match(await after(1, [ID]), /, and waits for the canary to listen$/);
+  t.match(await after(0, []), /^update completed: canary passed/, 'a UDP flow is enough');
+});
+
+for (let seed = 1; seed <= Number(process.env.CANARY_RUNS ?? 8); seed++) {
+  test(`under random load and autoscaling, only a tried canary passes, seed ${seed}`, async (t) => {
+    let draws = seed << 16;
+    const draw = (count: number): number => (rehash(draws++, 0) >>> 0) % count;
+    const version = ['new', 'new', 'deaf', 'half-deaf'][seed % 4]!;
+    const web = await start(t, draw(3), labels({ ...RANGE, ...TIMED, 'weft.canary': '40%' }));
+    const { lab, agents } = web;
+    await update(lab, command(version));
+    const { ID: serviceId } = await inspect(lab);
+    const seen = { ranMs: 0, good: 0, phases: 0 };
+    /** Sends the reports of all nodes, and lets two seconds pass. Clients reach only the first node. */
+    const step = async (connections: number, reachesCanary: boolean): Promise<void> => {
+      const live = await lab.liveTasks('web');
+      const canaries = live.filter((task) => commandOf(task) === version);
+      const [target] = reachesCanary && version !== 'deaf' ? canaries : await tasksWith(lab, 'old');
+      const tasks =
+        connections > 0 && target ? [{ taskId: target.ID, open: 0, good: 1, failed: 0 }] : [];
+      if (tasks.length > 0 && canaries.includes(target)) seen.good += 1;
+      const isUsed = connections > 0;
+      const busy = { connections, isUsed, isAwaited: isUsed && live.length === 0, tasks };
+      const idle = { connections: 0, isUsed: false, isAwaited: false, tasks: [] };
+      // An older agent would not report the canary that listens on no port.
+      const deaf = version === 'half-deaf' ? canaries.map(({ ID }) => ID) : [];
+      for (const [at, agent] of agents.entries()) {
+        const services = [{ serviceId, ...(at === 0 ? busy : idle) }];
+        await agent.request('POST', '/weft/v1/load', { services, serving: [], deaf });
+      }
+      await lab.time.advance(2_000);
+      if (canaries.length + (await idsWith(lab, version)).length > 0) seen.ranMs += 2_000;
+    };
+    const isOpen = async (): Promise<boolean> => (await status(lab)).Canary !== undefined;
+    // The last phase is long and busy, so that a working canary must pass.
+    for (; seen.phases <= 12 && (await isOpen()); seen.phases++) {
+      const isLast = seen.phases === 12;
+      const connections = isLast ? 5 : [0, 0, 0, 1, 35][draw(5)]!;
+      const reachesCanary = isLast || draw(2) === 0;
+      const steps = isLast ? 40 : 1 + draw(connections === 0 ? 40 : 4);
+      for (let done = 0; done < steps && (await isOpen()); done++)
+        await step(connections, reachesCanary);
+    }
+    const { Message } = await status(lab);
+    if (version !== 'new') t.match(Message, /waits for|got no connection/);
+    else {
+      t.match(Message, /canary passed/);
+      t.ok(seen.ranMs >= 58_000 && seen.good > 0, 'after its time and a connection', seen);
+    }
+  });
+}
 
 test('the dashboard shows a waiting canary without a warning', async (t) => {
   const web = await start(t, 1);

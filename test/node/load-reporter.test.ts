@@ -62,18 +62,30 @@ function tableOf(flows: readonly Sample[]): FlowTableReader {
 /** Runs a reporter for one service. A client begins to wait after each report. */
 async function reports(
   count: number,
-  parts: { flows?: readonly Sample[]; good?: () => number; onSend?: (index: number) => void },
+  parts: {
+    flows?: readonly Sample[];
+    good?: () => number;
+    onSend?: (index: number) => void;
+    /** Announcement of a local canary task. */
+    canary?: object;
+  },
 ): Promise<LoadReport[]> {
-  const { flows = [], good = () => 0, onSend } = parts;
-  const service = { id: 's', isAutoscaled: true, balancing: { canary: {} } };
+  const { flows = [], good = () => 0, onSend, canary } = parts;
+  const ports = [{ protocol: 'tcp', publishedPort: 8080, targetPort: 80 }];
+  const service = { id: 's', isAutoscaled: true, balancing: { canary: { taskIds: ['c'] } }, ports };
+  const tasks = canary ? [{ id: 'c', serviceId: 's', attachments: [{}] }] : [];
+  const records = [
+    { ...TASK, state: 'active' },
+    ...(canary ? [{ ...TASK, taskId: 'c', ...canary }] : []),
+  ];
   const stop = new AbortController();
   const { promise, resolve } = Promise.withResolvers<void>();
   const sent: LoadReport[] = [];
   let onWaiting = (_: string): void => {};
   const deps = {
-    view: { ofService: () => [{ record: TASK }] },
+    view: { ofService: () => records.map((record) => ({ by: { isSelf: true }, record })) },
     known: {
-      current: { services: [service], tasks: [] },
+      current: { services: [service], tasks },
       service: () => service,
       network: () => ({ vni: VNI }),
     },
@@ -122,6 +134,16 @@ test('reports the average number of open flows in the last two seconds', async (
   for (const [name, flows, connections, isUsed] of cases) {
     const [report] = await reports(1, { flows });
     t.has(report?.services[0], { connections, isUsed }, name);
+  }
+});
+
+test('reports a canary that is not ready, or lacks a port of the other tasks', async (t) => {
+  for (const [canary, deaf] of [
+    [{ state: 'warm' }, ['c']],
+    [{ state: 'active', closedPorts: [[80, 80]] }, ['c']],
+    [{ state: 'active' }, undefined],
+  ] as const) {
+    t.same((await reports(1, { canary }))[0]?.deaf, deaf);
   }
 });
 

@@ -66,7 +66,7 @@ export function canaryNextSteps({ Spec = {}, UpdateStatus }: Service): string {
   const { Share = 0, DesiredTasks = 0 } = UpdateStatus?.Canary ?? {};
   const isTimed = readPolicies(Spec.Labels).canaryTimeMs !== undefined;
   const decision = isTimed
-    ? `The update continues or rolls back by itself after ${Spec.Labels?.[policyLabel('canaryTimeMs')]}.`
+    ? `The update continues or rolls back by itself after ${Spec.Labels?.[policyLabel('canaryTimeMs')]}. To continue, the canary needs a connection.`
     : 'The update waits for your decision.';
   return [
     `verify: Canary is running: ${countOf(DesiredTasks, 'task')} with ${percentOf(Share)} of the new connections`,

@@ -23,6 +23,7 @@ import {
   describeResults,
   failsMoreOften,
   isUnreached,
+  totalOf,
 } from './canary-verdict.ts';
 import type { ClusterLoad } from './cluster-load.ts';
 import type { ReconcilePass } from './reconcile-pass.ts';
@@ -38,7 +39,7 @@ const REFRESH_SHARE_OF_AGE = 0.25;
 
 export interface CanaryJudgeDeps {
   readonly clock: Clock;
-  readonly load: Pick<ClusterLoad, 'resultsOf'>;
+  readonly load: Pick<ClusterLoad, 'resultsOf' | 'openOf' | 'isDeaf'>;
   readonly ejectionOf: EjectionLookup | undefined;
 }
 
@@ -47,8 +48,14 @@ interface Watch {
   readonly taskVersion: number;
   readonly startedAtMs: number;
   readonly seenAtMs: number;
-  /** Time at which all canary tasks first ran, and the results of the old tasks until then. */
-  up?: { readonly atMs: number; readonly old: ConnectionCounts };
+  /** Time of the last judgment, if all canary tasks ran then. */
+  upAtMs: number | undefined;
+  /** Total time for which all canary tasks have run. */
+  ranMs: number;
+  /** Number of the old tasks' connections during that time. */
+  oldMeanwhile: number;
+  /** True once a canary task has had an established connection or a UDP flow. */
+  hadFlow: boolean;
   refreshAtMs: number;
   /** Results so far. The sums outlast the tasks, which scaling down deletes. */
   results: CanaryResults;
@@ -66,6 +73,8 @@ interface Trial {
   readonly results: CanaryResults;
   /** Ejection of a canary task, unless an old task is ejected too. */
   readonly ejection: TaskEjection | undefined;
+  /** True if a canary task lacks a port that the other tasks serve. */
+  readonly isDeaf: boolean;
 }
 
 /**
@@ -84,18 +93,25 @@ export class CanaryJudge {
 
   /** Judges all canaries. Call this after the orchestrator has counted their failed tasks. */
   judge(draft: Draft, pass: ReconcilePass): void {
-    const nowMs = this.#deps.clock.nowMs();
+    const { clock, load } = this.#deps;
+    const nowMs = clock.nowMs();
     const watches = new Map<string, Watch>();
     for (const service of [...draft.all('services')].filter(hasCanary)) {
       const watch = this.#watchOf(service, nowMs);
       watches.set(service.id, watch);
       const tasks = canaryTasksOf(draft, service);
-      const byTask = new Map(this.#deps.load.resultsOf(service.id));
+      const byTask = new Map(load.resultsOf(service.id));
       const results = sumResults(draft, service, byTask, watch);
+      if (watch.upAtMs !== undefined) {
+        watch.ranMs += nowMs - watch.upAtMs;
+        watch.oldMeanwhile += totalOf(results.old) - totalOf(watch.results.old);
+      }
+      watch.hadFlow ||= tasks.some(({ id }) => load.openOf(service.id, id) > 0);
       watch.results = results;
       watch.counted = byTask;
       const ejection = this.#ejectionOf(draft, service);
-      judgeTrial({ draft, pass, service, watch, tasks, results, ejection }, nowMs);
+      const isDeaf = tasks.some((task) => isLive(task) && load.isDeaf(task.nodeId ?? '', task.id));
+      judgeTrial({ draft, pass, service, watch, tasks, results, ejection, isDeaf }, nowMs);
     }
     this.#watches = watches;
   }
@@ -116,7 +132,10 @@ export class CanaryJudge {
     if (known?.taskVersion === taskVersion && known.startedAtMs === startedAtMs) return known;
     const counted = new Map(this.#deps.load.resultsOf(id));
     const results = { canary: { good: 0, failed: 0 }, old: { good: 0, failed: 0 } };
-    return { taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, results, counted };
+    return {
+      ...{ taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, results, counted },
+      ...{ upAtMs: undefined, ranMs: 0, oldMeanwhile: 0, hadFlow: false },
+    };
   }
 }
 
@@ -144,16 +163,26 @@ function judgeTrial(trial: Trial, nowMs: number): void {
   const { draft, pass, service, watch, tasks, results } = trial;
   const { canaryTimeMs } = readPolicies(service.spec.Labels);
   const isUp = isRunning(trial) && tasks.some(({ status }) => status.state === 'running');
-  if (isUp) watch.up ??= { atMs: nowMs, old: results.old };
+  watch.upAtMs = isUp ? nowMs : undefined;
   const isTimed = canaryTimeMs !== undefined;
-  const isOver = isTimed && isUp && nowMs >= (watch.up?.atMs ?? nowMs) + canaryTimeMs;
+  const isOver = isTimed && isUp && watch.ranMs >= canaryTimeMs;
+  const awaited = isUp ? missingProofOf(trial) : 'a running canary';
   const fault = isTimed ? faultOf(trial, isOver) : untimedFaultOf(trial);
   const figures = `${countOf(service.update.failures, 'task')} failed, ${describeResults(results)}`;
   if (fault !== undefined) rollBack(trial, `canary ${fault}: ${figures}`);
-  else if (isOver) continueCanary(draft, service, pass.nowMs, `canary passed: ${figures}`);
-  else report(trial, canaryTimeMs, nowMs);
+  else if (isOver && awaited === undefined)
+    continueCanary(draft, service, pass.nowMs, `canary passed: ${figures}`);
+  else report(trial, canaryTimeMs, awaited, nowMs);
   const waitMs = isTimed ? LOAD_INTERVAL_MS : Math.max(watch.refreshAtMs - nowMs, LOAD_INTERVAL_MS);
   pass.wakeAt(pass.nowMs + waitMs);
+}
+
+/** Names the sign of life that a running canary still owes. A lack of failures alone proves nothing. */
+function missingProofOf({ watch, results: { canary }, isDeaf }: Trial): string | undefined {
+  if (isDeaf) return 'the canary to listen';
+  // The results cover only TCP.
+  const hasServed = canary.good > 0 || (watch.hadFlow && canary.failed === 0);
+  return hasServed ? undefined : 'a successful connection to the canary';
 }
 
 /** Returns the reason to roll back a canary that has a time, if there is one. */
@@ -166,7 +195,7 @@ function faultOf(trial: Trial, isOver: boolean): string | undefined {
   }
   // Under the method `client`, a few busy clients may all stay with the old tasks.
   if (!isOver || readPolicies(service.spec.Labels).balance === 'client') return undefined;
-  const isMissed = isUnreached(results, watch.up?.old ?? results.old, canaryShareOf(service));
+  const isMissed = isUnreached(results, watch.oldMeanwhile, canaryShareOf(service));
   return isMissed ? 'got no connection' : undefined;
 }
 
@@ -202,8 +231,15 @@ function rollBack(trial: Trial, verdict: string): void {
 /**
  * Writes a canary's status. A canary that waits for a person is `paused`, so that Docker's client
  * stops waiting and prints the message.
+ *
+ * @param awaited - Condition without which a timed canary cannot pass.
  */
-function report(trial: Trial, canaryTimeMs: number | undefined, nowMs: number): void {
+function report(
+  trial: Trial,
+  canaryTimeMs: number | undefined,
+  awaited: string | undefined,
+  nowMs: number,
+): void {
   const { service, watch, tasks } = trial;
   const { spec, update } = service;
   const running = tasks.filter(({ status }) => status.state === 'running').length;
@@ -217,7 +253,7 @@ function report(trial: Trial, canaryTimeMs: number | undefined, nowMs: number): 
   const tail =
     canaryTimeMs === undefined
       ? `; roll back, or continue with "weft service update --continue ${spec.Name}" or by removing the label ${policyLabel('canaryShare')}`
-      : `; the leader decides after ${shortDuration(canaryTimeMs)}`;
+      : `; the leader decides after ${shortDuration(canaryTimeMs)}${awaited === undefined ? '' : `, and waits for ${awaited}`}`;
   const waits = canaryTimeMs === undefined && (isRunning(trial) || update.failures > 0);
   const state = waits ? 'paused' : 'updating';
   const isCurrent =

@@ -40,14 +40,14 @@ export function failsMoreOften({ canary, old }: CanaryResults, when: 'early' | '
  * Checks whether a canary has got no connection although clients were active. A task that does not
  * listen gets no connections, and thus has no failures.
  *
- * @param oldBefore - Results of the old tasks at the time when the canary began to run.
+ * @param oldMeanwhile - Number of the old tasks' connections while the canary ran.
  */
 export function isUnreached(
-  { canary, old }: CanaryResults,
-  oldBefore: ConnectionCounts,
+  { canary }: CanaryResults,
+  oldMeanwhile: number,
   share: number,
 ): boolean {
-  return totalOf(canary) === 0 && (totalOf(old) - totalOf(oldBefore)) * share >= MISSED_MIN;
+  return totalOf(canary) === 0 && oldMeanwhile * share >= MISSED_MIN;
 }
 
 /** Returns the lower bound of the Wilson score interval for a failure rate (Wilson 1927). */
@@ -58,7 +58,7 @@ function lowestRate(results: ConnectionCounts, deviations: number): number {
   return (failed + square / 2 - spread) / (totalOf(results) + square);
 }
 
-function totalOf({ good, failed }: ConnectionCounts): number {
+export function totalOf({ good, failed }: ConnectionCounts): number {
   return good + failed;
 }
 

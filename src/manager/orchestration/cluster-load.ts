@@ -28,6 +28,7 @@ export const loadReportSchema: z.ZodType<LoadReport> = z.object({
     }),
   ),
   serving: z.array(id),
+  deaf: z.array(id).exactOptional(),
 });
 
 /** Load of a service on all nodes. */
@@ -66,8 +67,8 @@ export class ClusterLoad {
   readonly #deps: ClusterLoadDeps;
   /** Entries by service ID. BOUNDED by the number of services. */
   readonly #services = new Map<string, ServiceEntry>();
-  /** Serving tasks by node ID. BOUNDED by the numbers of nodes and tasks. */
-  readonly #serving = new Map<string, readonly string[]>();
+  /** Serving tasks and deaf canaries by node ID. BOUNDED by the numbers of nodes and tasks. */
+  readonly #listed = new Map<string, Readonly<Record<'serving' | 'deaf', ReadonlySet<string>>>>();
   #endSubscription: (() => void) | undefined;
 
   constructor(deps: ClusterLoadDeps) {
@@ -82,10 +83,11 @@ export class ClusterLoad {
     this.#endSubscription?.();
   }
 
-  accept(nodeId: string, { services, serving }: LoadReport): void {
+  accept(nodeId: string, { services, serving, deaf = [] }: LoadReport): void {
     const { state, onAwaited } = this.#deps;
-    const own = serving.filter((taskId) => state.find('tasks', taskId)?.nodeId === nodeId);
-    this.#serving.set(nodeId, [...new Set(own)]);
+    const own = (ids: readonly string[]): ReadonlySet<string> =>
+      new Set(ids.filter((taskId) => state.find('tasks', taskId)?.nodeId === nodeId));
+    this.#listed.set(nodeId, { serving: own(serving), deaf: own(deaf) });
     for (const load of services) {
       const service = state.find('services', load.serviceId);
       if (service === undefined) continue;
@@ -125,7 +127,12 @@ export class ClusterLoad {
 
   /** Checks whether a task that arrives by rebalancing accepts connections. */
   isServing(nodeId: string, taskId: string): boolean {
-    return this.#serving.get(nodeId)?.includes(taskId) === true;
+    return this.#listed.get(nodeId)?.serving.has(taskId) === true;
+  }
+
+  /** Checks whether a canary task lacks a port that the other tasks serve. Older agents report none. */
+  isDeaf(nodeId: string, taskId: string): boolean {
+    return this.#listed.get(nodeId)?.deaf.has(taskId) === true;
   }
 
   #add(nodeId: string, service: ServiceRecord, load: ServiceLoad): void {
@@ -156,7 +163,7 @@ export class ClusterLoad {
       if (table === 'services') this.#services.delete(id);
       if (table === 'tasks') this.#services.get(serviceId)?.results.delete(id);
       if (table !== 'nodes') continue;
-      this.#serving.delete(id);
+      this.#listed.delete(id);
       for (const { byNode } of this.#services.values()) byNode.delete(id);
     }
   }

@@ -17,6 +17,8 @@ export interface LoadReport {
   readonly services: readonly ServiceLoad[];
   /** IDs of the node's tasks that arrive by rebalancing and now accept connections. */
   readonly serving: readonly string[];
+  /** IDs of the node's canary tasks that do not accept connections on every port of the other tasks. */
+  readonly deaf?: readonly string[];
 }
 
 export interface ServiceLoad {

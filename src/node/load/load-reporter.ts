@@ -104,7 +104,7 @@ export class LoadReporter {
 
   /** Sends the load since the last accepted report, so that a lost report hides no connection. */
   async #report(): Promise<void> {
-    const { clock, waiting, results, send } = this.#deps;
+    const { clock, known, waiting, results, send } = this.#deps;
     const services = this.#services();
     const nowMs = clock.nowMs();
     const awaited = new Set([...this.#awaited, ...waiting.counts().keys()]);
@@ -119,6 +119,12 @@ export class LoadReporter {
     this.#sentCounts = new Map(
       Array.from(counts, ([id, now]) => [id, this.#sentCounts.get(id) ?? now]),
     );
+    const canaryIds = new Set(
+      canaries.flatMap(({ balancing }) => balancing?.canary?.taskIds ?? []),
+    );
+    const deaf = (known.current?.tasks ?? []).filter(
+      (task) => canaryIds.has(task.id) && !this.#isServing(task),
+    );
     const report: LoadReport = {
       services: ids.map((serviceId) => ({
         serviceId,
@@ -128,6 +134,7 @@ export class LoadReporter {
       serving: this.#arriving()
         .filter((task) => this.#isServing(task))
         .map(({ id }) => id),
+      ...(deaf.length > 0 && { deaf: deaf.map(({ id }) => id) }),
     };
     const text = JSON.stringify(report);
     const isIdle = report.services.every((one) => !one.isUsed && !one.isAwaited);
