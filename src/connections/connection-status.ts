@@ -48,6 +48,8 @@ export const IS_TIMED: number = 1 << 23;
  * unreachable, and the server's packets then need the entry to count as replies.
  */
 const IS_DORMANT: number = 1 << 24;
+/** Flag of a flow that NAT gave another source port at its start. */
+export const HAS_OTHER_PORT: number = 1 << 25;
 
 const BOTH_FINS = CLIENT_FIN | SERVER_FIN;
 /** Timeout of an unanswered SYN, and the time for which closed and refused flows are remembered. */

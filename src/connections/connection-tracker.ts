@@ -10,6 +10,7 @@ import {
   ESTABLISHED,
   FORBIDDEN,
   FRAGMENTS,
+  HAS_OTHER_PORT,
   HAS_VIP,
   IS_FROM_HOST,
   IS_ORIGIN,
@@ -34,6 +35,7 @@ import { FlowParties, Judgment } from './flow-judge.ts';
  * of the closed entry, so that the reply of a server that has just started never opens the flow.
  */
 const REOPEN_TICKS = toTicks(5_000);
+const TRANSLATED = HAS_VIP | HAS_OTHER_PORT;
 
 /** Fate of a packet: part of a known connection, of a forbidden one, of none, or a surplus SYN. */
 export type Following = 'known' | 'forbidden' | 'unknown' | 'duplicate';
@@ -107,11 +109,11 @@ export class ConnectionTracker {
     this.#nowUs = nowUs;
   }
 
-  /** Checks whether `key` belongs to a current or recent flow to a task's own address, from a task. */
+  /** Checks whether `key` belongs to a current or recent flow between tasks that has no NAT. */
   hasDirect(key: FlowKey): boolean {
     const { table } = this;
     if (table.find(key) === NO_CONNECTION) return false;
-    return (table.status & (HAS_VIP | IS_FROM_HOST | IS_ROUTED)) === 0;
+    return (table.status & (TRANSLATED | IS_FROM_HOST | IS_ROUTED)) === 0;
   }
 
   /**
@@ -124,7 +126,7 @@ export class ConnectionTracker {
   followQuickly(key: FlowKey, bytes: number, isDirect: boolean): boolean {
     const { table } = this;
     const slot = table.find(key);
-    if (slot === NO_CONNECTION || (isDirect && this.#isOfVipClient())) return false;
+    if (slot === NO_CONNECTION || (isDirect && this.#isOfNatClient())) return false;
     const state = table.status & (STATE_MASK | IS_SERVER_FIRST);
     const isOneWay = state === NEW && table.isFromClient;
     if ((state & STATE_MASK) !== ESTABLISHED && !isOneWay) return false;
@@ -157,15 +159,15 @@ export class ConnectionTracker {
   }
 
   /**
-   * Ends a connection through a VIP whose NAT flow has gone, because a direct flow now sends a SYN
+   * Ends a connection whose NAT flow has gone, because a direct flow now sends a SYN
    * or datagram with its `key`. The direct flow needs its own entry for {@link hasDirect}.
    */
   yieldToDirect(key: FlowKey): void {
     const { table } = this;
-    if (table.find(key) === NO_CONNECTION || !this.#isOfVipClient()) return;
+    if (table.find(key) === NO_CONNECTION || !this.#isOfNatClient()) return;
     table.lock();
     const slot = table.findLocked(key);
-    if (slot !== NO_CONNECTION && this.#isOfVipClient()) this.log.remove(slot, 'replaced');
+    if (slot !== NO_CONNECTION && this.#isOfNatClient()) this.log.remove(slot, 'replaced');
     table.unlock();
   }
 
@@ -335,9 +337,9 @@ export class ConnectionTracker {
     return true;
   }
 
-  /** Checks whether the last lookup had the key of a client's packets through a VIP. */
-  #isOfVipClient(): boolean {
-    return this.table.isFromClient && (this.table.status & HAS_VIP) !== 0;
+  /** Checks whether the last lookup had the key of a client's packets after NAT. */
+  #isOfNatClient(): boolean {
+    return this.table.isFromClient && (this.table.status & TRANSLATED) !== 0;
   }
 
   /** Checks whether the current SYN follows its connection's last packet too soon. */

@@ -1,4 +1,5 @@
 import {
+  HAS_OTHER_PORT,
   HAS_VIP,
   IS_FROM_HOST,
   IS_GUESSED,
@@ -258,6 +259,7 @@ export class FlowHook {
     if (!client.equals(flow.client)) flow.flags |= IS_HAIRPIN;
     flow.client.copy(client);
     flow.clientPort = isReply ? rewrite.destinationPort : key.ports >>> 16;
+    if (flow.clientPort !== flow.key.ports >>> 16) flow.flags |= HAS_OTHER_PORT;
     flow.vip.copy(isReply ? rewrite.source : key.destination);
     flow.hasVip = !flow.vip.equals(flow.server);
     if (flow.hasVip) flow.flags |= HAS_VIP;

@@ -20,6 +20,23 @@ const PUBLISHED_UDP = 5300;
 const MEGABYTES_20 = 20 * 1024 * 1024;
 /** UDP payload sizes, from one byte to nearly UDP's maximum. The larger sizes need fragments. */
 const DATAGRAM_BYTES = [1, 1_400, 9_000, 60_000];
+/** Program that asks all given addresses from one UDP socket at once, and prints the repliers. */
+const ASK_AT_ONCE = `
+const [port, ...addresses] = process.argv.slice(1);
+const socket = require('node:dgram').createSocket('udp6');
+const repliers = [];
+socket.on('message', (_, { address }) => {
+  if (repliers.push(address) < addresses.length) return;
+  console.log(JSON.stringify(repliers.sort()));
+  socket.close();
+});
+for (const address of addresses) socket.send('who', Number(port), address);`;
+/** Program that sends datagrams until it gets an error, and prints the error's code. */
+const SEND_UNTIL_ERROR = `
+const [port, address] = process.argv.slice(1);
+const socket = require('node:dgram').createSocket(address.includes(':') ? 'udp6' : 'udp4');
+socket.on('error', ({ code }) => { console.log(code); process.exit(); });
+socket.connect(Number(port), address, () => setInterval(() => socket.send('who'), 50));`;
 const SKIP = !canMakeLab() && 'needs root';
 
 function taskNumbers(replies: readonly Reply[]): string[] {
@@ -204,6 +221,38 @@ for (const [underlay, ipv4] of [
       t.match(JSON.parse(stdout), [
         { EnableIPv6: true, IPAM: { Config: [{}, { Gateway: 'fd77::1' }] } },
       ]);
+    });
+
+    const run = async (from: string | LabHost, program: string, ...args: (string | number)[]) =>
+      (await lab.exec(from, [process.execPath, '-e', program, ...args.map(String)])).stdout.trim();
+
+    t.test('one UDP socket gets its replies from every address that it asks', async (t) => {
+      for (const [from, port, addresses] of [
+        [outside, PUBLISHED_UDP, agents.map(({ host }) => host.address6)],
+        [probe!.netns, UDP_PORT, [vip6, ...web.map(({ address6 }) => address6)]],
+      ] as const) {
+        const repliers = await run(from, ASK_AT_ONCE, port, ...addresses);
+        t.same(JSON.parse(repliers), addresses.toSorted());
+      }
+    });
+
+    t.test('a UDP port without a task is unreachable', async (t) => {
+      await manager.weft('service', 'scale', 'web=0');
+      const { address, address6 } = manager.host;
+      for (const target of [vip, vip6]) {
+        t.equal(
+          await run(probe!.netns, SEND_UNTIL_ERROR, UDP_PORT, target),
+          'ECONNREFUSED',
+          target,
+        );
+      }
+      for (const target of new Set([address, address6])) {
+        t.equal(
+          await run(outside, SEND_UNTIL_ERROR, PUBLISHED_UDP, target),
+          'ECONNREFUSED',
+          target,
+        );
+      }
     });
   });
 }

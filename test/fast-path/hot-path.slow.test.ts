@@ -1,10 +1,10 @@
 import { test } from 'tap';
-import { TCP_ACK, TCP_FIN } from '../../src/core/packet.ts';
+import { TCP_ACK, TCP_FIN, TCP_SYN } from '../../src/core/packet.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../../src/fast-path/entry-table.ts';
 import { FAMILIES, NOW_MS } from '../dataplane/world.ts';
 import { bytesPerCall, NOISE_BYTES } from '../support/allocation.ts';
-import { cluster, TestThread } from './thread.ts';
-import { establish, frameOf } from './traffic.ts';
+import { cluster, OTHER_VIP, PORTS, setService, TestThread } from './thread.ts';
+import { establish, frameOf, request } from './traffic.ts';
 
 for (const family of FAMILIES) {
   test(`adding and removing the entries of an IPv${family} flow allocates nothing`, (t) => {
@@ -35,6 +35,51 @@ for (const family of FAMILIES) {
     t.equal(table.size, 0, 'a round ends without entries');
     talk();
     t.equal(table.size, 2, 'a round adds both entries');
+    t.end();
+  });
+}
+
+for (const family of FAMILIES) {
+  test(`conflicts of IPv${family} source ports and refused datagrams allocate nothing`, (t) => {
+    const thread = new TestThread(new EntryTable(new Uint8Array(ENTRY_TABLE_BYTES)));
+    thread.apply([...cluster(6), ...setService(OTHER_VIP, [])]);
+    const { decide, mesh } = thread;
+    const packetOf = (route: string, protocol: 'tcp' | 'udp', changes = {}) => {
+      const direction = request({ route, protocol, family, underlay: 6 });
+      return { sender: direction.sender, frame: frameOf(direction, changes) };
+    };
+    const send = ({ sender, frame }: ReturnType<typeof packetOf>): void => {
+      thread.switchFrame(sender, frame, false, NOW_MS);
+    };
+    const viaVip = packetOf('VIP of local task', 'udp');
+    const direct = packetOf('task to local task', 'udp');
+    const syn = packetOf('task to remote task', 'tcp', { tcpFlags: TCP_SYN });
+    const published = packetOf('published remote task', 'udp');
+    const returned = {
+      sender: request({ route: 'client through peer', protocol: 'udp', family, underlay: 6 })
+        .sender,
+      frame: thread.send(published.sender, published.frame)!.frame,
+    };
+    const refused = packetOf('second VIP of local task', 'udp');
+    const alice = thread.tables.port(PORTS.alice)!;
+    const seen = { rounds: 0, translated: 0, duplicate: 0, resent: 0, unreachable: 0 };
+    for (const packet of [viaVip, syn]) send(packet);
+    const bytes = bytesPerCall(10_000, (calls) => {
+      for (let call = 0; call < calls; call++) {
+        seen.rounds += 1;
+        send(direct);
+        if (decide.verdict.changed) seen.translated += 1;
+        mesh.removeFlow();
+        send(syn);
+        if (decide.decision.action === 'drop') seen.duplicate += 1;
+        send(returned);
+        if (decide.decision.action === 'back') seen.resent += 1;
+        send(refused);
+        if (decide.refuseDatagram(alice, seen.rounds * 10)) seen.unreachable += 1;
+      }
+    });
+    t.ok(bytes < NOISE_BYTES, `${bytes} bytes per round`);
+    t.strictSame(new Set(Object.values(seen)), new Set([seen.rounds]), JSON.stringify(seen));
     t.end();
   });
 }

@@ -132,6 +132,17 @@ eachPair(
   ['tcp'],
 );
 
+eachPair(
+  'a client can reconnect many times from a port that is in conflict',
+  (t, direct, vip) => {
+    const thread = start();
+    const first = new Exchange(thread, vip);
+    for (let count = 0; count < 20; count++) new Exchange(thread, direct).abort();
+    first.check(t, kindText(vip));
+  },
+  ['tcp'],
+);
+
 eachPair('a direct flow keeps the port of a flow whose backend had left', (t, direct, vip) => {
   const thread = start();
   const first = request(vip, PORT);
