@@ -299,10 +299,15 @@ export class Egress {
    * allowed.
    * IPv4 may be fragmented unless DF is set. IPv6 packets up to the minimum link MTU must pass, so
    * the outer packet is fragmented (RFC 8200 section 5).
+   *
+   * IPv4 multicast ignores DF. Linux sets the flag by default, and no ICMP error may tell the sender
+   * about the MTU (RFC 1122 section 3.2.2).
    */
   #mtuToReport(packet: Packet, ipBytes: number, mtuBytes: number): number {
     if (packet.etherType === ETHERTYPE_IPV4) {
-      return mustNotFragment(this.#arena.view, packet) ? mtuBytes : 0;
+      const { view } = this.#arena;
+      const isMulticast = view.getUint8(packet.destinationStart) >> 4 === 0xe; // 224.0.0.0/4
+      return mustNotFragment(view, packet) && !isMulticast ? mtuBytes : 0;
     }
     return ipBytes <= IPV6_MTU_BYTES_MIN ? 0 : Math.max(mtuBytes, IPV6_MTU_BYTES_MIN);
   }

@@ -27,7 +27,6 @@ const REPORT_LIMITED = dropIndex('report-limited');
 const SPOOFED = dropIndex('spoofed');
 const SPOOFED_VTEP = dropIndex('spoofed-vtep');
 const BAD_OFFLOAD = dropIndex('bad-offload');
-const TOO_BIG = dropIndex('too-big');
 const RULE = dropIndex('rule');
 const RULE_PENDING = dropIndex('rule-pending');
 const PORT_COPIES = trafficIndex('multicast-port-copies');
@@ -187,8 +186,6 @@ export class ThreadMulticast implements SwitchMulticast {
       else if (smallestMtuBytes === 0 || mtuBytes < smallestMtuBytes) smallestMtuBytes = mtuBytes;
     }
     egress.flush();
-    // IPv4 has no ICMP errors about multicast (RFC 1122 section 3.2.2).
-    if (smallestMtuBytes !== 0 && packet.family === 4) return this.#drop(TOO_BIG, this.#datagrams);
     return smallestMtuBytes;
   }
 

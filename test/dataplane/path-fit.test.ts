@@ -215,6 +215,17 @@ for (const [name, spec] of [
   });
 }
 
+test('fragments IPv4 multicast even if DF is set', (t) => {
+  const { carry } = makeWire(t);
+  const spec = { from: CLIENT, to: '239.1.1.1:7000', protocol: PROTO_UDP };
+  const bytes = withDf(ethernetFrame({ ...spec, payload: randomBytes(1400, 3) }));
+  const { reportedMtu, frames } = carry(bytes.slice());
+  t.equal(reportedMtu, 0);
+  t.equal(frames.length, 2);
+  t.same(reassembled(frames), bytes.slice(34));
+  t.end();
+});
+
 test('an IPv4 fragment that exceeds the PMTU is fragmented again', (t) => {
   const { carry } = makeWire(t);
   const bytes = ethernetFrame({

@@ -290,11 +290,11 @@ test('PublishedPortTable sends only changed nftables elements to the kernel', as
   const half = many.slice(0, 400);
   t.match(await change(half), {
     runs: 1,
-    text: /^delete element inet weft tcp-ports \{ 10400 : [^}]*\}\n$/,
+    text: /^delete element inet weft tcp-ports \{ 10400 : [^}]*\}\ndelete element inet weft tcp-published \{ 10400,[^}]*\}\n$/,
   });
   t.match(await change(many), {
     runs: 1,
-    text: /^add element inet weft tcp-ports \{ 10400 : [^}]*\}\n$/,
+    text: /^add element inet weft tcp-ports \{ 10400 : [^}]*\}\nadd element inet weft tcp-published \{ 10400,[^}]*\}\n$/,
   });
   t.match(await change([moved, port(80), ...others], ['10.0.1.1']), { runs: 0 }, 'by netlink');
   const changed = await nft('list', 'table', 'inet', 'weft');
@@ -537,9 +537,14 @@ test('a published port preserves the client’s source address', async (t) => {
   await table.replace([
     { ...WEB, vip6 },
     { ...WEB, publishedPort: 8081, targetPort: 81 },
+    { ...WEB, publishedPort: 8082, targetPort: 82 },
+    { ...WEB, protocol: 'udp', publishedPort: 8082, targetPort: 82 },
   ]);
 
   const server = `const { createServer } = require('net');
+    const udp = require('dgram').createSocket('udp4').bind(82, '${WEB.vip}');
+    udp.on('message', (data, from) => udp.send(data, from.port, from.address));
+    createServer((s) => s.on('error', () => {}).pipe(s)).listen(82, '::');
     createServer({ allowHalfOpen: true }, (s) => s.resume()).listen(81, '::', () =>
       createServer((s) => s.end(s.remoteAddress)).listen(80, '::', () => console.log('up')))`;
   const script = '"$1" -e "$2" >"$3" 2>&1 & echo $!';
@@ -549,6 +554,21 @@ test('a published port preserves the client’s source address', async (t) => {
   ]);
   t.teardown(async () => void killProcess(Number(pid)));
   await runCommand(['sh', '-c', 'until grep -q up "$1"; do :; done', 'sh', output]);
+  const inClient = (code: string) => runInNetns(client)([process.execPath, '-e', code]);
+  const fromTunnelPort = `const udp = require('dgram').createSocket('udp4').bind(${UPLINK.tunnelPort});
+    udp.on('message', (data) => process.stdout.write(data, () => udp.close()));
+    udp.send('hello', 8082, '192.168.7.1')`;
+  t.equal(await inClient(fromTunnelPort), 'hello', 'a client may have the port of VXLAN');
+  // The first two transmissions get wrong sequence numbers, of which one lies beyond the window.
+  const damage = [0, 2 ** 31].map(
+    (number) =>
+      `tcp flags & psh == psh limit rate 1/hour burst 1 packets tcp sequence set ${number} accept;`,
+  );
+  const chain = `chain out { type filter hook output priority 0; ${damage.join(' ')} }`;
+  await runInNetns(client)(['nft', `table inet damage { ${chain}; }`]);
+  const echo = `const s = require('net').connect(8082, '192.168.7.1', () => s.write('hello'));
+    s.on('data', (data) => process.stdout.write(data, () => s.end()))`;
+  t.equal(await inClient(echo), 'hello', 'a segment beyond the window resets nothing');
   const ask = `require('net').connect(8080, process.argv[1]).pipe(process.stdout)`;
   for (const [from, address, seen] of [
     [client, '192.168.7.1', '192.168.7.2'],

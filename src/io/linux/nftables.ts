@@ -59,6 +59,10 @@ const DSTNAT_PRIORITY = -101;
  * The NAT rules enable connection tracking for the whole host. VXLAN datagrams are exempt, because
  * tracking them would waste time and conntrack entries.
  *
+ * A segment that conntrack rejects gets no DNAT, and the host's TCP answers with a reset that would
+ * end the client's connection. The ruleset drops that reset. Dropping the segment instead could harm
+ * a connection of the host that has the same local port.
+ *
  * A packet from one of the fast path's interfaces reaches the host's stack only if another program
  * removed a filter. The ruleset drops such packets.
  *
@@ -125,11 +129,15 @@ ${dnat}
   chain tunnel-in {
     type filter hook prerouting priority raw; policy accept;
     iifgroup ${FAST_PATH_GROUP} drop
-    udp dport ${toPort(uplink.tunnelPort)} notrack${renderUntracked(fastPath)}
+    udp dport ${toPort(uplink.tunnelPort)} fib daddr type local notrack${renderUntracked(fastPath)}
   }
   chain tunnel-out {
     type filter hook output priority raw; policy accept;
     udp dport ${toPort(uplink.tunnelPort)} notrack
+  }
+  chain stray-resets {
+    type filter hook output priority filter; policy accept;
+    ct state invalid tcp flags & rst == rst tcp sport @tcp-published drop
   }
   chain input {
     type filter hook input priority filter; policy accept;

@@ -84,9 +84,17 @@ export function elementSets(
   );
   const elements = ipv4.map((text) => formatIpv4(parseIpv4(text))).toSorted();
   const set: ElementSet = { kind: 'set', name: 'gateways', type: 'ipv4_addr', elements };
-  if (!hasIpv6) return [...maps, set];
+  const sets = [...maps, tcpPortSet(ports), set];
+  if (!hasIpv6) return sets;
   const elements6 = ipv6.map(parseIpv6).toSorted();
-  return [...maps, set, { ...set, name: 'gateways6', type: 'ipv6_addr', elements: elements6 }];
+  return [...sets, { ...set, name: 'gateways6', type: 'ipv6_addr', elements: elements6 }];
+}
+
+/** Lists the published TCP ports. Older kernels cannot use a map in place of a set. */
+function tcpPortSet(ports: readonly PublishedPort[]): ElementSet {
+  const numbers = ports.flatMap((port) => (port.protocol === 'tcp' ? port.publishedPort : []));
+  const elements = [...new Set(numbers)].sort((a, b) => a - b).map(String);
+  return { kind: 'set', name: 'tcp-published', type: 'inet_service', elements };
 }
 
 /** Renders the definition of an nftables map or set, for use inside a `table` block. */
