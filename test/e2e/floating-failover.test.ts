@@ -1,4 +1,5 @@
 import { type Test, test } from 'tap';
+import { rankNodes } from '../../src/node/addresses/address-offers.ts';
 import { eventually, startCluster } from '../support/cluster.ts';
 import {
   Download,
@@ -63,6 +64,36 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
   await t.test('arping and ndisc6 see one owner', async (t) => {
     await Promise.all([shared, ofMail6].map((address) => hasOneOwner(t, address, workers)));
     await manager.shows(new RegExp(`${shared} .* ${holder.host.name}`), 'address', 'ls');
+  });
+
+  await t.test('connections survive the return of an address to its paused holder', async (t) => {
+    const nodes = await manager.list('node', 'ls');
+    const ids = nodes.map(({ ID = '' }) => ID);
+    const managerId = nodes.find(({ Hostname }) => Hostname === manager.host.name)?.ID;
+    const address = Array.from(
+      { length: 100 },
+      (_, at) => floatingAddresses(outside, 110 + at)[0],
+    ).find((one) => rankNodes(one, ids)[0] === managerId)!;
+    await manager.weft(
+      ...['service', 'create', '--runtime', 'process', '--name', 'echo', ...onWorkers],
+      ...['--address', address, '-p', `8:${ECHO_PORT}`, '-p', `81:${HTTP_PORT}`, ...SERVER_COMMAND],
+    );
+    await taskAt(client, address, 81);
+    t.equal(await holderAmong(agents, address), manager);
+    await client.open('paused', address, 8);
+    process.kill(manager.pid, 'SIGSTOP');
+    try {
+      await holderAmong(workers, address);
+      t.match(await client.say('paused', 'away'), / away$/);
+    } finally {
+      process.kill(manager.pid, 'SIGCONT');
+    }
+    const mac = await macOf(lab, manager.host);
+    await eventually('the client sends to the manager again', async () => {
+      const { stdout } = await lab.exec(outside, ['ip', 'neighbor', 'show', address]);
+      return stdout.includes(mac) || undefined;
+    });
+    for (const text of ['back', 'again']) t.match(await client.say('paused', text), text);
   });
 
   await t.test('connections survive the failure of the holder', async (t) => {

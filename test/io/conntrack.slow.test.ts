@@ -1,12 +1,13 @@
-// Tests for conntrack entries of UDP flows that become stale when published ports change.
+// Tests for conntrack entries that become stale when published ports change or addresses move.
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { connect } from 'node:net';
 import { test } from 'tap';
 import { parseCidr } from '../../src/core/address.ts';
 import { parseIpv6Cidr } from '../../src/core/cidr.ts';
 import { parseIp } from '../../src/core/ip.ts';
-import { forgetUdpFlows, type TrackedFlow } from '../../src/io/linux/conntrack.ts';
+import { forgetUdpFlows, relaxTcpFlows, type TrackedFlow } from '../../src/io/linux/conntrack.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { createNetns, deleteNetns } from '../../src/io/linux/netns.ts';
 import { staleFlowTest } from '../../src/io/linux/published-port-table.ts';
@@ -103,4 +104,22 @@ test('forgetUdpFlows() deletes the IPv4 and IPv6 conntrack entries of the given 
   t.same(ports(), ['ipv4,515', 'ipv6,515']);
   t.equal(await forgetUdpFlows(undefined, () => true), 2);
   t.same(ports(), []);
+});
+
+test('relaxTcpFlows() completes a handshake that went on elsewhere', { skip }, async (t) => {
+  const netns = `weft-t${process.pid}syn`;
+  await createNetns(netns);
+  t.teardown(() => deleteNetns(netns));
+  enterNetns(t, netns);
+  const chain = 'chain in { type filter hook input priority 0; ct state new drop; }';
+  await runCommand(['nft', `table inet track { ${chain}; }`]);
+  for (const host of ['127.0.0.2', '127.0.0.3']) {
+    const socket = connect(80, host).on('error', () => {});
+    t.teardown(() => socket.destroy());
+    await once(socket, 'connectionAttempt');
+  }
+  await relaxTcpFlows(new Set([parseIp('127.0.0.2')]));
+  const entries = readFileSync('/proc/thread-self/net/nf_conntrack', 'utf8');
+  t.match(entries, /ESTABLISHED src=\S+ dst=127.0.0.2 /);
+  t.match(entries, /SYN_SENT src=\S+ dst=127.0.0.3 /);
 });

@@ -12,6 +12,7 @@ export interface SimNode {
   election: AddressElection;
   /** False while the agent is dead or stalled. */
   runs: boolean;
+  missedTicks: number;
   side: number;
   link: number;
   offer: Offer | undefined;
@@ -35,6 +36,8 @@ export class AddressSim {
   brokenPath: readonly string[] = [];
   /** Probability that a check or its answer is lost. */
   loss = 0;
+  /** Addresses and nodes whose conntrack entries are outdated, as `ADDRESS NODE`. */
+  readonly outdated: Set<string> = new Set();
   moves = 0;
   checks = 0;
   readonly #random;
@@ -51,7 +54,16 @@ export class AddressSim {
     this.nodes = ids.map((id) => {
       const election = new AddressElection(this.#random, id);
       const inbox = { known: new Map(), unread: new Set<string>() };
-      return { id, election, runs: true, side: 0, link: 0, offer: undefined, ...inbox };
+      return {
+        id,
+        election,
+        runs: true,
+        missedTicks: 0,
+        side: 0,
+        link: 0,
+        offer: undefined,
+        ...inbox,
+      };
     });
     for (const node of this.nodes) this.restart(node.id);
   }
@@ -103,9 +115,17 @@ export class AddressSim {
     for (let tick = 0; tick < ticks; tick++) {
       this.#now += 1;
       const running = this.nodes.filter(({ runs }) => runs);
+      for (const node of this.nodes) {
+        if (node.runs && node.missedTicks > 2) node.election.woke();
+        node.missedTicks = node.runs ? 0 : node.missedTicks + 1;
+      }
       for (const node of running) this.#readFrames(node);
       for (const node of running) this.#gossipTo(node);
       for (const node of running) this.#perform(node, node.election.tick());
+      for (const [address, id] of this.clientCache) {
+        if (!this.holders(address).includes(id)) continue;
+        for (const one of this.nodes) if (one.id !== id) this.outdated.add(`${address} ${one.id}`);
+      }
       each();
     }
   }
@@ -143,6 +163,9 @@ export class AddressSim {
   #perform(node: SimNode, effects: readonly ElectionEffect[]): void {
     const neighbors = () => this.nodes.filter((one) => one !== node && one.link === node.link);
     for (const effect of effects) {
+      if (effect.kind === 'acquired' || effect.kind === 'regained') {
+        this.outdated.delete(`${effect.address} ${node.id}`);
+      }
       if (effect.kind === 'offer') node.offer = effect.offer;
       else if (effect.kind === 'acquired') this.moves += 1;
       else if (effect.kind === 'contested') this.reporters.add(node.id);

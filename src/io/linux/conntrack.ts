@@ -23,9 +23,12 @@ const CTA_TUPLE_ORIG = 1;
 const CTA_TUPLE_REPLY = 2;
 const CTA_PROTOINFO = 4;
 const CTA_PROTOINFO_TCP = 1;
+const CTA_PROTOINFO_TCP_STATE = 1;
 const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
 const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
 const IP_CT_TCP_FLAG_BE_LIBERAL = 8;
+const TCP_CONNTRACK_SYN_SENT = 1;
+const TCP_CONNTRACK_ESTABLISHED = 3;
 const CTA_ID = 12;
 const CTA_ZONE = 18;
 const CTA_FILTER = 25;
@@ -117,6 +120,9 @@ export async function forgetTcpFlows(
  * Makes conntrack accept any sequence number in the existing TCP connections to `destinations`.
  * Conntrack does the same for a connection that it picks up mid-stream.
  *
+ * A connection of which this host has seen only the SYN becomes established. Its handshake may have
+ * ended through another node, and conntrack would reject all further segments.
+ *
  * @throws {SyscallError} if the kernel refuses to list entries
  */
 export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<void> {
@@ -124,10 +130,14 @@ export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<void
   const flags = [CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, CTA_PROTOINFO_TCP_FLAGS_REPLY].map((type) =>
     attribute(type, valueAndMask),
   );
-  const change = nested(CTA_PROTOINFO, [nested(CTA_PROTOINFO_TCP, flags)]);
+  const established = attribute(CTA_PROTOINFO_TCP_STATE, Uint8Array.of(TCP_CONNTRACK_ESTABLISHED));
   await withNetlink(NETLINK_NETFILTER, async (socket) => {
     for await (const { family, entry } of tcpFlowsTo(socket, destinations)) {
-      const body = [header(family), ...identityOf(entry), change];
+      const info = attributesOf(entry.body, NFGENMSG_BYTES).get(CTA_PROTOINFO) ?? NOTHING;
+      const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
+      const isHalfOpen = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] === TCP_CONNTRACK_SYN_SENT;
+      const change = nested(CTA_PROTOINFO_TCP, isHalfOpen ? [established, ...flags] : flags);
+      const body = [header(family), ...identityOf(entry), nested(CTA_PROTOINFO, [change])];
       const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_NEW;
       await socket.ask({ what: 'change a connection', type, body }).catch(ignoring('ENOENT'));
     }

@@ -34,6 +34,8 @@ export type ElectionEffect =
   | { readonly kind: 'probe' | 'announce'; readonly address: string }
   /** Start of this node's hold. `from` lists the nodes through which connections may still run. */
   | { readonly kind: 'acquired'; readonly address: string; readonly from: readonly string[] }
+  /** Report that the nodes in `from` may have served an address during this node's hold. */
+  | { readonly kind: 'regained'; readonly address: string; readonly from: readonly string[] }
   | { readonly kind: 'released'; readonly address: string; readonly reason: ReleaseReason }
   /** Report that another host answers for an address that this node holds or would take. */
   | { readonly kind: 'contested'; readonly address: string }
@@ -64,8 +66,10 @@ interface Seat {
   contestedAt: number;
   /** Start of the current series of announcements. */
   announcedAt: number;
-  /** Description of the other nodes at `announcedAt`. */
+  /** Description of the other nodes at `announcedAt`. Empty at the start of a hold. */
   surroundings: string;
+  /** True if another node may have served the address since the last announcement. */
+  isInDoubt?: boolean;
 }
 
 /**
@@ -147,7 +151,7 @@ export class AddressElection {
       if (seat.term !== undefined) {
         const age = this.#now - seat.announcedAt;
         const isDue = ANNOUNCE_TICKS.includes(age) || age % REFRESH_TICKS === REFRESH_TICKS - 1;
-        if (isDue) this.#effects.push({ kind: 'announce', address });
+        if (isDue) this.#announce(address, seat);
       } else if (seat.waitingSince !== undefined) {
         this.#effects.push({ kind: 'probe', address });
         this.liveness.callRoll();
@@ -155,6 +159,13 @@ export class AddressElection {
     }
     const checks = this.liveness.checks(partners);
     return [...this.#takeEffects(), ...checks.map((one) => ({ kind: 'check' as const, ...one }))];
+  }
+
+  /** Notes that this node has not run for a while. Any peer may have stood in, unseen. */
+  woke(): void {
+    for (const seat of this.#seats.values()) {
+      if (seat.term !== undefined) doubt(seat, this.#now);
+    }
   }
 
   /** Acts on changed assignments, offers or local conditions, without waiting for a tick. */
@@ -181,7 +192,7 @@ export class AddressElection {
     } else if (isNew) {
       seat.contestedAt = this.#now;
       // The delay lets gossip deliver the claim of a rightful successor.
-      seat.announcedAt = this.#now + PROBE_TICKS;
+      doubt(seat, this.#now + PROBE_TICKS);
     }
     const isUnexplained = this.#rivals(address).length === 0 && seat.contestedAt === this.#now;
     // The announcement of a standby that precedes this node can arrive before its claim.
@@ -225,7 +236,7 @@ export class AddressElection {
       // A node that returns, or that gives up its claim, may have announced the address meanwhile.
       const live = this.#partners(address).filter((node) => !liveness.hasFailed(node));
       const surroundings = JSON.stringify([this.#rivals(address), live]);
-      if (surroundings !== seat.surroundings) seat.announcedAt = this.#now;
+      if (seat.surroundings !== '' && surroundings !== seat.surroundings) doubt(seat, this.#now);
       seat.surroundings = surroundings;
     }
   }
@@ -259,10 +270,24 @@ export class AddressElection {
     seat.waitingSince = undefined;
     seat.contestedAt = Number.NEGATIVE_INFINITY;
     seat.announcedAt = this.#now;
+    seat.surroundings = '';
+    seat.isInDoubt = false;
     this.#effects.push(
       { kind: 'announce', address },
       { kind: 'acquired', address, from: seat.lastHolders },
     );
+  }
+
+  /** Announces a held address. Clients that return from another node need their connections back. */
+  #announce(address: string, seat: Seat): void {
+    this.#effects.push({ kind: 'announce', address });
+    if (!seat.isInDoubt) return;
+    seat.isInDoubt = false;
+    // The claim of the first standby may have come and gone while this node heard nothing.
+    const { standbys } = this.offers.lineup(address);
+    const next = standbys.find((node) => node !== this.#self) ?? [];
+    const from = [...new Set(seat.lastHolders.concat(next))];
+    this.#effects.push({ kind: 'regained', address, from });
   }
 
   #release(address: string, seat: Seat, reason: ReleaseReason): void {
@@ -313,4 +338,10 @@ export class AddressElection {
     this.#effects = [];
     return effects;
   }
+}
+
+/** Starts a new series of announcements at the tick `at`, with a repair of the connections. */
+function doubt(seat: Seat, at: number): void {
+  seat.announcedAt = at;
+  seat.isInDoubt = true;
 }

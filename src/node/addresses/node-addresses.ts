@@ -21,6 +21,8 @@ const CHECK = 1;
 const ANSWER = 2;
 /** Time for which a stopping node still forwards, while clients switch to the successor. */
 const LINGER_MS = 250;
+/** Pause between two ticks after which a standby may have taken over. */
+const ASLEEP_MS = 3 * TICK_MS;
 
 export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 'view'> {
   readonly random: Random;
@@ -146,7 +148,13 @@ export class NodeAddresses {
     };
     addressEvents.wait(onAddressEvent);
     const unwatch = watchInterfaces(changed);
-    const timer = setInterval(() => this.#tick(), TICK_MS);
+    const { clock } = this.#deps;
+    let lastMs = clock.nowMs();
+    const timer = setInterval(() => {
+      if (clock.nowMs() - lastMs > ASLEEP_MS) this.#election.woke();
+      lastMs = clock.nowMs();
+      this.#tick();
+    }, TICK_MS);
     return () => {
       clearInterval(timer);
       unwatch();
@@ -221,14 +229,15 @@ export class NodeAddresses {
     );
     if (released.length > 0 && !this.#isStopping) void this.#connections.forget(released);
     const acquired = effects.filter((effect) => effect.kind === 'acquired');
-    if (acquired.length === 0) return;
     this.takeovers += acquired.length;
     for (const { address, from } of acquired) {
       log.info({ address, device: this.#links.deviceOf(address), from }, 'floating address taken');
     }
+    const moved = [...acquired, ...effects.filter((effect) => effect.kind === 'regained')];
+    if (moved.length === 0) return;
     void this.#connections.recover(
-      acquired.map(({ address }) => address),
-      acquired.flatMap(({ from }) => from),
+      moved.map(({ address }) => address),
+      moved.flatMap(({ from }) => from),
     );
   }
 }

@@ -79,6 +79,30 @@ test('a holder that wakes from a long stall gives way', async (t) => {
   t.strictSame(stateOf(sim), heldBy(SECOND, 2));
 });
 
+test('a holder whose clients return from another node repairs their connections', async (t) => {
+  const faults = {
+    stall: (sim: AddressSim, isOn: boolean) => Object.assign(sim.node('m1'), { runs: !isOn }),
+    cut: (sim: AddressSim, isOn: boolean) => sim.cut(isOn ? ['m1'] : []),
+  };
+  for (const [name, set] of Object.entries(faults)) {
+    for (const ticks of [8, 12, 20, SETTLED]) {
+      const sim = new AddressSim(['m1', ...WORKERS], [ADDRESS]);
+      for (const eligible of [['m1'], ['m1', ...WORKERS]]) {
+        sim.setEligible(eligible);
+        sim.run(20);
+      }
+      // After the cut the workers serve the clients' link.
+      set(sim, true);
+      for (const node of sim.nodes) node.link = Number(name === 'cut' && node.id === 'm1');
+      sim.run(ticks);
+      set(sim, false);
+      sim.run(SETTLED);
+      const [holder] = sim.holders(ADDRESS);
+      t.notOk(sim.outdated.has(`${ADDRESS} ${holder}`), `${name} of ${ticks} ticks`);
+    }
+  }
+});
+
 test('a drain or a stop leaves no tick without a holder', async (t) => {
   for (const retire of [
     (sim: AddressSim) => sim.setEligible(WORKERS.filter((id) => id !== FIRST)),
