@@ -22,6 +22,21 @@ tests:
           - {labels: '{alertname="WeftNodeDown", job="weft", node="B", hostname="b", availability="active"}', value: 1}
       - {expr: *firing, eval_time: 22m, exp_samples: []}
 
+  - name: a host that is held in an outage is one alert, without a further delay
+    interval: 1m
+    input_series:
+      - *up
+      - *leader
+      - {series: 'up{job="weft", instance="b"}', values: 1x4 0x55}
+      - {series: 'weft_node_info{job="weft", instance="b", node="B"}', values: 1x4 stale}
+      - {series: 'weft_cluster_node_absent{job="weft", instance="a", node="B", hostname="b", availability="active", reason="held"}', values: 0x4 1x7 0x47}
+      - {series: 'weft_cluster_node_down{job="weft", instance="a", node="B", hostname="b", availability="active"}', values: 0x12 1x47}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="WeftNodeDown", job="weft", node="B", hostname="b", availability="active"}', value: 1}
+
   - name: a drained host may be off
     interval: 1m
     input_series:

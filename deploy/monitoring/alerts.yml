@@ -8,8 +8,12 @@ groups:
   # A lost node fires only one of WeftNodeDown, WeftNodeWithoutSession and WeftAgentDown.
   - name: weft-nodes
     rules:
+      # A held node counts, so that the alerts do not wait for the end of an outage's grace.
       - record: weft:node_down
-        expr: max by (cluster, job, node, hostname, availability) (last_over_time(weft_cluster_node_down[1m])) == 1
+        expr: |
+          max by (cluster, job, node, hostname, availability) (
+            last_over_time(weft_cluster_node_down[1m]) or last_over_time(weft_cluster_node_absent{reason="held"}[1m])
+          ) == 1
 
       - alert: WeftNodeDown
         expr: weft:node_down{availability!="drain"} unless on (cluster, job, node) weft_node_info

@@ -190,6 +190,8 @@ export interface Node extends ObjectHeader {
      * have this field.
      */
     readonly AddrMissing?: boolean;
+    /** Present while the node keeps its tasks without heartbeats. Docker does not have this field. */
+    readonly Absence?: NodeAbsence;
   };
   /** Leadership and reachability of a manager node. Absent on workers. */
   readonly ManagerStatus?: ManagerStatus;
@@ -202,6 +204,13 @@ export type NodeAvailability = 'active' | 'pause' | 'drain';
 
 /** Liveness of a node. `unknown` means that the leader has not received a heartbeat yet. */
 export type NodeState = 'unknown' | 'ready' | 'down';
+
+/**
+ * States of a node that sends no heartbeats and is not down. `held` means that the leader doubts
+ * its own view.
+ */
+export const NODE_ABSENCES = ['restarting', 'silent', 'held'] as const;
+export type NodeAbsence = (typeof NODE_ABSENCES)[number];
 
 /** Body of `POST /nodes/{id}/update`. */
 export interface NodeSpec {

@@ -11,6 +11,7 @@ import type {
   LogRefusal,
   NetworkAssignment,
   NetworkRequest,
+  RestartNotice,
   SessionMessage,
   StatusReport,
   StatusResponse,
@@ -150,6 +151,11 @@ export class ManagerClient {
    */
   async inventory(): Promise<unknown> {
     return await this.#http.json('GET', '/weft/v1/recovery/inventory');
+  }
+
+  /** Notifies the leader that this node's agent exits and will return. */
+  async announceRestart(notice: RestartNotice, signal: AbortSignal): Promise<void> {
+    await this.#http.json('POST', '/weft/v1/restart', { body: notice, signal });
   }
 
   /** Notifies the manager that this node is leaving the cluster permanently. */

@@ -6,6 +6,8 @@ import type { TLSSocket } from 'node:tls';
 /** Number of connection attempts, and the interval between them. Random loss rarely takes all. */
 const ATTEMPTS = 12;
 const ATTEMPT_INTERVAL_MS = 200;
+/** Number of connection attempts to a host that may be dead. The verdict then takes 1.2 s. */
+const PROBE_ATTEMPTS = 6;
 /** Timeout of the request that reads a server's clock. */
 const CLOCK_TIMEOUT_MS = 10_000;
 
@@ -18,11 +20,14 @@ export interface TcpTarget {
  * Checks whether a TCP port accepts a new connection, and sends no data. The server's kernel answers,
  * so a busy server does not look silent.
  */
-export async function checkTcpPort(target: TcpTarget): Promise<'open' | 'refused' | 'silent'> {
+export async function checkTcpPort(
+  target: TcpTarget,
+  attempts: number = ATTEMPTS,
+): Promise<'open' | 'refused' | 'silent'> {
   const sockets: Socket[] = [];
   const { promise, resolve } = Promise.withResolvers<'open' | 'refused'>();
   try {
-    for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
+    for (let attempt = 0; attempt < attempts; attempt += 1) {
       const socket = connect(target, () => resolve('open'));
       socket.on('error', ({ code }: NodeJS.ErrnoException) => {
         if (code === 'ECONNREFUSED') resolve('refused');
@@ -35,6 +40,14 @@ export async function checkTcpPort(target: TcpTarget): Promise<'open' | 'refused
   } finally {
     for (const socket of sockets) socket.destroy();
   }
+}
+
+/**
+ * Checks whether a host's kernel accepts or refuses a TCP connection. An ICMP host unreachable comes
+ * from another machine, and is no answer.
+ */
+export async function probeHost(host: string, port: number): Promise<boolean> {
+  return (await checkTcpPort({ host, port }, PROBE_ATTEMPTS)) !== 'silent';
 }
 
 /**

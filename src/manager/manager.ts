@@ -35,6 +35,7 @@ import { Dispatcher } from './session/dispatcher.ts';
 import { LogRelay } from './session/log-relay.ts';
 import type { TaskLogs } from './session/log-stream.ts';
 import { NetworkRequests } from './session/network-requests.ts';
+import type { ProbeHost } from './session/node-monitor.ts';
 import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
 import { ManagerError } from './spec/manager-error.ts';
 import { clusterOf } from './state/cluster.ts';
@@ -56,6 +57,7 @@ export interface ManagerDeps {
   readonly sha256: Sha256;
   readonly certificates: CertificateMaker;
   readonly schedule: Schedule;
+  readonly probeHost: ProbeHost;
   /**
    * Lookup of the ports that this host's processes use. If absent, published ports are not checked
    * against those ports.
@@ -318,6 +320,7 @@ export interface LeaderDeps {
   readonly sha256: Sha256;
   readonly certificates: CertificateMaker;
   readonly schedule: Schedule;
+  readonly probeHost: ProbeHost;
   readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
   /** Returns the `host:port` of every manager. */
   readonly managers: () => readonly string[];

@@ -305,7 +305,7 @@ export class ClusterLifecycle {
     this.#starting = identity;
     this.#gate.close();
     this.#member = undefined;
-    await member.close();
+    await member.close(underlay.address);
     await this.#resume({
       identity,
       tls: certificate.identity,

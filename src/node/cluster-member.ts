@@ -264,13 +264,27 @@ export class ClusterMember {
   /**
    * Stops this host's node and manager. Tasks keep running, and the connection tracking table is
    * kept for the next agent process.
+   *
+   * @param nextAddress - Address at which the node restarts, if the address changes.
    */
-  async close(): Promise<void> {
+  async close(nextAddress?: string): Promise<void> {
+    await this.#announceRestart(nextAddress);
     this.recovery.watch.close();
     await this.certificate.close();
     await this.#node?.close();
     this.#node = undefined;
     await this.#manager?.close();
+  }
+
+  /** Asks the leader to keep this node's tasks. The node forwards packets meanwhile. */
+  async #announceRestart(address: string | undefined): Promise<void> {
+    if (this.#node === undefined) return;
+    try {
+      const notice = address === undefined ? {} : { advertised: { address, isMissing: false } };
+      await this.requests.announceRestart(notice);
+    } catch (error) {
+      this.#deps.log.info({ error: String(error) }, 'no leader knows that this agent restarts');
+    }
   }
 
   async #startNode(threads: readonly PacketThread[] | undefined): Promise<void> {

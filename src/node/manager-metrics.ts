@@ -1,7 +1,9 @@
+import { NODE_ABSENCES } from '../core/docker-api.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
 import type { ServiceHealth } from '../manager/cluster-health.ts';
 import type { ManagerSnapshot } from '../manager/manager.ts';
 import { managerStatusOf, reachabilityOf } from '../manager/objects/managers.ts';
+import { absenceOf } from '../manager/objects/node-absence.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 
@@ -206,6 +208,20 @@ function addNodeHealthMetrics(metrics: Metrics, membership: Membership): void {
           value: Number(state === 'down'),
         }),
       ),
+  });
+  metrics.add({
+    name: 'weft_cluster_node_absent',
+    kind: 'gauge',
+    help: '1 if a node sends no heartbeats but keeps its tasks, otherwise 0.',
+    labels: ['node', 'hostname', 'availability', 'reason'],
+    read: () =>
+      (membership.manager?.health?.nodes() ?? []).flatMap((node) => {
+        const { id, description, availability } = node;
+        return NODE_ABSENCES.map((reason) => ({
+          labels: { node: id, hostname: description.hostname, availability, reason },
+          value: Number(absenceOf(node) === reason),
+        }));
+      }),
   });
   metrics.addValue({
     name: 'weft_cluster_managers',

@@ -20,7 +20,7 @@ import type { Node } from './node.ts';
 /** Parts of this host's cluster membership that `weft status` reads. */
 type HostMembership = Pick<
   ClusterLifecycle,
-  'identity' | 'node' | 'certificate' | 'condition' | 'problems' | 'recovery'
+  'identity' | 'node' | 'certificate' | 'condition' | 'manager' | 'problems' | 'recovery'
 >;
 
 /**
@@ -63,7 +63,7 @@ export async function nodeStatus(
 /** Builds the parts of {@link nodeStatus} that need no answer from a packet thread. */
 export function controlStatus(
   hostname: string,
-  { identity, node, certificate, condition, problems, recovery }: HostMembership,
+  { identity, node, certificate, condition, manager, problems, recovery }: HostMembership,
   joinProblem?: string,
 ): StatusFacts {
   if (identity === undefined || node === undefined) {
@@ -89,6 +89,7 @@ export function controlStatus(
       connected: node.manager !== undefined,
       reason: node.session.failure,
     },
+    absentNodes: manager?.absentNodes,
     recovery,
     paths: pathStatus(node),
     sessions: sessionStatus(node),

@@ -172,6 +172,8 @@ test('gossip keys are distributed, rotated and removed', {
   });
 
   t.test('a node that missed two gossip key rotations gets the keys from the leader', async (t) => {
+    // A rotation waits for a node until the node is down.
+    await manager.weft('update', '--restart-grace', '0s');
     await third.stop();
     for (const _ of [1, 2]) {
       const { stdout } = await manager.weft('gossip', 'key', 'rotate');

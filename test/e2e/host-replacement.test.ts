@@ -54,9 +54,11 @@ test('a new host can replace a lost manager', {
   await t.test(
     'a new manager joins while a lost manager is still listed, and the lost manager can return',
     async (t) => {
+      lab.setLink(third.host, false);
       await losePower(third);
       await join(await leaderOf([first, second]), fourth, 'manager');
       t.match(await fourth.shows(healthyRow(fourth), 'store', 'status'), /host3 +\S+ +Unreachable/);
+      lab.setLink(third.host, true);
       await third.start();
       await third.shows(healthyRow(third), 'store', 'status');
       await fourth.weft('leave', '--force');

@@ -93,7 +93,8 @@ async function startMonitored(lab: Lab): Promise<Monitored> {
   const disk = `size=${DISK_MIB}m,mode=700`;
   execFileSync('mount', ['-t', 'tmpfs', '-o', disk, 'tmpfs', worker.stateDirectory]);
   await Promise.all(agents.map((agent) => agent.start()));
-  await manager.api.json('POST', '/swarm/init', { body: {} });
+  // The alerts concern nodes that stay away, so the test skips the graces.
+  await manager.weft('init', '--silence-grace', '0s', '--outage-grace', '0s');
   for (const agent of [spare, worker]) await join(manager, agent, 'worker');
   await allReady(manager, agents.length);
 

@@ -177,6 +177,7 @@ test('nodes rejoin a cluster that was restored from a backup, and keep their tas
   const pids = async () =>
     (await statusOf(worker)).tasks?.map(({ id, pid, state }) => [id, pid, state]);
   const before = await pids();
+  lab.setLink(manager.host, false);
   await Promise.all([manager.kill(), worker.kill()]);
 
   await restored.weft('init', '--restore', backup);
@@ -204,6 +205,7 @@ test('nodes rejoin a cluster that was restored from a backup, and keep their tas
   );
 
   await restored.weft('node', 'rm', 'host1');
+  lab.setLink(manager.host, true);
   await manager.start();
   t.match(
     await manager.shows(/Cluster\n This node is in no cluster/, 'status'),

@@ -556,6 +556,8 @@ test("an overloaded manager extends a node's heartbeat timeout, unless gossip re
   const lab = await ManagerLab.start();
   t.teardown(() => lab.stop());
   const nodes = [await FakeAgent.join(lab, 'alpha'), await FakeAgent.join(lab, 'beta')];
+  // Half of the nodes keep reporting, so the silence is no outage.
+  for (const name of ['gamma', 'delta']) await FakeAgent.join(lab, name);
   const nowMs = lab.time.nowMs.bind(lab.time);
   lab.time.nowMs = () => nowMs() + lateMs;
   const states = () => nodes.map(({ id }) => lab.manager.state.find('nodes', id)?.state);

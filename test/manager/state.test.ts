@@ -6,7 +6,6 @@ import type { Store, StoreEntry, StoreEvent, StoreOp, StoreResult } from '../../
 import { MemoryStore } from '../../src/io/store/memory.ts';
 import { Manager } from '../../src/manager/manager.ts';
 import { initCluster } from '../../src/manager/objects/init-cluster.ts';
-import { NodeLiveness } from '../../src/manager/session/node-liveness.ts';
 import { meetsConstraints, parseConstraint } from '../../src/manager/spec/constraints.ts';
 import { ManagerError } from '../../src/manager/spec/manager-error.ts';
 import { parseSignal } from '../../src/manager/spec/signals.ts';
@@ -305,6 +304,7 @@ test('a manager does not start without a cluster', async (t) => {
       sha256,
       certificates: FAKE_CERTIFICATES,
       schedule: time.schedule,
+      probeHost: async () => false,
     },
     {
       version: '0',
@@ -371,32 +371,4 @@ test('parseSignal() accepts signal names and numbers', async (t) => {
   ] as const) {
     t.equal(parseSignal(text), expected, text);
   }
-});
-
-// Timeline in seconds, with heartbeats (h), gossip suspicions (s) and each node's expiry:
-//   a: h0 ......................15 down
-//   b: expected at 0 ........................30 down
-//   c: h0, s1 ...5.5 down
-//   d: h0, s1, h3 ........18 down
-test('missed heartbeats mark a node as down, and a gossip suspicion shortens the timeout', async (t) => {
-  const liveness = new NodeLiveness(() => 5_000);
-  for (const node of ['a', 'c', 'd']) liveness.recordHeartbeat(node, 0);
-  liveness.expect('b', 0);
-  liveness.expect('a', 9_000); // No effect: the node is already tracked.
-  liveness.suspect('c');
-  liveness.suspect('d');
-  liveness.suspect('nobody');
-  liveness.recordHeartbeat('d', 3_000);
-  for (const [atMs, expired] of [
-    [5_499, []],
-    [5_500, ['c']],
-    [14_999, []],
-    [15_000, ['a']],
-    [18_000, ['d']],
-    [29_999, []],
-    [30_000, ['b']],
-  ] as const) {
-    t.same(liveness.takeExpired(atMs), expired, `${atMs} ms`);
-  }
-  t.equal(liveness.nextDeadlineMs, undefined);
 });

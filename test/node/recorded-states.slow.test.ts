@@ -62,6 +62,7 @@ async function sameObjects(
     clock: SYSTEM_CLOCK,
     random: SYSTEM_RANDOM,
     schedule: systemSchedule,
+    probeHost: async () => false,
     sha256,
     log: SILENT_LOG,
     certificates: FAKE_CERTIFICATES,

@@ -207,8 +207,10 @@ export async function allReady({ api }: LabAgent, count: number): Promise<void> 
   await eventually(
     `${count} nodes are ready`,
     async () => {
-      const nodes = (await api.json('GET', '/nodes')) as { readonly Status: { State: string } }[];
-      const ready = nodes.filter(({ Status }) => Status.State === 'ready');
+      const nodes = (await api.json('GET', '/nodes')) as {
+        readonly Status: { State: string; Absence?: string };
+      }[];
+      const ready = nodes.filter(({ Status }) => Status.State === 'ready' && !Status.Absence);
       return ready.length === count || undefined;
     },
     120_000,

@@ -113,6 +113,8 @@ export class ManagerLab {
   readonly time: FakeTime = new FakeTime();
   /** Ejections by task ID, as gossip would report them to the manager. */
   readonly ejections: Map<string, TaskEjection> = new Map();
+  /** Addresses of the hosts whose kernel answers the leader's probes. */
+  readonly livingHosts: Set<string> = new Set();
   readonly random: Random;
   readonly store: Store;
   readonly #options: LabOptions;
@@ -158,6 +160,7 @@ export class ManagerLab {
       sha256,
       certificates: FAKE_CERTIFICATES,
       schedule: this.time.schedule,
+      probeHost: async (address: string) => this.livingHosts.has(address),
       ...this.#options.deps,
     };
     return new Manager(deps, {

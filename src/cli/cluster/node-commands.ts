@@ -197,7 +197,7 @@ function tlsStatus({ Description: host }: Node, cluster: Partial<TlsInfo> | unde
 }
 
 function nodeState({ Status: status }: Node): string {
-  const state = capitalize(status?.State ?? 'unknown');
+  const state = capitalize(status?.Absence ?? status?.State ?? 'unknown');
   return status?.AddrMissing === true ? `${state}, lacks ${status.Addr}` : state;
 }
 

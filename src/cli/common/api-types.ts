@@ -181,6 +181,12 @@ export interface AgentStatus {
     readonly state?: string;
     readonly problems?: readonly string[];
   }[];
+  /** Nodes that send no heartbeats. Only a manager lists them. */
+  readonly absentNodes?: readonly {
+    readonly hostname?: string;
+    readonly state?: string;
+    readonly reason?: string;
+  }[];
   readonly portConflicts?: readonly {
     readonly protocol?: string;
     readonly port?: number;

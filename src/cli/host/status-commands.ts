@@ -40,6 +40,7 @@ export function formatStatus(status: AgentStatus, nowMs: number): string {
     problemsSection(status),
     certificateSection(status, nowMs),
     clusterSection(status),
+    absentSection(status),
     recoverySection(status),
     dataPlaneSection(status),
     fastPathSection(status),
@@ -102,6 +103,16 @@ function clusterSection({ cluster, manager, problems = [] }: AgentStatus): strin
     ['Session', cluster.connected === undefined ? undefined : connection(cluster.connected)],
     ['Reason', cluster.reason],
   ]);
+}
+
+function absentSection({ absentNodes = [] }: AgentStatus): string {
+  if (absentNodes.length === 0) return '';
+  const rows = absentNodes.map(({ hostname = '', state = '', reason = '' }) => [
+    hostname,
+    state,
+    reason,
+  ]);
+  return `Nodes without heartbeats\n${formatTable(['NODE', 'STATE', 'REASON'], rows)}`;
 }
 
 function recoverySection({ recovery }: AgentStatus): string {

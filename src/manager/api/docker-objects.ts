@@ -21,6 +21,7 @@ import { VNI_OPTION } from '../../core/network-options.ts';
 import { timestamp } from '../http/docker-json.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
+import { absenceOf } from '../objects/node-absence.ts';
 import type { NodeDescription } from '../protocol/session-protocol.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
@@ -58,6 +59,7 @@ export function nodeObject(
   leaderId: string | undefined,
 ): Node {
   const { description } = node;
+  const absence = absenceOf(node);
   return {
     ...objectHeader(state, 'nodes', node),
     Spec: {
@@ -95,6 +97,7 @@ export function nodeObject(
       ...(messageOf(node) === '' ? {} : { Message: messageOf(node) }),
       Addr: node.advertiseAddress,
       ...(node.isAddressMissing === true ? { AddrMissing: true } : {}),
+      ...(absence && { Absence: absence }),
     },
     ...(node.role === 'manager' && { ManagerStatus: managerStatusObject(node, leaderId) }),
   };

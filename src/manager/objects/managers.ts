@@ -1,6 +1,7 @@
 import { formatHostPort } from '../../core/ip.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
+import { absenceOf } from './node-absence.ts';
 
 /** Returns the `host:port` at which a node listens when it is a manager. */
 export function managerAddress({ advertiseAddress, managerPort }: NodeRecord): string {
@@ -15,15 +16,19 @@ export function managersOf(view: StateView): readonly NodeRecord[] {
 }
 
 /**
- * Returns the `host:port` of every manager. The leader comes first, and managers that are down come
+ * Returns the `host:port` of every manager. The leader comes first, and managers without an agent come
  * last.
  */
 export function managerAddresses(view: StateView, leaderId: string | undefined): readonly string[] {
-  const rank = ({ id, state }: NodeRecord): number =>
-    Number(id !== leaderId) + 2 * Number(state === 'down');
+  const rank = (node: NodeRecord): number =>
+    node.id === leaderId ? 0 : 1 + Number(lacksAgent(node));
   return managersOf(view)
     .toSorted((a, b) => rank(a) - rank(b))
     .map(managerAddress);
+}
+
+function lacksAgent(node: NodeRecord): boolean {
+  return node.state === 'down' || absenceOf(node) !== undefined;
 }
 
 /**
@@ -42,13 +47,11 @@ export type ManagerStatus =
  * Derives a manager's status, such as `reachable` or `locked`, from the last status report of its
  * node.
  */
-export function managerStatusOf(
-  { id, state, managerState }: NodeRecord,
-  leaderId: string | undefined,
-): ManagerStatus {
+export function managerStatusOf(node: NodeRecord, leaderId: string | undefined): ManagerStatus {
+  const { id, state, managerState } = node;
   if (leaderId === undefined) return 'unknown';
   if (id === leaderId) return 'leading';
-  if (state === 'down') return 'unreachable';
+  if (lacksAgent(node)) return 'unreachable';
   if (state === 'unknown' || managerState === 'none') return 'starting';
   return managerState ?? 'reachable';
 }

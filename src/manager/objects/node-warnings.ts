@@ -1,10 +1,12 @@
-import { describeOffset } from '../../core/durations.ts';
+import { describeOffset, shortDuration } from '../../core/durations.ts';
+import { graceTimesOf } from '../../core/grace-times.ts';
 import { describeRecovery, type Recovery } from '../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { findAccessLimit } from './access-limits.ts';
 import { managerAddress } from './managers.ts';
+import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { possibleRivals } from './recover-cluster.ts';
 
@@ -23,6 +25,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
       clockWarning(node),
       enforcementWarning(view, node),
     ])
+    .concat(outageWarning(view))
     .filter((warning) => warning !== undefined)
     .sort();
 }
@@ -44,6 +47,13 @@ function absenceWarning(node: NodeRecord, recovery: Recovery): string | undefine
       ? ''
       : ` Its tasks are replaced after ${new Date(awaited.untilMs).toISOString()}.`;
   return `Node ${hostname} ${absence}.${deadline} Run the command of "weft join-token worker" on it. ${removal}`;
+}
+
+function outageWarning(view: StateView): string | undefined {
+  const held = [...view.all('nodes')].filter((node) => absenceCauseOf(node) === 'outage');
+  if (held.length === 0) return undefined;
+  const grace = shortDuration(graceTimesOf(clusterOf(view).labels).outageGraceMs);
+  return `Most nodes are silent, so the leader or its network may be at fault. Their tasks stay for ${grace}, and are then replaced node by node. If a host is lost: weft node rm --force NODE`;
 }
 
 function clockWarning({ clockOffsetMs, state, description }: NodeRecord): string | undefined {

@@ -1,4 +1,5 @@
 import { isGlobal } from '../../core/service-spec.ts';
+import { isPresent } from '../objects/node-absence.ts';
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isLive, newestFirst, slotKeyOf } from '../state/task-states.ts';
@@ -35,7 +36,12 @@ export function rollUpdate(plan: Planning, service: ServiceRecord): void {
   const busy = countBusy(plan, [...touched.values(), ...leftBehind(tasks, service)], policy);
   let room = policy.parallelism - busy;
   // Update the service slots without a running task first, because doing so costs no availability.
-  outdated.sort((a, b) => Number(isRunning(a)) - Number(isRunning(b)) || a.number - b.number);
+  // A task on a node without an agent comes last, because the update would wait for that agent.
+  const rank = (slot: Slot): number => {
+    const node = slot.holder && nodeOf(plan, slot.holder);
+    return Number(isRunning(slot)) + 2 * Number(node?.state === 'ready' && !isPresent(node));
+  };
+  outdated.sort((a, b) => rank(a) - rank(b) || a.number - b.number);
   for (const slot of outdated) {
     if (room <= 0 || !pass.takeCreation()) break;
     renew(plan, service, slot, policy);

@@ -1,3 +1,4 @@
+import { isPresent } from '../objects/node-absence.ts';
 import { attributeOf } from '../spec/constraints.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -22,7 +23,7 @@ const SPREAD_LABEL = /^(?:node|engine)\.labels\../i;
 /**
  * Assigns pending tasks to nodes. Prefers the eligible node with the fewest tasks of the same
  * service, then with the fewest tasks overall. A task without an eligible node stays pending with
- * an error message.
+ * an error message. A node whose agent is absent gets a task only if no other node fits.
  */
 export function scheduleTasks(
   draft: Draft,
@@ -56,7 +57,8 @@ function spread(
 ): void {
   const refusals = new Refusals(draft, task);
   const fitting = [...candidates.values()].filter((candidate) => refusals.accepts(candidate));
-  const best = chooseNode(task, fitting, candidates.values());
+  const present = fitting.filter(({ node }) => isPresent(node));
+  const best = chooseNode(task, present.length > 0 ? present : fitting, candidates.values());
   if (best === undefined) postpone(draft, task, refusals, pass);
   else assign(draft, task, best, 'scheduler assigned task to node', pass);
 }

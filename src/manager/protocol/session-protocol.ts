@@ -18,6 +18,7 @@
  *   network does not exist and the request does not create it. 409 if the existing network differs
  *   from the request. 403 if the network is not attachable.
  * - `POST /weft/v1/certificate` {@link CertificateRequest} -> {@link CertificateResponse}
+ * - `POST /weft/v1/restart` {@link RestartNotice} -> 204. Needs no session. Older leaders answer 404.
  * - `POST /weft/v1/leave` -> 204
  * - `GET /weft/v1/recovery` -> {@link ClusterSide}. Also open to nodes that the cluster does not
  *   know.
@@ -770,6 +771,12 @@ export interface StatusResponse {
    * Absent if there are none.
    */
   readonly labelRefusals?: readonly LabelRefusal[];
+}
+
+/** Announcement that a node's agent exits and will return. The node's tasks keep running. */
+export interface RestartNotice {
+  /** Address at which the node will return. Absent if the address stays. */
+  readonly advertised?: AdvertisedAddress;
 }
 
 /** The address at which other nodes reach a node. */

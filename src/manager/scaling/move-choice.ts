@@ -1,5 +1,6 @@
 import { readPolicies } from '../../core/service-policies.ts';
 import { replicasOf } from '../../core/service-spec.ts';
+import { isPresent } from '../objects/node-absence.ts';
 import { type Candidate, candidateOf } from '../orchestration/candidates.ts';
 import { Refusals } from '../orchestration/node-filters.ts';
 import { spreadLabelsOf } from '../orchestration/scheduler.ts';
@@ -65,7 +66,7 @@ export function chooseMove(
     for (const source of places.toReversed()) {
       const { node, tasks: all } = source.candidate;
       const task = tasks.find(({ nodeId }) => nodeId === node.id);
-      if (task === undefined || node.state !== 'ready' || node.availability !== 'active') continue;
+      if (task === undefined || !isPresent(node) || node.availability !== 'active') continue;
       for (const target of targets) {
         const gain = gainOf(source, target);
         const nodeId = target.candidate.node.id;

@@ -1,3 +1,4 @@
+import { isPresent } from '../objects/node-absence.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import type { NodeRecord } from '../state/records.ts';
 
@@ -74,8 +75,9 @@ export class MoveTargets {
 }
 
 /** Checks whether a node takes tasks. An older node would never report that a new task serves. */
-function isUsable({ state, availability, isAddressMissing, description }: NodeRecord): boolean {
-  const takesTasks = state === 'ready' && availability === 'active' && isAddressMissing !== true;
+function isUsable(node: NodeRecord): boolean {
+  const { availability, isAddressMissing, description } = node;
+  const takesTasks = isPresent(node) && availability === 'active' && isAddressMissing !== true;
   return takesTasks && hasFeature(description, 'balancing');
 }
 

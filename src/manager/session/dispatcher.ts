@@ -1,10 +1,11 @@
 import type { Peer } from '../../pki/node-identity.ts';
-import { HEARTBEAT_FAILURE, releaseNode, setNodeState } from '../objects/nodes.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
+import { releaseNode, setNodeState } from '../objects/nodes.ts';
+import type { CancelSchedule } from '../orchestration/reconcile-pass.ts';
 import type {
   JoinRequest,
   JoinResponse,
   LogSessionMessage,
+  RestartNotice,
   SessionMessage,
   StatusReport,
   StatusResponse,
@@ -17,9 +18,9 @@ import { WriteBatcher } from '../state/write-batcher.ts';
 import { Admission, type AdmissionDeps } from './admission.ts';
 import { AssignmentBuilder, type Assignments, changeBetween, completeSet } from './assignments.ts';
 import { LeaseRequests } from './lease-requests.ts';
-import { NodeLiveness } from './node-liveness.ts';
+import { NodeMonitor, type NodeMonitorDeps } from './node-monitor.ts';
 import { RuleConfirmations } from './rule-confirmations.ts';
-import { applyReport, hasChanges } from './status-reports.ts';
+import { applyReport, applyRestart, hasChanges } from './status-reports.ts';
 
 /**
  * Delay for batching cluster state changes into one assignment update to each node (swarmkit: 100
@@ -30,13 +31,6 @@ const ASSIGNMENT_BATCH_MS = 50;
  * Maximum jitter subtracted from the heartbeat interval, so that nodes do not report in lockstep.
  */
 const HEARTBEAT_EPSILON_MS = 500;
-/** Delay before retrying a failed write to the cluster store. */
-const RETRY_MS = 1_000;
-/**
- * Maximum time by which a timer may fire late. A longer delay indicates that this manager is
- * overloaded.
- */
-const TIMER_DELAY_MS_MAX = 250;
 
 /**
  * Maximum number of messages that the leader queues for a slow node. Further updates are merged
@@ -50,8 +44,9 @@ const QUEUED_MESSAGES_MAX = 4;
  */
 const LOG_MESSAGES_MAX = 500;
 
-export interface DispatcherDeps extends AdmissionDeps {
-  readonly schedule: Schedule;
+export interface DispatcherDeps
+  extends AdmissionDeps,
+    Pick<NodeMonitorDeps, 'schedule' | 'probeHost'> {
   /** Returns the `host:port` of every manager. */
   readonly managers: () => readonly string[];
   /** Reports the end of a node's session, whatever the cause. */
@@ -65,7 +60,7 @@ interface QueuedReport {
 
 /**
  * Leader's side of the node sessions, like swarmkit's dispatcher. Sends assignments, stores status
- * reports and marks silent nodes as down. session-protocol.ts defines the messages.
+ * reports and monitors the nodes. session-protocol.ts defines the messages.
  */
 export class Dispatcher {
   /** Admission and authentication of nodes. */
@@ -75,11 +70,11 @@ export class Dispatcher {
   readonly rules: RuleConfirmations;
   readonly #deps: DispatcherDeps;
   readonly #builder: AssignmentBuilder;
-  readonly #liveness = new NodeLiveness(() => this.#heartbeatMs);
+  readonly #monitor: NodeMonitor;
   /** Open sessions by node ID. The map is BOUNDED by the nodes of the cluster. */
   readonly #sessions = new Map<string, Session>();
   readonly #reports: WriteBatcher<QueuedReport>;
-  readonly #cancels = new Map<'update' | 'ping' | 'liveness', CancelSchedule>();
+  readonly #cancels = new Map<'update' | 'ping', CancelSchedule>();
   #endSubscription: (() => void) | undefined;
   #stopped = false;
   /** Interval between the leader's keepalive pings to the nodes, as currently scheduled. */
@@ -91,35 +86,33 @@ export class Dispatcher {
     this.leases = new LeaseRequests(deps);
     this.rules = new RuleConfirmations(deps.state);
     this.#builder = new AssignmentBuilder(deps.state, deps.managers);
+    this.#monitor = new NodeMonitor({
+      ...deps,
+      onLost: (nodeId, isRemoved) => this.#drop(nodeId)?.end(isRemoved ? 'removed' : undefined),
+    });
     this.#reports = new WriteBatcher((reports) =>
       deps.writer.write((draft) => {
         const nowMs = deps.clock.epochMs();
         for (const { nodeId, report } of reports) {
           applyReport(draft, nodeId, report, { nowMs, claimed: this.leases.claimedBy(nodeId) });
+          this.#monitor.applyVerdict(draft, nodeId);
         }
       }),
     );
   }
 
-  /**
-   * Starts the dispatcher's timers and waits for the known nodes to reconnect. A new leader does
-   * not know which nodes are alive, so they get twice the usual heartbeat timeout.
-   */
+  /** Starts the dispatcher's timers and waits for the known nodes to reconnect. */
   start(): void {
-    const { state, clock } = this.#deps;
-    for (const node of state.all('nodes')) {
-      const extraMs = Math.max(0, (node.awaited?.untilMs ?? 0) - clock.epochMs());
-      if (node.state !== 'down') this.#liveness.expect(node.id, clock.nowMs() + extraMs);
-    }
-    this.#endSubscription = state.subscribe(() => this.#stateChanged());
+    this.#monitor.start();
+    this.#endSubscription = this.#deps.state.subscribe(() => this.#stateChanged());
     this.#planPing();
-    this.#planLivenessCheck();
   }
 
   /** Closes all sessions. The nodes keep running their tasks and look for another manager. */
   stop(): void {
     this.#stopped = true;
     this.#endSubscription?.();
+    this.#monitor.stop();
     for (const cancel of this.#cancels.values()) cancel();
     for (const session of this.#sessions.values()) session.end();
     this.#sessions.clear();
@@ -131,8 +124,8 @@ export class Dispatcher {
    */
   async join(request: JoinRequest, peer?: Peer, nodeId?: string): Promise<JoinResponse> {
     const joined = await this.admission.join(request, peer, nodeId);
-    this.#liveness.expect(joined.nodeId, this.#deps.clock.nowMs());
-    this.#planLivenessCheck();
+    this.#monitor.liveness.expect(joined.nodeId, this.#deps.clock.nowMs(), { isUnknown: true });
+    this.#monitor.check();
     return joined;
   }
 
@@ -143,7 +136,8 @@ export class Dispatcher {
     const { state, writer, clock } = this.#deps;
     // Count the session request as a heartbeat now, so that the node cannot time out during a slow
     // store write.
-    this.#liveness.recordHeartbeat(nodeId, clock.nowMs());
+    this.#monitor.liveness.recordSession(nodeId, clock.nowMs());
+    this.#monitor.check();
     const node = await writer.write((draft) => {
       const known = draft.find('nodes', nodeId);
       if (known === undefined || known.hasLeft === true) throw nodeRemoved();
@@ -167,8 +161,8 @@ export class Dispatcher {
     });
     this.leases.sessionOpened(nodeId);
     this.#sessions.set(nodeId, session);
-    this.#liveness.recordHeartbeat(nodeId, clock.nowMs());
-    this.#planLivenessCheck();
+    this.#monitor.liveness.recordHeartbeat(nodeId, clock.nowMs());
+    this.#monitor.check();
     return session.stream;
   }
 
@@ -185,7 +179,7 @@ export class Dispatcher {
         `node ${node.id} has no session: open one before reporting`,
       );
     }
-    this.#liveness.recordHeartbeat(node.id, this.#deps.clock.nowMs());
+    this.#monitor.liveness.recordHeartbeat(node.id, this.#deps.clock.nowMs());
     this.rules.record(node.id, report.rules);
     if (hasChanges(this.#deps.state, node, report))
       await this.#reports.add({ nodeId: node.id, report });
@@ -196,6 +190,20 @@ export class Dispatcher {
       nowMs: this.#deps.clock.epochMs(),
       ...(labelRefusals.length === 0 ? {} : { labelRefusals }),
     };
+  }
+
+  /**
+   * Records that a node's agent exits and will return. Resolves once the record is durable, so that
+   * the next leader knows of the restart, too.
+   */
+  async restart(nodeId: string, notice: RestartNotice): Promise<void> {
+    const { writer, clock, log } = this.#deps;
+    this.#monitor.liveness.recordRestart(nodeId, clock.nowMs());
+    await writer.write((draft) => {
+      applyRestart(draft, nodeId, notice, clock.epochMs());
+      this.#monitor.applyVerdict(draft, nodeId);
+    });
+    log.info({ nodeId }, 'node restarts its agent');
   }
 
   /** Records that a node has left the cluster, and closes its session. */
@@ -214,8 +222,8 @@ export class Dispatcher {
    * one.
    */
   nodeSuspected(nodeId: string): void {
-    this.#liveness.suspect(nodeId);
-    this.#planLivenessCheck();
+    this.#monitor.liveness.suspect(nodeId);
+    this.#monitor.check();
   }
 
   /**
@@ -229,7 +237,7 @@ export class Dispatcher {
   #drop(nodeId: string): Session | undefined {
     const session = this.#sessions.get(nodeId);
     this.#sessions.delete(nodeId);
-    this.#liveness.forget(nodeId);
+    this.#monitor.liveness.forget(nodeId);
     return session;
   }
 
@@ -243,16 +251,13 @@ export class Dispatcher {
     // The heartbeat interval has changed. Nodes expect the leader's keepalive pings at the new
     // interval, too.
     this.#planPing();
-    this.#planLivenessCheck();
   }
 
   #planUpdate(): void {
     if (this.#cancels.has('update')) return;
     this.#plan('update', this.#deps.clock.nowMs() + ASSIGNMENT_BATCH_MS, () => {
-      for (const [nodeId, session] of this.#sessions) {
-        if (this.#deps.state.find('nodes', nodeId) !== undefined) session.update();
-        else this.#drop(nodeId)?.end('removed');
-      }
+      this.#monitor.stateChanged();
+      for (const session of this.#sessions.values()) session.update();
     });
   }
 
@@ -265,63 +270,12 @@ export class Dispatcher {
     });
   }
 
-  #planLivenessCheck(): void {
-    const deadlineMs = this.#liveness.nextDeadlineMs;
-    this.#cancels.get('liveness')?.();
-    this.#cancels.delete('liveness');
-    if (deadlineMs === undefined) return;
-    // Check for silent nodes again within one heartbeat timeout. A node's deadline can move earlier
-    // if the heartbeat interval is shortened.
-    const latestMs = this.#deps.clock.nowMs() + this.#liveness.downAfterMs;
-    this.#plan('liveness', Math.min(deadlineMs, latestMs), () => this.#markSilentNodes());
-  }
-
-  #markSilentNodes(): void {
-    const { clock, log } = this.#deps;
-    const silent = this.#liveness.takeExpired(clock.nowMs());
-    this.#planLivenessCheck();
-    if (silent.length === 0) return;
-    for (const nodeId of silent) {
-      log.warn({ nodeId }, 'node is down: heartbeat failure');
-      this.#drop(nodeId)?.end();
-    }
-    void this.#markDown(silent);
-  }
-
-  /**
-   * Marks nodes that missed their heartbeats as down in the cluster store, retrying until the write
-   * succeeds. Never throws.
-   */
-  async #markDown(silent: readonly string[]): Promise<void> {
-    const { clock, writer, log, schedule } = this.#deps;
-    try {
-      await writer.write((draft) => {
-        for (const nodeId of silent) {
-          const node = draft.find('nodes', nodeId);
-          // Do not mark a node as down if it has reconnected since its heartbeat timeout expired.
-          if (node === undefined || node.state === 'down' || this.#sessions.has(nodeId)) continue;
-          setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, clock.epochMs());
-        }
-      });
-    } catch (error) {
-      if (this.#stopped) return; // Errors from a closed cluster store are expected after stop().
-      log.error({ err: error, silent }, 'cannot mark nodes as down, will try again');
-      schedule(clock.nowMs() + RETRY_MS, () => {
-        if (!this.#stopped) void this.#markDown(silent);
-      });
-    }
-  }
-
-  #plan(name: 'update' | 'ping' | 'liveness', atMs: number, task: () => void): void {
+  #plan(name: 'update' | 'ping', atMs: number, task: () => void): void {
     if (this.#stopped) return;
     const dueMs = Math.max(atMs, this.#deps.clock.nowMs());
     const cancel = this.#deps.schedule(atMs, () => {
       this.#cancels.delete(name);
-      if (this.#deps.clock.nowMs() - dueMs > TIMER_DELAY_MS_MAX) {
-        // This manager is overloaded, so heartbeats may be waiting in its own queues. Extend the
-        // nodes' timeouts (compare Lifeguard's local health).
-        for (const nodeId of this.#sessions.keys()) this.#liveness.extendTimeout(nodeId);
-      }
+      this.#monitor.timerFired(dueMs);
       task();
     });
     this.#cancels.set(name, cancel);

@@ -1,4 +1,7 @@
-/** Maximum number of missed heartbeats. At this count, a node is marked as down. */
+import type { GraceTimes } from '../../core/grace-times.ts';
+import type { AbsenceCause } from '../objects/node-absence.ts';
+
+/** Maximum number of missed heartbeats. At this count, a node is silent. */
 const HEARTBEATS_MISSED_MAX = 3;
 /**
  * Margin added to one heartbeat interval to get the timeout of a node that gossip reports as
@@ -12,39 +15,152 @@ const SUSPECT_EPSILON_MS = 500;
 const FIRST_CONTACT_FACTOR = 2;
 /** Multiplier of the nodes' heartbeat timeout while the leader itself is overloaded. */
 const OVERLOAD_FACTOR = 4;
+/** Interval between the starts of two probes of an overdue node's host. */
+const PROBE_INTERVAL_MS = 2_000;
+/** Minimum number of overdue nodes in an outage. One dead host of two is no outage. */
+const OUTAGE_NODES_MIN = 2;
+/**
+ * Interval between two nodes that go down in a lasting outage (Kubernetes: `--node-eviction-rate`).
+ */
+const OUTAGE_PACE_MS = 10_000;
 
+/** Leader's opinion of a node. A node keeps its tasks unless it is `down`. */
+export type Verdict = 'present' | AbsenceCause | 'down';
+
+/** Cluster settings that decide when a node is down. */
+export interface LivenessTimes extends GraceTimes {
+  readonly heartbeatMs: number;
+}
+
+/** Facts about a node that has not connected to this leader yet. */
+export interface ExpectedNode {
+  /** Absence that an earlier leader has stored. */
+  readonly cause?: AbsenceCause | undefined;
+  /** True for a node that is new, or missing since a recovery. Its silence indicates no outage. */
+  readonly isUnknown?: boolean;
+}
+
+/** Effects of {@link NodeLiveness.check}. */
+export interface LivenessEffects {
+  /** IDs of the nodes whose verdict has changed. */
+  readonly changed: readonly string[];
+  /** IDs of the nodes whose host the caller must probe. See {@link NodeLiveness.recordProbe}. */
+  readonly probes: readonly string[];
+  /** Time of the next check. Infinite if no node is tracked. */
+  readonly nextMs: number;
+}
+
+/** Knowledge about a node since the last message of its agent. */
 interface Watched {
-  lastSeenMs: number;
-  graceMs: number;
+  readonly heardMs: number;
+  readonly contact: 'heard' | 'expected' | 'unknown';
+  /** Time of the announcement of a restart. */
+  readonly announcedMs: number | undefined;
+  verdict: Exclude<Verdict, 'down'>;
+  /** Start of the agent's timeouts. Later than `heardMs` after a stall or an outage. */
+  fromMs: number;
+  /** Start of the host's timeout. Each answer to a probe moves the start to the next probe. */
+  hostFromMs: number;
+  /** True if the last probe of the host got no answer. */
+  isHostSilent: boolean;
+  /** Start of the last probe. */
+  probedMs: number;
+  isProbing: boolean;
+  /** True if gossip reports the node as failed. */
+  isSuspected: boolean;
+  /** True if the leader was stalled, and may thus have missed the node's heartbeats. */
+  isExcused: boolean;
 }
 
 /**
- * Tracks the heartbeat deadline of each node. Has no timers: callers pass times from the monotonic
- * clock. Memory is BOUNDED by the number of nodes.
+ * Decides when a node loses its tasks. Missing heartbeats only show that the agent is silent, and
+ * tasks run without their agent. A node is therefore down only if its host does not answer either,
+ * or after a grace time. Has no timers and does no I/O: callers pass times from the monotonic clock.
  */
 export class NodeLiveness {
+  /** Nodes that are not down, by ID. BOUNDED by the number of nodes. */
   readonly #nodes = new Map<string, Watched>();
-  readonly #heartbeatMs: () => number;
+  readonly #times: () => LivenessTimes;
+  /** Start of the current outage, in which most nodes are overdue. */
+  #outageMs: number | undefined;
+  #lastDownMs = Number.NEGATIVE_INFINITY;
+  #stallEndMs = Number.NEGATIVE_INFINITY;
 
-  /** @param heartbeatMs - Returns the current heartbeat interval. */
-  constructor(heartbeatMs: () => number) {
-    this.#heartbeatMs = heartbeatMs;
+  /** @param times - Returns the current settings. */
+  constructor(times: () => LivenessTimes) {
+    this.#times = times;
+  }
+
+  /** IDs of the tracked nodes. */
+  get nodeIds(): Iterable<string> {
+    return this.#nodes.keys();
+  }
+
+  /** Returns the verdict of the last check or message. A node that is not tracked is down. */
+  verdictOf(nodeId: string): Verdict {
+    return this.#nodes.get(nodeId)?.verdict ?? 'down';
   }
 
   /**
-   * Starts the timeout for a node's first heartbeat. Does nothing if the node is already tracked.
+   * Starts the timeout for a node's first session. Does nothing if the node is already tracked. A
+   * restart that an earlier leader has stored gets the whole grace again.
    */
-  expect(nodeId: string, nowMs: number): void {
+  expect(nodeId: string, fromMs: number, { cause, isUnknown = false }: ExpectedNode = {}): void {
     if (this.#nodes.has(nodeId)) return;
     this.#nodes.set(nodeId, {
-      lastSeenMs: nowMs,
-      graceMs: this.downAfterMs * FIRST_CONTACT_FACTOR,
+      ...heardAt(fromMs),
+      contact: isUnknown ? 'unknown' : 'expected',
+      verdict: cause ?? 'present',
+      announcedMs: cause === 'restart' ? fromMs : undefined,
     });
   }
 
-  /** Records a node's heartbeat and restarts its timeout. */
+  /** Records that a node opens a session, which ends every absence. */
+  recordSession(nodeId: string, nowMs: number): void {
+    this.#nodes.set(nodeId, heardAt(nowMs));
+  }
+
+  /**
+   * Records a node's heartbeat and restarts its timeouts. An exiting agent still reports after its
+   * announcement, so only a much later heartbeat ends a restart.
+   */
   recordHeartbeat(nodeId: string, nowMs: number): void {
-    this.#nodes.set(nodeId, { lastSeenMs: nowMs, graceMs: this.downAfterMs });
+    const { announcedMs } = this.#nodes.get(nodeId) ?? {};
+    const isExiting =
+      announcedMs !== undefined &&
+      nowMs < announcedMs + this.#times().heartbeatMs * HEARTBEATS_MISSED_MAX;
+    this.#nodes.set(nodeId, heardAt(nowMs, isExiting ? announcedMs : undefined));
+  }
+
+  /** Records that a node's agent exits and will return. A node that is down stays down. */
+  recordRestart(nodeId: string, nowMs: number): void {
+    if (this.#nodes.has(nodeId)) this.#nodes.set(nodeId, heardAt(nowMs, nowMs));
+  }
+
+  /** Records the result of a probe that {@link NodeLiveness.check} has requested. */
+  recordProbe(nodeId: string, hasAnswered: boolean, nowMs: number): void {
+    const node = this.#nodes.get(nodeId);
+    if (node?.isProbing !== true) return; // The agent has reported meanwhile.
+    node.isProbing = false;
+    node.isHostSilent = !hasAnswered;
+    if (hasAnswered) node.hostFromMs = Math.max(nowMs, node.probedMs + PROBE_INTERVAL_MS);
+  }
+
+  /**
+   * Records that the leader did not run from `startMs` to `endMs`. That time counts against no node.
+   * Heartbeats may also wait in the leader's queues (compare Lifeguard's local health).
+   */
+  recordStall(startMs: number, endMs: number): void {
+    // Several timers notice the same stall.
+    const fromMs = Math.max(startMs, this.#stallEndMs);
+    this.#stallEndMs = endMs;
+    const shifted = (atMs: number): number => atMs + Math.max(0, endMs - Math.max(fromMs, atMs));
+    for (const node of this.#nodes.values()) {
+      node.fromMs = shifted(node.fromMs);
+      node.hostFromMs = shifted(node.hostFromMs);
+      node.isExcused = node.contact === 'heard';
+    }
+    if (this.#outageMs !== undefined) this.#outageMs = shifted(this.#outageMs);
   }
 
   /**
@@ -52,44 +168,112 @@ export class NodeLiveness {
    * restores the usual timeout.
    */
   suspect(nodeId: string): void {
-    const watched = this.#nodes.get(nodeId);
-    if (watched === undefined) return;
-    watched.graceMs = Math.min(watched.graceMs, this.#heartbeatMs() + SUSPECT_EPSILON_MS);
+    const node = this.#nodes.get(nodeId);
+    if (node !== undefined) node.isSuspected = true;
   }
 
-  /** Extends the timeout for a node's next heartbeat, unless gossip reports the node as failed. */
-  extendTimeout(nodeId: string): void {
-    const watched = this.#nodes.get(nodeId);
-    if (watched === undefined || watched.graceMs < this.downAfterMs) return;
-    watched.graceMs = this.downAfterMs * OVERLOAD_FACTOR;
-  }
-
-  /** Stops tracking a node's heartbeats. */
+  /** Stops tracking a node. */
   forget(nodeId: string): void {
     this.#nodes.delete(nodeId);
   }
 
-  /** Returns the nodes whose heartbeat timeout has expired at `nowMs`, and stops tracking them. */
-  takeExpired(nowMs: number): string[] {
-    const expired: string[] = [];
-    for (const [nodeId, { lastSeenMs, graceMs }] of this.#nodes) {
-      if (lastSeenMs + graceMs <= nowMs) expired.push(nodeId);
-    }
-    for (const nodeId of expired) this.#nodes.delete(nodeId);
-    return expired;
-  }
-
-  /** Earliest heartbeat deadline of all nodes. Undefined if no node is tracked. */
-  get nextDeadlineMs(): number | undefined {
+  /** Updates the verdicts, and stops tracking the nodes that are down. */
+  check(nowMs: number): LivenessEffects {
+    const times = this.#times();
+    const changed: string[] = [];
+    const probes: string[] = [];
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const { lastSeenMs, graceMs } of this.#nodes.values()) {
-      nextMs = Math.min(nextMs, lastSeenMs + graceMs);
+    const hasPassed = (atMs: number): boolean => {
+      if (atMs > nowMs) nextMs = Math.min(nextMs, atMs);
+      return atMs <= nowMs;
+    };
+    this.#followOutage(times, nowMs);
+    for (const [nodeId, node] of this.#nodes) {
+      const verdict = this.#judge(node, times, hasPassed);
+      if (verdict !== node.verdict) changed.push(nodeId);
+      if (verdict === 'down') {
+        this.#nodes.delete(nodeId);
+        this.#lastDownMs = nowMs;
+        nextMs = nowMs; // Fewer nodes may be no outage.
+        continue;
+      }
+      node.verdict = verdict;
+      // The probes start with the first missed heartbeat, and thus delay no verdict on a dead host.
+      const dueMs = Math.max(node.heardMs + times.heartbeatMs, node.probedMs + PROBE_INTERVAL_MS);
+      if (node.isProbing || !hasPassed(dueMs)) continue;
+      node.isProbing = true;
+      node.probedMs = nowMs;
+      probes.push(nodeId);
     }
-    return Number.isFinite(nextMs) ? nextMs : undefined;
+    return { changed, probes, nextMs };
   }
 
-  /** Timeout after which a ready node that sends no heartbeats is marked as down. */
-  get downAfterMs(): number {
-    return this.#heartbeatMs() * HEARTBEATS_MISSED_MAX;
+  #judge(node: Watched, times: LivenessTimes, hasPassed: (atMs: number) => boolean): Verdict {
+    const isRestarting = node.announcedMs !== undefined;
+    const timeoutMs = timeoutOf(node, times);
+    if (!hasPassed(node.fromMs + timeoutMs)) {
+      if (node.verdict === 'present') return 'present';
+      return isRestarting ? 'restart' : 'silence';
+    }
+    // An agent can fall silent a whole interval after its last heartbeat.
+    const graceMs = isRestarting ? times.restartGraceMs : times.heartbeatMs + times.silenceGraceMs;
+    const isDue =
+      hasPassed(node.fromMs + graceMs) ||
+      (node.isHostSilent && hasPassed(node.hostFromMs + timeoutMs));
+    if (isRestarting && !isDue) return 'restart';
+    if (this.#outageMs !== undefined && node.contact !== 'unknown') {
+      const turnMs = Math.max(
+        this.#outageMs + times.outageGraceMs,
+        this.#lastDownMs + OUTAGE_PACE_MS,
+      );
+      if (!isDue || !hasPassed(turnMs)) return 'outage';
+    }
+    if (!isDue) return 'silence';
+    const isExcused = node.isExcused && !node.isSuspected;
+    return isExcused && !hasPassed(node.heardMs + timeoutMs * OVERLOAD_FACTOR)
+      ? 'overload'
+      : 'down';
   }
+
+  /**
+   * Detects an outage, whose likely cause is the leader or its network. The nodes return one by one
+   * afterwards, so the timeouts of the remaining nodes start again.
+   */
+  #followOutage({ heartbeatMs, outageGraceMs }: LivenessTimes, nowMs: number): void {
+    const known = [...this.#nodes.values()].filter(({ contact }) => contact !== 'unknown');
+    const overdue = known.filter((node) => node.isSuspected || node.heardMs + heartbeatMs <= nowMs);
+    const isOutage = overdue.length >= OUTAGE_NODES_MIN && overdue.length > known.length / 2;
+    if (isOutage && outageGraceMs > 0) {
+      this.#outageMs ??= nowMs;
+      return;
+    }
+    this.#outageMs = undefined;
+    for (const node of known) {
+      if (node.verdict !== 'outage') continue;
+      node.fromMs = nowMs;
+      node.hostFromMs = Math.max(node.hostFromMs, nowMs);
+    }
+  }
+}
+
+function heardAt(nowMs: number, announcedMs?: number): Watched {
+  return {
+    heardMs: nowMs,
+    contact: 'heard',
+    announcedMs,
+    verdict: announcedMs === undefined ? 'present' : 'restart',
+    fromMs: nowMs,
+    hostFromMs: nowMs,
+    isHostSilent: false,
+    probedMs: Number.NEGATIVE_INFINITY,
+    isProbing: false,
+    isSuspected: false,
+    isExcused: false,
+  };
+}
+
+/** Returns the time without a sign of life after which an agent or a host counts as silent. */
+function timeoutOf({ isSuspected, contact }: Watched, { heartbeatMs }: LivenessTimes): number {
+  if (isSuspected) return heartbeatMs + SUSPECT_EPSILON_MS;
+  return heartbeatMs * HEARTBEATS_MISSED_MAX * (contact === 'heard' ? 1 : FIRST_CONTACT_FACTOR);
 }

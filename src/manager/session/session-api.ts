@@ -17,6 +17,7 @@ import {
   type CertificateRequest,
   type JoinRequest,
   MANAGER_STATES,
+  type RestartNotice,
   type StatusReport,
   TASK_STATES,
   TIMESTAMP_MS_MAX,
@@ -161,17 +162,21 @@ const discoveredContainerSchema = z.object({
   serves: z.boolean('expected true or false'),
 });
 
+const advertisedSchema = z.object({
+  address: text(64).refine(isIpAddress, 'expected an IP address'),
+  isMissing: z.boolean('expected true or false'),
+});
+
+const restartSchema: z.ZodType<RestartNotice> = z.object({
+  advertised: advertisedSchema.exactOptional(),
+});
+
 const reportSchema: z.ZodType<StatusReport> = z.object({
   tasks: z.array(taskStatusSchema).max(TASKS_MAX),
   managerState: z.enum(MANAGER_STATES).exactOptional(),
   clockOffsetMs: z.int().exactOptional(),
   description: descriptionSchema.exactOptional(),
-  advertised: z
-    .object({
-      address: text(64).refine(isIpAddress, 'expected an IP address'),
-      isMissing: z.boolean('expected true or false'),
-    })
-    .exactOptional(),
+  advertised: advertisedSchema.exactOptional(),
   portConflicts: z
     .array(z.object({ protocol: z.enum(['tcp', 'udp']), port, holder: cutText(256) }))
     .transform((conflicts) => conflicts.slice(0, PORT_CONFLICTS_MAX)),
@@ -269,16 +274,7 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     const { id } = admission.authenticateManager(peerOf(context));
     return context.json(await deps.invite(id));
   });
-  app.get('/weft/v1/session', async (context) => {
-    const node = nodeOf(context);
-    const headers = { 'content-type': 'application/x-ndjson', 'cache-control': 'no-store' };
-    return new Response(await dispatcher.openSession(node.id, context.req.raw.signal), { headers });
-  });
-  app.post('/weft/v1/status', async (context) => {
-    const node = nodeOf(context);
-    const report = parseBody(reportSchema, await context.req.text());
-    return context.json(await dispatcher.report(node, report));
-  });
+  addSessionRoutes(app, dispatcher, nodeOf);
   app.post('/weft/v1/load', async (context) => {
     const node = nodeOf(context);
     deps.load.accept(node.id, parseBody(loadReportSchema, await context.req.text()));
@@ -308,11 +304,34 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
     admission.authenticateFormerManager(peerOf(context));
     return context.json(deps.inventory());
   });
+  return app;
+}
+
+/** Adds the routes with which a node starts, keeps and ends its session. */
+function addSessionRoutes(
+  app: Hono<{ Bindings: SessionBindings }>,
+  dispatcher: Dispatcher,
+  nodeOf: (context: Context<{ Bindings: SessionBindings }>) => NodeRecord,
+): void {
+  app.get('/weft/v1/session', async (context) => {
+    const node = nodeOf(context);
+    const headers = { 'content-type': 'application/x-ndjson', 'cache-control': 'no-store' };
+    return new Response(await dispatcher.openSession(node.id, context.req.raw.signal), { headers });
+  });
+  app.post('/weft/v1/status', async (context) => {
+    const node = nodeOf(context);
+    const report = parseBody(reportSchema, await context.req.text());
+    return context.json(await dispatcher.report(node, report));
+  });
+  app.post('/weft/v1/restart', async (context) => {
+    const node = nodeOf(context);
+    await dispatcher.restart(node.id, parseBody(restartSchema, await context.req.text()));
+    return context.body(null, 204);
+  });
   app.post('/weft/v1/leave', async (context) => {
     await dispatcher.leave(nodeOf(context).id);
     return context.body(null, 204);
   });
-  return app;
 }
 
 /**

@@ -1,9 +1,13 @@
 import { isSameFamily } from '../../core/cidr.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
 import { releaseLeases } from '../objects/leases.ts';
-import { setNodeState } from '../objects/nodes.ts';
+import { isPresent } from '../objects/node-absence.ts';
 import { finishTask } from '../objects/task-lifecycle.ts';
-import type { StatusReport, TaskStatusReport } from '../protocol/session-protocol.ts';
+import type {
+  RestartNotice,
+  StatusReport,
+  TaskStatusReport,
+} from '../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -32,8 +36,6 @@ export function applyReport(
   if (node === undefined || node.hasLeft === true) return;
   if (changesNodeRecord(node, report))
     draft.save('nodes', { ...described(node, report), updatedAtMs: nowMs });
-  const current = draft.find('nodes', nodeId);
-  if (current !== undefined) setNodeState(draft, current, 'ready', '', nowMs);
   if (hasOtherContainers(draft, nodeId, report)) {
     const { labelled: containers = [] } = report;
     const refusals = draft.find('labelled', nodeId)?.refusals ?? [];
@@ -46,6 +48,20 @@ export function applyReport(
   for (const status of report.tasks) applyTaskStatus(draft, nodeId, status, nowMs);
 }
 
+/** Stores the address at which a node restarts, so that the leader probes the host there. */
+export function applyRestart(
+  draft: Draft,
+  nodeId: string,
+  notice: RestartNotice,
+  nowMs: number,
+): void {
+  const node = draft.find('nodes', nodeId);
+  if (node === undefined) return;
+  const { advertiseAddress } = addressFields(node, notice);
+  if (advertiseAddress !== node.advertiseAddress)
+    draft.save('nodes', { ...node, advertiseAddress, updatedAtMs: nowMs });
+}
+
 /**
  * Checks whether a node's status report may change the cluster state. Most heartbeats change
  * nothing and need no write.
@@ -54,7 +70,7 @@ export function hasChanges(view: StateView, node: NodeRecord, report: StatusRepo
   return (
     report.leases !== undefined || // Address leases that the report omits may need releasing.
     report.tasks.length > 0 ||
-    node.state !== 'ready' ||
+    !isPresent(node) ||
     changesNodeRecord(node, report) ||
     hasOtherContainers(view, node.id, report)
   );
@@ -72,7 +88,7 @@ function hasOtherContainers(view: StateView, nodeId: string, { labelled }: Statu
  */
 function addressFields(
   { advertiseAddress, isAddressMissing }: NodeRecord,
-  { advertised }: StatusReport,
+  { advertised }: Pick<StatusReport, 'advertised'>,
 ): Pick<NodeRecord, 'advertiseAddress' | 'isAddressMissing'> {
   const isUsable =
     advertised !== undefined &&

@@ -4,6 +4,7 @@ import { formatRestriction } from '../../core/port-restrictions.ts';
 import type { ClusterEvent } from '../../manager/events/cluster-events.ts';
 import type { Manager } from '../../manager/manager.ts';
 import { canaryStateOf } from '../../manager/objects/canary-updates.ts';
+import { absenceCauseOf } from '../../manager/objects/node-absence.ts';
 import type { AddressAssignment, PortAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskRecord } from '../../manager/state/records.ts';
 import { isLive, slotKeyOf, wasDispatched } from '../../manager/state/task-states.ts';
@@ -43,12 +44,13 @@ export function clusterReport(
     ]),
   );
   return {
-    nodes: (health?.nodes() ?? []).map(({ id, description, role, availability, state }) => ({
-      id,
-      name: description.hostname,
-      role,
-      availability,
-      isDown: state === 'down',
+    nodes: (health?.nodes() ?? []).map((node) => ({
+      id: node.id,
+      name: node.description.hostname,
+      role: node.role,
+      availability: node.availability,
+      isDown: node.state === 'down',
+      absence: absenceCauseOf(node) && node.message,
     })),
     services: (health?.services() ?? []).map(({ name, running, desired }) => ({
       name,

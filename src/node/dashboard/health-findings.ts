@@ -80,9 +80,15 @@ function allWell({ nodes, services, leader }: HealthFacts): string {
 
 function nodeFindings({ viewer, nodes, leader }: HealthFacts): Finding[] {
   const marked = new Set(leader?.nodes.filter(({ isDown }) => isDown).map(({ id }) => id));
+  const absences = new Map(leader?.nodes.map(({ id, absence }) => [id, absence]));
   const findings = nodes.flatMap((row): Finding[] => {
     const { id, name: node, address, state, reason, availability } = row;
     const severity = availability === 'drain' ? 'warning' : 'fault';
+    const absence = absences.get(id);
+    if (absence !== undefined) {
+      const text = `Node ${node} (${address}) sends no heartbeats, and keeps its tasks: ${absence}.`;
+      return [{ severity: 'warning', code: 'node-silent', text, command: 'weft status', node }];
+    }
     if (state === 'silent') {
       const text = `Node ${node} (${address}) does not answer: ${reason}.`;
       return [{ severity, code: 'node-silent', text, command: 'weft doctor', node }];

@@ -32,6 +32,8 @@ export interface ClusterReport {
     readonly role: NodeRole;
     readonly availability: NodeAvailability;
     readonly isDown: boolean;
+    /** Reason why the node keeps its tasks without heartbeats. */
+    readonly absence?: string | undefined;
   }[];
   readonly services: readonly {
     readonly name: string;
@@ -124,6 +126,7 @@ const cluster = z.object({
       role: z.enum(['manager', 'worker']),
       availability: z.enum(['active', 'pause', 'drain']),
       isDown: z.boolean(),
+      absence: text.optional(),
     }),
   ),
   services: listOf(

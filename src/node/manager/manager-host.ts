@@ -12,6 +12,7 @@ import type { ClusterHealth } from '../../manager/cluster-health.ts';
 import type { Manager, ManagerSnapshot } from '../../manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
+import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
 import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
 import type { RecoveredSide } from '../../manager/protocol/recovery.ts';
 import type {
@@ -404,6 +405,12 @@ export class ManagerHost {
     return running === undefined
       ? []
       : [...running.unknownNodeWarnings, ...nodeWarnings(running.manager.state)];
+  }
+
+  /** Nodes that send no heartbeats. Undefined while the cluster store is not open. */
+  get absentNodes(): readonly AbsentNode[] | undefined {
+    const { running } = this.#lifecycle;
+    return running && absentNodes(running.manager.state);
   }
 
   /** Number of managers in the cluster. Zero while the cluster store is not open. */

@@ -6,6 +6,7 @@ import { IpCommand } from '../../io/linux/ip-command.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../io/system.ts';
+import { probeHost } from '../../io/tcp-checks.ts';
 import type { PortHolders } from '../../manager/api/api-context.ts';
 import type { HostFacts } from '../../manager/api/system-objects.ts';
 import { Manager } from '../../manager/manager.ts';
@@ -416,6 +417,7 @@ export class RunningManager {
         clock: SYSTEM_CLOCK,
         random: SYSTEM_RANDOM,
         schedule: systemSchedule,
+        probeHost,
         certificates,
         hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
         taskLogs: (taskId, logOptions) => {

@@ -14,7 +14,11 @@ import type {
   NetworkAssignment,
   NetworkRequest,
   NodeAssignment,
+  RestartNotice,
 } from '../../manager/protocol/session-protocol.ts';
+
+/** Maximum time by which the announcement of a restart delays an agent's exit. */
+const ANNOUNCEMENT_TIMEOUT_MS = 1_500;
 
 export interface ManagerRequestsDeps {
   /** Returns the node's current certificate and trusted CAs. */
@@ -51,6 +55,16 @@ export class ManagerRequests {
   /** Requests the history of cluster recoveries and the list of cluster objects from a manager. */
   async inventory(): Promise<unknown> {
     return await this.#ask((client) => client.inventory());
+  }
+
+  /**
+   * Reports that this node's agent exits and will return.
+   *
+   * @throws {Error} also if no leader has confirmed within {@link ANNOUNCEMENT_TIMEOUT_MS}
+   */
+  async announceRestart(notice: RestartNotice): Promise<void> {
+    const signal = AbortSignal.timeout(ANNOUNCEMENT_TIMEOUT_MS);
+    await this.#ask((client) => client.announceRestart(notice, signal));
   }
 
   /** Reports that this node leaves the cluster permanently. */

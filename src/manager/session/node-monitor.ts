@@ -1,0 +1,150 @@
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { graceTimesOf } from '../../core/grace-times.ts';
+import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
+import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
+import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
+import { heartbeatMsOf } from '../state/cluster.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import { CLUSTER_KEY } from '../state/record-keys.ts';
+import type { Draft, StateWriter } from '../state/state-writer.ts';
+import { type LivenessTimes, NodeLiveness } from './node-liveness.ts';
+
+/** Delay before retrying a failed write to the cluster store. */
+const RETRY_MS = 1_000;
+/**
+ * Maximum time by which a timer may fire late. A longer delay indicates that this manager is
+ * overloaded.
+ */
+const TIMER_DELAY_MS_MAX = 250;
+
+/**
+ * Checks whether a host's kernel accepts or refuses a TCP connection. Ends within about a second,
+ * and never rejects.
+ */
+export type ProbeHost = (address: string, port: number) => Promise<boolean>;
+
+export interface NodeMonitorDeps {
+  readonly state: ClusterState;
+  readonly writer: StateWriter;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly schedule: Schedule;
+  readonly probeHost: ProbeHost;
+  /** Reports that a node is down or was removed. */
+  readonly onLost: (nodeId: string, isRemoved: boolean) => void;
+}
+
+/** Connection of {@link NodeLiveness} to the timers, the probes and the cluster store. */
+export class NodeMonitor {
+  /** Verdicts on the nodes. Call {@link NodeMonitor.check} after tracking a further node. */
+  readonly liveness: NodeLiveness = new NodeLiveness(() => this.#times);
+  readonly #deps: NodeMonitorDeps;
+  #times: LivenessTimes;
+  #timer: { readonly atMs: number; readonly cancel: CancelSchedule } | undefined;
+  #stopped = false;
+
+  constructor(deps: NodeMonitorDeps) {
+    this.#deps = deps;
+    this.#times = this.#readTimes();
+  }
+
+  /** Waits for the known nodes to reconnect. A new leader does not know which nodes are alive. */
+  start(): void {
+    const { state, clock } = this.#deps;
+    for (const node of state.all('nodes')) {
+      if (node.state === 'down') continue;
+      const extraMs = Math.max(0, (node.awaited?.untilMs ?? 0) - clock.epochMs());
+      const facts = { cause: absenceCauseOf(node), isUnknown: node.state === 'unknown' };
+      this.liveness.expect(node.id, clock.nowMs() + extraMs, facts);
+    }
+    this.check();
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#timer?.cancel();
+  }
+
+  /** Applies changed settings, and forgets the removed nodes. */
+  stateChanged(): void {
+    this.#times = this.#readTimes();
+    for (const nodeId of this.liveness.nodeIds) {
+      if (this.#deps.state.find('nodes', nodeId) !== undefined) continue;
+      this.liveness.forget(nodeId);
+      this.#deps.onLost(nodeId, true);
+    }
+    this.check();
+  }
+
+  /** Treats the delay of a timer that was due at `dueMs` as a stall of the leader. */
+  timerFired(dueMs: number): void {
+    const nowMs = this.#deps.clock.nowMs();
+    if (nowMs - dueMs > TIMER_DELAY_MS_MAX) this.liveness.recordStall(dueMs, nowMs);
+  }
+
+  /** Updates and stores the verdicts, starts the due probes, and plans the next check. */
+  check(): void {
+    if (this.#stopped) return;
+    const { clock, log, schedule, onLost } = this.#deps;
+    // After a stall, another event can come before the overdue timer.
+    if (this.#timer !== undefined) this.timerFired(this.#timer.atMs);
+    this.#timer?.cancel();
+    const { changed, probes, nextMs } = this.liveness.check(clock.nowMs());
+    this.#timer = Number.isFinite(nextMs)
+      ? { atMs: nextMs, cancel: schedule(nextMs, () => this.check()) }
+      : undefined;
+    for (const nodeId of probes) void this.#probe(nodeId);
+    for (const nodeId of changed) {
+      const verdict = this.liveness.verdictOf(nodeId);
+      if (verdict === 'down') {
+        log.warn({ nodeId }, 'node is down: heartbeat failure');
+        onLost(nodeId, false);
+      } else log.warn({ nodeId, cause: verdict }, 'node sends no heartbeats, and keeps its tasks');
+    }
+    if (changed.length > 0) void this.#store(changed);
+  }
+
+  /**
+   * Writes the current verdict into a node's record. The verdict may have changed while the write
+   * was waiting.
+   */
+  applyVerdict(draft: Draft, nodeId: string): void {
+    const node = draft.find('nodes', nodeId);
+    if (node === undefined || node.hasLeft === true) return;
+    const verdict = this.liveness.verdictOf(nodeId);
+    const nowMs = this.#deps.clock.epochMs();
+    if (verdict === 'present') setNodeState(draft, node, 'ready', '', nowMs);
+    else if (verdict === 'down') setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, nowMs);
+    else if (node.state !== 'down')
+      setNodeState(draft, node, node.state, ABSENCES[verdict].message, nowMs);
+  }
+
+  #readTimes(): LivenessTimes {
+    const cluster = this.#deps.state.get(CLUSTER_KEY);
+    return { heartbeatMs: heartbeatMsOf(cluster), ...graceTimesOf(cluster?.labels) };
+  }
+
+  async #probe(nodeId: string): Promise<void> {
+    const { state, clock, probeHost } = this.#deps;
+    const node = state.find('nodes', nodeId);
+    const hasAnswered = await (node && probeHost(node.advertiseAddress, node.gossipPort));
+    this.liveness.recordProbe(nodeId, hasAnswered === true, clock.nowMs());
+    this.check();
+  }
+
+  /** Stores the verdicts on nodes, retrying until the write succeeds. Never throws. */
+  async #store(nodeIds: readonly string[]): Promise<void> {
+    const { clock, writer, log, schedule } = this.#deps;
+    try {
+      await writer.write((draft) => {
+        for (const nodeId of nodeIds) this.applyVerdict(draft, nodeId);
+      });
+    } catch (error) {
+      if (this.#stopped) return; // Errors from a closed cluster store are expected after stop().
+      log.error({ err: error, nodeIds }, 'cannot store the states of nodes, will try again');
+      schedule(clock.nowMs() + RETRY_MS, () => {
+        if (!this.#stopped) void this.#store(nodeIds);
+      });
+    }
+  }
+}
