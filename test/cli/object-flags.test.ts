@@ -56,6 +56,13 @@ test('Docker’s flags set their fields of the request', async (t) => {
       },
     ],
     [
+      'update --restart-grace 2m --outage-grace 0s',
+      {
+        ...SWARM.Spec,
+        Labels: { 'weft.restart-grace': '2m', 'weft.outage-grace': '0s' },
+      },
+    ],
+    [
       'ca --rotate --cert-expiry 2h',
       { ...SWARM.Spec, CAConfig: { ForceRotate: 2, NodeCertExpiry: 7_200e9 } },
     ],

@@ -41,7 +41,7 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
-  const cluster = await startCluster(lab, 3, ['--restart-grace', '10m']);
+  const cluster = await startCluster(lab, 3, ['--restart-grace', '10m', '--silence-grace', '10m']);
   const { manager, agents } = cluster;
   const [, second, third] = agents as [LabAgent, LabAgent, LabAgent];
   logOnFailure(t, agents);
@@ -79,10 +79,10 @@ test('a node keeps its tasks until its host is silent or its grace ends', {
   });
 
   await t.test('a frozen agent keeps its tasks for the grace, and stops them later', async (t) => {
-    await manager.weft('update', '--silence-grace', `${SILENCE_GRACE_MS}ms`);
     const frozenMs = performance.now();
     process.kill(second.pid, 'SIGSTOP');
     await shows(t, cluster, second, 'Silent');
+    await manager.weft('update', '--silence-grace', `${SILENCE_GRACE_MS}ms`);
     await manager.shows(/^host2 +down +heartbeat failure/m, 'status');
     t.ok(performance.now() - frozenMs >= SILENCE_GRACE_MS, 'the node is not down earlier');
     process.kill(second.pid, 'SIGCONT');

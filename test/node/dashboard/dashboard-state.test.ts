@@ -52,6 +52,21 @@ test('a healthy cluster gets one sentence', (t) => {
   t.end();
 });
 
+test('a node that keeps its tasks is not reported as down, whatever gossip says', (t) => {
+  const node = {
+    id: 'c',
+    name: 'c',
+    role: 'worker',
+    availability: 'active',
+    isDown: false,
+  } as const;
+  const nodes = [{ ...node, absence: 'agent is restarting' }];
+  t.same(findingsOf(leader({ nodes }), seen('b'), { node: sampleNode('c', { state: 'dead' }) }), [
+    'warning: Node c (192.0.2.1) sends no heartbeats, and keeps its tasks: agent is restarting.',
+  ]);
+  t.end();
+});
+
 test('a service below its replicas names the cause', (t) => {
   const services = [{ name: 'web', running: 1, desired: 2 }];
   const pending = sampleTask('web.2', { state: 'pending', error: 'no suitable node' });

@@ -4,7 +4,7 @@ import { type Test, test } from 'tap';
 import { ManagerRequests } from '../../../src/node/session/manager-requests.ts';
 import { TestAuthority } from '../../support/tls-manager.ts';
 
-/** Creates a node's client for fake managers that respond with the given statuses. */
+/** Creates a node's client for fake managers that respond with the given statuses, or never for 0. */
 async function requestsTo(t: Test, ...statuses: readonly number[]) {
   const authority = await TestAuthority.make();
   const asked: string[] = [];
@@ -13,6 +13,7 @@ async function requestsTo(t: Test, ...statuses: readonly number[]) {
     const server = await authority.serve(
       (request, response) => {
         asked.push(`${request.url} ${status}`);
+        if (status === 0) return;
         response.writeHead(status, { 'content-type': 'application/json' });
         response.end(JSON.stringify({ message: `says ${status}` }));
       },
@@ -44,4 +45,10 @@ test('a node’s request fails with the error of the last manager if all manager
   const { requests, asked } = await requestsTo(t, 503, 500);
   await t.rejects(requests.leave(), { message: 'says 500' });
   t.equal(asked.length, 2);
+});
+
+test('the announcement of a restart ends at its timeout, without asking further managers', async (t) => {
+  const { requests, asked } = await requestsTo(t, 0, 200);
+  await t.rejects(requests.announceRestart({}), { name: 'TimeoutError' });
+  t.notOk(asked.includes('/weft/v1/restart 200'));
 });
