@@ -25,6 +25,8 @@ export interface LocalAnswer {
   readonly answers: readonly NewRecord[];
   readonly authorities: readonly NewRecord[];
   readonly additionals: readonly NewRecord[];
+  /** Names of the services whose tasks the response names, instead of a VIP. */
+  readonly tasksOf?: readonly string[];
 }
 
 /** Client that sent a DNS query. */
@@ -69,9 +71,20 @@ export function answerLocally(
         : negativeAnswer(question, RCODE.noError);
     case 'node':
       return addresses(question, resolved.addresses, random);
-    case 'found':
-      return found(question, resolved.matches, random);
+    case 'found': {
+      const local = found(question, resolved.matches, random);
+      const tasksOf = local.answers.length === 0 ? [] : ofEach(resolved.matches, bypassedServices);
+      return tasksOf.length === 0 ? local : { ...local, tasksOf };
+    }
   }
+}
+
+/** Returns the names of the services whose tasks a DNS name resolves to. */
+function bypassedServices({ named }: Match): readonly string[] {
+  if (named.kind === 'endpoints') return named.endpoints.flatMap(({ service }) => service ?? []);
+  return ofEach(named.services, ({ head }) =>
+    named.kind === 'services' && head.vips.length > 0 ? [] : [head.name],
+  );
 }
 
 function found(question: Question, matches: readonly Match[], random: Random): LocalAnswer {

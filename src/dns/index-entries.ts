@@ -24,13 +24,13 @@ export function addressData(address: Ip): AddressData {
 /** Task or container in the DNS name index of a network. */
 export class EndpointEntry {
   readonly endpoint: ZoneEndpoint;
-  readonly #service: string | undefined;
+  /** Name of the endpoint's service, if the endpoint is a backend. */
+  readonly service: string | undefined;
   #addresses: readonly AddressData[] | undefined;
 
-  /** @param service - Name of the endpoint's service, if the endpoint is a backend. */
   constructor(endpoint: ZoneEndpoint, service: string | undefined) {
     this.endpoint = endpoint;
-    this.#service = service;
+    this.service = service;
   }
 
   /**
@@ -60,7 +60,7 @@ export class EndpointEntry {
    */
   keys(): ReadonlySet<string> {
     const keys = new Set<string>();
-    const slotOf = this.#service === undefined ? undefined : nameOf(this.#service);
+    const slotOf = this.service === undefined ? undefined : nameOf(this.service);
     for (const words of this.endpoint.names) {
       const name = nameOf(words);
       if (name === undefined) continue;

@@ -67,6 +67,8 @@ interface Edns {
 export class Responder {
   /** True if unknown single-label names are forwarded upstream, as Docker's resolver does. */
   forwardsSingleLabels = true;
+  /** Callback for each response that names the tasks of a service, instead of its VIP. */
+  onTasks: (service: string) => void = () => {};
   readonly #zones: Zones;
   readonly #random: Random;
   readonly #writer = new MessageWriter();
@@ -134,6 +136,7 @@ export class Responder {
   }
 
   #answer(query: Query, answer: LocalAnswer): Reaction {
+    for (const service of answer.tasksOf ?? []) this.onTasks(service);
     const bytes = this.#write(query, answer, FLAG.authoritative);
     return { kind: 'answer', bytes, rcode: answer.rcode, type: query.question.type };
   }

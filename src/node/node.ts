@@ -33,6 +33,7 @@ import { fastPathPart } from './host-network/host-parts.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { LoadReporter } from './load/load-reporter.ts';
 import { Names } from './names/names.ts';
+import { isLookedUp } from './names/task-lookups.ts';
 import type { NodeDeps, NodeOptions } from './node-options.ts';
 import { Outliers } from './outliers/outliers.ts';
 import { Recorder } from './recorder/recorder.ts';
@@ -459,7 +460,13 @@ export class Node {
     const { clock, log } = this.#deps;
     const { names } = this.#options;
     if (names === undefined) return undefined;
-    return new Names({ clock, log, view: this.peers.view, schedule: systemSchedule }, names);
+    const announce = (key: string, value: true | undefined): void => {
+      this.peers.announce(key, value);
+      // A request for confirmation reaches a draining task's node sooner than gossip does.
+      if (value) void this.peers.settled([]);
+    };
+    const { view } = this.peers;
+    return new Names({ clock, log, view, schedule: systemSchedule, announce }, names);
   }
 
   #makePublishedPorts(): PortPublisher {
@@ -578,6 +585,7 @@ export class Node {
         signal: this.#stopped.signal,
         hostPorts: this.publishedPorts,
         docker: this.dockerIntegration?.docker,
+        isLookedUp: (serviceId) => isLookedUp(this.peers.visible(), serviceId),
         servesNames: this.names !== undefined,
         settled: (nodes) => this.#settled(nodes),
         reported: (status) => {

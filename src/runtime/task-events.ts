@@ -3,7 +3,8 @@ import type { TaskExit, TaskHealth, TaskRuntime, UnhealthyTask } from './task-ru
 /** Event of a started task: its exit, a change of health, or the loss of a network interface. */
 export type TaskEvent =
   | { readonly kind: 'ended'; readonly exit: TaskExit }
-  | { readonly kind: 'healthy' }
+  /** End of the start: the task is healthy, and listens on the ports of its service. */
+  | { readonly kind: 'ready' }
   /** Deletion of one of the task's network interfaces. */
   | { readonly kind: 'cut-off' }
   | { readonly kind: 'unhealthy'; readonly task: UnhealthyTask };
@@ -15,35 +16,43 @@ export type TaskEvent =
 export class TaskEvents {
   readonly #ended: Promise<TaskEvent>;
   readonly #health: TaskHealth | undefined;
+  readonly #ready: Promise<unknown> | undefined;
   readonly #cutOff = Promise.withResolvers<TaskEvent>();
 
   /**
    * @param health - Monitor of the task's health checks. {@link TaskEvents.close} stops the
    *   monitor.
+   * @param ready - Promise that ends the task's start. Undefined if the task runs already.
    */
-  constructor(runtime: TaskRuntime, taskId: string, health: TaskHealth | undefined) {
+  constructor(
+    runtime: TaskRuntime,
+    taskId: string,
+    health: TaskHealth | undefined,
+    ready: Promise<unknown> | undefined,
+  ) {
     this.#ended = runtime.wait(taskId).then((exit) => ({ kind: 'ended', exit }));
     this.#health = health;
+    this.#ready = ready;
   }
 
   /**
    * Waits until the task exits, changes its health status or loses a network interface.
    *
-   * @param isHealthy - True if the task is already known to be healthy, which suppresses the
-   *   `healthy` event.
+   * @param isRunning - True if the task's start has ended, which suppresses the `ready` event.
    * @param changed - Ends the wait when it resolves.
    * @returns undefined if `changed` resolves first
    */
-  async next(isHealthy: boolean, changed: Promise<void>): Promise<TaskEvent | undefined> {
+  async next(isRunning: boolean, changed: Promise<void>): Promise<TaskEvent | undefined> {
     const events: Promise<TaskEvent | undefined>[] = [
       this.#ended,
       this.#cutOff.promise,
       changed.then(() => undefined),
     ];
     if (this.#health !== undefined) {
-      const { healthy, unhealthy } = this.#health;
-      events.push(unhealthy.then((task) => ({ kind: 'unhealthy', task })));
-      if (!isHealthy) events.push(healthy.then(() => ({ kind: 'healthy' })));
+      events.push(this.#health.unhealthy.then((task) => ({ kind: 'unhealthy', task })));
+    }
+    if (!isRunning && this.#ready !== undefined) {
+      events.push(this.#ready.then(() => ({ kind: 'ready' })));
     }
     return await Promise.race(events);
   }

@@ -254,6 +254,13 @@ export interface TaskNetwork {
     kept: readonly PortAssignment[],
   ): Promise<readonly PortAssignment[]>;
   /**
+   * Waits until a started and healthy task listens on the ports of its service, or for a timeout.
+   * The task stays `starting` meanwhile.
+   *
+   * @returns undefined if the task need not wait
+   */
+  untilListening?(task: TaskAssignment, processDirectory: string): Promise<unknown> | undefined;
+  /**
    * Drains a task before its stop signal. Resolves when peers have stopped sending new flows to the
    * task, or after a timeout.
    */

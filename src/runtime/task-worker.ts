@@ -5,7 +5,6 @@ import { TaskEvents } from './task-events.ts';
 import type {
   AdoptedTask,
   TaskExit,
-  TaskHealth,
   TaskNetwork,
   TaskRuntime,
   UnhealthyTask,
@@ -256,22 +255,26 @@ export class TaskWorker {
   }
 
   /**
-   * Starts watching a started task and reports its status. A task with a health check stays
-   * `starting` until it is healthy.
+   * Starts watching a started task and reports its status. The task stays `starting` until it is
+   * healthy, and then until it listens on the ports of its service.
    */
   async #becomeStarted(
     pid: number | undefined,
     isHealthy: boolean,
     ports: Pick<StatusChange, 'ports'> = {},
   ): Promise<void> {
-    const { runtime } = this.#deps;
+    const { runtime, network } = this.#deps;
     const { assignment } = this.#record;
-    let health: TaskHealth | undefined;
+    let ready: Promise<unknown> | undefined;
     if (!this.#isClosed && runtime !== undefined) {
-      health = pid === undefined ? undefined : runtime.watchHealth(assignment, isHealthy);
-      this.#events = new TaskEvents(runtime, assignment.id, health);
+      const health = pid === undefined ? undefined : runtime.watchHealth(assignment, isHealthy);
+      const directory = pid ? runtime.processDirectory(pid) : undefined;
+      const listening = (): Promise<unknown> | undefined =>
+        directory === undefined ? undefined : network.untilListening?.(assignment, directory);
+      if (!isHealthy) ready = health === undefined ? listening() : health.healthy.then(listening);
+      this.#events = new TaskEvents(runtime, assignment.id, health, ready);
     }
-    const state = health !== undefined && !isHealthy ? 'starting' : 'running';
+    const state = ready === undefined ? 'running' : 'starting';
     await this.#become({ state, ...ports, ...(pid === undefined ? {} : { pid }) });
   }
 

@@ -1,10 +1,11 @@
-// Tests rolling updates of a published service under load. No request may fail with any update
+// Tests rolling updates under load. No request may fail at any entrance, with any update
 // strategy, although the servers exit immediately on their stop signal.
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, startCluster } from '../support/cluster.ts';
+import { floatingAddresses } from '../support/floating-lab.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { createVersionedService, Load, type LoadReport } from '../support/load.ts';
-import { runningTasks, tasksOf } from '../support/services.ts';
+import { runningTasks, tasksOf, vipOf } from '../support/services.ts';
 
 const PORT = 8080;
 const REPLICAS = 4;
@@ -67,6 +68,90 @@ function comment(t: Test, { agents }: Cluster): void {
 async function update({ cluster }: Setup, version: string, ...flags: string[]): Promise<void> {
   const how = ['--env-add', `VERSION=${version}`, ...flags];
   await cluster.manager.weft('service', 'update', ...how, 'web');
+}
+
+const SERVER = new URL('../support/version-server.ts', import.meta.url).pathname;
+/** Command of a server that listens 2 s after its start. */
+const LATE_SERVER = ['sh', '-c', 'sleep 2; exec "$0" "$1" 80', process.execPath, SERVER];
+
+/** Returns the services of the test of all entrances, with their URLs outside the network. */
+function entrances({ cluster: { manager } }: Setup, floating: string) {
+  const first = ['--update-order', 'start-first'];
+  const health = ['--health-cmd', 'true', '--health-interval', '500ms'];
+  return [
+    { name: 'single', replicas: 1, flags: first },
+    { name: 'checked', replicas: 3, flags: health },
+    { name: 'dnsrr', replicas: 2, flags: [...first, '--endpoint-mode', 'dnsrr'] },
+    {
+      name: 'published',
+      replicas: 1,
+      flags: [...first, ...health, '--publish', '8081:80'],
+      outside: `http://${manager.host.address}:8081`,
+    },
+    {
+      name: 'floating',
+      replicas: 3,
+      flags: ['--address', floating, '--publish', '8082:80'],
+      outside: `http://${floating}:8082`,
+    },
+  ];
+}
+
+/** Updates, moves and scales down services under requests to each of their entrances. */
+async function checkEntrances(t: Test, setup: Setup): Promise<void> {
+  const { cluster, client } = setup;
+  const { lab, manager, agents } = cluster;
+  const [floating] = floatingAddresses(manager.host, 200);
+  const services = entrances(setup, floating);
+  const create = ['service', 'create', '--runtime', 'process', '--network', 'app', '--name'];
+  const converge = (...flags: string[]) =>
+    Promise.all(services.map(({ name }) => manager.weft('service', 'update', ...flags, name)));
+  await manager.weft('service', 'rm', 'web');
+  for (const { host } of agents)
+    await manager.weft('node', 'update', '--availability', 'active', host.name);
+  await manager.weft('network', 'create', 'app');
+  await manager.weft(...create, 'caller', '--constraint', 'node.role==manager', 'sleep', '1000');
+  const [{ netns = '' } = {}] = await tasksOf(cluster, 'caller');
+  await Promise.all(
+    services.map(({ name, replicas, flags }) =>
+      manager.weft(
+        ...[...create, name, '--replicas', String(replicas), '--env', 'VERSION=v1', ...flags],
+        ...['--constraint', 'node.role==worker', '--update-monitor', '500ms', ...LATE_SERVER],
+      ),
+    ),
+  );
+  const { gateway: nameServer } = await vipOf(cluster, 'single', 'app');
+  const options = { rate: 20, slowEveryMs: 330, slowMs: 1_000 };
+  const loads: [string, Load][] = [];
+  for (const { name, replicas, outside } of services) {
+    for (const { address } of await runningTasks(cluster, name, replicas)) {
+      const curl = () => lab.exec(netns, ['curl', '-fsS', '--max-time', '2', address]);
+      await eventually(`${name} listens`, () => curl().catch(() => undefined));
+    }
+    const urls = [`http://${name}`, `http://tasks.${name}`];
+    loads.push([urls.join(), await Load.start(lab, netns, urls, { ...options, nameServer })]);
+    if (outside) loads.push([outside, await Load.start(lab, client, [outside], options)]);
+  }
+  await converge('--env-add', 'VERSION=v2');
+  const [{ agent: victim = manager } = {}] = await tasksOf(cluster, 'single');
+  await manager.weft('node', 'update', '--availability', 'drain', victim.host.name);
+  const isSettled = async () => {
+    const tasks = (await manager.api.json('GET', '/tasks')) as readonly {
+      DesiredState: string;
+      Status: { State: string };
+    }[];
+    const isDone = ({ DesiredState, Status }: (typeof tasks)[number]) =>
+      DesiredState === Status.State;
+    return tasks.every(isDone) || undefined;
+  };
+  await eventually('the drained node has no task', isSettled, 60_000);
+  await manager.weft('service', 'scale', 'checked=2', 'dnsrr=1', 'floating=2');
+  await eventually('the surplus tasks have stopped', isSettled, 60_000);
+  const reports = await Promise.all(loads.map(([, load]) => load.stop()));
+  for (const [index, { errors, last, requests }] of reports.entries()) {
+    t.same({ errors, last }, { errors: [], last: 'v2' }, `${requests} to ${loads[index]?.[0]}`);
+  }
+  if (!t.passing()) comment(t, cluster);
 }
 
 test('no client request fails during rolling updates', {
@@ -134,4 +219,8 @@ test('no client request fails during rolling updates', {
     succeeds(t, setup, report, { from: 'v3', to: 'v5' });
     t.equal(report.last, 'v5');
   });
+
+  t.test('an update, a node drain and a scale-down lose no request at any entrance', (t) =>
+    checkEntrances(t, setup),
+  );
 });

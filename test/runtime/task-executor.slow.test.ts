@@ -97,6 +97,11 @@ class FakeNode implements TaskRuntime {
   wait(taskId: string): Promise<TaskExit> {
     return this.#exit(taskId).promise;
   }
+  /** Promise of the wait for the task's ports. Undefined if the task need not wait. */
+  listening: Promise<void> | undefined;
+  untilListening(): Promise<void> | undefined {
+    return this.listening;
+  }
   drain(): Promise<void> {
     return this.#call('drain');
   }
@@ -322,6 +327,20 @@ test('a task with a health check stays in the starting state until it is healthy
     ...['prepare', 'attach task', 'start', 'check starting'],
     ...['close check', 'drain', 'stop', 'close check', 'detach', 'release'],
   ]);
+});
+
+test("a task stays in the starting state until it listens on its service's ports", async (t) => {
+  for (const task of [shellTask(''), shellTask('', { healthCheck: CHECK })]) {
+    const { node, executor, reported, until } = await openBench(t);
+    const listening = Promise.withResolvers<void>();
+    node.listening = listening.promise;
+    node.healthy.resolve();
+    executor.assign([task]);
+    while (!reported.at(-1)?.includes('pid 42')) await setImmediate();
+    t.equal(reported.at(-1), 'starting: starting, pid 42');
+    listening.resolve();
+    await until('running');
+  }
 });
 
 test('a task that never becomes healthy fails without being drained', async (t) => {

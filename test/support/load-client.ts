@@ -2,11 +2,14 @@
 //
 //     load-client.ts RATE SLOW_EVERY_MS SLOW_MS TIMEOUT_MS URL...
 //
+// With the variable NAME_SERVER, resolves names there, and uses each answer for its whole TTL.
 // Sends RATE requests per second to the URLs in turn. Every SLOW_EVERY_MS (0 for never), adds a
 // request that the server delays by SLOW_MS. Prints `ready` after the first response. When stdin
 // closes, waits for all pending responses and prints a LoadReport as one JSON line.
+import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import { get } from 'node:http';
+import { isIP } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { LoadReport } from './load.ts';
 
@@ -24,8 +27,25 @@ let sent = 0;
 let failed = 0;
 let turn = 0;
 
+const resolver = new Resolver();
+if (process.env.NAME_SERVER) resolver.setServers([process.env.NAME_SERVER]);
+const answers = new Map<string, { readonly addresses: string[]; readonly endMs: number }>();
+
+async function addressOf(name: string): Promise<string> {
+  let answer = answers.get(name);
+  if (answer === undefined || answer.endMs <= performance.now()) {
+    const askedMs = performance.now();
+    const records = await resolver.resolve4(name, { ttl: true });
+    const endMs = askedMs + (records[0]?.ttl ?? 0) * 1_000;
+    answer = { addresses: records.map(({ address }) => address), endMs };
+    answers.set(name, answer);
+  }
+  return answer.addresses[Math.floor(Math.random() * answer.addresses.length)] ?? '';
+}
+
 async function ask(query: string): Promise<string> {
-  const url = `${urls[turn++ % urls.length]}/${query}`;
+  const url = new URL(`${urls[turn++ % urls.length]}/${query}`);
+  if (process.env.NAME_SERVER && !isIP(url.hostname)) url.hostname = await addressOf(url.hostname);
   const request = get(url, { agent: false, signal: AbortSignal.timeout(Number(timeoutText)) });
   const [response] = await once(request, 'response');
   const { version } = JSON.parse(await text(response)) as { version: string };

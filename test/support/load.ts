@@ -39,6 +39,8 @@ export interface LoadOptions {
   readonly slowMs?: number;
   /** Timeout of a request. The default covers four retransmissions of a lost SYN. */
   readonly timeoutMs?: number;
+  /** DNS server for the names in the URLs. The client uses each answer for its whole TTL. */
+  readonly nameServer?: string;
 }
 
 /** Load generator on a lab host that sends requests on a fixed schedule. */
@@ -54,12 +56,15 @@ export class Load {
   /** Starts the load generator and waits for the first response from the first URL. */
   static async start(
     lab: Lab,
-    host: LabHost,
+    host: LabHost | string,
     urls: readonly string[],
-    { rate, slowEveryMs = 0, slowMs = 0, timeoutMs = 40_000 }: LoadOptions,
+    { rate, slowEveryMs = 0, slowMs = 0, timeoutMs = 40_000, nameServer = '' }: LoadOptions,
   ): Promise<Load> {
     const numbers = [rate, slowEveryMs, slowMs, timeoutMs].map(String);
-    const load = new Load(lab.spawn(host, [process.execPath, CLIENT, ...numbers, ...urls]));
+    const env = { ...process.env, NAME_SERVER: nameServer };
+    const load = new Load(
+      lab.spawn(host, [process.execPath, CLIENT, ...numbers, ...urls], { env }),
+    );
     await load.#lines.until(/^ready$/);
     return load;
   }

@@ -50,8 +50,13 @@ export type DnsCommand =
   | { readonly kind: 'rescope'; readonly id: number; readonly scope: Scope }
   | { readonly kind: 'unlisten'; readonly id: number };
 
-/** Log entry that the DNS server's thread sends to the agent's main thread. */
-export interface DnsEvent {
+/**
+ * Message from the DNS server's thread to the agent's main thread. `tasksOf` is the name of a
+ * service whose tasks a response has named.
+ */
+export type DnsEvent = DnsLogEntry | { readonly tasksOf: string };
+
+interface DnsLogEntry {
   readonly level: 'info' | 'warn';
   readonly fields: Readonly<Record<string, unknown>>;
   readonly message: string;

@@ -47,6 +47,8 @@ interface Waiting {
  * The server keeps serving the last records that it received until they are replaced.
  */
 export class DnsServer {
+  /** Callback for a service whose tasks a response has named. Repeats at most every 10 s. */
+  onTasks: (service: string) => void = () => {};
   readonly #log: Log;
   readonly #resolvConfPaths: ResolvConfPaths;
   readonly #beforeStart: (() => void) | undefined;
@@ -182,9 +184,10 @@ export class DnsServer {
     };
     const worker = new Worker(workerUrl(import.meta.url, './dns-worker'), { workerData: data });
     worker.unref();
-    worker.on('message', ({ level, fields, message }: DnsEvent) =>
-      this.#log[level](fields, message),
-    );
+    worker.on('message', (event: DnsEvent) => {
+      if ('tasksOf' in event) this.onTasks(event.tasksOf);
+      else this.#log[event.level](event.fields, event.message);
+    });
     worker.on('error', (error: Error) => {
       this.#log.error({ error: error.message }, 'DNS thread died');
     });

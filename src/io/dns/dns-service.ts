@@ -40,6 +40,8 @@ export interface DnsServiceDeps {
 
 /** Interval between timeout checks of forwarded DNS queries. */
 const TICK_MS = 50;
+/** Interval between reports that responses keep naming the tasks of one service. */
+const TASKS_REPORT_MS = 10_000;
 /** Default DNS port. */
 const DNS_PORT = 53;
 
@@ -56,6 +58,8 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   readonly #upstreams = new UpstreamSockets(this);
   readonly #engines = new EngineResolvers();
   readonly #batch = new DatagramBatch();
+  /** Services that were reported in the current interval. The set is BOUNDED by the services. */
+  readonly #reported = new Set<string>();
   #forward: ForwardOptions = { forwardsSingleLabels: true };
   #hostResolvers: HostResolvers | undefined;
   #tick: NodeJS.Timeout | undefined;
@@ -63,6 +67,12 @@ export class DnsService implements ListenerDelegate, UpstreamDelegate {
   constructor(deps: DnsServiceDeps) {
     this.#deps = deps;
     this.#responder = new Responder(this.#zones, deps.random);
+    this.#responder.onTasks = (tasksOf) => {
+      if (this.#reported.has(tasksOf)) return;
+      this.#reported.add(tasksOf);
+      setTimeout(() => this.#reported.delete(tasksOf), TASKS_REPORT_MS).unref();
+      deps.report({ tasksOf });
+    };
     this.#forwarder = new Forwarder({
       random: deps.random,
       failure: (query, rcode) => this.#responder.failure(query, rcode),

@@ -265,7 +265,7 @@ export async function tcpListeningPorts(netnsPath?: string): Promise<readonly nu
  *
  * @throws {SyscallError} if the kernel lacks `tcp_diag`
  */
-async function tcpListeners(
+export async function tcpListeners(
   netnsPath?: string,
 ): Promise<{ port: number; unaccepted: number; isLoopback: boolean }[]> {
   return await withNetlink(

@@ -9,6 +9,7 @@ import type {
   ServiceAssignment,
 } from '../../manager/protocol/session-protocol.ts';
 import type { EndpointIndex } from '../tables/endpoint-index.ts';
+import { TaskLookups, type TaskLookupsDeps } from './task-lookups.ts';
 import { ZoneBuilder } from './zone-builder.ts';
 
 /** DNS port (RFC 1035, section 4.2). */
@@ -19,7 +20,7 @@ const DNS_PORT = 53;
  */
 const UPDATE_INTERVAL_MS = 50;
 
-export interface NamesDeps {
+export interface NamesDeps extends Pick<TaskLookupsDeps, 'announce'> {
   readonly clock: Clock;
   readonly log: Log;
   /** Index of the endpoints and VTEPs that the nodes announce. */
@@ -67,6 +68,7 @@ export class Names {
   readonly #deps: NamesDeps;
   readonly #options: NamesOptions;
   readonly #server: DnsServer;
+  readonly #lookups: TaskLookups;
   #sources: NamesSources = { networks: [], services: [] };
   #zones: ZoneBuilder | undefined;
   /**
@@ -89,6 +91,14 @@ export class Names {
     const upstreams = options.upstreams.map(({ host: address, port }) => ({ address, port }));
     const forward = upstreams.length === 0 ? {} : { upstreams };
     this.#server = DnsServer.start({ log: deps.log, forward, beforeStart: () => this.zones() });
+    this.#lookups = new TaskLookups({
+      announce: deps.announce,
+      after: (ms, task) => deps.schedule(deps.clock.nowMs() + ms, task),
+    });
+    this.#server.onTasks = (name) => {
+      const service = this.#sources.services.find((one) => one.name === name);
+      if (service !== undefined && !this.#isClosed) this.#lookups.add(service.id);
+    };
   }
 
   /** Returns the DNS zones. The first call computes the zones and passes them to the DNS server. */
@@ -110,6 +120,7 @@ export class Names {
   define(sources: NamesSources, hasIpv6: boolean): void {
     if (this.#isClosed) return;
     this.#sources = sources;
+    this.#lookups.keep(sources.services);
     if (this.#zones !== undefined) this.#defineZones(this.#zones);
     this.#listen(sources.networks, hasIpv6);
     this.#prepareForTasks();
@@ -168,6 +179,7 @@ export class Names {
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancelUpdate?.();
+    this.#lookups.close();
     await this.#server.close();
   }
 

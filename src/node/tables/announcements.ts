@@ -92,6 +92,12 @@ export interface EndpointRecord {
    * to {@link CLOSED_RANGES_MAX} ranges.
    */
   readonly closedPorts?: readonly PortRange[];
+  /**
+   * TCP ports on which the task listens for other endpoints, announced with its first network. A
+   * starting task of the service waits until it listens on them. Older agents ignore this field.
+   * The list is BOUNDED by {@link LISTENS_MAX}.
+   */
+  readonly listens?: readonly number[];
 }
 
 /** Maximum number of DNS names per endpoint. Further names are not announced. */
@@ -101,6 +107,8 @@ export const ENDPOINT_NAMES_MAX = 16;
  * as open.
  */
 export const CLOSED_RANGES_MAX = 64;
+/** Maximum number of listening ports that an endpoint announces. */
+export const LISTENS_MAX = 16;
 /** Maximum load-balancing weight of an endpoint. */
 export const ENDPOINT_WEIGHT_MAX = 65_535;
 
@@ -138,6 +146,7 @@ const endpointSchema = z.object({
   names: z.array(z.string().regex(HOSTNAME)).max(ENDPOINT_NAMES_MAX).optional().catch(undefined),
   weight: z.int().min(0).max(ENDPOINT_WEIGHT_MAX).optional().catch(undefined),
   ramp: z.int().min(1).max(99).optional().catch(undefined),
+  listens: z.array(portSchema).max(LISTENS_MAX).optional().catch(undefined),
   closedPorts: z
     .array(z.tuple([portSchema, portSchema]))
     .max(CLOSED_RANGES_MAX)
@@ -184,7 +193,17 @@ export function readVtepRecord(value: Json): VtepRecord | undefined {
 export function readEndpointRecord(value: Json): EndpointRecord | undefined {
   const parsed = endpointSchema.safeParse(value);
   if (!parsed.success) return undefined;
-  const { address, address6, mac, names, weight, ramp, closedPorts = [], ...rest } = parsed.data;
+  const {
+    address,
+    address6,
+    mac,
+    names,
+    weight,
+    ramp,
+    closedPorts = [],
+    listens = [],
+    ...rest
+  } = parsed.data;
   return guard(() => ({
     ...rest,
     address: parseIpv4(address),
@@ -194,6 +213,7 @@ export function readEndpointRecord(value: Json): EndpointRecord | undefined {
     ...(weight === undefined ? {} : { weight }),
     ...(ramp === undefined ? {} : { ramp }),
     ...(closedPorts.length === 0 ? {} : { closedPorts }),
+    ...(listens.length === 0 ? {} : { listens }),
   }));
 }
 
@@ -213,7 +233,7 @@ export function writeVtepRecord(record: VtepRecord): Json {
 /** Serializes an endpoint for announcement. The inverse of {@link readEndpointRecord}. */
 export function writeEndpointRecord(record: EndpointRecord): Json {
   const { networkId, address, address6, mac, serviceId, taskId, state, primary, reserve } = record;
-  const { names, weight, ramp, closedPorts = [], memberOf } = record;
+  const { names, weight, ramp, closedPorts = [], listens = [], memberOf } = record;
   return {
     networkId,
     address: formatIpv4(address),
@@ -231,6 +251,7 @@ export function writeEndpointRecord(record: EndpointRecord): Json {
     ...(closedPorts.length === 0
       ? {}
       : { closedPorts: closedPorts.slice(0, CLOSED_RANGES_MAX).map((range) => [...range]) }),
+    ...(listens.length === 0 ? {} : { listens: listens.slice(0, LISTENS_MAX) }),
   };
 }
 

@@ -33,6 +33,9 @@ export interface AttachmentsDeps {
    * overhead.
    */
   readonly mtuBytes: (network: NetworkAssignment) => number;
+  readonly untilListening: NonNullable<TaskNetwork['untilListening']>;
+  /** Called when a task leaves its networks. */
+  readonly onDetach: (taskId: string) => void;
   /** Drains a task. Resolves when no node sends new flows to the task. */
   readonly drain: (task: TaskAssignment) => Promise<void>;
   /** Called when reconfiguring an interface that already works fails. */
@@ -127,6 +130,10 @@ export class Attachments implements TaskNetwork {
     this.#deps.ports.announce(taskId, state, reserve);
   }
 
+  untilListening(task: TaskAssignment, processDirectory: string): Promise<unknown> | undefined {
+    return this.#tasks.has(task.id) ? this.#deps.untilListening(task, processDirectory) : undefined;
+  }
+
   /** Drains a task. Resolves when no node sends new flows to the task. */
   async drain(task: TaskAssignment): Promise<void> {
     if (this.#tasks.has(task.id)) await this.#deps.drain(task);
@@ -138,6 +145,7 @@ export class Attachments implements TaskNetwork {
    */
   async detach({ id: taskId }: TaskAssignment): Promise<void> {
     if (!this.#tasks.delete(taskId)) return;
+    this.#deps.onDetach(taskId);
     await this.#deps.hostPorts.release(taskId);
     await this.#deps.ports.close(taskId);
   }

@@ -107,6 +107,8 @@ interface Entry {
    * {@link EndpointRecord.closedPorts}.
    */
   closedPorts: readonly PortRange[];
+  /** See {@link EndpointRecord.listens}. */
+  listens?: readonly number[];
   /**
    * True if the task stays registered while it has no endpoints. A container task has endpoints
    * only while its container runs.
@@ -282,6 +284,14 @@ export class EndpointPorts {
     this.#publish(entry);
   }
 
+  /** Announces the TCP ports on which a task listens for other endpoints. */
+  setListens(ownerId: string, listens: readonly number[]): void {
+    const entry = this.#entries.get(ownerId);
+    if (entry === undefined) return;
+    entry.listens = listens;
+    this.#publish(entry);
+  }
+
   /**
    * Sets an endpoint's DNS names on its network, in addition to the names of its task or container.
    */
@@ -388,7 +398,7 @@ export class EndpointPorts {
     }
   }
 
-  #publish({ owner, state, reserve, closedPorts, ports }: Entry): void {
+  #publish({ owner, state, reserve, closedPorts, listens, ports }: Entry): void {
     this.#setService(ports, this.#serviceOf(owner));
     if (state === undefined) return;
     const joined = this.#memberships.get(owner.named.id);
@@ -413,6 +423,7 @@ export class EndpointPorts {
         ...(names.length === 0 ? {} : { names }),
         ...(weight === undefined ? {} : { weight }),
         ...(closedPorts.length === 0 ? {} : { closedPorts }),
+        ...(listens && network.id === primaryId ? { listens } : {}),
       };
       this.#deps.announce(
         endpointKey(network.id, formatIpv4(address)),

@@ -20,12 +20,11 @@ import { readHostResolvConf } from '../names/host-resolver.ts';
 import { usedContents } from '../session/assignment-changes.ts';
 import type { UnderlayTransport } from '../tables/underlay.ts';
 import { Attachments } from './attachments.ts';
-import type { DrainingDeps } from './draining.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
-import { TaskFlows } from './task-flows.ts';
+import { TaskFlows, type TaskFlowsDeps } from './task-flows.ts';
 import { resolverText } from './task-resolver.ts';
 
-export interface NodeTasksDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
+export interface NodeTasksDeps extends Pick<TaskFlowsDeps, 'view' | 'settled' | 'isLookedUp'> {
   readonly clock: Clock;
   readonly log: Log;
   readonly known: AssignmentCache;
@@ -180,6 +179,8 @@ export class NodeTasks {
       hostPorts,
       network: (id) => known.network(id),
       mtuBytes: (network) => transport.mtuBytesOn(network),
+      untilListening: (...started) => this.#flows.untilListening(...started),
+      onDetach: (taskId) => this.#flows.forget(taskId),
       drain: (task) => this.#flows.end(task),
       isRunning: (taskId) => this.isRunning(taskId),
       onConfigFailed: (device, error) => failed(error, `settings of ${device}`),
@@ -197,6 +198,8 @@ export class NodeTasks {
       signal,
       announceState: (...state) => this.#attachments.announceState(...state),
       closePorts: (...closed) => ports.closePorts(...closed),
+      setListens: (...listens) => ports.setListens(...listens),
+      isLookedUp: this.#deps.isLookedUp,
       processDirectory: (taskId) => this.executor.processDirectory(taskId),
       isRunning: (taskId) => this.isRunning(taskId),
     });
@@ -213,7 +216,7 @@ export class NodeTasks {
   #changed(status: TaskStatusReport): void {
     const { taskId, state, error } = status;
     this.#deps.log.info({ taskId, state, ...(error === undefined ? {} : { error }) }, 'task');
-    if (state === 'running') void this.#flows.begin(taskId);
+    if (state === 'running') this.#flows.begin(taskId);
     this.#deps.reported(status);
   }
 }

@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises';
 import { isInRanges } from '../../core/port-ranges.ts';
-import { parseListeners, tcpListeningPorts } from '../../io/linux/listeners.ts';
+import { parseListeners, tcpListeners } from '../../io/linux/listeners.ts';
 import { pause } from '../common/pause.ts';
 import { eligibleBackends } from '../tables/eligible-backends.ts';
-import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
+import { type Announced, type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
 
 /**
  * Interval between polls of a starting task's listening ports. The kernel reports no event for a
@@ -11,13 +11,21 @@ import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
  */
 const POLL_INTERVAL_MS = 100;
 /**
+ * Minimum interval between port polls of a ready task, and the share of the task's age that is
+ * added. A task thus costs about 60 polls in its first ten minutes.
+ */
+const READY_INTERVAL_MS_MIN = 200;
+const READY_INTERVAL_SHARE = 0.1;
+/** Maximum interval between port polls of a task that listens on all its published ports. */
+const COMPLETE_INTERVAL_MS_MAX = 60_000;
+/**
  * Maximum interval between port polls of a task that is ready but does not yet listen on all its
  * published ports.
  */
 const POLL_INTERVAL_MS_MAX = 5_000;
 /**
  * Timeout for a starting task to listen on every port that the service's other tasks serve. The
- * timeout begins when the task listens on the first of these ports.
+ * timeout begins when the task listens on the first published one of these ports.
  */
 const REMAINING_PORTS_TIMEOUT_MS = 10_000;
 /**
@@ -26,7 +34,9 @@ const REMAINING_PORTS_TIMEOUT_MS = 10_000;
  */
 const REPORT_DELAY_MS = 2_000;
 /** Timeout after which a task counts as ready, even if it listens on none of its ports. */
-const READY_TIMEOUT_MS = 60_000;
+export const READY_TIMEOUT_MS = 60_000;
+/** First port of Linux's default `ip_local_port_range`. */
+const EPHEMERAL_PORT_MIN = 32_768;
 
 /** Readiness of a task and of its published ports. */
 export interface Readiness {
@@ -38,7 +48,7 @@ export interface Readiness {
 
 /** Result of one poll of a starting task's ports. */
 export interface PortState {
-  /** TCP target ports of the task's published ports. */
+  /** TCP target ports of the task's published ports, and the ports in `served`. */
   readonly ports: readonly number[];
   /** TCP ports on which the task listens. */
   readonly listening: ReadonlySet<number>;
@@ -47,8 +57,8 @@ export interface PortState {
   /** Time since the agent started polling the task's listening ports. */
   readonly waitedMs: number;
   /**
-   * Time since the task started listening on any port that its service's other tasks serve. 0 if
-   * the task listens on no such port.
+   * Time since the task started listening on any published port that its service's other tasks
+   * serve. 0 if the task listens on no such port.
    */
   readonly partlyMs: number;
 }
@@ -87,7 +97,7 @@ export function announcedOf(
   const isActive = [...view.ofService(task.serviceId)].some(
     ({ by, record }) => by.isSelf && record.taskId === task.id && record.state === 'active',
   );
-  return { isActive, served: () => servedPorts(view, task, ports) };
+  return { isActive, served: () => expectedPorts(view, task, ports) };
 }
 
 /**
@@ -96,18 +106,56 @@ export function announcedOf(
  */
 export function servedPorts(
   view: Pick<EndpointIndex, 'ofService'>,
-  { id, serviceId }: { readonly id: string; readonly serviceId: string },
+  task: { readonly id: string; readonly serviceId: string },
   ports: readonly number[],
 ): ReadonlySet<number> {
-  const others = [...view.ofService(serviceId)].filter(
-    ({ by, record }) => record.taskId !== id && isReachable(by),
-  );
-  const serving = others.filter(eligibleBackends(others));
+  const serving = otherBackends(view, task);
   return new Set(
     ports.filter((port) =>
       serving.some(({ record }) => !isInRanges(record.closedPorts ?? [], port)),
     ),
   );
+}
+
+/** Returns the eligible backends of a task's service, ignoring that task. */
+export function otherBackends(
+  view: Pick<EndpointIndex, 'ofService'>,
+  { id, serviceId }: { readonly id: string; readonly serviceId: string },
+): Announced[] {
+  const others = [...view.ofService(serviceId)].filter(
+    ({ by, record }) => record.taskId !== id && isReachable(by),
+  );
+  return others.filter(eligibleBackends(others));
+}
+
+/**
+ * Returns the ports on which a task must listen before it replaces another task of its service:
+ * the served ones among its published `ports`, and the ports of most other backends that listen.
+ * A port of a minority, such as a debugger's or an elected leader's, delays no task.
+ */
+export function expectedPorts(
+  view: Pick<EndpointIndex, 'ofService'>,
+  task: { readonly id: string; readonly serviceId: string },
+  ports: readonly number[],
+): ReadonlySet<number> {
+  const lists = otherBackends(view, task).flatMap(({ record: { listens } }) =>
+    listens === undefined ? [] : [comparable(listens, ports)],
+  );
+  const common = [...Map.groupBy(lists.flat(), (port) => port)].flatMap(([port, { length }]) =>
+    length > lists.length / 2 ? port : [],
+  );
+  return new Set([...servedPorts(view, task, ports), ...common]);
+}
+
+/**
+ * Returns the unpublished ones among a task's listening ports, in a form in which two tasks can be
+ * compared. The kernel may have chosen an ephemeral port, so such ports are only counted: -1, -2, …
+ */
+function comparable(listens: readonly number[], published: readonly number[]): number[] {
+  let ephemeral = 0;
+  return listens
+    .filter((port) => !published.includes(port))
+    .map((port) => (port < EPHEMERAL_PORT_MIN ? port : --ephemeral));
 }
 
 export interface FollowOptions {
@@ -122,6 +170,8 @@ export interface FollowOptions {
    * after each later change.
    */
   readonly report: (readiness: Readiness) => void;
+  /** Receives each change of {@link Listening.reachable}. The polls then last until the task exits. */
+  readonly onListens?: (ports: readonly number[]) => void;
   /** Signal that cancels the readiness check. */
   readonly signal: AbortSignal;
 }
@@ -133,38 +183,43 @@ export interface FollowOptions {
  */
 export async function followReadiness(
   processDirectory: string,
-  { ports, served, isActive, report, signal }: FollowOptions,
+  { ports, served, isActive, report, onListens, signal }: FollowOptions,
 ): Promise<void> {
   const beganMs = performance.now();
   let partlySinceMs: number | undefined;
-  let intervalMs = POLL_INTERVAL_MS;
   let reported: Readiness | undefined;
+  let listens = '';
   let isServing = isActive;
+  let isComplete = false;
   while (!signal.aborted) {
-    const listening = ports.length === 0 ? new Set<number>() : await listeningOf(processDirectory);
-    if (listening === undefined || signal.aborted) return;
+    const isNeeded = ports.length > 0 || onListens !== undefined;
+    const found = isNeeded ? await listeningOf(processDirectory) : NO_LISTENER;
+    if (found === undefined || signal.aborted) return;
+    if (found.reachable.join() !== listens) onListens?.(found.reachable);
+    listens = found.reachable.join();
     const nowMs = performance.now();
-    const others = served();
-    const isPartly = ports.some((port) => others.has(port) && listening.has(port));
-    partlySinceMs = isPartly ? (partlySinceMs ?? nowMs) : undefined;
-    const state = {
-      ports,
-      listening,
-      served: others,
-      waitedMs: nowMs - beganMs,
-      partlyMs: partlySinceMs === undefined ? 0 : nowMs - partlySinceMs,
-    };
-    const closed = ports.filter((port) => !listening.has(port));
-    isServing ||= isReady(state);
-    const readiness = { isReady: isServing, closed };
-    const isDue = readiness.isReady || state.waitedMs >= REPORT_DELAY_MS;
+    const waitedMs = nowMs - beganMs;
+    const listening = new Set([...found.all, ...comparable(found.reachable, ports)]);
+    if (!isServing) {
+      const others = served();
+      const isPartly = ports.some((port) => others.has(port) && listening.has(port));
+      partlySinceMs = isPartly ? (partlySinceMs ?? nowMs) : undefined;
+      const partlyMs = nowMs - (partlySinceMs ?? nowMs);
+      const all = [...ports, ...others];
+      isServing = isReady({ ports: all, listening, served: others, waitedMs, partlyMs });
+    }
+    const readiness = { isReady: isServing, closed: ports.filter((port) => !listening.has(port)) };
+    // The polls of a complete task are too rare to reopen a port in time, so no port closes again.
+    const isDue = !isComplete && (isServing || waitedMs >= REPORT_DELAY_MS);
     if (isDue && !isSame(readiness, reported)) {
       report(readiness);
       reported = readiness;
     }
-    if (readiness.isReady && closed.length === 0) return;
-    if (readiness.isReady) intervalMs = Math.min(POLL_INTERVAL_MS_MAX, intervalMs * 1.5);
-    await pause(intervalMs, signal);
+    isComplete ||= isServing && readiness.closed.length === 0;
+    if (isComplete && onListens === undefined) return;
+    const limitMs = isComplete ? COMPLETE_INTERVAL_MS_MAX : POLL_INTERVAL_MS_MAX;
+    const readyMs = Math.min(limitMs, READY_INTERVAL_MS_MIN + waitedMs * READY_INTERVAL_SHARE);
+    await pause(isServing ? readyMs : POLL_INTERVAL_MS, signal);
   }
 }
 
@@ -172,23 +227,45 @@ function isSame(a: Readiness, b: Readiness | undefined): boolean {
   return a.isReady === b?.isReady && a.closed.join() === b.closed.join();
 }
 
+/** Listening TCP ports of a network namespace. */
+export interface Listening {
+  readonly all: readonly number[];
+  /** Ports that are not only bound to a loopback address, in ascending order. */
+  readonly reachable: readonly number[];
+}
+
+const NO_LISTENER: Listening = { all: [], reachable: [] };
+
 /**
  * Returns the listening TCP ports in a process's network namespace, or undefined if the process
  * does not exist.
  */
-export async function listeningOf(
+export async function listeningOf(processDirectory: string): Promise<Listening | undefined> {
+  const listeners = await tcpListeners(`${processDirectory}/ns/net`).catch(() =>
+    listenersFromFiles(processDirectory),
+  );
+  if (listeners === undefined) return undefined;
+  const reachable = new Set(listeners.flatMap(({ port, isLoopback }) => (isLoopback ? [] : port)));
+  return {
+    all: listeners.map(({ port }) => port),
+    reachable: [...reachable].sort((a, b) => a - b),
+  };
+}
+
+/**
+ * Needs neither `tcp_diag` nor access to the namespace. A read scans the connections of all
+ * namespaces, which takes milliseconds.
+ */
+async function listenersFromFiles(
   processDirectory: string,
-): Promise<ReadonlySet<number> | undefined> {
-  const ports = await tcpListeningPorts(`${processDirectory}/ns/net`).catch(() => undefined);
-  if (ports !== undefined) return new Set(ports);
-  // The files need neither `tcp_diag` nor access to the namespace. A read scans the connections of
-  // all namespaces, which takes milliseconds.
+): Promise<{ port: number; isLoopback: boolean }[] | undefined> {
   const texts = await Promise.all(
     ['tcp', 'tcp6'].map((file) =>
       readFile(`${processDirectory}/net/${file}`, 'utf8').catch(() => undefined),
     ),
   );
   if (texts.every((text) => text === undefined)) return undefined;
-  const listeners = texts.flatMap((text) => parseListeners('tcp', text ?? ''));
-  return new Set(listeners.map(({ port }) => port));
+  return texts
+    .flatMap((text) => parseListeners('tcp', text ?? ''))
+    .map(({ port, address }) => ({ port, isLoopback: /^(127\.|(0:){7}1$)/.test(address) }));
 }

@@ -3,15 +3,24 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
 import { portRanges } from '../../core/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { LOCAL_TTL_SECONDS } from '../../dns/answers.ts';
 import { type Connection, parseConnections } from '../../io/linux/listeners.ts';
 import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
 import type { TaskAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
+import { pause } from '../common/pause.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { Attachments } from './attachments.ts';
 import { Draining, type DrainingDeps } from './draining.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
-import { announcedOf, followReadiness, listeningOf } from './readiness.ts';
+import {
+  announcedOf,
+  expectedPorts,
+  followReadiness,
+  listeningOf,
+  otherBackends,
+  READY_TIMEOUT_MS,
+} from './readiness.ts';
 
 export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly log: Log;
@@ -20,6 +29,9 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
   readonly announceState: Attachments['announceState'];
   /** Announces the published TCP ports on which a task does not listen. */
   readonly closePorts: EndpointPorts['closePorts'];
+  readonly setListens: EndpointPorts['setListens'];
+  /** Checks whether a node has recently answered a DNS query with the tasks of a service. */
+  readonly isLookedUp: (serviceId: string) => boolean;
   /** Returns the procfs directory of a task's main process, or undefined if no process is known. */
   readonly processDirectory: TaskExecutor['processDirectory'];
   readonly isRunning: (taskId: string) => boolean;
@@ -29,6 +41,11 @@ export interface TaskFlowsDeps extends Pick<DrainingDeps, 'view' | 'settled'> {
 
 /** Maximum time for packets in flight to reach a task after all nodes have confirmed its drain. */
 const IN_FLIGHT_MS = 200;
+/**
+ * Time for which clients may use a drained task's address from a DNS answer. The margin covers the
+ * delay of the zone's update.
+ */
+const ANSWER_LIFE_MS = LOCAL_TTL_SECONDS * 1_000 + 200;
 /** Time that clients get at least to finish when autoscaling or rebalancing stops their task. */
 const UNASKED_DRAIN_MS = 30_000;
 /**
@@ -68,6 +85,13 @@ export interface UnusedOptions {
   readonly signal: AbortSignal;
 }
 
+/** Running check of a task's listening ports. */
+interface PortCheck {
+  readonly ready: Promise<void>;
+  isReady: boolean;
+  readonly end: AbortController;
+}
+
 /**
  * Controller of the tasks' traffic: admits flows when a task is ready, and drains flows before the
  * task stops.
@@ -75,11 +99,8 @@ export interface UnusedOptions {
 export class TaskFlows {
   readonly #deps: TaskFlowsDeps;
   readonly #draining: Draining;
-  /**
-   * Abort controllers of the running readiness checks, keyed by task id. The map is BOUNDED by the
-   * number of local tasks that do not yet listen on all their ports.
-   */
-  readonly #readinessChecks = new Map<string, AbortController>();
+  /** Checks by task id. The map is BOUNDED by the number of tasks on this node. */
+  readonly #checks = new Map<string, PortCheck>();
 
   constructor(deps: TaskFlowsDeps) {
     const { log, view, settled, signal, announceState } = deps;
@@ -96,59 +117,118 @@ export class TaskFlows {
   }
 
   /**
-   * Announces a running task as active once it is ready. Keeps announcing the published ports on
-   * which the task does not listen. See {@link followReadiness}.
+   * Delays the state `running` of a started task until the task listens on the ports that its
+   * service's other tasks serve. An update stops the next old task only after that state.
+   *
+   * @returns undefined if the other tasks serve no port
    */
-  async begin(taskId: string): Promise<void> {
-    const { known, view, processDirectory, isRunning, announceState, closePorts } = this.#deps;
+  untilListening(task: TaskAssignment, directory: string): Promise<unknown> | undefined {
+    const { view, settled } = this.#deps;
+    if (expectedPorts(view, task, this.#publishedTargets(task)).size === 0) return undefined;
+    // The node of the old task must know this task before that task drains.
+    return Promise.all([this.#follow(task, directory).ready, settled([])]);
+  }
+
+  /**
+   * Announces a running task as active once it is ready. Keeps announcing the ports on which the
+   * task listens, and the published ports on which it does not. See {@link followReadiness}.
+   */
+  begin(taskId: string): void {
+    const { known, processDirectory, isRunning, announceState } = this.#deps;
     const task = known.task(taskId);
     const directory = processDirectory(taskId);
-    const ports = task === undefined ? [] : this.#publishedTargets(task);
-    if (task === undefined || directory === undefined || ports.length === 0) {
-      if (isRunning(taskId)) announceState(taskId, 'active');
-      return;
-    }
-    const following = new AbortController();
-    this.#readinessChecks.get(taskId)?.abort();
-    this.#readinessChecks.set(taskId, following);
-    await followReadiness(directory, {
-      ports,
-      ...announcedOf(view, task, ports),
-      report: ({ isReady, closed }) => {
-        if (!isRunning(taskId)) return;
-        closePorts(taskId, portRanges(closed));
-        if (isReady) announceState(taskId, 'active');
-      },
-      signal: AbortSignal.any([this.#deps.signal, following.signal]),
-    });
-    if (this.#readinessChecks.get(taskId) === following) this.#readinessChecks.delete(taskId);
+    const isFollowed = task !== undefined && directory !== undefined && this.#hasPorts(task);
+    const waits = isFollowed && !this.#follow(task, directory).isReady;
+    if (!waits && isRunning(taskId)) announceState(taskId, 'active');
+  }
+
+  /** Stops following the ports of a task. */
+  forget(taskId: string): void {
+    this.#checks.get(taskId)?.end.abort();
+    this.#checks.delete(taskId);
   }
 
   /**
    * Drains a task that is about to stop. After new flows cease, waits up to half the task's grace
-   * period for clients to finish. A program that exits on its stop signal would otherwise break
-   * their connections. Autoscaling and rebalancing wait longer, and on unpublished ports too.
+   * period for the clients of all its ports. A program that exits on its stop signal would
+   * otherwise break their connections. Autoscaling and rebalancing wait longer.
    */
   async end(task: TaskAssignment): Promise<void> {
-    const { log, dataPlane, signal, processDirectory } = this.#deps;
-    this.#readinessChecks.get(task.id)?.abort(); // A draining task must not become `active`.
+    const { log, dataPlane, signal, processDirectory, known } = this.#deps;
+    this.forget(task.id); // A draining task must not become `active`.
     if (this.#isBalanced(task)) await this.#draining.drain(task);
+    const answersEndMs = performance.now() + ANSWER_LIFE_MS;
     // Exchange status requests with the packet threads. Their responses prove that they have read
     // all packets that arrived earlier.
     for (let turn = 0; turn < READ_TURNS; turn += 1) await dataPlane.status();
     const directory = processDirectory(task.id);
     if (directory === undefined) return;
-    const isUnasked = this.#stopsUnasked(task);
     // A task without attachments may share the host's sockets.
-    const listening = isUnasked && task.attachments.length > 0 && (await listeningOf(directory));
-    const left = await waitUntilUnused(directory, {
-      ports: [...this.#publishedTargets(task), ...(listening || [])],
+    const hasClients = task.attachments.length > 0 && known.service(task.serviceId) !== undefined;
+    const { reachable = [] } = (hasClients && (await listeningOf(directory))) || {};
+    const minimumMs = this.#stopsUnasked(task) ? UNASKED_DRAIN_MS : IN_FLIGHT_MS;
+    const options = {
+      ports: [...this.#publishedTargets(task), ...reachable],
       quietMs: IN_FLIGHT_MS,
-      boundMs: Math.max(isUnasked ? UNASKED_DRAIN_MS : IN_FLIGHT_MS, task.stopGraceMs / 2),
+      boundMs: Math.max(minimumMs, task.stopGraceMs / 2),
       signal,
-    });
+    };
+    const isInAnswers = () => reachable.length > 0 && this.#isInAnswers(task);
+    let left = isInAnswers() ? undefined : await waitUntilUnused(directory, options);
+    // The news of a service's first lookup may have arrived during the wait.
+    if (left === undefined || isInAnswers()) {
+      await pause(Math.max(0, answersEndMs - performance.now()), signal);
+      left = await waitUntilUnused(directory, options);
+    }
     if (left > 0)
       log.info({ taskId: task.id, left }, 'stopping a task that still has open connections');
+  }
+
+  /** Returns the check of a task's ports, and starts the check if necessary. */
+  #follow(task: TaskAssignment, directory: string): PortCheck {
+    const { view, isRunning, announceState, closePorts, setListens } = this.#deps;
+    const running = this.#checks.get(task.id);
+    if (running !== undefined) return running;
+    const ports = this.#publishedTargets(task);
+    const { served, isActive } = announcedOf(view, task, ports);
+    const { promise: ready, resolve } = Promise.withResolvers<void>();
+    const isReady = isActive || ports.length + served().size === 0;
+    const check = { ready, isReady, end: new AbortController() };
+    this.#checks.set(task.id, check);
+    const signal = AbortSignal.any([this.#deps.signal, check.end.signal]);
+    const admit = (): void => {
+      check.isReady = true;
+      if (isRunning(task.id)) announceState(task.id, 'active');
+      resolve();
+    };
+    void followReadiness(directory, {
+      ports,
+      served,
+      isActive: isReady,
+      report: (readiness) => {
+        closePorts(task.id, portRanges(readiness.closed));
+        if (readiness.isReady) admit();
+      },
+      onListens: (listens) => setListens(task.id, listens),
+      signal,
+    }).then(async () => {
+      // The task has exited, or its sockets are unreadable. An exit aborts the signal.
+      await pause(READY_TIMEOUT_MS, signal);
+      if (!signal.aborted) admit();
+    });
+    return check;
+  }
+
+  #hasPorts(task: TaskAssignment): boolean {
+    return task.attachments.length + this.#publishedTargets(task).length > 0;
+  }
+
+  /**
+   * Checks whether clients may hold a DNS answer with a task's address. Ignores the last backend,
+   * because a later stop would only prolong the service's outage.
+   */
+  #isInAnswers(task: TaskAssignment): boolean {
+    return this.#deps.isLookedUp(task.serviceId) && otherBackends(this.#deps.view, task).length > 0;
   }
 
   /**

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { SYSTEM_CLOCK, systemSchedule } from '../../../src/io/system.ts';
-import { Names } from '../../../src/node/names/names.ts';
+import { Names, type NamesDeps } from '../../../src/node/names/names.ts';
 import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { TASK } from '../../support/endpoint-value.ts';
@@ -29,9 +29,9 @@ const ADDRESS = '127.83.0.5';
 const QUERY_TIMEOUT_MS = 30_000;
 
 /** Creates the DNS service of the node `self`, and announces a task on `node`. */
-function namesWithTaskOn(t: Test, node: string): Names {
+function namesWithTaskOn(t: Test, node: string, announce: NamesDeps['announce'] = () => {}): Names {
   const view = new EndpointIndex('self');
-  const deps = { clock: SYSTEM_CLOCK, log: SILENT_LOG, view, schedule: systemSchedule };
+  const deps = { clock: SYSTEM_CLOCK, log: SILENT_LOG, view, schedule: systemSchedule, announce };
   const names = new Names(deps, {
     stub: { host: GATEWAY, port: 0 },
     upstreams: [{ host: GATEWAY, port: 9 }],
@@ -69,6 +69,32 @@ test('a node starts its DNS thread when the node gets its first local endpoint',
   const names = namesWithTaskOn(t, 'self');
   await once(process, 'worker');
   t.same(await resolve(names, 'tasks.web'), [ADDRESS]);
+});
+
+test('a node announces the services whose task addresses it hands out', async (t) => {
+  for (const name of ['tasks.web', 'dnsrr']) {
+    const announced: unknown[] = [];
+    const first = Promise.withResolvers<void>();
+    const names = namesWithTaskOn(t, 'other', (...entry) => {
+      announced.push(entry);
+      first.resolve();
+    });
+    const other = {
+      ...SERVICE,
+      id: 'db',
+      name: 'db',
+      vips: [{ networkId: 'blue', address: '127.83.0.3' }],
+    };
+    const dnsrr = { ...SERVICE, name, vips: [], names: [{ networkId: 'blue', aliases: [] }] };
+    const services = [other, name === 'dnsrr' ? dnsrr : SERVICE];
+    names.define({ networks: [NETWORK], services }, false);
+    await resolve(names, 'db');
+    await resolve(names, name);
+    await first.promise;
+    t.same(announced, [['lookups/web', true]], `${name}, but not a VIP`);
+    names.define({ networks: [NETWORK], services: [other] }, false);
+    t.same(announced.at(-1), ['lookups/web', undefined], 'a removed service leaves no entry');
+  }
 });
 
 test('zones() computes the DNS zones even before the first DNS query', async (t) => {

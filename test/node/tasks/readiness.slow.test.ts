@@ -10,6 +10,7 @@ import {
 } from '../../../src/node/tables/announcements.ts';
 import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import {
+  expectedPorts,
   followReadiness,
   isReady,
   type PortState,
@@ -186,6 +187,14 @@ test("servedPorts() returns the ports on which a service's other load-balanced t
   t.same(served(), [80]);
   announce('5', {});
   t.same(served(), [80, 443, 8_080], 'an agent that announces no closed ports');
-  announce('6', { serviceId: 'other' });
+  announce('6', { serviceId: 'other', listens: [1] });
+  announce('2', { state: 'warm', listens: [2] });
+  announce('7', { listens: [80, 5_432, 40_001] });
+  announce('8', { listens: [5_432, 9_229, 45_002] });
+  t.same(
+    expectedPorts(view, { id: '9', serviceId: 'web' }, [80]),
+    new Set([80, 5_432, -1]),
+    'a successor also needs the unpublished ports of most listening siblings, ephemeral ones by count',
+  );
   t.end();
 });

@@ -27,6 +27,8 @@ async function stepsOfEnd(task: TaskAssignment, hasService: boolean): Promise<re
       return [];
     },
     closePorts: () => {},
+    setListens: () => {},
+    isLookedUp: () => false,
     processDirectory: () => undefined,
     isRunning: () => true,
     signal: new AbortController().signal,
