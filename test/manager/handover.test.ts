@@ -68,6 +68,34 @@ test("a replacement task still waits for the old task to stop after the replacem
   await isHeldBack(t, { ...world, agents: agents.filter(({ id }) => id !== next.NodeID) });
 });
 
+for (const [outcome, end] of Object.entries({
+  runs: ({ agents }: Cluster, next: Body) =>
+    agents.find(({ id }) => id === next.NodeID)!.reportState(next.ID, 'running'),
+  fails: ({ agents }: Cluster, next: Body) =>
+    agents.find(({ id }) => id === next.NodeID)!.reportState(next.ID, 'failed'),
+  'takes too long': ({ lab }: Cluster) => lab.time.advance(120_000),
+  'finds no node': (world: Cluster, next: Body) => drain(world, next.NodeID),
+})) {
+  test(`with start-first, a drained node keeps its task until the successor ${outcome}`, async (t) => {
+    const world = await cluster(t, 2);
+    const { lab, agents } = world;
+    const UpdateConfig = { Order: 'start-first' };
+    await lab.post('/services/create', serviceSpec('web', 1, { UpdateConfig }));
+    await lab.time.advance(10_000);
+    const [old] = await lab.liveTasks('web');
+    for (const agent of agents) agent.behaviour = () => ['starting'];
+    await drain(world, old.NodeID);
+    await lab.time.advance(10_000);
+    const [next, ...more] = (await lab.liveTasks('web')).filter(({ ID }) => ID !== old.ID);
+    t.match([next.Status.State, more.length], ['starting', 0]);
+    t.equal((await lab.get(`/tasks/${old.ID}`)).body.Status.State, 'running');
+    await end(world, next);
+    await lab.time.advance(1_000);
+    t.equal((await lab.get(`/tasks/${old.ID}`)).body.Status.State, 'shutdown');
+    t.equal((await lab.liveTasks('web')).length, 1);
+  });
+}
+
 test("draining a node does not shorten a task's restart delay", async (t) => {
   const world = await cluster(t, 2);
   const { lab, agents } = world;

@@ -16,7 +16,7 @@ import type { ReplacementReason } from './restart.ts';
 import { rollUpdate } from './rolling-update.ts';
 import { holdsSlot, isOutdated, type Slot, slotsOf } from './slots.ts';
 import { checkMoves } from './task-moves.ts';
-import { reasonToReplace, replaceTask } from './task-replacement.ts';
+import { awaitsSuccessor, reasonToReplace, replaceTask } from './task-replacement.ts';
 import { checkUpdateFailures } from './update-failures.ts';
 import { updatePolicyOf } from './update-policy.ts';
 
@@ -95,7 +95,7 @@ function isRolledBack(
 /**
  * Shuts down all tasks in a service slot except the slot's current task. With `stop-first` order,
  * the extra tasks stop at once. With `start-first` order, an extra task stops when the new task
- * runs, or when it must be replaced anyway. The old task of a move stays until the move ends.
+ * runs, or when it is lost or evicted. The old task of a move stays until the move ends.
  */
 function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): void {
   const { holder, others } = slot;
@@ -105,7 +105,8 @@ function stopExtraTasks(plan: Planning, service: ServiceRecord, slot: Slot): voi
     holder.status.state !== 'running' &&
     updatePolicyOf(service).startsFirst;
   for (const task of others) {
-    const isKept = awaited && reasonToReplace(plan, task) === undefined;
+    const isKept =
+      awaited && (reasonToReplace(plan, task) === undefined || awaitsSuccessor(plan, task, holder));
     if (!isKept) retireTask(plan.draft, task, 'shutdown', plan.pass.nowMs);
   }
 }

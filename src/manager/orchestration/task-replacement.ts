@@ -1,8 +1,12 @@
 import { createTask, placeOf, predecessorFor, retireTask } from '../objects/task-lifecycle.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
-import { isFinished } from '../state/task-states.ts';
+import { isFinished, isNodeBound } from '../state/task-states.ts';
 import { nodeOf, type Planning } from './reconcile-pass.ts';
 import { decideRestart, type ReplacementReason } from './restart.ts';
+import { updatePolicyOf } from './update-policy.ts';
+
+/** Timeout for a successor to run, while its predecessor stays on a drained node. */
+const SUCCESSOR_WAIT_MS = 120_000;
 
 /**
  * Returns the reason to replace a service's task, or undefined if there is none. Ignores rolling
@@ -22,7 +26,29 @@ export function reasonToReplace(plan: Planning, holder: TaskRecord): Replacement
   return leaves ? 'evicted' : undefined;
 }
 
-/** Shuts a task down and creates its successor, if the restart policy allows one. */
+/**
+ * Checks whether a task may stay on a drained node for its starting successor. A successor that has
+ * failed or finds no node must not hold up the drain.
+ */
+export function awaitsSuccessor(plan: Planning, task: TaskRecord, successor: TaskRecord): boolean {
+  const { state, err } = successor.status;
+  const untilMs = successor.createdAtMs + SUCCESSOR_WAIT_MS;
+  const isStarting = !isFinished(state) && err === undefined && untilMs > plan.pass.nowMs;
+  if (!isStarting || !runsOnDrainedNode(plan, task)) return false;
+  plan.pass.wakeAt(untilMs);
+  return true;
+}
+
+function runsOnDrainedNode(plan: Planning, task: TaskRecord): boolean {
+  const node = nodeOf(plan, task);
+  const isDrained = node?.availability === 'drain' && node.state !== 'down';
+  return isDrained && task.status.state === 'running' && !isNodeBound(task);
+}
+
+/**
+ * Shuts a task down and creates its successor, if the restart policy allows one. With the order
+ * `start-first`, a task on a drained node keeps running for now: see {@link awaitsSuccessor}.
+ */
 export function replaceTask(
   plan: Planning,
   service: ServiceRecord,
@@ -37,6 +63,10 @@ export function replaceTask(
     return;
   }
   if (!pass.takeCreation()) return;
+  if (updatePolicyOf(service).startsFirst && runsOnDrainedNode(plan, holder) && !service.job) {
+    createTask(draft, service, { ...placeOf(holder), restartsAtMs: decision.restartsAtMs }, pass);
+    return;
+  }
   // If a task created by a rolling update is replaced before it starts, the update waits for the
   // replacement instead.
   const passesOnRound = holder.round !== undefined && holder.upAtMs === undefined;
