@@ -1,11 +1,12 @@
 import type { FlowParties } from '../connections/flow-judge.ts';
 import { GATEWAY_MAC_WORDS } from '../core/address.ts';
 import type { AddressWords } from '../core/address-words.ts';
-import { copyMac, PROTO_TCP, TCP_ACK, TCP_RST, writeMacWords } from '../core/packet.ts';
-import { FlowKey, packPorts } from '../routing-mesh/flow-key.ts';
+import { copyMac, PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN, writeMacWords } from '../core/packet.ts';
+import { FlowKey, packPorts, scopeOf } from '../routing-mesh/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { Rewrite, rewritePacket } from '../routing-mesh/nat.ts';
 import { writeEmptySegment, writeTcpReset } from '../routing-mesh/replies.ts';
+import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { dropIndex } from './counters.ts';
 import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
@@ -90,13 +91,23 @@ export class FlowRefuser {
     this.#probe(flow.scope, this.#key, flow.client);
   }
 
+  /** Makes the client of the NAT flow with `key` send a segment, like {@link provoke}. */
+  provokeClient(key: FlowKey): void {
+    this.#key.setReplyTo(key);
+    this.#probe(scopeOf(key.owner), this.#key, key.source);
+  }
+
   #probe(scope: number, key: FlowKey, receiver: AddressWords): void {
     const { view, decide, outlet, scratch } = this.#deps;
-    const port = decide.networks.get(scope)?.find(receiver)?.port;
+    const isHost = scope === HOST_SCOPE;
+    const port = isHost ? decide.hostInterface : decide.networks.get(scope)?.find(receiver)?.port;
+    // Conntrack translates no segment outside the window, except a SYN-ACK. The client answers that
+    // with an acknowledgment too (RFC 5961 section 4.2).
+    const flags = isHost ? TCP_SYN | TCP_ACK : TCP_ACK;
     if (port === undefined) return;
     writeMacWords(view, scratch, port);
     writeMacWords(view, scratch + 6, GATEWAY_MAC_WORDS);
-    outlet.toPort(port, scratch, writeEmptySegment(view, scratch, key, 0, TCP_ACK));
+    outlet.toPort(port, scratch, writeEmptySegment(view, scratch, key, 0, flags));
   }
 
   /** Takes back what the routing mesh has done for the current packet. */

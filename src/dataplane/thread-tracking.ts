@@ -17,6 +17,7 @@ import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import type { Endpoint } from '../vxlan/fdb.ts';
 import { FlowHook } from './flow-hook.ts';
 import { FlowRefuser, type FlowRefuserDeps } from './flow-refuser.ts';
+import { GoneFlowProbes } from './gone-flow-probes.ts';
 import type { Peer } from './peers.ts';
 import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
@@ -36,6 +37,7 @@ export class ThreadTracking {
   readonly #networks: Switch['networks'];
   readonly #refuser: FlowRefuser;
   readonly #reviews: ConnectionReviews;
+  readonly #goneFlows: GoneFlowProbes;
   readonly #isFirst: boolean;
   /** Generation of the judge at the end of the last batch of commands. */
   #generation: number;
@@ -53,6 +55,7 @@ export class ThreadTracking {
     this.#networks = deps.decide.networks;
     this.#refuser = refuser;
     this.#reviews = new ConnectionReviews(tracker);
+    this.#goneFlows = new GoneFlowProbes({ mesh: deps.mesh, refuser });
     this.#isFirst = isFirst;
     if (isFirst) this.#reviews.forgetJudgments();
     deps.mesh.avoid(tracker);
@@ -82,6 +85,7 @@ export class ThreadTracking {
       const isGone: IsGone = (scope, address) =>
         departed.has(scope, address) && this.#find(scope, address) === undefined;
       this.#mesh.endOrphans(isGone, nowMs);
+      this.#goneFlows.start(nowMs);
     }
     if (hasNewRules) this.#judgeAgain();
     else if (!arrived.isEmpty) {
@@ -126,10 +130,12 @@ export class ThreadTracking {
     this.tracker.log.setTime(nowMs);
     if (!this.#isFirst || !this.#isServing) return;
     this.#reviews.sweep();
+    this.#goneFlows.sweep(nowMs);
     if (nowMs < this.#adoptionEndMs) return;
     this.#adoptionEndMs = Number.POSITIVE_INFINITY;
     this.#endOrphans((flow) => this.#endOfAdopted(flow));
     this.#mesh.endOrphans((scope, address) => this.#find(scope, address) === undefined, nowMs);
+    this.#goneFlows.start(nowMs);
   }
 
   /** Ends connections. Only those of a remaining local task wait for the return of the other end. */

@@ -16,8 +16,8 @@ import {
   type MeshService,
   ServiceTable,
 } from './service-table.ts';
-import { MARK_GONE } from './tcp-tracking.ts';
-import { toTicks } from './ticks.ts';
+import { FLOW_CLOSING, MARK_GONE, MARK_SERVER_FIN } from './tcp-tracking.ts';
+import { TICK_MS, toTicks } from './ticks.ts';
 import {
   HOST_SCOPE,
   type HostTarget,
@@ -332,6 +332,30 @@ export class Mesh {
     if (this.#flows.refresh(key)) return;
     this.#replyKey.setReplyTo(key); // A return flow has only the key of the replies.
     this.#flows.refresh(this.#replyKey);
+  }
+
+  /**
+   * Visits the closed TCP flows of removed backends from slot `first` on, until `visit` returns false.
+   * Omits a flow whose backend has sent a FIN. See {@link endOrphans}.
+   *
+   * @returns the slot at which to continue, or 0 at the end of the flow table
+   */
+  visitGone(
+    first: number,
+    nowMs: number,
+    visit: (key: FlowKey, idleMs: number) => boolean,
+  ): number {
+    const flows = this.#flows;
+    flows.now = toTicks(nowMs);
+    if (flows.isEmpty) return 0;
+    const [key, flow] = [new FlowKey(), new Flow()];
+    for (let slot = flows.nextUsed(first); slot < flows.capacity; slot = flows.nextUsed(slot + 1)) {
+      if (!flows.readSlot(slot, key, flow) || flow.action !== ACTION_FORWARD) continue;
+      const marks = (flow.status >>> 8) & (MARK_GONE | MARK_SERVER_FIN);
+      if ((flow.status & 0xff) !== FLOW_CLOSING || marks !== MARK_GONE) continue;
+      if (!visit(key, flows.idleTicks(slot) * TICK_MS)) return slot + 1;
+    }
+    return 0;
   }
 
   #changed(scope: number, vip: Ip): void {

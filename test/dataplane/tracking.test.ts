@@ -232,6 +232,65 @@ inBothFamilies(
   },
 );
 
+/** Connects alice and an outside client to the remote task, and removes the task from its services. */
+function leaveServices(node: Node): void {
+  const { mesh } = node.world;
+  node.connect(`${VIPS.remote}:80`, BLUE, REMOTE);
+  node.send('host', OUTSIDE, `${VIPS.publishedRemote}:80`, SYN);
+  node.send(BLUE, REMOTE, OUTSIDE, { ...SYN_ACK, ...ROUTED });
+  node.send('host', OUTSIDE, `${VIPS.publishedRemote}:80`, ACK);
+  for (const service of [...mesh.services()]) mesh.setService({ ...service, backends: [] });
+}
+
+function depart(node: Node, name: 'remote' | 'bob'): void {
+  const changes = new TableChanges();
+  node.world.decide.networks.get(BLUE)?.delete(namesOf(name).address);
+  changes.departed.add(BLUE, namesOf(name));
+  node.tracking.thread.follow(changes, node.nowMs);
+}
+
+/** Lets time pass until the next sweep, and returns the receivers of its probes. */
+function probedAfter(node: Node, ms: number): string[] {
+  node.wait(ms);
+  return node.tracking.sent
+    .splice(0)
+    .map((line) => line.replace(/:.*/, ''))
+    .sort();
+}
+
+inBothFamilies(
+  'the idle clients of a task that has gone are probed until their reset',
+  (t, node) => {
+    leaveServices(node);
+    depart(node, 'remote');
+    t.same(probedAfter(node, 100), [], 'the task’s last segments may be on their way');
+    t.same(probedAfter(node, 1_000), ['port 1', 'port 4']);
+    t.equal(node.send('alice', ALICE, `${VIPS.remote}:80`, ACK), 'reset');
+    t.same(probedAfter(node, 1_000), ['port 4']);
+    t.same(probedAfter(node, 1_000), ['port 4']);
+    t.same(probedAfter(node, 1_000), [], 'the probes end without an answer too');
+    t.equal(node.send('host', OUTSIDE, `${VIPS.publishedRemote}:80`, ACK), 'reset');
+  },
+);
+
+inBothFamilies('a connection that was reset earlier gets no probe', (t, node) => {
+  leaveServices(node);
+  node.send(BLUE, REMOTE, ALICE, RST);
+  node.wait(10_000);
+  depart(node, 'remote');
+  t.same(probedAfter(node, 1_000), ['port 4']);
+});
+
+inBothFamilies('no probe disturbs a task that closes its connections itself', (t, node) => {
+  leaveServices(node);
+  depart(node, 'bob');
+  t.same(probedAfter(node, 1_000), [], 'the task has only left its service');
+  t.equal(node.send(BLUE, REMOTE, ALICE, FIN), 'port alice');
+  depart(node, 'remote');
+  t.equal(node.send(BLUE, REMOTE, OUTSIDE, { ...FIN, ...ROUTED }), 'port host', 'a late FIN');
+  t.same(probedAfter(node, 1_000), []);
+});
+
 inBothFamilies('flows without a reply show after a second, and time out', (t, node) => {
   node.send('alice', ALICE, REMOTE, SYN);
   node.send('alice', ALICE, BOB, UDP);
