@@ -777,9 +777,12 @@ export class Node {
     this.#transport.fastPath.onChange(() => this.#followFastPathPort());
     await this.#ports.sweep();
     this.#fdStore.dropOffered();
-    if (cached !== undefined) await this.publishedPorts.publish(cached);
+    if (cached !== undefined) await this.publishedPorts.yieldFastPath(cached);
     await this.#gossip.start();
     this.peers.join(cached?.gossipSeeds ?? []);
+    // The previous agent's routes and rules still apply, so their child processes can come last.
+    if (cached !== undefined) await this.publishedPorts.publish(cached);
+    this.#ports.startRefreshes();
     if (cached !== undefined) this.addresses.assign(cached);
     this.dockerIntegration?.start();
     this.attachments.start();

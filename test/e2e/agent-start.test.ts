@@ -1,8 +1,10 @@
-// Tests API requests to an agent that is restarting.
+// Tests the API of an agent that is restarting, and the order of its start.
 import { test } from 'tap';
 import { HttpError } from '../../src/io/http-client.ts';
+import { eventually, LabAgent, WEFT } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { startManagers } from '../support/manager-hosts.ts';
+import { runningTasks } from '../support/services.ts';
 
 /** Pattern of the responses of a host that is not a manager or not in a cluster. */
 const WRONG = /not a swarm manager|inactive|"cluster":null|not part of a swarm/;
@@ -40,4 +42,37 @@ test('a restarting manager never responds that it is not a manager', {
     answers.filter((answer) => WRONG.test(answer)),
     [],
   );
+});
+
+test('a restarted agent gossips before it runs a program for a task or a port', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const spy = new URL('../support/start-spy.ts', import.meta.url).pathname;
+  const manager = new LabAgent(lab, lab.addHost('host1'), [
+    process.execPath,
+    '--import',
+    spy,
+    WEFT,
+  ]);
+  await manager.start();
+  await manager.weft('init');
+  await manager.weft(
+    ...['service', 'create', '--detach', '--runtime', 'process', '--name', 'idle'],
+    ...['--replicas', '10', '--publish', '8080:80', 'sleep', '1000'],
+  );
+  const tasks = await runningTasks({ lab, manager, agents: [manager] }, 'idle', 10);
+  await manager.stop();
+  for (const { netns } of tasks) lab.ip(['link set eth0 mtu 1300'], netns);
+  await manager.start();
+  const steps: string[] = manager.log.match(/(?<=^spy: ).*/gm) ?? [];
+  t.same(steps.slice(0, steps.indexOf('gossip')).sort(), ['ip -j addr show', 'nft --version']);
+  for (const { netns } of tasks) {
+    await eventually('the agent corrects the interface afterwards', async () => {
+      const { stdout } = await lab.exec(netns, ['ip', 'link', 'show', 'eth0']);
+      return !stdout.includes('mtu 1300') || undefined;
+    });
+  }
 });

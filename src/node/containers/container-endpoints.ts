@@ -150,8 +150,13 @@ export class ContainerEndpoints implements EndpointDevices {
     this.#updateResolver(endpoint, this.#upstreamsOf(endpoint));
     ports.setEndpointNames(owner.named.id, network.id, place.address, record.names);
     this.#announce(record, owner.named.id);
-    if ((await getLink(record.device)) === undefined) this.#setUp(endpoint);
-    else void this.#whenMoved(endpoint);
+    const refresh = async (): Promise<void> => {
+      if (endpoint.closed.signal.aborted) return;
+      this.#setUp(endpoint);
+      await endpoint.work;
+    };
+    if ((await getLink(record.device)) !== undefined) void this.#whenMoved(endpoint);
+    else ports.refreshLater(refresh);
     return true;
   }
 

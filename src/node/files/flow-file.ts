@@ -38,19 +38,31 @@ export function flowFileProblem(runDirectory: string): string | undefined {
   return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or new containers may fail to start`;
 }
 
-/** Logs a warning whenever the run directory begins to lack room, until `signal` is aborted. */
+/** Warns when the run directory begins to lack room, and when it is full, until `signal` is aborted. */
 export async function watchRoom(
   runDirectory: string,
   log: Log,
   signal: AbortSignal,
 ): Promise<void> {
-  let hadRoom = true;
+  let warned: 'never' | 'of lack' | 'of fullness' = 'never';
   while (!signal.aborted) {
     const problem = flowFileProblem(runDirectory);
-    if (hadRoom && problem !== undefined) log.warn({ problem }, 'the run directory lacks room');
-    hadRoom = problem === undefined;
+    if (problem === undefined) warned = 'never';
+    else if (warned !== 'of fullness') {
+      const isFull = statfsSync(runDirectory).bavail === 0 || hasMovedTable(runDirectory);
+      if (isFull || warned === 'never')
+        log.warn({ problem, isFull }, 'the run directory lacks room');
+      warned = isFull ? 'of fullness' : 'of lack';
+    }
     await pause(WATCH_INTERVAL_MS, signal);
   }
+}
+
+/** Checks whether a table has left its file, which frees some room. */
+function hasMovedTable(runDirectory: string): boolean {
+  return tablesIn(runDirectory).some(
+    ({ path }) => statSync(path, { throwIfNoEntry: false })?.size === 0,
+  );
 }
 
 function tablesIn(runDirectory: string): readonly { path: string; bytes: number }[] {

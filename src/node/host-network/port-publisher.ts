@@ -12,6 +12,7 @@ import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { NodeTables } from '../tables/node-tables.ts';
 import {
+  nameOf,
   type PortConflict,
   type TaskPort,
   TaskPorts,
@@ -169,6 +170,12 @@ export class PortPublisher implements HostPorts {
   async publish(assignments: AssignmentSet): Promise<void> {
     await this.open(assignments);
     await this.#tryBringUp(assignments);
+  }
+
+  /** Frees the fast path port if it is published. A start does so before gossip announces the port. */
+  async yieldFastPath({ services }: AssignmentSet): Promise<void> {
+    const ports = [...services.flatMap(nodePortsOf), ...this.ofTasks];
+    await this.#deps.fastPath.yieldTo(ports.map(nameOf));
   }
 
   async #tryBringUp(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {

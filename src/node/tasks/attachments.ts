@@ -178,7 +178,7 @@ export class Attachments implements TaskNetwork {
       device,
     });
     const netns = basename(netnsPath);
-    const configured = configureInterface(netns, {
+    const config = {
       name: device,
       address,
       prefix: parseCidr(network.subnet).prefix,
@@ -188,16 +188,23 @@ export class Attachments implements TaskNetwork {
       hasManyQueues: opened.hasManyQueues,
       ...(index === 0 ? { gateway: parseIpv4(network.gateway) } : {}),
       ...(ipv6 && { ipv6 }),
-    });
+    };
     const routes = sourceRoutesOf(network, address, ipv6?.address);
-    const ready = configured.then(async () => {
+    const configure = async (): Promise<void> => {
+      await configureInterface(netns, config);
       if (index > 0) await setSourceRoutes(netns, device, SOURCE_TABLES + index, routes);
       if (network.multicast) await setUpMulticast(netns, device, ipv6 !== undefined);
+    };
+    // The interface of a running task already works. Configuring it again only corrects settings
+    // from another agent version.
+    if (!opened.isKept || !this.#deps.isRunning(task.id)) return await configure();
+    this.#deps.ports.refreshLater(async () => {
+      try {
+        if (this.#tasks.has(task.id)) await configure();
+      } catch (error) {
+        if (this.#tasks.has(task.id)) this.#deps.onConfigFailed(device, error);
+      }
     });
-    // An interface kept across an agent restart already works, so do not wait for its
-    // reconfiguration. Reconfiguring only corrects settings from another agent version.
-    if (opened.isKept) ready.catch((error: unknown) => this.#deps.onConfigFailed(device, error));
-    else await ready;
   }
 }
 

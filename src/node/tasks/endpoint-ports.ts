@@ -133,6 +133,9 @@ export class EndpointPorts {
    * endpoints yet. The map is BOUNDED by the number of containers that join services by label.
    */
   readonly #memberships = new Map<string, Membership>();
+  readonly #started = Promise.withResolvers<void>();
+  /** Tail of the queue of {@link refreshLater}. */
+  #refreshed: Promise<void> = this.#started.promise;
 
   constructor(deps: EndpointPortsDeps) {
     this.#deps = deps;
@@ -195,6 +198,21 @@ export class EndpointPorts {
   /** Removes the remains of endpoints that ended while no agent ran, once all others are open. */
   async sweep(): Promise<void> {
     await this.#interfaces.veths.sweep();
+  }
+
+  /**
+   * Queues the configuration of an interface that already works. The steps run one at a time, and
+   * only after {@link startRefreshes}. Their child processes would otherwise delay packets and gossip.
+   *
+   * @param step - Must not reject, and must allow for an endpoint that has closed meanwhile.
+   */
+  refreshLater(step: () => Promise<void>): void {
+    // No entry is left once the node has stopped.
+    this.#refreshed = this.#refreshed.then(() => (this.#entries.size > 0 ? step() : undefined));
+  }
+
+  startRefreshes(): void {
+    this.#started.resolve();
   }
 
   /** Handles a switch port whose TAP was deleted. The host reconciler replaces the TAP of a veth. */
