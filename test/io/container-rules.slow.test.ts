@@ -5,9 +5,11 @@ import {
   clearContainer,
   redirectNames,
   setUpContainer,
+  setUpUdpReplies,
 } from '../../src/io/linux/container-rules.ts';
 import { netnsPath } from '../../src/io/linux/netns.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
+import { Lines } from '../support/lines.ts';
 
 const options = { skip: !canMakeLab() && 'needs root' };
 
@@ -34,7 +36,7 @@ function containerOf(t: Test) {
     host,
   );
   const run = async (script: string) => (await lab.exec(host, ['sh', '-ec', script])).stdout;
-  return { path: netnsPath(host.netns), run };
+  return { lab, host, path: netnsPath(host.netns), run };
 }
 
 test('a container replies through the gateway of its source address', options, async (t) => {
@@ -68,6 +70,35 @@ test('a container replies through the gateway of its source address', options, a
     setUpContainer(path, { ...link, name: 'eth9' }),
     /eth9: the interface is missing/,
   );
+});
+
+test('an unbound UDP socket replies through the network of the request', options, async (t) => {
+  const { lab, host, path, run } = containerOf(t);
+  const router = lab.addHost('router');
+  const defaults = [router.address, router.address6].map((via) => `route add default via ${via}`);
+  lab.ip([`link set other netns ${router.netns}`, ...defaults], host);
+  const gateways = ['10.0.1.1/24', 'fd00:1::1/64 nodad', '192.0.2.1/32', '2001:db8::1/128 nodad'];
+  lab.ip(['link set other up', ...gateways.map((one) => `address add dev other ${one}`)], router);
+  const link = { name: 'eth1', hasManyQueues: false, ...ADDRESSES };
+  const network = { subnet: '10.0.1.0/24', subnet6: 'fd00:1::/64' };
+  await setUpContainer(path, link);
+  await setUpUdpReplies(path, link, network);
+  const echo = `const socket = dgram.createSocket('udp6').bind(7, () => console.log('ready'));
+    socket.on('message', (message, { port, address }) => socket.send(message, port, address));`;
+  await new Lines(lab.spawn(host, [process.execPath, '-e', echo])).until(/^ready$/);
+  for (const [type, client, server] of [
+    ['udp4', '192.0.2.1', '10.0.1.5'],
+    ['udp6', '2001:db8::1', 'fd00:1::5'],
+  ]) {
+    const ask = `const socket = dgram.createSocket('${type}').bind(0, '${client}');
+      socket.on('message', (_, { address }) => socket.close(() => console.log(address)));
+      socket.send('hello', 7, '${server}');`;
+    t.equal((await lab.exec(router, [process.execPath, '-e', ask])).stdout, `${server}\n`);
+  }
+  await setUpUdpReplies(path, link, network);
+  t.match(await run('nft list ruleset'), /elements = \{ 192\.0\.2\.1 /, 'the clients stay known');
+  await clearContainer(path, ADDRESSES);
+  t.equal(await run('nft list ruleset'), '');
 });
 
 test('a DNS redirection adds routes only to resolvers that have none', options, async (t) => {

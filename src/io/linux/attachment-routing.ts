@@ -1,12 +1,13 @@
 /** Routes, routing rules and nftables rules of an interface that the CNI plugin requests. */
 import { formatIp, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
+import { type InterfaceFamily, renderAttachmentRuleset } from './attachment-ruleset.ts';
 import {
-  type InterfaceFamily,
-  renderAttachmentRuleset,
+  ANSWER_TABLE,
+  acceptClients,
+  enableLoopback,
   renderTableRemoval,
-} from './attachment-ruleset.ts';
-import { ANSWER_TABLE, acceptClients, enableLoopback } from './container-rules.ts';
+} from './container-rules.ts';
 import {
   addDestinationRule,
   addSourceRule,

@@ -2,7 +2,7 @@
 import { formatIpCidr, type IpCidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
-import { chain } from './container-rules.ts';
+import { chain, renderTableRemoval, udpReplies } from './container-rules.ts';
 
 /** Offset of the queried name from the UDP header (RFC 768; RFC 1035, section 4.1.1). */
 const NAME_OFFSET_BYTES = 8 + 12;
@@ -14,10 +14,6 @@ const PREFIX_BYTES_MAX = 200;
 const MATCH_BYTES_MAX = 16;
 /** Bit that distinguishes the cases of an ASCII letter. */
 const CASE_BIT = 0x20;
-/** Timeout after which replies to a silent UDP client take the default route again. */
-const CLIENT_TIMEOUT_SECONDS = 180;
-/** Maximum number of remembered UDP clients per address family. */
-const CLIENTS_MAX = 65_535;
 
 /** Address of an interface in one family. */
 export interface InterfaceFamily {
@@ -38,45 +34,12 @@ export interface AttachmentRuleset {
   readonly domain: string | undefined;
 }
 
-/** Renders the commands that delete an `inet` table, whether or not the table exists. */
-export function renderTableRemoval(table: string): string {
-  return `add table inet ${table}\ndelete table inet ${table}\n`;
-}
-
 /** Renders the commands that replace the table of an interface. */
 export function renderAttachmentRuleset(ruleset: AttachmentRuleset): string {
-  const { table, domain } = ruleset;
-  const body = udpReplies(ruleset) + (domain === undefined ? '' : nameRedirect(ruleset, domain));
+  const { table, index, families, domain } = ruleset;
+  const names = domain === undefined ? '' : nameRedirect(ruleset, domain);
+  const body = udpReplies(index, families) + names;
   return `${renderTableRemoval(table)}table inet ${table} {\n${body}}\n`;
-}
-
-/**
- * Renders the rules that send replies to UDP clients back through the interface. A socket without
- * a bound address takes its source address from the default route, which may belong to another
- * network. The rules correct that address, and the routing rules then select the interface.
- */
-function udpReplies({ index, families }: AttachmentRuleset): string {
-  const parts = families.map(({ address, subnet }) => {
-    const [ip, type] = isIpv6(address) ? ['ip6', 'ipv6_addr'] : ['ip', 'ipv4_addr'];
-    const name = `${ip}-clients`;
-    const client = `@${name} { ${ip} saddr . udp sport . udp dport }`;
-    const limits = `size ${CLIENTS_MAX}; flags dynamic,timeout; timeout ${CLIENT_TIMEOUT_SECONDS}s`;
-    return {
-      set: `  set ${name} {\n    type ${type} . inet_service . inet_service; ${limits};\n  }\n`,
-      arrivals: [
-        `iif ${index} ${ip} saddr != ${formatIpCidr(subnet)} update ${client}`,
-        `iif != ${index} delete ${client}`,
-      ],
-      reply: `${ip} daddr . udp dport . udp sport @${name} ${ip} saddr set ${formatIp(address)}`,
-    };
-  });
-  const arrivals = parts.flatMap((part) => part.arrivals);
-  const replies = parts.map((part) => part.reply);
-  return [
-    ...parts.map(({ set }) => set),
-    chain('arrivals', 'filter hook prerouting priority -300', arrivals),
-    chain('replies', 'route hook output priority -301', replies),
-  ].join('');
 }
 
 /**

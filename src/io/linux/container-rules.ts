@@ -1,5 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
+import { formatIpCidr, type IpCidr, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
 import { getLink, setLink } from './links.ts';
@@ -34,6 +35,10 @@ const UNANSWERED_SECONDS = 10;
  * starting agent reloads the nftables rules, which ends the interval early.
  */
 const UNANSWERED_RETRY_SECONDS = 120;
+/** Timeout after which replies to a silent UDP client take the default route again. */
+const CLIENT_TIMEOUT_SECONDS = 180;
+/** Maximum number of remembered UDP clients per address family. */
+const CLIENTS_MAX = 65_535;
 
 /** Kernel settings of an interface that control IPv6 autoconfiguration. */
 const AUTOCONF6 = ['accept_ra', 'autoconf', 'router_solicitations', 'accept_dad'];
@@ -78,8 +83,7 @@ export interface NameRedirect {
  */
 export async function setUpContainer(netnsPath: string, link: ContainerInterface): Promise<void> {
   const { name, address, address6, gateway, gateway6, hasManyQueues } = link;
-  const index = (await getLink(name, netnsPath))?.index;
-  if (index === undefined) throw new Error(`Cannot configure ${name}: the interface is missing`);
+  const index = await indexOf(netnsPath, name);
   acceptClients(netnsPath, name);
   const autoconf = AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`);
   if (address6 !== undefined) writeSettings(netnsPath, autoconf, '0');
@@ -89,6 +93,43 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
     await routeReplies(netnsPath, address6, { gateway: gateway6, index, table });
   }
   if (hasManyQueues) await setNoqueue(index, netnsPath);
+}
+
+/**
+ * Adds the {@link udpReplies} of an interface. A repeated call keeps the known clients.
+ *
+ * @param network - Subnets of the interface's network, in CIDR notation.
+ * @throws {Error} if the namespace or the interface no longer exists
+ */
+export async function setUpUdpReplies(
+  netnsPath: string,
+  { name, address, address6 }: Pick<ContainerInterface, 'name' | 'address' | 'address6'>,
+  network: { readonly subnet: string; readonly subnet6?: string },
+): Promise<void> {
+  const families = [
+    { address, subnet: parseIpCidr(network.subnet) },
+    ...(address6 === undefined || network.subnet6 === undefined
+      ? []
+      : [{ address: address6, subnet: parseIpCidr(network.subnet6) }]),
+  ];
+  const rules = udpReplies(await indexOf(netnsPath, name), families);
+  const table = `table inet ${replyTableOf(address)}`;
+  await runNft(netnsPath, `add ${table}\nflush ${table}\n${table} {\n${rules}}\n`);
+}
+
+async function indexOf(netnsPath: string, name: string): Promise<number> {
+  const index = (await getLink(name, netnsPath))?.index;
+  if (index === undefined) throw new Error(`Cannot configure ${name}: the interface is missing`);
+  return index;
+}
+
+function replyTableOf(address: Ipv4): string {
+  return `weft-${formatIpv4(address)}`;
+}
+
+async function runNft(netnsPath: string, commands: string): Promise<void> {
+  // The child process inherits the namespace of the thread that starts it.
+  await runInNetns(netnsPath, () => runCommand(['nft', commands]));
 }
 
 /**
@@ -125,16 +166,14 @@ function writeSettings(netnsPath: string, keys: readonly string[], value: string
   });
 }
 
-/**
- * Removes the routing rules that {@link setUpContainer} added, when an interface leaves its
- * container.
- */
+/** Removes the rules of an interface that leaves its container. */
 export async function clearContainer(
   netnsPath: string,
   { address, address6 }: Pick<ContainerInterface, 'address' | 'address6'>,
 ): Promise<void> {
   await deleteSourceRules(netnsPath, address);
   if (address6 !== undefined) await deleteSourceRules(netnsPath, address6);
+  await runNft(netnsPath, renderTableRemoval(replyTableOf(address)));
 }
 
 /**
@@ -149,8 +188,7 @@ export async function redirectNames(
   redirect: NameRedirect | undefined,
 ): Promise<void> {
   if (redirect !== undefined) await prepareRedirect(netnsPath, redirect);
-  // The child process inherits the namespace of the thread that starts it.
-  await runInNetns(netnsPath, () => runCommand(['nft', renderRedirect(redirect)]));
+  await runNft(netnsPath, renderRedirect(redirect));
 }
 
 async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promise<void> {
@@ -175,9 +213,7 @@ async function prepareRedirect(netnsPath: string, redirect: NameRedirect): Promi
  * Renders the nftables ruleset that redirects a container's DNS queries, for {@link redirectNames}.
  */
 export function renderRedirect(redirect: NameRedirect | undefined): string {
-  // Add the nftables table before deleting it, because deleting a missing table fails and nft 1.0.6
-  // has no `destroy`.
-  const cleared = 'add table inet weft\ndelete table inet weft\n';
+  const cleared = renderTableRemoval('weft');
   if (redirect === undefined) return cleared;
   const { queries } = redirect;
   const table = queries === 'container' ? ofContainer(redirect) : ofEngine(redirect, queries);
@@ -190,6 +226,46 @@ const DNS = 'meta l4proto { tcp, udp } th dport 53';
 export function chain(name: string, hook: string, rules: readonly string[]): string {
   const lines = [`type ${hook};`, ...rules].map((line) => `    ${line}\n`);
   return `  chain ${name} {\n${lines.join('')}  }\n`;
+}
+
+/** Renders the commands that delete an `inet` table, whether or not the table exists. */
+export function renderTableRemoval(table: string): string {
+  // Deleting a missing table fails, and nft 1.0.6 has no `destroy`.
+  return `add table inet ${table}\ndelete table inet ${table}\n`;
+}
+
+/**
+ * Renders the rules that send replies to UDP clients back through the interface. A socket without
+ * a bound address takes its source address from the default route, which may belong to another
+ * network. The rules correct that address, and the routing rules then select the interface.
+ *
+ * @param index - Index of the interface in the container.
+ */
+export function udpReplies(
+  index: number,
+  families: readonly { readonly address: Ip; readonly subnet: IpCidr }[],
+): string {
+  const parts = families.map(({ address, subnet }) => {
+    const [ip, type] = isIpv6(address) ? ['ip6', 'ipv6_addr'] : ['ip', 'ipv4_addr'];
+    const name = `${ip}-clients`;
+    const client = `@${name} { ${ip} saddr . udp sport . udp dport }`;
+    const limits = `size ${CLIENTS_MAX}; flags dynamic,timeout; timeout ${CLIENT_TIMEOUT_SECONDS}s`;
+    return {
+      set: `  set ${name} {\n    type ${type} . inet_service . inet_service; ${limits};\n  }\n`,
+      arrivals: [
+        `iif ${index} ${ip} saddr != ${formatIpCidr(subnet)} update ${client}`,
+        `iif != ${index} delete ${client}`,
+      ],
+      reply: `${ip} daddr . udp dport . udp sport @${name} ${ip} saddr set ${formatIp(address)}`,
+    };
+  });
+  const arrivals = parts.flatMap((part) => part.arrivals);
+  const replies = parts.map((part) => part.reply);
+  return [
+    ...parts.map(({ set }) => set),
+    chain('arrivals', 'filter hook prerouting priority -300', arrivals),
+    chain('replies', 'route hook output priority -301', replies),
+  ].join('');
 }
 
 /**

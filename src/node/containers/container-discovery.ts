@@ -10,6 +10,7 @@ import {
   type NameRedirect,
   redirectNames,
   setUpContainer,
+  setUpUdpReplies,
 } from '../../io/linux/container-rules.ts';
 import { deleteLink } from '../../io/linux/links.ts';
 import { setUpMulticast } from '../../io/linux/multicast-interface.ts';
@@ -286,6 +287,7 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
       const queries = queriesOf(made);
       if (queries !== undefined)
         await redirectNames(netnsPath, { queries, device: name, ...addresses });
+      await setUpUdpReplies(netnsPath, { name, ...addresses }, network);
     },
     remove: async (netnsPath, made) => {
       await deleteLink(deviceOf(made), netnsPath);

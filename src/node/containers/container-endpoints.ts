@@ -4,7 +4,12 @@ import { type Ip, parseIp, parseIpv6 } from '../../core/ip.ts';
 import { type EndpointDevices, isEndpointDevice } from '../../docker/driver-deps.ts';
 import type { EngineEndpointRecord } from '../../docker/driver-records.ts';
 import type { EngineUpstreams } from '../../io/docker/name-servers.ts';
-import { clearContainer, redirectNames, setUpContainer } from '../../io/linux/container-rules.ts';
+import {
+  clearContainer,
+  redirectNames,
+  setUpContainer,
+  setUpUdpReplies,
+} from '../../io/linux/container-rules.ts';
 import { close } from '../../io/linux/ffi.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { LinkEvents } from '../../io/linux/link-events.ts';
@@ -299,6 +304,7 @@ export class ContainerEndpoints implements EndpointDevices {
       endpoint.name = name;
       await this.#redirect(path, endpoint, name);
       if (network.multicast) await setUpMulticast(path, name, record.address6 !== undefined);
+      await setUpUdpReplies(path, { name, ...addressesOf(record, network) }, network);
     });
   }
 
