@@ -26,16 +26,20 @@ export interface RunResult {
 
 export async function run(plan: Plan): Promise<RunResult> {
   const bed = new Testbed(plan);
+  const violations: Violation[] = [];
   try {
     bed.journal.record({ kind: 'plan', plan, epochMs: Date.now() });
     await execute(bed).catch((error: Error) => {
       bed.journal.record({ kind: 'problem', text: `The run ended early: ${error.message}` });
     });
     const history = bed.journal.read();
-    const violations = judge(history);
+    violations.push(...judge(history));
     return { history, violations, ...(violations.length > 0 && { evidence: saveEvidence(bed) }) };
   } finally {
-    await bed.close();
+    // The lab reports the stacks of crashed agents when it closes.
+    await bed.close().catch((error: Error & { readonly crashes?: string }) => {
+      violations.push({ guarantee: 'run', text: error.crashes ?? error.message, events: [] });
+    });
   }
 }
 

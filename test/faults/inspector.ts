@@ -15,6 +15,8 @@ import { OVERLAY_ADDRESS, type Workload } from './workload.ts';
 /** Time that weft's tables get to follow the world. */
 const SOON_MS = 30_000;
 const POLL_MS = 1_000;
+/** Time for which a closed TCP flow stays, like a socket in TIME_WAIT. Includes the sweep. */
+const TIME_WAIT_MS = 140_000;
 /** Pattern of the names of the endpoints' interfaces. */
 const ENDPOINT_INTERFACE = /\bweft[vt][0-9a-z]{4,}/;
 /** Commands that list the state of a host's kernel, one object per line. */
@@ -29,6 +31,7 @@ interface Flow {
   readonly backend: string;
   readonly service?: string;
   readonly gone: boolean;
+  readonly idleMs: number;
 }
 
 interface DataPlaneStatus {
@@ -99,13 +102,16 @@ export async function findLeftovers(bed: Testbed, workload: Workload): Promise<v
     const { dataPlane } = (await api.json('GET', '/weft/status')) as { dataPlane: DataPlaneStatus };
     const { endpoints } = (await api.json('GET', '/weft/endpoints')) as { endpoints: object[] };
     const { entries = 0 } = dataPlane.fastPath;
+    const flows = (await flowsOf(node)).filter(
+      ({ state, idleMs }) => state !== 'closing' || idleMs > TIME_WAIT_MS,
+    );
     return [
       ...stdout.split('\n').filter(isTrace),
       ...node.taskNamespaces().map((name) => `namespace ${name}`),
       ...controlGroups(`${node.host.netns}-`).map((path) => `cgroup ${path}`),
       ...descriptorsOf(pid).filter((text) => /\/tasks\/|\/netns\//.test(text) || isTrace(text)),
       ...endpoints.map((endpoint) => `endpoint ${JSON.stringify(endpoint)}`).filter(isTrace),
-      ...(await flowsOf(node)).map((flow) => `flow ${JSON.stringify(flow)}`),
+      ...flows.map((flow) => `flow ${JSON.stringify(flow)}`),
       ...(entries > 0 ? [`${entries} entries of the fast path`] : []),
     ].map((text) => `${node.name}: ${text.trim()}`);
   };

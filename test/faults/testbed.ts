@@ -98,7 +98,6 @@ export class Testbed {
 
   async close(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.close()));
-    await this.lab.close();
-    this.journal.close();
+    await this.lab.close().finally(() => this.journal.close());
   }
 }
