@@ -257,6 +257,20 @@ test('4: a sticky client keeps a living task', async (t) => {
   t.same(brokenBy(home, update, visits('sticky3', 10, 25), replaced), []);
 });
 
+test('4: all nodes agree on the task of a sticky client', async (t) => {
+  const route: Route = {
+    ...vipOf('sticky'),
+    entrance: 'published',
+    host: '192.0.2.4',
+    node: 'host4',
+  };
+  const elsewhere = (id: string) => visits(id, 20, 30).map((visit) => ({ ...visit, route }));
+  const scale = operation({ kind: 'scale', service: 'sticky', replicas: 3 }, 1, 5);
+  t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3')), [4]);
+  t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky2')), []);
+  t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3'), scale), []);
+});
+
 test('5: no short fault stops a healthy task', async (t) => {
   const stopped = stop('web2', 40);
   t.same(brokenBy(stopped), [5]);

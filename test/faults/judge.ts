@@ -86,10 +86,24 @@ function movedClients(timeline: Timeline): Violation[] {
       atMs - openedMs < SYN_RETRY_MS,
   );
   const clients = Map.groupBy(visits, (one) => `${one.client} ${one.source} ${one.route.host}`);
-  return [...clients.values()].flatMap((own) => movesOf(timeline, own));
+  const stays = [...clients.values()].map((own) => follow(timeline, own));
+  const homes = stays.flatMap(({ home }) => home ?? []);
+  return [...stays.flatMap(({ violations }) => violations), ...disagreements(timeline, homes)];
 }
 
-function movesOf(timeline: Timeline, visits: readonly Exchange[]): Violation[] {
+/** Finds the clients that end at different tasks. Only scaling lets the nodes' memories differ. */
+function disagreements({ operations }: Timeline, homes: readonly Exchange[]): Violation[] {
+  const scaled = operations.flatMap(({ operation: one }) =>
+    one.kind === 'scale' ? one.service : [],
+  );
+  const unscaled = homes.filter(({ route }) => !scaled.includes(route.service));
+  return [...Map.groupBy(unscaled, ({ client, source }) => `${client} ${source}`).values()]
+    .filter((events) => new Set(events.map(({ answer }) => answer?.task)).size > 1)
+    .map((events) => ({ guarantee: 4, text: "nodes disagree on a client's task", events }));
+}
+
+/** Returns the moves of a client at one entrance, and its last visit if that met its own task. */
+function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const violations: Violation[] = [];
   const entryOutages = timeline.entryOutages(visits[0]!);
   const entry = visits[0]!.route.node ?? timeline.task(visits[0]!.client)?.node ?? '';
@@ -126,7 +140,7 @@ function movesOf(timeline: Timeline, visits: readonly Exchange[]): Violation[] {
     }
     home = visit;
   }
-  return violations;
+  return { violations, home: home === visits.at(-1) ? home : undefined };
 }
 
 function stoppedTasks(timeline: Timeline): Violation[] {
