@@ -119,7 +119,8 @@ export class Workload {
     for (const node of await this.#bed.call<readonly Node[]>('GET', '/nodes')) {
       const { name, agent } = this.#bed.node(node.Description?.Hostname ?? '');
       const { cluster, gossip } = await statusOf(agent);
-      if (node.Status.State !== 'ready') obstacles.push(`${name} is ${node.Status.State}`);
+      const condition = node.Status.Absence ?? node.Status.State;
+      if (condition !== 'ready') obstacles.push(`${name} is ${condition}`);
       if (node.ManagerStatus?.Reachability === 'unreachable') obstacles.push(`${name} cannot lead`);
       if (cluster?.connected !== true) obstacles.push(`${name} has no session`);
       const alive = gossip?.members.filter(({ state }) => state === 'alive').length;
