@@ -1,0 +1,22 @@
+// Runs one short fault run. `npm run test:faults` runs many long ones.
+import { test } from 'tap';
+import { run } from '../faults/driver.ts';
+import { drawPlan } from '../faults/plan.ts';
+import { explain, summarize } from '../faults/report.ts';
+import { canMakeLab } from '../support/lab.ts';
+
+const SEED = 1965;
+const SECONDS = 60;
+
+test('a drain, a rule during a pause, a long restart and an update break no guarantee', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 600_000,
+}, async (t) => {
+  const plan = drawPlan(SEED, SECONDS);
+  const steps = plan.steps.flatMap(({ operation, fault }) => [operation?.kind, fault?.kind]);
+  t.same(steps.filter(Boolean), ['drain', 'forbid', 'sigstop', 'permit', 'sigterm', 'update']);
+  const { history, violations, evidence } = await run(plan);
+  t.comment(summarize(history, violations));
+  if (violations.length > 0) t.comment(`${explain(history, violations)}\nEvidence: ${evidence}`);
+  t.equal(violations.length, 0, 'no guarantee is broken');
+});
