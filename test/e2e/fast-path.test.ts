@@ -4,13 +4,7 @@ import { once } from 'node:events';
 import { readFileSync, statSync } from 'node:fs';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  startCluster,
-  WEFT,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, startPacketCluster, WEFT } from '../support/cluster.ts';
 import {
   EstablishedFlows,
   type FlowEnds,
@@ -20,6 +14,7 @@ import {
 } from '../support/established-flows.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { readPcapng } from '../support/pcapng-reader.ts';
+import { TASKS_PER_NODE } from '../support/restart-sizes.ts';
 import {
   dropsOf,
   ECHO_PORT,
@@ -53,11 +48,9 @@ interface Setup extends FlowEnds {
 
 async function setUp(lab: Lab, threads: number): Promise<Setup> {
   const outside = lab.addHost('client');
-  // Long timeouts keep a node alive while its agent is away.
   const flags = { 'packet-threads': `${threads}` };
-  const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan'], WEFT, flags);
+  const cluster = await startPacketCluster(lab, flags);
   const { manager } = cluster;
-  await allowLongRestarts(manager);
   await manager.weft('network', 'create', '--ipv6', 'app');
   await manager.weft(
     ...['service', 'create', '--detach', '--name', 'web', '--runtime', 'process'],
@@ -180,6 +173,12 @@ async function receivedBytes({ cluster, first }: Setup): Promise<number> {
 }
 
 async function checkRestart(t: Test, { cluster }: Setup, flows: EstablishedFlows): Promise<void> {
+  const replicas = TASKS_PER_NODE * cluster.agents.length;
+  await cluster.manager.weft(
+    ...['service', 'create', '--detach', '--name', 'idle', '--runtime', 'process'],
+    ...['--network', 'app', '--replicas', `${replicas}`, 'sleep', 'infinity'],
+  );
+  await runningTasks(cluster, 'idle', replicas, STEP_MS);
   await flows.reachFastPath(STEP_MS);
   await Promise.all(cluster.agents.map((agent) => agent.kill()));
   t.same(await flows.failing(), [], 'while no agent runs');

@@ -4,7 +4,7 @@
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import { allowLongRestarts, type Cluster, eventually, startCluster } from '../support/cluster.ts';
+import { type Cluster, eventually, startPacketCluster } from '../support/cluster.ts';
 import { EstablishedFlows, fastPathIsOpen, PUBLISH_ECHOES } from '../support/established-flows.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import {
@@ -134,9 +134,7 @@ test(`packets pass between two agents on Linux ${release()}`, {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const outside = lab.addHost('client');
-  // The `wan` profile has long timeouts, so gossip does not mark a slow emulated host as dead.
-  const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan']);
-  await allowLongRestarts(cluster.manager);
+  const cluster = await startPacketCluster(lab);
 
   const plain = await serviceOn(cluster, 'plain', []);
   await fastPathIsOpen(cluster, STEP_MS);

@@ -1,9 +1,17 @@
 // Tests agent crashes and network partitions. Tasks and connections must survive a crash. Requests
-// to the remaining hosts must succeed during a partition.
+// to the remaining hosts must succeed during a partition. restart-sizes.ts has the sizes.
 import { existsSync, readdirSync, readlinkSync } from 'node:fs';
 import { type Test, test } from 'tap';
+import { Chat } from '../support/chat.ts';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
+import {
+  CONNECTIONS,
+  RESTARTS,
+  START_TIMEOUT_MS,
+  startBusyLoops,
+  TASKS_PER_NODE,
+} from '../support/restart-sizes.ts';
 import {
   aliveMembers,
   ECHO_PORT,
@@ -21,13 +29,16 @@ import {
 const PUBLISHED = 8080;
 const PUBLISHED_ECHO = 7007;
 const PUBLISHED_UDP = 5353;
+const REPLICAS = 3 * TASKS_PER_NODE;
 /**
- * Number of connections to each host and to the VIP. With three replicas, some connection almost
+ * Number of idle connections to each host and to the VIP. With three nodes, some connection almost
  * certainly reaches the restarted node.
  */
-const CONNECTIONS = 8;
-/** Number of endpoints in the cluster: three replicas and one caller. */
-const ENDPOINTS = 4;
+const IDLE_CONNECTIONS = 8;
+/** Number of endpoints in the cluster: the replicas and one caller. */
+const ENDPOINTS = REPLICAS + 1;
+/** Timeout of one restart with its checks. */
+const RESTART_TIMEOUT_MS = 120_000;
 
 interface Setup {
   readonly cluster: Cluster;
@@ -35,6 +46,8 @@ interface Setup {
   readonly task: TestClient;
   readonly vip: string;
   readonly urls: readonly string[];
+  /** Busy connections to each host and to the VIP, which stay open through all restarts. */
+  readonly chats: readonly Chat[];
 }
 
 async function setUp(lab: Lab): Promise<Setup> {
@@ -47,7 +60,7 @@ async function setUp(lab: Lab): Promise<Setup> {
     ...['service', 'create', '--name', 'web', '--runtime', 'process', '--network', 'app'],
     ...[
       '--replicas',
-      '3',
+      `${REPLICAS}`,
       '-p',
       `${PUBLISHED}:${HTTP_PORT}`,
       '-p',
@@ -61,7 +74,7 @@ async function setUp(lab: Lab): Promise<Setup> {
     ...['service', 'create', '--name', 'caller', '--runtime', 'process', '--network', 'app'],
     ...['--constraint', 'node.role==manager', 'sleep', 'infinity'],
   );
-  await runningTasks(cluster, 'web', 3);
+  await runningTasks(cluster, 'web', REPLICAS, START_TIMEOUT_MS);
   const [caller] = await runningTasks(cluster, 'caller', 1);
   const task = await TestClient.start(lab, caller!.netns);
   const urls = agents.map(({ host }) => `http://${host.address}:${PUBLISHED}`);
@@ -70,7 +83,15 @@ async function setUp(lab: Lab): Promise<Setup> {
     return replies.every(({ ok }) => ok) || undefined;
   });
   const { vip } = await vipOf(cluster, 'web', 'app');
-  return { cluster, client, task, vip, urls };
+  await settled(cluster);
+  const count = Math.ceil(CONNECTIONS / (agents.length + 1));
+  const chats = [
+    ...agents.map(({ host }) => new Chat(lab, outside, { ...host, port: PUBLISHED_ECHO }, count)),
+    new Chat(lab, caller!.netns, { address: vip, port: ECHO_PORT }, count),
+  ];
+  await Promise.all(chats.map((chat) => chat.report()));
+  startBusyLoops(lab, outside);
+  return { cluster, client, task, vip, urls, chats };
 }
 
 /**
@@ -143,7 +164,7 @@ async function openConnections(
   name: string,
 ): Promise<ReadonlyMap<string, string>> {
   const opened = new Map<string, string>();
-  for (let index = 0; index < CONNECTIONS; index += 1) {
+  for (let index = 0; index < IDLE_CONNECTIONS; index += 1) {
     for (const { host } of cluster.agents) {
       const id = `${name} by ${host.name}, ${index}`;
       await client.open(id, host.address, PUBLISHED_ECHO);
@@ -202,7 +223,14 @@ async function restart(
     const reply = await from.say(id, 'second');
     if (reply !== first.replace('first', 'second')) lost.push(`${id}: ${reply}`);
   }
-  t.same(lost, [], 'every connection stays with its task');
+  t.same(lost, [], 'every idle connection stays with its task');
+  const reports = await Promise.all(setup.chats.map((chat) => chat.report()));
+  const count = reports.flatMap(({ tasks }) => tasks).length;
+  t.same(
+    reports.flatMap(({ broken }) => broken),
+    [],
+    `none of ${count} busy connections breaks`,
+  );
   const replies = await client.get(urls, 60);
   t.same(
     replies.filter(({ ok }) => !ok),
@@ -218,7 +246,7 @@ async function restart(
 
 test('a cluster keeps serving through agent crashes and partitions', {
   skip: !canMakeLab() && 'needs root',
-  timeout: 240_000,
+  timeout: START_TIMEOUT_MS + (RESTARTS + 3) * RESTART_TIMEOUT_MS,
 }, async (t) => {
   const lab = new Lab();
   t.teardown(() => lab.close());
@@ -230,11 +258,15 @@ test('a cluster keeps serving through agent crashes and partitions', {
   t.test('connections survive a crash of the manager’s agent', (t) =>
     restart(t, lab, setup, manager!),
   );
-  t.test('connections survive a graceful restart of an agent', (t) =>
-    restart(t, lab, setup, worker!, 'stop'),
-  );
+  for (let index = 1; index <= RESTARTS; index += 1) {
+    const victim = cluster.agents[index % cluster.agents.length]!;
+    t.test(`connections survive graceful restart ${index}, of ${victim.host.name}`, (t) =>
+      restart(t, lab, setup, victim, 'stop'),
+    );
+  }
 
   t.test('a partitioned node’s tasks are replaced, and the node rejoins afterward', async (t) => {
+    for (const chat of setup.chats) chat.stop();
     await settled(cluster);
     const before = await agreed(cluster.agents);
     const cut = (await tasksOf(cluster, 'web')).filter(({ agent }) => agent === third);
@@ -260,12 +292,12 @@ test('a cluster keeps serving through agent crashes and partitions', {
       async () => {
         const tasks = await tasksOf(cluster, 'web');
         const running = tasks.filter(({ state, agent }) => state === 'running' && agent !== third);
-        return running.length === 3 ? running : undefined;
+        return running.length === REPLICAS ? running : undefined;
       },
-      60_000,
+      START_TIMEOUT_MS,
     );
     const addresses = replaced.map(({ address }) => address);
-    t.equal(new Set(addresses).size, 3, 'no address is allocated twice');
+    t.equal(new Set(addresses).size, REPLICAS, 'no address is allocated twice');
     t.same(
       cut.filter(({ address }) => addresses.includes(address)),
       [],

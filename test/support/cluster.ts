@@ -233,6 +233,20 @@ export async function allowLongRestarts({ api }: LabAgent): Promise<void> {
 }
 
 /**
+ * Starts two hosts for a test of the packet path, with the default settings. Only emulated hosts get
+ * long timeouts, because their agents run about 20 times slower.
+ */
+export async function startPacketCluster(
+  lab: Lab,
+  flags: Readonly<Record<string, string>> = {},
+): Promise<Cluster> {
+  if (process.env.IS_EMULATED === undefined) return await startCluster(lab, 2, [], WEFT, flags);
+  const cluster = await startCluster(lab, 2, ['--gossip-profile', 'wan'], WEFT, flags);
+  await allowLongRestarts(cluster.manager);
+  return cluster;
+}
+
+/**
  * Starts a Node.js script in a network namespace and returns a reader for its output lines.
  *
  * @param script - Path relative to this file.

@@ -47,6 +47,7 @@ udp.bind(udpPort);
 
 createTcpServer((socket) => {
   socket.on('error', () => socket.destroy());
-  const lines = createInterface({ input: socket });
+  // The reader repeats the socket's errors, so a reset would otherwise end the server.
+  const lines = createInterface({ input: socket }).on('error', () => {});
   lines.on('line', (line) => socket.write(`${task} ${line}\n`));
 }).listen(echoPort);
