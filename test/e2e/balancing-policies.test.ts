@@ -1,5 +1,6 @@
 // Tests each load-balancing policy on two hosts, on the fast path and on the userspace path.
 // Connections stay open across all changes.
+import { randomUUID } from 'node:crypto';
 import { type Test, test } from 'tap';
 import type { AssignmentSet } from '../../src/manager/protocol/session-protocol.ts';
 import { AssignmentFile } from '../../src/node/files/assignment-cache.ts';
@@ -41,16 +42,24 @@ async function change({ manager: { api } }: Cluster, path: string, fields: objec
   });
 }
 
-/** Waits until every node has applied assignments that pass `check`. */
-async function assigned(
-  { agents }: Cluster,
-  check: (set: AssignmentSet) => boolean,
-): Promise<void> {
+/** Waits until every node has saved assignments that pass `check`. */
+async function saved({ agents }: Cluster, check: (set: AssignmentSet) => boolean): Promise<void> {
   for (const { stateDirectory } of agents) {
     const file = new AssignmentFile(`${stateDirectory}/assignments.json`);
     const passes = async () => check((await file.read())!) || undefined;
-    await eventually('the nodes apply a change', passes, DEADLINE_MS);
+    await eventually('the nodes save a change', passes, DEADLINE_MS);
   }
+}
+
+/** Waits until every node has applied assignments that pass `check`. */
+async function assigned(cluster: Cluster, check: (set: AssignmentSet) => boolean): Promise<void> {
+  await saved(cluster, check);
+  // A node saves a change before applying it, and saves a later change only afterwards.
+  const Name = `marker-${randomUUID()}`;
+  const { api } = cluster.manager;
+  await api.json('POST', '/networks/create', { body: { Name, Driver: 'overlay' } });
+  await saved(cluster, ({ networks }) => networks.some(({ name }) => name === Name));
+  await api.json('DELETE', `/networks/${Name}`);
 }
 
 function slotOf(taskName: string | null | undefined): number {
