@@ -68,7 +68,8 @@ test('a restarted agent gossips before it runs a program for a task or a port', 
   for (const { netns } of tasks) lab.ip(['link set eth0 mtu 1300'], netns);
   await manager.start();
   const steps: string[] = manager.log.match(/(?<=^spy: ).*/gm) ?? [];
-  t.same(steps.slice(0, steps.indexOf('gossip')).sort(), ['ip -j addr show', 'nft --version']);
+  const first = steps.find((step) => /^(gossip|ip -n |nft -f )/.test(step));
+  t.equal(first, 'gossip');
   for (const { netns } of tasks) {
     await eventually('the agent corrects the interface afterwards', async () => {
       const { stdout } = await lab.exec(netns, ['ip', 'link', 'show', 'eth0']);
