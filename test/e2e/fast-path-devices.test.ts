@@ -18,6 +18,7 @@ import {
   ECHO_PORT,
   runningTasks,
   SERVER_COMMAND,
+  statusOf,
   TestClient,
   UDP_PORT,
 } from '../support/services.ts';
@@ -184,9 +185,12 @@ async function checkLongAbsence(t: Test, scene: Scene): Promise<void> {
   await two.agent.kill();
   process.kill(Number(readFileSync(`${two.agent.runDirectory}/keeper.pid`, 'utf8')), 'SIGKILL');
   await eventually(
-    'the peer gives up the node',
-    async () => (await one.status()).paths.length === 0 || undefined,
+    'gossip declares the node dead',
+    async () =>
+      (await statusOf(one.agent)).gossip?.members.some(({ state }) => state === 'dead') ||
+      undefined,
   );
+  t.equal((await one.status()).paths.length, 1, 'the peer keeps its path to the silent node');
   await two.agent.start();
   t.equal(await two.parts(), COMPLETE);
   await t.resolves(reachFastPath(scene));
