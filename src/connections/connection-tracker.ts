@@ -98,6 +98,8 @@ export class ConnectionTracker {
   rulesVersion = 0;
   /** Number of allowed packets that found no room in the table. */
   untracked = 0;
+  /** Minimum time since a connection's last packet after which a repeated SYN passes. */
+  synRetryTicks: number = SYN_RETRY_TICKS;
   fastPath: FastPathRemover | undefined = undefined;
   readonly #nowUs: () => number;
   readonly #key = new FlowKey();
@@ -346,7 +348,7 @@ export class ConnectionTracker {
   #isDuplicateSyn(): boolean {
     const { entries, status, isFromClient } = this.table;
     const idleTicks = ticksBetween(entries.get(this.slot, LAST_SEEN), this.log.nowTicks);
-    return isFromClient && mayRepeatSyn(status) && Math.abs(idleTicks) < SYN_RETRY_TICKS;
+    return isFromClient && mayRepeatSyn(status) && Math.abs(idleTicks) < this.synRetryTicks;
   }
 
   #followEnded(key: FlowKey, status: number, isFromClient: boolean): Following {

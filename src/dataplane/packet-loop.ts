@@ -18,6 +18,7 @@ import { ClientTable } from '../routing-mesh/client-table.ts';
 import type { FlowSharing } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
+import { toTicks } from '../routing-mesh/ticks.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
 import { openRecorder } from './capture-recorder.ts';
 import type {
@@ -39,6 +40,7 @@ import { PeerCounters } from './peer-counters.ts';
 import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
+import { QueueReplay } from './queue-replay.ts';
 import { isSecureCommand, SecureControl } from './secure-control.ts';
 import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
@@ -138,6 +140,7 @@ export class PacketLoop {
   readonly #multicast: ThreadMulticast;
   readonly #retries: ThreadRetries;
   readonly #offload = new Offload();
+  readonly #replay = new QueueReplay(1.5 * IDLE_MS);
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
    * before that position are waiting to be sent.
@@ -345,8 +348,11 @@ export class PacketLoop {
   /** Forwards packets until a `stop` request arrives. */
   run(): void {
     while (this.#running) {
-      const ready = this.#epoll.wait(IDLE_MS);
+      const ready = this.#epoll.wait(this.#replay.isActive ? 0 : IDLE_MS);
       const nowMs = Date.now();
+      const retryTicks = this.#replay.turn(toTicks(nowMs), ready > 0);
+      this.#mesh.setSynRetryTicks(retryTicks);
+      this.#tracking.tracker.synRetryTicks = retryTicks;
       this.#counters.add(WAKEUPS, 1);
       this.#events += ready;
       for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
@@ -362,6 +368,7 @@ export class PacketLoop {
   #startServing(): void {
     if (this.#isServing) return;
     this.#isServing = true;
+    this.#replay.expect();
     this.#fastPath?.serve(Date.now());
     this.#tracking.serve(Date.now());
     this.#multicast.snooping.serve(Date.now());

@@ -255,6 +255,11 @@ export class Mesh {
     this.#path.release = release;
   }
 
+  /** Sets the minimum time after which a repeated SYN leaves a silent backend. */
+  setSynRetryTicks(ticks: number): void {
+    this.#path.synRetryTicks = ticks;
+  }
+
   /** Flow key, before NAT, of the packet that the mesh handled last. */
   get key(): FlowKey {
     return this.#path.key;

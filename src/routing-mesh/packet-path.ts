@@ -52,6 +52,7 @@ const KEEP_BACKEND = -1;
 export class PacketPath {
   /** Reason for which the current packet, a held SYN, is here again. See `Mesh.setRelease`. */
   release: Release = 'none';
+  synRetryTicks: number = SYN_RETRY_TICKS;
   readonly #services: ServiceTable;
   readonly #flows: FlowTable;
   readonly #fragments: FragmentTable;
@@ -235,7 +236,7 @@ export class PacketPath {
     if (slot < 0) return false;
     // Stop trying other source ports once the client is due to retransmit its SYN. The
     // retransmission goes to another backend.
-    const isLate = ticksBetween(flow.made, this.#flows.now) >= SYN_RETRY_TICKS;
+    const isLate = ticksBetween(flow.made, this.#flows.now) >= this.synRetryTicks;
     if (isLate && this.#packet.protocol === PROTO_TCP) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
@@ -445,7 +446,7 @@ export class PacketPath {
       return 0;
     if (state !== FLOW_SYN_SENT) return KEEP_BACKEND;
     const waited = ticksBetween(made, this.#flows.now);
-    return waited >= SYN_RETRY_TICKS ? (attempt + 1) & 0xff : KEEP_BACKEND;
+    return waited >= this.synRetryTicks ? (attempt + 1) & 0xff : KEEP_BACKEND;
   }
 
   /** Handles a packet that is addressed to a VIP and matches no existing flow. */
