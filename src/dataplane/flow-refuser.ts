@@ -1,7 +1,15 @@
 import type { FlowParties } from '../connections/flow-judge.ts';
 import { GATEWAY_MAC_WORDS } from '../core/address.ts';
 import type { AddressWords } from '../core/address-words.ts';
-import { copyMac, PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN, writeMacWords } from '../core/packet.ts';
+import {
+  copyMac,
+  PROTO_TCP,
+  TCP_ACK,
+  TCP_FIN,
+  TCP_RST,
+  TCP_SYN,
+  writeMacWords,
+} from '../core/packet.ts';
 import { FlowKey, packPorts, scopeOf } from '../routing-mesh/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { Rewrite, rewritePacket } from '../routing-mesh/nat.ts';
@@ -102,8 +110,9 @@ export class FlowRefuser {
     const isHost = scope === HOST_SCOPE;
     const port = isHost ? decide.hostInterface : decide.networks.get(scope)?.find(receiver)?.port;
     // Conntrack translates no segment outside the window, except a SYN-ACK. The client answers that
-    // with an acknowledgment too (RFC 5961 section 4.2).
-    const flags = isHost ? TCP_SYN | TCP_ACK : TCP_ACK;
+    // with an acknowledgment too (RFC 5961 section 4.2). Linux answers only one bare
+    // acknowledgment outside the window per 0.5 s (`tcp_invalid_ratelimit`), but every FIN.
+    const flags = TCP_ACK | (isHost ? TCP_SYN : TCP_FIN);
     if (port === undefined) return;
     writeMacWords(view, scratch, port);
     writeMacWords(view, scratch + 6, GATEWAY_MAC_WORDS);
