@@ -208,6 +208,9 @@ test('the CLI shows packets, flows and peer counters', {
         String(count),
       ]);
       await run.started();
+      // TCP sizes its bursts by the measured rate, which is low on a busy machine. BBR ignores the minimum.
+      const settings = ['net.ipv4.tcp_congestion_control=reno', 'net.ipv4.tcp_min_tso_segs=16'];
+      await lab.exec(here.netns, ['sysctl', '-qw', ...settings]);
       const client = await TestClient.start(lab, here.netns);
       // On a fast machine the capture drops frames, so one transfer may not reach the count.
       while (run.isRunning) {
