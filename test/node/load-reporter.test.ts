@@ -23,6 +23,7 @@ const VNI = 4_097;
 const NOW_MS = Date.UTC(2026, 0, 1);
 const CAPACITY = 1_024;
 const SERVER_CLOSED = FLOW_ESTABLISHED | (MARK_SERVER_FIN << 8);
+const VIP = AddressWords.of(parseIp('10.0.0.2'));
 const TASK = {
   taskId: 't',
   networkId: 'n',
@@ -47,7 +48,7 @@ function tableOf(flows: readonly Sample[]): FlowTableReader {
     const address = AddressWords.of(parseIp(to));
     const key = new FlowKey();
     const protocol = status === FLOW_DATAGRAM ? PROTO_UDP : PROTO_TCP;
-    key.set(packOwner(VNI, protocol), address, address, packPorts(port, 80));
+    key.set(packOwner(VNI, protocol), address, VIP, packPorts(port, 80));
     table.now = toTicks(NOW_MS - firstMs);
     const slot = table.insert(key, action, NO_SLOT);
     const rewrite = new Rewrite();

@@ -29,7 +29,9 @@ test('stages run in turn, other jobs fill their lanes, and a failure shows at on
       { concurrency: 2, lanes: 2, jobs: [job('last')] },
     ],
   };
-  const command = ['-u', 'NODE_OPTIONS', process.execPath, 'scripts/run-pool.mjs'];
+  // tap omits the summary if these variables show that another tap has started the process.
+  const unset = ['NODE_OPTIONS', 'TAP', 'TAP_CHILD_ID'].flatMap((name) => ['-u', name]);
+  const command = [...unset, process.execPath, 'scripts/run-pool.mjs'];
   const { status, stdout } = spawnSync(
     'sh',
     ['-c', 'exec env "$@" 2>>"$0"', LOG, ...command, JSON.stringify(pool)],
