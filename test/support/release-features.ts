@@ -16,6 +16,8 @@ const OPEN_PORT = 8081;
 const CLOSED_PORT = 8082;
 /** Number of requests of a probe. One of two equal shares gets none with a chance of 2^-29. */
 const REQUESTS = 30;
+const REQUEST_TIMEOUT_MS = 5_000;
+const REFUSED = 'ECONNREFUSED';
 const DEADLINE_MS = 120_000;
 
 /** Handles of the objects that {@link createFeatures} has created. */
@@ -109,40 +111,54 @@ export class FeatureProbe {
   }
 
   async #takeBaseline(): Promise<void> {
-    const isInEffect = async () =>
-      (await this.#outcomes(2_000)).every(({ found, expected }) => found === expected) || undefined;
-    await eventually('all features are in effect', isInEffect, DEADLINE_MS);
+    await this.#inEffect();
     this.#objects = await this.#readObjects();
   }
 
   /** Checks that the features have the same objects and effects as at the start. */
   async check(t: Test): Promise<void> {
     const { chain, friend, stranger } = this.#features;
-    for (const { what, found, expected } of await this.#outcomes()) t.equal(found, expected, what);
+    for (const { what, found, expected } of await this.#outcomes()) {
+      if (expected === REFUSED) t.notMatch(found, /v\d/, `${what}, right after the restart`);
+    }
+    // After a restart, the nodes may still be choosing the holder of an address.
+    await t.resolves(this.#inEffect(), 'all features are in effect');
     t.strictSame(await this.#readObjects(), this.#objects, 'the objects are unchanged');
     for (const container of [friend, stranger]) {
       await t.resolves(chain.check(container), 'the plugin of the release confirms the attachment');
     }
   }
 
+  /** Waits until each entrance has the expected outcome. */
+  async #inEffect(): Promise<void> {
+    let wrong: readonly unknown[] = [];
+    const look = async () => {
+      wrong = (await this.#outcomes()).filter(({ found, expected }) => found !== expected);
+      return wrong.length === 0 || undefined;
+    };
+    await eventually('all features are in effect', look, DEADLINE_MS).catch((cause: unknown) => {
+      throw new Error(`Expected other outcomes: ${JSON.stringify(wrong)}`, { cause });
+    });
+  }
+
   /** Sends requests to each entrance, and returns the distinct versions and errors. */
-  async #outcomes(timeoutMs?: number) {
+  async #outcomes() {
     const { outside, friend, stranger } = this.#clients;
     const { sharedAddress, pooledAddress } = this.#features;
     const { vip } = await vipOf(this.#cluster, 'guarded', 'shop');
     const hosts = this.#cluster.agents.map(({ host }) => host.address);
     const probes = [
       ['the rules admit a container, and the canary has a share', friend, [vip], 80, 'v1 v2'],
-      ['the rules refuse another container', stranger, [vip], 80, 'ECONNREFUSED'],
+      ['the rules refuse another container', stranger, [vip], 80, REFUSED],
       ['a restricted port admits its client', outside, hosts, OPEN_PORT, 'v1 v2'],
-      ['a restricted port refuses other clients', outside, hosts, CLOSED_PORT, 'ECONNREFUSED'],
+      ['a restricted port refuses other clients', outside, hosts, CLOSED_PORT, REFUSED],
       ['the shared address answers', outside, [sharedAddress], OPEN_PORT, 'v1 v2'],
       ['the address of the pool answers', outside, [pooledAddress], 80, 'v1'],
     ] as const;
     const outcomes = [];
     for (const [what, client, addresses, port, expected] of probes) {
       const urls = addresses.map((address) => `http://${address}:${port}/`);
-      const results = (await client.get(urls, REQUESTS, timeoutMs)).map((reply) =>
+      const results = (await client.get(urls, REQUESTS, REQUEST_TIMEOUT_MS)).map((reply) =>
         'version' in reply
           ? reply.version
           : (/E[A-Z]{4,}/.exec(`${reply.error}`)?.[0] ?? reply.error),
