@@ -4,8 +4,9 @@
 //     stream HOST PORT BYTES
 //     bursts HOST PORT BURSTS COUNT BYTES
 //
-// The digests of datagrams ignore order, because a busy Linux 6.1 reorders them even on a plain
-// veth. After each burst, the sender waits for the count, so two bursts never share a buffer.
+// A busy Linux 6.1 reorders datagrams even on a plain veth. So their digests ignore order, and a
+// count request waits for the datagrams that it has overtaken. After each burst, the sender waits
+// for the count, so two bursts never share a buffer.
 import { createHash, randomBytes } from 'node:crypto';
 import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
@@ -16,7 +17,7 @@ import type { Transfer } from './traffic-end.ts';
 
 /** First byte of a count request and of its response. Burst datagrams begin with 0. */
 const COUNT_REQUEST = 1;
-/** Interval for resending a count request, which can itself be lost. */
+/** Interval for resending a count request. A repeated request gets the count as it stands. */
 const REPEAT_MS = 2_000;
 
 /** Order-independent digest of datagrams: the XOR of their SHA-256 hashes. */
@@ -36,28 +37,26 @@ class Digest {
 }
 
 async function serveBursts(port: number): Promise<void> {
-  const senders = new Map<string, Digest>();
+  const senders = new Map<string, { readonly received: Digest; question: string }>();
   const socket = createSocket('udp6');
   socket.on('message', (message, { address, port: from }) => {
     const key = `${address} ${from}`;
-    const known = senders.get(key);
-    const received = known ?? new Digest();
-    if (known === undefined) senders.set(key, received);
-    if (message[0] === COUNT_REQUEST) {
-      socket.send(`${message.toString('latin1')} ${received.count} ${received}`, from, address);
-    } else {
-      received.add(message);
+    const sender = senders.get(key) ?? { received: new Digest(), question: '' };
+    senders.set(key, sender);
+    const isRepeated = message.toString('latin1') === sender.question;
+    if (message[0] === COUNT_REQUEST) sender.question = message.toString('latin1');
+    else sender.received.add(message);
+    const { question, received } = sender;
+    if (isRepeated || received.count === Number(question.slice(1))) {
+      socket.send(`${question} ${received.count} ${received}`, from, address);
     }
   });
   await once(socket.bind(port), 'listening');
 }
 
-/**
- * Requests the server's datagram count and digest. Retries until the response to request `id`
- * arrives.
- */
-async function ask(socket: Socket, id: number): Promise<readonly string[]> {
-  const question = `${String.fromCharCode(COUNT_REQUEST)}${id}`;
+/** Returns the server's count and digest, after `sent` datagrams have left. */
+async function ask(socket: Socket, sent: number): Promise<readonly string[]> {
+  const question = `${String.fromCharCode(COUNT_REQUEST)}${sent}`;
   const repeat = setInterval(() => socket.send(question), REPEAT_MS);
   socket.send(question);
   try {
@@ -89,7 +88,8 @@ async function sendBursts(
       return datagram;
     });
     for (const datagram of datagrams) socket.send(datagram);
-    answer = await ask(socket, id);
+    answer = await ask(socket, sent.count);
+    if (Number(answer[0]) !== sent.count) break;
   }
   socket.close();
   return { sent: `${sent.count} ${sent}`, received: answer.join(' ') };
