@@ -10,6 +10,11 @@ import { holdProgramFiles } from './io/program-files.ts';
 import { ReadyFile } from './io/ready-file.ts';
 import { systemLog } from './io/system.ts';
 
+/** Timeout of an orderly stop. The next agent copes with an exit at any point. */
+const STOP_TIMEOUT_MS = 10_000;
+/** Time for which unanswered requests may delay the exit of an agent that has stopped. */
+const LINGER_MS = 200;
+
 /**
  * Runs an agent until SIGTERM or SIGINT.
  *
@@ -53,11 +58,23 @@ export async function runAgent(options: AgentOptions): Promise<void> {
     await readyFile
       .create()
       .then(() => stopped.promise)
-      .finally(() => agent.stop());
+      .finally(() => {
+        exitAfter(STOP_TIMEOUT_MS, () => log.warn({}, 'cannot stop in time: exiting'));
+        return agent.stop();
+      });
   } finally {
     await readyFile.remove();
     await Promise.all(threads.map((thread) => thread.close())); // Close any packet forwarding threads that were never used, as on a host outside a cluster.
+    exitAfter(LINGER_MS);
   }
+}
+
+/** Ends the process if it still runs after `ms`. No packet is forwarded until the next agent starts. */
+function exitAfter(ms: number, beforeExit?: () => void): void {
+  setTimeout(() => {
+    beforeExit?.();
+    process.exit();
+  }, ms).unref();
 }
 
 /**

@@ -1,4 +1,4 @@
-// Tests the API of an agent that is restarting, and the order of its start.
+// Tests the API of an agent that is restarting, the order of its start, and its exit.
 import { test } from 'tap';
 import { HttpError } from '../../src/io/http-client.ts';
 import { eventually, LabAgent, WEFT } from '../support/cluster.ts';
@@ -76,4 +76,19 @@ test('a restarted agent gossips before it runs a program for a task or a port', 
       return !stdout.includes('mtu 1300') || undefined;
     });
   }
+});
+
+test('a stopped agent exits although a request or timer is still pending', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 60_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const pending = 'data:text/javascript,process.on("SIGTERM",()=>setInterval(Date,1000))';
+  const command = [process.execPath, '--import', pending, WEFT];
+  const agent = new LabAgent(lab, lab.addHost('host1'), command);
+  await agent.start();
+  await agent.stop();
+  t.match(agent.log, /stopping; tasks keep running/);
+  t.notMatch(agent.log, /cannot stop in time/);
 });
