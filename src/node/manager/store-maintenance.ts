@@ -67,6 +67,7 @@ export class StoreMaintenance {
   readonly #log: Log;
   #timers: readonly NodeJS.Timeout[] = [];
   #isMaintaining = false;
+  #isBackingUp = false;
   #isBackupOverdue = false;
 
   /**
@@ -114,8 +115,9 @@ export class StoreMaintenance {
   /** Writes an automatic backup if one is due. Every manager keeps its own backups. */
   async #backUp(): Promise<void> {
     const running = this.#running();
-    if (running === undefined) return;
+    if (running === undefined || this.#isBackingUp) return;
     const { manager, state } = running;
+    this.#isBackingUp = true; // A second run would delete the first one's unfinished file.
     try {
       await this.#clusterStore.backUpRegularly(
         state,
@@ -126,6 +128,8 @@ export class StoreMaintenance {
     } catch (error) {
       this.#isBackupOverdue = true;
       this.#log.warn({ error: String(error) }, 'cannot back up the cluster’s state');
+    } finally {
+      this.#isBackingUp = false;
     }
   }
 }
