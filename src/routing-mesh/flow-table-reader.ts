@@ -1,3 +1,5 @@
+import { Flow } from './flow-entry.ts';
+import { FlowKey } from './flow-key.ts';
 import { type FlowRecord, readFlow } from './flow-listing.ts';
 import { FLOW_HASH_KEY_BYTES, FlowTable } from './flow-table.ts';
 import { addFlowUsage, type UsageScan } from './flow-usage.ts';
@@ -41,6 +43,22 @@ export class FlowTableReader {
       if (second !== undefined && areAlike(first, second)) return second;
     }
     return undefined;
+  }
+
+  /** Yields the entries in some slots that `isWanted` selects. The others cost no allocation. */
+  *select(
+    first: number,
+    end: number,
+    nowMs: number,
+    isWanted: (key: FlowKey, flow: Flow) => boolean,
+  ): Generator<FlowRecord> {
+    const table = this.#table;
+    const [key, flow] = [new FlowKey(), new Flow()];
+    for (let slot = first; slot < Math.min(end, this.capacity); slot++) {
+      if (!table.isUsed(slot) || !table.readSlot(slot, key, flow) || !isWanted(key, flow)) continue;
+      const record = this.read(slot, nowMs);
+      if (record !== undefined) yield record;
+    }
   }
 
   /** Measures the flows in some slots. See {@link addFlowUsage}. A torn read miscounts one flow. */

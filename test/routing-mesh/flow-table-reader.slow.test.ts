@@ -40,6 +40,13 @@ test('a flow table reader returns all entries without modifying the table', (t) 
   const read = Array.from({ length: CAPACITY }, (_, slot) => reader.read(slot, NOW_MS));
   const seen = read.filter((flow) => flow !== undefined);
   t.same(seen, [...listFlows(table)]);
+  const selected = [0, 40].flatMap((first) => [
+    ...reader.select(first, first + 40, NOW_MS, (_, { action }) => action === ACTION_FORWARD),
+  ]);
+  t.same(
+    selected,
+    seen.filter(({ kind }) => kind === 'forward'),
+  );
   t.same(memory, before, 'nothing is changed');
   t.ok(seen.length > 20);
   t.ok(

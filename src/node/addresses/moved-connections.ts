@@ -8,10 +8,12 @@ import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/packet.ts'
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { type FlowEnds, forgetTcpFlows, relaxTcpFlows } from '../../io/linux/conntrack.ts';
 import { sendIpPackets } from '../../io/linux/raw-ip.ts';
-import { FlowKey, packPorts } from '../../routing-mesh/flow-key.ts';
+import { ACTION_FORWARD, ACTION_RETURN, type Flow } from '../../routing-mesh/flow-entry.ts';
+import { FlowKey, packOwner, packPorts } from '../../routing-mesh/flow-key.ts';
 import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
 import type { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
 import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../routing-mesh/replies.ts';
+import { FLOW_ESTABLISHED, isHalfOpen } from '../../routing-mesh/tcp-tracking.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
 import type { NodeQueries, QueryRoutes } from '../common/node-queries.ts';
@@ -82,6 +84,8 @@ interface Probe {
 export class MovedConnections {
   readonly #deps: MovedConnectionsDeps;
   readonly #pacer: ProbePacer<Probe>;
+  /** Budget of the latest running recovery, by address. Earlier ones leave the address to it. */
+  readonly #latest = new Map<string, ProbeBudget>();
 
   constructor(deps: MovedConnectionsDeps) {
     this.#deps = deps;
@@ -111,14 +115,17 @@ export class MovedConnections {
     await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed);
     if (vteps.length === 0) return;
     const budget = { left: PROBES_MAX };
+    for (const address of addresses) this.#latest.set(address, budget);
+    const own = (): string[] => addresses.filter((address) => this.#latest.get(address) === budget);
     for (const pauseMs of PAUSES_MS) {
       await pause(pauseMs, signal);
       if (signal.aborted) return;
-      await this.#probeClients(addresses.filter(this.#deps.holds), vteps, budget).catch(failed);
+      await this.#probeClients(own().filter(this.#deps.holds), vteps, budget).catch(failed);
       if (budget.left > 0) continue;
       log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
-      return;
+      break;
     }
+    for (const address of own()) this.#latest.delete(address);
   }
 
   /**
@@ -152,9 +159,9 @@ export class MovedConnections {
       ]);
     }
     const kept = new Set<string>(); // The set is BOUNDED by the flow table.
-    for await (const flow of this.#tcpFlows('forward')) {
-      if (flow.scope === HOST_SCOPE) kept.add(nameOf(flow));
-    }
+    const isFromHost = ({ owner }: FlowKey, { action }: Flow): boolean =>
+      action === ACTION_FORWARD && owner === packOwner(HOST_SCOPE, PROTO_TCP);
+    for await (const flow of this.#flows(isFromHost)) kept.add(nameOf(flow));
     return kept;
   }
 
@@ -203,10 +210,14 @@ export class MovedConnections {
 
   /** Lists the open TCP connections to local backends whose replies go to one of `vteps`. */
   async #returningTo(vteps: readonly string[]): Promise<Connection[]> {
-    const wanted = new Set(vteps.map(parseIp));
+    const wanted = vteps.map((vtep) => AddressWords.of(parseIp(vtep)));
+    const isReturning = (_: FlowKey, { action, status, vtep }: Flow): boolean =>
+      action === ACTION_RETURN &&
+      (status & 0xff) === FLOW_ESTABLISHED &&
+      !isHalfOpen(status) &&
+      wanted.some((one) => one.equals(vtep));
     const found: Connection[] = [];
-    for await (const flow of this.#tcpFlows('return')) {
-      if (flow.state !== 'established' || !wanted.has(flow.vtep)) continue;
+    for await (const flow of this.#flows(isReturning)) {
       // The key of a return flow is that of the replies.
       const { destination, destinationPort, source, sourcePort } = flow;
       found.push([formatIp(destination), destinationPort, formatIp(source), sourcePort]);
@@ -215,13 +226,11 @@ export class MovedConnections {
     return found;
   }
 
-  async *#tcpFlows(kind: FlowRecord['kind']): AsyncGenerator<FlowRecord> {
-    const { flowTable } = this.#deps;
-    const nowMs = this.#deps.clock.epochMs();
-    for (let slot = 0; slot < flowTable.capacity; slot++) {
-      if (slot % SLOTS_PER_TURN === 0) await endOfTurn();
-      const flow = flowTable.read(slot, nowMs);
-      if (flow?.kind === kind && flow.protocol === PROTO_TCP) yield flow;
+  async *#flows(isWanted: (key: FlowKey, flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
+    const { flowTable, clock } = this.#deps;
+    for (let first = 0; first < flowTable.capacity; first += SLOTS_PER_TURN) {
+      await endOfTurn();
+      yield* flowTable.select(first, first + SLOTS_PER_TURN, clock.epochMs(), isWanted);
     }
   }
 }
