@@ -255,6 +255,8 @@ test('4: a sticky client keeps a living task', async (t) => {
   const update = [operation({ ...UPDATE, service: 'sticky' }, 10, 30), stop('sticky2', 11)];
   const replaced = [...task('next', 'sticky', 'host2', 25), ...visits('next', 25, 50)];
   t.same(brokenBy(home, update, visits('sticky3', 10, 25), replaced), []);
+  const lost = [fault('partition', 'host2', 10, 20), stop('sticky2', 45)];
+  t.same(brokenBy(home, lost, visits('sticky3', 10, 50)), [], 'its replaced task still drains');
 });
 
 test('4: all nodes agree on the task of a sticky client', async (t) => {
