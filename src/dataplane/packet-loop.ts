@@ -18,6 +18,7 @@ import { ClientTable } from '../routing-mesh/client-table.ts';
 import type { FlowSharing } from '../routing-mesh/flow-table.ts';
 import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
+import { SYN_RETRY_TICKS } from '../routing-mesh/tcp-tracking.ts';
 import { toTicks } from '../routing-mesh/ticks.ts';
 import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
 import { openRecorder } from './capture-recorder.ts';
@@ -40,7 +41,7 @@ import { PeerCounters } from './peer-counters.ts';
 import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
-import { QueueReplay } from './queue-replay.ts';
+import { QueueLag } from './queue-lag.ts';
 import { isSecureCommand, SecureControl } from './secure-control.ts';
 import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
@@ -140,7 +141,7 @@ export class PacketLoop {
   readonly #multicast: ThreadMulticast;
   readonly #retries: ThreadRetries;
   readonly #offload = new Offload();
-  readonly #replay = new QueueReplay(1.5 * IDLE_MS);
+  readonly #lag = new QueueLag(1.5 * IDLE_MS);
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
    * before that position are waiting to be sent.
@@ -348,9 +349,9 @@ export class PacketLoop {
   /** Forwards packets until a `stop` request arrives. */
   run(): void {
     while (this.#running) {
-      const ready = this.#epoll.wait(this.#replay.isActive ? 0 : IDLE_MS);
+      const ready = this.#epoll.wait(this.#lag.isChecking ? 0 : IDLE_MS);
       const nowMs = Date.now();
-      const retryTicks = this.#replay.turn(toTicks(nowMs), ready > 0);
+      const retryTicks = SYN_RETRY_TICKS + this.#lag.turn(toTicks(nowMs), ready > 0);
       this.#mesh.setSynRetryTicks(retryTicks);
       this.#tracking.tracker.synRetryTicks = retryTicks;
       this.#counters.add(WAKEUPS, 1);
@@ -368,7 +369,6 @@ export class PacketLoop {
   #startServing(): void {
     if (this.#isServing) return;
     this.#isServing = true;
-    this.#replay.expect();
     this.#fastPath?.serve(Date.now());
     this.#tracking.serve(Date.now());
     this.#multicast.snooping.serve(Date.now());

@@ -1,0 +1,52 @@
+import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
+
+/** Interval between two checks whether the queues are empty. */
+const CHECK_TICKS: number = toTicks(100);
+/** Number of turns of the packet loop that read a whole queue, even if it never becomes empty. */
+const QUEUE_TURNS = 128;
+
+/**
+ * Time by which a packet thread may be behind its queues, after a pause or on a busy host. A queue
+ * holds a SYN with its retransmissions, while the SYN-ACK waits in another queue. Within this time,
+ * a repeated SYN therefore does not show that a backend has missed the first one.
+ */
+export class QueueLag {
+  /** True until the thread has found all its queues empty. The thread must not block meanwhile. */
+  isChecking = false;
+  readonly #pauseTicks: number;
+  #lastTurn: number | undefined;
+  /** Time up to which the thread has read all packets. */
+  #readUntil = 0;
+  /** Start of the current count of turns. */
+  #start = 0;
+  #turns = 0;
+
+  /** @param pauseMs - Time between two turns of the packet loop that shows a pause. */
+  constructor(pauseMs: number) {
+    this.#pauseTicks = toTicks(pauseMs);
+  }
+
+  /**
+   * Notes a turn of the packet loop, and returns the lag in ticks. Allocates nothing.
+   *
+   * @param now - Current time in ticks.
+   */
+  turn(now: number, hasPackets: boolean): number {
+    const last = this.#lastTurn ?? now;
+    this.#lastTurn = now;
+    if (!this.isChecking) {
+      const isPause = ticksBetween(last, now) > this.#pauseTicks;
+      const isDue = hasPackets && Math.abs(ticksBetween(this.#start, now)) >= CHECK_TICKS;
+      if (isPause || isDue) this.#check(isPause ? last : now, now);
+    } else if (!hasPackets) this.isChecking = false;
+    else if (++this.#turns === QUEUE_TURNS) this.#check(this.#start, now);
+    return this.isChecking ? Math.max(0, ticksBetween(this.#readUntil, now)) : 0;
+  }
+
+  #check(readUntil: number, now: number): void {
+    this.isChecking = true;
+    this.#readUntil = readUntil;
+    this.#start = now;
+    this.#turns = 0;
+  }
+}
