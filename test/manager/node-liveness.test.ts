@@ -36,6 +36,8 @@ class World {
   readonly hosts: readonly Host[];
   nowMs = 0;
   hasGossip = true;
+  /** Interval between two heartbeats, as the leader receives them. */
+  beatMs = HEARTBEAT_MS;
   #nextMs = 0;
 
   /** @param phaseMs - Returns the time of a node's first heartbeat. */
@@ -97,7 +99,7 @@ class World {
     if (host.silentMs === undefined) {
       if (nowMs >= host.beatMs) {
         liveness.recordHeartbeat(host.id, nowMs);
-        host.beatMs = nowMs + HEARTBEAT_MS;
+        host.beatMs = nowMs + this.beatMs;
       }
     } else if (this.hasGossip && !host.hasGossipFailed && nowMs >= host.silentMs + GOSSIP_MS) {
       host.hasGossipFailed = true;
@@ -277,6 +279,14 @@ test('only the silence of at least two and more than half of the nodes is an out
     const verdicts = new Set(hosts.map(({ id }) => world.liveness.verdictOf(id)));
     t.same([...verdicts], [verdict], `${lost} of ${count}`);
   }
+});
+
+test('the late heartbeats of a busy node do not prolong the grace of a silent one', async (t) => {
+  const world = new World(3);
+  world.beatMs = 5_300;
+  world.silence(world.hosts[2]!);
+  world.run(60_000);
+  t.same(world.hosts.map(story), ['', '', 'silence 5.5, down 35']);
 });
 
 test('nodes that are missing since a recovery are no outage', async (t) => {

@@ -83,6 +83,8 @@ export class NodeLiveness {
   readonly #times: () => LivenessTimes;
   /** Start of the current outage, in which most nodes are overdue. */
   #outageMs: number | undefined;
+  /** True in an outage, and while late heartbeats may still turn out to be one. */
+  #mayBeOutage = false;
   #lastDownMs = Number.NEGATIVE_INFINITY;
   #stallEndMs = Number.NEGATIVE_INFINITY;
 
@@ -221,7 +223,8 @@ export class NodeLiveness {
       hasPassed(node.fromMs + graceMs) ||
       (node.isHostSilent && hasPassed(node.hostFromMs + timeoutMs));
     if (isRestarting && !isDue) return 'restart';
-    if (this.#outageMs !== undefined && node.contact !== 'unknown') {
+    if (this.#mayBeOutage && node.contact !== 'unknown') {
+      if (this.#outageMs === undefined) return 'silence';
       const turnMs = Math.max(
         this.#outageMs + times.outageGraceMs,
         this.#lastDownMs + OUTAGE_PACE_MS,
@@ -241,9 +244,14 @@ export class NodeLiveness {
    */
   #followOutage({ heartbeatMs, outageGraceMs }: LivenessTimes, nowMs: number): void {
     const known = [...this.#nodes.values()].filter(({ contact }) => contact !== 'unknown');
-    const overdue = known.filter((node) => node.isSuspected || node.heardMs + heartbeatMs <= nowMs);
-    const isOutage = overdue.length >= OUTAGE_NODES_MIN && overdue.length > known.length / 2;
-    if (isOutage && outageGraceMs > 0) {
+    const areMostOverdue = (marginMs: number): boolean => {
+      const dueMs = nowMs - heartbeatMs - marginMs;
+      const { length } = known.filter((node) => node.isSuspected || node.heardMs <= dueMs);
+      return outageGraceMs > 0 && length >= OUTAGE_NODES_MIN && length > known.length / 2;
+    };
+    this.#mayBeOutage = areMostOverdue(0);
+    // Without the margin, each slightly late heartbeat would restart a silent node's timeouts.
+    if (areMostOverdue(this.#outageMs === undefined ? SUSPECT_EPSILON_MS : 0)) {
       this.#outageMs ??= nowMs;
       return;
     }
