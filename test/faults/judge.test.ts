@@ -257,6 +257,8 @@ test('4: a sticky client keeps a living task', async (t) => {
   t.same(brokenBy(home, update, visits('sticky3', 10, 25), replaced), []);
   const lost = [fault('partition', 'host2', 10, 20), stop('sticky2', 45)];
   t.same(brokenBy(home, lost, visits('sticky3', 10, 50)), [], 'its replaced task still drains');
+  const late = [...task('next', 'sticky', 'host4', 45), ...visits('next', 45, 70)];
+  t.same(brokenBy(home, lost, visits('sticky3', 10, 45), late), [], 'its next task starts late');
 });
 
 test('4: all nodes agree on the task of a sticky client', async (t) => {

@@ -124,6 +124,7 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
       ...entryOutages,
       ...concerned.flatMap((task) => [
         ...timeline.changesOf(task),
+        ...timeline.awaitedSpans(task),
         ...timeline.outagesOf(task.node),
       ]),
     ];

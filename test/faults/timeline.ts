@@ -112,6 +112,13 @@ export class Timeline {
       .map(({ beganMs, atMs }) => ({ fromMs: beganMs, toMs: atMs }));
   }
 
+  /** Returns the time in which a task's clients have waited for it, if a fault has started it. */
+  awaitedSpans({ startedMs, readyMs }: TaskLife): Span[] {
+    const loss = this.outages.findLast(({ lostMs }) => lostMs < startedMs);
+    const isReplacement = loss !== undefined && startedMs <= loss.toMs + REPLACEMENT_MS;
+    return isReplacement ? [{ fromMs: loss.fromMs, toMs: readyMs + RECOVERY_MS }] : [];
+  }
+
   /** Returns each command that has raised a barrier, with the command that has lifted it. */
   closures(barrier: Barrier): { forbid: OperationEvent; permit: OperationEvent | undefined }[] {
     const changes = this.operations.filter(
