@@ -2,7 +2,6 @@
 // packet paths.
 import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { test } from 'tap';
-import { allowLongRestarts } from '../support/cluster.ts';
 import { HoldingLab } from '../support/holding.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { ECHO_PORT, runningTasks, SERVER_COMMAND, TestClient } from '../support/services.ts';
@@ -74,7 +73,6 @@ for (const fastPath of ['auto', 'off']) {
       for (const id of ids) await client.open(id, target.replace(/:.*/, ''), ECHO_PORT);
       const before = await answers();
       t.notOk(before.includes(null));
-      await allowLongRestarts(manager);
       await manager.kill();
       rmSync(`${manager.runDirectory}/flows`);
       await manager.start(flags);

@@ -7,7 +7,7 @@ import {
   type AttachRequest,
 } from '../../src/cni/attachment-protocol.ts';
 import { HttpError } from '../../src/io/http-client.ts';
-import { allowLongRestarts, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
+import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, TestClient, UDP_PORT } from '../support/services.ts';
@@ -155,7 +155,6 @@ test('attachments', { skip: !canMakeLab() && 'needs root', timeout: 900_000 }, a
   t.teardown(() => lab.close());
   const { manager, agents } = await startCluster(lab, 2);
   const worker = agents[1]!;
-  await allowLongRestarts(manager);
   for (const [Name, more] of [
     [FAST, { Attachable: true, EnableIPv6: true }],
     [SLOW, { Attachable: true, EnableIPv6: true, Options: { 'fast-path': 'off' } }],

@@ -4,13 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { type Test, test } from 'tap';
 import type { AssignmentSet } from '../../src/manager/protocol/session-protocol.ts';
 import { AssignmentFile } from '../../src/node/files/assignment-cache.ts';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  type LabAgent,
-  startCluster,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { fastPathIsOpen, fastPathStatusOf } from '../support/established-flows.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import {
@@ -220,9 +214,7 @@ test('load-balancing policies', {
   const lab = new Lab();
   t.teardown(() => lab.close());
   const cluster = await startCluster(lab, 2, [], undefined, { 'packet-threads': '2' });
-  // The test restarts the leader, because a leader would replace the tasks of a slow worker.
   const [entry, far] = cluster.agents as [LabAgent, LabAgent];
-  await allowLongRestarts(entry);
   const sites = await Promise.all([
     Site.start(cluster, 'fast', 8_000, {}),
     Site.start(cluster, 'slow', 10_000, { 'fast-path': 'off' }),

@@ -3,7 +3,7 @@ import { test } from 'tap';
 import { ATTACHMENT_PATHS, type Attachment } from '../../src/cni/attachment-protocol.ts';
 import type { CniResult } from '../../src/cni/cni-result.ts';
 import { parseInterfaces } from '../../src/io/linux/ip-command.ts';
-import { allowLongRestarts, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
+import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { CniChain, type CniContainer } from '../support/cni-chain.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 
@@ -15,7 +15,6 @@ test('weft-cni attaches containers on two hosts', OPTIONS, async (t) => {
   t.teardown(() => lab.close());
   const { manager, agents } = await startCluster(lab, 2);
   const worker = agents[1] as LabAgent;
-  await allowLongRestarts(manager);
   await manager.weft('network', 'create', '--attachable', '--ipv6', 'shop');
   await manager.weft('network', 'create', '--attachable', 'back');
 

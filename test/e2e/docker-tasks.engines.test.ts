@@ -1,7 +1,7 @@
 // Tests container services that the docker CLI creates on hosts with real engines. Covers container
 // settings, reachability, and restarts of engines and agents.
 import { type Test, test } from 'tap';
-import { allowLongRestarts, eventually } from '../support/cluster.ts';
+import { eventually } from '../support/cluster.ts';
 import { docker } from '../support/docker-command.ts';
 import type { DockerEngine } from '../support/docker-engine.ts';
 import { BUSYBOX_IMAGE, readWho } from '../support/docker-images.ts';
@@ -90,7 +90,6 @@ async function world(t: Test): Promise<World> {
   const agentFlags = { 'advertise-addr': 'eth0' };
   const cluster = await startEngineCluster(lab, 2, { agentFlags });
   t.teardown(() => stopEngines(cluster.hosts));
-  await allowLongRestarts(cluster.manager);
   return new World(cluster, client);
 }
 

@@ -6,7 +6,7 @@ import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { FastPathPrograms } from '../../src/dataplane/fast-path-programs.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { FdStore } from '../../src/io/linux/fd-store.ts';
-import { allowLongRestarts, type Cluster, eventually, startCluster } from '../support/cluster.ts';
+import { type Cluster, eventually, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import {
   ECHO_PORT,
@@ -209,7 +209,6 @@ test('tasks on the fast path have veths', { skip: !canMakeLab() && 'needs root' 
   t.teardown(() => lab.close());
   const cluster = await startCluster(lab, 1);
   const { manager } = cluster;
-  await allowLongRestarts(manager);
   await manager.weft('network', 'create', 'net');
   const quick = ['--restart-delay', '0s', '--replicas', '2'];
   await manager.weft(...CREATE, '--name', 'web', ...quick, ...SERVER_COMMAND);

@@ -5,13 +5,7 @@ import { release } from 'node:os';
 import { type Test, test } from 'tap';
 import { hasDirectDelivery } from '../../src/dataplane/fast-path-programs.ts';
 import type { FastPathReport } from '../../src/node/tables/fast-path.ts';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  type LabAgent,
-  startCluster,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { MovingHosts } from '../support/moving-hosts.ts';
 import {
@@ -107,7 +101,6 @@ async function setUp(lab: Lab): Promise<Scene> {
   const cluster = await startCluster(lab, 2);
   const [one, two] = cluster.agents.map((agent) => new Host(lab, agent));
   if (one === undefined || two === undefined) throw new Error('The lab has no hosts');
-  await allowLongRestarts(one.agent);
   await one.agent.api.json('POST', '/networks/create', {
     body: { Name: 'app', Driver: 'overlay' },
   });

@@ -2,13 +2,7 @@
 // and from the host. The port survives agent restarts and closes when the task is removed.
 import { once } from 'node:events';
 import { type Test, test } from 'tap';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  type LabAgent,
-  startCluster,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import {
   ECHO_PORT,
@@ -48,7 +42,6 @@ async function setUp(lab: Lab): Promise<Setup> {
   const outside = lab.addHost('client');
   const cluster = await startCluster(lab, 3);
   const { manager, agents } = cluster;
-  await allowLongRestarts(manager);
   const client = await TestClient.start(lab, outside);
   await manager.weft('network', 'create', '--ipv6', 'app');
   await manager.weft(

@@ -4,13 +4,7 @@ import { connect, isIPv6 } from 'node:net';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { Service } from '../../src/core/docker-api.ts';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  startCluster,
-  WEFT,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, startCluster, WEFT } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import { type PlacedTask, runningTasks, statusOf } from '../support/services.ts';
@@ -248,7 +242,6 @@ async function checkRestart(t: Test, { a, b, c }: Setup) {
 async function setUp(lab: Lab): Promise<Setup> {
   const cluster = await startCluster(lab, 3, [], WEFT, { 'packet-threads': '2' });
   const { manager, agents } = cluster;
-  await allowLongRestarts(manager);
   for (const network of NETWORKS) {
     await manager.api.json('POST', '/networks/create', {
       body: { ...network, Driver: 'overlay', EnableIPv6: true },

@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { test } from 'tap';
-import { allowLongRestarts, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
+import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { fastPathIsOpen } from '../support/established-flows.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
@@ -58,7 +58,6 @@ test('the recorder', { skip: !canMakeLab() && 'needs root', timeout: 600_000 }, 
   t.teardown(() => lab.close());
   const cluster = await startCluster(lab, 2);
   const [manager, worker] = cluster.agents as [LabAgent, LabAgent];
-  await allowLongRestarts(manager);
   // The encrypted network takes the userspace path.
   await manager.weft('network', 'create', '--ipv6', 'open');
   await manager.weft('network', 'create', '--ipv6', '--opt', 'encrypted', 'secret');

@@ -2,13 +2,7 @@
 
 import { type Test, test } from 'tap';
 import type { FlowQueryResult } from '../../src/core/recorded-flow.ts';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  type LabAgent,
-  startCluster,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 import type { ProbeCommand, ProbeTarget } from '../support/port-prober.ts';
@@ -132,7 +126,6 @@ test('a restricted port admits only its clients', { skip, timeout: TIMEOUT_MS },
 async function startWorld(lab: Lab): Promise<World> {
   const cluster = await startCluster(lab, 2);
   const node = cluster.agents[1] as LabAgent;
-  await allowLongRestarts(cluster.manager);
   const [outside, inside] = [lab.addHost('outside'), lab.addHost('inside')];
   const addressed = (last: number) => [
     `addr add 192.168.7.${last}/24 dev eth1`,

@@ -6,13 +6,7 @@ import { once } from 'node:events';
 import { readFile, rename, rm } from 'node:fs/promises';
 import { isIPv6 } from 'node:net';
 import { type Test, test } from 'tap';
-import {
-  allowLongRestarts,
-  type Cluster,
-  eventually,
-  type LabAgent,
-  startCluster,
-} from '../support/cluster.ts';
+import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { fastPathIsOpen } from '../support/established-flows.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
@@ -91,7 +85,6 @@ async function startWorld(lab: Lab): Promise<World> {
   const cluster = await startCluster(lab, 3, [], undefined, { 'packet-threads': '2' });
   const { manager } = cluster;
   const workers = cluster.agents.slice(1) as [LabAgent, LabAgent];
-  await allowLongRestarts(manager);
   await manager.weft('network', 'create', '--ipv6', 'fast');
   await manager.weft('network', 'create', '--ipv6', '--opt', 'fast-path=off', 'slow');
   const tasks = await recordOf(SERVICES, async (service) => {

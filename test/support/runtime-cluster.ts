@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Test } from 'tap';
 import { ATTACHMENT_PATHS, type Attachment } from '../../src/cni/attachment-protocol.ts';
 import { SPARES } from '../../src/node/session/address-leases.ts';
-import { allowLongRestarts, allReady, eventually, LabAgent, WEFT } from './cluster.ts';
+import { allReady, eventually, LabAgent, WEFT } from './cluster.ts';
 import type { IsolatedHost } from './isolated-host.ts';
 import { Lab, type LabHost } from './lab.ts';
 import { NETWORK_STATE } from './network-state.ts';
@@ -56,7 +56,6 @@ export async function startRuntimeCluster(t: Pick<Test, 'teardown'>): Promise<Ru
   const nodes = await Promise.all([start('host1'), start('host2')]);
   const [{ agent: manager }, { agent: worker }] = nodes;
   await manager.weft('init');
-  await allowLongRestarts(manager);
   const token = (await manager.weft('join-token', '--quiet', 'worker')).stdout.trim();
   await worker.weft('join', '--token', token, manager.host.address);
   await manager.weft('network', 'create', '--attachable', '--ipv6', 'shop');
