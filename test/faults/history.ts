@@ -89,6 +89,8 @@ export interface Count {
   readonly sockets: number;
   /** Counts of weft, by their origin. */
   readonly weft: Readonly<Record<string, number>>;
+  /** Flows that exceed the sockets, with the longest idle time first. */
+  readonly surplus?: readonly object[];
 }
 
 /**

@@ -74,16 +74,19 @@ export async function takeCensus(bed: Testbed): Promise<void> {
     const sockets = new Map(eventsOf(journal.read(), 'sockets').map((e) => [e.task, e.count]));
     return bed.plan.services.map(({ name }) => {
       const metered = scaling.find(({ Name }) => Name === name);
+      const own = open.filter(({ service }) => service === name);
+      const socketCount = tasks
+        .filter(({ service }) => service === name)
+        .reduce((sum, { id }) => sum + (sockets.get(id) ?? 0), 0);
       return {
         service: name,
         held: held.filter((service) => service === name).length,
-        sockets: tasks
-          .filter(({ service }) => service === name)
-          .reduce((sum, { id }) => sum + (sockets.get(id) ?? 0), 0),
-        weft: {
-          flows: open.filter(({ service }) => service === name).length,
-          ...(metered && { autoscaler: metered.Connections }),
-        },
+        sockets: socketCount,
+        weft: { flows: own.length, ...(metered && { autoscaler: metered.Connections }) },
+        surplus: own
+          .sort((a, b) => a.idleMs - b.idleMs)
+          .slice(socketCount)
+          .reverse(),
       };
     });
   };
@@ -119,12 +122,12 @@ export async function findLeftovers(bed: Testbed, workload: Workload): Promise<v
   bed.journal.record({ kind: 'leftovers', found: await soon(look, (all) => all.length === 0) });
 }
 
-async function flowsOf({ agent }: LabNode): Promise<Flow[]> {
+async function flowsOf({ agent, name }: LabNode): Promise<Flow[]> {
   const all: Flow[] = [];
   for (let cursor: number | undefined = 0; cursor !== undefined; ) {
     const page = await agent.api.json('GET', '/weft/flows', { query: { cursor } });
     const { flows, next } = page as { readonly flows: readonly Flow[]; readonly next?: number };
-    all.push(...flows);
+    all.push(...flows.map((flow) => ({ ...flow, node: name })));
     cursor = next;
   }
   return all;

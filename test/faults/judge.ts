@@ -115,7 +115,8 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
     const own = timeline.task(home?.answer?.task);
     const away = { fromMs: home?.atMs ?? NEVER, toMs: visit.atMs };
     const isForgotten = entryOutages.some((one) => one.cause === 'power-cut' && overlap(one, away));
-    if (isForgotten || (own !== undefined && Math.min(own.lostMs, own.endedMs) <= visit.atMs)) home = undefined;
+    if (isForgotten || (own !== undefined && Math.min(own.lostMs, own.endedMs) <= visit.atMs))
+      home = undefined;
     // Without a task of its own, the client may be on a substitute for any task of the service.
     const concerned = timeline.tasks.filter(({ id, service }) =>
       home === undefined ? service === visit.route.service : id === own?.id,
