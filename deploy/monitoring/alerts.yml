@@ -196,7 +196,7 @@ groups:
       - alert: WeftPacketDrops
         expr: |
           sum by (cluster, job, reason) (
-            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow|members)|backend-gone|duplicate-syn"}[5m])
+            rate(weft_drops_total{reason!~"multicast|(arp|nd)-unknown|unsupported-.*|no-(route|backend|flow|members)|backend-gone|stale-syn"}[5m])
           ) > 1
         for: 15m
         labels: {severity: warning}

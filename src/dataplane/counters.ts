@@ -54,8 +54,8 @@ export const DROP_REASONS = [
   'report-limited',
   // Reason for dropping a SYN instead of holding it.
   'hold-limited',
-  // Reason for dropping a SYN that has waited in a queue together with its retransmissions.
-  'duplicate-syn',
+  // Reason for dropping a SYN that has waited in a queue too long, or with its retransmissions.
+  'stale-syn',
 ] as const;
 export type DropReason = (typeof DROP_REASONS)[number];
 

@@ -37,7 +37,7 @@ import type { Port } from './port.ts';
 import type { Switch } from './switch.ts';
 
 const TCP_EVENTS = TCP_SYN | TCP_FIN | TCP_RST;
-const DUPLICATE_SYN = dropIndex('duplicate-syn');
+const STALE_SYN = dropIndex('stale-syn');
 /** Refusals by the index of a drop reason. Other drops concern single packets, not flows. */
 const REFUSAL_OF_DROP: readonly (FlowRefusal | undefined)[] = DROP_REASONS.map((reason) =>
   FLOW_REFUSALS.find((refusal) => refusal === reason),
@@ -116,7 +116,7 @@ export class FlowHook {
     const following = tracker.follow(key, packet.tcpFlags, opensFlow(packet), packet.length);
     if (following === 'unknown') this.#admit(key, !isStray(packet));
     else if (following === 'forbidden') this.#deps.refuser.cut(this.#sender, tracker.judgment.rule);
-    else if (following === 'duplicate') decision.toNowhere(DUPLICATE_SYN);
+    else if (following === 'duplicate') decision.toNowhere(STALE_SYN);
     if (decision.refusal === 'none') {
       decision.allowRule = tracker.judgment.rule;
       decision.trialRule = tracker.judgment.trialRule;

@@ -41,7 +41,7 @@ import { PeerCounters } from './peer-counters.ts';
 import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
-import { QueueLag } from './queue-lag.ts';
+import { LAG_TICKS_MAX, QueueLag } from './queue-lag.ts';
 import { isSecureCommand, SecureControl } from './secure-control.ts';
 import { SecureSessions } from './secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
@@ -142,6 +142,8 @@ export class PacketLoop {
   readonly #retries: ThreadRetries;
   readonly #offload = new Offload();
   readonly #lag = new QueueLag(1.5 * IDLE_MS);
+  /** Time at which the previous agent has last served packets. */
+  readonly #servedBefore: number;
   /**
    * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
    * before that position are waiting to be sent.
@@ -186,6 +188,7 @@ export class PacketLoop {
     this.#frame = this.#frames;
     this.#scratch = arena.allocate(ANSWER_BYTES_MAX + 64) + HEADROOM_BYTES;
     this.#mesh = makeMesh(data);
+    this.#servedBefore = this.#mesh.served;
     this.#probes = new PathProbes({
       arena,
       peers,
@@ -351,9 +354,7 @@ export class PacketLoop {
     while (this.#running) {
       const ready = this.#epoll.wait(this.#lag.isChecking ? 0 : IDLE_MS);
       const nowMs = Date.now();
-      const retryTicks = SYN_RETRY_TICKS + this.#lag.turn(toTicks(nowMs), ready > 0);
-      this.#mesh.setSynRetryTicks(retryTicks);
-      this.#tracking.tracker.synRetryTicks = retryTicks;
+      this.#setLag(this.#lag.turn(toTicks(nowMs), ready > 0));
       this.#counters.add(WAKEUPS, 1);
       this.#events += ready;
       for (let index = 0; index < ready; index += 1) this.#serve(this.#epoll.token(index), nowMs);
@@ -366,9 +367,17 @@ export class PacketLoop {
     this.#channel.close();
   }
 
+  #setLag(lagTicks: number): void {
+    this.#mesh.setSynRetryTicks(SYN_RETRY_TICKS + lagTicks);
+    this.#tracking.tracker.synRetryTicks = SYN_RETRY_TICKS + lagTicks;
+    this.#switch.dropsSyns = lagTicks > LAG_TICKS_MAX;
+  }
+
   #startServing(): void {
     if (this.#isServing) return;
     this.#isServing = true;
+    const now = toTicks(Date.now());
+    this.#lag.begin(this.#servedBefore || now, now);
     this.#fastPath?.serve(Date.now());
     this.#tracking.serve(Date.now());
     this.#multicast.snooping.serve(Date.now());
@@ -614,6 +623,7 @@ export class PacketLoop {
   #sweep(nowMs: number): void {
     this.#nextSweepMs = nowMs + IDLE_MS;
     this.#fastPath?.sweep(nowMs); // Refresh the flows of the fast path before they can expire.
+    if (this.#isServing) this.#mesh.served = toTicks(nowMs);
     if (this.#place.index === 0) this.#mesh.sweep(SWEEP_ENTRIES, nowMs);
     this.#tracking.sweep(nowMs);
     this.#multicast.snooping.sweep(nowMs);

@@ -3,7 +3,13 @@ import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 /** Interval between two checks whether the queues are empty. */
 const CHECK_TICKS: number = toTicks(100);
 /** Number of turns of the packet loop that read a whole queue, even if it never becomes empty. */
-const QUEUE_TURNS = 128;
+const QUEUE_TURNS = 512;
+/**
+ * Lag from which a thread drops every SYN. The handshake's ACK would wait behind the other old
+ * packets, and Linux forgets the half-open connections of a full backlog after 7 s. The client
+ * would then get a reset, whereas it repeats a lost SYN.
+ */
+export const LAG_TICKS_MAX: number = toTicks(10_000);
 
 /**
  * Time by which a packet thread may be behind its queues, after a pause or on a busy host. A queue
@@ -26,6 +32,14 @@ export class QueueLag {
     this.#pauseTicks = toTicks(pauseMs);
   }
 
+  /** Notes that the thread begins to read queues that nobody has read since `readUntil`. */
+  begin(readUntil: number, now: number): void {
+    this.isChecking = true;
+    this.#readUntil = readUntil;
+    this.#start = now;
+    this.#turns = 0;
+  }
+
   /**
    * Notes a turn of the packet loop, and returns the lag in ticks. Allocates nothing.
    *
@@ -37,16 +51,9 @@ export class QueueLag {
     if (!this.isChecking) {
       const isPause = ticksBetween(last, now) > this.#pauseTicks;
       const isDue = hasPackets && Math.abs(ticksBetween(this.#start, now)) >= CHECK_TICKS;
-      if (isPause || isDue) this.#check(isPause ? last : now, now);
+      if (isPause || isDue) this.begin(isPause ? last : now, now);
     } else if (!hasPackets) this.isChecking = false;
-    else if (++this.#turns === QUEUE_TURNS) this.#check(this.#start, now);
+    else if (++this.#turns === QUEUE_TURNS) this.begin(this.#start, now);
     return this.isChecking ? Math.max(0, ticksBetween(this.#readUntil, now)) : 0;
-  }
-
-  #check(readUntil: number, now: number): void {
-    this.isChecking = true;
-    this.#readUntil = readUntil;
-    this.#start = now;
-    this.#turns = 0;
   }
 }

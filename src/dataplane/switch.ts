@@ -12,6 +12,7 @@ import {
 } from '../core/packet.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
+import { opensConnection } from '../routing-mesh/tcp-tracking.ts';
 import {
   TOO_BIG_FRAME_BYTES_MAX,
   writePortUnreachable,
@@ -56,6 +57,7 @@ const NO_FLOW = dropIndex('no-flow');
 const NOT_LOCAL = dropIndex('not-local');
 const UNKNOWN_VTEP = dropIndex('unknown-vtep');
 const TOO_BIG = dropIndex('too-big');
+const STALE_SYN = dropIndex('stale-syn');
 const MESH_DROPS: Readonly<Record<MeshDrop, number>> = {
   none: NO_BACKEND,
   'no-backend': NO_BACKEND,
@@ -124,6 +126,8 @@ export class Switch {
   retries: { follow(sender: Port | undefined, nowMs: number): void } | undefined = undefined;
   /** Multicast. Without it, the switch drops all frames to a group MAC. */
   multicast: SwitchMulticast | undefined = undefined;
+  /** True while the packet thread is too far behind its queues to complete a handshake. */
+  dropsSyns = false;
   readonly #deps: SwitchDeps;
   readonly #neighbors: Neighbors;
   readonly #address = new AddressWords();
@@ -189,6 +193,7 @@ export class Switch {
       return this.multicast?.fromPort(port, nowMs) ?? decision.toNowhere(MULTICAST);
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
+    if (this.dropsSyns && opensConnection(packet.tcpFlags)) return decision.toNowhere(STALE_SYN);
     if (port.scope === HOST_SCOPE) this.#fromHost(needsChecksum, nowMs);
     else this.#fromTask(port, needsChecksum, nowMs);
     if (decision.isTracked) this.#track(port, nowMs);
@@ -241,6 +246,7 @@ export class Switch {
       return this.multicast?.fromVtep(network) ?? decision.toNowhere(MULTICAST);
     }
     if (packet.family === 0) return decision.toNowhere(UNSUPPORTED_ETHERTYPE);
+    if (this.dropsSyns && opensConnection(packet.tcpFlags)) return decision.toNowhere(STALE_SYN);
     this.#enterMesh(network.vni, needsChecksum);
     const receiver = origin.routed ? network.byMacAt(view, start) : undefined;
     origin.isStray = origin.routed && receiver?.port === undefined;

@@ -34,6 +34,7 @@ const HEADER_MAGIC = 0;
 const HEADER_VERSION = 4;
 const HEADER_CAPACITY = 8;
 const HEADER_HASH_KEY = 12;
+const HEADER_SERVED = 20;
 /** Offset of the flow table's writer lock, which has a cache line of its own. */
 const HEADER_LOCK = 64;
 /** Offset of the 256 flow counters in the flow table header, one per IP protocol. */
@@ -157,6 +158,7 @@ export class FlowTable {
   readonly #setMask: number;
   readonly #hashKey: FlowHashKey;
   readonly #counts: Int32Array;
+  readonly #header: DataView;
   readonly #lock: FlowLock;
   readonly #freePages: FreePages | undefined;
   #sweepCursor = 0;
@@ -172,6 +174,7 @@ export class FlowTable {
     const view = new DataView(memory.buffer, memory.byteOffset, memory.byteLength);
     const setBytes = (capacity / FLOW_WAYS) * SET_BYTES;
     this.capacity = capacity;
+    this.#header = view;
     this.openFlows = options.openFlows;
     this.clients = options.clients;
     this.#setMask = capacity / FLOW_WAYS - 1;
@@ -210,6 +213,15 @@ export class FlowTable {
    */
   get evictions(): number {
     return this.#evictions;
+  }
+
+  /** Time in ticks at which an agent has last served packets, or 0 if none has noted it. */
+  get served(): number {
+    return this.#header.getInt32(HEADER_SERVED, true);
+  }
+
+  set served(time: number) {
+    this.#header.setInt32(HEADER_SERVED, time, true);
   }
 
   /** Returns the number of flows of an IP protocol. The two directions of a flow count once. */

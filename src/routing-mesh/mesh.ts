@@ -150,6 +150,15 @@ export class Mesh {
     return this.#flows.evictions;
   }
 
+  /** See {@link FlowTable.served}. */
+  get served(): number {
+    return this.#flows.served;
+  }
+
+  set served(time: number) {
+    this.#flows.served = time;
+  }
+
   /**
    * Returns the number of flows of an IP protocol, across all threads. The two directions of a flow
    * count once.

@@ -23,6 +23,12 @@ test('a pause counts until the queues are empty', async (t) => {
   t.same([turn(10_400, true), turn(11_200, true), turn(11_200, false)], [10_400, 11_200, 0]);
 });
 
+test('the absence of an agent counts for its successor', async (t) => {
+  const { lag, turn } = idleThread();
+  lag.begin(toTicks(-15_000), 0);
+  t.same([turn(100, true), turn(200, false)], [15_100, 0]);
+});
+
 test('the lag of a thread without CPU time grows', async (t) => {
   const { turn } = idleThread();
   const lags = Array.from({ length: 100 }, (_, index) => turn(1_000 + index * 200, true));
@@ -31,6 +37,6 @@ test('the lag of a thread without CPU time grows', async (t) => {
 
 test('the lag of a fast thread stays short, although its queues never become empty', async (t) => {
   const { turn } = idleThread();
-  const lags = Array.from({ length: 5_000 }, (_, index) => turn(10_000 + index, true));
-  t.ok(Math.max(...lags.slice(300)) < 300);
+  const lags = Array.from({ length: 5_000 }, (_, index) => turn(10_000 + index / 4, true));
+  t.ok(Math.max(...lags.slice(1_100)) < 300);
 });

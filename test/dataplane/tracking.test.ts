@@ -190,15 +190,25 @@ inBothFamilies('a SYN that has waited with its retransmissions passes once', (t,
     const forwarded = send();
     t.match(forwarded, /^(port|vtep)/);
     node.nowMs += 400;
-    t.equal(send(), 'drop duplicate-syn');
+    t.equal(send(), 'drop stale-syn');
     node.nowMs += 600;
-    t.same([send(), send()], [forwarded, 'drop duplicate-syn'], 'a retransmission passes');
+    t.same([send(), send()], [forwarded, 'drop stale-syn'], 'a retransmission passes');
   }
   const client = '240.0.1.11:40001';
   node.connect(BOB, 'bob', BOB, client);
-  t.equal(node.send('alice', client, BOB, SYN), 'drop duplicate-syn', 'also after the handshake');
+  t.equal(node.send('alice', client, BOB, SYN), 'drop stale-syn', 'also after the handshake');
   node.send('alice', client, BOB, RST);
   t.equal(node.send('alice', client, BOB, SYN), 'port bob', 'a new connection passes at once');
+});
+
+inBothFamilies('a thread that is far behind its queues drops only SYNs', (t, node) => {
+  node.connect(BOB, 'bob', BOB, ALICE);
+  node.world.decide.dropsSyns = true;
+  t.equal(node.send('alice', ALICE, `${VIPS.remote}:80`, SYN), 'drop stale-syn');
+  t.equal(node.send(BLUE, REMOTE_CLIENT, BOB, SYN), 'drop stale-syn');
+  t.equal(node.world.mesh.activeFlows(PROTO_TCP), 0);
+  t.equal(node.send('alice', ALICE, BOB, ACK), 'port bob');
+  t.equal(node.send('alice', ALICE, BOB, UDP), 'port bob');
 });
 
 inBothFamilies('a rule that ends a routed connection removes its return flow', (t, node) => {
