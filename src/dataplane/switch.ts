@@ -400,7 +400,8 @@ export class Switch {
     }
     const endpoint = network.find(this.#address);
     if (endpoint === undefined) return this.decision.toNowhere(NO_ROUTE);
-    return this.#toEndpoint(network.vni, endpoint, true);
+    // A peer takes a routed frame for that of an outside client, and returns the replies for NAT.
+    return this.#toEndpoint(network.vni, endpoint, endpoint.port !== undefined);
   }
 
   /**

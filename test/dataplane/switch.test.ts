@@ -108,7 +108,7 @@ const DECISIONS: readonly (readonly [string, From, FrameSpec, string])[] = [
     'a routed packet to a remote task',
     'alice',
     { from: ALICE, to: REMOTE, ...toGateway },
-    'vtep 198.51.100.2:4789/4096: gateway>remote 240.0.1.11:5000>240.0.1.13:80',
+    'vtep 198.51.100.2:4789/4096: alice>remote 240.0.1.11:5000>240.0.1.13:80',
   ],
   [
     'a routed packet to another network',

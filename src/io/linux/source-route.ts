@@ -28,7 +28,7 @@ export async function setSourceRoute(
 ): Promise<void> {
   const family = isIpv6(address) ? 6 : 4;
   const route = `route replace default via ${formatIp(gateway)} dev ${device} table ${table}`;
-  // Peers take a packet that came through the gateway for that of a client outside the overlay.
+  // An older agent marks a packet through the gateway like that of a client outside the overlay.
   const onLink = `route replace ${subnet} dev ${device} table ${table}`;
   await ip.batch(netns, [onLink, route], family);
   const rule = `rule add from ${formatIp(address)} lookup ${table} priority ${table}`;
