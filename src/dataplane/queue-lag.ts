@@ -7,7 +7,8 @@ const QUEUE_TURNS = 512;
 /**
  * Lag from which a thread drops every SYN. The handshake's ACK would wait behind the other old
  * packets, and Linux forgets the half-open connections of a full backlog after 7 s. The client
- * would then get a reset, whereas it repeats a lost SYN.
+ * would then get a reset, whereas it repeats a lost SYN. It would also take the wait for its
+ * round-trip time, and repeat a lost segment only after three times as long.
  */
 export const LAG_TICKS_MAX: number = toTicks(10_000);
 

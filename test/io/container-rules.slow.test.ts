@@ -46,10 +46,13 @@ test('a container replies through the gateway of its source address', options, a
   await run('echo 1 >/proc/sys/net/ipv4/conf/eth1/rp_filter');
   const link = { name: 'eth1', hasManyQueues: true, ...ADDRESSES };
   await run('tc qdisc replace dev eth1 root pfifo');
+  await run('ip rule add from 10.0.1.5 lookup 8 priority 8'); // The first call deletes this rule.
   await setUpContainer(path, link);
+  await run('ip rule add from 10.0.1.5 lookup 9 priority 9'); // A repeated call deletes no rule.
   await setUpContainer(path, link);
   t.same((await rules()).trim().split('\n'), [
     '7:\tfrom 10.0.1.6 lookup 7',
+    '9:\tfrom 10.0.1.5 lookup 9',
     '4789:\tfrom 10.0.1.5 lookup main suppress_prefixlength 0',
     '4790:\tfrom 10.0.1.5 lookup 4790',
     '4789:\tfrom fd00:1::5 lookup main suppress_prefixlength 0',

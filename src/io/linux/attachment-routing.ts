@@ -10,12 +10,12 @@ import {
 } from './container-rules.ts';
 import {
   addDestinationRule,
-  addSourceRule,
   deleteDestinationRule,
   deleteSourceRules,
   MAIN_TABLE,
   replaceRoute,
   replaceSubnetRoute,
+  setSourceRules,
 } from './route-changes.ts';
 import { runInNetns } from './run-in-netns.ts';
 
@@ -65,8 +65,7 @@ export async function addRouting(netnsPath: string, routing: AttachmentRouting):
   for (const { address, subnet, gateway } of families) {
     await replaceSubnetRoute(netnsPath, { subnet, index, table: number });
     await replaceRoute(netnsPath, { gateway, index, table: number });
-    await deleteSourceRules(netnsPath, address);
-    await addSourceRule(netnsPath, { from: address, table: number, priority: ANSWER_TABLE });
+    await setSourceRules(netnsPath, [{ from: address, table: number, priority: ANSWER_TABLE }]);
     await addDestinationRule(netnsPath, gateway, GATEWAY_PRIORITY);
     if (!hasDefaultRoutes) continue;
     await replaceRoute(netnsPath, { gateway, index, table: MAIN_TABLE, metric: number });

@@ -5,12 +5,12 @@ import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
 import { getLink, setLink } from './links.ts';
 import {
-  addSourceRule,
   deleteSourceRules,
   type GatewayRoute,
   hasRoute,
   MAIN_TABLE,
   replaceRoute,
+  setSourceRules,
 } from './route-changes.ts';
 import { runInNetns } from './run-in-netns.ts';
 import { setNoqueue } from './tc-filters.ts';
@@ -151,12 +151,11 @@ export async function enableLoopback(netnsPath: string, hasIpv6: boolean): Promi
 
 async function routeReplies(netnsPath: string, from: Ip, route: GatewayRoute): Promise<void> {
   await replaceRoute(netnsPath, route);
-  await deleteSourceRules(netnsPath, from);
   // Specific routes of the main routing table still apply to replies. The policy rules override
   // only the default route.
   const specific = { from, table: MAIN_TABLE, priority: ANSWER_TABLE, skipsDefault: true };
-  await addSourceRule(netnsPath, specific);
-  await addSourceRule(netnsPath, { from, table: route.table, priority: ANSWER_TABLE + 1 });
+  const others = { from, table: route.table, priority: ANSWER_TABLE + 1 };
+  await setSourceRules(netnsPath, [specific, others]);
 }
 
 /** Writes one value to kernel settings below /proc/sys/net. Use it only for writes that never wait. */

@@ -108,8 +108,24 @@ export async function hasRoute(netnsPath: string, to: Ip): Promise<boolean> {
   return (await askRoute(request, netnsPath).catch(isUnroutable)).length > 0;
 }
 
+/**
+ * Replaces the routing rules for the packets from one address. Does nothing if the last rule exists,
+ * because packets would take a wrong route during the replacement.
+ */
+export async function setSourceRules(
+  netnsPath: string,
+  rules: readonly SourceRule[],
+): Promise<void> {
+  const last = rules.at(-1);
+  if (last === undefined) return;
+  const isNew = await addSourceRule(netnsPath, last).then(() => true, ignoring('EEXIST'));
+  if (isNew !== true) return;
+  await deleteSourceRules(netnsPath, last.from);
+  for (const rule of rules) await addSourceRule(netnsPath, rule);
+}
+
 /** Adds a routing rule. Fails with EEXIST if the same rule exists. */
-export async function addSourceRule(netnsPath: string, rule: SourceRule): Promise<void> {
+async function addSourceRule(netnsPath: string, rule: SourceRule): Promise<void> {
   const { from, table, priority, skipsDefault } = rule;
   const body = [
     header(from, { hasSource: true, type: FR_ACT_TO_TBL }),
