@@ -52,6 +52,8 @@ export class Connection {
   #localAddress: string | undefined;
   #answer: Exchange['answer'];
   #number = 0;
+  /** Start of an answer that TCP has split. */
+  #unread = '';
   #question: { askedMs: number; timer: NodeJS.Timeout; settle: () => void } | undefined;
   #asked: Promise<void> = Promise.resolve();
   isOpen = true;
@@ -131,7 +133,10 @@ export class Connection {
     this.#socket?.write(`${this.#number} ${this.#recorder.client} ${nowMs()}\n`);
   }
 
-  #receive(text: string): void {
+  #receive(chunk: string): void {
+    const text = this.#unread + chunk;
+    this.#unread = text.endsWith('\n') ? '' : text;
+    if (this.#unread !== '') return;
     const [task = '', number, client] = text.split(' ');
     if (Number(number) !== this.#number || client !== this.#recorder.client) {
       this.end('misdirected', text);
