@@ -59,7 +59,10 @@ export async function runAgent(options: AgentOptions): Promise<void> {
       .create()
       .then(() => stopped.promise)
       .finally(() => {
-        exitAfter(STOP_TIMEOUT_MS, () => log.warn({}, 'cannot stop in time: exiting'));
+        exitAfter(STOP_TIMEOUT_MS, () => {
+          log.warn({}, 'cannot stop in time: exiting');
+          process.exitCode = 1; // The stop may follow a failure, which a supervisor must see.
+        });
         return agent.stop();
       });
   } finally {
