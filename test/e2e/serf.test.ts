@@ -168,6 +168,8 @@ async function life(t: Test, cluster: MixedCluster): Promise<void> {
   await isSeenGone(mixed, leaver, 'left');
   t.pass('all members see a leaving serf agent as left');
   mixed = { ...mixed, serf: [s1, s2, await cluster.serf('s3', 3, [w1])] };
+  // A serf agent that joins during a leave takes the leave intent for a join, and sees a failure.
+  await allSee(all(), names, 'alive');
   const [, weftLeaver] = mixed.weft;
   await weftLeaver.leave();
   await isSeenGone(mixed, weftLeaver, 'left');
