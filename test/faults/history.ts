@@ -134,6 +134,13 @@ export type Event =
           readonly address: string;
           readonly isHeld: boolean;
         }
+      // A node avoids a task of the service, at most until `untilMs`.
+      | {
+          readonly kind: 'ejection';
+          readonly node: string;
+          readonly service: string;
+          readonly untilMs: number;
+        }
       | { readonly kind: 'census'; readonly counts: readonly Count[] }
       | { readonly kind: 'leftovers'; readonly found: readonly string[] }
       // An agent has crashed, or the driver could not go on.

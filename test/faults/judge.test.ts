@@ -252,6 +252,14 @@ test('4: a sticky client keeps a living task', async (t) => {
 
   t.same(brokenBy(home, pause, visits('sticky3', 10, 35), visits('sticky2', 35, 50)), []);
   t.same(brokenBy(home, visits('sticky3', 10, 13), visits('sticky2', 13, 30)), [], 'a suspicion');
+  const ejection = { kind: 'ejection', node: 'host1', service: 'sticky', atMs: 10_000 } as const;
+  const ejected = { ...ejection, untilMs: 25_000 };
+  t.same(brokenBy(home, ejected, visits('sticky3', 10, 25), visits('sticky2', 25, 40)), []);
+  t.same(
+    brokenBy(home, ejected, visits('sticky3', 10, 40)),
+    [4],
+    'it stays away after an ejection',
+  );
   const update = [operation({ ...UPDATE, service: 'sticky' }, 10, 30), stop('sticky2', 11)];
   const replaced = [...task('next', 'sticky', 'host2', 25), ...visits('next', 25, 50)];
   t.same(brokenBy(home, update, visits('sticky3', 10, 25), replaced), []);

@@ -72,9 +72,9 @@ function forbiddenArrivals(timeline: Timeline): Violation[] {
 }
 
 /**
- * Finds the clients that have settled with another task although their own task lives. A suspicion
- * or an update may divert connections, so a client must only return afterwards. Each node remembers
- * clients on its own, so each entrance counts separately.
+ * Finds the clients that have settled with another task although their own task lives. A suspicion,
+ * an ejection or an update may divert connections, so a client must only return afterwards. Each node
+ * remembers clients on its own, so each entrance counts separately.
  */
 function movedClients(timeline: Timeline): Violation[] {
   const visits = eventsOf(timeline.history, 'exchange').filter(
@@ -107,6 +107,9 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const violations: Violation[] = [];
   const entryOutages = timeline.entryOutages(visits[0]!);
   const entry = visits[0]!.route.node ?? timeline.task(visits[0]!.client)?.node ?? '';
+  const ejections = eventsOf(timeline.history, 'ejection')
+    .filter(({ node, service }) => node === entry && service === visits[0]!.route.service)
+    .map(({ atMs, untilMs }) => ({ fromMs: atMs, toMs: untilMs }));
   /** Latest visit to the client's own task. */
   let home: Exchange | undefined;
   /** First of the undisturbed visits that have met the same task. */
@@ -123,6 +126,7 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
     );
     const disturbances: Span[] = [
       ...entryOutages,
+      ...ejections,
       ...concerned.flatMap((task) => [
         ...timeline.changesOf(task),
         ...timeline.awaitedSpans(task),

@@ -7,6 +7,7 @@ import { DockerEngine } from '../support/docker-engine.ts';
 import { engineFlags } from '../support/engine-hosts.ts';
 import type { Lab, LabHost } from '../support/lab.ts';
 import { unmountBelow } from '../support/leftovers.ts';
+import { nowMs } from './history.ts';
 import type { Journal } from './journal.ts';
 import type { NodePlan } from './plan.ts';
 
@@ -127,6 +128,11 @@ export class LabNode {
     const agent = new LabAgent(this.#lab, this.host, program, flags);
     agent.onLog = (line) => {
       appendFileSync(this.logPath, `${line}\n`);
+      if (line.includes('"backend is ejected"')) {
+        const { service, until } = JSON.parse(line) as { service: string; until: string };
+        const untilMs = nowMs() + Date.parse(until) - Date.now();
+        this.#journal.record({ kind: 'ejection', node: this.name, service, untilMs });
+      }
       const change = /"floating address (taken|released)"/.exec(line)?.[1];
       if (change === undefined) return;
       this.#recordHolder((JSON.parse(line) as { address: string }).address, change === 'taken');
