@@ -101,6 +101,9 @@ export class ThreadRetries {
         // Without a probe, the client's next segment continues the search.
         if (this.#probes.take(nowMs)) this.#repeat(client, PROBES);
         break;
+      case 'confirm':
+        if (this.#probes.take(nowMs)) this.#repeat(sender, PROBES);
+        return;
     }
     decision.keep();
   }

@@ -21,9 +21,8 @@ const GUESSES_MAX = 64;
 const TRIAL_BITS: number = (MARK_GUESSED | MARK_HELD | MARK_REFUSED) << 8;
 
 /** Checks whether a backend's packet needs {@link BackendTrials.judge}. Most packets do not. */
-export function decidesTrial(status: number, tcpFlags: number): boolean {
-  if ((status & TRIAL_BITS) !== 0) return true;
-  return (tcpFlags & TCP_RST) !== 0 && (status & 0xff) === FLOW_SYN_SENT;
+export function decidesTrial(status: number): boolean {
+  return (status & TRIAL_BITS) !== 0 || (status & 0xff) === FLOW_SYN_SENT;
 }
 
 /**
@@ -87,6 +86,10 @@ export class BackendTrials {
       entries.readSegment(forward, client.segment);
       const { status } = this.#forward;
       if (!isReset) {
+        if ((status & 0xff) === FLOW_SYN_SENT && (packet.tcpFlags & TCP_ACK) !== 0) {
+          client.segment.read(view, packet);
+          entries.setSegment(forward, client.segment);
+        }
         flows.setStatus(forward, status & ~TRIAL_BITS);
         if ((status & (MARK_HELD << 8)) !== 0) followUp = 'accepted';
       } else if (this.#mayTryAgain(view, packet, client)) {

@@ -35,7 +35,8 @@ const SYN_DATA_BYTES_MAX = 0xffff;
 
 /**
  * Summary of the TCP segment that opened a flow, small enough for the flow's entry. Any packet
- * thread can thus repeat the segment to another backend. The object is reused.
+ * thread can thus repeat the segment to another backend. The backend's SYN-ACK replaces a SYN.
+ * The object is reused.
  *
  * A repeated SYN loses its data and its unknown options. The client then falls back to plain TCP,
  * as it does for a server without Fast Open or Multipath TCP.
@@ -65,8 +66,13 @@ export class ClientSegment {
 
   /** Checks whether the segment is a SYN that the acknowledgment number of a reset covers. */
   isSynOf(acknowledged: number): boolean {
+    return (this.traits & IS_SYN) !== 0 && this.isCoveredBy(acknowledged);
+  }
+
+  /** Checks whether an acknowledgment number belongs to the segment, which is a SYN or SYN-ACK. */
+  isCoveredBy(acknowledged: number): boolean {
     const dataBytes = (acknowledged - this.sequence - 1) | 0;
-    return (this.traits & IS_SYN) !== 0 && dataBytes >= 0 && dataBytes <= SYN_DATA_BYTES_MAX;
+    return dataBytes >= 0 && dataBytes <= SYN_DATA_BYTES_MAX;
   }
 
   /**

@@ -6,7 +6,7 @@ import {
   FLOW_ESTABLISHED,
   FLOW_STATE_NAMES,
   type FlowStateName,
-  isHalfOpen,
+  isUnconfirmed,
   MARK_GONE,
 } from './tcp-tracking.ts';
 import { TICK_MS, ticksBetween } from './ticks.ts';
@@ -65,7 +65,7 @@ export function readFlow(table: FlowTable, slot: number): FlowRecord | undefined
   const flow = new Flow();
   if (!table.readSlot(slot, key, flow)) return undefined;
   const { action, status, rewrite } = flow;
-  const isAwaitingAck = (status & 0xff) === FLOW_ESTABLISHED && isHalfOpen(status);
+  const isAwaitingAck = (status & 0xff) === FLOW_ESTABLISHED && isUnconfirmed(status);
   const isReturn = action === ACTION_RETURN;
   return {
     kind: FLOW_ACTION_NAMES[action] ?? 'none',

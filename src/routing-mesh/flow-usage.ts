@@ -7,7 +7,7 @@ import {
   FLOW_DATAGRAM,
   FLOW_ESTABLISHED,
   FLOW_ICMP,
-  isHalfOpen,
+  isUnconfirmed,
   MARK_GONE,
 } from './tcp-tracking.ts';
 import { ticksBetween, toTicks } from './ticks.ts';
@@ -40,8 +40,8 @@ export interface UsageScan {
  *
  * A closed flow stays in the table with the times of its first and last packet. The average
  * therefore includes connections that began and ended between two scans. A connection that is
- * shorter than a tick counts as one tick or none, which is correct on average. An incomplete
- * handshake only marks its backend as used.
+ * shorter than a tick counts as one tick or none, which is correct on average. An unconfirmed
+ * connection only marks its backend as used.
  */
 export function addFlowUsage(table: FlowTable, first: number, end: number, scan: UsageScan): void {
   const key = new FlowKey();
@@ -54,7 +54,7 @@ export function addFlowUsage(table: FlowTable, first: number, end: number, scan:
     if (flow.isBetweenTasks(key)) continue;
     const usage = scan.usageOf(flow.outScope, flow.rewrite.destination);
     if (usage === undefined) continue;
-    const isComplete = !isHalfOpen(flow.status);
+    const isComplete = !isUnconfirmed(flow.status);
     const isConnected = state === FLOW_ESTABLISHED && isOpenStatus(flow.status) && isComplete;
     const closedTicks = isConnected ? 0 : closedTicksOf(table, slot, state);
     const ageTicks = Math.min(ticksBetween(flow.made, table.now), scan.periodTicks);

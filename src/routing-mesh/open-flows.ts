@@ -5,6 +5,7 @@ import {
   FLOW_ESTABLISHED,
   FLOW_SYN_SENT,
   MARK_GONE,
+  MARK_GUESSED,
   MARK_HALF_OPEN,
   MARK_SERVER_FIN,
   MARK_UNANSWERED,
@@ -21,7 +22,7 @@ const STALLED = MARK_HALF_OPEN | MARK_UNANSWERED;
  * counts, so that a burst of SYNs spreads, but only until the backend repeats its SYN-ACK.
  */
 export function isOpenStatus(status: number): boolean {
-  if (((status >>> 8) & (MARK_GONE | MARK_SERVER_FIN)) !== 0) return false;
+  if (((status >>> 8) & (MARK_GONE | MARK_SERVER_FIN | MARK_GUESSED)) !== 0) return false;
   if (((status >>> 8) & STALLED) === STALLED) return false;
   const state = status & 0xff;
   return state === FLOW_ESTABLISHED || state === FLOW_SYN_SENT || state === FLOW_DATAGRAM;

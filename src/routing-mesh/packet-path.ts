@@ -6,6 +6,7 @@ import {
   TCP_ACK,
   TCP_FIN,
   TCP_RST,
+  TCP_SYN,
 } from '../core/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
 import { Balancer, type DirectFlows, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
@@ -21,6 +22,7 @@ import {
   FLOW_CLOSING,
   FLOW_STALE_TICKS,
   FLOW_SYN_SENT,
+  isHalfOpen,
   isSettledStatus,
   MARK_CLIENT_FIN,
   MARK_GONE,
@@ -339,7 +341,7 @@ export class PacketPath {
   #observeBackend(): void {
     const packet = this.#packet;
     const verdict = this.#verdict;
-    if (decidesTrial(this.#flow.status, packet.tcpFlags)) {
+    if (decidesTrial(this.#flow.status)) {
       verdict.followUp = this.#trials.judge(this.#key, this.#view, packet, verdict.client);
       if (verdict.followUp !== 'none' && verdict.followUp !== 'accepted') return;
     }
@@ -350,7 +352,8 @@ export class PacketPath {
     const flow = this.#flow;
     const marks = flow.status >>> 8;
     const isGone = (marks & MARK_GONE) !== 0;
-    if (isGone && (marks & MARK_GUESSED) !== 0 && this.#guessAgain()) return;
+    const isLost = isGone && (marks & MARK_GUESSED) !== 0;
+    if ((isLost || this.#hasOtherHandshake()) && this.#guessAgain()) return;
     if ((marks & MARK_REFUSED) !== 0 && this.#followRefused()) return;
     const attempt = this.#nextAttempt();
     // A ping never gets a backend, even if a VIP has taken over the address of its endpoint.
@@ -374,8 +377,22 @@ export class PacketPath {
   }
 
   /**
-   * Restarts the search for a connection whose guessed backend has left without an answer, as the
-   * backends of a dead node do. Returns false if the packet cannot start a search.
+   * Checks whether the client of a half-open flow acknowledges no SYN-ACK of the flow's backend. The
+   * copies of a SYN can reach two holders of a floating address, and so open two connections.
+   */
+  #hasOtherHandshake(): boolean {
+    const { status, slot } = this.#flow;
+    const { tcpFlags, l4Start } = this.#packet;
+    if (this.#scope !== HOST_SCOPE || !isHalfOpen(status) || !isMidStream(tcpFlags)) return false;
+    if ((status & 0xff) === FLOW_SYN_SENT) return true;
+    const { segment } = this.#verdict.client;
+    this.#flows.entries.readSegment(slot, segment);
+    return !segment.isCoveredBy(this.#view.getInt32(l4Start + 8));
+  }
+
+  /**
+   * Starts a search for the packet's connection, which the flow's backend does not have, or has left
+   * without an answer. Returns false if the packet cannot start a search.
    */
   #guessAgain(): boolean {
     const service = this.#targetService();
@@ -494,6 +511,10 @@ export class PacketPath {
     if (slot !== OPEN_NO_BACKEND) {
       this.#startTrial(slot, marks);
       this.#opened(slot);
+      if (slot >= 0 && isBareAck(this.#packet)) {
+        this.#verdict.followUp = 'confirm';
+        this.#verdict.client.key.copy(this.#key);
+      }
       return;
     }
     this.#flows.unlock();
@@ -675,6 +696,12 @@ export class PacketPath {
     this.#verdict.kind = 'drop';
     this.#verdict.dropReason = reason;
   }
+}
+
+/** Checks whether a segment only acknowledges, so that its receiver stays silent. */
+function isBareAck({ tcpFlags, ipTotalBytes, ipHeaderBytes, l4HeaderBytes }: Packet): boolean {
+  const isEmpty = ipTotalBytes === ipHeaderBytes + l4HeaderBytes;
+  return isEmpty && (tcpFlags & (TCP_ACK | TCP_RST | TCP_SYN | TCP_FIN)) === TCP_ACK;
 }
 
 /** Checks whether a segment claims an existing connection, and does not abort it. */

@@ -104,6 +104,11 @@ export function isHalfOpen(status: number): boolean {
   return (status & 0xff) === FLOW_SYN_SENT || ((status >>> 8) & MARK_HALF_OPEN) !== 0;
 }
 
+/** Checks whether nothing proves yet that the backend of a TCP flow has a connection. */
+export function isUnconfirmed(status: number): boolean {
+  return isHalfOpen(status) || ((status >>> 8) & MARK_GUESSED) !== 0;
+}
+
 /** Checks whether a packet is a SYN, or a datagram with its ports. */
 export function mayOpenFlow({ protocol, tcpFlags, isLaterFragment }: Packet): boolean {
   return protocol === PROTO_UDP ? !isLaterFragment : opensConnection(tcpFlags);

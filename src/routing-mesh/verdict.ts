@@ -43,12 +43,21 @@ export type MeshDrop =
  * Work that remains once the rules have allowed a packet:
  * - `retry`: the packet is a reset that refuses a SYN; keep it from the client, and repeat the SYN
  * - `search`: likewise for a mid-stream segment that went to the wrong backend
+ * - `confirm`: the packet is a bare ACK to a guessed backend; add a keepalive, which gets an answer
  * - `discard`: the packet is a further reset of that backend; keep it from the client
  * - `hold`: no backend can take the SYN or datagram, and the service holds its clients
  * - `hold-again`: likewise for a SYN that was held before
  * - `accepted`: a backend has accepted the connection of a held SYN
  */
-export type FollowUp = 'none' | 'retry' | 'search' | 'discard' | 'hold' | 'hold-again' | 'accepted';
+export type FollowUp =
+  | 'none'
+  | 'retry'
+  | 'search'
+  | 'confirm'
+  | 'discard'
+  | 'hold'
+  | 'hold-again'
+  | 'accepted';
 
 /** Reason for which a held SYN passes the mesh again: another try, or the end of its time. */
 export type Release = 'none' | 'try' | 'expired';

@@ -204,7 +204,26 @@ test('a search without its probe leaves no established flow, and continues', asy
   t.same([thread.answer(STRANGER), thread.answer(STRANGER)], ['keep', 'keep']);
   t.same(thread.states(), ['closing'], 'a flood of stray segments must not stay for days');
   thread.send(thread.frame(DATA));
+  thread.answer({ tcpFlags: TCP_ACK });
   t.same([thread.backend, thread.states()], [REMOTE, ['established']]);
+});
+
+test('a bare ACK makes a connection only if the backend answers a keepalive', async (t) => {
+  const ack = { tcpFlags: TCP_ACK, sequence: 700, acknowledgment: 900 };
+  for (const [answer, state] of [
+    [{ tcpFlags: TCP_ACK }, 'established'],
+    [STRANGER, 'closing'],
+  ] as const) {
+    const thread = new Thread(4, ['active']);
+    t.equal(thread.send(thread.frame(ack)), 'forwarded');
+    const probe = thread.repeated();
+    t.same(tcpOf(probe), tcpOf(thread.frame({ ...ack, sequence: 699 })));
+    t.equal(thread.send(probe), 'forwarded');
+    t.ok(thread.retries.isEmpty, 'the keepalive causes no further one');
+    t.same(thread.states(), ['syn-sent'], 'the last ACK of a closed connection looks the same');
+    thread.answer(answer);
+    t.same(thread.states(), [state]);
+  }
 });
 
 test('a search starts again if a backend leaves without an answer', async (t) => {

@@ -370,7 +370,10 @@ const SCENARIOS: Record<string, Scenario> = {
   },
   'a TCP packet in mid-stream is picked up': {
     services: ONE,
-    steps: [['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80']],
+    steps: [
+      ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
+      ['4096 tcp A 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
+    ],
     flows: '1 forward established, 1 reverse established',
   },
   'a reset without a flow is forwarded and creates a closing flow': {
@@ -407,6 +410,7 @@ const SCENARIOS: Record<string, Scenario> = {
     services: ONE,
     steps: [
       ['4096 tcp A 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
+      ['4096 tcp A 10.0.1.11:80 > 10.0.1.5:5000', '4096 10.0.1.254:80 > 10.0.1.5:5000'],
       [119_990],
       ['4096 tcp S 10.0.1.5:5000 > 10.0.1.254:80', '4096 10.0.1.5:5000 > 10.0.1.11:80'],
     ],
@@ -1029,5 +1033,26 @@ test('IPv4 and IPv6 flows coexist, and replies may return through a VTEP of the 
   t.equal(node.flows(), '2 return established');
   const vteps = [...node.mesh.flows(START_MS)].map(({ vtep }) => formatIp(vtep)).sort();
   t.same(vteps, ['172.16.0.2', 'fd00:5::2']);
+  t.end();
+});
+
+eachFamily('a handshake through another node replaces a half-open flow', (t, parts) => {
+  const { make, service, backend, ingress } = parts;
+  const [fromClient, toClient] = [
+    '192.0.2.7:5000 > 10.255.0.9:80',
+    '10.0.1.11:80 > 192.0.2.7:5000',
+  ];
+  const resetAfter = (synAck: number | undefined, acknowledgment: number): string => {
+    const backends = [backend(11), backend(12, { state: 'draining' })];
+    const node = make([service({ ...ingress, backends })]);
+    node.send(`host tcp S ${fromClient}`);
+    if (synAck !== undefined) node.send(`4096 tcp SA ${toClient}`, { sequence: synAck });
+    node.send(`host tcp A ${fromClient}`, { acknowledgment });
+    node.send(`4096 tcp R ${toClient}`);
+    return node.verdict.followUp;
+  };
+  t.equal(resetAfter(0xffff_ffff, 0), 'none', 'the backend of the handshake may reset its client');
+  t.equal(resetAfter(7, 900_000), 'search', 'another backend has sent the SYN-ACK');
+  t.equal(resetAfter(undefined, 8), 'search', 'this backend has sent no SYN-ACK');
   t.end();
 });
