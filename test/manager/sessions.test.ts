@@ -230,6 +230,27 @@ test('every node learns which nodes are down, and the grace times', async (t) =>
   });
 });
 
+test('a shorter heartbeat interval makes the nodes reconnect, and takes no node down', async (t) => {
+  const spec = { Dispatcher: { HeartbeatPeriod: 600e9 } };
+  const lab = await startLab(t, { cluster: { spec } });
+  const agent = await FakeAgent.join(lab, 'alpha');
+  const dead = await FakeAgent.join(lab, 'beta');
+  const stateOf = async ({ id }: FakeAgent) => (await lab.get(`/nodes/${id}`)).body.Status.State;
+  for (const one of [agent, dead]) one.freeze();
+  await lab.time.advance(500_000);
+  await agent.connect();
+  const { Version } = (await lab.get('/swarm')).body;
+  await lab.post(`/swarm/update?version=${Version.Index}`, {
+    Dispatcher: { HeartbeatPeriod: 5e9 },
+  });
+  await lab.time.advance(4_000);
+  t.notOk(agent.isConnected, 'the session has ended');
+  t.equal(await stateOf(dead), 'ready', 'the silence under the long interval does not count');
+  await agent.connect();
+  await lab.time.advance(40_000);
+  t.same([await stateOf(agent), await stateOf(dead)], ['ready', 'down']);
+});
+
 test('an invalid grace time is refused with its range', async (t) => {
   const lab = await startLab(t);
   const { Version } = (await lab.get('/swarm')).body;
@@ -239,7 +260,7 @@ test('an invalid grace time is refused with its range', async (t) => {
     t.equal(status, 400);
     t.match(
       body.message,
-      `Invalid Labels["weft.silence-grace"]: expected a duration from 0s to 10m; "${value}" was given`,
+      `Invalid Labels["weft.silence-grace"]: expected a duration from 0s to 10m in h, m, s or ms; "${value}" was given`,
     );
   }
 });

@@ -44,7 +44,9 @@ function grace(flag: string, setting: GraceSetting, holder: string): Option {
   const description = `Time to keep the tasks of ${holder} (default: ${setting.default})`;
   return new Option(`${flag} <duration>`, description).argParser((text) => {
     if (parseGraceMs(setting, text) !== undefined) return text;
-    throw new InvalidArgumentError(`expected a duration from 0s to ${setting.max}`);
+    throw new InvalidArgumentError(
+      `expected a duration from 0s to ${setting.max} in h, m, s or ms`,
+    );
   });
 }
 

@@ -248,8 +248,11 @@ export class Dispatcher {
   #stateChanged(): void {
     this.#planUpdate();
     if (this.#pingMs === this.#heartbeatMs) return;
-    // The heartbeat interval has changed. Nodes expect the leader's keepalive pings at the new
-    // interval, too.
+    // A node would sleep through a shorter heartbeat interval, but reports when it reconnects.
+    if (this.#heartbeatMs < this.#pingMs) {
+      for (const session of this.#sessions.values()) session.end();
+    }
+    // Nodes expect the leader's keepalive pings at the new interval, too.
     this.#planPing();
   }
 

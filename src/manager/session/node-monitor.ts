@@ -67,13 +67,17 @@ export class NodeMonitor {
 
   /** Applies changed settings, and forgets the removed nodes. */
   stateChanged(): void {
+    const { heartbeatMs } = this.#times;
     this.#times = this.#readTimes();
+    // A node learns of a shorter heartbeat interval when it reconnects, so all times start again.
+    const isShorter = this.#times.heartbeatMs < heartbeatMs;
     for (const nodeId of this.liveness.nodeIds) {
-      if (this.#deps.state.find('nodes', nodeId) !== undefined) continue;
-      this.liveness.forget(nodeId);
-      this.#deps.onLost(nodeId, true);
+      const isRemoved = this.#deps.state.find('nodes', nodeId) === undefined;
+      if (isRemoved || isShorter) this.liveness.forget(nodeId);
+      if (isRemoved) this.#deps.onLost(nodeId, true);
     }
-    this.check();
+    if (isShorter) this.start();
+    else this.check();
   }
 
   /** Treats the delay of a timer that was due at `dueMs` as a stall of the leader. */

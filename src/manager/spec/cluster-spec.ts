@@ -210,7 +210,7 @@ function checkGraceTimes(labels: Readonly<Record<string, string>>): void {
     const value = labels[setting.label];
     if (value === undefined || parseGraceMs(setting, value) !== undefined) continue;
     throw invalid(
-      `Invalid Labels["${setting.label}"]: expected a duration from 0s to ${setting.max}; ${JSON.stringify(value)} was given`,
+      `Invalid Labels["${setting.label}"]: expected a duration from 0s to ${setting.max} in h, m, s or ms; ${JSON.stringify(value)} was given`,
       'Labels',
     );
   }
