@@ -65,6 +65,7 @@ test('a container replies through the gateway of its source address', options, a
   );
   const settings = 'cd /proc/sys/net; cat ipv4/conf/eth1/rp_filter ipv6/conf/eth1/accept_ra';
   t.equal(await run(settings), '0\n0\n');
+  t.equal(await run('cat /proc/sys/net/ipv[46]/neigh/eth1/ucast_solicit'), '10\n10\n');
   t.match(await run('tc qdisc show dev eth1'), 'noqueue');
 
   await clearContainer(path, ADDRESSES);

@@ -144,6 +144,9 @@ test('configureInterface() enables static IPv6 without autoconfiguration', async
   );
   t.equal(link.addr_info.length, 1);
   t.match(await ip.command(['-n', netns, '-6', 'route']), 'default via fd00:1::1 dev eth0');
+  for (const family of ['ipv4', 'ipv6']) {
+    t.equal(await readSysctl(`net/${family}/neigh/eth0/ucast_solicit`, runInNetns(netns)), '10');
+  }
   const read = (key: string) => readSysctl(`net/ipv6/conf/eth0/${key}`, runInNetns(netns));
   for (const key of ['accept_ra', 'autoconf', 'accept_dad', 'disable_ipv6']) {
     t.equal(await read(key), '0', key);

@@ -4,6 +4,7 @@ import { formatIpCidr, type IpCidr, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
 import { getLink, setLink } from './links.ts';
+import { NEIGHBOR_PROBES } from './netns.ts';
 import {
   deleteSourceRules,
   type GatewayRoute,
@@ -87,6 +88,9 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
   acceptClients(netnsPath, name);
   const autoconf = AUTOCONF6.map((key) => `ipv6/conf/${name}/${key}`);
   if (address6 !== undefined) writeSettings(netnsPath, autoconf, '0');
+  const families = address6 === undefined ? ['ipv4'] : ['ipv4', 'ipv6'];
+  const probes = families.map((family) => `${family}/neigh/${name}/ucast_solicit`);
+  writeSettings(netnsPath, probes, `${NEIGHBOR_PROBES}`);
   const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
   await routeReplies(netnsPath, address, { gateway, index, table });
   if (address6 !== undefined && gateway6 !== undefined) {

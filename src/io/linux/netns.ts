@@ -52,6 +52,13 @@ const TASK_SYSCTLS: Sysctls = {
 };
 
 /**
+ * Number of unanswered probes, one per second, after which an overlay interface gives up a known
+ * neighbor. The agent answers the probes. With Linux's default of 3, a slow restart of the agent
+ * would fail new connections with EHOSTUNREACH.
+ */
+export const NEIGHBOR_PROBES = 10;
+
+/**
  * Minimum MTU for IPv6 (RFC 8200 section 5). The kernel disables IPv6 on interfaces with a smaller
  * MTU.
  */
@@ -294,6 +301,9 @@ export async function configureInterface(
   }
   lines.push(`addr replace ${address} ${dev}`);
   if (address6 !== undefined) lines.push(`addr replace ${address6} ${dev} nodad`);
+  for (const table of ipv6 === undefined ? ['arp_cache'] : ['arp_cache', 'ndisc_cache']) {
+    lines.push(`ntable change name ${table} ${dev} ucast_probes ${NEIGHBOR_PROBES}`);
+  }
   lines.push(`link set ${dev} up`);
   if (config.gateway !== undefined) {
     lines.push(`route replace default via ${formatIpv4(config.gateway)} ${dev}`);
