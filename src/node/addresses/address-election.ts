@@ -161,10 +161,13 @@ export class AddressElection {
     return [...this.#takeEffects(), ...checks.map((one) => ({ kind: 'check' as const, ...one }))];
   }
 
-  /** Notes that this node has not run for a while. Any peer may have stood in, unseen. */
+  /**
+   * Notes that this node has not run for a while. Any peer may have stood in, unseen. The announcement
+   * waits for that peer's claim, because each needless move of the clients endangers handshakes.
+   */
   woke(): void {
     for (const seat of this.#seats.values()) {
-      if (seat.term !== undefined) doubt(seat, this.#now);
+      if (seat.term !== undefined) doubt(seat, this.#now + PROBE_TICKS);
     }
   }
 
@@ -342,6 +345,6 @@ export class AddressElection {
 
 /** Starts a new series of announcements at the tick `at`, with a repair of the connections. */
 function doubt(seat: Seat, at: number): void {
-  seat.announcedAt = at;
+  seat.announcedAt = Math.max(seat.announcedAt, at);
   seat.isInDoubt = true;
 }

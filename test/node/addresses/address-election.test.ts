@@ -321,3 +321,13 @@ test('an invalid offer counts as none', async (t) => {
     t.strictSame(offers.holders(), [{ address: ADDRESS, reason: 'no-node' }]);
   }
 });
+
+test('a holder that wakes announces only after a successor’s claim could have arrived', async (t) => {
+  const sim = started();
+  sim.clientCache.set(ADDRESS, SECOND);
+  sim.node(FIRST).election.woke();
+  sim.run(1_000 / TICK_MS);
+  t.equal(sim.clientCache.get(ADDRESS), SECOND);
+  sim.run(1);
+  t.equal(sim.clientCache.get(ADDRESS), FIRST);
+});
