@@ -197,6 +197,7 @@ test('the heartbeat period sets the status report interval and the timeout for a
   await update(lab, (spec) => {
     spec.Dispatcher.HeartbeatPeriod = 2e9;
   });
+  await agent.connect(); // A shorter period ends the sessions.
   const periodMs = await heartbeatMs();
   t.ok(periodMs > 1_000 && periodMs <= 2_000, `${periodMs}`);
   const pings = () => agent.messages.filter(({ kind }) => kind === 'ping').length;
