@@ -1,4 +1,4 @@
-import { type Packet, TCP_ACK, TCP_RST } from '../core/packet.ts';
+import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/packet.ts';
 import { Flow, NO_SLOT } from './flow-entry.ts';
 import { type FlowKey, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
@@ -21,7 +21,8 @@ const GUESSES_MAX = 64;
 const TRIAL_BITS: number = (MARK_GUESSED | MARK_HELD | MARK_REFUSED) << 8;
 
 /** Checks whether a backend's packet needs {@link BackendTrials.judge}. Most packets do not. */
-export function decidesTrial(status: number): boolean {
+export function decidesTrial(status: number, tcpFlags: number): boolean {
+  if ((tcpFlags & TCP_SYN) !== 0) return true;
   return (status & TRIAL_BITS) !== 0 || (status & 0xff) === FLOW_SYN_SENT;
 }
 
@@ -86,7 +87,9 @@ export class BackendTrials {
       entries.readSegment(forward, client.segment);
       const { status } = this.#forward;
       if (!isReset) {
-        if ((status & 0xff) === FLOW_SYN_SENT && (packet.tcpFlags & TCP_ACK) !== 0) {
+        // A SYN-ACK can have another sequence number than an earlier one that carried a SYN cookie.
+        const answersSyn = (status & 0xff) === FLOW_SYN_SENT || (packet.tcpFlags & TCP_SYN) !== 0;
+        if (answersSyn && (packet.tcpFlags & TCP_ACK) !== 0) {
           client.segment.read(view, packet);
           entries.setSegment(forward, client.segment);
         }

@@ -341,7 +341,7 @@ export class PacketPath {
   #observeBackend(): void {
     const packet = this.#packet;
     const verdict = this.#verdict;
-    if (decidesTrial(this.#flow.status)) {
+    if (decidesTrial(this.#flow.status, packet.tcpFlags)) {
       verdict.followUp = this.#trials.judge(this.#key, this.#view, packet, verdict.client);
       if (verdict.followUp !== 'none' && verdict.followUp !== 'accepted') return;
     }

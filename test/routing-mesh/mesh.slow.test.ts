@@ -1042,17 +1042,22 @@ eachFamily('a handshake through another node replaces a half-open flow', (t, par
     '192.0.2.7:5000 > 10.255.0.9:80',
     '10.0.1.11:80 > 192.0.2.7:5000',
   ];
-  const resetAfter = (synAck: number | undefined, acknowledgment: number): string => {
+  const resetAfter = (synAcks: readonly number[], acknowledgment: number): string => {
     const backends = [backend(11), backend(12, { state: 'draining' })];
     const node = make([service({ ...ingress, backends })]);
     node.send(`host tcp S ${fromClient}`);
-    if (synAck !== undefined) node.send(`4096 tcp SA ${toClient}`, { sequence: synAck });
+    for (const sequence of synAcks) node.send(`4096 tcp SA ${toClient}`, { sequence });
     node.send(`host tcp A ${fromClient}`, { acknowledgment });
     node.send(`4096 tcp R ${toClient}`);
     return node.verdict.followUp;
   };
-  t.equal(resetAfter(0xffff_ffff, 0), 'none', 'the backend of the handshake may reset its client');
-  t.equal(resetAfter(7, 900_000), 'search', 'another backend has sent the SYN-ACK');
-  t.equal(resetAfter(undefined, 8), 'search', 'this backend has sent no SYN-ACK');
+  t.equal(
+    resetAfter([0xffff_ffff], 0),
+    'none',
+    'the backend of the handshake may reset its client',
+  );
+  t.equal(resetAfter([7, 899_999], 900_000), 'none', 'its first SYN-ACK was lost');
+  t.equal(resetAfter([7], 900_000), 'search', 'another backend has sent the SYN-ACK');
+  t.equal(resetAfter([], 8), 'search', 'this backend has sent no SYN-ACK');
   t.end();
 });
