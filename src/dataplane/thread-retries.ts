@@ -15,8 +15,8 @@ const SLOT_BYTES: number = Math.ceil(CLIENT_SEGMENT_BYTES_MAX / 4) * 4;
 export const RETRY_QUEUE_BYTES: number = (QUEUED_MAX + 1) * SLOT_BYTES;
 
 /** Rate limit and burst size of the probes that search for the backend of a connection. */
-const PROBES_PER_SECOND = 5_000;
-const PROBES_BURST = 20_000;
+const PROBES_PER_SECOND = 10_000;
+const PROBES_BURST = 40_000;
 
 /** Maximum number of SYNs per second that go to the control thread: of one service, and of all. */
 const SERVICE_HOLDS_MAX = 1_024;
@@ -169,7 +169,7 @@ export class ThreadRetries {
     const { key, segment } = decide.verdict.client;
     writeMacWords(view, start, GATEWAY_MAC_WORDS);
     writeMacWords(view, start + 6, client);
-    return segment.write(view, start, key);
+    return segment.write(view, start, key, decide.verdict.followUp === 'confirm');
   }
 }
 

@@ -86,6 +86,7 @@ export class BackendTrials {
       entries.read(forward, this.#forward);
       entries.readSegment(forward, client.segment);
       const { status } = this.#forward;
+      const isGuess = (status & (MARK_GUESSED << 8)) !== 0;
       if (!isReset) {
         // A SYN-ACK can have another sequence number than an earlier one that carried a SYN cookie.
         const answersSyn = (status & 0xff) === FLOW_SYN_SENT || (packet.tcpFlags & TCP_SYN) !== 0;
@@ -95,6 +96,9 @@ export class BackendTrials {
         }
         flows.setStatus(forward, status & ~TRIAL_BITS);
         if ((status & (MARK_HELD << 8)) !== 0) followUp = 'accepted';
+      } else if (isGuess && client.segment.isOfKeepalive(view.getInt32(packet.l4Start + 4))) {
+        // The right backend also refuses a keepalive, until the ACK has completed its handshake.
+        followUp = 'discard';
       } else if (this.#mayTryAgain(view, packet, client)) {
         flows.setStatus(forward, refusedStatus(status));
         followUp = this.#repetition();

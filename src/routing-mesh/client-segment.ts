@@ -32,6 +32,11 @@ const IS_SYN = 0x0400;
 
 /** Maximum amount of data that a SYN can carry, as with TCP Fast Open. */
 const SYN_DATA_BYTES_MAX = 0xffff;
+/**
+ * Amount by which a keepalive acknowledges less than the client. This marks the keepalive and its
+ * reset. It also keeps Linux from completing a handshake with a SYN cookie at the wrong byte.
+ */
+const KEEPALIVE_LAG_BYTES = 2 ** 20;
 
 /**
  * Summary of the TCP segment that opened a flow, small enough for the flow's entry. Any packet
@@ -48,6 +53,13 @@ export class ClientSegment {
   /** MSS in the high 16 bits, or 0 without that option. Window in the low 16 bits. */
   sizes = 0;
   traits = 0;
+  /** Timestamp and echoed timestamp of an ACK. The echo holds the options of a SYN cookie. */
+  ackStamp = 0;
+  ackEcho = 0;
+
+  get hasAckStamps(): boolean {
+    return (this.traits & (IS_SYN | HAS_TIMESTAMP)) === HAS_TIMESTAMP;
+  }
 
   /** Summarizes a TCP packet. */
   read(view: DataView, { l4Start, l4HeaderBytes, tcpFlags }: Packet): void {
@@ -55,8 +67,10 @@ export class ClientSegment {
     this.stamp = view.getInt32(l4Start + 8);
     this.sizes = view.getUint16(l4Start + 14);
     this.traits = 0;
-    if ((tcpFlags & (TCP_SYN | TCP_ACK)) !== TCP_SYN) return;
-    this.traits = IS_SYN | (view.getUint16(l4Start + 12) & ECN_FLAGS);
+    if ((tcpFlags & TCP_SYN) !== 0) {
+      if ((tcpFlags & TCP_ACK) !== 0) return;
+      this.traits = IS_SYN | (view.getUint16(l4Start + 12) & ECN_FLAGS);
+    }
     const end = l4Start + l4HeaderBytes;
     let at = nextOption(view, l4Start + TCP_HEADER_BYTES_MIN, end);
     for (; at !== 0; at = nextOption(view, at + view.getUint8(at + 1), end)) {
@@ -75,23 +89,29 @@ export class ClientSegment {
     return dataBytes >= 0 && dataBytes <= SYN_DATA_BYTES_MAX;
   }
 
+  /** Checks whether an acknowledgment number is that of the keepalive from {@link write}. */
+  isOfKeepalive(acknowledged: number): boolean {
+    return ((this.stamp - acknowledged) | 0) === KEEPALIVE_LAG_BYTES;
+  }
+
   /**
-   * Writes the SYN again, or a keepalive in place of any other segment. Only the host that has the
-   * connection acknowledges a keepalive (RFC 9293 section 3.8.4). Leaves the MACs to the caller.
+   * Writes the segment again, without its data. Leaves the MACs to the caller.
    *
    * @param offset - Start of a buffer of {@link CLIENT_SEGMENT_BYTES_MAX} bytes.
+   * @param isKeepalive - Turns an ACK into a keepalive, which the host that has the connection
+   *   acknowledges (RFC 9293 section 3.8.4).
    * @returns the number of bytes of the frame
    */
-  write(view: DataView, offset: number, key: FlowKey): number {
+  write(view: DataView, offset: number, key: FlowKey, isKeepalive: boolean): number {
     const isSyn = (this.traits & IS_SYN) !== 0;
-    const tcpBytes = TCP_HEADER_BYTES_MIN + (isSyn ? OPTIONS_BYTES : 0);
+    const tcpBytes = TCP_HEADER_BYTES_MIN + (this.traits === 0 ? 0 : OPTIONS_BYTES);
     const tcp = beginSegmentOf(view, offset, key, tcpBytes);
     const flags = isSyn ? TCP_SYN | (this.traits & ECN_FLAGS) : TCP_ACK;
-    view.setInt32(tcp + 4, isSyn ? this.sequence : this.sequence - 1);
-    view.setInt32(tcp + 8, isSyn ? 0 : this.stamp);
+    view.setInt32(tcp + 4, isKeepalive ? this.sequence - 1 : this.sequence);
+    view.setInt32(tcp + 8, isSyn ? 0 : this.stamp - (isKeepalive ? KEEPALIVE_LAG_BYTES : 0));
     view.setUint16(tcp + 12, ((tcpBytes / 4) << 12) | flags);
     view.setUint16(tcp + 14, this.sizes & 0xffff);
-    if (isSyn) this.#writeOptions(view, tcp + TCP_HEADER_BYTES_MIN);
+    if (this.traits !== 0) this.#writeOptions(view, tcp + TCP_HEADER_BYTES_MIN);
     return finishSegment(view, offset, key.source.isIpv4 ? 4 : 6, tcpBytes);
   }
 
@@ -103,7 +123,10 @@ export class ClientSegment {
       this.traits |= HAS_SCALE | Math.min(view.getUint8(at + 2), SCALE_BITS);
     } else if (head === TIMESTAMPS) {
       this.traits |= HAS_TIMESTAMP;
-      this.stamp = view.getInt32(at + 2);
+      if (this.hasAckStamps) {
+        this.ackStamp = view.getInt32(at + 2);
+        this.ackEcho = view.getInt32(at + 6);
+      } else this.stamp = view.getInt32(at + 2);
     }
   }
 
@@ -114,8 +137,8 @@ export class ClientSegment {
     if ((traits & HAS_SACK) !== 0) view.setUint16(at + 4, SACK_PERMITTED);
     if ((traits & HAS_TIMESTAMP) !== 0) {
       view.setUint16(at + 6, TIMESTAMPS);
-      view.setInt32(at + 8, this.stamp);
-      view.setInt32(at + 12, 0);
+      view.setInt32(at + 8, this.hasAckStamps ? this.ackStamp : this.stamp);
+      view.setInt32(at + 12, this.hasAckStamps ? this.ackEcho : 0);
     }
     if ((traits & HAS_SCALE) === 0) return;
     view.setUint16(at + 17, WINDOW_SCALE);

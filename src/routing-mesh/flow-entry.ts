@@ -61,6 +61,9 @@ const DESTINATION_UPPER = 76;
 const NEW_SOURCE_UPPER = 88;
 const NEW_DESTINATION_UPPER = 100;
 const VTEP_UPPER = 112;
+// Offsets of the rest of the `ClientSegment`. A SYN needs neither, and so stays in one cache line.
+const SEGMENT_ACK_STAMP = VTEP_UPPER;
+const SEGMENT_ACK_ECHO = VTEP_UPPER + 4;
 
 /**
  * Flow table index that means "no entry": a lookup failed, or a flow has no entry for the opposite
@@ -284,12 +287,16 @@ export class FlowEntries {
     this.#view.setInt32(this.#at(slot) + TRIED, tried, true);
   }
 
-  setSegment(slot: number, { sequence, stamp, sizes, traits }: ClientSegment): void {
+  setSegment(slot: number, segment: ClientSegment): void {
+    const { sequence, stamp, sizes, traits } = segment;
     const at = this.#at(slot);
     this.#view.setInt32(at + SEGMENT_SEQUENCE, sequence, true);
     this.#view.setInt32(at + SEGMENT_STAMP, stamp, true);
     this.#view.setInt32(at + SEGMENT_SIZES, sizes, true);
     this.#view.setUint16(at + SEGMENT_TRAITS, traits, true);
+    if (!segment.hasAckStamps) return;
+    this.#view.setInt32(at + SEGMENT_ACK_STAMP, segment.ackStamp, true);
+    this.#view.setInt32(at + SEGMENT_ACK_ECHO, segment.ackEcho, true);
   }
 
   readSegment(slot: number, segment: ClientSegment): void {
@@ -298,6 +305,9 @@ export class FlowEntries {
     segment.stamp = this.#view.getInt32(at + SEGMENT_STAMP, true);
     segment.sizes = this.#view.getInt32(at + SEGMENT_SIZES, true);
     segment.traits = this.#view.getUint16(at + SEGMENT_TRAITS, true);
+    if (!segment.hasAckStamps) return;
+    segment.ackStamp = this.#view.getInt32(at + SEGMENT_ACK_STAMP, true);
+    segment.ackEcho = this.#view.getInt32(at + SEGMENT_ACK_ECHO, true);
   }
 
   /** Returns the time of the last packet that matched this flow table entry, in 10 ms ticks. */

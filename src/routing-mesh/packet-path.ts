@@ -10,6 +10,7 @@ import {
 } from '../core/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
 import { Balancer, type DirectFlows, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
+import type { ClientSegment } from './client-segment.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';
@@ -381,13 +382,21 @@ export class PacketPath {
    * copies of a SYN can reach two holders of a floating address, and so open two connections.
    */
   #hasOtherHandshake(): boolean {
-    const { status, slot } = this.#flow;
-    const { tcpFlags, l4Start } = this.#packet;
+    const { status } = this.#flow;
+    const { tcpFlags } = this.#packet;
     if (this.#scope !== HOST_SCOPE || !isHalfOpen(status) || !isMidStream(tcpFlags)) return false;
     if ((status & 0xff) === FLOW_SYN_SENT) return true;
+    return !this.#savedSegment().isCoveredBy(this.#acknowledged());
+  }
+
+  #savedSegment(): ClientSegment {
     const { segment } = this.#verdict.client;
-    this.#flows.entries.readSegment(slot, segment);
-    return !segment.isCoveredBy(this.#view.getInt32(l4Start + 8));
+    this.#flows.entries.readSegment(this.#flow.slot, segment);
+    return segment;
+  }
+
+  #acknowledged(): number {
+    return this.#view.getInt32(this.#packet.l4Start + 8);
   }
 
   /**
@@ -418,6 +427,8 @@ export class PacketPath {
       return true;
     }
     if (state === FLOW_SYN_SENT || !isMidStream(tcpFlags)) return false;
+    // Another thread can see the refusal before this thread has sent its keepalive.
+    if (this.#savedSegment().isOfKeepalive(this.#acknowledged())) return false;
     this.#guess(service, backendAfter(service, this.#flow), attempt + 1);
     return true;
   }
@@ -511,10 +522,6 @@ export class PacketPath {
     if (slot !== OPEN_NO_BACKEND) {
       this.#startTrial(slot, marks);
       this.#opened(slot);
-      if (slot >= 0 && isBareAck(this.#packet)) {
-        this.#verdict.followUp = 'confirm';
-        this.#verdict.client.key.copy(this.#key);
-      }
       return;
     }
     this.#flows.unlock();
@@ -564,14 +571,21 @@ export class PacketPath {
     this.#opened(slot);
   }
 
-  /** Saves what another backend needs if this backend refuses a new TCP flow. Needs the lock. */
+  /**
+   * Saves what another backend needs if this backend refuses a new TCP flow, and makes sure that this
+   * backend answers. Needs the lock.
+   */
   #startTrial(slot: number, kept: number): void {
     const packet = this.#packet;
     if (slot < 0 || packet.protocol !== PROTO_TCP) return;
     const { entries } = this.#flows;
-    const { segment } = this.#verdict.client;
+    const { key, segment } = this.#verdict.client;
     segment.read(this.#view, packet);
     entries.setSegment(slot, segment);
+    if (isBareAck(packet)) {
+      this.#verdict.followUp = 'confirm';
+      key.copy(this.#key);
+    }
     const finished = (packet.tcpFlags & TCP_FIN) === 0 ? 0 : MARK_CLIENT_FIN;
     const marks = kept | (isMidStream(packet.tcpFlags) ? MARK_GUESSED | finished : 0);
     if (marks !== 0) this.#flows.setStatus(slot, entries.status(slot) | (marks << 8));

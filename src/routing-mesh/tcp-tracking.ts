@@ -26,7 +26,7 @@ export const FLOW_STATE_NAMES = [
 ] as const;
 export type FlowStateName = (typeof FLOW_STATE_NAMES)[number];
 
-/** Timeout of a half-open TCP flow, equal to Linux's `nf_conntrack_tcp_timeout_syn_recv`. */
+/** Timeout of an unconfirmed TCP flow, equal to Linux's `nf_conntrack_tcp_timeout_syn_recv`. */
 const SYN_SENT_IDLE_TICKS: number = toTicks(60_000);
 /**
  * Timeout of an established TCP flow, equal to Linux's `nf_conntrack_tcp_timeout_established`.
@@ -49,7 +49,7 @@ const FRAGMENTS_IDLE_TICKS: number = toTicks(30_000);
 export function flowIdleLimit(status: number): number {
   switch (status & 0xff) {
     case FLOW_ESTABLISHED:
-      return isHalfOpen(status) ? SYN_SENT_IDLE_TICKS : ESTABLISHED_IDLE_TICKS;
+      return isUnconfirmed(status) ? SYN_SENT_IDLE_TICKS : ESTABLISHED_IDLE_TICKS;
     case FLOW_DATAGRAM:
       return DATAGRAM_IDLE_TICKS;
     case FLOW_CLOSING:

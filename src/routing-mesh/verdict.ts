@@ -44,7 +44,7 @@ export type MeshDrop =
  * - `retry`: the packet is a reset that refuses a SYN; keep it from the client, and repeat the SYN
  * - `search`: likewise for a mid-stream segment that went to the wrong backend
  * - `confirm`: the packet is a bare ACK to a guessed backend; add a keepalive, which gets an answer
- * - `discard`: the packet is a further reset of that backend; keep it from the client
+ * - `discard`: the packet is a further reset of that backend, or refuses a keepalive; keep it too
  * - `hold`: no backend can take the SYN or datagram, and the service holds its clients
  * - `hold-again`: likewise for a SYN that was held before
  * - `accepted`: a backend has accepted the connection of a held SYN

@@ -28,7 +28,11 @@ const SYN = {
 };
 const SYN_ACK = { tcpFlags: TCP_SYN | TCP_ACK, acknowledgment: 0 };
 const REFUSAL = { tcpFlags: TCP_RST | TCP_ACK, acknowledgment: 0 };
-const DATA = { tcpFlags: TCP_ACK, sequence: 700, acknowledgment: 900, payload: new Uint8Array(9) };
+const ACK = { tcpFlags: TCP_ACK, sequence: 700, acknowledgment: 900 };
+const KEEPALIVE = { ...ACK, sequence: 699, acknowledgment: (900 - 2 ** 20) >>> 0 };
+const DATA = { ...ACK, payload: new Uint8Array(9) };
+/** Timestamps between padding, at their place among the options of a SYN. */
+const TIMESTAMPS = Uint8Array.from(Buffer.from('010101010101080afedcba981234567801010101', 'hex'));
 const STRANGER = { tcpFlags: TCP_RST, sequence: 900 };
 const QUEUE = 2048;
 
@@ -154,13 +158,16 @@ for (const family of FAMILIES) {
       ['draining', 'draining'],
     ] as const) {
       const thread = new Thread(family, states);
-      t.equal(thread.send(thread.frame(DATA)), 'forwarded');
+      t.equal(thread.send(thread.frame({ ...DATA, tcpOptions: TIMESTAMPS })), 'forwarded');
       t.equal(thread.answer(STRANGER), 'keep');
-      const probe = thread.repeated();
-      const keepalive = { tcpFlags: TCP_ACK, sequence: 699, acknowledgment: 900 };
-      t.same(tcpOf(probe), tcpOf(thread.frame(keepalive)));
-      thread.send(probe);
-      t.equal(thread.backend, REMOTE);
+      // The ACK can complete a handshake, and the keepalive gets an answer.
+      for (const segment of [ACK, KEEPALIVE]) {
+        const probe = thread.repeated();
+        t.same(tcpOf(probe), tcpOf(thread.frame({ ...segment, tcpOptions: TIMESTAMPS })));
+        thread.send(probe);
+        t.equal(thread.backend, REMOTE);
+      }
+      t.ok(thread.retries.isEmpty);
       t.equal(thread.answer({ tcpFlags: TCP_ACK }), 'port alice');
       thread.send(thread.frame(DATA));
       t.equal(thread.backend, REMOTE);
@@ -192,7 +199,7 @@ test('the client gets the reset of the last backend', async (t) => {
     const thread = new Thread(4, ['active', 'active']);
     thread.send(thread.frame(segment));
     thread.answer(reset);
-    thread.send(thread.repeated());
+    while (!thread.retries.isEmpty) thread.send(thread.repeated());
     t.equal(thread.answer(reset), 'port alice');
     t.ok(thread.retries.isEmpty);
   }
@@ -209,21 +216,44 @@ test('a search without its probe leaves no established flow, and continues', asy
 });
 
 test('a bare ACK makes a connection only if the backend answers a keepalive', async (t) => {
-  const ack = { tcpFlags: TCP_ACK, sequence: 700, acknowledgment: 900 };
   for (const [answer, state] of [
     [{ tcpFlags: TCP_ACK }, 'established'],
     [STRANGER, 'closing'],
   ] as const) {
     const thread = new Thread(4, ['active']);
-    t.equal(thread.send(thread.frame(ack)), 'forwarded');
+    t.equal(thread.send(thread.frame(ACK)), 'forwarded');
     const probe = thread.repeated();
-    t.same(tcpOf(probe), tcpOf(thread.frame({ ...ack, sequence: 699 })));
+    t.same(tcpOf(probe), tcpOf(thread.frame(KEEPALIVE)));
     t.equal(thread.send(probe), 'forwarded');
     t.ok(thread.retries.isEmpty, 'the keepalive causes no further one');
     t.same(thread.states(), ['syn-sent'], 'the last ACK of a closed connection looks the same');
     thread.answer(answer);
     t.same(thread.states(), [state]);
   }
+});
+
+test('a keepalive does not move a search on, in any order of the threads', async (t) => {
+  const thread = new Thread(4, ['active', 'draining']);
+  const refusal = { ...STRANGER, sequence: KEEPALIVE.acknowledgment };
+  thread.send(thread.frame(ACK));
+  const keepalive = thread.repeated();
+  thread.answer(STRANGER);
+  const ack = thread.repeated();
+  thread.send(keepalive);
+  t.same([thread.backend, thread.answer(refusal), thread.retries.isEmpty], [BOB, 'keep', true]);
+  thread.send(ack);
+  t.same([thread.backend, thread.answer(refusal)], [REMOTE, 'keep'], 'it has overtaken the ACK');
+  thread.answer({ tcpFlags: TCP_ACK });
+  t.same(thread.states(), ['established']);
+});
+
+test('a guess that its backend never confirms expires like a SYN', async (t) => {
+  const thread = new Thread(4, ['active']);
+  thread.send(thread.frame(ACK));
+  thread.world.mesh.sweep(1 << 20, NOW_MS + 59_000);
+  t.same(thread.states(), ['syn-sent']);
+  thread.world.mesh.sweep(1 << 20, NOW_MS + 61_000);
+  t.same(thread.states(), []);
 });
 
 test('a search starts again if a backend leaves without an answer', async (t) => {

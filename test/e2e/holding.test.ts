@@ -42,9 +42,10 @@ test('clients do not see the refusals of backends', { skip, timeout: 300_000 }, 
       manager.weft('service', 'update', '--force', '--update-monitor', '1ms', name),
     );
 
+  const [listening, ...closing] = await runningTasks(cluster, 'mixed', 3);
+  for (const { netns } of closing) await lab.exec(netns, ['redis-cli', 'shutdown']);
+
   await t.test('a SYN finds the one task of three that still listens', async (t) => {
-    const [, ...closing] = await runningTasks(cluster, 'mixed', 3);
-    for (const { netns } of closing) await lab.exec(netns, ['redis-cli', 'shutdown']);
     const loops = await holding.during('redis', await holding.targets('mixed', PORT, 7003), () =>
       Promise.all(
         cluster.agents.map((agent) =>
@@ -53,6 +54,25 @@ test('clients do not see the refusals of backends', { skip, timeout: 300_000 }, 
       ),
     );
     for (const loop of Object.values(loops)) t.same(failedConnects(loop), [], JSON.stringify(loop));
+  });
+
+  await t.test('another node completes a handshake with a SYN cookie', async (t) => {
+    const [first, second] = cluster.agents.map(({ host }) => host.address);
+    const client = lab.addHost('moving');
+    await lab.exec(listening!.netns, ['sysctl', '-w', 'net.ipv4.tcp_syncookies=2']);
+    // Only the SYNs reach the first node, as if its floating address moved right after each.
+    const rules = `table ip move {
+      chain out { type route hook output priority 0; tcp flags != syn ip daddr set ${second}; }
+      chain in { type filter hook prerouting priority 0; ip saddr ${second} ip saddr set ${first}; }
+    }`;
+    await lab.exec(client, ['nft', rules]);
+    const script = `for count in {1..12}; do
+        exec {socket}<>/dev/tcp/${first}/7003; echo PING >&$socket; head -c 5 <&$socket
+      done
+      ip netns exec ${listening!.netns} ss -Htino state established`;
+    const { stdout } = await lab.exec(client, ['bash', '-ec', script]);
+    t.equal(stdout.match(/\+PONG/g)?.length, 12);
+    t.equal(stdout.match(/ ts sack .*wscale:/g)?.length, 12, 'with the options of the SYN');
   });
 
   await t.test('a SYN is refused by a rule at once, and otherwise after its time', async (t) => {
