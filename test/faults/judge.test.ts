@@ -191,6 +191,36 @@ test('1: the last release is excused until its upgrade', async (t) => {
     brokenIn(historyOf([upgrade, event], { ...PLAN, startsOld: true }));
   t.same(judged(long('broken', 5)), []);
   t.same(judged(long('broken', 15)), [1]);
+
+  const misdirected = lostDatagram(15, { outcome: 'misdirected' });
+  const containers: Plan = {
+    ...{ ...PLAN, startsOld: true },
+    services: [{ ...SERVICE, runtime: 'container' }],
+  };
+  const second = operation({ kind: 'upgrade', node: 'host2' }, 1, 2);
+  t.same(brokenIn(historyOf([upgrade, misdirected], containers)), []);
+  t.same(brokenIn(historyOf([second, upgrade, misdirected], containers)), [2]);
+  t.same(judged(misdirected), [2], 'a process');
+});
+
+test('2: a task may refuse while only the last release knows its port', async (t) => {
+  const starting: Event[] = [
+    { kind: 'started', atMs: 20_000, task: 'web4', service: 'web', node: 'host4' },
+    { kind: 'ready', atMs: 22_000, task: 'web4', addresses: ['address of web4'] },
+  ];
+  const direct = { route: { ...VIP, entrance: 'task' }, address: 'address of web4' };
+  const judged = (upgraded: readonly string[], event: Event, plan = PLAN) => {
+    const upgrades = upgraded.map((node) => operation({ kind: 'upgrade', node }, 1, 2));
+    return brokenIn(historyOf([upgrades, starting, event], { ...plan, startsOld: true }));
+  };
+  const early = request('refused', 21, 21, direct);
+  t.same(judged(['host1', 'host4'], early), []);
+  t.same(judged(['host1', 'host2', 'host3'], early), [], 'on the last release itself');
+  t.same(judged(['host1', 'host2', 'host4'], early), [2], 'host2 announces the port');
+  t.same(judged(['host1', 'host4'], request('refused', 23, 23, direct)), [2], 'it listens');
+  t.same(judged(['host1', 'host4'], request('refused', 21)), [2], 'the VIP has other tasks');
+  const published = { ...PLAN, services: [{ ...SERVICE, publishedPort: 80 }] };
+  t.same(judged(['host1', 'host4'], early, published), [2], 'a published port');
 });
 
 test('2: a planned operation fails no request', async (t) => {
@@ -220,6 +250,18 @@ test('2: a datagram is lost only beside a fault or a stop on its path', async (t
   t.same(brokenBy(lostDatagram(15), fault('sigkill', 'host3', 10, 20)), [2]);
   t.same(brokenBy(lostDatagram(15), operation(UPDATE, 10, 30), stop('web2', 15)), []);
   t.same(brokenBy(lostDatagram(25), operation(UPDATE, 10, 30), stop('web2', 15)), [2]);
+});
+
+test('2: a reply comes from another node only when that node opens a flow', async (t) => {
+  const asked = { client: 'outside', route: { ...VIP, entrance: 'published', node: 'host1' } };
+  const misdirected = (at: number) => lostDatagram(at, { ...asked, outcome: 'misdirected' });
+  const update = [operation(UPDATE, 10, 30), stop('web3', 15)];
+  for (const cause of [fault('power-cut', 'host4', 10, 14), update]) {
+    t.same(brokenBy(misdirected(15), cause), []);
+    t.same(brokenBy(misdirected(25), cause), [2], 'later');
+    t.same(brokenBy(lostDatagram(15, asked), cause), [2], 'no reply');
+  }
+  t.same(brokenBy(misdirected(15), operation({ kind: 'restart', node: 'host4' }, 10, 14)), [2]);
 });
 
 test('3: no forbidden packet arrives after the command has succeeded', async (t) => {

@@ -37,7 +37,9 @@ interface Path {
 export function guaranteeBrokenBy(timeline: Timeline, exchange: Exchange): 1 | 2 | undefined {
   if (exchange.outcome === 'answered' || entersAtOldAgent(timeline, exchange)) return undefined;
   const path = pathOf(timeline, exchange);
-  if (isAllowed(timeline, exchange, path)) return undefined;
+  if (isAllowed(timeline, exchange, path) || leavesOldContainer(timeline, exchange, path)) {
+    return undefined;
+  }
   const isEstablished = exchange.answer !== undefined && exchange.style !== 'datagram';
   return isEstablished || faultsDuring(exchange, path.outages).length > 0 ? 1 : 2;
 }
@@ -66,6 +68,14 @@ function entersAtOldAgent(timeline: Timeline, exchange: Exchange): boolean {
       : [route.node ?? timeline.task(client)?.node ?? ''];
   const sinceMs = Math.min(answer?.atMs ?? NEVER, askedMs);
   return entries.some((node) => sinceMs < timeline.upgradedMs(node));
+}
+
+/** Checks whether the last release has let a container's UDP reply take the engine's network. */
+function leavesOldContainer(timeline: Timeline, exchange: Exchange, { servers }: Path): boolean {
+  const { route, style, outcome, askedMs } = exchange;
+  if (style !== 'datagram' || outcome !== 'misdirected') return false;
+  const isContainer = timeline.service(route.service)?.runtime === 'container';
+  return isContainer && servers.some(({ node }) => askedMs < timeline.upgradedMs(node));
 }
 
 function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean {
@@ -120,10 +130,45 @@ function hasHung({ askedMs, atMs }: Exchange, blocked: readonly Span[]): boolean
 function mayRefuse(timeline: Timeline, exchange: Exchange, path: Path): boolean {
   const { route, askedMs, atMs } = exchange;
   const isToOneTask = route.entrance === 'task' && exchange.address !== undefined;
+  const gaps = [...gapsOf(timeline, exchange), ...(isToOneTask ? blindStarts(timeline, path) : [])];
   return (
     faultsDuring(exchange, isToOneTask ? path.outages : path.entryOutages).length > 0 ||
-    gapsOf(timeline, exchange).some((gap) => overlap(gap, { fromMs: askedMs, toMs: atMs }))
+    gaps.some((gap) => overlap(gap, { fromMs: askedMs, toMs: atMs }))
   );
+}
+
+/**
+ * Returns the times before those tasks listened that could not know their unpublished port. The last
+ * release neither announces such ports nor waits for them.
+ */
+function blindStarts(timeline: Timeline, { servers }: Path): Span[] {
+  return servers.flatMap(({ service, node, startedMs, readyMs }) => {
+    const isOld = (name: string) => timeline.upgradedMs(name) > startedMs;
+    const others = timeline.tasks.filter(
+      (task) => task.service === service && task.readyMs < startedMs && startedMs < task.endedMs,
+    );
+    const isBlind = isOld(node) || (others.length > 0 && others.every((task) => isOld(task.node)));
+    const isPublished = timeline.service(service)?.publishedPort !== undefined;
+    return isBlind && !isPublished ? { fromMs: startedMs, toMs: readyMs } : [];
+  });
+}
+
+/**
+ * Returns the times at which another node opens a flow for a socket that asks several nodes. The
+ * task's node takes that for a move of the client, and sends the outstanding replies there.
+ */
+function apparentMoves(timeline: Timeline, { route, outcome }: Exchange): Span[] {
+  if (route.entrance !== 'published' || outcome !== 'misdirected') return [];
+  const tasks = timeline.tasks.filter(({ service }) => service === route.service);
+  return [
+    ...timeline.outages.filter((outage) => !isPlanned(outage) || outage.lostMs < NEVER),
+    ...tasks.map(endOf),
+  ];
+}
+
+/** Returns the time in which the flows of a task go to other tasks. */
+function endOf({ lostMs, endedMs }: TaskLife): Span {
+  return { fromMs: Math.min(lostMs, endedMs), toMs: endedMs + RECOVERY_MS };
 }
 
 function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): boolean {
@@ -132,13 +177,12 @@ function mayLoseDatagram(timeline: Timeline, exchange: Exchange, path: Path): bo
   // address takes no queue along.
   const isFragile =
     timeline.service(route.service)?.network === 'encrypted' || route.entrance === 'floating';
-  const ends = [...path.servers, timeline.task(client)!].map(({ lostMs, endedMs }) => ({
-    fromMs: Math.min(lostMs, endedMs),
-    toMs: endedMs + RECOVERY_MS,
-  }));
+  const ends = [...path.servers, timeline.task(client)!].map(endOf);
   return [
     ...path.outages.filter((outage) => isFragile || !isPlanned(outage) || outage.lostMs < NEVER),
     ...[...ends, ...path.closures, ...gapsOf(timeline, exchange), ...heldSpans(timeline, path)],
+    ...(exchange.answer === undefined ? blindStarts(timeline, path) : []),
+    ...apparentMoves(timeline, exchange),
   ].some(({ fromMs, toMs }) => isWithin(askedMs, { fromMs: fromMs - FLIGHT_MS, toMs }));
 }
 
