@@ -402,10 +402,13 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
   t.same(await chain.missing(), missing);
   await chain.allowInterface();
   t.same(await chain.missing(), []);
-  await run(['iptables', '-D', 'DOCKER-USER', '-o', 'weft0', '-j', 'ACCEPT']);
-  t.same(await chain.missing(), missing);
-  await chain.allowInterface();
-  t.same(await chain.missing(), []);
+  for (const name of ['DOCKER-USER', 'FORWARD']) {
+    await run(['iptables', '-D', name, '1']);
+    t.same(await chain.missing(), missing, name);
+    await chain.allowInterface();
+    t.same(await chain.missing(), []);
+  }
+  t.equal((await run(['iptables', '-S'])).match(/ weft0 /g)?.length, 4, 'no rule is added twice');
   t.match(await run(['iptables', '-S', 'DOCKER-USER']), '-i weft01 -j DROP');
 }
 

@@ -9,6 +9,13 @@ import { readNftRules } from './nft-reader.ts';
  */
 const CHAIN = 'DOCKER-USER';
 /**
+ * Name of the chain whose policy drops the traffic. Docker deletes its jump to {@link CHAIN} for a
+ * moment whenever it creates a network. Rules at the end of this chain then keep the open flows,
+ * but admit none that an operator's rule in {@link CHAIN} forbids.
+ */
+const FORWARD = 'FORWARD';
+const OPEN_FLOWS = ['-m', 'conntrack', '--ctstate', 'RELATED,ESTABLISHED'];
+/**
  * Firewall programs that Docker uses, with the nftables family of each. Using the same programs
  * gives weft the same iptables backend as Docker: nftables or legacy.
  */
@@ -34,7 +41,7 @@ const FAMILIES = {
   ip6: { domain: 10, level: 41, names: '/proc/net/ip6_tables_names' },
 } as const;
 
-/** Rules in Docker's `DOCKER-USER` chain that allow forwarding through one interface. */
+/** Rules that allow forwarding through one interface, despite Docker's policy. */
 export class DockerUserChain {
   readonly #device: string;
   readonly #rules: readonly (readonly string[])[];
@@ -43,13 +50,16 @@ export class DockerUserChain {
   /** @param device - Name of the network interface whose forwarded packets the rules accept. */
   constructor(device: string, run: RunCommand = runCommand) {
     this.#device = device;
-    this.#rules = ['-i', '-o'].map((direction) => [CHAIN, direction, device, '-j', 'ACCEPT']);
+    this.#rules = ['-i', '-o'].flatMap((direction) => [
+      [CHAIN, direction, device, '-j', 'ACCEPT'],
+      [FORWARD, direction, device, ...OPEN_FLOWS, '-j', 'ACCEPT'],
+    ]);
     this.#run = run;
   }
 
   /**
-   * Inserts `DOCKER-USER` rules that accept packets from and to the interface. Skips address
-   * families without that chain. The chain exists only with Docker, and for IPv6 only if Docker's
+   * Adds the rules that accept packets from and to the interface. Skips address families without
+   * `DOCKER-USER`. The chain exists only with Docker, and for IPv6 only if Docker's
    * IPv6 support is enabled.
    *
    * @returns the chains that no longer drop the packets, such as `ip filter FORWARD`
@@ -61,7 +71,7 @@ export class DockerUserChain {
       if (known === undefined) continue;
       for (const rule of this.#rules) {
         if (!known.includes(`-A ${rule.join(' ')}`))
-          await this.#run([program, ...WAIT, '-I', ...rule]);
+          await this.#run([program, ...WAIT, rule[0] === CHAIN ? '-I' : '-A', ...rule]);
       }
       passed.push(`${family} filter FORWARD`);
     }
@@ -78,8 +88,9 @@ export class DockerUserChain {
     const found: string[] = [];
     for (const { family } of TOOLS) {
       const rules = await readNftRules(family, 'filter', CHAIN);
+      const all = rules?.concat((await readNftRules(family, 'filter', FORWARD)) ?? []);
       const own =
-        rules?.filter((rule) => rule.includes(`${this.#device}\0`)).length ??
+        all?.filter((rule) => rule.includes(`${this.#device}\0`)).length ??
         countLegacyRules(family, CHAIN, this.#device);
       if (own !== undefined && own < this.#rules.length) {
         found.push(`chain ${family} filter ${CHAIN} drops packets of ${this.#device}`);
@@ -88,7 +99,7 @@ export class DockerUserChain {
     return found;
   }
 
-  /** Deletes the interface's accept rules from the `DOCKER-USER` chain. */
+  /** Deletes the interface's accept rules. */
   async remove(): Promise<void> {
     for (const { program } of TOOLS) {
       const known = await this.#list(program);
@@ -99,13 +110,11 @@ export class DockerUserChain {
     }
   }
 
-  /**
-   * Lists the rules of the `DOCKER-USER` chain. Returns undefined if the chain or the iptables
-   * program is missing.
-   */
+  /** Lists the rules of both chains. Returns undefined without `DOCKER-USER` or the program. */
   async #list(program: string): Promise<readonly string[] | undefined> {
     try {
-      return (await this.#run([program, ...WAIT, '-S', CHAIN])).split('\n');
+      const list = async (chain: string) => await this.#run([program, ...WAIT, '-S', chain]);
+      return `${await list(CHAIN)}${await list(FORWARD)}`.split('\n');
     } catch {
       return undefined;
     }

@@ -1,0 +1,39 @@
+// Tests published ports on a host whose Docker engine has set the forwarding policy to DROP.
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'tap';
+import { eventually } from '../support/cluster.ts';
+import { startEngineCluster, stopEngines } from '../support/engine-hosts.ts';
+import { canMakeLab, Lab } from '../support/lab.ts';
+import { Lines } from '../support/lines.ts';
+
+const ECHO = `const socket = require('node:dgram').createSocket('udp4').bind(7);
+  socket.on('message', (bytes, { port, address }) => socket.send(bytes, port, address));`;
+
+const skip = !canMakeLab() && 'needs root';
+test('a new engine network loses no datagram', { skip, timeout: 300_000 }, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const client = lab.addHost('client');
+  const { manager, hosts } = await startEngineCluster(lab, 1, {
+    agentFlags: { 'advertise-addr': 'eth0' },
+  });
+  t.teardown(() => stopEngines(hosts));
+  const { engine, host } = hosts[0]!;
+  await lab.exec(host, ['iptables', '-P', 'FORWARD', 'DROP']);
+  const create = 'service create --runtime process --name echo --publish 7:7/udp'.split(' ');
+  await manager.weft(...create, process.execPath, '-e', ECHO);
+  const open = `exec 3<>/dev/udp/${host.address}/7; ask() { echo >&3; read -t $1 <&3; }`;
+  await eventually('the task answers', () =>
+    lab.exec(client, ['bash', '-c', `${open}; ask 1`]).catch(() => undefined),
+  );
+
+  const done = join(lab.folder, 'done');
+  const script = `${open}; ask 10 && echo open
+    until [ -e ${done} ]; do ask 10 || { echo lost; exit; }; done; echo complete`;
+  const lines = new Lines(lab.spawn(client, ['bash', '-c', script]));
+  t.equal(await lines.next(), 'open');
+  for (const name of ['first', 'second', 'third']) await engine.docker(['network', 'create', name]);
+  writeFileSync(done, '');
+  t.equal(await lines.next(), 'complete');
+});
