@@ -87,7 +87,11 @@ export class BackendTrials {
       entries.readSegment(forward, client.segment);
       const { status } = this.#forward;
       const isGuess = (status & (MARK_GUESSED << 8)) !== 0;
-      if (!isReset) {
+      if (isGuess && !isReset && !client.segment.isAnsweredBy(view, packet)) {
+        // The backend has another connection with these ports, which entered at another node.
+        flows.setStatus(forward, refusedStatus(status));
+        followUp = this.#mayGuessAgain(client) ? this.#repetition() : 'discard';
+      } else if (!isReset) {
         // A SYN-ACK can have another sequence number than an earlier one that carried a SYN cookie.
         const answersSyn = (status & 0xff) === FLOW_SYN_SENT || (packet.tcpFlags & TCP_SYN) !== 0;
         if (answersSyn && (packet.tcpFlags & TCP_ACK) !== 0) {
@@ -116,22 +120,29 @@ export class BackendTrials {
 
   /** Checks whether a reset answers the client's first segment, and the client can do better. */
   #mayTryAgain(view: DataView, { tcpFlags, l4Start }: Packet, client: FollowedClient): boolean {
-    const { status, attempt, outScope } = this.#forward;
-    const { owner, destination, ports } = client.key;
-    // The host also reaches the VIPs of a backend's network.
-    const service =
-      this.#services.find(scopeOf(owner), destination) ??
-      this.#services.find(outScope, destination);
-    if (service === undefined) return false;
     // A host without the connection sets ACK only in its answer to a SYN (RFC 9293 section 3.10.7.1).
-    if ((tcpFlags & TCP_ACK) === 0) {
-      const isOpen = (status & 0xff) === FLOW_ESTABLISHED || (status & (MARK_REFUSED << 8)) !== 0;
-      const isGuess = isOpen && (status & (MARK_GUESSED << 8)) !== 0;
-      return isGuess && attempt + 1 < Math.min(service.targets.length, GUESSES_MAX);
-    }
-    if ((status & 0xff) !== FLOW_SYN_SENT) return false;
+    if ((tcpFlags & TCP_ACK) === 0) return this.#mayGuessAgain(client);
+    const { status, attempt } = this.#forward;
+    const service = this.#serviceOf(client);
+    if (service === undefined || (status & 0xff) !== FLOW_SYN_SENT) return false;
     if (!client.segment.isSynOf(view.getInt32(l4Start + 8))) return false;
     if (service.holdMs > 0 || (status & (MARK_UNANSWERED << 8)) !== 0) return true;
-    return hasUntried(service, attempt + 1, ports & 0xffff);
+    return hasUntried(service, attempt + 1, client.key.ports & 0xffff);
+  }
+
+  #mayGuessAgain(client: FollowedClient): boolean {
+    const { status, attempt } = this.#forward;
+    const isOpen = (status & 0xff) === FLOW_ESTABLISHED || (status & (MARK_REFUSED << 8)) !== 0;
+    const isGuess = isOpen && (status & (MARK_GUESSED << 8)) !== 0;
+    const backends = this.#serviceOf(client)?.targets.length ?? 0;
+    return isGuess && attempt + 1 < Math.min(backends, GUESSES_MAX);
+  }
+
+  /** Finds a client's service. The host also reaches the VIPs of a backend's network. */
+  #serviceOf({ key: { owner, destination } }: FollowedClient): Service | undefined {
+    return (
+      this.#services.find(scopeOf(owner), destination) ??
+      this.#services.find(this.#forward.outScope, destination)
+    );
   }
 }

@@ -37,6 +37,8 @@ const SYN_DATA_BYTES_MAX = 0xffff;
  * reset. It also keeps Linux from completing a handshake with a SYN cookie at the wrong byte.
  */
 const KEEPALIVE_LAG_BYTES = 2 ** 20;
+/** Maximum amount of data in flight. The numbers of a connection's two ends differ by less. */
+const FLIGHT_BYTES_MAX = 2 ** 27;
 
 /**
  * Summary of the TCP segment that opened a flow, small enough for the flow's entry. Any packet
@@ -87,6 +89,13 @@ export class ClientSegment {
   isCoveredBy(acknowledged: number): boolean {
     const dataBytes = (acknowledged - this.sequence - 1) | 0;
     return dataBytes >= 0 && dataBytes <= SYN_DATA_BYTES_MAX;
+  }
+
+  /** Checks whether a backend's packet belongs to the connection of the segment, which is an ACK. */
+  isAnsweredBy(view: DataView, { l4Start }: Packet): boolean {
+    const sent = (view.getInt32(l4Start + 4) - this.stamp) | 0;
+    const received = (view.getInt32(l4Start + 8) - this.sequence) | 0;
+    return Math.abs(sent) < FLIGHT_BYTES_MAX && Math.abs(received) < FLIGHT_BYTES_MAX;
   }
 
   /** Checks whether an acknowledgment number is that of the keepalive from {@link write}. */

@@ -247,6 +247,21 @@ test('a keepalive does not move a search on, in any order of the threads', async
   t.same(thread.states(), ['established']);
 });
 
+test('another connection with the same ports confirms no guess', async (t) => {
+  const own = { tcpFlags: TCP_ACK, sequence: 900, acknowledgment: 709 };
+  for (const other of [{ sequence: 2 ** 30 }, { acknowledgment: 2 ** 31 }]) {
+    const thread = new Thread(4, ['active', 'draining']);
+    thread.send(thread.frame(DATA));
+    t.equal(thread.answer({ ...own, ...other }), 'keep');
+    while (!thread.retries.isEmpty) thread.send(thread.repeated());
+    t.equal(thread.backend, REMOTE, 'the search goes on');
+    t.equal(thread.answer({ ...own, ...other }), 'keep');
+    t.same([thread.states(), thread.retries.isEmpty], [['closing'], true], 'and ends');
+    thread.send(thread.frame(DATA));
+    t.equal(thread.answer(STRANGER), 'port alice', 'the retransmission gets a reset');
+  }
+});
+
 test('a guess that its backend never confirms expires like a SYN', async (t) => {
   const thread = new Thread(4, ['active']);
   thread.send(thread.frame(ACK));

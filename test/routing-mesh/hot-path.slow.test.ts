@@ -120,7 +120,6 @@ function casesOf(ends: Ends): Record<string, Case> {
       fragmentOffset: 16,
       payload: new Uint8Array(8),
     },
-    'a SYN of a new flow each time': { from: client, to: at(hosts.vip, 80), tcpFlags: TCP_SYN },
     'an ICMP error about a flow': {
       from: hosts.task,
       to: hosts.ingressVip,
@@ -129,6 +128,8 @@ function casesOf(ends: Ends): Record<string, Case> {
       icmpType: unreachable,
       payload: quote,
     },
+    // This flood evicts the flow of the first case, which no backend has confirmed.
+    'a SYN of a new flow each time': { from: client, to: at(hosts.vip, 80), tcpFlags: TCP_SYN },
   };
   return Object.fromEntries(
     Object.entries(cases).map(([what, spec]) => [`${what}, ${name}`, spec]),
