@@ -121,7 +121,7 @@ export function mayOpenFlow({ protocol, tcpFlags, isLaterFragment }: Packet): bo
  */
 export function isSettledStatus(status: number): boolean {
   return (
-    !isHalfOpen(status) &&
+    !isUnconfirmed(status) &&
     (status & 0xff) !== FLOW_CLOSING &&
     ((status >>> 8) & (MARK_GONE | MARK_REFUSED)) === 0
   );

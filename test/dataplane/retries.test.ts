@@ -262,6 +262,17 @@ test('another connection with the same ports confirms no guess', async (t) => {
   }
 });
 
+test('a guess stays off the fast path until its backend answers', async (t) => {
+  const thread = new Thread(4, ['active']);
+  const isSettled = () => {
+    thread.send(thread.frame(DATA));
+    return thread.world.mesh.isSettled();
+  };
+  t.same([isSettled(), isSettled()], [false, false]);
+  thread.answer({ tcpFlags: TCP_ACK });
+  t.ok(isSettled());
+});
+
 test('a guess that its backend never confirms expires like a SYN', async (t) => {
   const thread = new Thread(4, ['active']);
   thread.send(thread.frame(ACK));

@@ -45,6 +45,7 @@ import {
 } from './thread.ts';
 import {
   allKinds,
+  confirm,
   establish,
   type FlowKind,
   frameOf,
@@ -255,6 +256,7 @@ class Model {
       thread.wait(0);
     } else if ('talk' in step) {
       const { kind, port } = step.talk;
+      confirm(thread, request(kind, port));
       const delivery = warmUp(thread, request(kind, port));
       if (delivery === undefined) return;
       this.#replies.set(kind.route + port, replyTo(delivery));

@@ -129,6 +129,13 @@ export function warmUp(thread: TestThread, direction: Direction): Delivery | und
   return thread.send(direction.sender, frame);
 }
 
+/** Exchanges one packet, so that the mesh knows that the receiver has the connection. */
+export function confirm(thread: TestThread, forward: Direction): void {
+  const delivery = thread.send(forward.sender, frameOf(forward));
+  const reply = delivery && replyTo(delivery);
+  if (reply !== undefined) thread.send(reply.sender, frameOf(reply));
+}
+
 /** Sends traffic in both directions of a flow, and returns the two directions. */
 export function establish(
   thread: TestThread,
@@ -142,6 +149,7 @@ export function establish(
     thread.send(first.sender, frameOf(first));
   }
   const forward = request(kind, sourcePort, port);
+  confirm(thread, forward);
   const delivery = warmUp(thread, forward);
   if (delivery === undefined) throw new Error(`The switch does not forward: ${kindText(kind)}`);
   const reply = replyTo(delivery);
