@@ -120,6 +120,8 @@ async function probe(route: Route): Promise<void> {
 async function becomeSteady(): Promise<void> {
   const connections = [...lasting.long.values(), ...lasting.idle.values()];
   await Promise.all([...requests, ...connections.map((connection) => connection.ask())]);
+  // The search for a dead connection can displace a flow with the same port, until its next segment.
+  await Promise.all(connections.map((connection) => connection.ask()));
   while ([...datagramPorts.values()].some((port) => port.isWaiting)) await delay(TICK_MS);
   for (const port of datagramPorts.values()) port.end();
   const services: string[] = [];
