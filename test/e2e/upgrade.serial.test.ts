@@ -17,7 +17,7 @@ import { fastPathIsOpen, fastPathStatusOf } from '../support/established-flows.t
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { createVersionedService, Load } from '../support/load.ts';
 import { logOnFailure, setRole } from '../support/manager-hosts.ts';
-import { FIRST_RELEASE, RELEASES, releaseProgram } from '../support/release.ts';
+import { FIRST_RELEASE, RELEASE_STOP_MS, RELEASES, releaseProgram } from '../support/release.ts';
 import { createFeatures, FeatureProbe } from '../support/release-features.ts';
 import {
   CONNECTIONS,
@@ -235,7 +235,8 @@ async function replace(t: Test, setup: Setup, agent: LabAgent, program: string):
   const next = new LabAgent(lab, agent.host, program);
   logOnFailure(t, [agent, next]);
   const stopMs = performance.now();
-  await agent.stop();
+  await agent.stop(program === WEFT ? RELEASE_STOP_MS : undefined);
+  t.comment(`the stop took ${Math.round(performance.now() - stopMs)} ms`);
   await next.start();
   t.comment(`the restart took ${Math.round(performance.now() - stopMs)} ms`);
   await eventually('the new agent has a session', async () => {

@@ -64,9 +64,9 @@ export class LabNode {
     }, SUPERVISION_MS);
   }
 
-  async stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
+  async stop(signal: 'SIGTERM' | 'SIGKILL', killAfterMs?: number): Promise<void> {
     clearInterval(this.#supervision);
-    await (signal === 'SIGTERM' ? this.agent.stop() : this.agent.kill());
+    await (signal === 'SIGTERM' ? this.agent.stop(killAfterMs) : this.agent.kill());
     this.#forgetAgent();
   }
 

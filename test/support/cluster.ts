@@ -100,13 +100,19 @@ export class LabAgent {
     await ended;
   }
 
-  /** Stops the agent with SIGTERM and waits for the process to exit. */
-  async stop(): Promise<void> {
+  /**
+   * Stops the agent with SIGTERM and waits for the process to exit.
+   *
+   * @param killAfterMs - Timeout after which SIGKILL follows, as under a service manager.
+   */
+  async stop(killAfterMs?: number): Promise<void> {
     const child = this.#process;
     if (child === undefined || !this.isRunning) return;
     const ended = once(child, 'exit');
     child.kill('SIGTERM');
+    const timer = killAfterMs && setTimeout(() => child.kill('SIGKILL'), killAfterMs);
     await ended;
+    clearTimeout(timer);
   }
 
   /** Process ID of the agent, or 0 before the first start. */

@@ -17,6 +17,8 @@ export const FIRST_RELEASE = 'f6d55af';
 export const LATEST_RELEASE = 'da68d87';
 /** All commits whose state is stored as a fixture. */
 export const RELEASES: readonly string[] = [FIRST_RELEASE, LATEST_RELEASE];
+/** Time that an agent of a release gets to exit. Those agents have no timeout of their own. */
+export const RELEASE_STOP_MS = 5_000;
 
 /** Unpacks a `.tar.br` file of `test/fixtures` into a directory. */
 export function unpackFixture(name: string, directory: string): void {
