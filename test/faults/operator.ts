@@ -46,7 +46,7 @@ export async function operate(
     case 'restart':
     case 'upgrade': {
       const node = bed.node(operation.node);
-      await node.stop('SIGTERM', RELEASE_STOP_MS);
+      await node.stop('SIGTERM', operation.kind === 'upgrade' ? RELEASE_STOP_MS : undefined);
       node.install();
       await node.start();
       return [];

@@ -138,8 +138,8 @@ function mayRefuse(timeline: Timeline, exchange: Exchange, path: Path): boolean 
 }
 
 /**
- * Returns the times before those tasks listened that could not know their unpublished port. The last
- * release neither announces such ports nor waits for them.
+ * Returns the times in which a new task gets traffic before it listens. The last release neither
+ * announces unpublished ports nor waits for them.
  */
 function blindStarts(timeline: Timeline, { servers }: Path): Span[] {
   return servers.flatMap(({ service, node, startedMs, readyMs }) => {
