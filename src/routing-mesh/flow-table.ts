@@ -393,10 +393,18 @@ export class FlowTable {
    * @param slot - Reverse entry or return flow.
    */
   isClaimed(slot: number): boolean {
-    const { entries } = this;
-    if (entries.protocol(slot) !== PROTO_UDP) return false;
-    const client = entries.action(slot) === ACTION_REVERSE ? entries.pair(slot) : slot;
-    return Math.abs(ticksBetween(entries.claimed(client), this.now)) < CLAIM_TICKS;
+    if (this.entries.protocol(slot) !== PROTO_UDP) return false;
+    const claimed = this.entries.claimed(this.#claimantOf(slot));
+    return Math.abs(ticksBetween(claimed, this.now)) < CLAIM_TICKS;
+  }
+
+  /** Starts the claim of a reverse entry or return flow again. */
+  restartClaim(slot: number): void {
+    this.entries.setClaimed(this.#claimantOf(slot), this.now);
+  }
+
+  #claimantOf(slot: number): number {
+    return this.entries.action(slot) === ACTION_REVERSE ? this.entries.pair(slot) : slot;
   }
 
   /**

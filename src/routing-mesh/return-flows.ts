@@ -89,7 +89,11 @@ export class ReturnFlows {
     const flows = this.#flows;
     const key = this.#key;
     let slot = flows.find(key);
-    if (slot !== NO_SLOT && this.#conflicts(slot, packet, origin)) return false;
+    if (slot !== NO_SLOT && this.#conflicts(slot, packet, origin)) {
+      // The peer gives this port up. Its datagrams that are still under way must not move the flow.
+      if (packet.protocol === PROTO_UDP) flows.restartClaim(slot);
+      return false;
+    }
     if (slot !== NO_SLOT && flows.entries.action(slot) !== ACTION_RETURN) {
       if (!this.#mayReplace(slot, packet)) return true;
       flows.remove(slot);
@@ -106,7 +110,7 @@ export class ReturnFlows {
     } else {
       flows.touch(slot);
       if (packet.protocol === PROTO_TCP) flows.follow(key, slot, packet, true);
-      else flows.entries.setClaimed(slot, flows.now);
+      else flows.restartClaim(slot);
     }
     flows.change(slot);
     flows.entries.setVtep(slot, origin.vtep, origin.vtepPort);

@@ -102,6 +102,20 @@ eachPair('a client that goes on using both nodes gets two ports', (t, node, one,
 });
 
 for (const family of FAMILIES) {
+  test(`IPv${family}: late datagrams of a node that has changed its port move no flow`, async (t) => {
+    for (const keeper of ['first', 'host'] as const) {
+      const node = new Node(family);
+      node.ask(keeper);
+      for (let late = 0; late < 3; late++) {
+        node.nowMs += 1_500;
+        node.ask(keeper);
+        checkConflict(t, node, keeper, 'second');
+      }
+      node.stream(keeper);
+      t.equal(node.ask('second'), 'same port', 'the client can still move');
+    }
+  });
+
   test(`IPv${family}: no datagram is returned to an older agent`, async (t) => {
     const node = new Node(family);
     node.ask('first');
