@@ -80,11 +80,17 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
     );
     await taskAt(client, address, 81);
     t.equal(await holderAmong(agents, address), manager);
-    await client.open('paused', address, 8);
+    // A reset's sequence number decides whether conntrack accepts it, so one sample is too few.
+    const ending = Array.from({ length: 16 }, (_, index) => `ending${index}`);
+    for (const id of ['paused', ...ending]) await client.open(id, address, 8);
     process.kill(manager.pid, 'SIGSTOP');
     try {
       await holderAmong(workers, address);
       t.match(await client.say('paused', 'away'), / away$/);
+      for (const [index, id] of ending.entries()) {
+        t.match(await client.say(id, 'bye'), / bye$/);
+        await client.close(id, index < 4 ? 'fin' : 'reset');
+      }
     } finally {
       process.kill(manager.pid, 'SIGCONT');
     }
@@ -93,7 +99,12 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
       const { stdout } = await lab.exec(outside, ['ip', 'neighbor', 'show', address]);
       return stdout.includes(mac) || undefined;
     });
-    for (const text of ['back', 'again']) t.match(await client.say('paused', text), text);
+    t.match(await client.say('paused', 'back'), / back$/);
+    await eventually('the connections that ended elsewhere count no more', async () => {
+      const flows = await manager.list('flows', '--service', 'echo');
+      return flows.filter(({ state }) => state === 'established').length === 1 || undefined;
+    });
+    t.match(await client.say('paused', 'again'), / again$/);
   });
 
   await t.test('connections survive the failure of the holder', async (t) => {

@@ -127,6 +127,11 @@ export class TestClient {
     return this.#ask({ do: 'say', id, text });
   }
 
+  /** Ends connection `id` with a FIN or a reset, and waits until its socket has closed. */
+  close(id: string, how: 'fin' | 'reset'): Promise<boolean> {
+    return this.#ask({ do: how === 'fin' ? 'end' : 'resetAndDestroy', id });
+  }
+
   /** Sends a datagram on the UDP flow `id`. @returns its echo, or null if the datagram is lost */
   sayByUdp(id: string, host: string, port: number, text: string): Promise<string | null> {
     return this.#ask({ do: 'sayByUdp', id, host, port, text });

@@ -381,6 +381,10 @@ async function perform(command: Command): Promise<unknown> {
       return await open(id, host, port);
     case 'say':
       return await say(id, command.text ?? '');
+    case 'end':
+    case 'resetAndDestroy':
+      await once(connections.get(id)!.socket[command.do](), 'close');
+      return true;
     case 'sayByUdp':
       return await sayByUdp(command);
     case 'beat':

@@ -27,8 +27,10 @@ const CTA_PROTOINFO_TCP_STATE = 1;
 const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
 const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
 const IP_CT_TCP_FLAG_BE_LIBERAL = 8;
+const IP_CT_TCP_FLAG_MAXACK_SET = 0x20;
 const TCP_CONNTRACK_SYN_SENT = 1;
 const TCP_CONNTRACK_ESTABLISHED = 3;
+const TCP_CONNTRACK_TIME_WAIT = 7;
 const CTA_ID = 12;
 const CTA_ZONE = 18;
 const CTA_FILTER = 25;
@@ -123,25 +125,32 @@ export async function forgetTcpFlows(
  * A connection of which this host has seen only the SYN becomes established. Its handshake may have
  * ended through another node, and conntrack would reject all further segments.
  *
+ * @returns the connections whose end conntrack has not seen
  * @throws {SyscallError} if the kernel refuses to list entries
  */
-export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<void> {
-  const valueAndMask = Uint8Array.of(IP_CT_TCP_FLAG_BE_LIBERAL, IP_CT_TCP_FLAG_BE_LIBERAL);
+export async function relaxTcpFlows(destinations: ReadonlySet<Ip>): Promise<TrackedFlow[]> {
+  // Even a liberal entry rejects a reset below the highest acknowledgment that it has seen.
+  const mask = IP_CT_TCP_FLAG_BE_LIBERAL | IP_CT_TCP_FLAG_MAXACK_SET;
+  const valueAndMask = Uint8Array.of(IP_CT_TCP_FLAG_BE_LIBERAL, mask);
   const flags = [CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, CTA_PROTOINFO_TCP_FLAGS_REPLY].map((type) =>
     attribute(type, valueAndMask),
   );
   const established = attribute(CTA_PROTOINFO_TCP_STATE, Uint8Array.of(TCP_CONNTRACK_ESTABLISHED));
+  const open: TrackedFlow[] = []; // The list is BOUNDED by the conntrack table.
   await withNetlink(NETLINK_NETFILTER, async (socket) => {
-    for await (const { family, entry } of tcpFlowsTo(socket, destinations)) {
+    for await (const { family, entry, flow } of tcpFlowsTo(socket, destinations)) {
       const info = attributesOf(entry.body, NFGENMSG_BYTES).get(CTA_PROTOINFO) ?? NOTHING;
       const tcp = attributesOf(attributesOf(info).get(CTA_PROTOINFO_TCP) ?? NOTHING);
-      const isHalfOpen = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] === TCP_CONNTRACK_SYN_SENT;
+      const state = tcp.get(CTA_PROTOINFO_TCP_STATE)?.[0] ?? 0;
+      if (state < TCP_CONNTRACK_TIME_WAIT) open.push(flow);
+      const isHalfOpen = state === TCP_CONNTRACK_SYN_SENT;
       const change = nested(CTA_PROTOINFO_TCP, isHalfOpen ? [established, ...flags] : flags);
       const body = [header(family), ...identityOf(entry), nested(CTA_PROTOINFO, [change])];
       const type = NFNL_SUBSYS_CTNETLINK | IPCTNL_MSG_CT_NEW;
       await socket.ask({ what: 'change a connection', type, body }).catch(ignoring('ENOENT'));
     }
   });
+  return open;
 }
 
 interface TcpEntry {

@@ -6,7 +6,12 @@ import type { Clock, Log } from '../../core/capabilities.ts';
 import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/ip.ts';
 import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/packet.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
-import { type FlowEnds, forgetTcpFlows, relaxTcpFlows } from '../../io/linux/conntrack.ts';
+import {
+  type FlowEnds,
+  forgetTcpFlows,
+  relaxTcpFlows,
+  type TrackedFlow,
+} from '../../io/linux/conntrack.ts';
 import { sendIpPackets } from '../../io/linux/raw-ip.ts';
 import { ACTION_FORWARD, ACTION_RETURN, type Flow } from '../../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from '../../routing-mesh/flow-key.ts';
@@ -112,7 +117,7 @@ export class MovedConnections {
     const nodes = known.current?.nodes.filter(({ id }) => from.includes(id)) ?? [];
     const vteps = nodes.map(({ address }) => address).slice(0, HOLDERS_MAX);
     // Conntrack entries from an earlier hold have outdated sequence numbers.
-    await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed);
+    const earlier = (await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed)) ?? [];
     if (vteps.length === 0) return;
     const budget = { left: PROBES_MAX };
     for (const address of addresses) this.#latest.set(address, budget);
@@ -125,6 +130,9 @@ export class MovedConnections {
       log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
       break;
     }
+    // Connections of an earlier hold may have ended elsewhere. A probe then draws a reset.
+    const held = new Set(own().filter(this.#deps.holds).map(parseIp));
+    await this.#pacer.send(probesOfTracked(earlier, held), budget).catch(failed);
     for (const address of own()) this.#latest.delete(address);
   }
 
@@ -257,6 +265,19 @@ function* probesOf(
     for (const front of fronts.get(`${backend} ${targetPort}`) ?? []) {
       yield* probeOf(front, parseIp(client), clientPort);
     }
+  }
+}
+
+/** Yields a probe for each connection of an outside client to one of `addresses`. */
+function* probesOfTracked(
+  flows: readonly TrackedFlow[],
+  addresses: ReadonlySet<Ip>,
+): Generator<Probe> {
+  const isLocal = localClientTest();
+  for (const flow of flows) {
+    const { source, sourcePort, destination: address, destinationPort: port } = flow.original;
+    if (addresses.has(address) && !isLocal(flow))
+      yield* probeOf({ address, port }, source, sourcePort);
   }
 }
 
