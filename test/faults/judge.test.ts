@@ -318,11 +318,22 @@ test('4: all nodes agree on the task of a sticky client', async (t) => {
     host: '192.0.2.4',
     node: 'host4',
   };
-  const elsewhere = (id: string) => visits(id, 20, 30).map((visit) => ({ ...visit, route }));
+  const atHost4 = (visit: Exchange): Exchange => ({ ...visit, route });
+  const elsewhere = (id: string) => visits(id, 20, 30).map(atHost4);
   const scale = operation({ kind: 'scale', service: 'sticky', replicas: 3 }, 1, 5);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3')), [4]);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky2')), []);
   t.same(brokenBy(visits('sticky2', 20, 30), elsewhere('sticky3'), scale), []);
+
+  const upgrades = PLAN.nodes.map(({ name }) => operation({ kind: 'upgrade', node: name }, 10, 11));
+  const afterOldVisits = (...old: Exchange[][]) => {
+    const later = [visits('sticky2', 40, 50), visits('sticky3', 40, 50).map(atHost4)];
+    const history = [upgrades, old.flat().map(atHost4), ...later];
+    return brokenIn(historyOf(history, { ...PLAN, startsOld: true }));
+  };
+  t.same(afterOldVisits(visits('sticky2', 0, 5), visits('sticky3', 5, 10)), [], 'moved before');
+  t.same(afterOldVisits(visits('sticky3', 0, 5), visits('sticky2', 5, 10)), [4], 'moved after');
+  t.same(afterOldVisits(visits('sticky3', 0, 10)), [4], 'never moved');
 });
 
 test('5: no short fault stops a healthy task', async (t) => {

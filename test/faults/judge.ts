@@ -102,7 +102,7 @@ function disagreements({ operations }: Timeline, homes: readonly Exchange[]): Vi
     .map((events) => ({ guarantee: 4, text: "nodes disagree on a client's task", events }));
 }
 
-/** Returns the moves of a client at one entrance, and its last visit if that met its own task. */
+/** Returns the moves of a client at one entrance, and its last visit if that met its slot's task. */
 function follow(timeline: Timeline, visits: readonly Exchange[]) {
   const violations: Violation[] = [];
   const entryOutages = timeline.entryOutages(visits[0]!);
@@ -146,7 +146,12 @@ function follow(timeline: Timeline, visits: readonly Exchange[]) {
     }
     home = visit;
   }
-  return { violations, home: home === visits.at(-1) ? home : undefined };
+  // The last release overwrites a client's task on a suspicion, and its successor keeps that task.
+  const oldTasks = visits
+    .filter(({ openedMs }) => openedMs <= timeline.upgradedMs(entry))
+    .map(({ answer }) => answer?.task);
+  const isInherited = new Set(oldTasks).size > 1 && oldTasks.at(-1) === home?.answer?.task;
+  return { violations, home: home === visits.at(-1) && !isInherited ? home : undefined };
 }
 
 function stoppedTasks(timeline: Timeline): Violation[] {
