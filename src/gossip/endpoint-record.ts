@@ -181,8 +181,9 @@ export class EndpointRecord {
     return this.#bytes;
   }
 
+  /** Number of endpoints and tombstones, including the presumed endpoints. */
   get entryCount(): number {
-    return this.#entries.size;
+    return this.#entries.size + this.#presumed.size;
   }
 
   /** Returns the JSON text of the endpoint `key`, or undefined if the endpoint does not exist. */

@@ -105,8 +105,12 @@ class Node {
     }
   }
 
-  /** Checks the reported changes, hash tree and counters against the table's records. */
-  check(): void {
+  /**
+   * Checks the reported changes, hash tree and counters against the table's records.
+   *
+   * @param sameTree - Comparison of the hash trees. All leaves after each step would take minutes.
+   */
+  check(sameTree: (table: EndpointTable) => boolean): void {
     this.foldEvents();
     const visible = [...this.table.visible()].map(
       ({ node, key, value }) => [`${node}/${key}`, String(value)] as const,
@@ -137,14 +141,22 @@ function same(a: ReadonlyMap<string, string>, b: ReadonlyMap<string, string>): b
   return a.size === b.size && [...a].every(([key, value]) => b.get(key) === value);
 }
 
-function sameTree(table: EndpointTable): boolean {
+function treeOf(table: EndpointTable): HashTree {
   const tree = new HashTree();
   for (const record of table.records()) tree.add(record.clone().fingerprint);
+  return tree;
+}
+
+function sameRoot(table: EndpointTable): boolean {
+  return treeOf(table).root === table.tree.root;
+}
+
+function sameLeaves(table: EndpointTable): boolean {
   const bytesOf = (one: EndpointTable['tree']): Buffer => {
     const leaves = Array.from({ length: TREE_FANOUT }, (_, branch) => one.leaves(branch));
     return Buffer.concat([one.branches(), ...leaves]);
   };
-  return tree.root === table.tree.root && bytesOf(tree).equals(bytesOf(table.tree));
+  return sameRoot(table) && bytesOf(treeOf(table)).equals(bytesOf(table.tree));
 }
 
 class World {
@@ -264,6 +276,20 @@ const steps = fc.array(fc.tuple(fc.nat(39), fc.nat(3), fc.nat(19), fc.nat(9_999)
   size: 'max',
 });
 
+/** History in which node `b` restarts, and a peer then presumes one of its endpoints. */
+const PRESUMING: [number, number, number, number][] = [
+  [0, 1, 0, 0],
+  [30, 0, 1, 0],
+  [13, 0, 2, 0],
+  [13, 0, 2, 0],
+  [39, 1, 0, 1],
+  [0, 1, 1, 3],
+  [0, 1, 2, 4],
+  [0, 1, 3, 4],
+  [9, 1, 0, 0],
+  [13, 0, 2, 0],
+];
+
 test('endpoint tables converge despite gossip message faults, and their change events match their contents', (t) => {
   let checked = 0;
   fc.assert(
@@ -271,15 +297,14 @@ test('endpoint tables converge despite gossip message faults, and their change e
       const world = new World();
       for (const step of all) {
         world.step(step);
-        // Check only one node that the step may have changed. Checking all nodes would take
-        // minutes.
-        world.node(checked % 2 === 0 ? step[1] : step[2]).check();
+        world.node(step[1]).check(sameRoot);
+        world.node(step[2]).check(sameRoot);
         checked++;
       }
       world.settle();
       const truth = new Map<string, string>();
       for (const node of world.nodes.values()) {
-        node.check();
+        node.check(sameLeaves);
         for (const { node: owner, key, value } of node.table.visible()) {
           if (owner === node.name) truth.set(`${owner}/${key}`, String(value));
         }
@@ -290,7 +315,7 @@ test('endpoint tables converge despite gossip message faults, and their change e
         require(same(shown, truth), 'every node sees the endpoints of every owner');
       }
     }),
-    { numRuns: Number(process.env.MODEL_RUNS ?? 40) },
+    { numRuns: Number(process.env.MODEL_RUNS ?? 100), examples: [[PRESUMING]] },
   );
   t.ok(checked > 500, `${checked} steps`);
   t.end();
