@@ -327,7 +327,7 @@ export class PacketPath {
     if (this.#packet.isLaterFragment) return this.#followFragment();
     if (isIcmpError(this.#packet)) return this.#followIcmpError();
     const flow = this.#flow;
-    if (!this.#flows.read(this.#key, flow)) return false;
+    if (!this.#flows.read(this.#key, flow)) return this.#dropAbandonedAnswer();
     if (flow.action === ACTION_FORWARD) {
       this.#followForward();
     } else {
@@ -335,6 +335,23 @@ export class PacketPath {
       else if (this.#mayLeave) this.#flows.observe(this.#key, flow, this.#packet, false);
       this.#applyFlow();
     }
+    return true;
+  }
+
+  /**
+   * Drops a SYN-ACK to the own port of a direct flow that has another source port. It answers a NAT
+   * flow that has left this backend, and the client's reset would end the direct flow instead.
+   *
+   * @returns false for all other packets
+   */
+  #dropAbandonedAnswer(): boolean {
+    if ((this.#packet.tcpFlags & (TCP_SYN | TCP_ACK)) !== (TCP_SYN | TCP_ACK)) return false;
+    const client = this.#repliesKey;
+    const direct = this.#currentFlow;
+    client.setReplyTo(this.#key);
+    if (!this.#flows.read(client, direct) || direct.action !== ACTION_FORWARD) return false;
+    if (!direct.isBetweenTasks(client)) return false;
+    this.#drop('no-flow');
     return true;
   }
 

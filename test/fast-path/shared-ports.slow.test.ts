@@ -155,6 +155,23 @@ eachPair('a direct flow keeps the port of a flow whose backend had left', (t, di
   second.check(t, kindText(direct));
 });
 
+eachPair(
+  'a direct connection does not see the answer to a SYN that the VIP has passed on',
+  (t, direct, vip) => {
+    const thread = start();
+    const send = (direction: Direction, tcpFlags: number) =>
+      thread.send(direction.sender, frameOf(direction, { tcpFlags }));
+    const abandoned = replyTo(delivered(send(request(vip, PORT), TCP_SYN)));
+    const own = replyTo(delivered(send(request(direct, PORT), TCP_SYN)));
+    thread.apply([...setService(VIPS.bob, ['remote']), ...setService(VIPS.remote, ['bob'])]);
+    thread.nowMs += 1_000;
+    send(request(vip, PORT), TCP_SYN);
+    t.equal(send(abandoned, TCP_SYN | TCP_ACK), undefined, kindText(direct));
+    t.equal(send(own, TCP_SYN | TCP_ACK)?.to, request(direct).sender, kindText(direct));
+  },
+  ['tcp'],
+);
+
 eachPair('each flow gets its own counts and loses its own entries', (t, direct, vip) => {
   const thread = start();
   const flows = [vip, direct].map((kind) => new Exchange(thread, kind));
