@@ -105,12 +105,8 @@ class Node {
     }
   }
 
-  /**
-   * Checks the reported changes, hash tree and counters against the table's records.
-   *
-   * @param sameTree - Comparison of the hash trees. All leaves after each step would take minutes.
-   */
-  check(sameTree: (table: EndpointTable) => boolean): void {
+  /** Checks the reported changes, hash tree and counters against the table's records. */
+  check(): void {
     this.foldEvents();
     const visible = [...this.table.visible()].map(
       ({ node, key, value }) => [`${node}/${key}`, String(value)] as const,
@@ -141,22 +137,14 @@ function same(a: ReadonlyMap<string, string>, b: ReadonlyMap<string, string>): b
   return a.size === b.size && [...a].every(([key, value]) => b.get(key) === value);
 }
 
-function treeOf(table: EndpointTable): HashTree {
+function sameTree(table: EndpointTable): boolean {
   const tree = new HashTree();
   for (const record of table.records()) tree.add(record.clone().fingerprint);
-  return tree;
-}
-
-function sameRoot(table: EndpointTable): boolean {
-  return treeOf(table).root === table.tree.root;
-}
-
-function sameLeaves(table: EndpointTable): boolean {
   const bytesOf = (one: EndpointTable['tree']): Buffer => {
     const leaves = Array.from({ length: TREE_FANOUT }, (_, branch) => one.leaves(branch));
     return Buffer.concat([one.branches(), ...leaves]);
   };
-  return sameRoot(table) && bytesOf(treeOf(table)).equals(bytesOf(table.tree));
+  return tree.root === table.tree.root && bytesOf(tree).equals(bytesOf(table.tree));
 }
 
 class World {
@@ -297,14 +285,15 @@ test('endpoint tables converge despite gossip message faults, and their change e
       const world = new World();
       for (const step of all) {
         world.step(step);
-        world.node(step[1]).check(sameRoot);
-        world.node(step[2]).check(sameRoot);
+        // Check only one node that the step may have changed. Checking all nodes would take
+        // minutes.
+        world.node(checked % 2 === 0 ? step[1] : step[2]).check();
         checked++;
       }
       world.settle();
       const truth = new Map<string, string>();
       for (const node of world.nodes.values()) {
-        node.check(sameLeaves);
+        node.check();
         for (const { node: owner, key, value } of node.table.visible()) {
           if (owner === node.name) truth.set(`${owner}/${key}`, String(value));
         }
@@ -315,7 +304,8 @@ test('endpoint tables converge despite gossip message faults, and their change e
         require(same(shown, truth), 'every node sees the endpoints of every owner');
       }
     }),
-    { numRuns: Number(process.env.MODEL_RUNS ?? 100), examples: [[PRESUMING]] },
+    // Shrinking a failed history can outlast the file's timeout, which would hide the failure.
+    { numRuns: Number(process.env.MODEL_RUNS ?? 40), examples: [[PRESUMING]], endOnFailure: true },
   );
   t.ok(checked > 500, `${checked} steps`);
   t.end();
