@@ -339,8 +339,9 @@ export class PacketPath {
   }
 
   /**
-   * Drops a SYN-ACK to the own port of a direct flow that has another source port. It answers a NAT
-   * flow that has left this backend, and the client's reset would end the direct flow instead.
+   * Drops a backend's late SYN-ACK for a VIP flow that has moved to another backend, if the client
+   * uses the same port for a direct flow to the first backend. The client would answer with a reset,
+   * and that reset would end the direct flow.
    *
    * @returns false for all other packets
    */
