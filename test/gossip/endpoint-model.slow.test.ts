@@ -276,6 +276,7 @@ const PRESUMING: [number, number, number, number][] = [
   [0, 1, 3, 4],
   [9, 1, 0, 0],
   [13, 0, 2, 0],
+  [38, 0, 0, 0], // Makes the peer the node that is checked.
 ];
 
 test('endpoint tables converge despite gossip message faults, and their change events match their contents', (t) => {
