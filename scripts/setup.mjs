@@ -1,10 +1,11 @@
 // Installs the dependencies of a checkout: npm packages, the pinned Node and Debian packages. This
 // file must run on Node 20 or later before any package is installed. It may therefore import only
-// Node's built-in modules.
+// Node's built-in modules, and scripts with the same restriction.
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { accessSync, constants, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { accessSync, constants, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { delimiter, join, resolve } from 'node:path';
+import { withoutServices } from './without-services.mjs';
 
 /** Debian package of each program that weft or its tests call. */
 const PROGRAMS = {
@@ -75,7 +76,6 @@ export const PACKAGE_TEST_PROGRAMS = {
 /** Debian's program directories that are missing from a regular user's PATH. */
 const EXTRA_PATH = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 const STAMP = 'node_modules/.weft-setup';
-const POLICY = '/usr/sbin/policy-rc.d';
 
 /** Folder of the npm packages' commands. */
 export const BIN = 'node_modules/.bin';
@@ -126,7 +126,7 @@ export function installMissing(programs) {
 }
 
 /**
- * Installs Debian packages. Requires root.
+ * Installs Debian packages, and leaves their services stopped and disabled. Requires root.
  *
  * @throws {Error} if apt-get fails
  */
@@ -182,20 +182,6 @@ function run(file, args, options = {}) {
   if (error !== undefined)
     throw new Error(`Cannot run ${file}: ${error.message}`, { cause: error });
   if (status !== 0) throw new Error(`Cannot set up: "${file} ${args.join(' ')}" failed`);
-}
-
-/**
- * Runs `install` with a policy-rc.d that stops packages from starting services (invoke-rc.d(8)).
- * Leaves an existing policy unchanged.
- */
-function withoutServices(install) {
-  const isOurs = !existsSync(POLICY);
-  if (isOurs) writeFileSync(POLICY, '#!/bin/sh\nexit 101\n', { mode: 0o755 });
-  try {
-    install();
-  } finally {
-    if (isOurs) rmSync(POLICY);
-  }
 }
 
 function isOnPath(program) {
