@@ -45,13 +45,14 @@ export function invalidValue(
   return new CniError(`Cannot ${problem}: expected ${expected}`, { code });
 }
 
-/** Creates the error for a name that is not among the `known` names. */
+/** Creates the error for a name that is not among the `known` names, and suggests `meant` or the nearest. */
 export function unknownName(
   kind: string,
   [name, value]: readonly [string, unknown],
   known: readonly string[],
+  meant?: string,
 ): CniError {
-  const near = name.length > SHOWN_CHARS_MAX ? undefined : nearestName(name, known);
+  const near = known.find((one) => one === meant) ?? nearestName(name, known);
   const hint = near === undefined ? `expected one of ${known.join(', ')}` : `did you mean ${near}?`;
   return new CniError(
     `Cannot use the ${kind} ${show(name)} with the value ${show(value)}: ${hint}`,

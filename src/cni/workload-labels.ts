@@ -1,4 +1,4 @@
-import { ACCESS_LABELS } from '../core/access-labels.ts';
+import { ACCESS_LABELS, INSTEAD_OF_EMPTY, protectiveNameOf } from '../core/access-labels.ts';
 import { type CniCall, cniArguments } from './cni-call.ts';
 import { invalidValue, unknownName } from './cni-error.ts';
 import { isJsonObject, readObject, valueAt } from './json-fields.ts';
@@ -27,11 +27,12 @@ const WEFT_NAME = /^weft\.[^/]*$/;
 
 /** Checks whether the container has any `weft.*` label with a value, valid or not. */
 export function asksForWeft(call: CniCall): boolean {
-  return containerLabels(call).some(({ value }) => value !== '');
+  return containerLabels(call).some(({ name, value }) => /weft/i.test(name) && value !== '');
 }
 
 /**
- * Merges the labels of the configuration and of the container. An empty value removes a label.
+ * Merges the labels of the configuration and of the container. An empty value removes a label,
+ * except a label that protects the container's service. The agent refuses such a value.
  *
  * @throws {CniError} if a label is unknown, or is neither a string nor a number
  */
@@ -42,14 +43,15 @@ export function readWorkloadLabels(call: CniCall): WorkloadLabels {
   const labels = new Map<string, string>();
   for (const { kind, name, value } of [...defaults, ...containerLabels(call)]) {
     if (!LABELS.includes(name)) {
-      throw unknownName(kind, [name, value ?? ''], LABELS);
+      throw unknownName(kind, [name, value ?? ''], LABELS, protectiveNameOf(name));
     }
     if (typeof value !== 'string' && typeof value !== 'number') {
       throw invalidValue(`the ${kind} ${name}`, value ?? null, 'a string as its value');
     }
     labels.set(name, String(value).trim());
   }
-  return Object.fromEntries([...labels].filter(([, value]) => value !== ''));
+  const isKept = (name: string) => name in INSTEAD_OF_EMPTY && Boolean(labels.get('weft.service'));
+  return Object.fromEntries([...labels].filter(([name, value]) => value !== '' || isKept(name)));
 }
 
 /** Lists the container's `weft.*` labels, in rising precedence. Never throws. */
@@ -72,8 +74,12 @@ function containerLabels({ env, config }: CniCall): GivenLabel[] {
 
 function weftLabels(kind: string, pairs: readonly (readonly [unknown, unknown])[]): GivenLabel[] {
   return pairs.flatMap(([name, value]) =>
-    typeof name === 'string' && WEFT_NAME.test(name) ? [{ kind, name, value }] : [],
+    typeof name === 'string' && isMeantForWeft(name) ? [{ kind, name, value }] : [],
   );
+}
+
+function isMeantForWeft(name: string): boolean {
+  return WEFT_NAME.test(name) || protectiveNameOf(name) !== undefined;
 }
 
 function entriesOf(value: unknown): [string, unknown][] {

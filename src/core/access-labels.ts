@@ -1,7 +1,20 @@
-// Service labels that limit who reaches a service: its traffic rules and its restricted ports.
+// The reader of the settings that limit who reaches a service: traffic rules and restricted ports.
+// Flags, labels, Compose keys, discovered containers and CNI arguments all pass through this file.
+// A mistake would leave a service open, so the reader refuses doubtful input.
 
+import { nearestName } from './nearest-name.ts';
 import { PUBLISH_LABEL, parsePortRestrictions } from './port-restrictions.ts';
-import { parseRules, RULE_LABELS } from './traffic-rules.ts';
+import {
+  DENY_BY_DEFAULT_OPTION,
+  formatRule,
+  formatRulePorts,
+  invalidRule,
+  isBarePort,
+  parseRule,
+  parseRules,
+  RULE_LABELS,
+  type TrafficRule,
+} from './traffic-rules.ts';
 
 type Labels = Readonly<Record<string, string>>;
 
@@ -9,6 +22,8 @@ export const ACCESS_LABELS: readonly string[] = [...Object.values(RULE_LABELS), 
 
 /** Start of the manager's warnings about access labels. Such a warning keeps no task from running. */
 export const ACCESS_WARNING = 'access: ';
+/** Start of the manager's warnings about unused labels, which keep no task from running either. */
+export const LABEL_WARNING = 'label ';
 
 /** Returns the access labels among `labels`, in a fixed order. */
 export function accessLabelsOf(labels: Labels = {}): Labels {
@@ -22,17 +37,134 @@ export function hasSameAccess(a: Labels | undefined, b: Labels | undefined): boo
   return ACCESS_LABELS.every((name) => a?.[name] === b?.[name]);
 }
 
-/** Finds the first access label with an invalid value. */
+/** Explicit values that replace an empty value, which may come from an unset variable. */
+export const INSTEAD_OF_EMPTY: Labels = {
+  [RULE_LABELS.allowFrom]: 'rules, "none" to accept no client, or "any" to accept every client',
+  [RULE_LABELS.denyFrom]: 'rules, or "none" to refuse no client',
+  [PUBLISH_LABEL]: 'PORT,from=CLIENTS, or PORT,from=any to accept every client',
+};
+
+/**
+ * Reads new rules from the values of a repeated flag, the items of a list, or a label. Skips blank
+ * values.
+ *
+ * @throws {RangeError} if a rule is invalid, or may admit more clients than its author means
+ */
+export function readRules(...values: readonly string[]): TrafficRule[] {
+  const text = values.filter((value) => value.trim() !== '').join(',');
+  const rules = parseRules(text);
+  if (rules.length === 0) return rules;
+  let limited: TrafficRule | undefined;
+  for (const entry of text.split(',').map((one) => one.trim())) {
+    const rule = parseRule(entry);
+    if (rule.source.kind !== 'any') {
+      if (formatRulePorts(rule) !== '') limited = rule;
+    } else if (entry.startsWith(':')) {
+      throw invalidRule(
+        entry,
+        `a source before the colon, or ${formatRule(rule)} for every client`,
+      );
+    } else if (limited !== undefined && isBarePort(entry)) {
+      const same = `${formatRule(limited)},${formatRule({ ...rule, source: limited.source })}`;
+      throw invalidRule(
+        entry,
+        `${same} for the same clients, or ${formatRule(rule)} for every client`,
+      );
+    }
+  }
+  return rules;
+}
+
+/** Label that the reader refuses. */
+export interface LabelProblem {
+  readonly name: string;
+  readonly reason: string;
+}
+
+/**
+ * Finds the first access label with an invalid or ambiguous value.
+ *
+ * @param stored - Labels that are in effect. An unchanged value keeps its meaning.
+ */
 export function invalidAccessLabel(
   labels: Labels | undefined,
-): { readonly name: string; readonly reason: string } | undefined {
+  stored: Labels = {},
+): LabelProblem | undefined {
   for (const [name, value] of Object.entries(accessLabelsOf(labels))) {
     try {
-      (name === PUBLISH_LABEL ? parsePortRestrictions : parseRules)(value);
+      if (name === PUBLISH_LABEL) parsePortRestrictions(value);
+      else (value === stored[name] ? parseRules : readRules)(value);
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
       return { name, reason: error.message };
     }
+  }
+  return undefined;
+}
+
+/** Lists the enforced access labels that are blank, unless `stored` has the same value. */
+export function emptyAccessLabels(labels: Labels = {}, stored: Labels = {}): LabelProblem[] {
+  return Object.entries(INSTEAD_OF_EMPTY)
+    .filter(([name]) => labels[name]?.trim() === '' && labels[name] !== stored[name])
+    .map(([name, expected]) => ({ name, reason: `the value is empty, expected ${expected}` }));
+}
+
+/** Names of the settings that protect a service. */
+const PROTECTIVE_NAMES: readonly string[] = [...ACCESS_LABELS, DENY_BY_DEFAULT_OPTION];
+/** Other words for these settings, after `weft` and without punctuation. */
+const SYNONYMS: readonly (readonly [RegExp, string])[] = [
+  [/^allow(ed)?(list|clients?|sources?|ips?)?$|allowfrom$/, RULE_LABELS.allowFrom],
+  [/^den(y|ied)(list|clients?|sources?|ips?)?$|denyfrom$/, RULE_LABELS.denyFrom],
+  [/^(publish)?(from|on)$/, PUBLISH_LABEL],
+];
+
+/**
+ * Finds the protective setting that the name of a label or key means, such as `weft.allow-from` for
+ * `weft_allow_from` and `x-wetf-allow-from`. A name with another program's prefix means none.
+ *
+ * @param others - Further protective names that begin with `weft.`.
+ */
+export function protectiveNameOf(name: string, others: readonly string[] = []): string | undefined {
+  // A name with "/" has a domain as its prefix, and so another owner.
+  if (/\..*\//.test(name)) return undefined;
+  const lower = name.toLowerCase().trim();
+  const [, first = '', rest = ''] = /^(?:x[-_.])?(weft|[a-z]*)(.*)$/s.exec(lower) ?? [];
+  const known = new Map(
+    [...PROTECTIVE_NAMES, ...others].map((one) => [lettersOf(one.slice('weft'.length)), one]),
+  );
+  const words = lettersOf(rest);
+  if (first === 'weft') {
+    const near = known.get(nearestName(words, [...known.keys()]) ?? '');
+    return near ?? SYNONYMS.find(([pattern]) => pattern.test(words))?.[1];
+  }
+  const bare = nearestName(first, ['weft'], 1) === undefined ? first + words : words;
+  return /allow|deny/.test(bare) ? known.get(bare) : undefined;
+}
+
+function lettersOf(text: string): string {
+  return text.replaceAll(/[^a-z]/g, '');
+}
+
+/** Checks whether a name ends like a list of rules. The name may belong to another program. */
+export function endsLikeRules(name: string): boolean {
+  return /(allow|deny)[-_.]from$/i.test(name);
+}
+
+/** Checks whether a user may expect weft to act on a label of this name. */
+export function looksLikeSetting(name: string): boolean {
+  return /^(weft\.|x-weft-)/i.test(name) || endsLikeRules(name);
+}
+
+/** Finds the first label whose name resembles that of a protective setting. */
+export function misnamedAccessLabel(labels: Labels): LabelProblem | undefined {
+  for (const name of Object.keys(labels).filter((one) => !ACCESS_LABELS.includes(one))) {
+    const meant = protectiveNameOf(name);
+    if (meant === undefined) continue;
+    const isOption = meant === DENY_BY_DEFAULT_OPTION;
+    return {
+      name,
+      reason: isOption ? `expected ${meant} as an option of the network` : `did you mean ${meant}?`,
+    };
   }
   return undefined;
 }

@@ -2,11 +2,16 @@
 const EDITS_MAX = 2;
 
 /** Returns the known name that is closest to a misspelled `name`. The alphabet breaks ties. */
-export function nearestName(name: string, known: readonly string[]): string | undefined {
+export function nearestName(
+  name: string,
+  known: readonly string[],
+  editsMax: number = EDITS_MAX,
+): string | undefined {
   const near = known
-    .toSorted()
+    .filter(({ length }) => Math.abs(length - name.length) <= editsMax)
+    .sort()
     .map((candidate) => ({ candidate, edits: editDistance(candidate, name) }))
-    .filter(({ edits }) => edits <= EDITS_MAX);
+    .filter(({ edits }) => edits <= editsMax);
   return near.sort((a, b) => a.edits - b.edits)[0]?.candidate;
 }
 

@@ -33,8 +33,8 @@ export interface PublishingSpec {
   readonly EndpointSpec?: { readonly Ports?: readonly KeyedPort[] | undefined } | undefined;
 }
 
-/** Maximum number of restricted ports of a service, which equals its maximum of published ports. */
-const PORTS_MAX = 1_000;
+/** Maximum number of published ports of a service, and so of its restricted ports. */
+export const PORTS_MAX = 1_000;
 /** Maximum number of `from` values, and of `on` values, of one port. */
 const VALUES_MAX = 256;
 const PORT_MAX = 65_535;

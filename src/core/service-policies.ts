@@ -143,6 +143,11 @@ export function policyProblem(field: PolicyField, text: string): string | undefi
   return text === NO_POLICY || parse(text) !== undefined ? undefined : `expected ${expected}`;
 }
 
+/** Checks whether a service label is `weft.weight` with one number, which only a container uses. */
+export function isContainerWeight(label: string, text: string): boolean {
+  return label === policyLabel('weights') && /^\d+$/.test(text);
+}
+
 /** Reads the policies from a service's labels. Skips invalid values, which older versions stored. */
 export function readPolicies(labels: Labels = {}): ServicePolicies {
   const policies: Partial<Record<PolicyField, unknown>> = {};

@@ -79,8 +79,8 @@ export function denyByDefaultOf(
 }
 
 /**
- * Parses a list such as `web:5432,network:admin,10.8.0.0/16`, and omits repeated rules. A blank text
- * is an empty list.
+ * Parses a stored list such as `web:5432,network:admin,10.8.0.0/16`, and omits repeated rules. A
+ * blank text is an empty list. New input goes through `readRules` of `access-labels.ts`.
  *
  * @throws {RangeError} if a rule is invalid. The message quotes the rule and says what was expected.
  */
@@ -110,8 +110,13 @@ export function parseRule(text: string): TrafficRule {
   return { source, ...parseRulePorts(portsText, text) };
 }
 
+/** Checks whether a rule is only a port or range, which applies to any source. */
+export function isBarePort(text: string): boolean {
+  return PORTS.test(text);
+}
+
 function splitRule(text: string): [source: string, ports: string | undefined] {
-  if (PORTS.test(text)) return ['any', text];
+  if (isBarePort(text)) return ['any', text];
   const [, source, ports] =
     /^((?:service|network):[^:]*|\[[^\]]*\]|[^:]*)(?::([^:]*))?$/.exec(text) ?? [];
   // Only an IPv6 address has more colons.
@@ -164,7 +169,8 @@ export function parseRulePorts(text: string, rule: string): Omit<TrafficRule, 's
   throw invalidRule(rule, 'the protocol tcp or udp');
 }
 
-function invalidRule(rule: string, expected: string): RangeError {
+/** Creates the error for a rule that cannot be read. */
+export function invalidRule(rule: string, expected: string): RangeError {
   return new RangeError(`Cannot read the rule ${JSON.stringify(rule)}: expected ${expected}`);
 }
 

@@ -1,4 +1,10 @@
-import { accessLabelsOf, invalidAccessLabel } from '../core/access-labels.ts';
+import {
+  accessLabelsOf,
+  emptyAccessLabels,
+  invalidAccessLabel,
+  misnamedAccessLabel,
+  protectiveNameOf,
+} from '../core/access-labels.ts';
 import type { PortAssignment } from '../manager/protocol/session-protocol.ts';
 
 /** Service membership that a container declares with its `weft.*` labels. */
@@ -44,17 +50,35 @@ const PORTS_MAX = 64;
 /** Maximum length of a label value in an error message. */
 const SHOWN_CHARS_MAX = 80;
 
+/** Checks whether a label asks weft for a service, or for its protection. */
+export function isRequestLabel(name: string): boolean {
+  return name === SERVICE_LABEL || (/weft/i.test(name) && protectiveNameOf(name) !== undefined);
+}
+
 /**
  * Parses the `weft.*` labels of a container. Ignores unknown labels, because other components may
- * use them.
+ * use them, unless they resemble a protective setting.
  *
- * @returns undefined if no label names a service
+ * @param stored - Access labels that are in effect. These values keep their meaning.
+ * @returns undefined if no label asks for a service or its protection
  */
 export function readContainerLabels(
   labels: Readonly<Record<string, string>>,
+  stored: Readonly<Record<string, string>> = {},
 ): ReadLabels | undefined {
+  const request = Object.keys(labels).find(isRequestLabel);
+  if (request === undefined) return undefined;
+  const wrong =
+    misnamedAccessLabel(labels) ??
+    invalidAccessLabel(labels, stored) ??
+    emptyAccessLabels(labels, stored)[0];
+  if (wrong !== undefined) {
+    return { problem: `Invalid label ${wrong.name.slice(0, SHOWN_CHARS_MAX)}: ${wrong.reason}` };
+  }
   const service = labelOf(labels, SERVICE_LABEL);
-  if (service === undefined) return undefined;
+  if (service === undefined) {
+    return problem(request, labels[request] ?? '', `${SERVICE_LABEL} as well`);
+  }
   const network = labelOf(labels, NETWORK_LABEL);
   const port = labelOf(labels, PORT_LABEL);
   const weight = labelOf(labels, WEIGHT_LABEL);
@@ -77,8 +101,6 @@ export function readContainerLabels(
     return problem(WEIGHT_LABEL, weight, `a whole number from 0 to ${WEIGHT_MAX}`);
   }
   const access = accessLabelsOf(labels);
-  const wrong = invalidAccessLabel(access);
-  if (wrong !== undefined) return { problem: `Invalid label ${wrong.name}: ${wrong.reason}` };
   return {
     membership: {
       service,

@@ -3,7 +3,7 @@ import type { Clock, Log } from '../core/capabilities.ts';
 import type { EngineClient } from '../io/docker/engine-client.ts';
 import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.ts';
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
-import { SERVICE_LABEL } from './container-labels.ts';
+import { isRequestLabel } from './container-labels.ts';
 import type { SeenContainer } from './label-placement.ts';
 import { swarmServiceOf } from './swarm-tasks.ts';
 
@@ -182,7 +182,7 @@ export class DiscoveredContainers implements EngineListener {
   }
 }
 
-/** Checks whether a container's labels name a service of weft or of Docker Swarm. */
+/** Checks whether a container's labels concern a service of weft or of Docker Swarm. */
 function hasServiceLabel(labels: Readonly<Record<string, string>>): boolean {
-  return Object.hasOwn(labels, SERVICE_LABEL) || swarmServiceOf(labels) !== undefined;
+  return Object.keys(labels).some(isRequestLabel) || swarmServiceOf(labels) !== undefined;
 }

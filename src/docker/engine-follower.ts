@@ -228,7 +228,8 @@ type ContainerFacts = Pick<EngineContainer, 'id' | 'name' | 'hostname'> &
 function ownerOf({ id, name, hostname, labels }: ContainerFacts): OwnerRecord {
   const shortId = id.slice(0, SHORT_ID_CHARS);
   const names = [name, shortId, hostname].filter((one) => one !== '');
-  const mayJoin = labels === undefined || 'membership' in (readContainerLabels(labels) ?? {});
+  const mayJoin =
+    labels === undefined || 'membership' in (readContainerLabels(labels, labels) ?? {});
   return {
     id,
     name: name || shortId,

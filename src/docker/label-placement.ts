@@ -1,10 +1,15 @@
+import { RULE_LABELS, type RuleList } from '../core/traffic-rules.ts';
 import type { EngineContainer } from '../io/docker/engine-objects.ts';
 import type {
   DiscoveredContainer,
   NetworkAssignment,
   ServiceAssignment,
 } from '../manager/protocol/session-protocol.ts';
-import { type DiscoveredMembership, readContainerLabels } from './container-labels.ts';
+import {
+  type DiscoveredMembership,
+  readContainerLabels,
+  SERVICE_LABEL,
+} from './container-labels.ts';
 import { subnetOverlap, successorOf, TASK_LABEL } from './swarm-tasks.ts';
 
 /**
@@ -81,7 +86,7 @@ export function placeContainer(
   const { container } = seen;
   const read = Object.hasOwn(container.labels, TASK_LABEL)
     ? undefined
-    : readContainerLabels(container.labels);
+    : readContainerLabels(container.labels, storedRules(container, surroundings));
   if (!runs(container)) return undefined;
   if (read === undefined) return placeSwarmTask(seen, surroundings);
   if ('problem' in read) return { kind: 'refused', reason: read.problem };
@@ -119,6 +124,20 @@ export function placeContainer(
     ),
     report: reportAs(state === 'active'),
   };
+}
+
+/** Returns the rules that a container's service already has, as labels. */
+function storedRules(
+  { labels }: EngineContainer,
+  { services }: LabelSurroundings,
+): Record<string, string> {
+  const rules = services.find(({ name }) => name === labels[SERVICE_LABEL]?.trim())?.rules;
+  return Object.fromEntries(
+    Object.entries(RULE_LABELS).flatMap(([list, label]) => {
+      const text = rules?.[list as RuleList];
+      return text === undefined ? [] : [[label, text]];
+    }),
+  );
 }
 
 /**

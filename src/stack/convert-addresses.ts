@@ -3,7 +3,7 @@ import { ADDRESS_LABEL, parseAddressSources } from '../core/floating-addresses.t
 import type { Section } from './section.ts';
 
 /** Extension field of a Compose service with floating addresses and names of pools. */
-const ADDRESS_KEY = 'x-weft-address';
+export const ADDRESS_KEY = 'x-weft-address';
 
 /**
  * Returns the label with the floating addresses of a Compose service, from either of its sources.

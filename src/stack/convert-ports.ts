@@ -6,6 +6,7 @@ import {
   isRestricted,
   isSameMapping,
   joinRestrictions,
+  PORTS_MAX,
   type PortRestriction,
   type PortRestrictions,
   PUBLISH_LABEL,
@@ -14,7 +15,7 @@ import {
   toRestriction,
 } from '../core/port-restrictions.ts';
 import type { Port } from './api-objects.ts';
-import { PORTS_MAX, type PortRange, portRange, sizeOf, tooManyPorts } from './port-form.ts';
+import { type PortRange, portRange, sizeOf, tooManyPorts } from './port-form.ts';
 import type { Section } from './section.ts';
 
 /**
@@ -150,8 +151,8 @@ function readEntry(section: Section): PortEntry[] {
 
 function readRestriction(section: Section): PortRestriction {
   const [from = [], on = []] = [FROM_KEY, ON_KEY].map((key) => {
-    const values = section.parsedItems(key, (text) =>
-      key === FROM_KEY ? toRestriction([text], []).from : toRestriction([], [text]).on,
+    const values = section.parsedList(key, (texts) =>
+      key === FROM_KEY ? toRestriction(texts, []).from : toRestriction([], texts).on,
     );
     const given = section.node.entries.get(key);
     if (
@@ -160,7 +161,7 @@ function readRestriction(section: Section): PortRestriction {
     ) {
       section.fail(key, 'is empty: expected a value, or any');
     }
-    return values.some(({ length }) => length === 0) ? [] : values.flat();
+    return values;
   });
   const bound = section
     .parsedItems('host_ip', (text) =>
@@ -172,7 +173,7 @@ function readRestriction(section: Section): PortRestriction {
   if (bound.length > 0 && on.length > 0) {
     section.fail(ON_KEY, `contradicts host_ip: expected the address in ${ON_KEY} instead`);
   }
-  return { from: [...new Set(from)].sort(), on: [...new Set([...on, ...bound])].sort() };
+  return { from, on: [...new Set([...on, ...bound])].sort() };
 }
 
 /** Records the entry that publishes an ingress port. Reports an error if another entry does so. */

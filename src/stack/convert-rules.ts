@@ -1,7 +1,7 @@
+import { readRules } from '../core/access-labels.ts';
 import type { Labels } from '../core/docker-api.ts';
 import {
   formatRules,
-  parseRules,
   RULE_LABELS,
   type RuleList,
   type TrafficRule,
@@ -38,10 +38,12 @@ export function convertRules(service: Section, labels: Labels, scope: RuleScope)
     if (labels[label] !== undefined) {
       service.fail(key, `contradicts the label ${label} in deploy.labels: expected one of them`);
     }
-    const rules = service.parsedItems(key, parseRules).flat();
+    const rules = service.parsedList(key, (texts) => readRules(...texts));
     const text = formatRules(rules.map((rule) => withFullName(rule, scope)));
     // An allow list without entries, as after an unset variable, must not accept every client.
-    return [[label, text === '' && key.endsWith('allow-from') ? 'none' : text]];
+    if (text !== '' || !key.endsWith('allow-from')) return [[label, text]];
+    service.warn([key], 'is empty, so it admits no client: expected rules, none or any');
+    return [[label, 'none']];
   });
   return Object.fromEntries(entries);
 }

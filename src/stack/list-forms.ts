@@ -1,5 +1,6 @@
+import { PORTS_MAX } from '../core/port-restrictions.ts';
 import { applyForms, asText, type Form, labels, listOfOne } from './forms.ts';
-import { PORTS_MAX, parseShortPort, tooManyPorts } from './port-form.ts';
+import { parseShortPort, tooManyPorts } from './port-form.ts';
 import { list, map, scalar, type TreeNode, textOf, withEntry } from './tree.ts';
 
 /** Expands a Compose service's `ports` to the long syntax, with one entry per target port. */

@@ -1,6 +1,6 @@
+import { PORTS_MAX } from '../core/port-restrictions.ts';
+
 const PORT_MAX = 65_535;
-/** Maximum number of published ports per service. The manager has the same limit. */
-export const PORTS_MAX = 1_000;
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp'];
 const SHORT_FORM = /^(?:(?:\[([^\]]+)\]|([^:]*)):)?(?:([\d-]*):)?(\d+(?:-\d+)?)(?:\/([a-z]+))?$/i;
 const EXPECTED = 'expected [[address:]published:]target[/protocol], such as 8080:80';

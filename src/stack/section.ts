@@ -153,6 +153,20 @@ export class Section {
     });
   }
 
+  /**
+   * Parses a string or a list of strings as a whole. Reports a RangeError at the line of the first
+   * item that makes the list invalid, and skips that item.
+   */
+  parsedList<T>(key: string, parse: (texts: readonly string[]) => readonly T[]): readonly T[] {
+    const texts = new Set<string>(); // The set is BOUNDED by the Compose file's size.
+    const results = this.parsedItems(key, (text) => {
+      const result = parse([...texts, text]);
+      texts.add(text);
+      return result;
+    });
+    return results.at(-1) ?? [];
+  }
+
   items(key: string): readonly TreeNode[] {
     const value = this.#take(key);
     return value?.kind === 'list' ? value.items : [];

@@ -1,24 +1,21 @@
-import { DENY_BY_DEFAULT_OPTION } from '../core/traffic-rules.ts';
 import type { DataSpec, NetworkRequest } from './api-objects.ts';
 import { type External, readDefinitions } from './convert-data.ts';
 import { readVolume } from './convert-mounts.ts';
 import { networksOf, readNetworks } from './convert-networks.ts';
-import { FROM_KEY, ON_KEY } from './convert-ports.ts';
-import { RULE_KEYS } from './convert-rules.ts';
 import {
   convertService,
   hasNetworks,
-  RUNTIME_KEY,
   readRuntime,
   type ServicePlan,
   type StackObjects,
 } from './convert-service.ts';
+import { extensionErrors, extensionWarnings } from './extension-keys.ts';
 import { locateField, type PlannedKind } from './field-places.ts';
 import type { Project } from './project.ts';
 import { Section } from './section.ts';
 import type { Referrer } from './source-files.ts';
 import { type Problem, sortProblems } from './stack-error.ts';
-import { type MapNode, type TreePath, textOf } from './tree.ts';
+import { type MapNode, textOf } from './tree.ts';
 import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
 /**
@@ -103,7 +100,7 @@ export async function planStack(
   if (textOf(model.entries.get('name')) === stack) root.skip('name');
   if (sections.length === 0)
     report({ place: model.place, path: ['services'], message: 'is empty' });
-  errors.push(...unknownExtensions(root));
+  errors.push(...extensionErrors(root));
   if (errors.length > 0) throw files.failure(errors);
   const processWarnings = services.flatMap((service, index) => {
     const section = sections[index]?.[1];
@@ -123,6 +120,7 @@ export async function planStack(
       ...networks.warnings,
       ...root.warnings(),
       ...ignoredKeyWarnings(root),
+      ...extensionWarnings(root),
       ...processWarnings,
     ]),
     locate: locatorOf(model, services, objects),
@@ -164,23 +162,4 @@ function locatorOf(
     const spec = kind === 'service' ? services.find((each) => each.key === key)?.spec : undefined;
     return locateField(model, { kind, key, spec, networks: networks.names }, field);
   };
-}
-
-/** Finds the `x-weft-*` extension fields of a Compose file that are mistyped or misplaced. */
-function unknownExtensions(root: Section): Problem[] {
-  return root.unread(/^x-weft(?![a-z])/i).map(({ place, path }) => ({
-    place,
-    path,
-    message: `is not an extension of weft here: expected ${expectedExtensions(path)}`,
-  }));
-}
-
-function expectedExtensions(path: TreePath): string {
-  const name = String(path.at(-1));
-  if (path[2] === 'ports') return `${FROM_KEY} or ${ON_KEY}`;
-  if (path[0] === 'networks' && /deny/i.test(name))
-    return `${DENY_BY_DEFAULT_OPTION} in driver_opts`;
-  if (/allow|deny|from|trial/i.test(name))
-    return `one of ${Object.values(RULE_KEYS).join(', ')}, in a service`;
-  return `${RUNTIME_KEY}, at the top level or in a service`;
 }

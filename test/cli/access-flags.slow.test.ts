@@ -169,9 +169,9 @@ test('a mistake in rules or restrictions names its line, and deploys nothing', a
     ['x-weft-allow-from: [{web: 80}]', 'expected a string or a list of strings'],
     [
       'x-weft-allow-from: [none, web]',
-      'stack.yml:7: services.db.x-weft-allow-from: Invalid Labels',
+      'stack.yml:7: services.db.x-weft-allow-from[1]: cannot use "none"',
     ],
-    ['x-weft-alow-from: web', 'expected one of x-weft-allow-from'],
+    ['x-weft-alow-from: web', 'expected x-weft-allow-from'],
     ['deploy: {labels: {weft.allow-from: "a b"}}', 'stack.yml:7: services.db.deploy.labels'],
     ['labels: {weft.allow-from: web}', 'expected a service label of that name'],
     ['x-weft-deny-from: a\n    deploy: {labels: {weft.deny-from: b}}', 'contradicts the label'],

@@ -72,11 +72,14 @@ test('an invalid or useless policy is refused with its name', async (t) => {
       '--label-add weft.slow-start=soon',
       /Labels\["weft.slow-start"\]: "soon", expected a duration/,
     ],
-    ['--container-label-add weft.hold=1s', /expected a service label/],
     ['--hold 1s --endpoint-mode dnsrr', /weft.hold.*expected the mode vip/],
   ] as const) {
     t.match(await update(flags), { code: 1, stderr }, flags);
   }
+  t.match(await update('--container-label-add weft.hold=1s'), {
+    code: 0,
+    stderr: /no effect on a container: did you mean a service label/,
+  });
   t.match((await create('--mode global --rebalance')).stderr, 'expected the mode replicated');
 });
 

@@ -21,16 +21,14 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   ['network create --opt weft.multicast=on n', 'weft.multicast: expected "true" or "false"'],
   ['network create -o weft.multicast=true -o weft.multicast-rate=1e3 n', 'from 1 to 1000000'],
   ['network create --opt weft.multicast-rate=5 n', 'expected no rate without weft.multicast=true'],
-  ['network create --label weft.multicast=true n', 'a driver option of that name (--opt'],
   [DEPLOY, 'weft.multicast is "1": expected "true"', network('driver_opts: {weft.multicast: 1}')],
   ['network create --label weft.host-reach=false n', 'a driver option of that name (--opt'],
+  ['node update --label-add weft.allow-from=x alpha', 'a service label of that name'],
+  [`${CREATE} --container-label weft.deny-from=x a`, 'a service label of that name'],
+  [`${CREATE} --container-label weft.securty-opt=x a`, 'expected weft.security-opt'],
+  [`${CREATE} --weight 5 a`, 'such as slot=1:3'],
   ['network create --label Weft.encrypted n', 'Labels["Weft.encrypted"]'],
-  ['node update --label-add weft.role=x alpha', 'Labels["weft.role"]'],
-  ['secret create --label weft.sealed s -', 'Labels["weft.sealed"]'],
-  ['config create --label weft.sealed c -', 'Labels["weft.sealed"]'],
-  [`${CREATE} --label weft.runtme=process a`, 'Labels["weft.runtme"]'],
   [`${CREATE} --label weft.runtime=proces a`, 'proces'],
-  [`${CREATE} --container-label weft.runtime=process a`, 'a service label of that name'],
   [`${CREATE} --cap-drop NET_RAWW a`, '"CAP_NET_RAWW" was given'],
   [`${CREATE} --network name=st_default,driver-opt=encrypted=true a`, 'DriverOpts["encrypted"]'],
   [`${CREATE} --network name=st_default,encrypted a`, '"encrypted" is not a field'],
@@ -39,7 +37,6 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   [`${CREATE} --secret source=s,mod=0400 a`, '"mod=0400" is not a valid field'],
   [`${CREATE} --publish target=80,mod=host a`, '"mod=host" is not a field'],
   [`${CREATE} --read-only=ture a`, '--read-only=ture'],
-  ['service update -d --label-add weft.x st_web', 'Labels["weft.x"]'],
   ['update --autolock=ture', 'ture'],
   [
     DEPLOY,
@@ -55,13 +52,11 @@ const REFUSED: readonly (readonly [line: string, message: string, stack?: string
   [DEPLOY, 'networks.default.x-weft-encrypted is not an', network('x-weft-encrypted: true')],
   [DEPLOY, 'stack.yml:1: x-weft-runtme is not an', `x-weft-runtme: process\n${WEB}`],
   [DEPLOY, 'web.deploy.x-weft-runtime is not an', service('deploy: {x-weft-runtime: docker}')],
-  [DEPLOY, 'Labels["weft.runtme"]', service('deploy: {labels: {weft.runtme: docker}}')],
   [
     DEPLOY,
     'DriverOpts["encrypted"]',
     service('networks: {default: {driver_opts: {encrypted: ""}}}'),
   ],
-  [DEPLOY, 'Labels["weft.x"]', service('deploy: {labels: [weft.x]}')],
 ];
 
 test('a command with an unknown option, label, field or value changes nothing, and the error names the culprit', async (t) => {
@@ -79,6 +74,51 @@ test('a command with an unknown option, label, field or value changes nothing, a
   const { body } = await lab.post(`/swarm/update?version=${Version.Index}`, spec);
   t.match(body.message, 'no such label for a cluster, expected weft.host-reach');
   t.equal((await lab.store.list('')).revision, revision);
+});
+
+test("a user's own weft.* label is stored, with a warning", async (t) => {
+  const { lab, run, must } = await startRealManager(t);
+  await must(DEPLOY, WEB);
+  for (const [line, warning, stack] of [
+    ['network create --label weft.owner=a n', 'label weft.owner has no effect on a network\n'],
+    ['network create --label weft.multicast=true m', 'a driver option of that name'],
+    ['node update --label-add weft.owner=a alpha', 'weft.owner is no setting of weft for a node'],
+    ['secret create --label weft.sealed s -', 'weft.sealed is no setting of weft for a secret'],
+    ['config create --label weft.sealed c -', 'weft.sealed is no setting of weft for a config'],
+    [`${CREATE} --label weft.runtme=process a`, 'did you mean weft.runtime?'],
+    ['service create -d --container-label weft.runtime=process a', 'a service label of that name'],
+    [
+      'service create -d --label com.example.allow-from=x a',
+      'label com.example.allow-from has no effect',
+    ],
+    ['service create -d --label weft.devices=/dev/kvm a', 'a container label of that name'],
+    [DEPLOY, 'did you mean weft.hold?', service('deploy: {labels: {x-weft-hold: 1s}}')],
+    [DEPLOY, 'x-allow-from has no effect: rules need x-weft-allow-from', `x-allow-from: a\n${WEB}`],
+    ['service update -d --label-add weft.owner=a st_web', 'weft.owner has no effect on a service'],
+    ['service update -d --label-add weft.weight=5 st_web', 'expected rules such as slot=1:5'],
+  ] as const) {
+    t.match(await run(line, stack), { code: 0, stderr: warning }, stack ?? line);
+  }
+  const labels = async (path: string) => (await lab.get(path)).body.Spec.Labels;
+  t.match(await labels('/services/st_web'), { 'weft.owner': 'a', 'weft.weight': '5' });
+  t.same(await labels('/nodes/alpha'), { 'weft.owner': 'a' });
+  t.notMatch((await run('service update -d --label-add a=b st_web')).stderr, 'label');
+});
+
+test('a mistyped or misplaced key of weft gets the nearest key and its place', async (t) => {
+  const { run } = await startRealManager(t);
+  for (const [stack, expected] of [
+    [service('x-weft-balancing: client'), 'x-weft-balance, in a service'],
+    [service('x-weft-adress: 192.0.2.1'), 'x-weft-address, in a service'],
+    [service('x-weft-from: 10.0.0.0/8'), 'x-weft-from, in an entry of ports'],
+    [service('deploy: {x-weft-deny-from: a}'), 'x-weft-deny-from, in a service'],
+    [service('x-weft-allow: a'), 'x-weft-allow-from, in a service'],
+    [service('ports: [{target: 80, x-weft-allow-from: a}]'), 'x-weft-from or x-weft-on'],
+    [service('x-weft-colour: red'), 'one of x-weft-runtime, x-weft-allow-from, '],
+    [network('x-weft-deny-by-default: true'), 'weft.deny-by-default in driver_opts'],
+  ] as const) {
+    t.match(await run(DEPLOY, stack), { code: 1, stderr: `here: expected ${expected}` }, stack);
+  }
 });
 
 test("an unknown but empty JSON field is accepted in Docker API objects and rejected in weft's own API objects", async (t) => {

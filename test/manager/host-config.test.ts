@@ -144,7 +144,10 @@ test('misplaced and invalid options are refused with the reason', async (t) => {
   const process = { ContainerSpec: { Command: ['true'], Labels: KVM } };
   for (const [parts, message] of [
     [[template({ 'weft.shm-size': 'big' })], /Labels\["weft.shm-size"\]: expected a size/],
-    [[template({}), { Labels: KVM }], /expected a container label of that name/],
+    [
+      [template({}), { Labels: { 'weft.security-opt': 'no-new-privileges' } }],
+      /expected a container label of that name/,
+    ],
     [[serviceSpec('app', 1, { task: process })], /only containers have host options/],
     [[serviceSpec('app', 1, { networks: ['host'] })], /only containers can use the network host/],
     [[template({}, networks('host', 'back'))], /network host cannot join any other/],

@@ -28,6 +28,7 @@ import {
   type Row,
 } from '../output/output.ts';
 import { prettyContent } from '../output/pretty-objects.ts';
+import { warnAboutLabels } from './label-warnings.ts';
 
 /**
  * Maximum size of the input file for a secret or config (docker/cli `secret/create.go`). This limit
@@ -117,6 +118,7 @@ function addCreateCommand(kind: ContentKind, command: Command, cli: Cli): void {
         Data: toBase64(data),
         ...(options.templateDriver ? { Templating: { Name: options.templateDriver } } : {}),
       });
+      warnAboutLabels(cli.terminal, kind, options.label);
       cli.terminal.write(`${id ?? ''}\n`);
     });
   if (kind === 'secret') {

@@ -34,6 +34,7 @@ import {
   resolveSelf,
   type TaskListOptions,
 } from '../service/task-table.ts';
+import { warnAboutLabels } from './label-warnings.ts';
 import { availability } from './swarm-flags.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
@@ -144,6 +145,7 @@ function addUpdateCommand(node: Command, cli: Cli): void {
       const client = cli.client();
       const current = await readNode(client, reference);
       await changeNode(client, current, (spec) => updateNodeSpec(spec, options));
+      warnAboutLabels(cli.terminal, 'node', options.labelAdd);
       cli.terminal.write(`${reference}\n`);
     });
 }

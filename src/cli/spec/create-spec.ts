@@ -80,7 +80,7 @@ export function toServiceSpec(flags: CreateFlags, context: SpecContext): Service
   const Labels = Object.fromEntries(labels);
   const spec = {
     ...(flags.name ? { Name: flags.name } : {}),
-    Labels: { ...Labels, ...restrictionLabel({ Labels }, Ports, given) },
+    Labels: { ...Labels, ...restrictionLabel({ Labels }, Ports, given, flags.label) },
     TaskTemplate: toTaskSpec(flags, context),
     Mode: toMode(flags),
     EndpointSpec: { Mode: flags.endpointMode ?? 'vip', Ports },

@@ -1,9 +1,11 @@
 import { InvalidArgumentError } from 'commander';
 import {
   formatPortRestrictions,
+  formatRestriction,
   isRestricted,
   isSameMapping,
   joinRestrictions,
+  PORTS_MAX,
   type PortRestriction,
   PUBLISH_LABEL,
   type PublishingSpec,
@@ -11,9 +13,10 @@ import {
   storedRestrictions,
   toRestriction,
 } from '../../core/port-restrictions.ts';
+import { tooManyPorts } from '../../stack/port-form.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { PortConfig } from '../common/docker-types.ts';
-import { PORT_MAX, rangeChecked } from '../common/values.ts';
+import { type Pair, PORT_MAX, rangeChecked } from '../common/values.ts';
 
 const SHORT_FORM = /^(?:(\d+)(?:-(\d+))?:)?(\d+)(?:-(\d+))?(?:\/(\w+))?$/;
 /** Pattern of a host address before the ports of the short syntax. */
@@ -37,6 +40,10 @@ export interface PortFlag extends PortConfig {
  * @throws {InvalidArgumentError} if the value is invalid
  */
 export function publishedPorts(text: string): PortFlag[] {
+  return parsePorts(text, PORTS_MAX);
+}
+
+function parsePorts(text: string, countMax: number): PortFlag[] {
   const {
     from = [],
     on = [],
@@ -47,7 +54,9 @@ export function publishedPorts(text: string): PortFlag[] {
   );
   const [first = '', ...others] = rest;
   const [, address, mapping = first] = ADDRESS.exec(first) ?? [];
-  const ports = first.includes('=') ? [longForm(rest)] : withMode(shortForm(mapping), others);
+  const ports = first.includes('=')
+    ? [longForm(rest)]
+    : withMode(shortForm(mapping, countMax), others);
   if (address === undefined && from.length + on.length === 0) return ports;
   if (address !== undefined && on.length > 0) {
     throw new InvalidArgumentError(
@@ -74,12 +83,12 @@ function withMode(ports: PortConfig[], fields: readonly string[]): PortConfig[] 
   return ports.map((port) => ({ ...port, PublishMode }));
 }
 
-function shortForm(text: string): PortConfig[] {
+function shortForm(text: string, countMax: number): PortConfig[] {
   const match = SHORT_FORM.exec(text);
   if (match === null) throw new InvalidArgumentError(EXPECTED);
   const [, publishedFrom, publishedTo, targetFrom, targetTo, protocolText] = match;
   const protocol = toProtocol(protocolText ?? 'tcp');
-  const targets = range(targetFrom, targetTo);
+  const targets = range(targetFrom, targetTo, countMax);
   const toConfig = (target: number, published = 0): PortConfig => ({
     Protocol: protocol,
     TargetPort: target,
@@ -87,7 +96,7 @@ function shortForm(text: string): PortConfig[] {
     PublishMode: 'ingress',
   });
   if (publishedFrom === undefined) return targets.map((target) => toConfig(target));
-  const published = range(publishedFrom, publishedTo);
+  const published = range(publishedFrom, publishedTo, countMax);
   if (targets.length > 1 && published.length !== targets.length) {
     throw new InvalidArgumentError(
       'expected as many published ports as target ports, or one target port',
@@ -125,13 +134,17 @@ function toMode(mode = 'ingress'): 'ingress' | 'host' {
   throw new InvalidArgumentError(`${JSON.stringify(mode)} is not a mode: expected ingress or host`);
 }
 
-function range(from: string | undefined, to: string | undefined): number[] {
+function range(from: string | undefined, to: string | undefined, countMax: number): number[] {
   const first = toPort(from);
   const last = to === undefined ? first : toPort(to);
   if (last < first) {
     throw new InvalidArgumentError(`the range ${first}-${last} is empty: expected low-high`);
   }
-  return Array.from({ length: last - first + 1 }, (_, index) => first + index);
+  const length = last - first + 1;
+  if (length > countMax) {
+    throw new InvalidArgumentError(`the range ${first}-${last} has ${tooManyPorts(length)}`);
+  }
+  return Array.from({ length }, (_, index) => first + index);
 }
 
 function toPort(text: string | undefined): number {
@@ -168,7 +181,7 @@ export interface PortRemoval {
  * Parses one `--publish-rm`, such as `80`, `53/udp` or `8080:80`. The published port is ignored.
  */
 export function removedPorts(text: string): PortRemoval {
-  return { ports: publishedPorts(text), isExact: /[/:=]/.test(text) };
+  return { ports: parsePorts(text, PORT_MAX), isExact: /[/:=]/.test(text) };
 }
 
 /**
@@ -201,8 +214,10 @@ export function changePorts(
 /** Combines the flags for one port, such as `127.0.0.1:80:80` and `[::1]:80:80`. */
 export function joinPorts(flags: readonly PortFlag[]): PortFlag[] {
   const ports: PortFlag[] = [];
+  const places = new Map<string, number>(); // The map is BOUNDED by the flags.
   for (const port of flags) {
-    const at = ports.findIndex((other) => restrictionKey(other) === restrictionKey(port));
+    const at = places.get(restrictionKey(port)) ?? ports.length;
+    places.set(restrictionKey(port), at);
     const other = ports[at];
     if (other === undefined || !isRestricted(port.restriction ?? other.restriction)) {
       ports.push(port);
@@ -216,6 +231,7 @@ export function joinPorts(flags: readonly PortFlag[]): PortFlag[] {
     }
     ports[at] = { ...port, restriction };
   }
+  if (ports.length > PORTS_MAX) throw usageError(`Cannot publish ${tooManyPorts(ports.length)}`);
   return ports;
 }
 
@@ -229,13 +245,18 @@ export function withoutRestriction({ restriction: _, ...port }: PortFlag): PortC
  * without `from`, `on` or an address keeps the restriction of its published number.
  *
  * @param ports - Ports of the service after the change.
+ * @param labels - Labels from the same command line.
  * @returns no label if no restriction changes
+ * @throws {CliError} if `labels` contradicts a port
  */
 export function restrictionLabel(
   spec: PublishingSpec,
   ports: readonly PortConfig[],
   added: readonly PortFlag[],
+  labels: readonly Pair[],
 ): Record<string, string> {
+  const label = new Map(labels).get(PUBLISH_LABEL);
+  if (label !== undefined) return extendLabel(label, added);
   const stored = storedRestrictions(spec);
   const before = formatPortRestrictions(stored);
   const given = new Map(added.map((port) => [restrictionKey(port), port.restriction]));
@@ -249,6 +270,26 @@ export function restrictionLabel(
     ),
   );
   return text === before ? {} : { [PUBLISH_LABEL]: text };
+}
+
+/** Adds the restrictions of flags to a given label. Keeps every entry, so the manager checks them. */
+function extendLabel(label: string, added: readonly PortFlag[]): Record<string, string> {
+  const restrictions = new Map(storedRestrictions({ Labels: { [PUBLISH_LABEL]: label } }));
+  // The manager judges a label that is empty or invalid.
+  if (restrictions.size === 0 && added.every(({ restriction }) => !isRestricted(restriction)))
+    return {};
+  for (const { restriction, ...port } of added) {
+    if (restriction === undefined) continue;
+    const key = restrictionKey(port);
+    const other = restrictions.get(key) ?? restriction;
+    if (restrictions.size === 0 || formatRestriction(other) !== formatRestriction(restriction)) {
+      throw usageError(
+        `Cannot use the label ${PUBLISH_LABEL}=${label}: the flag for port ${key} contradicts it, expected one of them`,
+      );
+    }
+    restrictions.set(key, restriction);
+  }
+  return { [PUBLISH_LABEL]: formatPortRestrictions(restrictions) };
 }
 
 function findRemoved(current: readonly PortConfig[], removal: PortRemoval): PortConfig[] {

@@ -1,18 +1,20 @@
 /** Flags for the traffic rules of a service, which the service's labels store. */
 
 import { type Command, Option } from 'commander';
+import { INSTEAD_OF_EMPTY, readRules } from '../../core/access-labels.ts';
 import {
   formatRule,
   formatRules,
   parseRules,
   RULE_LABELS,
+  serviceRulesOf,
   type TrafficRule,
 } from '../../core/traffic-rules.ts';
 import { NAMESPACE_LABEL, scopedName } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
-import { rangeChecked } from '../common/values.ts';
+import { type Pair, rangeChecked } from '../common/values.ts';
 
 /** List of rules, with its flag, its label and the label of its trial. */
 interface List {
@@ -44,6 +46,14 @@ export interface RuleFlags extends Partial<Record<`${List['name']}${'' | 'Add' |
   readonly trial?: boolean;
   readonly trialEnforce?: boolean;
   readonly trialDiscard?: boolean;
+}
+
+/** Flags for rules, with the labels of the same command. */
+interface AccessFlags extends RuleFlags {
+  /** Labels of `service create`. */
+  readonly label?: readonly Pair[];
+  /** Labels of `service update`. */
+  readonly labelAdd?: readonly Pair[];
 }
 
 const NONE: TrafficRule = { source: { kind: 'none' } };
@@ -80,25 +90,22 @@ export function addRuleChangeFlags(update: Command): void {
     );
 }
 
-function ruleList(text: string): Rules {
-  return rangeChecked(() => parseRules(text), 'whole');
-}
-
 function rulesOption(flag: string, description: string): Option {
   return new Option(`${flag} <service|rule>`, `${description} (repeatable)`).argParser(
-    (text, previous: Rules = []) => [...previous, ...ruleList(text)],
+    (text, previous: Rules = []) =>
+      rangeChecked(() => readRules(formatRules(previous), text), 'whole'),
   );
 }
 
 /**
  * Returns a service spec with the flags for rules applied.
  *
- * @throws {CliError} if a flag has nothing to act on
+ * @throws {CliError} if a flag has nothing to act on, or contradicts a label
  */
 export async function withRules(
   client: Pick<AgentClient, 'services' | 'networks'>,
   spec: ServiceSpec,
-  flags: RuleFlags,
+  flags: AccessFlags,
 ): Promise<ServiceSpec> {
   const changed = LISTS.filter(
     ({ name }) => flags[name] ?? flags[`${name}Add`] ?? flags[`${name}Rm`],
@@ -108,6 +115,7 @@ export async function withRules(
   }
   const endsTrial = flags.trialEnforce === true || flags.trialDiscard === true;
   if (changed.length === 0 && !endsTrial) return spec;
+  for (const list of changed) refuseEmptyList(list, flags, spec);
   const labels = new Map(Object.entries(spec.Labels ?? {}));
   if (endsTrial) endTrial(labels, flags.trialEnforce === true, spec.Name);
   const resolve = await nameResolver(client, spec);
@@ -120,7 +128,24 @@ export async function withRules(
     store(labels, list.label, change(labels.get(list.label)));
     if (flags[list.name] !== undefined) labels.delete(list.trial);
   }
+  for (const [name, value] of new Map(flags.label ?? flags.labelAdd)) {
+    if (labels.get(name) === spec.Labels?.[name]) continue;
+    throw usageError(
+      `Cannot use the label ${name}=${value}: a flag for rules contradicts it, expected one of them`,
+    );
+  }
   return { ...spec, Labels: Object.fromEntries(labels) };
+}
+
+/** Refuses an empty value, as after an unset variable, unless the value can remove stored rules. */
+function refuseEmptyList({ name, flag, label }: List, flags: AccessFlags, spec: ServiceSpec): void {
+  const isNew = flags.label !== undefined;
+  const isOpen = name === 'allowFrom' && serviceRulesOf(spec.Labels) === undefined;
+  const isAdding = flags[`${name}Add`]?.length === 0 && spec.Labels?.[label] === undefined;
+  if (!isAdding && !(flags[name]?.length === 0 && (isNew || isOpen))) return;
+  throw usageError(
+    `Cannot use ${flag}${isAdding ? '-add' : ''} "": the value is empty, expected ${INSTEAD_OF_EMPTY[label]}`,
+  );
 }
 
 function endTrial(labels: Map<string, string>, isEnforced: boolean, service = ''): void {

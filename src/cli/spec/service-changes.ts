@@ -264,7 +264,7 @@ function withEndpoint({ EndpointSpec: endpoint, Labels = {} }: ServiceSpec, flag
   const added = joinPorts(publishAdd.flat());
   const Ports = changePorts(endpoint?.Ports ?? [], added.map(withoutRestriction), publishRm);
   return {
-    Labels: { ...Labels, ...restrictionLabel({ Labels }, Ports, added) },
+    Labels: { ...Labels, ...restrictionLabel({ Labels }, Ports, added, flags.labelAdd) },
     EndpointSpec: { ...endpoint, ...definedFields({ Mode }), Ports },
   };
 }

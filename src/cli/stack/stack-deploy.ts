@@ -1,4 +1,4 @@
-import { ACCESS_WARNING } from '../../core/access-labels.ts';
+import { ACCESS_WARNING, LABEL_WARNING } from '../../core/access-labels.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import type { ServicePlan } from '../../stack/convert-service.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
@@ -27,7 +27,7 @@ export interface Deployed {
   readonly id: string;
   readonly name: string;
   /**
-   * False if the manager returned a warning for the service, other than about its access. Such a
+   * False if the manager returned a warning for the service, except about access or labels. Such a
    * service may never converge, so `stack deploy` does not wait for it.
    */
   readonly isExpectedToRun: boolean;
@@ -177,10 +177,12 @@ export class StackDeployment {
     return { id, name, isExpectedToRun: this.#warnAll(warnings) };
   }
 
-  /** Prints the given warnings. Returns true if all are only about access. */
+  /** Prints the given warnings. Returns true if all are only about access or labels. */
   #warnAll(warnings: readonly string[] | null | undefined): boolean {
     for (const warning of warnings ?? []) this.#warn(warning);
-    return (warnings ?? []).every((warning) => warning.startsWith(ACCESS_WARNING));
+    return (warnings ?? []).every(
+      (warning) => warning.startsWith(LABEL_WARNING) || warning.startsWith(ACCESS_WARNING),
+    );
   }
 
   #print(text: string): void {

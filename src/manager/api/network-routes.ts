@@ -20,7 +20,7 @@ import {
 } from '../objects/networks.ts';
 import { malformed, notFound } from '../spec/manager-error.ts';
 import { networkCreateSchema, networkUpdateSchema, networkWarnings } from '../spec/network-spec.ts';
-import { checkReservedLabels } from '../spec/reserved-labels.ts';
+import { checkReservedLabels, unusedLabelWarnings } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNetwork } from '../state/lookup.ts';
 import type { NetworkRecord } from '../state/records.ts';
@@ -59,7 +59,8 @@ export function networkRoutes(app: Hono, context: ApiContext): void {
     const network = await writer.write((draft) =>
       createNetwork(draft, spec, { random, nowMs: clock.epochMs(), hostRoutes }),
     );
-    return c.json({ Id: network.id, Warning: networkWarnings(spec).join('; ') }, 201);
+    const warnings = [...networkWarnings(spec), ...unusedLabelWarnings('network', spec.Labels)];
+    return c.json({ Id: network.id, Warning: warnings.join('; ') }, 201);
   });
 
   app.post('/weft/networks/:id/update', async (c) => {

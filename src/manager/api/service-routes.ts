@@ -8,7 +8,7 @@ import {
 } from '../../core/service-spec.ts';
 import { parseFilters, passes, passesSwarmLabels } from '../http/query-filters.ts';
 import { parseDockerBody } from '../http/request-body.ts';
-import { accessWarnings } from '../objects/access-warnings.ts';
+import { accessWarnings, emptyListWarnings } from '../objects/access-warnings.ts';
 import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
@@ -28,7 +28,7 @@ import { malformed } from '../spec/manager-error.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
-import { newDriverOptions } from '../spec/unknown-names.ts';
+import { newDriverOptions, serviceLabelWarnings } from '../spec/unknown-names.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { findService } from '../state/lookup.ts';
@@ -91,7 +91,8 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
     const registryAuth = readRegistryAuth(c.req.header('x-registry-auth'));
     const serviceContext = { ...(await contextFor(context, spec, undefined)), registryAuth };
     const service = await writer.write((draft) => createService(draft, spec, serviceContext));
-    return c.json({ ID: service.id, Warnings: warningsOf(state, service) }, 201);
+    const Warnings = [...emptyListWarnings(spec), ...warningsOf(state, service)];
+    return c.json({ ID: service.id, Warnings }, 201);
   });
 
   app.post('/services/:id/update', (c) => handleUpdate(c, context));
@@ -148,7 +149,9 @@ async function handleUpdate(
     const cause = { kind: 'manual', message: 'manually requested rollback' } as const;
     return revertService(draft, service, serviceContext, cause);
   });
-  const overruled = isRollback ? [] : replicaWarnings(updated, spec, known.spec);
+  const overruled = isRollback
+    ? []
+    : [...replicaWarnings(updated, spec, known.spec), ...emptyListWarnings(spec, known.spec)];
   return c.json({ Warnings: [...warningsOf(state, updated, known), ...overruled] });
 }
 
@@ -169,6 +172,7 @@ function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRec
   );
   return [
     ...ignored,
+    ...serviceLabelWarnings(service.spec, before?.spec),
     ...runtimeWarnings(view, service),
     ...accessWarnings(view, service, before),
     ...floatingWarnings(service, before),

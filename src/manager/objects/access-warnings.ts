@@ -1,7 +1,13 @@
 // Warnings about traffic rules and port restrictions that are valid, but probably not intended.
 
-import { ACCESS_WARNING, accessLabelsOf, hasSameAccess } from '../../core/access-labels.ts';
+import {
+  ACCESS_WARNING,
+  accessLabelsOf,
+  emptyAccessLabels,
+  hasSameAccess,
+} from '../../core/access-labels.ts';
 import { formatRestriction, restrictionKey } from '../../core/port-restrictions.ts';
+import type { ServiceSpec } from '../../core/service-spec.ts';
 import {
   parseRules,
   RULE_LABELS,
@@ -34,6 +40,17 @@ export function accessWarnings(
     ...(hasSameLabels ? [] : unknownNames(view, service)),
     ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
   ].map((warning) => ACCESS_WARNING + warning);
+}
+
+/** Returns the warnings about the new empty lists of rules in an accepted request. */
+export function emptyListWarnings({ Labels }: ServiceSpec, before?: ServiceSpec): string[] {
+  const effects: Readonly<Record<string, string>> = {
+    [RULE_LABELS.allowFrom]: 'the service accepts no client; use "any" to accept every client',
+    [RULE_LABELS.denyFrom]: 'it refuses no client',
+  };
+  return emptyAccessLabels(Labels, before?.Labels).flatMap(({ name }) =>
+    name in effects ? `${ACCESS_WARNING}the label ${name} is empty, so ${effects[name]}` : [],
+  );
 }
 
 function inactiveLabels({ spec, hasAccessLabels }: ServiceRecord): string[] {

@@ -1,6 +1,7 @@
 // Validation of the labels that hold a service's policies.
 
 import {
+  isContainerWeight,
   POLICY_FIELDS,
   type PolicyField,
   policyLabel,
@@ -42,6 +43,7 @@ export function checkPolicies(
   const changed = POLICY_FIELDS.filter((field) => {
     const text = spec.Labels?.[policyLabel(field)];
     if (text === undefined || text === before?.Labels?.[policyLabel(field)]) return false;
+    if (isContainerWeight(policyLabel(field), text)) return false;
     const problem = policyProblem(field, text);
     if (problem === undefined) return true;
     throw invalidPolicy(field, `${JSON.stringify(text)}, ${problem}`);

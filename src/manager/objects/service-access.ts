@@ -1,7 +1,12 @@
 // Traffic rules and restricted ports of services. A mistake in their labels would leave a service
 // open, so the manager refuses every doubtful change.
 
-import { accessLabelsOf, hasSameAccess, invalidAccessLabel } from '../../core/access-labels.ts';
+import {
+  accessLabelsOf,
+  emptyAccessLabels,
+  hasSameAccess,
+  invalidAccessLabel,
+} from '../../core/access-labels.ts';
 import {
   type PortRestriction,
   PUBLISH_LABEL,
@@ -9,6 +14,7 @@ import {
   storedRestrictions,
 } from '../../core/port-restrictions.ts';
 import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
+import { RULE_LABELS } from '../../core/traffic-rules.ts';
 import { invalid, type ManagerError } from '../spec/manager-error.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -17,6 +23,13 @@ import type { Draft } from '../state/state-writer.ts';
 import { isFinished } from '../state/task-states.ts';
 import { type AccessGrant, limitsAccess, restrictionsOf } from './access-limits.ts';
 import { requireFeature } from './node-features.ts';
+
+/** Replaces a new empty allow list, as after an unset variable, with a list that admits no client. */
+export function withClosedAllowList(spec: ServiceSpec, before?: ServiceSpec): ServiceSpec {
+  const label = RULE_LABELS.allowFrom;
+  const isEmpty = emptyAccessLabels(spec.Labels, before?.Labels).some(({ name }) => name === label);
+  return isEmpty ? { ...spec, Labels: { ...spec.Labels, [label]: 'none' } } : spec;
+}
 
 /**
  * Validates the access labels of a new or changed service. Labels that an older version stored take
@@ -33,7 +46,15 @@ export function admitAccess(
 ): Pick<ServiceRecord, 'hasAccessLabels'> {
   const isUnchanged = hasSameAccess(spec.Labels, before?.spec.Labels);
   if (isUnchanged && before?.hasAccessLabels !== true) return {};
-  const problem = invalidAccessLabel(spec.Labels);
+  const stored = before?.hasAccessLabels === true ? before.spec.Labels : undefined;
+  const problem =
+    invalidAccessLabel(spec.Labels, stored) ??
+    emptyAccessLabels(spec.Labels, stored).find(({ name }) =>
+      // An empty `weft.publish` lifts the stored restrictions.
+      name === PUBLISH_LABEL
+        ? before?.spec.Labels?.[name] === undefined && keysOf(spec).length > 0
+        : name === RULE_LABELS.allowFrom,
+    );
   if (problem !== undefined) throw invalidLabel(problem.name, problem.reason);
   refuseStrayRestrictions(spec, before?.spec);
   const granted = { spec, hasAccessLabels: true };

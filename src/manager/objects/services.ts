@@ -38,7 +38,12 @@ import { checkPolicies } from './policy-rules.ts';
 import { claimPorts, releasePorts, resolvePorts } from './port-allocation.ts';
 import { chooseRegistryAuth, type RegistryAuthChange, withRegistryAuth } from './registry-auths.ts';
 import { withScaledReplicas } from './scaled-replicas.ts';
-import { admitAccess, refuseLostRestrictions, restrictTaskPorts } from './service-access.ts';
+import {
+  admitAccess,
+  refuseLostRestrictions,
+  restrictTaskPorts,
+  withClosedAllowList,
+} from './service-access.ts';
 import { randomServiceName } from './service-names.ts';
 import { retireTask } from './task-lifecycle.ts';
 
@@ -79,7 +84,7 @@ export function createService(
 ): ServiceRecord {
   refuseUnknownNames(requested);
   checkServiceSpec(requested);
-  return addService(draft, requested, context);
+  return addService(draft, withClosedAllowList(requested), context);
 }
 
 /**
@@ -153,7 +158,7 @@ export function updateService(
   const { previous, update: _, addresses: _addresses, labelled, ...kept } = service;
   const { registryAuth: authChange = KEPT, random } = context;
   const registryAuth = chooseRegistryAuth(service, authChange, random);
-  const spec = storedSpec(requested, service.spec.Name ?? '');
+  const spec = storedSpec(withClosedAllowList(requested, service.spec), service.spec.Name ?? '');
   if (isDiscovered) checkDiscoveredUpdate(draft, service, withNetworkIds(draft, spec));
   refuseLostRestrictions(service, spec);
   const access = admitAccess(draft, withNetworkIds(draft, spec), service);

@@ -1,14 +1,16 @@
-import { ACCESS_LABELS } from '../../core/access-labels.ts';
+import {
+  ACCESS_LABELS,
+  LABEL_WARNING,
+  looksLikeSetting,
+  protectiveNameOf,
+} from '../../core/access-labels.ts';
 import type { Labels } from '../../core/docker-api.ts';
 import { ADDRESS_LABEL } from '../../core/floating-addresses.ts';
 import { GRACE_SETTINGS } from '../../core/grace-times.ts';
-import {
-  HOST_CONFIG_LABELS,
-  isHostConfigLabel,
-  PRIVILEGED_SERVICES_LABEL,
-} from '../../core/host-config-labels.ts';
-import { NETWORK_OPTIONS } from '../../core/network-options.ts';
-import { POLICY_LABELS, REBALANCE_LABEL } from '../../core/service-policies.ts';
+import { HOST_CONFIG_LABELS, PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
+import { nearestName } from '../../core/nearest-name.ts';
+import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/network-options.ts';
+import { isContainerWeight, POLICY_LABELS, REBALANCE_LABEL } from '../../core/service-policies.ts';
 import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { invalid } from './manager-error.ts';
@@ -21,8 +23,8 @@ export const LABELLED_LABEL = 'weft.labelled';
 /** Kind of an object that has labels. */
 type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';
 
-/** Namespace of weft's own labels. */
-const RESERVED = /^weft\./i;
+/** Protective settings besides the rules and the restricted ports. */
+const PROTECTIVE_NAMES = [HOST_REACH_LABEL, `weft.${ENCRYPTED_OPTION}`, 'weft.security-opt'];
 
 /** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
@@ -50,37 +52,61 @@ const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
   ],
 };
 
+const ALL_NAMES = [...Object.values(KNOWN_LABELS).flat(), ...NETWORK_OPTIONS];
+
 /**
- * Validates the `weft.*` labels of an object, such as a service or node.
+ * Refuses a label that has no effect, but resembles a protective setting. Users may give their own
+ * labels any other name, also in the `weft.` namespace.
  *
  * @param stored - Existing labels of the object, which stay valid.
- * @throws {ManagerError} INVALID if this kind of object does not support a new `weft.*` label
+ * @throws {ManagerError} INVALID if a new label is a misspelled or misplaced protective setting
  */
 export function checkReservedLabels(kind: Kind, requested: Labels = {}, stored: Labels = {}): void {
   if (kind === 'service') checkMigrationLabel(requested);
-  const unknown = Object.keys(requested).find(
-    (name) =>
-      RESERVED.test(name) && !KNOWN_LABELS[kind]?.includes(name) && !Object.hasOwn(stored, name),
-  );
-  if (unknown === undefined) return;
-  const field = kind === 'container' ? 'TaskTemplate.ContainerSpec.Labels' : 'Labels';
-  throw invalid(
-    `Invalid ${field}[${JSON.stringify(unknown)}]: weft has no such label for a ${kind}, expected ${expectedFor(kind, unknown)}`,
-    field,
-  );
+  for (const name of Object.keys(requested)) {
+    if (KNOWN_LABELS[kind]?.includes(name) || Object.hasOwn(stored, name)) continue;
+    const meant = protectiveNameOf(name, PROTECTIVE_NAMES);
+    if (meant === undefined) continue;
+    const field = kind === 'container' ? 'TaskTemplate.ContainerSpec.Labels' : 'Labels';
+    throw invalid(
+      `Invalid ${field}[${JSON.stringify(name)}]: weft has no such label for a ${kind}, expected ${placeOf(kind, meant, name)}`,
+      field,
+    );
+  }
 }
 
-function expectedFor(kind: Kind, name: string): string {
-  if (kind === 'network' && NETWORK_OPTIONS.includes(name)) {
-    return 'a driver option of that name (--opt, or driver_opts)';
+/** Describes the new labels of an object that look like settings of weft, but have no effect. */
+export function unusedLabelWarnings(
+  kind: Kind,
+  labels: Labels = {},
+  stored: Labels = {},
+): string[] {
+  const known = KNOWN_LABELS[kind] ?? [];
+  return Object.entries(labels).flatMap(([name, value]) => {
+    if (value === stored[name] || !looksLikeSetting(name)) return [];
+    const warning = `${LABEL_WARNING}${name} has no effect on a ${kind}`;
+    if (kind === 'service' && isContainerWeight(name, value)) {
+      return `${warning} with the value ${value}: expected rules such as slot=1:${value}`;
+    }
+    if (known.includes(name)) return [];
+    const meant = nearestName(name.replace(/^x-weft-/, 'weft.'), ALL_NAMES);
+    return meant === undefined
+      ? warning
+      : `${warning}: did you mean ${placeOf(kind, meant, name)}?`;
+  });
+}
+
+/** Names the setting that a label `given` means, and its place unless this kind of object has it. */
+function placeOf(kind: Kind, setting: string, given: string): string {
+  if (KNOWN_LABELS[kind]?.includes(setting)) return setting;
+  const option = NETWORK_OPTIONS.find((one) => [one, `weft.${one}`].includes(setting));
+  const name = (option ?? setting) === given ? 'of that name' : (option ?? setting);
+  if (KNOWN_LABELS.service?.includes(setting)) {
+    return `a service label ${name} (--label, or deploy.labels)`;
   }
-  if (kind === 'container' && KNOWN_LABELS.service?.includes(name)) {
-    return 'a service label of that name (--label, or deploy.labels)';
+  if (KNOWN_LABELS.container?.includes(setting)) {
+    return `a container label ${name} (--container-label, or labels outside deploy)`;
   }
-  if (kind === 'service' && isHostConfigLabel(name)) {
-    return 'a container label of that name (--container-label, or labels outside deploy)';
-  }
-  const other = 'a name that does not begin with "weft."';
-  const known = KNOWN_LABELS[kind];
-  return known === undefined ? other : `${known.join(', ')} or ${other}`;
+  if (option === undefined) return `a cluster label ${name}`;
+  return `a driver option ${name} (--opt, or driver_opts of a network)`;
 }

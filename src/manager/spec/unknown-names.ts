@@ -1,6 +1,6 @@
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import { invalid } from './manager-error.ts';
-import { checkReservedLabels } from './reserved-labels.ts';
+import { checkReservedLabels, unusedLabelWarnings } from './reserved-labels.ts';
 
 /** Linux capabilities (`include/uapi/linux/capability.h`), plus Docker's wildcard `ALL`. */
 const CAPABILITIES: ReadonlySet<string> = new Set(
@@ -40,6 +40,15 @@ export function refuseUnknownNames(requested: ServiceSpec, stored?: ServiceSpec)
     `Invalid ${field}: DriverOpts[${JSON.stringify(option)}] is not an option of an attachment, expected driver options on the network itself`,
     field,
   );
+}
+
+/** Describes the new labels of a service and its containers that only look like settings of weft. */
+export function serviceLabelWarnings(spec: ServiceSpec, stored?: ServiceSpec): string[] {
+  const [container, storedContainer] = [spec, stored].map((one) => one?.TaskTemplate.ContainerSpec);
+  return [
+    ...unusedLabelWarnings('service', spec.Labels, stored?.Labels),
+    ...unusedLabelWarnings('container', container?.Labels, storedContainer?.Labels),
+  ];
 }
 
 /**

@@ -68,7 +68,7 @@ export function endpointOwnerOf({ id, request }: AttachmentRecord): EndpointOwne
 
 /** Returns the service membership that valid labels declare, if any. */
 export function membershipOf({ labels = {} }: AttachRequest): DiscoveredMembership | undefined {
-  const read = readContainerLabels(labels);
+  const read = readContainerLabels(labels, labels);
   return read !== undefined && 'membership' in read ? read.membership : undefined;
 }
 
