@@ -1,6 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, cpus, platform, release, totalmem } from 'node:os';
-import { isIpAddress, isLoopback, parseIp, parseIpv6 } from '../core/ip.ts';
+import { cidrAround, formatIpCidr, ipCidrContains, parseIpCidr } from '../core/cidr.ts';
+import {
+  formatIp,
+  type Ip,
+  isIpAddress,
+  isIpv6,
+  isLoopback,
+  parseIp,
+  parseIpv6,
+} from '../core/ip.ts';
 import type { InterfaceState, IpCommand } from './linux/ip-command.ts';
 
 /** Interface through which other nodes reach this host. */
@@ -48,6 +57,14 @@ const DOCKER_BRIDGE = /^(?:docker0|docker_gwbridge|br-[\da-f]{12})$/;
  * keep their interfaces when the node moves to another address.
  */
 const LOOPBACK_MTU_BYTES = 1_500;
+/** Maximum number of routes per address family that {@link hostRoutes} lists one by one. */
+const EXACT_ROUTES_MAX = 4_096;
+/** IPv4 ranges from which overlays usually take their subnets (RFC 1918, RFC 6598). */
+const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10'].map(
+  parseIpCidr,
+);
+/** Prefix length of the blocks that stand for further private routes, by address family. */
+const SUMMARY_PREFIX = { 4: 16, 6: 20 } as const;
 
 /**
  * Finds the interface through which other nodes reach this host. Prefers an interface's IPv4
@@ -60,19 +77,19 @@ const LOOPBACK_MTU_BYTES = 1_500;
 export async function findUnderlay(ip: IpCommand, wanted: string | undefined): Promise<Underlay> {
   const interfaces = (await ip.interfaces()).filter(({ name }) => name !== OWN_DEVICE);
   if (wanted !== undefined) return await chooseWanted(ip, interfaces, wanted);
-  const device = (await defaultRouteDevice(ip, '-4')) ?? (await defaultRouteDevice(ip, '-6'));
   const addressed = interfaces.filter(
     (link) => link.isUp && link.name !== LOOPBACK_DEVICE && addressOf(link) !== undefined,
   );
   const outward = addressed.filter(({ name }) => !DOCKER_BRIDGE.test(name));
   const chosen =
-    addressed.find(({ name }) => name === device) ??
+    (await withDefaultRoute(ip, 4, addressed)) ??
+    (await withDefaultRoute(ip, 6, addressed)) ??
     (outward.length === 1 ? outward[0] : undefined) ??
     (addressed.length === 1 ? addressed[0] : undefined);
   if (chosen === undefined) {
     const known = addressed.map((link) => `${link.name} (${addressOf(link)})`).join(', ');
     throw new Error(
-      `Cannot choose the address to advertise: there is no default route; give --advertise-addr one of ${known || 'this host’s addresses (it has none yet)'}`,
+      `Cannot choose the address to advertise: there is no default route through an interface with an address; give --advertise-addr one of ${known || 'this host’s addresses (it has none yet)'}`,
     );
   }
   return await underlayOf(ip, chosen, addressOf(chosen) ?? '');
@@ -103,12 +120,12 @@ export async function replaceUnderlay(
   ip: IpCommand,
   { address, device, anyDevice, ignoredDevice, ignoredAddresses }: LostUnderlay,
 ): Promise<Underlay | undefined> {
-  const isIpv6 = address.includes(':');
+  const wasIpv6 = address.includes(':');
   const usable = (link: InterfaceState): string | undefined =>
     link.addresses
       .map((entry) => entry.address)
       .filter((one) => !ignoredAddresses.has(one))
-      .find((one) => one.includes(':') === isIpv6 && !one.startsWith(LINK_LOCAL_PREFIX));
+      .find((one) => one.includes(':') === wasIpv6 && !one.startsWith(LINK_LOCAL_PREFIX));
   const links = (await ip.interfaces()).filter(
     (link) =>
       ![LOOPBACK_DEVICE, ignoredDevice].includes(link.name) &&
@@ -117,9 +134,8 @@ export async function replaceUnderlay(
   );
   let chosen = links.find(({ name }) => name === device);
   if (chosen === undefined && anyDevice) {
-    const routed = await defaultRouteDevice(ip, isIpv6 ? '-6' : '-4');
     const only = device === '' && links.length === 1 ? links[0] : undefined;
-    chosen = links.find(({ name }) => name === routed) ?? only;
+    chosen = (await withDefaultRoute(ip, wasIpv6 ? 6 : 4, links)) ?? only;
   }
   return chosen && (await underlayOf(ip, chosen, usable(chosen) ?? ''));
 }
@@ -155,10 +171,18 @@ function canonical(text: string): string {
   }
 }
 
-async function defaultRouteDevice(ip: IpCommand, family: '-4' | '-6'): Promise<string | undefined> {
-  const text = await ip.command(['-j', family, 'route', 'show', 'default']);
-  const routes = JSON.parse(text.trim() || '[]') as readonly { readonly dev?: string }[];
-  return routes[0]?.dev;
+/** Finds the first of `links` that is a next hop of a default route, in the order of the metrics. */
+async function withDefaultRoute(
+  ip: IpCommand,
+  family: 4 | 6,
+  links: readonly InterfaceState[],
+): Promise<InterfaceState | undefined> {
+  let found: InterfaceState | undefined;
+  await ip.scanRoutes(family, ({ prefix, devices }) => {
+    if (prefix > 0) return;
+    for (const device of devices) found ??= links.find(({ name }) => name === device);
+  });
+  return found;
 }
 
 /** Checks whether an interface has an address. The loopback interface has all of 127.0.0.0/8. */
@@ -174,19 +198,21 @@ function addressOf(link: InterfaceState): string | undefined {
 }
 
 async function underlayOf(ip: IpCommand, link: InterfaceState, address: string): Promise<Underlay> {
-  const family = address.includes(':') ? '-6' : '-4';
-  const text = await ip.command(['-j', family, 'route', 'show', 'dev', link.name]);
-  const routes = JSON.parse(text.trim() || '[]') as readonly {
-    readonly metrics?: readonly { readonly mtu?: number }[];
-  }[];
-  const mtus = routes.flatMap(({ metrics = [] }) => metrics.flatMap(({ mtu = [] }) => mtu));
-  if (link.name === LOOPBACK_DEVICE) mtus.push(LOOPBACK_MTU_BYTES);
-  return { device: link.name, address, mtuBytes: Math.min(link.mtuBytes, ...mtus) };
+  let mtuBytes = Math.min(
+    link.mtuBytes,
+    link.name === LOOPBACK_DEVICE ? LOOPBACK_MTU_BYTES : Infinity,
+  );
+  await ip.scanRoutes(address.includes(':') ? 6 : 4, (route) => {
+    if (route.devices.includes(link.name))
+      mtuBytes = Math.min(mtuBytes, route.mtuBytes || mtuBytes);
+  });
+  return { device: link.name, address, mtuBytes };
 }
 
 /**
  * Lists the destinations of this host's routes, which an overlay must not overlap. Skips default
- * routes and IPv6 link-local routes, which no overlay uses.
+ * routes and IPv6 link-local routes, which no overlay uses. Beyond {@link EXACT_ROUTES_MAX}, lists
+ * only connected subnets, and the blocks that contain private routes.
  *
  * @param ignoredDevice - The agent's host interface, whose routes lead into the overlay.
  */
@@ -194,23 +220,32 @@ export async function hostRoutes(
   ip: IpCommand,
   ignoredDevice: string,
 ): Promise<readonly { readonly destination: string; readonly holder: string }[]> {
-  const texts = await Promise.all(
-    ['-4', '-6'].map((family) => ip.command(['-j', family, 'route', 'show'])),
-  );
-  const routes = texts.flatMap((text) => JSON.parse(text.trim() || '[]') as readonly IpRouteJson[]);
-  return routes
-    .filter(({ dst, dev }) => dst !== 'default' && dev !== ignoredDevice)
-    .filter(({ dst }) => !dst.startsWith('fe80:'))
-    .map(({ dst, dev }) => ({
-      destination: dst.includes('/') ? dst : `${dst}/${dst.includes(':') ? 128 : 32}`,
-      holder: `this host (${dev ?? 'a route'})`,
-    }));
+  // The map is BOUNDED by EXACT_ROUTES_MAX, the host's addresses and the number of private blocks.
+  const holders = new Map<string, string>();
+  for (const family of [4, 6] as const) {
+    const sizeMax = holders.size + EXACT_ROUTES_MAX;
+    await ip.scanRoutes(family, (route) => {
+      const { prefix, devices } = route;
+      const address = route.address();
+      if (prefix === 0 || devices.includes(ignoredDevice)) return;
+      const isExact = route.isConnected || holders.size < sizeMax;
+      if (isExact ? formatIp(address).startsWith('fe80:') : !isPrivate(address)) return;
+      const block = cidrAround(
+        address,
+        isExact ? prefix : Math.min(prefix, SUMMARY_PREFIX[family]),
+      );
+      const destination = formatIpCidr(block);
+      const holder = isExact ? (devices[0] ?? 'a route') : 'routes in that block';
+      if (!holders.has(destination)) holders.set(destination, `this host (${holder})`);
+    });
+  }
+  return Array.from(holders, ([destination, holder]) => ({ destination, holder }));
 }
 
-/** Fields of the output of `ip -j route` that {@link hostRoutes} reads. */
-interface IpRouteJson {
-  readonly dst: string;
-  readonly dev?: string;
+/** Checks for {@link PRIVATE_RANGES}, and for a unique local address (RFC 4193). */
+function isPrivate(address: Ip): boolean {
+  if (isIpv6(address)) return /^f[cd]\w\w:/.test(address);
+  return PRIVATE_RANGES.some((range) => ipCidrContains(range, address));
 }
 
 /** Returns the number of cores that this process may use, after CPU affinity and cgroup limits. */

@@ -1,17 +1,14 @@
 import { test } from 'tap';
+import { parseIpCidr } from '../../src/core/cidr.ts';
 import { findUnderlay, hostRoutes } from '../../src/io/host-facts.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
 
 type Link = readonly [name: string, ...addresses: string[]];
 
-/**
- * Returns a fake `ip` with the given interfaces, and the given JSON output for each `route show`
- * command.
- */
-function ipWith(
-  links: readonly Link[],
-  routes: { readonly [arguments_: string]: readonly object[] } = {},
-): IpCommand {
+type Route = readonly [subnet: string, devices: readonly string[], mtuBytes?: number];
+
+/** Returns a fake `ip` with the given interfaces and routes. */
+function ipWith(links: readonly Link[], routes: readonly Route[] = []): IpCommand {
   const addresses = links.map(([ifname, ...texts]) => ({
     ifname,
     mtu: 1500,
@@ -23,18 +20,22 @@ function ipWith(
       scope: local.startsWith('fe80:') ? 'link' : 'global',
     })),
   }));
-  return new IpCommand(async (command) => {
-    const line = command.join(' ');
-    if (line === 'ip -j addr show') return JSON.stringify(addresses);
-    const found = routes[line.replace(/^ip -j /, '')];
-    return found === undefined ? '' : JSON.stringify(found);
-  });
+  return new IpCommand(
+    async () => JSON.stringify(addresses),
+    async (family, take) => {
+      for (const [text, devices, mtuBytes] of routes) {
+        if (text.includes(':') !== (family === 6)) continue;
+        const { address, prefix } = parseIpCidr(text);
+        take({ address: () => address, prefix, devices, mtuBytes, isConnected: false });
+      }
+    },
+  );
 }
 
 const BOTH: Link = ['eth0', 'fd00::1', '192.0.2.1'];
 const ONLY_V6: Link = ['eth1', 'fe80::5', 'fd00:1::1'];
-const DEFAULT_V4 = { '-4 route show default': [{ dev: 'eth0' }] };
-const DEFAULT_V6 = { '-6 route show default': [{ dev: 'eth1' }] };
+const DEFAULT_V4 = [['0.0.0.0/0', ['eth0']]] as const;
+const DEFAULT_V6 = [['::/0', ['eth1']]] as const;
 
 for (const [title, links, routes, wanted, expected] of [
   [
@@ -45,10 +46,17 @@ for (const [title, links, routes, wanted, expected] of [
     '192.0.2.1',
   ],
   ['IPv6 without an IPv4 default route', [BOTH, ONLY_V6], DEFAULT_V6, undefined, 'fd00:1::1'],
-  ['the host’s only address', [['lo', '::1'], ONLY_V6], {}, undefined, 'fd00:1::1'],
-  ['the IPv4 address of a dual-stack interface', [BOTH], {}, 'eth0', '192.0.2.1'],
-  ['IPv6 of an interface without IPv4', [ONLY_V6], {}, 'eth1', 'fd00:1::1'],
-  ['an IPv6 address in any form', [BOTH], {}, 'FD00:0::1', 'fd00::1'],
+  [
+    'the first addressed next hop of a multipath route',
+    [ONLY_V6, BOTH, ['eth2']],
+    [['0.0.0.0/0', ['eth2', 'eth0', 'eth1']]],
+    undefined,
+    '192.0.2.1',
+  ],
+  ['the host’s only address', [['lo', '::1'], ONLY_V6], [], undefined, 'fd00:1::1'],
+  ['the IPv4 address of a dual-stack interface', [BOTH], [], 'eth0', '192.0.2.1'],
+  ['IPv6 of an interface without IPv4', [ONLY_V6], [], 'eth1', 'fd00:1::1'],
+  ['an IPv6 address in any form', [BOTH], [], 'FD00:0::1', 'fd00::1'],
 ] as const satisfies readonly (readonly [
   string,
   readonly Link[],
@@ -74,19 +82,18 @@ test("findUnderlay() lists the host's interfaces when it cannot choose an addres
 });
 
 test('hostRoutes() returns IPv4 and IPv6 routes, except link-local routes', async (t) => {
-  const ip = ipWith([], {
-    '-4 route show': [
-      { dst: 'default' },
-      { dst: '192.0.2.0/24', dev: 'eth0' },
-      { dst: '10.0.0.1' },
+  const ip = ipWith(
+    [],
+    [
+      ['0.0.0.0/0', []],
+      ['192.0.2.0/24', ['eth0']],
+      ['10.0.0.1/32', []],
+      ['fd00:8::/64', ['weft0']],
+      ['fe80::/64', ['eth0']],
+      ['fd00:9::1/128', ['eth0']],
+      ['fd00:a::/48', ['eth0']],
     ],
-    '-6 route show': [
-      { dst: 'fd00:8::/64', dev: 'weft0' },
-      { dst: 'fe80::/64', dev: 'eth0' },
-      { dst: 'fd00:9::1', dev: 'eth0' },
-      { dst: 'fd00:a::/48', dev: 'eth0' },
-    ],
-  });
+  );
   t.same(await hostRoutes(ip, 'weft0'), [
     { destination: '192.0.2.0/24', holder: 'this host (eth0)' },
     { destination: '10.0.0.1/32', holder: 'this host (a route)' },
@@ -95,25 +102,21 @@ test('hostRoutes() returns IPv4 and IPv6 routes, except link-local routes', asyn
   ]);
 });
 
-for (const [name, routes, mtuBytes] of [
-  ['without metrics', [{ dst: '192.0.2.0/24' }], 1500],
-  [
-    'with a smaller MTU',
-    [{ dst: 'default', metrics: [{ mtu: 1400 }] }, { dst: '192.0.2.0/24' }],
-    1400,
-  ],
-  ['with a larger MTU', [{ dst: 'default', metrics: [{ mtu: 9000 }] }], 1500],
-  ['with other metrics', [{ dst: 'default', metrics: [{ advmss: 900 }] }], 1500],
+for (const [name, devices, routeMtuBytes, mtuBytes] of [
+  ['without an MTU', ['eth0'], undefined, 1500],
+  ['with a smaller MTU', ['eth0'], 1400, 1400],
+  ['with a larger MTU', ['eth0'], 9000, 1500],
+  ['with several next hops', ['eth1', 'eth0'], 1400, 1400],
+  ['through another interface', ['eth1'], 1400, 1500],
 ] as const) {
   test(`findUnderlay() computes the MTU for a route ${name}`, async (t) => {
-    for (const [address, family] of [
-      ['192.0.2.1', '-4'],
-      ['fd00::1', '-6'],
+    for (const [address, subnet] of [
+      ['192.0.2.1', '198.51.100.0/24'],
+      ['fd00::1', 'fd00:7::/64'],
     ] as const) {
-      const ip = ipWith([['eth0', address]], {
-        ...DEFAULT_V4,
-        [`${family} route show dev eth0`]: routes,
-      });
+      const route: Route =
+        routeMtuBytes === undefined ? [subnet, devices] : [subnet, devices, routeMtuBytes];
+      const ip = ipWith([['eth0', address]], [...DEFAULT_V4, route]);
       for (const wanted of [undefined, 'eth0', address]) {
         const expected = { device: 'eth0', address, mtuBytes };
         t.same(await findUnderlay(ip, wanted), expected, wanted ?? 'the default');

@@ -27,12 +27,11 @@ function ipOf(links: HostLinks, defaultDevice = ''): IpCommand {
       scope: 'global',
     })),
   }));
-  return new IpCommand(async (command) => {
-    if (command.includes('addr')) return JSON.stringify(shown);
-    return command.includes('default') && defaultDevice !== ''
-      ? JSON.stringify([{ dev: defaultDevice }])
-      : '';
-  });
+  const route = { address: () => 0, prefix: 0, devices: [defaultDevice], isConnected: false };
+  return new IpCommand(
+    async () => JSON.stringify(shown),
+    async (_, take) => take({ ...route, mtuBytes: undefined }),
+  );
 }
 
 const OLD = '192.0.2.1';
@@ -134,14 +133,10 @@ test('a node that loses its advertised address adopts a newly added address at o
   const links = { eth0: [OLD, '192.0.2.7'], eth1: ['198.51.100.1'] };
   let now: HostLinks = links;
   let route = 'eth0';
-  const ip = new (class extends IpCommand {
-    override interfaces(): ReturnType<IpCommand['interfaces']> {
-      return ipOf(now).interfaces();
-    }
-    override command(args: readonly string[]): Promise<string> {
-      return ipOf(now, route).command(args);
-    }
-  })();
+  const ip = new IpCommand(
+    (command) => ipOf(now).command(command.slice(1)),
+    (family, take) => ipOf(now, route).scanRoutes(family, take),
+  );
   const finder = new UnderlayFinder(ip, { advertiseAddress: OLD, addressChoice: ETH0 });
   t.match(await finder.locate(0), { address: OLD, device: 'eth0', mtuBytes: 1400 });
   now = { ...links, eth0: ['192.0.2.7'] };

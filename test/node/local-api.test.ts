@@ -287,6 +287,8 @@ test('API requests fail with 503 while the agent starts', async (t) => {
 
 /** Fake `ip` command of a host with eth0 at 192.0.2.5 and eth1 at 198.51.100.5. */
 class FakeIp extends IpCommand {
+  override readonly scanRoutes = async (): Promise<void> => {};
+
   override async interfaces(): ReturnType<IpCommand['interfaces']> {
     const link = (name: string, address: string) => ({
       name,
@@ -296,10 +298,6 @@ class FakeIp extends IpCommand {
     });
     // Only these fields of an interface are read.
     return [link('eth0', '192.0.2.5'), link('eth1', '198.51.100.5')] as never;
-  }
-
-  override async command(): Promise<string> {
-    return '[]';
   }
 }
 

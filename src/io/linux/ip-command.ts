@@ -1,4 +1,9 @@
 import { CommandError, type RunCommand, runCommand } from '../process.ts';
+import type { ScanRoutes } from './route-scan.ts';
+
+/** Scans the routes. Loads the native module on first use, because the CNI plugin needs none. */
+const scanRoutes: ScanRoutes = async (family, take) =>
+  await (await import('./route-scan.ts')).scanRoutes(family, take);
 
 /** An address of an interface, as `ip -j addr` shows it. */
 export interface InterfaceAddress {
@@ -29,14 +34,17 @@ export interface RefusedCommand {
  * output.
  */
 export class IpCommand {
+  /** Reader of this namespace's routes. Uses netlink, because the output of `ip route` has no bound. */
+  readonly scanRoutes: ScanRoutes;
   readonly #run: RunCommand;
 
   /**
    * @param run - Function that runs the `ip` program. To work in another namespace, pass a function
    *   that prepends `nsenter`.
    */
-  constructor(run: RunCommand = runCommand) {
+  constructor(run: RunCommand = runCommand, scan: ScanRoutes = scanRoutes) {
     this.#run = run;
+    this.scanRoutes = scan;
   }
 
   /**

@@ -142,9 +142,10 @@ export class NetlinkSocket {
    * @throws {SyscallError} with the kernel's errno if the request fails
    */
   async ask(request: NetlinkRequest): Promise<readonly NetlinkMessage[]> {
-    let messages: readonly NetlinkMessage[] = [];
+    let messages: NetlinkMessage[] = [];
     for (let attempt = 1; attempt <= DUMP_ATTEMPTS_MAX; attempt++) {
-      messages = await this.#askOnce(request);
+      messages = [];
+      await this.each(request, (one) => messages.push(one));
       if (messages.every(({ flags }) => (flags & NLM_F_DUMP_INTR) === 0)) break;
     }
     return messages;
@@ -154,14 +155,19 @@ export class NetlinkSocket {
     close(this.#fd);
   }
 
-  async #askOnce(request: NetlinkRequest): Promise<NetlinkMessage[]> {
+  /**
+   * Sends a netlink request and calls `take` for each message of the response, without keeping the
+   * messages. Does not repeat a dump that a concurrent change has interrupted.
+   *
+   * @throws {SyscallError} with the kernel's errno if the request fails
+   */
+  async each(request: NetlinkRequest, take: (message: NetlinkMessage) => void): Promise<void> {
     const { what, type, isDump, body } = request;
     this.#sequence += 1;
     const flags = NLM_F_REQUEST | (isDump === true ? NLM_F_DUMP : NLM_F_ACK) | (request.flags ?? 0);
     const bytes = message(type, flags, this.#sequence, body);
     if (request.mayBlock === true) await write(this.#fd, bytes);
     else check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
-    const answer: NetlinkMessage[] = [];
     for (let reads = 0; ; reads += 1) {
       const part =
         reads < DIRECT_READS_MAX
@@ -171,9 +177,9 @@ export class NetlinkSocket {
         if (one.type === NLMSG_DONE || one.type === NLMSG_ERROR) {
           const error = errorOf(one.body);
           if (error !== 0) throw new SyscallError('netlink', what, error);
-          return answer;
+          return;
         }
-        answer.push(one);
+        take(one);
       }
     }
   }
