@@ -74,11 +74,13 @@ const FIELD_LINE = /^([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*(.*?)[ \t]*$/;
  * @param socket - Client's socket, not yet read from, with `allowHalfOpen` set.
  * @param serve - Receives the connection, with all its bytes unread, if the request is not for the
  *   engine.
+ * @param onProxy - Called if the request is for the engine.
  */
 export async function dockerProxy(
   socket: Socket,
   { engine, isForEngine }: DockerProxy,
   serve: (socket: Socket) => void,
+  onProxy: () => void,
 ): Promise<void> {
   socket.on('error', () => undefined); // Ignore socket errors: cleanup runs on the 'close' event.
   const opening = await readOpening(socket);
@@ -98,6 +100,7 @@ export async function dockerProxy(
     socket.resume();
     return;
   }
+  onProxy();
   if (bytes.length > headBytes) socket.unshift(bytes.subarray(headBytes));
   try {
     const upstream = await engine.connect();

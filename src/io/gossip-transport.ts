@@ -14,6 +14,7 @@ import type { Gossip } from '../gossip/gossip.ts';
 import { formatPeer, type PeerAddress } from '../gossip/peer-address.ts';
 import type { StreamDrop, StreamMessage, StreamReader } from '../gossip/push-pull.ts';
 import { REFUSALS } from '../gossip/stream-envelope.ts';
+import { ConnectionLimit } from './connection-limit.ts';
 import { limitSegments } from './linux/tcp-segments.ts';
 
 /**
@@ -104,8 +105,10 @@ export class GossipTransport {
    * is fixed.
    */
   readonly #counters = new Map<string, number>();
-  /** Open inbound gossip TCP connections. Their number is BOUNDED by {@link STREAMS_IN_MAX}. */
-  readonly #streamsIn = new Set<Socket>();
+  /** Open inbound gossip TCP connections. Each counts as idle, because a peer needs only moments. */
+  readonly #streamsIn = new ConnectionLimit({ connectionsMax: STREAMS_IN_MAX }, () =>
+    this.#count('streams_in_full'),
+  );
   /**
    * Open outbound gossip TCP connections, keyed by request type and peer. The key prevents
    * duplicate requests to a hung peer. The map is BOUNDED by {@link STREAMS_OUT_MAX}.
@@ -230,7 +233,8 @@ export class GossipTransport {
     const { udp, server } = { udp: this.#udp, server: this.#server };
     this.#udp = undefined;
     this.#server = undefined;
-    for (const socket of [...this.#streamsIn, ...this.#streamsOut.values()]) socket.destroy();
+    this.#streamsIn.closeAll();
+    for (const socket of this.#streamsOut.values()) socket.destroy();
     this.#onLeft?.();
     for (const resolve of this.#settling.values()) resolve([]);
     this.#settling.clear();
@@ -387,15 +391,8 @@ export class GossipTransport {
   }
 
   #accept(socket: Socket): void {
-    if (this.#streamsIn.size >= STREAMS_IN_MAX) {
-      this.#count('streams_in_full');
-      socket.destroy();
-      return;
-    }
-    this.#streamsIn.add(socket);
-    socket.on('close', () => this.#streamsIn.delete(socket));
     socket.on('error', () => {}); // The 'close' handler cleans up after a socket error.
-    void this.#serve(socket);
+    if (this.#streamsIn.admit(socket)) void this.#serve(socket);
   }
 
   async #serve(socket: Socket): Promise<void> {
@@ -410,7 +407,7 @@ export class GossipTransport {
     const request = await readStream(socket, { reader, timeoutMs, budget, keepRefused, allowsTls });
     if (this.#udp === undefined) return;
     if (request === 'tls') {
-      this.#streamsIn.delete(socket);
+      this.#streamsIn.forget(socket);
       onTls?.(socket);
       return;
     }

@@ -13,6 +13,7 @@ import { getRequestListener, type HttpBindings } from '@hono/node-server';
 import { formatHostPort } from '../core/ip.ts';
 import { swarmPortAdvice } from '../core/swarm-migration.ts';
 import type { Peer } from '../pki/node-identity.ts';
+import { type ConnectionBounds, ConnectionLimit } from './connection-limit.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';
 import { type DockerProxy, dockerProxy } from './docker-proxy.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';
@@ -23,6 +24,19 @@ import { HANDSHAKE_TIMEOUT_MS, UnauthenticatedClients } from './unauthenticated-
 /** Timeout for a request's headers, and the interval between checks of that timeout. */
 const HEADERS_TIMEOUT_MS = 10_000;
 const HEADERS_CHECK_MS = 2_000;
+/** Bounds of a plain TCP port, to which at least every local user can connect. */
+const TCP_BOUNDS: ConnectionBounds = { connectionsMax: 128, idleMs: HEADERS_TIMEOUT_MS };
+/**
+ * Bounds of a unix socket, to which only root can connect. A log collector keeps one connection per
+ * container, and a client behind `ssh` connects before it has its request.
+ */
+const UNIX_BOUNDS: ConnectionBounds = { connectionsMax: 4_096, idleMs: 60_000 };
+/** Bounds of the nodes' connections to a TLS server. The keep-alive timeout ends them earlier. */
+const NODE_BOUNDS: ConnectionBounds = {
+  connectionsMax: 16_384,
+  perClientMax: 1_024,
+  idleMs: 2 * IDLE_TIMEOUT_MS,
+};
 const UPGRADE_REFUSAL = 'HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n';
 
 /** HTTP request handler, with the signature of `app.fetch` in the Hono web framework. */
@@ -37,13 +51,7 @@ export type PeerHandler = (
 /** Address that a server listens on. */
 export type ListenAddress =
   | { readonly kind: 'unix'; readonly path: string }
-  | {
-      readonly kind: 'tcp';
-      readonly host: string;
-      readonly port: number;
-      /** Maximum number of open connections. The server closes further connections at once. */
-      readonly connectionsMax?: number;
-    };
+  | { readonly kind: 'tcp'; readonly host: string; readonly port: number };
 
 /** A listening HTTP server. */
 export interface HttpServer {
@@ -64,8 +72,8 @@ export interface HttpServer {
 }
 
 /**
- * Starts an HTTP server. A unix socket gets mode 0600, so only root can connect. Replaces a stale
- * socket file, but not a socket that another process serves.
+ * Starts an HTTP server with a {@link ConnectionLimit}. A unix socket gets mode 0600, so only root
+ * can connect. Replaces a stale socket file, but not a socket that another process serves.
  *
  * @param others - Proxy for the requests that bypass the handler. With a proxy, each connection
  *   carries one request.
@@ -77,24 +85,30 @@ export async function serveHttp(
   others?: DockerProxy,
 ): Promise<HttpServer> {
   const answer = getRequestListener(handler);
+  const limit = new ConnectionLimit(address.kind === 'unix' ? UNIX_BOUNDS : TCP_BOUNDS);
   const http = createServer((request, response) => {
     if (others !== undefined) response.setHeader('Connection', 'close');
     // The Host header is meaningless on a unix socket. Docker's plugin client sends the socket
     // path, which is an invalid host.
     if (address.kind === 'unix') request.headers.host = 'localhost';
-    return answer(request, response);
+    const release = limit.hold(request.socket);
+    const answered = answer(request, response);
+    // Only root may take any time to read a complete response.
+    if (address.kind === 'unix') response.once('close', release);
+    else void answered.finally(release);
   });
   http.requestTimeout = 0; // No timeout: node sessions and `logs --follow` run indefinitely.
   http.keepAliveTimeout = 5_000;
   let server: Server = http;
   if (others !== undefined) {
     server = createNetServer({ allowHalfOpen: true }, (socket) => {
-      void dockerProxy(socket, others, () => http.emit('connection', socket));
+      const serve = () => http.emit('connection', socket);
+      void dockerProxy(socket, others, serve, () => limit.hold(socket));
     });
   }
+  server.on('connection', (socket) => limit.admit(socket));
   const connections = trackConnections(server);
   if (address.kind === 'unix') await removeStaleSocket(address.path);
-  else if (address.connectionsMax !== undefined) server.maxConnections = address.connectionsMax;
   const open = async (): Promise<void> => {
     await listen(server, address);
     if (address.kind === 'unix') await chmod(address.path, 0o600);
@@ -140,9 +154,10 @@ export async function serveTls(
   identity: TlsIdentity,
   onUpgrade: (request: IncomingMessage, socket: TLSSocket, peer: Peer) => void,
 ): Promise<TlsServer> {
-  const { server, peerBehind, close, setIdentity } = tlsServer(handler, identity);
+  const { server, nodes, peerBehind, close, setIdentity } = tlsServer(handler, identity);
   server.on('upgrade', (request: IncomingMessage, socket: TLSSocket) => {
     socket.on('error', () => {}); // Ignore socket errors: cleanup runs on the 'close' event.
+    nodes.hold(socket);
     const peer = peerBehind(socket);
     if (peer.kind === 'node') onUpgrade(request, socket, peer);
     else socket.end(UPGRADE_REFUSAL, () => socket.destroy());
@@ -164,7 +179,11 @@ export function tlsAcceptor(handler: PeerHandler, identity: TlsIdentity): TlsAcc
 function tlsServer(
   handler: PeerHandler,
   identity: TlsIdentity,
-): Omit<TlsServer, 'port'> & { server: Server; peerBehind: (socket: Socket) => Peer } {
+): Omit<TlsServer, 'port'> & {
+  server: Server;
+  nodes: ConnectionLimit;
+  peerBehind: (socket: Socket) => Peer;
+} {
   const peers = new ConnectionPeers(identity.trust);
   const peerBehind = (socket: Socket): Peer => peers.of(socket as TLSSocket);
   const answer = getRequestListener((request, bindings) => {
@@ -176,7 +195,9 @@ function tlsServer(
     handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
     connectionsCheckingInterval: HEADERS_CHECK_MS,
   };
+  const nodes = new ConnectionLimit(NODE_BOUNDS);
   const server = createTlsServer(options, (request, response) => {
+    response.once('close', nodes.hold(request.socket));
     if (!peers.admit(request.socket as TLSSocket)) request.socket.destroy();
     else void clients.admit(request, response, () => void answer(request, response));
   });
@@ -184,12 +205,17 @@ function tlsServer(
     server,
     (socket) => peerBehind(socket).kind === 'node',
   );
+  server.on('secureConnection', (socket) => {
+    const peer = peerBehind(socket);
+    if (peer.kind === 'node') nodes.admit(socket, peer.identity.nodeId);
+  });
   server.requestTimeout = 0; // No timeout: node sessions and `logs --follow` run indefinitely.
   server.keepAliveTimeout = IDLE_TIMEOUT_MS;
   server.headersTimeout = HEADERS_TIMEOUT_MS;
   const connections = trackConnections(server);
   return {
     server,
+    nodes,
     peerBehind,
     close: () => closeServer(server, connections),
     setIdentity: (next) => {
@@ -200,7 +226,7 @@ function tlsServer(
 }
 
 function trackConnections(server: Server): ReadonlySet<Socket> {
-  const connections = new Set<Socket>(); // Open connections are BOUNDED by the file descriptor limit.
+  const connections = new Set<Socket>(); // The set is BOUNDED by the server's limits.
   server.on('connection', (socket) => {
     connections.add(socket);
     socket.once('close', () => connections.delete(socket));

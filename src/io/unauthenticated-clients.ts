@@ -2,6 +2,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Server } from 'node:https';
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
+import { ConnectionLimit } from './connection-limit.ts';
 
 /** Timeout of a TLS handshake. */
 export const HANDSHAKE_TIMEOUT_MS = 5_000;
@@ -28,12 +29,6 @@ const CLIENTS_MAX = 128;
  */
 export const BODY_BYTES_MAX: number = 64 * 1024;
 
-/** State of an unauthenticated connection, with the timer for its next deadline. */
-interface Client {
-  timer: NodeJS.Timeout;
-  hasRequest: boolean;
-}
-
 /**
  * Limits the connections, time and memory that clients without a cluster certificate can use on a
  * TLS server. Each such connection carries one request. Authenticated nodes are exempt.
@@ -45,10 +40,11 @@ export class UnauthenticatedClients {
    * HANDSHAKES_MAX.
    */
   readonly #handshakes = new Map<string, Socket>();
-  /**
-   * Connections from clients without a cluster certificate. Their number is BOUNDED by CLIENTS_MAX.
-   */
-  readonly #clients = new Map<Socket, Client>();
+  /** Connections from clients without a cluster certificate. */
+  readonly #clients = new ConnectionLimit({
+    connectionsMax: CLIENTS_MAX,
+    idleMs: REQUEST_TIMEOUT_MS,
+  });
 
   /** @param isNode - Checks whether a connection has a valid node certificate. */
   constructor(server: Server, isNode: (socket: TLSSocket) => boolean) {
@@ -68,8 +64,8 @@ export class UnauthenticatedClients {
     response: ServerResponse,
     answer: () => void,
   ): Promise<void> {
-    const client = this.#clients.get(request.socket);
-    if (client === undefined) return answer();
+    if (request.socket.destroyed) return; // An evicted client is no longer on the list.
+    if (!this.#clients.has(request.socket)) return answer();
     response.shouldKeepAlive = false;
     const body = await readBody(request).catch(() => undefined); // Reading the request body fails if the client disconnects.
     if (body === undefined) {
@@ -79,9 +75,9 @@ export class UnauthenticatedClients {
       response.writeHead(413, { 'content-type': 'application/json' });
       response.end(JSON.stringify({ message }), () => request.socket.destroy());
     } else {
-      client.hasRequest = true;
-      clearTimeout(client.timer);
-      client.timer = setTimeout(() => request.socket.destroy(), RESPONSE_TIMEOUT_MS);
+      this.#clients.hold(request.socket);
+      const timer = setTimeout(() => request.socket.destroy(), RESPONSE_TIMEOUT_MS).unref();
+      request.socket.once('close', () => clearTimeout(timer));
       request.rawBody = body;
       answer();
     }
@@ -99,31 +95,7 @@ export class UnauthenticatedClients {
 
   #handshakeEnded(socket: TLSSocket): void {
     this.#handshakes.delete(nameOf(socket));
-    if (this.#isNode(socket)) return;
-    if (this.#clients.size >= CLIENTS_MAX && !this.#evictOldest()) {
-      socket.destroy();
-      return;
-    }
-    const timer = setTimeout(() => socket.destroy(), REQUEST_TIMEOUT_MS);
-    this.#clients.set(socket, { timer, hasRequest: false });
-    socket.once('close', () => {
-      clearTimeout(this.#clients.get(socket)?.timer);
-      this.#clients.delete(socket);
-    });
-  }
-
-  /**
-   * Closes the oldest unauthenticated connection that has not sent a complete HTTP request. Returns
-   * false if there is no such connection.
-   */
-  #evictOldest(): boolean {
-    for (const [socket, { hasRequest }] of this.#clients) {
-      if (hasRequest) continue;
-      this.#clients.delete(socket);
-      socket.destroy();
-      return true;
-    }
-    return false;
+    if (!this.#isNode(socket)) this.#clients.admit(socket);
   }
 }
 

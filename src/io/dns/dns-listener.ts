@@ -3,6 +3,7 @@ import { createServer, isIPv6, type Server, type Socket } from 'node:net';
 import { formatHostPort } from '../../core/ip.ts';
 import { StreamFrames, streamFrame } from '../../dns/stream-frames.ts';
 import type { Scope } from '../../dns/zones.ts';
+import { ConnectionLimit } from '../connection-limit.ts';
 import { sendto } from '../linux/ffi.ts';
 import { MSG_DONTWAIT } from '../linux/udp-socket.ts';
 import type { DatagramBatch } from './datagram-batch.ts';
@@ -49,6 +50,7 @@ export interface ListenerDelegate {
   message(bytes: Uint8Array, from: Incoming): void;
   /** Reports that a DNS response could not be sent over UDP. */
   unsent(): void;
+  /** Reports that a TCP connection was evicted or refused at a limit. */
   refusedConnection(): void;
   failed(error: Error): void;
 }
@@ -162,14 +164,18 @@ class DnsStreams {
   readonly #scope: () => Scope;
   readonly #delegate: ListenerDelegate;
   readonly #server: Server;
-  readonly #connections = new Set<Socket>();
-  /** Number of open DNS connections over TCP, keyed by client address. */
-  readonly #clients = new Map<string, number>();
+  readonly #connections: ConnectionLimit;
 
   /** @param fd - Bound TCP socket. Ownership passes to the server. */
   constructor(fd: number, scope: () => Scope, delegate: ListenerDelegate) {
     this.#scope = scope;
     this.#delegate = delegate;
+    const bounds = {
+      connectionsMax: CONNECTIONS_MAX,
+      perClientMax: CONNECTIONS_PER_CLIENT_MAX,
+      idleMs: IDLE_MS,
+    };
+    this.#connections = new ConnectionLimit(bounds, () => delegate.refusedConnection());
     this.#server = createServer({ allowHalfOpen: true }, (socket) => this.#accept(socket));
     this.#server.on('error', (error) => delegate.failed(error));
     this.#server.listen({ fd });
@@ -177,33 +183,18 @@ class DnsStreams {
 
   close(): void {
     this.#server.close();
-    for (const socket of this.#connections) socket.destroy();
+    this.#connections.closeAll();
   }
 
   #accept(socket: Socket): void {
     const { remoteAddress: client = '' } = socket;
-    const ofClient = this.#clients.get(client) ?? 0;
-    if (this.#connections.size >= CONNECTIONS_MAX || ofClient >= CONNECTIONS_PER_CLIENT_MAX) {
-      this.#delegate.refusedConnection();
-      socket.destroy();
-      return;
-    }
-    this.#connections.add(socket);
-    this.#clients.set(client, ofClient + 1);
     socket.on('error', () => {}); // The 'close' handler cleans up after a socket error.
-    socket.on('close', () => {
-      this.#connections.delete(socket);
-      const left = (this.#clients.get(client) ?? 1) - 1;
-      if (left > 0) this.#clients.set(client, left);
-      else this.#clients.delete(client);
-    });
-    this.#serve(socket, client, socket.remotePort ?? 0);
+    if (this.#connections.admit(socket, client))
+      this.#serve(socket, client, socket.remotePort ?? 0);
   }
 
   #serve(socket: Socket, address: string, port: number): void {
     const frames = new StreamFrames();
-    const idle = setTimeout(() => socket.destroy(), IDLE_MS).unref();
-    socket.on('close', () => clearTimeout(idle));
     let unanswered = 0;
     let hasEnded = false;
     let isAdvancing = false;
@@ -213,7 +204,11 @@ class DnsStreams {
       isAdvancing = true; // Prevent recursion: sending a DNS response also runs this read loop.
       for (let message = isFull() ? undefined : frames.next(); message !== undefined; ) {
         unanswered += 1;
-        idle.refresh();
+        const release = this.#connections.hold(socket);
+        const reply = (answer: Uint8Array | undefined): void => {
+          release();
+          send(answer);
+        };
         const from = { transport: 'tcp', scope: this.#scope(), address, port, reply } as const;
         this.#delegate.message(message, from);
         message = isFull() ? undefined : frames.next();
@@ -223,11 +218,10 @@ class DnsStreams {
       else socket.resume();
       if (hasEnded && unanswered === 0) socket.end();
     };
-    const reply = (answer: Uint8Array | undefined): void => {
+    const send = (answer: Uint8Array | undefined): void => {
       unanswered -= 1;
       if (socket.destroyed) return;
       if (answer !== undefined) socket.write(streamFrame(answer));
-      idle.refresh();
       if (!isAdvancing) advance();
     };
     socket.on('data', (chunk: Uint8Array) => {

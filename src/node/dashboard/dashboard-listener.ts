@@ -9,8 +9,6 @@ import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import type { DashboardHost } from './dashboard-host.ts';
 
-/** Maximum number of connections. Every local user can connect, and each connection needs a descriptor. */
-export const CONNECTIONS_MAX = 128;
 const TOKEN_BYTES = 24;
 
 const TOKEN_FORMAT = {
@@ -131,8 +129,8 @@ export class DashboardListener {
       return;
     }
     try {
-      const bounded = { kind: 'tcp', ...address, connectionsMax: CONNECTIONS_MAX } as const;
-      this.#server = await serveHttp((request) => this.#answer(request, address.host), bounded);
+      const port = { kind: 'tcp', ...address } as const;
+      this.#server = await serveHttp((request) => this.#answer(request, address.host), port);
       this.#problem = undefined;
     } catch (error) {
       this.#problem = error instanceof Error ? error.message : String(error);

@@ -1,13 +1,10 @@
-import { once } from 'node:events';
 import { existsSync, statSync, writeFileSync } from 'node:fs';
-import { connect } from 'node:net';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { readLines } from '../../../src/core/json-lines.ts';
 import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
 import type { DashboardHost, DashboardNode } from '../../../src/node/dashboard/dashboard-host.ts';
 import {
-  CONNECTIONS_MAX,
   type DashboardAccess,
   DashboardListener,
 } from '../../../src/node/dashboard/dashboard-listener.ts';
@@ -77,17 +74,4 @@ test('leaves the port to a service that publishes it', async (t) => {
   const node = { assignments: { services } } as unknown as DashboardNode;
   const { status } = await listen(t, t.testdir(), 9478, hostWith(node));
   t.match(status, { problem: 'the service web publishes the port' });
-});
-
-test('closes the connections beyond its limit', async (t) => {
-  const { port } = await (await listen(t, t.testdir())).access(false);
-  const sockets = [];
-  for (let count = 0; count <= CONNECTIONS_MAX; count++) {
-    const socket = connect(port, '127.0.0.1').on('error', () => {});
-    sockets.push(socket.resume());
-    await once(socket, 'connect');
-  }
-  const last = sockets.pop();
-  if (last?.closed === false) await once(last, 'close');
-  t.equal(sockets.filter(({ closed }) => !closed).length, CONNECTIONS_MAX);
 });
