@@ -76,6 +76,9 @@
 # Logging level: trace, debug, info, warn, error, fatal or silent.
 #log-level: info
 
+# Write the level of a log line as a number, such as 30 for info.
+#log-level-numbers: false
+
 # Hostname of this node in the cluster. The default is the host's name. Example:
 #hostname: host1
 

@@ -90,6 +90,8 @@ export interface AgentOptions {
   /** Absolute path of a file that exists while the agent is ready or stands by. */
   readonly readyFile?: string;
   readonly logLevel: LogLevel;
+  /** True if log lines have their level as a number instead of a name. */
+  readonly logLevelNumbers?: true;
   /** Name of this node in the cluster. */
   readonly hostname: string;
   /**

@@ -28,7 +28,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const threads = Array.from({ length: packetThreads }, () => new PacketThread());
   const { HostAgent } = await import('./host-agent.ts');
-  const log = systemLog(options.logLevel);
+  const log = systemLog(options.logLevel, options.logLevelNumbers);
   const stopped = Promise.withResolvers<void>();
   const agent = new HostAgent({ ...options, packetThreads }, log, (error) => stopped.reject(error));
   const stopping = new AbortController();

@@ -7,7 +7,7 @@ import { readApiDocument } from './io/api-document.ts';
 import { EngineClient } from './io/docker/engine-client.ts';
 import { EngineWatcher } from './io/docker/engine-watcher.ts';
 import { Engine } from './io/engine.ts';
-import { isForThisHost, isLoopbackHost } from './io/host-header.ts';
+import { isForThisHost, isLoopbackHost, mayBeFromWebPage } from './io/host-header.ts';
 import { type HttpServer, serveHttp } from './io/http-server.ts';
 import { KernelChanges } from './io/linux/kernel-changes.ts';
 import { missingPrerequisites } from './io/linux/prerequisites.ts';
@@ -278,8 +278,9 @@ export class HostAgent {
     const isLocal = isLoopbackHost(address.host);
     const serve = async (request: Request): Promise<Response> => {
       const host = request.headers.get('host');
-      if (isLocal && !isForThisHost(host, this.#options.hostname)) {
-        const text = 'expected an address or the name of this host in the URL';
+      const isForeign = isLocal && !isForThisHost(host, this.#options.hostname);
+      if (isForeign && mayBeFromWebPage(request.headers)) {
+        const text = 'expected an address or the name of this host in the URL, or a Via header';
         return new Response(`Cannot answer for this host name: ${text}\n`, { status: 403 });
       }
       if (new URL(request.url).pathname !== '/metrics') {

@@ -28,3 +28,12 @@ export function isForThisHost(header: string | null, hostname: string): boolean 
     name.toLowerCase() === hostname.toLowerCase()
   );
 }
+
+/**
+ * Checks whether a request can come straight from a script of a web page. A browser adds
+ * `Accept-Language` to each request, and a script cannot set `Via` (Fetch Standard, "forbidden
+ * request-header"). Only such a request can be part of DNS rebinding.
+ */
+export function mayBeFromWebPage(headers: Headers): boolean {
+  return headers.has('accept-language') && !headers.has('via');
+}

@@ -28,14 +28,15 @@ export function sha256(data: Uint8Array): Uint8Array {
  * command results.
  *
  * @param level - Minimum level to log: debug, info, warn or error.
+ * @param usesNumbers - True to write pino's number of each level, such as 30 for info.
  */
-export function systemLog(level: string): Log {
+export function systemLog(level: string, usesNumbers = false): Log {
   const destination = pino.destination({ dest: 2, sync: true });
   return pino(
     {
       level,
       base: null,
-      formatters: { level: (name) => ({ level: name }) },
+      formatters: { level: (name, number) => ({ level: usesNumbers ? number : name }) },
       timestamp: pino.stdTimeFunctions.isoTime,
       // JSON omits the message of an Error.
       serializers: { error: (error: unknown) => (error instanceof Error ? String(error) : error) },

@@ -609,6 +609,8 @@ test('`agent` validates its flags before it starts the agent', async (t) => {
   };
   await weft(undefined, ['agent'], { runAgent });
   t.same(started.pop(), defaults);
+  await weft(undefined, ['agent', '--log-level-numbers'], { runAgent });
+  t.same(started.pop(), { ...defaults, logLevelNumbers: true });
   await weft(
     undefined,
     [

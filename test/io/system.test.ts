@@ -13,3 +13,11 @@ test('log lines escape control characters and still parse to the same JSON value
   t.match(JSON.parse(stderr), { level: 'info', text, msg: 'said' });
   t.end();
 });
+
+test('log lines have numeric levels on request', (t) => {
+  const module = new URL('../../src/io/system.ts', import.meta.url).href;
+  const script = `import { systemLog } from '${module}'; systemLog('info', true).warn({}, 'said');`;
+  const { stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', script]);
+  t.equal(JSON.parse(String(stderr)).level, 40);
+  t.end();
+});

@@ -77,6 +77,7 @@ export function addAgentFlags(command: WeftCommand, hostname: string): void {
       'Logging level: trace, debug, info, warn, error, fatal or silent',
       'info',
     )
+    .option('--log-level-numbers', 'Write the level of a log line as a number, such as 30 for info')
     .addOption(
       new Option('--hostname <name>', 'Hostname of this node in the cluster').default(
         hostname,

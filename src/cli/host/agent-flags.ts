@@ -135,6 +135,7 @@ const agentFlags = z.object({
     .max(UPSTREAMS_MAX, { error: `${UPSTREAMS_MAX} at most` })
     .default([]),
   logLevel: z.enum(LOG_LEVELS, { error: `one of ${LOG_LEVELS.join(', ')}` }),
+  logLevelNumbers: z.boolean().optional(),
   hostname: z.string().regex(HOSTNAME, { error: 'a host name of letters, digits, - and .' }),
   netnsPrefix: z
     .string()
@@ -251,6 +252,7 @@ export function toAgentOptions(
     ...(data.standby === true ? { standby: true } : {}),
     ...(data.readyFile === undefined ? {} : { readyFile: data.readyFile }),
     logLevel: data.logLevel,
+    ...(data.logLevelNumbers === true ? { logLevelNumbers: true } : {}),
     hostname: data.hostname,
     netnsPrefix: data.netnsPrefix,
     labels: Object.fromEntries(data.label),
