@@ -25,7 +25,7 @@ async function readJson(name: string): Promise<Json> {
  * Applies a JSON merge patch (RFC 7396). Objects merge field by field, null removes a field, and
  * other values replace the target.
  */
-function mergePatch(target: Json | undefined, patch: Json): Json {
+export function mergePatch(target: Json | undefined, patch: Json): Json {
   if (!isObject(patch)) return patch;
   const merged = new Map(Object.entries(isObject(target) ? target : {}));
   for (const [key, value] of Object.entries(patch)) {
