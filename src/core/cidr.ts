@@ -128,3 +128,14 @@ export function compareIpCidrs(a: IpCidr, b: IpCidr): number {
   const [left, right] = [ipBits(a.address), ipBits(b.address)];
   return left < right ? -1 : left > right ? 1 : 0;
 }
+
+/**
+ * Checks whether `ip` stands for a whole subnet: as its network or broadcast address, or as its
+ * Subnet-Router anycast address. Point-to-point subnets have none (RFC 3021, RFC 6164).
+ */
+export function isSubnetBound(cidr: IpCidr, ip: Ip): boolean {
+  if (hostBitsOf(cidr) < 2) return false;
+  return (
+    ip === cidr.address || (!isIpv6(ip) && !isIpv6Cidr(cidr) && ipBits(ip) === lastBitsOf(cidr))
+  );
+}

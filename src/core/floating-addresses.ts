@@ -55,6 +55,8 @@ export interface AddressRequest {
   readonly Address: string;
   /** Name or ID of the service. If absent, the address is shared. */
   readonly Service?: string;
+  /** Interface on which the holder announces the address. If absent, subnets and routes decide. */
+  readonly Interface?: string;
   readonly Constraints?: readonly string[];
 }
 
@@ -65,6 +67,8 @@ export interface FloatingAddress {
   readonly Service?: { readonly ID: string; readonly Name: string };
   /** Pool that contains the address. */
   readonly Pool?: string;
+  /** Interface that the address or its pool names. */
+  readonly Interface?: string;
   /** Placement constraints of the address and of its pool. */
   readonly Constraints: readonly string[];
   /** Ingress ports that answer at the address. */
@@ -80,11 +84,14 @@ export interface AddressPoolRequest {
   readonly Name: string;
   /** Subnets such as `192.0.2.96/28`, and ranges such as `192.0.2.100-192.0.2.119`. */
   readonly Ranges: readonly string[];
+  /** Interface of the addresses that name none themselves. */
+  readonly Interface?: string;
   readonly Constraints?: readonly string[];
 }
 
 /** A pool of floating addresses in the API. */
-export interface FloatingPool extends Required<AddressPoolRequest> {
+export interface FloatingPool extends AddressPoolRequest {
+  readonly Constraints: readonly string[];
   /** Addresses of the pool that are in use. */
   readonly Addresses: readonly string[];
 }

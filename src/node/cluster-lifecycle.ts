@@ -9,7 +9,6 @@ import { getLink } from '../io/linux/links.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
 import { digestOfToken } from '../manager/objects/join-tokens.ts';
-import { vacancyWarnings } from '../manager/protocol/address-holders.ts';
 import { ingressPortsOf } from '../manager/protocol/ingress-ports.ts';
 import type { JoinResponse } from '../manager/protocol/session-protocol.ts';
 import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
@@ -149,8 +148,8 @@ export class ClusterLifecycle {
     const hasPorts = this.node?.assignments?.services.some((one) => ingressPortsOf(one).length > 0);
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
     const ejected = this.node?.outliers.board.problems ?? [];
-    const vacant = vacancyWarnings(this.node?.addresses.holders() ?? []);
-    const others = [...ejected, ...vacant, ...(this.manager?.warnings ?? [])];
+    const floating = this.node?.addresses.warnings ?? [];
+    const others = [...ejected, ...floating, ...(this.manager?.warnings ?? [])];
     const clock = this.node?.session.clock.warning;
     return [this.#obstacle, this.#files.problem, room, clock, ...closed, ...others].filter(
       (problem) => problem !== undefined,

@@ -8,6 +8,7 @@ import {
   macOf,
   ownersOf,
   taskAt,
+  viewOf,
 } from '../support/floating-lab.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, TestClient } from '../support/services.ts';
@@ -105,6 +106,35 @@ test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) =>
       return flows.filter(({ state }) => state === 'established').length === 1 || undefined;
     });
     t.match(await client.say('paused', 'again'), / again$/);
+  });
+
+  await t.test('an address leaves a holder that cannot serve its second link', async (t) => {
+    const [named, routed] = ['198.51.100.9', 'fd60::100'];
+    // The client's host is the switch. The nodes have no address on that link.
+    lab.ip(['link add dmz up type bridge', 'address add 198.51.100.1/24 dev dmz'], outside);
+    for (const { host } of agents) {
+      lab.ip([`link add eth1 up type veth peer name ${host.name} netns ${outside.netns}`], host);
+      lab.ip([`link set ${host.name} master dmz up`], outside);
+      lab.ip(['route add 198.51.100.1 dev eth1', 'route add fd60::/64 dev eth1'], host);
+    }
+    await manager.weft('address', 'add', named, '--interface', 'eth1');
+    await manager.weft('address', 'add', routed);
+    t.equal((await viewOf(await holderAmong(agents, routed), routed))?.device, 'eth1');
+    const first = await holderAmong(agents, named);
+    const others = agents.filter((agent) => agent !== first);
+    t.match(await taskAt(client, named, 443), /^web\./);
+
+    lab.ip([`link set ${first.host.name} nomaster`], outside);
+    const second = await holderAmong(others, named);
+    t.match(await taskAt(client, named, 443), /^web\./);
+    await first.shows(/eth1 has carrier, but does not reach/, 'status');
+
+    await lab.exec(second.host, ['sysctl', '-w', 'net.ipv4.conf.eth1.forwarding=0']);
+    await holderAmong(
+      others.filter((agent) => agent !== second),
+      named,
+    );
+    t.match(await taskAt(client, named, 443), /^web\./);
   });
 
   await t.test('connections survive the failure of the holder', async (t) => {

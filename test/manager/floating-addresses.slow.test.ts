@@ -419,3 +419,28 @@ test('a discovered service without containers stays as long as it has an address
   await lab.time.advance(DISCOVERED_SERVICE_KEPT_MS + PASS_MS);
   t.equal((await lab.get('/services/db')).status, 404);
 });
+
+test('an address or its pool names an interface, which older nodes cannot serve', async (t) => {
+  const { lab, alpha, add, create, assigned } = await start(t);
+  const description = { ...describeHost('beta'), features: ['floating-addresses'] };
+  await FakeAgent.join(lab, 'beta', 'worker', { description });
+  await lab.post('/weft/address-pools', { Name: 'dmz', Ranges: [`${A}-${B}`], Interface: 'eth1' });
+  await create('web', 'dmz');
+  await add(B, { Interface: 'eth2' });
+  await add(C);
+  const { addresses } = await assigned();
+  t.strictSame(
+    addresses.map(({ device, nodeIds }) => [device, nodeIds.length]),
+    [
+      ['eth1', 1],
+      ['eth2', 1],
+      [undefined, 2],
+    ],
+  );
+  t.strictSame(addresses[0]?.nodeIds, [alpha.assignments?.nodeId]);
+  t.equal((await lab.get(`/weft/addresses/${A}`)).body.Interface, 'eth1');
+  t.equal((await lab.get('/weft/address-pools/dmz')).body.Interface, 'eth1');
+  for (const Interface of ['', 'eth1,eth2', '192.0.2.1', 'x'.repeat(16)]) {
+    t.match(await add('198.51.100.9', { Interface }), refusal(/Interface.*such as eth1/));
+  }
+});

@@ -1,10 +1,33 @@
+import { ok } from 'node:assert/strict';
 import { AddressElection, type ElectionEffect } from '../../src/node/addresses/address-election.ts';
 import type { Offer } from '../../src/node/addresses/address-offers.ts';
+import type { LinkQuery } from '../../src/node/addresses/link-watch.ts';
+import { TICK_MS } from '../../src/node/addresses/peer-liveness.ts';
 import { seededRandom } from './gossip-sim.ts';
 
 /** Ticks after which the simulated gossip hides the offer of an unreachable node. */
-const SUSPICION_TICKS = 24;
-const SUBNET = '192.0.2.0/24';
+export const SUSPICION_TICKS = 24;
+/** Ticks in a second. */
+export const SECOND_TICKS = 1_000 / TICK_MS;
+/** Maximum number of unasked ARP and ND frames per second and interface. */
+const FRAMES_PER_SECOND = 10;
+/** Maximum time for which a node serves a link that is dead, if other nodes can tell. */
+export const DEAD_LINK_TICKS = 7 * SECOND_TICKS;
+
+/** Returns the place of an address on a simulated host. */
+export function placeOf(address: string, mac = 'mac') {
+  const link = address.includes(':') ? '2001:db8::/64' : '192.0.2.0/24';
+  return { link, device: 'eth0', index: 2, mac };
+}
+
+/** ARP or ND frame that a node has sent unasked. */
+export interface SimFrame {
+  readonly kind: 'probe' | 'announce';
+  readonly address: string;
+  readonly at: number;
+  /** True for the first announcement of a move, which no limit delays. */
+  readonly isMove: boolean;
+}
 
 /** Simulated node. Nodes exchange packets if they have the same side, and frames if the same link. */
 export interface SimNode {
@@ -15,6 +38,10 @@ export interface SimNode {
   missedTicks: number;
   side: number;
   link: number;
+  /** Frames since the start of the agent. */
+  frames: SimFrame[];
+  /** Number of ticks for which the node's link has been dead, with two nodes to prove that. */
+  deadTicks: number;
   offer: Offer | undefined;
   /** Announced addresses that wait in the socket of a stalled agent. */
   readonly unread: Set<string>;
@@ -22,7 +49,10 @@ export interface SimNode {
   readonly known: Map<string, { readonly offer: Offer | undefined; readonly at: number }>;
 }
 
-/** Elections of a cluster, connected by a simulated network. Gossip takes one tick. */
+/**
+ * Elections of a cluster, connected by a simulated network. Gossip takes one tick. Every run asserts
+ * the limits of ARP and ND, and that no node keeps or takes an address on a dead link.
+ */
 export class AddressSim {
   readonly nodes: readonly SimNode[];
   readonly addresses: readonly string[];
@@ -38,6 +68,12 @@ export class AddressSim {
   loss = 0;
   /** Addresses and nodes whose conntrack entries are outdated, as `ADDRESS NODE`. */
   readonly outdated: Set<string> = new Set();
+  /** Nodes whose agents know no link checks. */
+  older: readonly string[] = [];
+  /** True if the switch passes no frames between the nodes, as in a private VLAN. */
+  isolatesPorts = false;
+  /** True if a client on link 0 asks once a second for each address that does not answer. */
+  hasClient = false;
   moves = 0;
   checks = 0;
   readonly #random;
@@ -61,6 +97,8 @@ export class AddressSim {
         missedTicks: 0,
         side: 0,
         link: 0,
+        frames: [],
+        deadTicks: 0,
         offer: undefined,
         ...inbox,
       };
@@ -80,7 +118,7 @@ export class AddressSim {
   restart(id: string): void {
     const node = this.node(id);
     Object.assign(node, { election: new AddressElection(this.#random, id), runs: true });
-    node.offer = undefined;
+    Object.assign(node, { offer: undefined, frames: [], deadTicks: 0 });
     node.known.clear();
     node.unread.clear();
     this.#assign(node);
@@ -89,11 +127,15 @@ export class AddressSim {
 
   setLocal(
     id: string,
-    { hasLink = true, isStopping = false }: { hasLink?: boolean; isStopping?: boolean },
+    {
+      hasLink = true,
+      isStopping = false,
+      mac = id,
+    }: { hasLink?: boolean; isStopping?: boolean; mac?: string },
   ): void {
     const node = this.node(id);
-    const subnets = new Map(hasLink ? this.addresses.map((address) => [address, SUBNET]) : []);
-    node.election.setLocal({ subnets, isStopping });
+    const places = new Map(hasLink ? this.addresses.map((one) => [one, placeOf(one, mac)]) : []);
+    node.election.setLocal({ places, isStopping });
     this.#perform(node, node.election.decide());
   }
 
@@ -121,13 +163,58 @@ export class AddressSim {
       }
       for (const node of running) this.#readFrames(node);
       for (const node of running) this.#gossipTo(node);
+      if (this.hasClient && this.#now % SECOND_TICKS === 0) this.#search();
       for (const node of running) this.#perform(node, node.election.tick());
+      for (const node of this.nodes) this.#checkLink(node);
       for (const [address, id] of this.clientCache) {
         if (!this.holders(address).includes(id)) continue;
         for (const one of this.nodes) if (one.id !== id) this.outdated.add(`${address} ${one.id}`);
       }
       each();
     }
+  }
+
+  #search(): void {
+    const listeners = this.nodes.filter(({ runs, link }) => runs && link === 0);
+    for (const address of this.addresses) {
+      const holder = listeners.find(({ election }) => election.holds(address));
+      if (holder !== undefined && holder.id === this.clientCache.get(address)) continue;
+      for (const { election } of listeners) election.searched(address);
+      if (holder !== undefined) this.clientCache.set(address, holder.id);
+    }
+  }
+
+  /** Asserts that a node which is alone on its link leaves the addresses to two connected nodes. */
+  #checkLink(node: SimNode): void {
+    const isWitness = (one: SimNode): boolean =>
+      one.runs &&
+      one.side === node.side &&
+      one.link === 0 &&
+      !this.older.includes(one.id) &&
+      this.#eligible.includes(one.id) &&
+      (one.offer?.subnets.length ?? 0) > 0;
+    const isAlone = this.nodes.every((one) => one === node || one.link !== node.link);
+    const canTell = node.runs && !this.older.includes(node.id) && !this.isolatesPorts;
+    const isProven = canTell && isAlone && this.nodes.filter(isWitness).length >= 2;
+    node.deadTicks = isProven ? node.deadTicks + 1 : 0;
+    const { held } = node.election;
+    ok(node.deadTicks <= DEAD_LINK_TICKS || held.length === 0, `${node.id} holds on a dead link`);
+  }
+
+  /** Asserts the intervals of RFC 5227 and RFC 4861, and the budget of the interface. */
+  #checkFrame(node: SimNode, frame: SimFrame): void {
+    const { kind, address, at, isMove } = frame;
+    const last = node.frames.findLast((one) => one.kind === kind && one.address === address);
+    node.frames.push(frame);
+    if (isMove) return;
+    const interval =
+      kind === 'announce' && !address.includes(':') ? 2 * SECOND_TICKS : SECOND_TICKS;
+    ok(
+      last === undefined || at - last.at >= interval,
+      `${node.id} repeats ${kind} ${address} early`,
+    );
+    const recent = node.frames.filter((one) => at - one.at <= SECOND_TICKS && !one.isMove);
+    ok(recent.length <= FRAMES_PER_SECOND, `${node.id} sends ${recent.length} frames in a second`);
   }
 
   #assign(node: SimNode): void {
@@ -161,8 +248,14 @@ export class AddressSim {
   }
 
   #perform(node: SimNode, effects: readonly ElectionEffect[]): void {
-    const neighbors = () => this.nodes.filter((one) => one !== node && one.link === node.link);
+    const neighbors = () => this.nodes.filter((one) => one !== node && this.#sharesLink(one, node));
     for (const effect of effects) {
+      if (effect.kind === 'probe' || effect.kind === 'announce') {
+        const isMove = effects.some(
+          (one) => one.kind === 'acquired' && one.address === effect.address && one.from.length > 0,
+        );
+        this.#checkFrame(node, { ...effect, at: this.#now, isMove });
+      }
       if (effect.kind === 'acquired' || effect.kind === 'regained') {
         this.outdated.delete(`${effect.address} ${node.id}`);
       }
@@ -170,6 +263,7 @@ export class AddressSim {
       else if (effect.kind === 'acquired') this.moves += 1;
       else if (effect.kind === 'contested') this.reporters.add(node.id);
       else if (effect.kind === 'check') this.#check(node, this.node(effect.node), effect.nonce);
+      else if (effect.kind === 'query') this.#query(node, effect);
       else if (effect.kind === 'announce') {
         if (node.link === 0) this.clientCache.set(effect.address, node.id);
         for (const one of neighbors()) {
@@ -190,9 +284,23 @@ export class AddressSim {
 
   #check(from: SimNode, to: SimNode, nonce: Uint8Array): void {
     this.checks += 1;
-    if (this.brokenPath.includes(from.id) && this.brokenPath.includes(to.id)) return;
-    if (to.runs && to.side === from.side && this.#random.next() >= this.loss) {
-      from.election.liveness.answered(nonce);
-    }
+    if (this.#answers(from, to)) from.election.liveness.answered(nonce);
+  }
+
+  #query(from: SimNode, { node, address, nonce }: LinkQuery): void {
+    const to = this.node(node);
+    if (this.older.includes(from.id) || this.older.includes(node)) return;
+    if (!this.#answers(from, to)) return;
+    from.election.reported(nonce, to.election.linkScore(address));
+    if (this.#sharesLink(from, to) && this.#random.next() >= this.loss) from.election.echoed(nonce);
+  }
+
+  #answers(from: SimNode, to: SimNode): boolean {
+    if (this.brokenPath.includes(from.id) && this.brokenPath.includes(to.id)) return false;
+    return to.runs && to.side === from.side && this.#random.next() >= this.loss;
+  }
+
+  #sharesLink(a: SimNode, b: SimNode): boolean {
+    return a.link === b.link && !this.isolatesPorts;
   }
 }

@@ -1,5 +1,9 @@
 import type { Command, Option } from 'commander';
-import type { FloatingAddress, FloatingPool } from '../../core/floating-addresses.ts';
+import type {
+  AddressRequest,
+  FloatingAddress,
+  FloatingPool,
+} from '../../core/floating-addresses.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
 import { nonEmpty } from '../common/values.ts';
 import {
@@ -31,9 +35,16 @@ const POOL_COLUMNS: readonly Column[] = [
   ['CONSTRAINTS', 'Constraints'],
 ];
 
+const INTERFACE_OPTION = [
+  '--interface <name>',
+  "Announce on this interface (default: the one on the address's subnet)",
+  nonEmpty,
+] as const;
+
 interface CreateOptions {
   readonly constraint: readonly string[];
   readonly service?: string;
+  readonly interface?: string;
 }
 
 /** Defines `weft address` and its subcommands. */
@@ -49,11 +60,12 @@ export function fillAddress(command: WeftCommand, cli: Cli): void {
       nonEmpty,
     )
     .addOption(constraintOption())
-    .action(async (source: string, { service, constraint }: CreateOptions) => {
+    .option(...INTERFACE_OPTION)
+    .action(async (source: string, { service, ...options }: CreateOptions) => {
       const { Address = '' } = await cli.client().addAddress({
         Address: source,
         ...(service === undefined ? {} : { Service: service }),
-        Constraints: constraint,
+        ...placementOf(options),
       });
       cli.terminal.write(`${Address}\n`);
     });
@@ -74,8 +86,9 @@ function fillPool(command: Command, cli: Cli): void {
     .argument('<name>', 'Name of the pool', nonEmpty)
     .argument('<range...>', 'Subnet such as 192.0.2.96/28, or range such as 192.0.2.10-192.0.2.19')
     .addOption(constraintOption())
-    .action(async (Name: string, Ranges: string[], { constraint }: CreateOptions) => {
-      await cli.client().addAddressPool({ Name, Ranges, Constraints: constraint });
+    .option(...INTERFACE_OPTION)
+    .action(async (Name: string, Ranges: string[], options: CreateOptions) => {
+      await cli.client().addAddressPool({ Name, Ranges, ...placementOf(options) });
       cli.terminal.write(`${Name}\n`);
     });
   addCommonCommands(command, cli, {
@@ -84,6 +97,13 @@ function fillPool(command: Command, cli: Cli): void {
     columns: POOL_COLUMNS,
     toRow: poolRow,
   });
+}
+
+function placementOf({
+  constraint,
+  interface: name,
+}: CreateOptions): Pick<AddressRequest, 'Constraints' | 'Interface'> {
+  return { Constraints: constraint, ...(name !== undefined && { Interface: name }) };
 }
 
 function constraintOption(): Option {

@@ -47,7 +47,7 @@ export async function findClaimants(
     probe: addressProbe(device.mac, address),
     macs: new Set<string>(),
   }));
-  const fd = openPacketSocket(link.index, isIpv6(first));
+  const fd = openPacketSocket(link.index, neighborEtherType(first));
   try {
     for (let round = 0; round < ROUNDS; round += 1) {
       for (const { probe } of asked) writeBuffer(fd, probe, probe.length);
@@ -63,16 +63,21 @@ export async function findClaimants(
   return new Map(asked.map(({ address, macs }) => [address, [...macs].filter(isHost).sort()]));
 }
 
+/** Returns the EtherType of the frames that resolve an address. */
+export function neighborEtherType(address: Ip): number {
+  return isIpv6(address) ? ETH_P_IPV6 : ETH_P_ARP;
+}
+
 /**
- * Opens a packet socket for the ARP frames or the IPv6 frames of an interface.
+ * Opens a packet socket for the frames of one EtherType on an interface.
  *
  * @throws {SyscallError} without CAP_NET_RAW
  */
-export function openPacketSocket(ifindex: number, isForIpv6: boolean): number {
+export function openPacketSocket(ifindex: number, etherType: number): number {
   const what = 'open a packet socket';
   const fd = check(socket(AF_PACKET, SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), 'socket', what);
   try {
-    const name = linkAddress(ifindex, isForIpv6 ? ETH_P_IPV6 : ETH_P_ARP);
+    const name = linkAddress(ifindex, etherType);
     check(bind(fd, name, name.length), 'bind', what);
     return fd;
   } catch (error) {

@@ -12,6 +12,7 @@ import {
   attributesOf,
   attributeText,
   ignoring,
+  macIn,
   type NetlinkMessage,
   NLM_F_CREATE,
   NLM_F_EXCL,
@@ -27,7 +28,9 @@ const RTM_DELLINK = 17;
 const RTM_GETLINK = 18;
 const LINK_HEADER_BYTES = 16;
 const IFF_UP = 0x1;
+const IFF_RUNNING = 0x40;
 const IFF_NOARP = 0x80;
+const IFLA_ADDRESS = 1;
 const IFLA_IFNAME = 3;
 const IFLA_MTU = 4;
 const IFLA_LINK = 5;
@@ -66,6 +69,9 @@ export interface Link {
   readonly group: number;
   readonly mtuBytes: number;
   readonly isUp: boolean;
+  readonly hasCarrier: boolean;
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
+  readonly mac: string;
   /** Root queueing discipline, such as `noqueue`. */
   readonly qdisc: string;
   /** Index of a veth's other end, in the namespace of that end. */
@@ -248,6 +254,8 @@ function parseLink({ body }: NetlinkMessage): Link {
     group: number32(attributes.get(IFLA_GROUP)) ?? 0,
     mtuBytes: number32(attributes.get(IFLA_MTU)) ?? 0,
     isUp: (header.getUint32(8, true) & IFF_UP) !== 0,
+    hasCarrier: (header.getUint32(8, true) & IFF_RUNNING) !== 0,
+    mac: macIn(attributes.get(IFLA_ADDRESS)),
     qdisc: textOf(attributes.get(IFLA_QDISC)),
     peerIndex: number32(attributes.get(IFLA_LINK)),
     isPeerElsewhere: attributes.has(IFLA_LINK_NETNSID),

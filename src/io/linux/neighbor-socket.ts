@@ -1,5 +1,5 @@
 import { type Ip, ipWords, isIpv6 } from '../../core/ip.ts';
-import { openPacketSocket } from './address-claims.ts';
+import { neighborEtherType, openPacketSocket } from './address-claims.ts';
 import {
   addressOf,
   check,
@@ -32,7 +32,9 @@ export interface NeighborSocketOptions {
   /** Index of an Ethernet interface. */
   readonly index: number;
   /** Addresses of one family. */
-  readonly addresses: readonly Ip[];
+  readonly addresses?: readonly Ip[];
+  /** EtherType of a socket without addresses, which receives all frames of that type. */
+  readonly etherType?: number;
 }
 
 /**
@@ -51,10 +53,11 @@ export class NeighborSocket {
    * @param onFrame - Receives each frame, in a buffer that the next frame overwrites.
    * @throws {SyscallError} if the kernel refuses
    */
-  constructor({ index, addresses }: NeighborSocketOptions, onFrame: (frame: Uint8Array) => void) {
+  constructor(options: NeighborSocketOptions, onFrame: (frame: Uint8Array) => void) {
+    const { index, addresses = [], etherType = neighborEtherType(addresses[0] ?? 0) } = options;
     const hasIpv6 = addresses.some(isIpv6);
     this.#onFrame = onFrame;
-    this.#fd = openPacketSocket(index, hasIpv6);
+    this.#fd = openPacketSocket(index, etherType);
     try {
       const attached = attachFilter(this.#fd, SO_ATTACH_FILTER, filterOf(addresses, hasIpv6));
       check(attached, 'setsockopt', 'filter a packet socket');
@@ -117,6 +120,7 @@ function filterOf(addresses: readonly Ip[], hasIpv6: boolean): FilterInstruction
     [JUMP_IF_EQUAL, PACKET_OTHERHOST, 0, 1],
     drop,
   ];
+  if (addresses.length === 0) return [...ownFrames, [RETURN, FRAME_BYTES_MAX]];
   // ARP has the sender's address at offset 28, and the target's address at offset 38.
   if (!hasIpv6) return [...ownFrames, ...acceptAt(28), ...acceptAt(38), drop];
   return [

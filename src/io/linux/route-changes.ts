@@ -2,17 +2,19 @@
  * Routes and routing rules of another network namespace, through rtnetlink(7). No function starts a
  * process or blocks the thread. Each throws a `SyscallError` if the kernel refuses.
  */
-import type { IpCidr } from '../../core/cidr.ts';
+import { cidrAround, type IpCidr } from '../../core/cidr.ts';
 import { IPV6_BYTES, type Ip, isIpv6, writeIp16 } from '../../core/ip.ts';
 import { SyscallError } from './ffi.ts';
 import {
   askRoute,
   attribute,
   attribute32,
+  attributesOf,
   ignoring,
   NLM_F_CREATE,
   NLM_F_EXCL,
   NLM_F_REPLACE,
+  number32,
 } from './netlink.ts';
 
 // Constants from linux/rtnetlink.h, fib_rules.h and sys/socket.h.
@@ -29,6 +31,8 @@ const RTA_OIF = 4;
 const RTA_GATEWAY = 5;
 const RTA_PRIORITY = 6;
 const RTA_TABLE = 15;
+const RTA_VIA = 18;
+const RTM_F_FIB_MATCH = 0x2000;
 const FR_ACT_TO_TBL = 1;
 const FRA_DST = 1;
 const FRA_SRC = 2;
@@ -101,11 +105,34 @@ async function putRoute(netnsPath: string, table: number, body: Uint8Array[]): P
 
 /** Checks whether the namespace can route a packet to an address. */
 export async function hasRoute(netnsPath: string, to: Ip): Promise<boolean> {
-  const body = [header(to, { hasDestination: true }), attributeIp(RTA_DST, to)];
+  return (await matchRoute(to, netnsPath)) !== undefined;
+}
+
+/**
+ * Finds the route that makes an address a neighbor in the caller's namespace, with the index of its
+ * interface. A default route without a gateway says nothing about the link, and does not count.
+ */
+export async function findOnLinkRoute(
+  to: Ip,
+): Promise<{ readonly subnet: IpCidr; readonly device: number } | undefined> {
+  const route = await matchRoute(to);
+  const [, prefix = 0, , , , , , type] = route ?? [];
+  if (route === undefined || prefix === 0 || type !== RTN_UNICAST) return undefined;
+  const attributes = attributesOf(route, HEADER_BYTES);
+  const device = number32(attributes.get(RTA_OIF));
+  const isRouted = attributes.has(RTA_GATEWAY) || attributes.has(RTA_VIA);
+  return isRouted || device === undefined ? undefined : { subnet: cidrAround(to, prefix), device };
+}
+
+/** Returns the route that the kernel chooses for an address, like `ip route get fibmatch`. */
+async function matchRoute(to: Ip, netnsPath?: string): Promise<Uint8Array | undefined> {
+  const head = header(to, { hasDestination: true });
+  new DataView(head.buffer).setUint32(8, RTM_F_FIB_MATCH, true);
+  const body = [head, attributeIp(RTA_DST, to)];
   const request = { what: 'look up a route', type: RTM_GETROUTE, body };
   // Routes of the types unreachable, prohibit and blackhole cause the last three errors.
   const isUnroutable = ignoring('ENETUNREACH', 'EHOSTUNREACH', 'EACCES', 'EINVAL');
-  return (await askRoute(request, netnsPath).catch(isUnroutable)).length > 0;
+  return (await askRoute(request, netnsPath).catch(isUnroutable))[0]?.body;
 }
 
 /**

@@ -5,6 +5,7 @@ import {
   type FloatingPool,
   POOL_NAME,
 } from '../../core/floating-addresses.ts';
+import { isInterfaceName } from '../../core/port-restrictions.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { compareRanges, parseRange } from '../../ipam/address-range.ts';
 import { parseBody } from '../http/request-body.ts';
@@ -18,6 +19,7 @@ import {
 } from '../objects/floating-changes.ts';
 import {
   constraintsOf,
+  deviceOf,
   floatingAddressesOf,
   type OwnedAddress,
   poolAround,
@@ -47,15 +49,19 @@ const constraintsSchema = listOf(
   }),
 );
 
+const interfaceSchema = textSchema.refine(isInterfaceName, 'expected an interface such as eth1');
+
 const addressSchema = closedObject({
   Address: rangeSchema,
   Service: textSchema.min(1, 'expected a name or an ID').exactOptional(),
+  Interface: interfaceSchema.exactOptional(),
   Constraints: constraintsSchema.exactOptional(),
 });
 
 const poolSchema = closedObject({
   Name: textSchema.regex(POOL_NAME, 'expected a letter, then up to 62 letters, digits, "-" or "_"'),
   Ranges: listOf(rangeSchema).min(1, 'expected a subnet or a range'),
+  Interface: interfaceSchema.exactOptional(),
   Constraints: constraintsSchema.exactOptional(),
 });
 
@@ -114,6 +120,7 @@ function sortedAddresses(view: StateView): OwnedAddress[] {
 function addressObject(view: StateView, owned: OwnedAddress): FloatingAddress {
   const { address, service } = owned;
   const pool = poolAround(view, address);
+  const device = deviceOf(view, owned);
   const answering = service
     ? [service]
     : [...view.all('services')].filter(({ addresses }) => addresses === undefined);
@@ -121,6 +128,7 @@ function addressObject(view: StateView, owned: OwnedAddress): FloatingAddress {
     Address: address,
     ...(service && { Service: { ID: service.id, Name: service.spec.Name ?? '' } }),
     ...(pool && { Pool: pool.id }),
+    ...(device !== undefined && { Interface: device }),
     Constraints: constraintsOf(view, owned),
     Ports: answering
       .flatMap(({ ports }) => ports.filter(isIngressPort))
@@ -145,6 +153,7 @@ function poolObjects(view: StateView, pools: readonly FloatingPoolRecord[]): Flo
   return pools.map((pool) => ({
     Name: pool.id,
     Ranges: pool.ranges,
+    ...(pool.device !== undefined && { Interface: pool.device }),
     Constraints: pool.constraints,
     Addresses: byPool.get(pool) ?? [],
   }));

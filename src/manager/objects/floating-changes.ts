@@ -68,6 +68,7 @@ export function addAddress(draft: Draft, request: AddressRequest, nowMs: number)
   const entry = {
     ...chooseAddress(draft, source, 'Address'),
     ...(constraints.length > 0 && { constraints }),
+    ...namedDevice(draft, request),
   };
   if (Service === undefined) {
     draft.save('addresses', { id: entry.address, ...entry });
@@ -76,6 +77,16 @@ export function addAddress(draft: Draft, request: AddressRequest, nowMs: number)
     saveAddresses(draft, service, [...(service.addresses ?? []), entry], nowMs);
   }
   return entry.address;
+}
+
+/** Returns the stored form of a request's interface, which an older leader would ignore. */
+function namedDevice(
+  view: StateView,
+  { Interface: device }: Pick<AddressRequest, 'Interface'>,
+): Pick<FloatingEntry, 'device'> {
+  if (device === undefined) return {};
+  requireManagerFeature(view, 'address-interfaces', `announce addresses on ${device}`);
+  return { device };
 }
 
 /**
@@ -150,7 +161,12 @@ export function createPool(draft: Draft, request: AddressPoolRequest): FloatingP
     refuseOverlap(range, occupied, 'Ranges');
     occupied.push({ range, holder: `range ${range.text} of the same pool` });
   }
-  const pool = { id: name, ranges: ranges.map(({ text }) => text), constraints };
+  const pool = {
+    id: name,
+    ranges: ranges.map(({ text }) => text),
+    constraints,
+    ...namedDevice(draft, request),
+  };
   draft.save('address-pools', pool);
   return pool;
 }

@@ -93,6 +93,11 @@ export function constraintsOf(view: StateView, entry: FloatingEntry): string[] {
   return [...(entry.constraints ?? []), ...(poolAround(view, entry.address)?.constraints ?? [])];
 }
 
+/** Returns the interface that an address or its pool names. */
+export function deviceOf(view: StateView, entry: FloatingEntry): string | undefined {
+  return entry.device ?? poolAround(view, entry.address)?.device;
+}
+
 /** Lists the ranges of all pools. */
 export function poolRanges(view: StateView): OccupiedRange[] {
   return [...view.all('address-pools')].flatMap((pool) =>

@@ -11,12 +11,13 @@ import type { StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { findAccessLimit } from './access-limits.ts';
-import { floatingRanges } from './floating-index.ts';
+import { floatingAddressesOf, floatingRanges } from './floating-index.ts';
 import { hasHostConfig } from './granted-options.ts';
 import { managersOf } from './managers.ts';
 
 /** Names of the features in error messages. */
 const NAMES: Readonly<Record<NodeFeature, string>> = {
+  'address-interfaces': 'floating addresses on a named interface',
   'floating-addresses': 'floating addresses',
   balancing: 'load-balancing policies, canary updates and autoscaling',
   'host-options': 'host options and the networks host and bridge',
@@ -80,6 +81,9 @@ export function requireAbleToLead(view: StateView, description: NodeDescription)
   if (view.get(CLUSTER_KEY)?.labels?.[REBALANCE_LABEL] === 'on') check('balancing', 'rebalancing');
   const [floating] = floatingRanges(view);
   if (floating !== undefined) check('floating-addresses', floating.holder);
+  for (const { device } of [...floatingAddressesOf(view), ...view.all('address-pools')]) {
+    if (device !== undefined) check('address-interfaces', `floating addresses on ${device}`);
+  }
   for (const { name, spec } of view.all('networks')) {
     if (multicastOf(spec.Options) !== undefined) check('multicast', `network ${name}`);
   }

@@ -1,6 +1,6 @@
 /** Explanations for a floating address without a holder. */
 export const VACANCY_REASONS = {
-  'no-node': 'no live node that may hold the address is on its subnet',
+  'no-node': 'no live node that may hold the address can serve it on its link',
   'in-use': 'another host answers for the address',
   pending: 'the nodes are choosing a holder',
 } as const;

@@ -7,6 +7,8 @@ export interface FloatingAssignment {
    * `restrictedPorts` of all services answer there. Host-mode ports never answer there.
    */
   readonly serviceId?: string;
+  /** Interface on which the holder announces the address. If absent, subnets and routes decide. */
+  readonly device?: string;
   /** Sorted IDs of the nodes that may hold the address. The list includes nodes that are down. */
   readonly nodeIds: readonly string[];
 }

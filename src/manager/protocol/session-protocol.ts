@@ -79,6 +79,7 @@ export const TASK_STATES = [
 /**
  * Features that older versions of weft lack. Each node reports its features to the managers.
  *
+ * - `address-interfaces`: the node applies {@link FloatingAssignment.device}, and sends it as a leader.
  * - `floating-addresses`: the node can hold floating addresses, and sends them as a leader.
  * - `balancing`: the node applies the policies of services, also as a leader.
  * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
@@ -89,6 +90,7 @@ export const TASK_STATES = [
  * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
  */
 export const NODE_FEATURES = [
+  'address-interfaces',
   'balancing',
   'floating-addresses',
   'host-options',

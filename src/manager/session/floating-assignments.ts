@@ -1,4 +1,4 @@
-import { constraintsOf, floatingAddressesOf } from '../objects/floating-index.ts';
+import { constraintsOf, deviceOf, floatingAddressesOf } from '../objects/floating-index.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import type { FloatingAssignment } from '../protocol/floating-protocol.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
@@ -28,13 +28,11 @@ export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates 
     return { nodes: [], reason: `node ${user.description.hostname} advertises the address` };
   }
   const placement = { Constraints: constraintsOf(view, entry) };
+  const feature = deviceOf(view, entry) === undefined ? 'floating-addresses' : 'address-interfaces';
   const filters: readonly (readonly [string, (node: NodeRecord) => boolean])[] = [
     ['no node meets the constraints', (node) => meetsPlacement(node, placement)],
     ['all suitable nodes are drained', (node) => node.availability !== 'drain'],
-    [
-      'all suitable nodes run an older weft',
-      (node) => hasFeature(node.description, 'floating-addresses'),
-    ],
+    ['all suitable nodes run an older weft', (node) => hasFeature(node.description, feature)],
   ];
   for (const [reason, passes] of filters) {
     nodes = nodes.filter(passes);
@@ -59,9 +57,11 @@ export class FloatingAssignments {
     const changedAt = Math.max(...SOURCES.map((table) => state.changedAt(table)));
     if (changedAt === this.#changedAt) return this.#assignments;
     const next = floatingAddressesOf(state)
-      .map((entry) => ({
+      .map((entry) => ({ entry, device: deviceOf(state, entry) }))
+      .map(({ entry, device }) => ({
         address: entry.address,
         ...(entry.service && { serviceId: entry.service.id }),
+        ...(device !== undefined && { device }),
         nodeIds: candidatesOf(state, entry)
           .nodes.map(({ id }) => id)
           .sort(),

@@ -8,6 +8,8 @@ export interface FloatingEntry {
   readonly pool?: string;
   /** Placement constraints for the nodes that may hold the address. */
   readonly constraints?: readonly string[];
+  /** Interface on which the holder announces the address. */
+  readonly device?: string;
   /** True if the service's label requests the address. The address then ends with that request. */
   readonly isFromLabel?: true;
 }
@@ -25,6 +27,8 @@ export interface FloatingPoolRecord {
   /** Ranges of one address family, in their canonical spelling. */
   readonly ranges: readonly string[];
   readonly constraints: readonly string[];
+  /** Interface of the addresses that name none themselves. */
+  readonly device?: string;
 }
 
 type Port = { readonly PublishMode?: string };

@@ -1,18 +1,20 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
-import { AddressOffers, type Lineup, type Offer, SUBNETS_MAX, TERM_MAX } from './address-offers.ts';
+import { AddressOffers, LINKS_MAX, type Lineup, type Offer, TERM_MAX } from './address-offers.ts';
+import type { Place } from './address-places.ts';
+import { type Frame, FrameSchedule } from './frame-schedule.ts';
+import { type LinkQuery, LinkWatch } from './link-watch.ts';
 import { type Check, PeerLiveness } from './peer-liveness.ts';
 
-/** Number of ticks without an answer to probes after which an address counts as free. */
-const PROBE_TICKS = 4;
+/** Minimum number of ticks in which no other host may present an address that counts as free. */
+const QUIET_TICKS = 4;
 /** Number of ticks that each standby gets to take an unclaimed address, before the next one may. */
 const TURN_TICKS = 20;
 /** Number of ticks after which an isolated holder gives up. */
 const ISOLATED_TICKS = 12;
 /** Timeout of a handover, in ticks. */
 const HANDOVER_TICKS = 8;
-/** Ticks of the announcements after a change, and the interval of the later announcements. */
-const ANNOUNCE_TICKS: readonly number[] = [1, 2, 4, 8, 16];
+/** Interval between the announcements of a holder without managers, which may have an unseen rival. */
 const REFRESH_TICKS = 120;
 /** Minimum interval between two defenses of an address (RFC 5227 section 2.4: 10 s). */
 const DEFEND_TICKS = 40;
@@ -30,8 +32,8 @@ export type ReleaseReason =
 
 export type ElectionEffect =
   | ({ readonly kind: 'check' } & Check)
-  /** Instruction to ask the link whether a host has the address, or to announce the address. */
-  | { readonly kind: 'probe' | 'announce'; readonly address: string }
+  | ({ readonly kind: 'query' } & LinkQuery)
+  | Frame
   /** Start of this node's hold. `from` lists the nodes through which connections may still run. */
   | { readonly kind: 'acquired'; readonly address: string; readonly from: readonly string[] }
   /** Report that the nodes in `from` may have served an address during this node's hold. */
@@ -44,8 +46,8 @@ export type ElectionEffect =
 
 /** Conditions on this host. */
 export interface LocalState {
-  /** Subnet of each address that this host can serve: the link has carrier and the rules exist. */
-  readonly subnets: ReadonlyMap<string, string>;
+  /** Place of each address that this host can serve: the link has carrier and the rules exist. */
+  readonly places: ReadonlyMap<string, Place>;
   /** True if the node hands its addresses over and takes none. */
   readonly isStopping: boolean;
 }
@@ -58,15 +60,17 @@ interface Seat {
   lastTerm: number;
   /** Other nodes that have claimed the address most recently. */
   lastHolders: readonly string[];
+  /** Last time at which another node claimed the address. */
+  claimedAt: number;
   /** Holder that took the address from this node, and has not answered a check since. */
   yieldedTo?: string | undefined;
   /** Start of the wait for a successor as the holder, or of the probes as a standby. */
   waitingSince?: number | undefined;
   /** Last time at which another host answered for the address. */
   contestedAt: number;
-  /** Start of the current series of announcements. */
+  /** Time of the last announcement. */
   announcedAt: number;
-  /** Description of the other nodes at `announcedAt`. Empty at the start of a hold. */
+  /** Description of the other nodes at the last decision. Empty at the start of a hold or wait. */
   surroundings: string;
   /** True if another node may have served the address since the last announcement. */
   isInDoubt?: boolean;
@@ -81,10 +85,12 @@ interface Seat {
 export class AddressElection {
   readonly offers: AddressOffers = new AddressOffers();
   readonly liveness: PeerLiveness;
+  readonly #links: LinkWatch;
+  readonly #frames = new FrameSchedule();
   readonly #self: string;
   /** State by address. The map is BOUNDED by the assigned addresses. */
   readonly #seats = new Map<string, Seat>();
-  #local: LocalState = { subnets: new Map(), isStopping: false };
+  #local: LocalState = { places: new Map(), isStopping: false };
   #now = 0;
   /** Last tick at which this node was not isolated. */
   #connectedAt = 0;
@@ -95,6 +101,7 @@ export class AddressElection {
   constructor(random: Random, self: string) {
     this.#self = self;
     this.liveness = new PeerLiveness(random, self);
+    this.#links = new LinkWatch(random);
   }
 
   /** Addresses that this node holds. */
@@ -106,6 +113,11 @@ export class AddressElection {
     return this.#seats.get(address)?.term !== undefined;
   }
 
+  /** Checks whether this host's link to an address has carrier, but passes nothing. */
+  isLinkDead(address: string): boolean {
+    return this.#links.isDead(this.#linkOf(address));
+  }
+
   /** Sets the addresses and the managers of the cluster. Call {@link decide} afterward. */
   assign(addresses: readonly FloatingAssignment[], managers: readonly string[]): void {
     this.offers.assign(addresses);
@@ -113,12 +125,19 @@ export class AddressElection {
     for (const [address, seat] of this.#seats) {
       if (assigned.has(address)) continue;
       if (seat.term !== undefined) this.#release(address, seat, 'removed');
+      this.#frames.cancel(address);
       this.#seats.delete(address);
     }
     for (const address of assigned) {
       if (this.#seats.has(address)) continue;
-      const never = { contestedAt: Number.NEGATIVE_INFINITY, announcedAt: 0, surroundings: '' };
-      this.#seats.set(address, { lastTerm: 0, lastHolders: [], ...never });
+      const never = { contestedAt: Number.NEGATIVE_INFINITY, claimedAt: Number.NEGATIVE_INFINITY };
+      this.#seats.set(address, {
+        lastTerm: 0,
+        lastHolders: [],
+        announcedAt: 0,
+        surroundings: '',
+        ...never,
+      });
     }
     const nodes = new Set(addresses.flatMap(({ nodeIds }) => nodeIds));
     const workers = [...nodes].filter((node) => !managers.includes(node)).sort();
@@ -127,7 +146,36 @@ export class AddressElection {
 
   /** Sets the conditions on this host. Call {@link decide} afterward. */
   setLocal(local: LocalState): void {
+    for (const address of this.held) {
+      const [before, now] = [this.#local, local].map(({ places }) => places.get(address));
+      if (before?.index !== now?.index || before?.mac !== now?.mac) this.#frames.announce(address);
+    }
     this.#local = local;
+    this.#links.follow(new Map([...local.places].map(([address, { link }]) => [link, address])));
+  }
+
+  /** Returns what this node hears on the link of an address, as the answer to a peer's query. */
+  linkScore(address: string): number {
+    return this.#links.score(this.#linkOf(address));
+  }
+
+  /** Takes a peer's answer to a query. Returns the address on whose link to request an echo. */
+  reported(nonce: Uint8Array, score: number): string | undefined {
+    return this.#links.reported(nonce, score);
+  }
+
+  /** Takes an echo from a link. Clients may have missed announcements during an outage. */
+  echoed(nonce: Uint8Array): void {
+    const link = this.#links.echoed(nonce);
+    if (link === undefined) return;
+    for (const [address, seat] of this.#seats) {
+      if (seat.term !== undefined && this.#linkOf(address) === link) this.#doubt(address, seat);
+    }
+  }
+
+  /** Notes that a client has asked the whole link for an address. */
+  searched(address: string): void {
+    this.#links.asked(this.#linkOf(address));
   }
 
   /** Counts the reachable nodes again after a sign of change, if this node plays a part. */
@@ -141,21 +189,26 @@ export class AddressElection {
   tick(): ElectionEffect[] {
     this.#now += 1;
     this.liveness.advance();
+    this.#frames.advance();
     if (this.liveness.reach !== 'isolated') this.#connectedAt = this.#now;
+    const queries = this.#links.tick((address) =>
+      this.offers.nodesOnLink(address).filter((node) => node !== this.#self),
+    );
+    for (const query of queries) this.#effects.push({ kind: 'query', ...query });
     this.#decideAll();
     const partners = new Set<string>();
     for (const [address, seat] of this.#seats) {
       if (!this.#isInvolved(address)) continue;
       if (this.liveness.reach === 'isolated') this.liveness.callRoll();
       for (const node of this.#partners(address)) partners.add(node);
-      if (seat.term !== undefined) {
-        const age = this.#now - seat.announcedAt;
-        const isDue = ANNOUNCE_TICKS.includes(age) || age % REFRESH_TICKS === REFRESH_TICKS - 1;
-        if (isDue) this.#announce(address, seat);
-      } else if (seat.waitingSince !== undefined) {
-        this.#effects.push({ kind: 'probe', address });
-        this.liveness.callRoll();
+      if (seat.term === undefined) {
+        if (seat.waitingSince !== undefined) this.liveness.callRoll();
+      } else if (this.liveness.reach !== 'managers') {
+        if (this.#now - seat.announcedAt >= REFRESH_TICKS) this.#frames.announce(address);
       }
+    }
+    for (const frame of this.#frames.take((address) => this.#local.places.get(address)?.device)) {
+      this.#send(frame);
     }
     const checks = this.liveness.checks(partners);
     return [...this.#takeEffects(), ...checks.map((one) => ({ kind: 'check' as const, ...one }))];
@@ -166,8 +219,8 @@ export class AddressElection {
    * waits for that peer's claim, because each needless move of the clients endangers handshakes.
    */
   woke(): void {
-    for (const seat of this.#seats.values()) {
-      if (seat.term !== undefined) doubt(seat, this.#now + PROBE_TICKS);
+    for (const [address, seat] of this.#seats) {
+      if (seat.term !== undefined) this.#doubt(address, seat, QUIET_TICKS + 1);
     }
   }
 
@@ -186,6 +239,7 @@ export class AddressElection {
     if (seat.term === undefined) {
       if (seat.waitingSince === undefined) return [];
       seat.contestedAt = this.#now;
+      this.#frames.conflict(address);
     } else if (seat.waitingSince !== undefined) this.#release(address, seat, 'handover');
     else if (this.liveness.reach !== 'managers') this.#release(address, seat, 'conflict');
     else if (strongest !== this.#self) {
@@ -195,7 +249,7 @@ export class AddressElection {
     } else if (isNew) {
       seat.contestedAt = this.#now;
       // The delay lets gossip deliver the claim of a rightful successor.
-      doubt(seat, this.#now + PROBE_TICKS);
+      this.#doubt(address, seat, QUIET_TICKS + 1);
     }
     const isUnexplained = this.#rivals(address).length === 0 && seat.contestedAt === this.#now;
     // The announcement of a standby that precedes this node can arrive before its claim.
@@ -211,25 +265,29 @@ export class AddressElection {
       const lineup = this.offers.lineup(address);
       const rivals = this.#rivals(address);
       seat.lastTerm = Math.max(seat.lastTerm, ...lineup.claims.map(({ term }) => term));
-      if (rivals.length > 0) seat.lastHolders = rivals;
+      if (rivals.length > 0) Object.assign(seat, { lastHolders: rivals, claimedAt: this.#now });
       // The offer of a subnet also covers a new address, for which this host cannot probe yet.
-      const isReady = this.#local.subnets.has(address) && lineup.standbys.includes(this.#self);
+      const isReady = this.#local.places.has(address) && lineup.standbys.includes(this.#self);
       if (seat.term !== undefined) this.#decideAsHolder(address, seat, lineup);
       else if (isReady) this.#decideAsStandby(address, seat, lineup);
-      else seat.waitingSince = undefined;
+      else this.#stopWaiting(address, seat);
     }
     this.#publish();
   }
 
   #decideAsHolder(address: string, seat: Seat, { claims, standbys }: Lineup): void {
     const { liveness } = this;
-    const isEligible = claims.some((one) => one.node === this.#self && one.isEligible);
+    const hasNoSuccessor = standbys.length === 0 && claims.length === 1;
+    // The verdict on a link is a guess, so it may move an address but not leave it without a holder.
+    const isLastResort =
+      hasNoSuccessor && !this.#local.isStopping && this.offers.allows(this.#self, address);
+    const isEligible =
+      isLastResort || claims.some((one) => one.node === this.#self && one.isEligible);
     seat.waitingSince = isEligible ? undefined : (seat.waitingSince ?? this.#now);
     // Gossip keeps the claim of a failed node for some seconds.
     const winner = claims.find(({ node }) => liveness.isReachable(node))?.node;
     const isOverdue = this.#now - (seat.waitingSince ?? this.#now) >= HANDOVER_TICKS;
-    const hasNoSuccessor = standbys.length === 0 && claims.length === 1;
-    if (!this.#local.subnets.has(address)) this.#release(address, seat, 'no-link');
+    if (!this.#local.places.has(address)) this.#release(address, seat, 'no-link');
     else if (!isEligible && (winner !== this.#self || isOverdue || hasNoSuccessor)) {
       this.#release(address, seat, 'handover');
     } else if (winner !== this.#self) this.#release(address, seat, 'superseded');
@@ -238,8 +296,12 @@ export class AddressElection {
     } else if (isEligible) {
       // A node that returns, or that gives up its claim, may have announced the address meanwhile.
       const live = this.#partners(address).filter((node) => !liveness.hasFailed(node));
-      const surroundings = JSON.stringify([this.#rivals(address), live]);
-      if (seat.surroundings !== '' && surroundings !== seat.surroundings) doubt(seat, this.#now);
+      const surroundings = JSON.stringify([
+        this.#rivals(address).filter((node) => live.includes(node)),
+        live,
+      ]);
+      if (seat.surroundings !== '' && surroundings !== seat.surroundings)
+        this.#doubt(address, seat);
       seat.surroundings = surroundings;
     }
   }
@@ -251,39 +313,60 @@ export class AddressElection {
       seat.yieldedTo = undefined;
     }
     if (holders.some((node) => !liveness.isLate(node))) {
-      seat.waitingSince = undefined;
+      this.#stopWaiting(address, seat);
       return;
     }
     // Probes during isolation prove nothing, so the count starts again when the partition heals.
-    if (liveness.reach === 'isolated') seat.waitingSince = undefined;
+    if (liveness.reach === 'isolated') this.#stopWaiting(address, seat);
+    // The host that has answered the probes may be a holder that is gone now.
+    if (seat.surroundings !== holders.join()) this.#frames.cancel(address);
+    seat.surroundings = holders.join();
     seat.waitingSince ??= this.#now;
     const quietTicks = this.#now - Math.max(seat.waitingSince - 1, seat.contestedAt);
     const ahead = [...holders, ...standbys.slice(0, standbys.indexOf(this.#self))];
     // A live standby may never act, for example if it has lost its session before the assignment.
     const isOverdue = holders.length === 0 && quietTicks >= ahead.length * TURN_TICKS;
     const isNext = isOverdue || ahead.every((node) => liveness.hasFailed(node));
-    if (liveness.reach === 'isolated' || !isNext) return;
+    const isAlmostNext = isOverdue || ahead.every((node) => liveness.isLate(node));
+    if (liveness.reach === 'isolated' || !isAlmostNext) return;
     const hasManagers = liveness.reach === 'managers';
     // The side with the managers overrules a holder that is cut off but still answers on the link.
     const mayOverrule = hasManagers && seat.yieldedTo === undefined;
-    const isEntitled = claims.length > 0 && (mayOverrule || holders.length === 0);
-    if (!isEntitled && quietTicks < PROBE_TICKS) return;
+    // A holder that has just lost its link leaves no other host behind.
+    const isBequeathed =
+      this.#now - seat.claimedAt < QUIET_TICKS &&
+      !seat.lastHolders.some((node) => standbys.includes(node));
+    const isEntitled =
+      claims.length > 0 ? mayOverrule || holders.length === 0 : mayOverrule && isBequeathed;
+    // A second probe covers the loss of the first. It would delay a failover.
+    const probes = holders.length > 0 && !this.#frames.isInUse(address) ? 1 : 2;
+    const isFree = isEntitled || (this.#frames.probe(address, probes) && quietTicks >= QUIET_TICKS);
+    if (!isNext || !isFree) return;
     // A claim without managers gets the lowest term, and so loses when a partition heals.
     seat.term = hasManagers ? Math.min(seat.lastTerm + 1, TERM_MAX) : 0;
     seat.waitingSince = undefined;
     seat.contestedAt = Number.NEGATIVE_INFINITY;
-    seat.announcedAt = this.#now;
     seat.surroundings = '';
     seat.isInDoubt = false;
-    this.#effects.push(
-      { kind: 'announce', address },
-      { kind: 'acquired', address, from: seat.lastHolders },
-    );
+    const { device = '' } = this.#local.places.get(address) ?? {};
+    if (seat.lastHolders.length > 0) this.#send(this.#frames.announceMove(address, device));
+    else this.#frames.announce(address);
+    this.#effects.push({ kind: 'acquired', address, from: seat.lastHolders });
   }
 
-  /** Announces a held address. Clients that return from another node need their connections back. */
-  #announce(address: string, seat: Seat): void {
-    this.#effects.push({ kind: 'announce', address });
+  /** Announces a held address again after `delayTicks`, with a repair of the connections. */
+  #doubt(address: string, seat: Seat, delayTicks = 0): void {
+    this.#frames.announce(address, delayTicks);
+    seat.isInDoubt = true;
+  }
+
+  /** Sends a frame. Clients that an announcement brings back need their connections back. */
+  #send(frame: Frame): void {
+    const { address } = frame;
+    const seat = this.#seats.get(address);
+    this.#effects.push(frame);
+    if (seat === undefined || frame.kind === 'probe') return;
+    seat.announcedAt = this.#now;
     if (!seat.isInDoubt) return;
     seat.isInDoubt = false;
     // The claim of the first standby may have come and gone while this node heard nothing.
@@ -295,8 +378,17 @@ export class AddressElection {
 
   #release(address: string, seat: Seat, reason: ReleaseReason): void {
     seat.term = undefined;
-    seat.waitingSince = undefined;
+    this.#stopWaiting(address, seat);
     this.#effects.push({ kind: 'released', address, reason });
+  }
+
+  #stopWaiting(address: string, seat: Seat): void {
+    seat.waitingSince = undefined;
+    this.#frames.cancel(address);
+  }
+
+  #linkOf(address: string): string {
+    return this.#local.places.get(address)?.link ?? '';
   }
 
   #isInvolved(address: string): boolean {
@@ -316,18 +408,22 @@ export class AddressElection {
   }
 
   #publish(): void {
-    const { subnets, isStopping } = this.#local;
+    const { places, isStopping } = this.#local;
     const seats = [...this.#seats];
-    const isInUse = ({ term, waitingSince, contestedAt }: Seat): boolean =>
-      term === undefined && waitingSince !== undefined && this.#now - contestedAt < PROBE_TICKS;
+    const links = [...new Set([...places.values()].map(({ link }) => link))]
+      .filter((link) => !isStopping && !this.#links.isDead(link))
+      .sort()
+      .slice(0, LINKS_MAX);
+    const devices = links.filter((link) => !link.includes('/'));
     const offer: Offer = {
-      subnets: isStopping ? [] : [...new Set(subnets.values())].sort().slice(0, SUBNETS_MAX),
+      subnets: links.filter((link) => link.includes('/')),
+      ...(devices.length > 0 && { devices }),
       claims: Object.fromEntries(
         seats.flatMap(([address, { term }]) => (term === undefined ? [] : [[address, term]])),
       ),
-      inUse: seats.filter(([, seat]) => isInUse(seat)).map(([address]) => address),
+      inUse: [...this.#seats.keys()].filter((address) => this.#frames.isInUse(address)),
     };
-    const isEmpty = offer.subnets.length + Object.keys(offer.claims).length === 0;
+    const isEmpty = links.length + Object.keys(offer.claims).length === 0;
     const published = isEmpty ? undefined : offer;
     const text = JSON.stringify(published);
     if (text === this.#offered) return;
@@ -341,10 +437,4 @@ export class AddressElection {
     this.#effects = [];
     return effects;
   }
-}
-
-/** Starts a new series of announcements at the tick `at`, with a repair of the connections. */
-function doubt(seat: Seat, at: number): void {
-  seat.announcedAt = Math.max(seat.announcedAt, at);
-  seat.isInDoubt = true;
 }

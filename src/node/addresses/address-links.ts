@@ -1,12 +1,18 @@
-import { networkInterfaces } from 'node:os';
 import type { Log } from '../../core/capabilities.ts';
-import { cidrAround, formatIpCidr, ipCidrContains } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import { addressProbe } from '../../io/linux/address-claims.ts';
-import { getLink } from '../../io/linux/links.ts';
-import { NeighborSocket, type NeighborSocketOptions } from '../../io/linux/neighbor-socket.ts';
-import { HOST_DEVICE } from '../host-network/host-interface.ts';
-import { announcementFrame, answerFrame, readNeighborFrame } from './neighbor-frames.ts';
+import { NeighborSocket } from '../../io/linux/neighbor-socket.ts';
+import { isClosedInterface } from '../host-network/closed-interfaces.ts';
+import { findPlaces, type Place, type WantedAddress } from './address-places.ts';
+import type { Frame } from './frame-schedule.ts';
+import {
+  announcementFrame,
+  answerFrame,
+  ETHERTYPE_ECHO,
+  echoRequestFrame,
+  readEchoFrame,
+  readNeighborFrame,
+} from './neighbor-frames.ts';
 
 export interface AddressLinksDeps {
   readonly log: Log;
@@ -14,20 +20,16 @@ export interface AddressLinksDeps {
   readonly holds: (address: string) => boolean;
   /** Called when another host presents a floating address as its own. */
   readonly contested: (address: string) => void;
+  /** Called when a client asks the whole link for a floating address. */
+  readonly searched: (address: string) => void;
+  /** Called when a peer answers {@link AddressLinks.requestEcho}. */
+  readonly echoed: (nonce: Uint8Array) => void;
 }
 
-/** Interface on the subnet of a floating address. */
-interface Place {
-  readonly address: Ip;
-  readonly device: string;
-  readonly mac: string;
-  readonly subnet: string;
-}
-
-/** Open socket for the addresses of one family on one interface. */
-interface Listener {
-  readonly socket: NeighborSocket;
-  readonly places: readonly Place[];
+/** Open sockets of an address. */
+interface Sockets {
+  readonly neighbors: NeighborSocket;
+  readonly echoes: NeighborSocket;
 }
 
 /**
@@ -36,38 +38,50 @@ interface Listener {
  */
 export class AddressLinks {
   readonly #deps: AddressLinksDeps;
-  /** Listeners by their settings as JSON. The map is BOUNDED by the floating addresses. */
-  #listeners: ReadonlyMap<string, Listener> = new Map();
-  /** Place and socket by address. The map is BOUNDED by the floating addresses. */
-  #places: ReadonlyMap<string, Place & { readonly socket: NeighborSocket }> = new Map();
+  /** Sockets by their settings. The map is BOUNDED by the floating addresses. */
+  #sockets: ReadonlyMap<string, NeighborSocket> = new Map();
+  /** Place and sockets by address. The map is BOUNDED by the floating addresses. */
+  #places: ReadonlyMap<string, Place & Sockets> = new Map();
+  /** Interfaces of IPv4 addresses, and whether forwarding was off there. BOUNDED likewise. */
+  #closed: ReadonlyMap<string, boolean> = new Map();
   #failure: string | undefined;
 
   constructor(deps: AddressLinksDeps) {
     this.#deps = deps;
   }
 
-  /** Subnet of each address for which this host has a link. */
-  get subnets(): ReadonlyMap<string, string> {
-    return new Map([...this.#places].map(([address, { subnet }]) => [address, subnet]));
+  /** Place of each address that this host can serve. */
+  get places(): ReadonlyMap<string, Place> {
+    return this.#places;
   }
 
-  /** True if the last {@link follow} could not open a socket. */
-  get hasFailed(): boolean {
-    return this.#failure !== undefined;
+  /** True if the last {@link follow} could not open a socket, or forwarding has changed since. */
+  get isOutdated(): boolean {
+    const hasChanged = [...this.#closed].some(([device, was]) => isClosedInterface(device) !== was);
+    return hasChanged || this.#failure !== undefined;
   }
 
-  deviceOf(address: string): string | undefined {
-    return this.#places.get(address)?.device;
-  }
-
-  /** Listens for `addresses` on the interfaces of their subnets. Calls must not overlap. */
-  async follow(addresses: readonly string[]): Promise<void> {
-    const groups = Map.groupBy(findPlaces(addresses), (at) => `${at.device} ${isIpv6(at.address)}`);
-    const listeners = new Map<string, Listener>();
+  /** Listens for the addresses on their interfaces. Calls must not overlap. */
+  async follow(wanted: readonly WantedAddress[]): Promise<void> {
+    const found = [...(await findPlaces(wanted))].map(([text, at]) => ({ ip: parseIp(text), at }));
+    const groups = Map.groupBy(found, ({ ip, at }) => `${at.device} ${isIpv6(ip)}`);
+    const sockets = new Map<string, NeighborSocket>();
+    const places = new Map<string, Place & Sockets>();
+    const closed = new Map<string, boolean>();
     let failure: string | undefined;
-    for (const places of groups.values()) {
+    for (const [first, ...others] of groups.values()) {
+      if (first === undefined) continue;
+      // Linux forwards IPv6 regardless of the interface's own setting.
+      if (!isIpv6(first.ip)) closed.set(first.at.device, isClosedInterface(first.at.device));
+      if (!isIpv6(first.ip) && closed.get(first.at.device) === true) continue;
+      const group = [first, ...others];
       try {
-        await this.#listen(places, listeners);
+        const opened = this.#listen(
+          first.at,
+          group.map(({ ip }) => ip),
+          sockets,
+        );
+        for (const { ip, at } of group) places.set(formatIp(ip), { ...at, ...opened });
       } catch (error) {
         failure = String(error);
       }
@@ -76,73 +90,49 @@ export class AddressLinks {
       this.#deps.log.error({ error: failure }, 'cannot listen for a floating address');
     }
     this.#failure = failure;
-    for (const [key, { socket }] of this.#listeners) if (!listeners.has(key)) socket.close();
-    const added = [...listeners].filter(([key]) => !this.#listeners.has(key));
-    this.#listeners = listeners;
-    this.#places = new Map(
-      [...listeners.values()].flatMap(({ socket, places }) =>
-        places.map((place) => [formatIp(place.address), { ...place, socket }] as const),
-      ),
+    for (const [key, socket] of this.#sockets) if (!sockets.has(key)) socket.close();
+    this.#sockets = sockets;
+    this.#places = places;
+    this.#closed = closed;
+  }
+
+  /** Sends an announcement, or a probe, which changes no neighbor cache. */
+  send({ kind, address }: Frame): void {
+    const place = this.#places.get(address);
+    const ip = parseIp(address);
+    place?.neighbors.send(
+      kind === 'probe' ? addressProbe(place.mac, ip) : announcementFrame(ip, place.mac),
     );
-    // A held address may now have another interface or MAC.
-    for (const { address } of added.flatMap(([, { places }]) => places)) {
-      if (this.#deps.holds(formatIp(address))) this.announce(formatIp(address));
-    }
   }
 
-  announce(address: string): void {
+  /** Asks the peer with the MAC `to` for an echo on the link of an address. */
+  requestEcho(address: string, to: Uint8Array, nonce: Uint8Array): void {
     const place = this.#places.get(address);
-    place?.socket.send(announcementFrame(place.address, place.mac));
+    place?.echoes.send(echoRequestFrame(to, place.mac, nonce));
   }
 
-  /** Asks whether another host has the address, without changing any neighbor cache. */
-  probe(address: string): void {
-    const place = this.#places.get(address);
-    place?.socket.send(addressProbe(place.mac, place.address));
-  }
-
-  async #listen(places: readonly Place[], listeners: Map<string, Listener>): Promise<void> {
-    const [{ device = '', mac = '' } = {}] = places;
-    const link = await getLink(device);
-    if (link?.isEthernet !== true) return;
-    const addresses = places.map(({ address }) => address);
-    const options: NeighborSocketOptions = { index: link.index, addresses };
-    const key = JSON.stringify([options.index, places]);
-    const open = (): Listener => {
-      const socket = new NeighborSocket(options, (frame) => {
-        const { asked, claimed } = readNeighborFrame(frame, mac);
-        if (claimed !== undefined && addresses.includes(claimed)) {
-          this.#deps.contested(formatIp(claimed));
-        }
-        if (asked !== undefined && addresses.includes(asked) && this.#deps.holds(formatIp(asked))) {
-          socket.send(answerFrame(frame, mac));
-        }
-      });
-      return { socket, places };
+  /** Opens or keeps the sockets for addresses of one family, and adds the sockets to `sockets`. */
+  #listen({ index, mac }: Place, addresses: Ip[], sockets: Map<string, NeighborSocket>): Sockets {
+    const { holds, contested, searched, echoed } = this.#deps;
+    const open = (...[options, onFrame]: ConstructorParameters<typeof NeighborSocket>) => {
+      const key = JSON.stringify([options, mac]);
+      const socket =
+        sockets.get(key) ?? this.#sockets.get(key) ?? new NeighborSocket(options, onFrame);
+      sockets.set(key, socket);
+      return socket;
     };
-    listeners.set(key, this.#listeners.get(key) ?? open());
+    const neighbors: NeighborSocket = open({ index, addresses }, (frame) => {
+      const { asked, claimed, isSearch } = readNeighborFrame(frame, mac);
+      if (claimed !== undefined && addresses.includes(claimed)) contested(formatIp(claimed));
+      if (asked === undefined || !addresses.includes(asked)) return;
+      if (holds(formatIp(asked))) neighbors.send(answerFrame(frame, mac));
+      if (isSearch === true) searched(formatIp(asked));
+    });
+    const echoes: NeighborSocket = open({ index, etherType: ETHERTYPE_ECHO }, (frame) => {
+      const { reply, nonce } = readEchoFrame(frame, mac);
+      if (reply !== undefined) echoes.send(reply);
+      if (nonce !== undefined) echoed(nonce);
+    });
+    return { neighbors, echoes };
   }
-}
-
-/**
- * Finds the interface with the smallest subnet around each address. Node.js lists only interfaces
- * with carrier. Omits an address that an interface has as its own.
- */
-function findPlaces(addresses: readonly string[]): Place[] {
-  if (addresses.length === 0) return [];
-  const own = Object.entries(networkInterfaces())
-    .flatMap(([label, entries = []]) =>
-      entries.flatMap(({ address, cidr, mac }) => {
-        const [device = ''] = label.split(':'); // An alias has a label such as eth0:1.
-        if (cidr === null || device === HOST_DEVICE) return [];
-        const ip = parseIp(address);
-        return [{ ip, device, mac, subnet: cidrAround(ip, Number(cidr.split('/')[1])) }];
-      }),
-    )
-    .sort((a, b) => b.subnet.prefix - a.subnet.prefix);
-  return addresses.map(parseIp).flatMap((address) => {
-    const found = own.find(({ subnet }) => ipCidrContains(subnet, address));
-    if (found === undefined || own.some(({ ip }) => ip === address)) return [];
-    return [{ address, device: found.device, mac: found.mac, subnet: formatIpCidr(found.subnet) }];
-  });
 }

@@ -6,8 +6,8 @@ import type { AddressHolder } from '../../manager/protocol/address-holders.ts';
 import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
 import { hashString } from '../../routing-mesh/flow-hash.ts';
 
-/** Maximum number of subnets in an offer. With 256 claims, the offer then fits a gossip entry. */
-export const SUBNETS_MAX = 32;
+/** Maximum number of links in an offer. With 256 claims, the offer then fits a gossip entry. */
+export const LINKS_MAX = 32;
 /** Maximum term of a claim. */
 export const TERM_MAX = 0xffff_ffff;
 /** Maximum number of addresses in a peer's offer, with room for a later version. */
@@ -17,6 +17,8 @@ const ADDRESSES_MAX = 1_024;
 export type Offer = {
   /** Subnets on which the node can serve an address now. */
   readonly subnets: readonly string[];
+  /** Interfaces on which the node can serve the addresses that name them. */
+  readonly devices?: readonly string[];
   /** Terms of the addresses that the node holds. The highest term wins a conflict. */
   readonly claims: Readonly<Record<string, number>>;
   /** Addresses that the node leaves alone, because an unknown host answers for them. */
@@ -43,7 +45,8 @@ export interface Lineup {
 const STANDBYS = 3;
 
 const offerSchema = z.object({
-  subnets: z.array(z.string().max(64)).max(SUBNETS_MAX),
+  subnets: z.array(z.string().max(64)).max(LINKS_MAX),
+  devices: z.array(z.string().max(64)).max(LINKS_MAX).exactOptional(),
   claims: z
     .record(z.string(), z.int().min(0).max(TERM_MAX))
     .refine((claims) => Object.keys(claims).length <= ADDRESSES_MAX),
@@ -63,6 +66,8 @@ export function rankNodes(address: string, nodeIds: readonly string[]): string[]
 export class AddressOffers {
   /** Ranked nodes by address. The map is BOUNDED by the assigned addresses. */
   #ranked: ReadonlyMap<string, readonly string[]> = new Map();
+  /** Named interfaces by address. The map is BOUNDED by the assigned addresses. */
+  #devices: ReadonlyMap<string, string | undefined> = new Map();
   /** Offers by node. The map is BOUNDED by the gossip members. */
   readonly #offers = new Map<string, Offer & { readonly cidrs: readonly IpCidr[] }>();
   /** Cache of {@link lineup}. The map is BOUNDED by the assigned addresses. */
@@ -76,6 +81,7 @@ export class AddressOffers {
     this.#ranked = new Map(
       addresses.map(({ address, nodeIds }) => [address, rankNodes(address, nodeIds)]),
     );
+    this.#devices = new Map(addresses.map(({ address, device }) => [address, device]));
     this.#lineups.clear();
   }
 
@@ -98,6 +104,16 @@ export class AddressOffers {
     return lineup;
   }
 
+  /** Checks whether the manager allows a node to hold an address. */
+  allows(node: string, address: string): boolean {
+    return this.#ranked.get(address)?.includes(node) === true;
+  }
+
+  /** Lists the nodes that offer the link of an address, whether or not they may hold the address. */
+  nodesOnLink(address: string): string[] {
+    return [...this.#offers.keys()].filter(this.#linkTest(address)).sort();
+  }
+
   /** Returns the holder of each address, or the reason why the address has none. */
   holders(): AddressHolder[] {
     return this.addresses.map((address) => {
@@ -109,16 +125,23 @@ export class AddressOffers {
     });
   }
 
+  #linkTest(address: string): (node: string) => boolean {
+    const [ip, device] = [parseIp(address), this.#devices.get(address)];
+    return (node) => {
+      const { cidrs = [], devices = [] } = this.#offers.get(node) ?? {};
+      if (device !== undefined) return devices.includes(device);
+      return cidrs.some((cidr) => ipCidrContains(cidr, ip));
+    };
+  }
+
   #findLineup(address: string): Lineup {
-    const ip = parseIp(address);
     const ranked = this.#ranked.get(address) ?? [];
-    const isOnSubnet = (node: string): boolean =>
-      this.#offers.get(node)?.cidrs.some((cidr) => ipCidrContains(cidr, ip)) === true;
+    const isOnLink = this.#linkTest(address);
     const claims: Claim[] = [];
     for (const [node, offer] of this.#offers) {
       const term = offer.claims[address];
       if (term === undefined) continue;
-      claims.push({ node, term, isEligible: ranked.includes(node) && isOnSubnet(node) });
+      claims.push({ node, term, isEligible: ranked.includes(node) && isOnLink(node) });
     }
     claims.sort(
       (a, b) =>
@@ -128,7 +151,7 @@ export class AddressOffers {
     );
     const standbys: string[] = [];
     for (const node of ranked) {
-      if (!isOnSubnet(node) || claims.some((claim) => claim.node === node)) continue;
+      if (!isOnLink(node) || claims.some((claim) => claim.node === node)) continue;
       if (standbys.push(node) === STANDBYS) break;
     }
     return { claims, standbys };

@@ -3,22 +3,28 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../core/capabilities.ts';
 import type { Json } from '../../core/store.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
-import { AddressEvents } from '../../io/linux/address-events.ts';
-import { watchInterfaces } from '../../io/linux/interface-watch.ts';
+import { KernelChanges } from '../../io/linux/kernel-changes.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
-import type { AddressHolder } from '../../manager/protocol/address-holders.ts';
+import { type AddressHolder, vacancyWarnings } from '../../manager/protocol/address-holders.ts';
 import type { AssignmentSet } from '../../manager/protocol/session-protocol.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
 import { ADDRESSES_KEY } from '../tables/announcements.ts';
 import type { ClusterGossip } from '../tables/cluster-gossip.ts';
 import { AddressElection, type ElectionEffect } from './address-election.ts';
 import { AddressLinks } from './address-links.ts';
+import type { WantedAddress } from './address-places.ts';
 import { MovedConnections, type MovedConnectionsDeps } from './moved-connections.ts';
+import { macBytes } from './neighbor-frames.ts';
 import { NONCE_BYTES, TICK_MS } from './peer-liveness.ts';
 
 /** First byte of a liveness check and of its answer. A nonce follows. */
 const CHECK = 1;
 const ANSWER = 2;
+/** First byte of a query about a link. A nonce follows, and a floating address on the link as text. */
+const QUERY = 3;
+/** First byte of the answer to a query. The nonce follows, then the link's score and the MAC. */
+const REPORT = 4;
+const REPORT_BYTES = 7;
 /** Time for which a stopping node still forwards, while clients switch to the successor. */
 const LINGER_MS = 250;
 /** Pause between two ticks after which a standby may have taken over. */
@@ -35,7 +41,7 @@ export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 
 /** State of a floating address, as this node sees it. */
 export interface AddressStatus extends AddressHolder {
   readonly isHeld: boolean;
-  /** Interface of this host on the address's subnet. Absent if the host cannot hold the address. */
+  /** Interface of this host on the address's link. Absent if the host cannot hold the address. */
   readonly device?: string | undefined;
 }
 
@@ -54,11 +60,13 @@ export class NodeAddresses {
   #assigned: Pick<AssignmentSet, 'addresses' | 'managers' | 'nodes'> | undefined;
   /** Ends the ticks and the watches of the kernel. Undefined while there are no addresses. */
   #stopTicks: (() => void) | undefined;
-  /** Addresses that the links were last set up for. Undefined after a change of the interfaces. */
-  #followed: readonly string[] | undefined;
+  /** Addresses that the links were last set up for, as JSON. Undefined after a change on the host. */
+  #followed: string | undefined;
   #following: Promise<void> | undefined;
   /** Addresses from this agent's start that have had no holder since. BOUNDED by the assignments. */
   #inherited: ReadonlySet<string> = new Set();
+  /** Interfaces whose links count as dead. BOUNDED by the assignments. */
+  #deadDevices: readonly string[] = [];
   #isStopping = false;
   #isDecisionDue = false;
 
@@ -68,7 +76,13 @@ export class NodeAddresses {
     const contested = (address: string): void => this.#perform(election.contested(address));
     this.#deps = deps;
     this.#election = election;
-    this.#links = new AddressLinks({ log: deps.log, holds, contested });
+    this.#links = new AddressLinks({
+      log: deps.log,
+      holds,
+      contested,
+      searched: (address) => election.searched(address),
+      echoed: (nonce) => election.echoed(nonce),
+    });
     this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds });
   }
 
@@ -81,8 +95,17 @@ export class NodeAddresses {
     return this.holders().map((holder) => ({
       ...holder,
       isHeld: this.#election.holds(holder.address),
-      device: this.#links.deviceOf(holder.address),
+      device: this.#links.places.get(holder.address)?.device,
     }));
+  }
+
+  /** Warnings about addresses without a holder, and about this host's dead links. */
+  get warnings(): readonly string[] {
+    const dead = this.#deadDevices.map(
+      (device) =>
+        `${device} has carrier, but does not reach the other nodes on its link. This node leaves the floating addresses there to them. Check the switch port and its VLAN`,
+    );
+    return [...vacancyWarnings(this.holders()), ...dead];
   }
 
   /** Follows the assignments. Call this method after the ports have been published. */
@@ -118,12 +141,24 @@ export class NodeAddresses {
     this.#election.recount();
   }
 
-  /** Answers a liveness check, or takes an answer. */
+  /** Answers a peer's check or query, or takes an answer. Older agents ignore queries. */
   receive(message: Uint8Array, from: PeerAddress): void {
-    if (this.#stopTicks === undefined || message.length !== 1 + NONCE_BYTES) return;
-    const nonce = message.subarray(1);
-    if (message[0] === CHECK) this.#deps.peers.sendDirect(from, Uint8Array.of(ANSWER, ...nonce));
-    else if (message[0] === ANSWER) this.#election.liveness.answered(nonce);
+    if (this.#stopTicks === undefined || message.length < 1 + NONCE_BYTES) return;
+    const [kind] = message;
+    const [nonce, rest] = [message.subarray(1, 1 + NONCE_BYTES), message.subarray(1 + NONCE_BYTES)];
+    const answer = (...bytes: number[]) =>
+      this.#deps.peers.sendDirect(from, Uint8Array.from(bytes));
+    if (kind === CHECK) answer(ANSWER, ...nonce);
+    else if (kind === ANSWER) this.#election.liveness.answered(nonce);
+    else if (kind === QUERY) {
+      const address = Buffer.from(rest).toString();
+      const mac = this.#links.places.get(address)?.mac;
+      if (mac === undefined) return;
+      answer(REPORT, ...nonce, this.#election.linkScore(address), ...macBytes(mac));
+    } else if (kind === REPORT && rest.length === REPORT_BYTES) {
+      const address = this.#election.reported(nonce, rest[0] ?? 0);
+      if (address !== undefined) this.#links.requestEcho(address, rest.subarray(1), nonce);
+    }
   }
 
   /** Hands all addresses over, which takes at most a few seconds. Gossip must still run. */
@@ -138,27 +173,18 @@ export class NodeAddresses {
   }
 
   #startTicks(): () => void {
-    const changed = (): void => {
-      this.#followed = undefined;
-    };
-    const addressEvents = AddressEvents.open();
-    const onAddressEvent = (): void => {
-      if (addressEvents.take()) changed();
-      addressEvents.wait(onAddressEvent);
-    };
-    addressEvents.wait(onAddressEvent);
-    const unwatch = watchInterfaces(changed);
-    const { clock } = this.#deps;
+    const { clock, log } = this.#deps;
+    const changes = KernelChanges.open(log);
     let lastMs = clock.nowMs();
     const timer = setInterval(() => {
       if (clock.nowMs() - lastMs > ASLEEP_MS) this.#election.woke();
       lastMs = clock.nowMs();
+      if (changes.take().has('route')) this.#followed = undefined;
       this.#tick();
     }, TICK_MS);
     return () => {
       clearInterval(timer);
-      unwatch();
-      addressEvents.close();
+      changes.close();
     };
   }
 
@@ -172,11 +198,24 @@ export class NodeAddresses {
   #tick(): void {
     const { peers, forwarded } = this.#deps;
     if (!peers.isStarted && !this.#isStopping) return;
-    const addresses = forwarded();
-    const isCurrent = addresses.join() === this.#followed?.join() && !this.#links.hasFailed;
-    if (!isCurrent && this.#following === undefined) void this.#follow(addresses);
+    const served = new Set(forwarded());
+    const wanted = (this.#assigned?.addresses ?? [])
+      .filter(({ address }) => served.has(address))
+      .map(({ address, device }) => ({ address, ...(device !== undefined && { device }) }));
+    const isCurrent = JSON.stringify(wanted) === this.#followed && !this.#links.isOutdated;
+    if (!isCurrent && this.#following === undefined) void this.#follow(wanted);
     this.#perform(this.#election.tick());
+    this.#logDeadLinks();
     if (this.#inherited.size > 0) this.#forgetInherited();
+  }
+
+  #logDeadLinks(): void {
+    const dead = [...this.#links.places].filter(([address]) => this.#election.isLinkDead(address));
+    const devices = [...new Set(dead.map(([, { device }]) => device))];
+    for (const device of devices.filter((one) => !this.#deadDevices.includes(one))) {
+      this.#deps.log.warn({ device }, 'the link of a floating address is dead');
+    }
+    this.#deadDevices = devices;
   }
 
   /** Forgets the connections of the previous agent, as soon as their addresses have a holder. */
@@ -188,8 +227,8 @@ export class NodeAddresses {
     if (taken.length > 0) void this.#connections.forget(taken);
   }
 
-  #follow(addresses: readonly string[]): Promise<void> {
-    this.#followed = addresses;
+  #follow(addresses: readonly WantedAddress[]): Promise<void> {
+    this.#followed = JSON.stringify(addresses);
     this.#following ??= this.#links
       .follow(addresses)
       .then(() => this.#localChanged())
@@ -204,19 +243,23 @@ export class NodeAddresses {
   }
 
   #localChanged(): void {
-    this.#election.setLocal({ subnets: this.#links.subnets, isStopping: this.#isStopping });
+    this.#election.setLocal({ places: this.#links.places, isStopping: this.#isStopping });
     this.#perform(this.#election.decide());
+  }
+
+  #ask(node: string, ...bytes: readonly number[]): void {
+    const to = this.#deps.peers.gossipAddressOf(node);
+    if (to !== undefined) this.#deps.peers.sendDirect(to, Uint8Array.from(bytes));
   }
 
   #perform(effects: readonly ElectionEffect[]): void {
     const { log, peers } = this.#deps;
     for (const effect of effects) {
-      if (effect.kind === 'check') {
-        const to = peers.gossipAddressOf(effect.node);
-        if (to !== undefined) peers.sendDirect(to, Uint8Array.of(CHECK, ...effect.nonce));
+      if (effect.kind === 'check') this.#ask(effect.node, CHECK, ...effect.nonce);
+      else if (effect.kind === 'query') {
+        this.#ask(effect.node, QUERY, ...effect.nonce, ...Buffer.from(effect.address));
       } else if (effect.kind === 'offer') peers.announce(ADDRESSES_KEY, effect.offer);
-      else if (effect.kind === 'probe') this.#links.probe(effect.address);
-      else if (effect.kind === 'announce') this.#links.announce(effect.address);
+      else if (effect.kind === 'probe' || effect.kind === 'announce') this.#links.send(effect);
       else if (effect.kind === 'contested') {
         log.warn({ address: effect.address }, 'another host answers for a floating address');
       } else if (effect.kind === 'released') {
@@ -231,7 +274,8 @@ export class NodeAddresses {
     const acquired = effects.filter((effect) => effect.kind === 'acquired');
     this.takeovers += acquired.length;
     for (const { address, from } of acquired) {
-      log.info({ address, device: this.#links.deviceOf(address), from }, 'floating address taken');
+      const device = this.#links.places.get(address)?.device;
+      log.info({ address, device, from }, 'floating address taken');
     }
     const moved = [...acquired, ...effects.filter((effect) => effect.kind === 'regained')];
     if (moved.length === 0) return;

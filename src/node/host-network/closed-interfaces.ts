@@ -8,8 +8,13 @@ import { readOwnSysctl } from '../../io/linux/netns.ts';
 export function closedInterfaces(): readonly string[] {
   return Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => {
     const isOutward = addresses.some(({ family, internal }) => family === 'IPv4' && !internal);
-    return isOutward && readOwnSysctl(settingOf(name)) === '0' ? name : [];
+    return isOutward && isClosedInterface(name) ? name : [];
   });
+}
+
+/** Checks whether IPv4 forwarding is off for packets that arrive on an interface. */
+export function isClosedInterface(device: string): boolean {
+  return readOwnSysctl(settingOf(device)) === '0';
 }
 
 /** Returns one message per closed interface, including the command that enables forwarding. */

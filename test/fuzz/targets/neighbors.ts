@@ -5,6 +5,7 @@ import { addressProbe } from '../../../src/io/linux/address-claims.ts';
 import {
   announcementFrame,
   answerFrame,
+  readEchoFrame,
   readNeighborFrame,
 } from '../../../src/node/addresses/neighbor-frames.ts';
 import { type FuzzTarget, require } from '../target.ts';
@@ -21,6 +22,8 @@ export const neighborFrames: FuzzTarget = {
       .flatMap((address) => [addressProbe(OTHER, address), announcementFrame(address, OTHER)])
       .map((frame) => Uint8Array.from(frame)),
   run(input) {
+    const { reply } = readEchoFrame(input, OWN);
+    require(!reply || !readEchoFrame(reply, OWN).reply, 'an echo draws no further echo');
     const { asked, claimed } = readNeighborFrame(input, OWN);
     if (asked !== undefined) {
       const answer = readNeighborFrame(answerFrame(input, OWN), OTHER);

@@ -3,7 +3,7 @@ import { vacancyWarnings } from '../../../src/manager/protocol/address-holders.t
 import { AddressElection } from '../../../src/node/addresses/address-election.ts';
 import { AddressOffers, rankNodes } from '../../../src/node/addresses/address-offers.ts';
 import { PeerLiveness, TICK_MS } from '../../../src/node/addresses/peer-liveness.ts';
-import { AddressSim } from '../../support/address-sim.ts';
+import { AddressSim, placeOf, SUSPICION_TICKS } from '../../support/address-sim.ts';
 import { seededRandom } from '../../support/gossip-sim.ts';
 
 const ADDRESS = '192.0.2.100';
@@ -152,8 +152,9 @@ test('a broken path between the holder and its standby leaves one holder', async
   sim.brokenPath = [FIRST, SECOND];
   sim.run(SETTLED);
   t.strictSame(stateOf(sim), heldBy(SECOND, 2));
+  // The standby may not probe without end, so it waits for gossip to drop the claim.
   stop(sim, SECOND);
-  sim.run(TAKEOVER);
+  sim.run(SUSPICION_TICKS + TAKEOVER);
   t.strictSame(stateOf(sim), heldBy(FIRST, 3));
 });
 
@@ -228,7 +229,7 @@ test('an address of an unknown host stays unheld until that host is gone', async
   t.strictSame(sim.node('m1').election.offers.holders(), [{ address: ADDRESS, reason: 'in-use' }]);
   t.ok(sim.reporters.has(rankNodes(ADDRESS, ['m1', 'w1'])[0] ?? ''));
   sim.foreign.clear();
-  sim.run(TAKEOVER);
+  sim.run(SETTLED);
   t.equal(sim.holders(ADDRESS).length, 1);
 });
 
@@ -256,7 +257,7 @@ test('a node takes a new address only after its own link is ready', async (t) =>
     [ADDRESS, '192.0.2.101'].map((address) => ({ address, nodeIds: ['m1'] })),
     ['m1'],
   );
-  election.setLocal({ subnets: new Map([[ADDRESS, '192.0.2.0/24']]), isStopping: false });
+  election.setLocal({ places: new Map([[ADDRESS, placeOf(ADDRESS)]]), isStopping: false });
   const effects = Array.from({ length: SETTLED }, () => election.tick()).flat();
   t.strictSame(
     effects.filter(({ kind }) => kind === 'acquired'),
@@ -324,6 +325,7 @@ test('an invalid offer counts as none', async (t) => {
 
 test('a holder that wakes announces only after a successor’s claim could have arrived', async (t) => {
   const sim = started();
+  sim.run(SETTLED);
   sim.clientCache.set(ADDRESS, SECOND);
   sim.node(FIRST).election.woke();
   sim.run(1_000 / TICK_MS);

@@ -6,6 +6,9 @@ import { addressProbe } from '../../../src/io/linux/address-claims.ts';
 import {
   announcementFrame,
   answerFrame,
+  echoRequestFrame,
+  macBytes,
+  readEchoFrame,
   readNeighborFrame,
 } from '../../../src/node/addresses/neighbor-frames.ts';
 
@@ -16,6 +19,7 @@ for (const address of ['192.0.2.100', '2001:db8::100'].map(parseIp)) {
 
   test(`a probe asks for ${address}, and answers and announcements claim it`, async (t) => {
     t.equal(readNeighborFrame(probe, OWN).asked, address);
+    t.equal(readNeighborFrame(probe, OWN).isSearch, false, 'a probe is no client');
     t.not(readNeighborFrame(probe, OWN).claimed, address);
     for (const frame of [answerFrame(probe, OWN), announcementFrame(address, OWN)]) {
       t.equal(readNeighborFrame(frame, OTHER).claimed, address);
@@ -35,4 +39,12 @@ test('an advertisement that has passed a router claims nothing', async (t) => {
   const frame = announcementFrame(parseIp('2001:db8::100'), OTHER);
   frame[ETHERNET_HEADER_BYTES + IPV6_HOP_LIMIT_OFFSET] = 254;
   t.equal(readNeighborFrame(frame, OWN).claimed, undefined);
+});
+
+test('only the addressed node returns the nonce of an echo request', async (t) => {
+  const nonce = Buffer.from('12345678');
+  const request = echoRequestFrame(macBytes(OTHER), OWN, nonce);
+  t.strictSame(readEchoFrame(request, OWN), {});
+  t.strictSame(readEchoFrame(request.subarray(0, 26), OTHER), {});
+  t.strictSame(readEchoFrame(readEchoFrame(request, OTHER).reply!, OWN), { nonce });
 });
