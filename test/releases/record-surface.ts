@@ -3,22 +3,36 @@
 //     node test/releases/record-surface.ts COMMIT
 //
 // Needs root, and that commit's program in `test/fixtures/releases`.
-import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { mock } from 'node:test';
+import { setTimeout as delay } from 'node:timers/promises';
 import { Lab } from '../support/lab.ts';
 import { releaseProgram } from '../support/release.ts';
 import { runningSurface, startSample } from './running-surface.ts';
 import { commandSurface, fixtureOf } from './surface.ts';
 
+/** Time in which the nodes gossip and probe each other, which adds fields and metrics. */
+const SETTLE_MS = 15_000;
+
 const [commit] = process.argv.slice(2);
 if (commit === undefined) throw new Error('Cannot record a surface: expected a commit');
 const program = releaseProgram(commit);
+const { runProcess } = await import(join(program, '../../dist/src/cli/main.js'));
+
+/** Runs the release's command line in this process, which saves about a hundred starts. */
+async function run(...args: string[]): Promise<string> {
+  const write = mock.method(process.stdout, 'write', () => true);
+  await runProcess(args, {}).finally(() => write.mock.restore());
+  return write.mock.calls.map((call) => call.arguments[0]).join('');
+}
+
+for (const stream of [process.stdout, process.stderr]) stream.setMaxListeners(0); // Each run adds one.
+const commands = await commandSurface(run);
 const lab = new Lab();
 try {
   const cluster = await startSample(lab, program);
-  const commands = await commandSurface(async (...args) =>
-    execFileSync(process.execPath, [program, ...args], { encoding: 'utf8' }),
-  );
+  await delay(SETTLE_MS);
   const lines = new Set([...commands, ...(await runningSurface(cluster))]);
   writeFileSync(fixtureOf(commit), `${[...lines].sort().join('\n')}\n`);
 } finally {

@@ -13,6 +13,8 @@ const PATHS = [
 const LISTS = ['node ls', 'network ls', 'service ls', 'service ps web', 'secret ls', 'config ls'];
 /** Pattern of a key that is an ID, an address or a host's name instead of a field. */
 const VARYING_KEY = /^[a-z\d]{25}$|^[\da-f.:]+\/\d+$|^host\d$/;
+/** Pattern of the lines of metrics whose series depend on chance in a healthy cluster. */
+const CHANCE_METRIC = /^metric weft_(?:drops|gossip_faults|handshake_drops)_total /;
 const METRICS_URL = 'http://127.0.0.1:9477/metrics';
 
 /** Starts two nodes with objects of each kind. Uses only what every release has. */
@@ -58,7 +60,7 @@ export async function runningSurface(cluster: Cluster): Promise<string[]> {
     for (const [, label] of labels.matchAll(/(\w+)="/g))
       lines.push(`metric ${name} label ${label}`);
   }
-  return lines;
+  return lines.filter((line) => !CHANCE_METRIC.test(line));
 }
 
 function fieldsOf(value: unknown, path: string): string[] {
@@ -67,7 +69,7 @@ function fieldsOf(value: unknown, path: string): string[] {
   if (Array.isArray(value)) {
     return [`${path} array`, ...value.flatMap((item) => fieldsOf(item, `${path}[]`))];
   }
-  if (path.endsWith('.drops')) return [`${path} object`]; // Lists only the drops that occurred.
+  if (path.endsWith('.dataPlane.drops')) return [`${path} object`]; // Lists only the drops that occurred.
   const inner = Object.entries(value).flatMap(([key, item]) =>
     fieldsOf(item, `${path}.${VARYING_KEY.test(key) ? '*' : key}`),
   );

@@ -36,7 +36,8 @@ export async function commandSurface(run: Run, path: readonly string[] = []): Pr
     lines.push(`flag ${name} ${long}${bracket === '<' ? ' VALUE' : ''}`);
     if (short !== undefined) lines.push(`flag ${name} ${long} ${short}`);
     const [, value] = /default: ("[^"]*")/.exec(rest) ?? [];
-    if (value !== undefined) lines.push(`flag ${name} ${long} default ${value}`);
+    const isFixed = value !== undefined && long !== '--hostname';
+    if (isFixed) lines.push(`flag ${name} ${long} default ${value}`);
   }
   const [, commands = ''] = help.split(/^Commands:$/m);
   for (const [, command = ''] of (commands.split('\n\n')[0] ?? '').matchAll(/^ {2}([\w-]+)/gm)) {
