@@ -22,6 +22,10 @@
 # Socket of the network plugin for Docker. "none" disables the plugin.
 #docker-plugin-socket: /run/docker/plugins/weft.sock
 
+# Let the weft.* labels of an image make its containers join a service: true or false. The author of
+# an image can then choose networks, rules and published ports.
+#allow-image-labels: false
+
 # Wait until the running agent exits, then take over: true or false. A new container of the agent
 # can then replace the old container without a gap.
 #standby: false

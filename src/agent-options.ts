@@ -58,6 +58,8 @@ export interface AgentOptions {
    * the driver is off.
    */
   readonly dockerPluginSocketPath?: string;
+  /** True if the labels of an image may make a container join a service. */
+  readonly allowsImageLabels?: boolean;
   /**
    * IP address or interface at which other nodes reach this node. Defaults to the address of the
    * default route.

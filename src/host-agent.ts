@@ -66,7 +66,9 @@ export class HostAgent {
     const client = new EngineClient(this.#engine);
     this.#watcher = new EngineWatcher({ client, clock: SYSTEM_CLOCK, log });
     const engine =
-      options.engineSocketPath === undefined ? undefined : { client, watcher: this.#watcher };
+      options.engineSocketPath === undefined
+        ? undefined
+        : { client, watcher: this.#watcher, allowsImageLabels: options.allowsImageLabels === true };
     const takeChanges = () => this.#changes?.take() ?? [];
     const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
     this.#reconciler = reconciler;

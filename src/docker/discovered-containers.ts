@@ -30,8 +30,15 @@ const ENDED: ReadonlySet<string> = new Set(['die', 'destroy']);
 /** Docker events after which the agent inspects the container again. */
 const CHANGED: ReadonlySet<string> = new Set(['start', 'pause', 'unpause', 'rename', 'update']);
 
+/** Inspected container, with the names of the labels from its image. */
+type Inspected = Omit<SeenContainer, 'isLeaving'>;
+
 export interface DiscoveredContainersDeps {
-  readonly client: Pick<EngineClient, 'containers' | 'container'>;
+  readonly client: Pick<EngineClient, 'containers' | 'container' | 'imageLabels'>;
+  /** True if the labels of an image count like those of its containers. */
+  readonly allowsImageLabels: boolean;
+  /** Returns the inherited labels that the agent saved for a container, if there is a record. */
+  readonly savedInherited: (id: string) => readonly string[] | undefined;
   readonly clock: Clock;
   readonly log: Log;
   /**
@@ -54,7 +61,7 @@ export class DiscoveredContainers implements EngineListener {
    * Containers with a service label, keyed by container ID. The map is BOUNDED by
    * CONTAINERS_MAX.
    */
-  readonly #seen = new Map<string, EngineContainer>();
+  readonly #seen = new Map<string, Inspected>();
   /**
    * Containers that received a terminating signal, each with the function that cancels its exit
    * timeout. The map is BOUNDED by the number of containers.
@@ -78,9 +85,9 @@ export class DiscoveredContainers implements EngineListener {
    */
   get all(): readonly SeenContainer[] | undefined {
     if (!this.#isKnown) return undefined;
-    return [...this.#seen.values()].map((container) => ({
-      container,
-      isLeaving: this.#leaving.has(container.id),
+    return [...this.#seen.values()].map((seen) => ({
+      ...seen,
+      isLeaving: this.#leaving.has(seen.container.id),
     }));
   }
 
@@ -91,10 +98,10 @@ export class DiscoveredContainers implements EngineListener {
   async connected(): Promise<void> {
     const { client } = this.#deps;
     const listed = (await client.containers()).filter(({ labels }) => hasServiceLabel(labels));
-    const found: EngineContainer[] = [];
+    const found: Inspected[] = [];
     for (const { id } of listed.slice(0, CONTAINERS_MAX)) {
-      const container = await client.container(id);
-      if (container !== undefined) found.push(container);
+      const seen = await this.#read(id);
+      if (seen !== undefined) found.push(seen);
     }
     if (listed.length > CONTAINERS_MAX) {
       const { length: containers } = listed;
@@ -102,7 +109,7 @@ export class DiscoveredContainers implements EngineListener {
     }
     this.#seen.clear();
     this.#inspections.clear();
-    for (const container of found) this.#seen.set(container.id, container);
+    for (const seen of found) this.#seen.set(seen.container.id, seen);
     for (const id of [...this.#leaving.keys()]) if (!this.#seen.has(id)) this.#cancelLeaving(id);
     this.#isKnown = true;
     this.#deps.changed();
@@ -143,22 +150,42 @@ export class DiscoveredContainers implements EngineListener {
   async #inspect(id: string): Promise<void> {
     const token = Symbol();
     this.#inspections.set(id, token);
-    const container = await this.#deps.client.container(id);
+    const seen = await this.#read(id);
     if (this.#inspections.get(id) !== token) return;
     this.#inspections.delete(id);
-    if (container === undefined) {
+    if (seen === undefined) {
       this.#ended(id);
       return;
     }
     if (!this.#seen.has(id) && this.#seen.size >= CONTAINERS_MAX) return;
     // A restarted container has a new process, which did not receive the earlier stop signal.
-    if (this.#seen.get(id)?.pid !== container.pid) this.#cancelLeaving(id);
-    this.#seen.set(id, container);
+    if (this.#seen.get(id)?.container.pid !== seen.container.pid) this.#cancelLeaving(id);
+    this.#seen.set(id, seen);
     this.#deps.changed();
   }
 
+  async #read(id: string): Promise<Inspected | undefined> {
+    const container = await this.#deps.client.container(id);
+    if (container === undefined) return undefined;
+    if (this.#deps.allowsImageLabels) return { container };
+    const inherited = this.#seen.get(id)?.inherited ?? (await this.#findInherited(container));
+    return { container, inherited };
+  }
+
+  /**
+   * Lists the labels that a container has from its image. The engine does not record the origin of
+   * a label, so a label with the image's value counts as inherited.
+   */
+  async #findInherited({ id, imageId, labels }: EngineContainer): Promise<readonly string[]> {
+    const image = await this.#deps.client.imageLabels(imageId);
+    const names = Object.keys(labels);
+    // The containerd image store can delete the image of a running container.
+    if (image === undefined) return this.#deps.savedInherited(id) ?? names;
+    return names.filter((name) => image[name] === labels[name]);
+  }
+
   #killed(id: string, signal: number): void {
-    const container = this.#seen.get(id);
+    const container = this.#seen.get(id)?.container;
     if (container === undefined || this.#leaving.has(id)) return;
     if (!TERMINATING_SIGNALS.has(signal) && signal !== container.stopSignal) return;
     const { clock, schedule, changed } = this.#deps;

@@ -7,6 +7,7 @@ import type {
 } from '../manager/protocol/session-protocol.ts';
 import {
   type DiscoveredMembership,
+  isRequestLabel,
   readContainerLabels,
   SERVICE_LABEL,
 } from './container-labels.ts';
@@ -34,6 +35,8 @@ export interface SeenContainer {
   readonly container: EngineContainer;
   /** True if the container has received a terminating signal. */
   readonly isLeaving: boolean;
+  /** Names of the labels from the container's image, which weft must not apply. */
+  readonly inherited?: readonly string[];
 }
 
 /** Result of deciding which service and network a container joins through its `weft.*` labels. */
@@ -80,6 +83,26 @@ export interface DiscoveredPlace {
  * @returns undefined if the container names no service, belongs to a task, or is not running
  */
 export function placeContainer(
+  seen: SeenContainer,
+  surroundings: LabelSurroundings,
+): LabelPlacement | undefined {
+  const { container, inherited = [] } = seen;
+  const own = Object.entries(container.labels).filter(([name]) => !inherited.includes(name));
+  const labels = Object.fromEntries(own);
+  const placement = placeByLabels({ ...seen, container: { ...container, labels } }, surroundings);
+  const ignored = inherited.find(isRequestLabel);
+  if (ignored === undefined || !runs(container) || Object.hasOwn(labels, TASK_LABEL)) {
+    return placement;
+  }
+  if (placement?.kind === 'member' && placement.isSwarmTask) return placement;
+  // The user may have repeated a rule of the image. Joining without that rule would open the service.
+  return {
+    kind: 'refused',
+    reason: `Cannot use the label ${ignored}: it comes from the image, expected another value on the container, or weft agent --allow-image-labels`,
+  };
+}
+
+function placeByLabels(
   seen: SeenContainer,
   surroundings: LabelSurroundings,
 ): LabelPlacement | undefined {

@@ -4,6 +4,7 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { DiscoveredContainers, LEAVING_MS } from '../../src/docker/discovered-containers.ts';
+import { placeContainer } from '../../src/docker/label-placement.ts';
 import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
 import { engineContainer } from '../support/engine-container.ts';
 import { FakeTime } from '../support/manager-lab.ts';
@@ -17,8 +18,13 @@ class World {
   /** Containers of the fake engine, by ID. */
   readonly containers = new Map<string, EngineContainer>();
   changes = 0;
+  /** Labels of the fake engine's images, by ID. */
+  readonly images = new Map<string, Record<string, string>>([['sha256:1', {}]]);
   readonly followed = new DiscoveredContainers({
+    allowsImageLabels: false,
+    savedInherited: (id) => (id === 'saved' ? [] : undefined),
     client: {
+      imageLabels: async (id) => this.images.get(id),
       containers: async () => [...this.containers.values()].filter(({ isRunning }) => isRunning),
       container: async (id) => this.containers.get(id),
     },
@@ -165,6 +171,7 @@ test('container discovery drops an exited container at once and ignores late res
   const running = (id: string) => engineContainer({ id, labels: LABELS });
   const followed = new DiscoveredContainers({
     client: {
+      imageLabels: async () => ({}),
       containers: async () => [running('a'), running('b')],
       container: async (id) => {
         if (followed.all === undefined) return running(id);
@@ -188,4 +195,68 @@ test('container discovery drops an exited container at once and ignores late res
   waiting.get('a')?.(running('a'));
   await setImmediate();
   t.same(ids(), ['a'], 'an inspection from before the exit is discarded');
+});
+
+const MEMBER = { ...LABELS, 'weft.network': 'app' };
+
+/** Describes the place of each discovered container. */
+function placesOf({ all = [] }: DiscoveredContainers): string[] {
+  return all.map((seen) => {
+    const place = placeContainer(seen, {
+      services: [],
+      networks: [],
+      clusterNetworkOf: () => undefined,
+    });
+    if (place === undefined || place.kind === 'refused') return `${place?.reason}`;
+    return `${place.report.service} with ${place.report.ports.length} ports`;
+  });
+}
+
+test("the labels of a container's image give the container no service and no port", async (t) => {
+  const port = { 'weft.port': '9099:80' };
+  for (const [image, own, expected] of [
+    [{ ...MEMBER, ...port }, {}, 'label weft.service: it comes from the image'],
+    [{ ...port, 'weft.service': 'other' }, MEMBER, 'web with 0 ports'],
+    [{ 'weft.port': '1:1' }, { ...MEMBER, ...port }, 'web with 1 ports'],
+    [{ 'weft.allow-from': 'db' }, MEMBER, 'label weft.allow-from: it comes from the image'],
+  ] as const) {
+    const world = new World();
+    world.images.set('sha256:1', image);
+    await world.followed.connected();
+    const container = engineContainer({ labels: { ...image, ...own } });
+    await world.tell('start', container);
+    t.match(placesOf(world.followed), [expected]);
+    world.images.clear();
+    await world.followed.connected();
+    t.match(placesOf(world.followed), [expected], 'the removal of the image changes nothing');
+  }
+});
+
+test('a container whose image is gone joins only if the agent has a record of it', async (t) => {
+  const world = new World();
+  world.images.clear();
+  for (const id of ['saved', 'new'])
+    world.containers.set(id, engineContainer({ id, labels: MEMBER }));
+  await world.followed.connected();
+  t.match(placesOf(world.followed), ['web with 0 ports', 'it comes from the image']);
+});
+
+test('an agent that allows the labels of images applies them', async (t) => {
+  const container = engineContainer({ labels: MEMBER });
+  const time = new FakeTime();
+  const followed = new DiscoveredContainers({
+    allowsImageLabels: true,
+    savedInherited: () => undefined,
+    client: {
+      containers: async () => [container],
+      container: async () => container,
+      imageLabels: async () => MEMBER,
+    },
+    clock: time,
+    log: SILENT_LOG,
+    schedule: time.schedule,
+    changed: () => {},
+  });
+  await followed.connected();
+  t.same(placesOf(followed), ['web with 0 ports']);
 });

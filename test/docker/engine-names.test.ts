@@ -42,6 +42,7 @@ function container(
     return { networkName, networkId, endpointId: `${id}-${networkId}`, ...addresses, aliases };
   });
   return {
+    imageId: 'sha256:1',
     id,
     name,
     labels: {},

@@ -320,6 +320,20 @@ test('containers on two hosts join services through their labels', { skip }, asy
     },
   );
 
+  await t.test("an image's label joins no service, and a mistyped rule opens none", async (t) => {
+    const base = await world.docker(one, 'create', BUSYBOX_IMAGE, 'serve', '80');
+    await world.docker(one, 'commit', '-c', 'LABEL weft.service=web', base, 'weft/labelled');
+    await world.docker(one, 'run', '-d', '--name', 'heir', 'weft/labelled');
+    await world.run(one, 'typo', ...WEB, '--label', 'weft.allow_from=db');
+    const reasons = await eventually('both containers are refused', async () => {
+      const refused = (await world.status(one)).filter(({ state }) => state === 'refused');
+      const problems = refused.map((each) => String(each.problems)).sort();
+      return problems.length === 2 && !/heavy|hosted/.test(`${problems}`) ? problems : undefined;
+    });
+    t.match(reasons, ['weft.service: it comes from the image', 'did you mean weft.allow-from?']);
+    await world.docker(one, 'rm', '-f', 'heir', 'typo', base);
+  });
+
   await t.test('removed containers leave no endpoints or leases behind', async (t) => {
     await world.docker(one, 'rm', '-f', 'w1');
     await world.docker(two, 'rm', '-f', 'w2', 'plain');

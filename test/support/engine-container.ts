@@ -9,6 +9,7 @@ export function engineContainer(fields: Partial<EngineContainer> = {}): EngineCo
     labels: {},
     state: 'running',
     endpoints: [engineEndpoint('bridge')],
+    imageId: 'sha256:1',
     hostname: id,
     isRunning: true,
     isPaused: false,

@@ -68,6 +68,10 @@ export function addAgentFlags(command: WeftCommand, hostname: string): void {
       '/run/docker/plugins/weft.sock',
     );
   command
+    .option(
+      '--allow-image-labels',
+      'Let the weft.* labels of an image make its containers join a service',
+    )
     .option('--standby', 'Wait until the running agent exits, then take over')
     .option('--ready-file <path>', 'File that exists while the agent is ready or stands by');
   addNetworkFlags(command);

@@ -100,6 +100,7 @@ const agentFlags = z.object({
     .string()
     .regex(IP_OR_INTERFACE, { error: 'an IP address or the name of an interface' })
     .optional(),
+  allowImageLabels: z.boolean().optional(),
   standby: z.boolean().optional(),
   readyFile: absolutePath.optional(),
   listenAddr: listenAddress,
@@ -249,6 +250,7 @@ export function toAgentOptions(
     ...(data.metricsAddr === undefined ? {} : { metricsAddress: data.metricsAddr }),
     ...(data.dashboardAddr === undefined ? {} : { dashboardAddress: data.dashboardAddr }),
     ...(data.dns === 'off' ? {} : { dns: dnsOptions(data) }),
+    ...(data.allowImageLabels === true ? { allowsImageLabels: true } : {}),
     ...(data.standby === true ? { standby: true } : {}),
     ...(data.readyFile === undefined ? {} : { readyFile: data.readyFile }),
     logLevel: data.logLevel,

@@ -17,6 +17,7 @@ import {
   type EngineInfo,
   type EngineNetwork,
   eventSchema,
+  imageLabelsSchema,
   infoSchema,
   type ListedContainer,
   listedContainerSchema,
@@ -133,6 +134,14 @@ export class EngineClient {
       docker.getContainer(encodeURIComponent(id)).inspect(),
     ).catch(ignoreStatus(404));
     return found === undefined ? undefined : containerSchema.parse(found);
+  }
+
+  /** Returns the labels of an image, or undefined if the image does not exist. */
+  async imageLabels(id: string): Promise<Readonly<Record<string, string>> | undefined> {
+    const found = await this.#call((docker) => docker.getImage(id).inspect()).catch(
+      ignoreStatus(404),
+    );
+    return found === undefined ? undefined : imageLabelsSchema.parse(found);
   }
 
   /** Lists the Docker Engine's networks whose driver name passes the given filter. */

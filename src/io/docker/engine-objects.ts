@@ -39,6 +39,8 @@ export interface ListedContainer {
 
 /** Fields of an inspected container that weft uses. */
 export interface EngineContainer extends ListedContainer {
+  /** ID of the image. The engine has merged the image's labels into `labels`. */
+  readonly imageId: string;
   readonly hostname: string;
   readonly isRunning: boolean;
   readonly isPaused: boolean;
@@ -202,6 +204,7 @@ export const containerSchema: z.ZodType<EngineContainer> = z
   .object({
     Id: z.string(),
     Name: text,
+    Image: text,
     State: z.object({
       Status: text,
       Running: z.boolean(),
@@ -213,12 +216,13 @@ export const containerSchema: z.ZodType<EngineContainer> = z
     HostConfig: z.object({ NetworkMode: text, Dns: texts }).nullish(),
     NetworkSettings: z.object({ SandboxKey: text, Networks: endpointSchema }),
   })
-  .transform(({ Id, Name, State, Config, HostConfig, NetworkSettings }) => ({
+  .transform(({ Id, Name, Image, State, Config, HostConfig, NetworkSettings }) => ({
     id: Id,
     name: bare(Name),
     labels: Config.Labels,
     state: State.Status,
     endpoints: NetworkSettings.Networks,
+    imageId: Image,
     hostname: Config.Hostname,
     isRunning: State.Running,
     isPaused: State.Paused,
@@ -229,6 +233,11 @@ export const containerSchema: z.ZodType<EngineContainer> = z
     sandboxKey: NetworkSettings.SandboxKey,
     dns: HostConfig?.Dns ?? [],
   }));
+
+/** Schema of the labels in the response to `GET /images/{id}/json`. */
+export const imageLabelsSchema: z.ZodType<Readonly<Record<string, string>>> = z
+  .object({ Config: z.object({ Labels: map }).nullish() })
+  .transform(({ Config }) => Config?.Labels ?? {});
 
 /** Schema of the response to `GET /networks/{id}`, and of each entry of `GET /networks`. */
 export const networkSchema: z.ZodType<EngineNetwork> = z

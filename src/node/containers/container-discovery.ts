@@ -89,6 +89,11 @@ export class ContainerDiscovery {
     this.#file = new SavedValue(`${runDir}/labelled-containers.json`, () => this.#records);
     this.#containers = new DiscoveredContainers({
       client: engine.client,
+      allowsImageLabels: engine.allowsImageLabels === true,
+      savedInherited: (id) => {
+        const record = this.#records.find((one) => one.id === id);
+        return record && (record.inherited ?? []);
+      },
       clock,
       log,
       schedule: systemSchedule,

@@ -27,6 +27,8 @@ export interface DiscoveredRecord {
   readonly membership?: Membership;
   /** PID of the container's process, once that process listens on its ports. */
   readonly listeningPid?: number;
+  /** Names of the labels that the container has from its image. */
+  readonly inherited?: readonly string[];
   /** Interface that the agent added to the container. */
   readonly made?: AddedInterface;
   /** Further added interfaces. */
@@ -426,6 +428,7 @@ export class DiscoveredEndpoints {
         {
           id,
           ...(report === undefined ? {} : { report }),
+          ...(entry.seen?.inherited?.length ? { inherited: entry.seen.inherited } : {}),
           ...(made === undefined ? {} : { made }),
           ...(others.length === 0 ? {} : { others }),
           ...(listeningPid === undefined ? {} : { listeningPid }),
