@@ -1,4 +1,5 @@
 import type { Finding } from './finding.ts';
+import { RULE_HOLDER } from './host-subnet.ts';
 import { shellCommand } from './shell-words.ts';
 
 /** Object whose fields may be missing, because an agent of another version wrote it. */
@@ -19,7 +20,12 @@ export type StatusFacts = Loose<{
   tasks: readonly Loose<{ name: string; closedPorts: readonly string[] }>[];
   labelled: readonly Loose<{ name: string; problems: readonly string[] }>[];
   portConflicts: readonly Loose<{ protocol: string; port: number; holder: string }>[];
-  networkConflicts: readonly Loose<{ network: string; subnet: string; holder: string }>[];
+  networkConflicts: readonly Loose<{
+    network: string;
+    subnet: string;
+    holder: string;
+    takenAddress: string;
+  }>[];
   failedRepairs: readonly Loose<{ part: string; error: string }>[];
   names: readonly Loose<{ address: string; failure: string }>[];
 }>;
@@ -84,6 +90,30 @@ function membershipFindings(status: StatusFacts, node: string, now: string): Fin
   return findings;
 }
 
+function overlapFinding(
+  {
+    network,
+    subnet = '',
+    holder,
+    takenAddress,
+  }: NonNullable<StatusFacts['networkConflicts']>[number],
+  node: string,
+): Finding {
+  if (takenAddress !== undefined) {
+    return fault(
+      'subnet-overlap',
+      `The host ${node} cannot reach the machine at ${takenAddress}, because weft uses that address on the network ${network}, and ${subnet} overlaps ${holder}. Replace the ingress network.`,
+      'weft network create --ingress --subnet SUBNET ingress',
+    );
+  }
+  const list = holder === RULE_HOLDER ? ['rule'] : ['route', 'show', 'table', 'all'];
+  return warning(
+    'subnet-overlap',
+    `The host ${node} cannot reach the network ${network}, because ${subnet} overlaps ${holder}.`,
+    shellCommand(['ip', ...(subnet.includes(':') ? ['-6'] : []), ...list]),
+  );
+}
+
 function hostFindings(status: StatusFacts, node: string): Finding[] {
   const { portConflicts = [], networkConflicts = [], failedRepairs = [], names = [] } = status;
   return [
@@ -94,20 +124,7 @@ function hostFindings(status: StatusFacts, node: string): Finding[] {
         shellCommand(['ss', protocol === 'udp' ? '-ulpn' : '-tlpn', `sport = :${port}`]),
       ),
     ),
-    ...networkConflicts.map(({ network, subnet = '', holder }) =>
-      warning(
-        'subnet-overlap',
-        `The host ${node} cannot reach the network ${network}, because ${subnet} overlaps ${holder}.`,
-        shellCommand([
-          'ip',
-          ...(subnet.includes(':') ? ['-6'] : []),
-          'route',
-          'show',
-          'table',
-          'all',
-        ]),
-      ),
-    ),
+    ...networkConflicts.map((conflict) => overlapFinding(conflict, node)),
     ...failedRepairs.map(({ part, error }) =>
       fault('repair-failed', `Node ${node} cannot restore ${part}: ${error}`, 'journalctl -u weft'),
     ),

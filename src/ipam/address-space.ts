@@ -12,6 +12,7 @@ import {
   widthOf,
 } from '../core/cidr.ts';
 import { invariant } from '../core/invariant.ts';
+import { parseIp } from '../core/ip.ts';
 import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import { parseSubnet, type Refuse } from './subnet.ts';
@@ -39,12 +40,20 @@ export interface AddressPool {
   readonly base: string;
   /** Prefix length of the pool's subnets (`--default-addr-pool-mask-length`). */
   readonly subnetPrefix: number;
+  /** Address in `base` at which the search for a free subnet starts. Defaults to the first one. */
+  readonly start?: string;
 }
 
 /** Default address pools of Docker Swarm. */
 export const DEFAULT_ADDRESS_POOLS: readonly AddressPool[] = [
   { base: '10.0.0.0/8', subnetPrefix: 24 },
 ];
+
+/**
+ * Start of a new cluster's subnets in the default pool. Clouds, VPNs, Kubernetes and podman have
+ * their defaults in other parts of 10.0.0.0/8.
+ */
+export const DEFAULT_POOL_START = '10.79.0.0';
 
 /**
  * Existing route on a host, not created by weft. An overlay network that overlaps the route would
@@ -87,6 +96,11 @@ export type AddressSpaceState = {
  * 2000::/3.
  */
 const DEFAULT_ROUTE_PREFIX_MAX = { 32: 1, 128: 3 } as const;
+
+/** Checks whether a route's destination makes it a default route, or a part of one. */
+export function isDefaultRoute({ address, prefix }: IpCidr): boolean {
+  return prefix <= DEFAULT_ROUTE_PREFIX_MAX[widthOf(address)];
+}
 
 /** Address space of a cluster without networks. */
 export const EMPTY_ADDRESS_SPACE: AddressSpaceState = {
@@ -206,7 +220,7 @@ function occupiedBlocks(space: AddressSpaceState, hostRoutes: readonly HostRoute
   }));
   const routes = hostRoutes
     .map(({ destination, holder }) => ({ cidr: parseIpCidr(destination), holder }))
-    .filter(({ cidr }) => cidr.prefix > DEFAULT_ROUTE_PREFIX_MAX[widthOf(cidr.address)]);
+    .filter(({ cidr }) => !isDefaultRoute(cidr));
   return [...networks, ...routes].sort((a, b) => compareIpCidrs(a.cidr, b.cidr));
 }
 
@@ -231,8 +245,12 @@ function findSubnet(
   for (const pool of pools) {
     const base = parsePool(pool);
     const blocks = 2 ** (pool.subnetPrefix - base.prefix);
+    const offset =
+      pool.start === undefined ? 0n : ipBits(parseIp(pool.start)) - ipBits(base.address);
+    const start = offset >> BigInt(widthOf(base.address) - pool.subnetPrefix);
+    const skipped = (start + BigInt(Math.floor(blocks * share))) % BigInt(blocks);
     const subnet =
-      firstFreeSubnet(base, pool.subnetPrefix, occupied, BigInt(Math.floor(blocks * share))) ??
+      firstFreeSubnet(base, pool.subnetPrefix, occupied, skipped) ??
       firstFreeSubnet(base, pool.subnetPrefix, occupied, 0n);
     if (subnet !== undefined) return subnet;
   }

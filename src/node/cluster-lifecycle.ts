@@ -4,6 +4,7 @@ import { FileError } from '../io/file-error.ts';
 import { hostRoutes, type Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import { FdStore } from '../io/linux/fd-store.ts';
+import { readHostSubnets } from '../io/linux/host-subnets.ts';
 import { IpCommand } from '../io/linux/ip-command.ts';
 import { getLink } from '../io/linux/links.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
@@ -343,7 +344,10 @@ export class ClusterLifecycle {
     const addresses = await chooseAddresses(this.#ip, request, this.#options);
     const cluster = {
       dataPathPort: this.#options.dataPathPort,
-      hostRoutes: await hostRoutes(this.#ip, HOST_DEVICE),
+      hostRoutes: [
+        ...(await hostRoutes(this.#ip, HOST_DEVICE)),
+        ...(await readHostSubnets(HOST_DEVICE)).filter(({ isRouted }) => isRouted !== true),
+      ],
       ...requested,
     };
     const { log } = this.#deps;

@@ -1,4 +1,5 @@
 import { machineFacts, systemFacts } from '../io/host-facts.ts';
+import { readHostSubnets } from '../io/linux/host-subnets.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
 import { packageVersion } from '../io/package-version.ts';
@@ -11,6 +12,7 @@ import {
   type NodeDescription,
 } from '../manager/protocol/session-protocol.ts';
 import type { ChosenAddresses } from './common/swarm-addresses.ts';
+import { HOST_DEVICE } from './host-network/host-interface.ts';
 import type { NamesOptions } from './names/names.ts';
 
 /** Settings of this host that do not depend on a cluster. */
@@ -68,7 +70,10 @@ export async function newJoinRequest(
 ): Promise<HostJoinRequest> {
   const { key, request } = await newCertificateRequest();
   return {
-    description: describeHost(options, encryptionKey),
+    description: {
+      ...describeHost(options, encryptionKey),
+      hostSubnets: await readHostSubnets(HOST_DEVICE),
+    },
     advertiseAddress: underlay.address,
     gossipPort: options.gossipPort,
     managerPort: splitHostPort(listenAddress, MANAGER_PORT).port,

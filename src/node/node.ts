@@ -1,10 +1,13 @@
 import { closeSync } from 'node:fs';
+import { isDeepStrictEqual } from 'node:util';
+import type { HostSubnet } from '../core/host-subnet.ts';
 import { formatHostPort, isIpAddress } from '../core/ip.ts';
 import type { PortName } from '../core/service-spec.ts';
 import { monotonicMs } from '../dataplane/capture-memory.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FdStore, openSpare } from '../io/linux/fd-store.ts';
+import { readHostSubnets } from '../io/linux/host-subnets.ts';
 import { portHolders, possiblyHeld } from '../io/linux/listeners.ts';
 import { canHaveIpv6 } from '../io/linux/netns.ts';
 import { TapOpener } from '../io/linux/tap-opener.ts';
@@ -116,6 +119,7 @@ export class Node {
   #manager: string | undefined;
   #isAddressMissing: boolean;
   #nextPortId = 1;
+  #hostSubnets: readonly HostSubnet[] | undefined;
   /** Stops the reconciler's checks of the fast path. */
   #endFastPathWatch: (() => Promise<void>) | undefined;
   /**
@@ -481,6 +485,7 @@ export class Node {
         tables: this.#tables,
         signal: this.#stopped.signal,
         reconciler: this.#deps.reconciler,
+        hostChanged: () => this.#describeSubnets(),
         nextPortId: () => this.#nextPortId++,
         portHolders: (ports) => this.portHolders(ports),
         refused: (client) => this.flows.addRefusedClient(client),
@@ -598,6 +603,14 @@ export class Node {
     );
   }
 
+  /** Tells the leader which subnets this host needs, so that new networks avoid them. */
+  async #describeSubnets(): Promise<void> {
+    const subnets = await readHostSubnets(HOST_DEVICE);
+    if (isDeepStrictEqual(subnets, this.#hostSubnets)) return;
+    this.#hostSubnets = subnets;
+    this.#session.descriptionChanged();
+  }
+
   #makeSession(): SessionClient {
     const { identity, description } = this.#options;
     const { log, onRemoved, certificate, recoveries } = this.#deps;
@@ -606,7 +619,8 @@ export class Node {
         trust: () => certificate.identity,
         log,
         description: () => {
-          const described = { ...description, tls: certificate.description };
+          const subnets = this.#hostSubnets && { hostSubnets: this.#hostSubnets };
+          const described = { ...description, ...subnets, tls: certificate.description };
           return this.dockerIntegration?.describe(described) ?? described;
         },
         events: {

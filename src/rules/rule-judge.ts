@@ -122,7 +122,8 @@ export class RuleJudge implements FlowJudge {
     }
     question.service = undefined;
     question.address.copy(client);
-    question.address6.copy(client);
+    this.#table.revealStandIn(question.address, network);
+    question.address6.copy(question.address);
     const isHost = (flow.isFromHost || flow.isRouted) && this.#table.isOnIngress(client);
     if (!isHost && !flow.isFromHost && (network.contains(client) || client.isLinkLocal)) {
       question.kind = 'endpoint';

@@ -1,6 +1,7 @@
 import { AddressMap } from '../core/address-map.ts';
 import { AddressWords } from '../core/address-words.ts';
 import type { IpCidr } from '../core/cidr.ts';
+import { STAND_IN_OCTET } from '../core/client-stand-in.ts';
 import type { Ip } from '../core/ip.ts';
 import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
 import { SubnetWords } from '../core/subnet-map.ts';
@@ -160,16 +161,28 @@ export class CompiledNetwork {
   readonly trial: CompiledRule | undefined;
   readonly #subnet: SubnetWords | undefined;
   readonly #subnet6: SubnetWords | undefined;
+  readonly #firstOctet: number;
 
   constructor({ name, subnets, enforced, trial }: NetworkEntry) {
     this.name = name;
     this.enforced = enforced && new CompiledRule(enforced);
     this.trial = trial && new CompiledRule(trial);
     [this.#subnet, this.#subnet6] = subnets.map((subnet) => new SubnetWords(subnet));
+    const base = subnets[0]?.address;
+    this.#firstOctet = typeof base === 'number' ? base >>> 24 : 0;
   }
 
   contains(address: AddressWords): boolean {
     return this.#subnet?.contains(address) === true || this.#subnet6?.contains(address) === true;
+  }
+
+  /** Gives an IPv4 address the subnet's first octet, if the address then lies in the subnet. */
+  adopt(address: AddressWords): boolean {
+    const given = address.w3;
+    address.setIpv4((given & 0xff_ffff) | (this.#firstOctet << 24));
+    if (this.contains(address)) return true;
+    address.setIpv4(given);
+    return false;
   }
 
   /** Checks whether `subnet` lies within a subnet of the network. */
@@ -221,6 +234,12 @@ export class RuleTable {
   /** Checks whether an address is on the ingress network, where each host has its address. */
   isOnIngress(address: AddressWords): boolean {
     return this.#ingress?.contains(address) === true;
+  }
+
+  /** Turns a stand-in address into that of its client, which lies in `network` or the ingress network. */
+  revealStandIn(address: AddressWords, network: CompiledNetwork): void {
+    if (!address.isIpv4 || address.w3 >>> 24 !== STAND_IN_OCTET) return;
+    if (!network.adopt(address)) this.#ingress?.adopt(address);
   }
 
   apply({ services, removedServices, networks }: RuleChange): void {

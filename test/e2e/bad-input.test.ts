@@ -171,7 +171,7 @@ test('invalid user input is refused with a clear message', {
     // The manager reads the host's routes only when it creates the cluster, so this test needs a
     // new cluster.
     const host = lab.addHost('routed');
-    lab.ip(['route add 10.0.0.0/24 dev eth0', 'route add 10.66.0.0/16 dev eth0'], host);
+    lab.ip(['route add 10.79.1.0/24 dev eth0', 'route add 10.66.0.0/16 dev eth0'], host);
     const agent = new LabAgent(lab, host);
     await agent.start();
     await agent.weft('init');
@@ -184,7 +184,7 @@ test('invalid user input is refused with a clear message', {
     }[];
     t.not(
       network?.IPAM.Config[0]?.Subnet,
-      '10.0.0.0/24',
+      '10.79.1.0/24',
       'automatic allocation also avoids routed subnets',
     );
     await agent.weft('leave', '--force');

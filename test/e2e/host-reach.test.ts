@@ -309,7 +309,8 @@ async function isSwitched(t: Test, setup: Setup, { tasks, vips }: Served): Promi
   await cluster.manager.weft('update', '--host-reach', 'off');
   for (const agent of agents) {
     await eventually(`${agent.host.name} has no routes`, async () => {
-      return !/ src /.test(await hostRouting(setup, agent)) || undefined;
+      // The ingress network keeps one route per family.
+      return (await hostRouting(setup, agent)).match(/ src /g)?.length === 2 || undefined;
     });
   }
   t.ok(await isCutOff(setup, addresses));

@@ -18,6 +18,8 @@ const CHANGES: readonly (readonly [command: string, logged: string])[] = [
   ['nft flush ruleset', 'table inet weft is missing'],
   ['ip link del weft0', 'weft0 is missing'],
   ['ip route flush dev weft0', 'ip route replace'],
+  ['ip link set weft0 address 02:00:00:00:00:09', 'ip link set dev weft0 address'],
+  ['nft delete table inet weft-routes', 'table inet weft-routes is missing'],
   ['ip link set weft0 down', 'ip link set dev weft0 up'],
   ['sysctl -qw net.ipv4.ip_forward=0', 'net/ipv4/ip_forward is 0'],
   ['sysctl -qw net.ipv4.conf.weft0.forwarding=0', 'net/ipv4/conf/weft0/forwarding is 0'],

@@ -125,7 +125,7 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
   serveOutside(cluster);
   await Promise.all(nodes.map(setUp));
   await Promise.all([
-    serve(one, 'db', '--network=shop', '--network-alias=store', '--ip=10.0.1.200', '-p9080:80'),
+    serve(one, 'db', '--network=shop', '--network-alias=store', '--ip=10.79.1.200', '-p9080:80'),
     serve(two, 'app', '--network=shop,outbound'),
   ]);
   const [db, app] = await Promise.all([enter(one, 'db'), enter(two, 'app')]);
@@ -133,7 +133,7 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
   await t.test('containers on two hosts reach each other by name, in both families', async (t) => {
     const [app4, app6] = await addressesOf(two, 'app');
     const [db4, db6] = await addressesOf(one, 'db');
-    t.equal(db4, '10.0.1.200', 'gets the address of --ip');
+    t.equal(db4, '10.79.1.200', 'gets the address of --ip');
     t.match(await db.get('app', /^app /), /^app /);
     for (const name of ['db', 'store', 'db.shop']) t.match(await app.get(name, /^db /), /^db /);
     t.equal(readWho(await app.get(`${db4}`, /^db /)).client, app4);
@@ -190,21 +190,21 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
   await t.test('a restarted container keeps its names, address and ports', async (t) => {
     await one.podman.podman('restart', 'db');
     t.match(await app.get('store', /^db /), /^db /);
-    t.match(await addressesOf(one, 'db'), ['10.0.1.200']);
+    t.match(await addressesOf(one, 'db'), ['10.79.1.200']);
     t.match(await fromOutside(one.host.address, 9080, /^db /), /^db /);
   });
 
   await t.test('a running container leaves and joins a network', async (t) => {
     await two.podman.podman('network', 'disconnect', 'shop', 'app');
     t.same(await addressesOf(two, 'app'), []);
-    t.notMatch(await app.run('ip', 'address'), '10.0.1.');
+    t.notMatch(await app.run('ip', 'address'), '10.79.1.');
     await two.podman.podman('network', 'connect', '--alias=again', 'shop', 'app');
     t.match(await app.get('db', /^db /), /^db /);
     t.match(await app.get('again', /^app /), /^app /);
   });
 
   await t.test('podman shows the reason of a refusal', async (t) => {
-    const taken = serve(two, 'twin', '--network=shop', '--ip=10.0.1.200');
+    const taken = serve(two, 'twin', '--network=shop', '--ip=10.79.1.200');
     await t.rejects(taken, /10\.0\.1\.200.*container db/);
   });
 
@@ -219,9 +219,9 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
     await returnsTo(t, cluster, before);
     const names = indexes.flatMap((index) => [`brief${index}`, `brief${index}-alias`]);
     for (const { host } of nodes) {
-      const dig = ['dig', '+short', '@10.0.1.1', ...[...names, 'db'].map((n) => `${n}.shop.weft`)];
+      const dig = ['dig', '+short', '@10.79.1.1', ...[...names, 'db'].map((n) => `${n}.shop.weft`)];
       const resolve = async () => (await lab.exec(host, dig)).stdout;
-      t.equal(await answer(resolve, /^\S+\n$/), '10.0.1.200\n', `no name is left on ${host.name}`);
+      t.equal(await answer(resolve, /^\S+\n$/), '10.79.1.200\n', `no name is left on ${host.name}`);
     }
   });
 });

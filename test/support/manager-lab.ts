@@ -135,6 +135,7 @@ export class ManagerLab {
       random: lab.random,
       sha256,
       certificates: FAKE_CERTIFICATES,
+      addressPools: ['10.0.0.0/8'],
       ...options.cluster,
     });
     await lab.manager.start();

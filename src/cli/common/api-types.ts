@@ -203,6 +203,7 @@ export interface AgentStatus {
     readonly subnet?: string;
     readonly holder?: string;
     readonly hasNames?: boolean;
+    readonly takenAddress?: string;
   }[];
   readonly names?: readonly NamesAddress[];
   /** Address of the dashboard, and the reason why the agent does not listen there. */

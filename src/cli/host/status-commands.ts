@@ -306,11 +306,15 @@ function conflictsSection({ portConflicts = [] }: AgentStatus): string {
 
 function networksSection({ networkConflicts = [] }: AgentStatus): string {
   if (networkConflicts.length === 0) return '';
-  const rows = networkConflicts.map(({ network = '', subnet = '', holder = '', hasNames }) => [
+  const rows = networkConflicts.map(({ network = '', subnet = '', holder = '', ...lost }) => [
     network,
     subnet,
     holder,
-    hasNames === true ? 'host access' : 'DNS, host access',
+    [
+      ...(lost.hasNames === true ? [] : ['DNS']),
+      'host access',
+      ...(lost.takenAddress === undefined ? [] : [`the machine at ${lost.takenAddress}`]),
+    ].join(', '),
   ]);
   const heading = "Networks whose subnets conflict with this host's addresses or routes";
   return `${heading}\n${formatTable(['NETWORK', 'SUBNET', 'HELD BY', 'WITHOUT'], rows)}`;

@@ -41,7 +41,7 @@ export class HostResolvers {
   constructor(paths: ResolvConfPaths, onChange: () => void) {
     this.#paths = paths;
     this.#timer = setInterval(() => {
-      if (String(this.#addresses()) !== this.#known) onChange();
+      if (String(hostResolverAddresses(paths)) !== this.#known) onChange();
     }, POLL_INTERVAL_MS).unref();
   }
 
@@ -50,7 +50,7 @@ export class HostResolvers {
    * names a resolver.
    */
   read(): readonly string[] {
-    const addresses = this.#addresses();
+    const addresses = hostResolverAddresses(this.#paths);
     this.#known = String(addresses);
     return addresses;
   }
@@ -58,13 +58,16 @@ export class HostResolvers {
   close(): void {
     clearInterval(this.#timer);
   }
+}
 
-  #addresses(): readonly string[] {
-    const host = readResolvConf(this.#paths.host);
-    const behind = hasOnlyStubs(host) ? readResolvConf(this.#paths.behindStub) : host;
-    const { nameservers } = behind.nameservers.length > 0 ? behind : host;
-    return nameservers.filter((address) => isIP(address) !== 0);
-  }
+/** Reads the addresses of the host's DNS resolvers, behind systemd-resolved's stub if there is one. */
+export function hostResolverAddresses(
+  paths: ResolvConfPaths = RESOLV_CONF_PATHS,
+): readonly string[] {
+  const host = readResolvConf(paths.host);
+  const behind = hasOnlyStubs(host) ? readResolvConf(paths.behindStub) : host;
+  const { nameservers } = behind.nameservers.length > 0 ? behind : host;
+  return nameservers.filter((address) => isIP(address) !== 0);
 }
 
 function readResolvConf(path: string): ReturnType<typeof parseResolvConf> {

@@ -141,12 +141,19 @@ export class NetlinkSocket {
    *
    * @throws {SyscallError} with the kernel's errno if the request fails
    */
-  async ask(request: NetlinkRequest): Promise<readonly NetlinkMessage[]> {
+  async ask(
+    request: NetlinkRequest,
+    keeps: (message: NetlinkMessage) => boolean = () => true,
+  ): Promise<readonly NetlinkMessage[]> {
     let messages: NetlinkMessage[] = [];
     for (let attempt = 1; attempt <= DUMP_ATTEMPTS_MAX; attempt++) {
       messages = [];
-      await this.each(request, (one) => messages.push(one));
-      if (messages.every(({ flags }) => (flags & NLM_F_DUMP_INTR) === 0)) break;
+      let flags = 0;
+      await this.each(request, (one) => {
+        flags |= one.flags;
+        if (keeps(one)) messages.push(one);
+      });
+      if ((flags & NLM_F_DUMP_INTR) === 0) break;
     }
     return messages;
   }

@@ -250,6 +250,8 @@ export interface InterfaceConfig {
    * excess packets.
    */
   readonly hasManyQueues?: boolean;
+  /** True if the caller removes the interface's other addresses itself. */
+  readonly keepsAddresses?: boolean;
   /** Next hop of a default route through this interface. */
   readonly gateway?: Ipv4;
   /**
@@ -288,7 +290,7 @@ export async function configureInterface(
   const address6 = ipv6 && `${ipv6.address}/${ipv6.prefix}`;
   const known = (await ip.interfaces(netns)).find((link) => link.name === config.name);
   if (config.hasManyQueues === true) await leaveOutQdisc(netns, config.name);
-  const others = (known?.addresses ?? [])
+  const others = (config.keepsAddresses === true ? [] : (known?.addresses ?? []))
     .map((entry) => `${entry.address}/${entry.prefix}`)
     .filter((entry) => entry !== address && entry !== address6);
   const lines = others.map((other) => `addr del ${other} ${dev}`);

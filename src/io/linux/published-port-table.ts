@@ -30,6 +30,7 @@ import {
   isUnspecified,
   type PublishedPort,
 } from './published-port-elements.ts';
+import { ROUTE_MARKS_TABLE } from './route-marks.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
 
 const FORWARDING = 'net/ipv4/ip_forward';
@@ -104,6 +105,9 @@ export class PublishedPortTable {
   readonly #targets: readonly IpCidr[];
   readonly #rules: NftTable;
   readonly #timeouts: NftTable;
+  readonly #marks: NftTable;
+  /** Last ruleset of table `inet weft-routes`. */
+  #marksRuleset: string | undefined;
   /**
    * Published ports and gateway addresses from the last successful nftables update. Undefined while
    * the contents of the kernel's table are unknown.
@@ -128,6 +132,7 @@ export class PublishedPortTable {
     this.#uplink = uplink;
     this.#rules = new NftTable('weft', file, run);
     this.#timeouts = new NftTable(TCP_TIMEOUTS_TABLE, `${file}.timeouts`, run);
+    this.#marks = new NftTable(ROUTE_MARKS_TABLE, `${file}.routes`, run);
   }
 
   /**
@@ -180,6 +185,7 @@ export class PublishedPortTable {
       const tables = [
         { table: this.#rules, elements: this.#published?.elements },
         { table: this.#timeouts, elements: [] },
+        { table: this.#marks, elements: [] },
       ];
       for (const { table, elements } of tables) {
         const difference = elements && (await table.difference(elements));
@@ -200,6 +206,18 @@ export class PublishedPortTable {
           'cannot extend conntrack timeouts: half-closed connections expire after a minute';
         this.#log.warn({ error: String(error) }, message);
       });
+    });
+  }
+
+  /**
+   * Replaces table `inet weft-routes`, unless the ruleset is unchanged.
+   *
+   * @throws {CommandError} if `nft` fails; the table is then unchanged
+   */
+  async markRoutes(ruleset: string): Promise<void> {
+    await this.#serially(async () => {
+      if (ruleset !== this.#marksRuleset) await this.#marks.load(ruleset);
+      this.#marksRuleset = ruleset;
     });
   }
 
@@ -288,6 +306,9 @@ export class PublishedPortTable {
    */
   async restore(): Promise<void> {
     await this.#serially(async () => {
+      const areMarksLost = (await this.#marks.difference([])) !== undefined;
+      if (areMarksLost && this.#marksRuleset !== undefined)
+        await this.#marks.load(this.#marksRuleset);
       const published = this.#published;
       if (published === undefined) return;
       if ((await this.#rules.difference(published.elements)) === undefined) return;
@@ -317,7 +338,7 @@ export class PublishedPortTable {
     if (!isDeepStrictEqual(this.#published.restricted, wanted.restricted)) return false;
     const changes = elementChanges(this.#published.elements, wanted.elements);
     try {
-      if (changes.length > 0) await this.#rules.change(changes, [this.#timeouts]);
+      if (changes.length > 0) await this.#rules.change(changes, [this.#timeouts, this.#marks]);
       this.#published = wanted;
       return true;
     } catch (error) {
@@ -337,6 +358,8 @@ export class PublishedPortTable {
       this.#published = undefined;
       await this.#rules.remove();
       await this.#timeouts.remove();
+      this.#marksRuleset = undefined;
+      await this.#marks.remove();
     });
   }
 
@@ -387,6 +410,9 @@ function settingsOf({ device, address6 }: Uplink): Sysctls {
   return {
     [`net/ipv4/conf/${device}/forwarding`]: '1',
     [`net/ipv4/conf/${device}/route_localnet`]: '1',
+    // Only a packet's mark leads back to the overlay. The data plane checks source addresses itself.
+    [`net/ipv4/conf/${device}/src_valid_mark`]: '1',
+    [`net/ipv4/conf/${device}/rp_filter`]: '2',
     ...(address6 !== undefined && { [`net/ipv6/conf/${device}/disable_ipv6`]: '0' }),
   };
 }

@@ -124,6 +124,12 @@ export async function findOnLinkRoute(
   return isRouted || device === undefined ? undefined : { subnet: cidrAround(to, prefix), device };
 }
 
+/** Returns the index of the interface through which a program of this host reaches an address. */
+export async function routedInterface(to: Ip): Promise<number | undefined> {
+  const route = await matchRoute(to);
+  return route && number32(attributesOf(route, HEADER_BYTES).get(RTA_OIF));
+}
+
 /** Returns the route that the kernel chooses for an address, like `ip route get fibmatch`. */
 async function matchRoute(to: Ip, netnsPath?: string): Promise<Uint8Array | undefined> {
   const head = header(to, { hasDestination: true });

@@ -14,6 +14,7 @@ import {
   textOf,
   withNetlink,
 } from './netlink.ts';
+import { routedInterface } from './route-changes.ts';
 
 // Constants from linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h, fib_rules.h, if.h and
 // sys/socket.h.
@@ -39,6 +40,7 @@ const RTA_PRIORITY = 6;
 const RTA_PREFSRC = 7;
 const RTA_METRICS = 8;
 const RTA_TABLE = 15;
+const RTA_VIA = 18;
 const RTAX_MTU = 2;
 const RTN_LOCAL = 2;
 /** Route types that are not ordinary unicast routes: local, broadcast, anycast and multicast. */
@@ -53,7 +55,14 @@ const RULE_BYTES = 12;
 const FRA_SRC = 2;
 const FRA_IIFNAME = 3;
 const FRA_PRIORITY = 6;
+const FRA_FWMARK = 10;
+const FRA_SUPPRESS_PREFIXLEN = 14;
 const FRA_TABLE = 15;
+const FRA_FWMASK = 16;
+const FRA_PROTOCOL = 21;
+const FIB_RULE_INVERT = 2;
+const RTPROT_KERNEL = 2;
+const NOT_SUPPRESSED = 0xffff_ffff;
 const AF_INET = 2;
 const AF_INET6 = 10;
 const FAMILIES = [AF_INET, AF_INET6] as const;
@@ -70,7 +79,10 @@ const LINK_LOCAL = /^(fe80|ff00):/i;
 export interface RouteState {
   readonly subnet: IpCidr;
   readonly table: number;
-  /** Outgoing interface of the route. Absent for a route with several next hops or no next hop. */
+  /**
+   * Outgoing interface of the route. Absent for a route with no next hop, with several, or with one
+   * of the other address family.
+   */
   readonly device?: string;
   readonly via?: Ip;
   /** Preferred source address of the route, used if the sender has not bound an address. */
@@ -79,14 +91,19 @@ export interface RouteState {
   readonly mtuBytes?: number;
 }
 
-/** Policy routing rule that selects a table by source address or incoming interface. */
+/** Policy routing rule, with the selectors that weft's own rules use. An inverted rule has none. */
 export interface RoutingRule {
   readonly family: 4 | 6;
-  readonly from?: Ip;
+  readonly from?: IpCidr;
+  readonly mark?: { readonly value: number; readonly mask: number };
   /** Incoming interface that the routing rule matches. `lo` matches locally generated packets. */
   readonly input?: string;
   readonly table: number;
+  /** Longest prefix of the table's routes that the rule ignores. */
+  readonly suppressedPrefix?: number;
   readonly priority: number;
+  /** True for `protocol kernel`, which keeps systemd-networkd from removing the rule. */
+  readonly isKernel: boolean;
 }
 
 /** Address assigned to an interface of this host. */
@@ -136,9 +153,13 @@ export interface RoutingState {
  * Reads interfaces, addresses, routes, rules and neighbors through rtnetlink(7).
  *
  * @param device - If given, limits the result to this interface. A host may have a million routes.
+ * @param keeps - Selects routes by their destination, while the kernel sends them.
  * @throws {SyscallError} if the kernel refuses
  */
-export async function readRoutingState(device?: string): Promise<RoutingState> {
+export async function readRoutingState(
+  device?: string,
+  keeps: (subnet: IpCidr) => boolean = () => true,
+): Promise<RoutingState> {
   return await withNetlink(NETLINK_ROUTE, async (socket) => {
     const links = await readLinks(socket, device);
     const only = device === undefined ? undefined : [...links.keys()][0];
@@ -150,7 +171,7 @@ export async function readRoutingState(device?: string): Promise<RoutingState> {
     return {
       links: [...links.values()],
       addresses: await reader.addresses(),
-      ...(await reader.routes()),
+      ...(await reader.routes(keeps)),
       rules: await readRules(socket),
       neighbours: await reader.neighbours(),
     };
@@ -197,6 +218,22 @@ export async function interfaceIndexWith(address: Ip): Promise<number | undefine
   return found && viewOf(found.body).getUint32(4, true);
 }
 
+/**
+ * Asks the kernel whether a program of this host would send through `device`, as `ip route get` does.
+ *
+ * @returns the answer for each destination
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function routesThrough(
+  device: string,
+  destinations: readonly Ip[],
+): Promise<readonly boolean[]> {
+  const links = await withNetlink(NETLINK_ROUTE, (socket) => readLinks(socket, device));
+  const answers: boolean[] = [];
+  for (const to of destinations) answers.push(links.has((await routedInterface(to)) ?? 0));
+  return answers;
+}
+
 function addressIn(body: Uint8Array): Ip | undefined {
   const attributes = attributesOf(body, ADDRESS_BYTES);
   return ipIn(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS));
@@ -236,11 +273,15 @@ class TableReader {
     });
   }
 
-  async routes(): Promise<Pick<RoutingState, 'routes' | 'loopbacks6'>> {
-    const entries = await this.#dump(RTM_GETROUTE, (family) => [
-      headerOf(ROUTE_BYTES, family),
-      ...this.#filter(RTA_OIF),
-    ]);
+  async routes(
+    keeps: (subnet: IpCidr) => boolean,
+  ): Promise<Pick<RoutingState, 'routes' | 'loopbacks6'>> {
+    const entries = await dumpFamilies(
+      this.#socket,
+      RTM_GETROUTE,
+      (family) => [headerOf(ROUTE_BYTES, family), ...this.#filter(RTA_OIF)],
+      ({ body }) => keeps(destinationOf(body, attributesOf(body, ROUTE_BYTES))),
+    );
     const routes: RouteState[] = [];
     const loopbacks6: string[] = [];
     for (const { body } of entries) {
@@ -326,22 +367,27 @@ async function readLinks(
 async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
   const header = (family: number) => [headerOf(RULE_BYTES, family)];
   const entries = await dumpFamilies(socket, RTM_GETRULE, header);
-  return entries.flatMap(({ body }) => {
+  return entries.map(({ body }) => {
     const [family, , sourcePrefix = 0, , table = 0] = body;
     const attributes = attributesOf(body, RULE_BYTES);
     const input = textOf(attributes.get(FRA_IIFNAME));
     const from = ipIn(attributes.get(FRA_SRC));
-    const isWhole = sourcePrefix === (family === AF_INET6 ? 128 : 32);
-    if (from === undefined ? input === '' : !isWhole) return [];
-    return [
-      {
-        family: family === AF_INET6 ? 6 : 4,
-        ...(from === undefined ? {} : { from }),
-        ...(input === '' ? {} : { input }),
-        table: number32(attributes.get(FRA_TABLE)) ?? table,
-        priority: number32(attributes.get(FRA_PRIORITY)) ?? 0,
-      },
-    ];
+    const mask = number32(attributes.get(FRA_FWMASK));
+    const suppressedPrefix = number32(attributes.get(FRA_SUPPRESS_PREFIXLEN)) ?? NOT_SUPPRESSED;
+    const isInverted = (viewOf(body).getUint32(8, true) & FIB_RULE_INVERT) !== 0;
+    const selectors = {
+      ...(from !== undefined && { from: cidrAround(from, sourcePrefix) }),
+      ...(mask && { mark: { value: number32(attributes.get(FRA_FWMARK)) ?? 0, mask } }),
+      ...(input && { input }),
+    };
+    return {
+      family: family === AF_INET6 ? 6 : 4,
+      ...(!isInverted && selectors),
+      table: number32(attributes.get(FRA_TABLE)) ?? table,
+      ...(suppressedPrefix !== NOT_SUPPRESSED && { suppressedPrefix }),
+      priority: number32(attributes.get(FRA_PRIORITY)) ?? 0,
+      isKernel: attributes.get(FRA_PROTOCOL)?.[0] === RTPROT_KERNEL,
+    };
   });
 }
 
@@ -353,11 +399,12 @@ async function dumpFamilies(
   socket: NetlinkSocket,
   type: number,
   body: (family: number) => readonly Uint8Array[],
+  keeps?: (entry: NetlinkMessage) => boolean,
 ): Promise<NetlinkMessage[]> {
   const found: NetlinkMessage[] = [];
   for (const family of FAMILIES) {
     const request = { what: 'read the routing tables', type, isDump: true, body: body(family) };
-    const entries = await socket.ask(request);
+    const entries = await socket.ask(request, keeps);
     for (const entry of entries) if (entry.body[0] === family) found.push(entry);
   }
   return found;
@@ -368,24 +415,30 @@ function routeOf(
   attributes: ReadonlyMap<number, Uint8Array>,
   device: string | undefined,
 ): RouteState[] {
-  const [family, prefix = 0, , , table = 0] = body;
-  const destination = ipIn(attributes.get(RTA_DST)) ?? (family === AF_INET6 ? parseIpv6('::') : 0);
-  if (isIpv6(destination) && LINK_LOCAL.test(destination)) return [];
+  const [, , , , table = 0] = body;
+  const subnet = destinationOf(body, attributes);
+  if (isIpv6(subnet.address) && LINK_LOCAL.test(subnet.address)) return [];
   const via = ipIn(attributes.get(RTA_GATEWAY));
   const source = ipIn(attributes.get(RTA_PREFSRC));
   const metrics = attributes.get(RTA_METRICS);
   const mtuBytes = metrics && number32(attributesOf(metrics).get(RTAX_MTU));
   return [
     {
-      subnet: cidrAround(destination, prefix),
+      subnet,
       table: number32(attributes.get(RTA_TABLE)) ?? table,
       metric: number32(attributes.get(RTA_PRIORITY)) ?? 0,
-      ...(device === undefined ? {} : { device }),
+      ...(device === undefined || attributes.has(RTA_VIA) ? {} : { device }),
       ...(via === undefined ? {} : { via }),
       ...(source === undefined ? {} : { source }),
       ...(mtuBytes === undefined ? {} : { mtuBytes }),
     },
   ];
+}
+
+function destinationOf(body: Uint8Array, attributes: ReadonlyMap<number, Uint8Array>): IpCidr {
+  const [family, prefix = 0] = body;
+  const address = ipIn(attributes.get(RTA_DST)) ?? (family === AF_INET6 ? parseIpv6('::') : 0);
+  return isIpv6(address) ? { address, prefix } : { address, prefix };
 }
 
 function headerOf(length: number, family: number): Uint8Array<ArrayBuffer> {

@@ -57,11 +57,15 @@ export interface NetworkClaim {
 
 /** Returns the cluster's default address pools. */
 export function addressPoolsOf(
-  cluster: Pick<ClusterRecord, 'addressPools' | 'addressPools6' | 'subnetPrefix'>,
+  cluster: Pick<ClusterRecord, 'addressPools' | 'addressPools6' | 'subnetPrefix' | 'poolStart'>,
 ): ClusterPools {
-  const { addressPools, addressPools6 = [], subnetPrefix } = cluster;
+  const { addressPools, addressPools6 = [], subnetPrefix, poolStart } = cluster;
   return {
-    ipv4: addressPools.map((base) => ({ base, subnetPrefix })),
+    ipv4: addressPools.map((base) => ({
+      base,
+      subnetPrefix,
+      ...(poolStart && { start: poolStart }),
+    })),
     ipv6: addressPools6.map((base) => ({ base, subnetPrefix: POOL_SUBNET_PREFIX_IPV6 })),
   };
 }

@@ -3,6 +3,7 @@ import type { Store } from '../../core/store.ts';
 import {
   checkAddressPools,
   DEFAULT_ADDRESS_POOLS,
+  DEFAULT_POOL_START,
   type HostRoute,
 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
@@ -135,6 +136,7 @@ function newCluster(options: InitClusterOptions, spec: ClusterSpec, nowMs: numbe
     updatedAtMs: nowMs,
     tokenSecrets: newTokenSecrets(random),
     addressPools: pools.length > 0 ? pools : DEFAULT_ADDRESS_POOLS.map((pool) => pool.base),
+    ...(pools.length === 0 && { poolStart: DEFAULT_POOL_START }),
     addressPools6: pools6.length > 0 ? pools6 : [uniqueLocalPrefix(random.bytes(GLOBAL_ID_BYTES))],
     ...(pools6.length > 0 && { hasChosenPools6: true }),
     subnetPrefix: options.subnetPrefix ?? SUBNET_PREFIX,

@@ -34,6 +34,7 @@ import {
 } from './ingress-network.ts';
 import { containerOn, hasLeases } from './leases.ts';
 import { requireFeature } from './node-features.ts';
+import { nodeRoutes } from './node-subnets.ts';
 
 /** Network names that every Docker Engine reserves. */
 const PREDEFINED_NAMES: readonly string[] = ['bridge', 'host', 'none', 'default'];
@@ -88,7 +89,11 @@ export function createNetwork(
     updatedAtMs: context.nowMs,
     name,
     spec,
-    ...claimOrRefuse(draft, id, spec, [...context.hostRoutes, ...floatingRoutes(draft)]),
+    ...claimOrRefuse(draft, id, spec, [
+      ...context.hostRoutes,
+      ...nodeRoutes(draft),
+      ...floatingRoutes(draft),
+    ]),
     ingress: isFirstIngress || replacesIngress,
   };
   draft.put(nameKey('networks', name), id);

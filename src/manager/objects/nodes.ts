@@ -13,6 +13,7 @@ import { claimNodeAddresses, nodeNetworkOf } from './ingress-network.ts';
 import { releaseLeases } from './leases.ts';
 import { managersOf } from './managers.ts';
 import { requireAbleToLead } from './node-features.ts';
+import { requireOutsideNetworks } from './node-subnets.ts';
 import { orphanTask } from './task-lifecycle.ts';
 
 /** Swarm's status message for a node that missed its heartbeats. */
@@ -46,6 +47,7 @@ export function admitNode(draft: Draft, request: JoinRequest, context: JoinConte
   requireReachable(draft, advertised);
   requireFamily(draft, advertised);
   requireNotFloating(draft, formatIp(advertised));
+  requireOutsideNetworks(draft, advertised, request.description);
   const { id, certifiedKey, nowMs } = context;
   requireOwnKey(draft, certifiedKey);
   const node: NodeRecord = {

@@ -46,6 +46,7 @@ import type { HealthConfig, Mount, Privileges } from '../../core/container-spec.
 import type { TaskState } from '../../core/docker-api.ts';
 import type { GraceTimes } from '../../core/grace-times.ts';
 import type { HostConfig } from '../../core/host-config-labels.ts';
+import type { HostSubnet } from '../../core/host-subnet.ts';
 import type { MulticastSettings } from '../../core/network-options.ts';
 import type { PortRestriction } from '../../core/port-restrictions.ts';
 import type { Migration } from '../../core/swarm-migration.ts';
@@ -134,6 +135,8 @@ export interface NodeDescription {
   readonly devices?: Readonly<Record<string, boolean>>;
   /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
   readonly genericResources?: readonly GenericResource[];
+  /** Subnets that the node's host needs outside the overlay. Absent from older agents. */
+  readonly hostSubnets?: readonly HostSubnet[];
   /** Trusted root and certificate issuer of the node. Absent in a join request. */
   readonly tls?: NodeTls;
 }

@@ -2,8 +2,10 @@ import { type Context, Hono } from 'hono';
 import { z } from 'zod';
 import { accessLabelsOf } from '../../core/access-labels.ts';
 import type { Log } from '../../core/capabilities.ts';
+import { parseIpCidr } from '../../core/cidr.ts';
 import type { TaskState } from '../../core/docker-api.ts';
 import { DEVICES_MAX } from '../../core/host-config-devices.ts';
+import { HOST_SUBNETS_MAX } from '../../core/host-subnet.ts';
 import { isIpAddress } from '../../core/ip.ts';
 import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/node-identity.ts';
@@ -70,6 +72,14 @@ const cutText = (lengthMax: number) =>
 const count = z.number('expected a number').min(0, 'expected 0 or more');
 const port = z.number('expected a port number').int().min(1).max(65_535);
 
+function isIpCidr(value: string): boolean {
+  try {
+    return parseIpCidr(value) !== undefined;
+  } catch {
+    return false;
+  }
+}
+
 const descriptionSchema = z.object({
   hostname: text(255).min(1, 'expected a host name'),
   platform: z.object({ architecture: text(64), os: text(64) }),
@@ -103,6 +113,16 @@ const descriptionSchema = z.object({
       ]),
     )
     .max(256)
+    .exactOptional(),
+  hostSubnets: z
+    .array(
+      z.object({
+        destination: text(64).refine(isIpCidr, 'expected a subnet'),
+        holder: text(64),
+        isRouted: z.literal(true).exactOptional(),
+      }),
+    )
+    .max(HOST_SUBNETS_MAX)
     .exactOptional(),
   tls: z
     .object({

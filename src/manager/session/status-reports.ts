@@ -108,16 +108,10 @@ function described(node: NodeRecord, report: StatusReport): NodeRecord {
     clockOffsetMs: _offset,
     ...rest
   } = node;
-  const {
-    description = node.description,
-    portConflicts,
-    gossipKeys,
-    managerState,
-    clockOffsetMs,
-  } = report;
+  const { portConflicts, gossipKeys, managerState, clockOffsetMs } = report;
   return {
     ...rest,
-    description,
+    description: descriptionOf(node, report),
     portConflicts,
     ...addressFields(node, report),
     ...(gossipKeys !== undefined && { gossipKeys }),
@@ -126,8 +120,15 @@ function described(node: NodeRecord, report: StatusReport): NodeRecord {
   };
 }
 
+/** Returns the node's description. An agent that has just started does not know its subnets yet. */
+function descriptionOf(node: NodeRecord, report: StatusReport): NodeRecord['description'] {
+  const { hostSubnets = node.description.hostSubnets, ...rest } =
+    report.description ?? node.description;
+  return { ...rest, ...(hostSubnets && { hostSubnets }) };
+}
+
 function changesNodeRecord(node: NodeRecord, report: StatusReport): boolean {
-  const { description = node.description, portConflicts, gossipKeys } = report;
+  const { portConflicts, gossipKeys } = report;
   const { advertiseAddress, isAddressMissing } = addressFields(node, report);
   return (
     node.awaited !== undefined ||
@@ -136,7 +137,7 @@ function changesNodeRecord(node: NodeRecord, report: StatusReport): boolean {
     advertiseAddress !== node.advertiseAddress ||
     isAddressMissing !== node.isAddressMissing ||
     JSON.stringify(gossipKeys) !== JSON.stringify(node.gossipKeys) ||
-    JSON.stringify(description) !== JSON.stringify(node.description) ||
+    JSON.stringify(descriptionOf(node, report)) !== JSON.stringify(node.description) ||
     JSON.stringify(portConflicts) !== JSON.stringify(node.portConflicts)
   );
 }

@@ -44,6 +44,8 @@ export interface ClusterRecord extends ObjectRecord {
   readonly tokenSecrets: { readonly worker: string; readonly manager: string };
   /** Default IPv4 address pools (`a.b.c.d/n`), for networks that request no specific subnet. */
   readonly addressPools: readonly string[];
+  /** Address at which subnets of the default pool start. Absent for chosen pools and older clusters. */
+  readonly poolStart?: string;
   /** Default IPv6 address pools. Absent if an agent without IPv6 support created the cluster. */
   readonly addressPools6?: readonly string[];
   /** True if the operator chose the IPv6 address pools. Older agents do not record this. */

@@ -6,7 +6,7 @@ import type { ReportedManagerState } from '../../manager/protocol/session-protoc
 import type { Validity } from '../../pki/certificate-life.ts';
 import type { QueriedNode } from '../common/node-queries.ts';
 import type { FailedRepair } from '../host-network/host-reconciler.ts';
-import type { NetworkConflict } from '../host-network/host-route-plan.ts';
+import type { NetworkConflict } from '../host-network/subnet-holders.ts';
 import type { PortConflict } from '../tables/task-ports.ts';
 
 /** Maximum number of peers in one examination. */

@@ -58,7 +58,13 @@ const memberSchema = z.object({
   closedInterfaces: list(text),
   portConflicts: list(z.object({ protocol: z.enum(['tcp', 'udp']), port: count, holder: text })),
   networkConflicts: list(
-    z.object({ network: text, subnet: text, holder: text, hasNames: z.boolean() }),
+    z.object({
+      network: text,
+      subnet: text,
+      holder: text,
+      hasNames: z.boolean(),
+      takenAddress: text.exactOptional(),
+    }),
   ),
   names: list(z.object({ address: text, failure: text })),
 });

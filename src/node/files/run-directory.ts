@@ -16,6 +16,7 @@ const OWN_FILES: readonly string[] = [
   'keeper.pid',
   'labelled-containers.json',
   'published-ports.nft',
+  'published-ports.nft.routes',
   'published-ports.nft.timeouts',
 ].flatMap((name) => [name, unfinishedPath(name)]);
 /** Directories with the secrets and configs of tasks. */

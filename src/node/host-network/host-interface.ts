@@ -11,14 +11,12 @@ import {
   PublishedPortTable,
   type RefusedClient,
 } from '../../io/linux/published-port-table.ts';
+import { type RouteMarks, renderRouteMarks } from '../../io/linux/route-marks.ts';
 import { closeTap, releaseTap } from '../../io/linux/tap.ts';
 import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
 import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
 import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+import type { AssignmentSet, NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import type { FastPath } from '../tables/fast-path.ts';
 import {
   TASK_PORT_SUBNET,
@@ -34,10 +32,11 @@ import {
 import { floatingPorts, toPublished } from './floating-ports.ts';
 import { hostParts, PortRules, type WantedPorts } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
-import type { InterfaceSettings, NetworkConflict } from './host-route-plan.ts';
+import type { InterfaceSettings } from './host-route-plan.ts';
 import { HostRoutes } from './host-routes.ts';
 import { GSO_BYTES_MAX, openPortTap } from './port-tap.ts';
 import { RefusedClients } from './refused-clients.ts';
+import type { NeededAddress, NetworkConflict } from './subnet-holders.ts';
 
 /** Name of the host interface, which connects the host to the overlay. */
 export const HOST_DEVICE = 'weft0';
@@ -89,6 +88,7 @@ export class HostInterface {
   readonly #refusedClients: RefusedClients;
   readonly #dockerUser = new DockerUserChain(HOST_DEVICE);
   readonly #routes: HostRoutes;
+  #marks: Omit<RouteMarks, 'uplinks'>;
   /**
    * Current switch port and TAP descriptors of `weft0`. Replaced when the interface is recreated.
    */
@@ -127,6 +127,7 @@ export class HostInterface {
       failed: (error) => deps.log.debug({ error: String(error) }, 'cannot read refused clients'),
     });
     this.#routes = new HostRoutes(deps, host);
+    this.#marks = { ...host, targets, taskSubnets: [] };
   }
 
   /**
@@ -176,10 +177,14 @@ export class HostInterface {
    * @returns true if this call did the setup
    * @throws {Error} if the kernel rejects an address, a route or a setting
    */
-  async setUp(networks: readonly NetworkAssignment[]): Promise<boolean> {
+  async setUp(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[],
+  ): Promise<boolean> {
     return await this.#exclusively(async () => {
       if (this.#isSetUp) return false;
-      await this.#routes.expect(networks);
+      await this.#routes.expect(networks, needed);
+      await this.#markRoutes();
       await this.#configure();
       await this.#table.extendTimeouts();
       this.#isSetUp = true;
@@ -188,19 +193,26 @@ export class HostInterface {
   }
 
   async #configure(): Promise<void> {
-    const { address, subnet, mtuBytes, ipv6 } = this.#options;
+    const { address, mtuBytes, ipv6 } = this.#options;
     await configureInterface(undefined, {
       name: HOST_DEVICE,
       address: parseIpv4(address),
-      prefix: parseCidr(subnet).prefix,
+      prefix: 32,
+      keepsAddresses: true,
       mac: macOfIpv4(parseIpv4(address)),
       mtuBytes,
       gsoMaxBytes: GSO_BYTES_MAX,
       hasManyQueues: this.#attachment.fds.length > 1,
       ...(ipv6 && { ipv6: { address: parseIpv6(ipv6.address), prefix: 128 } }),
     });
-    await this.#routes.restore();
     await this.#table.enableForwarding(await this.#dockerUser.allowInterface());
+    await this.#routes.restore();
+  }
+
+  async #markRoutes(): Promise<void> {
+    await this.#table.markRoutes(
+      renderRouteMarks({ ...this.#marks, uplinks: this.#routes.uplinks }),
+    );
   }
 
   /** Recreates the host interface after another program deleted, renamed or moved it. */
@@ -239,8 +251,19 @@ export class HostInterface {
    *
    * @throws {Error} if the routing state cannot be read. Rejected `ip` commands are only logged.
    */
-  async reach(networks: readonly NetworkAssignment[]): Promise<void> {
-    await this.#exclusively(() => this.#routes.follow(networks));
+  async reach(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[],
+  ): Promise<void> {
+    await this.#exclusively(() => this.#routes.follow(networks, needed));
+  }
+
+  /** Checks whether a change of the host calls for another {@link HostInterface.reach}. */
+  async isOutdated(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[],
+  ): Promise<boolean> {
+    return await this.#exclusively(() => this.#routes.isOutdated(networks, needed));
   }
 
   /**
@@ -279,7 +302,7 @@ export class HostInterface {
    * @throws {Error} if `nft` rejects the ruleset. The old rules then stay in place.
    */
   async publish(
-    services: readonly ServiceAssignment[],
+    { networks, services }: Pick<AssignmentSet, 'networks' | 'services'>,
     taskPorts: readonly TaskPort[],
     assigned: readonly FloatingAssignment[] = [],
   ): Promise<void> {
@@ -307,6 +330,8 @@ export class HostInterface {
       fastPath: fastPath.vtep,
     });
     this.#floating = addresses;
+    this.#marks = { ...this.#marks, taskSubnets: taskSubnetsOf({ networks, services }, taskPorts) };
+    await this.#markRoutes();
     this.#refusedClients.watch(this.#table.hasRestrictions);
     await fastPath.reclaim();
   }
@@ -349,6 +374,29 @@ export class HostInterface {
     this.#refusedClients.watch(false);
     closeTap(this.#attachment.fds);
   }
+}
+
+/** Pairs the VIP of each published port with the subnet in which its tasks receive the port. */
+function taskSubnetsOf(
+  { networks, services }: Pick<AssignmentSet, 'networks' | 'services'>,
+  taskPorts: readonly TaskPort[],
+): RouteMarks['taskSubnets'] {
+  const subnets = new Map(networks.map(({ id, subnet }) => [id, subnet]));
+  const firstNetworks = new Map(services.map(({ id, names }) => [id, names?.[0]?.networkId]));
+  const vips = [
+    ...services.map(({ id, ingressVip }) => ({
+      vip: ingressVip,
+      networkId: firstNetworks.get(id),
+    })),
+    ...taskPorts.map((port) => ({
+      vip: formatIp(taskPortAddress(port)),
+      networkId: port.mapped?.endpoint.networkId ?? firstNetworks.get(port.serviceId),
+    })),
+  ];
+  return vips.flatMap(({ vip, networkId = '' }) => {
+    const subnet = subnets.get(networkId);
+    return vip === undefined || subnet === undefined ? [] : [[vip, subnet] as const];
+  });
 }
 
 /** Opens or creates the host interface and adds it to the data plane. */

@@ -39,6 +39,8 @@ export interface HostPart {
    * network state.
    */
   readonly subsystem?: KernelSubsystem;
+  /** True if the part is the host's own. Nothing waits for a repair, so slow checks may be rare. */
+  readonly isObserved?: true;
   /**
    * Compares the host's observed network state with the desired state, without starting a child
    * process.
@@ -88,6 +90,10 @@ const DIFFERENCES_MAX = 4_096;
 const COST_RATIO = 0.02;
 /** Maximum delay before the reconciler repeats a slow check of the host's network state. */
 const THROTTLE_MS_MAX = 1_500;
+/** Duration up to which a check of the host's own state counts as fast, as on a busy host. */
+const FAST_CHECK_MS = 300;
+/** Interval between looks at the host's own state. A new resolver causes no kernel event. */
+const OBSERVE_INTERVAL_MS = 30_000;
 
 interface Watched {
   readonly part: HostPart;
@@ -136,7 +142,9 @@ export class HostReconciler {
    * still wait for their repair, and repairs nothing.
    */
   async recentDifferences(): Promise<readonly (HostDifference & { readonly agoMs: number })[]> {
-    const parts = [...this.#watched.keys()].filter(({ subsystem }) => subsystem !== undefined);
+    const parts = [...this.#watched.keys()].filter(
+      (part) => part.subsystem !== undefined && part.isObserved !== true,
+    );
     // A check that fails also fails in the next round, and then appears in `failures`.
     const current = await Promise.all(parts.map((part) => part.differences().catch(() => [])));
     const nowMs = this.#deps.clock.nowMs();
@@ -157,6 +165,22 @@ export class HostReconciler {
       this.#watched.delete(part);
       await this.#checking;
     };
+  }
+
+  /**
+   * Calls `look` after each change of the host's routing, and periodically.
+   *
+   * @returns a function that stops the calls and waits for any call in progress
+   */
+  observe(name: string, look: () => Promise<void>): () => Promise<void> {
+    return this.add({
+      name,
+      subsystem: 'route',
+      intervalMs: OBSERVE_INTERVAL_MS,
+      isObserved: true,
+      differences: () => look().then(() => []),
+      restore: async () => {},
+    });
   }
 
   /**
@@ -206,7 +230,9 @@ export class HostReconciler {
       const differences = await part.differences();
       const endMs = clock.nowMs();
       watched.dueMs = endMs + part.intervalMs;
-      watched.pausedUntilMs = endMs + Math.min(THROTTLE_MS_MAX, (endMs - startMs) / COST_RATIO);
+      const isRare = part.isObserved === true && endMs - startMs > FAST_CHECK_MS;
+      const pauseMsMax = isRare ? OBSERVE_INTERVAL_MS : THROTTLE_MS_MAX;
+      watched.pausedUntilMs = endMs + Math.min(pauseMsMax, (endMs - startMs) / COST_RATIO);
       if (differences.length > 0) {
         this.#report(differences, endMs);
         await part.restore();

@@ -1,13 +1,18 @@
-import { GATEWAY_MAC, parseCidr, parseIpv4 } from '../../core/address.ts';
+import { GATEWAY_MAC, type Ipv4, parseCidr, parseIpv4 } from '../../core/address.ts';
 import { linkLocalOf } from '../../core/address-words.ts';
 import {
+  cidrAround,
   formatIpCidr,
   hostBitsOf,
   type IpCidr,
-  ipCidrsOverlap,
+  ipBits,
+  ipCidrContains,
+  ipOfBits,
   parseIpv6Cidr,
+  widthOf,
 } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIpv6 } from '../../core/ip.ts';
+import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/linux/route-marks.ts';
 import {
   MAIN_TABLE,
   type RouteState,
@@ -16,38 +21,28 @@ import {
 } from '../../io/linux/routing-state.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
+import { holdersOf, type NeededAddress, type NetworkConflict } from './subnet-holders.ts';
+import { findUplinks, firstDefaultRule, type Uplink } from './uplinks.ts';
 
-/**
- * Number of the routing table for replies from a network's gateway address to tasks. Used for
- * overlay networks that the host's own programs may not reach.
- */
+/** Routing table for replies from a network's gateway address to tasks. Has every network. */
 const REPLY_TABLE = 4789;
 /**
- * Priority of the `ip rule` entries for replies from gateway addresses. These entries precede the
- * rules for the main and default tables, which start at 32,766.
- */
-const REPLY_PRIORITY = 4789;
-/**
- * Routing table for overlay networks that the host's own programs may reach. Its `ip rule` matches
- * only locally generated packets. Forwarded packets therefore find no route into an overlay, even
- * while the nftables rules are missing.
+ * Routing table for overlay networks that the host's own programs may reach. Its rules match only
+ * locally generated packets. Forwarded packets therefore find no route into these networks.
  */
 const REACH_TABLE = 4790;
-/**
- * Priority of the `ip rule` that routes the host's own packets into overlay networks. The rule
- * comes directly before the main table, and after an administrator's rules.
- */
-const REACH_PRIORITY = 32_765;
-/**
- * Metric of weft's routes. It exceeds the metrics of the kernel and of network managers, so their
- * routes win for equal prefixes.
- */
+/** Routing table for connections to published ports, which {@link OVERLAY_MARK} selects. */
+const PUBLISHED_TABLE = 4791;
+/** First of the tables that hold the default route of one uplink each. */
+const UPLINK_TABLES = 478_900;
+/** Priority of weft's routing rules, unless an earlier rule leads to a default route. */
+const RULE_PRIORITY = 4789;
+/** Priority at which older agents select {@link REACH_TABLE}. */
+const OLD_REACH_PRIORITY = 32_765;
+/** Metric of weft's routes, by which weft recognizes them. */
 const ROUTE_METRIC = 4789;
-/**
- * Maximum prefix length that counts as a default route, which may be split into two /1 routes.
- * Default routes never conflict with a network.
- */
-const DEFAULT_ROUTE_PREFIX_MAX = 1;
+/** Longest prefix that the rule for an uplink ignores in the main table. See `isDefaultRoute`. */
+const SUPPRESSED_PREFIX = { 4: 1, 6: 3 } as const;
 
 /**
  * Next hops for all routes into the overlay: unassigned addresses that resolve to the gateway's
@@ -64,7 +59,7 @@ export interface InterfaceSettings {
    * Host's address on the ingress network, and the source address of the host's packets into the
    * overlay.
    */
-  readonly address: Ip;
+  readonly address: Ipv4;
   /** Subnet of the ingress network. */
   readonly subnet: IpCidr;
   /**
@@ -77,18 +72,6 @@ export interface InterfaceSettings {
   readonly encryptedMtuBytes: number;
 }
 
-/** Network whose subnet overlaps one of the host's own addresses or routes. */
-export interface NetworkConflict {
-  readonly network: string;
-  readonly subnet: string;
-  /** Conflicting interface or route, such as `eth0` or `10.0.0.0/8 via 192.168.1.1`. */
-  readonly holder: string;
-  /**
-   * True if this host's tasks can still use the network's DNS server despite the subnet overlap.
-   */
-  readonly hasNames: boolean;
-}
-
 /** Desired gateway addresses, routes and routing rules of the host interface. */
 export interface WantedRoutes {
   readonly gateways: ReadonlySet<Ip>;
@@ -96,9 +79,11 @@ export interface WantedRoutes {
   readonly routes: ReadonlyMap<string, RouteState>;
   /** Routing rules, keyed by their address family and their text in `ip rule` syntax. */
   readonly rules: ReadonlyMap<string, RoutingRule>;
+  /** Interfaces on which replies must leave if their request arrived there. */
+  readonly uplinks: readonly Uplink[];
 }
 
-/** Commands for `ip -batch`, per address family. Removals precede additions. */
+/** Commands for `ip -batch`, per address family. */
 export interface HostRouteCommands {
   readonly commands: readonly string[];
   readonly commands6: readonly string[];
@@ -108,17 +93,19 @@ export interface HostRouteCommands {
 export interface HostRoutePlan extends HostRouteCommands {
   readonly wanted: WantedRoutes;
   readonly conflicts: readonly NetworkConflict[];
-  /** Gateway addresses that the host interface has after the planned `ip` commands have run. */
-  readonly gateways: readonly Ip[];
+  /** Subnets that the host's programs may reach, each with an address for a route lookup. */
+  readonly reached: readonly { network: string; subnet: string; sample: Ip }[];
 }
 
+/** Rule without its place among the other rules. */
+type Selector = Omit<RoutingRule, 'priority' | 'isKernel'>;
+
 /**
- * Plans the `ip` commands that connect the host to overlay networks. The commands assign the
- * gateway addresses, and add routes to the networks that the host may reach.
+ * Plans the `ip` commands that connect the host to overlay networks. No overlay subnet enters the
+ * main table, so the host still answers a client whose address lies in such a subnet.
  *
- * The host's own configuration takes precedence. A network that overlaps another interface's subnet
- * gets no gateway address and no route. A network that overlaps another route keeps its gateway
- * address, but only the gateway's replies are routed into it.
+ * The host's own configuration takes precedence. The host's programs do not reach a network that
+ * overlaps anything the host needs. Published ports and the gateway's replies do not depend on that.
  *
  * @param state - Observed routing state. The plan adds missing entries and removes a previous
  *   agent's leftovers.
@@ -127,35 +114,120 @@ export function planHostRoutes(
   networks: readonly NetworkAssignment[],
   host: InterfaceSettings,
   state: RoutingState,
+  needed: readonly NeededAddress[] = [],
 ): HostRoutePlan {
+  const foreign = foreignPartOf(state, host.device);
+  const holders = holdersOf(foreign, needed);
+  const uplinks = findUplinks(foreign);
   const conflicts: NetworkConflict[] = [];
+  const reached: HostRoutePlan['reached'][number][] = [];
   const gateways = new Set<Ip>();
-  const routes = new Map<string, RouteState>();
-  const rules = new Map<string, RoutingRule>();
-  const addRule = (rule: RoutingRule) => rules.set(ruleTextOf(rule), rule);
+  const { routes, selectors } = planPublished(host, uplinks);
   for (const network of networks) {
     for (const { subnet, gateway } of subnetsOf(network, host)) {
-      const holder = holderOf(subnet, host.device, state);
-      if (holder !== undefined) {
-        const text = formatIpCidr(subnet);
-        conflicts.push({ network: network.name, subnet: text, ...holder });
-        if (!holder.hasNames) continue;
+      const named = { network: network.name, subnet: formatIpCidr(subnet) };
+      const holder = holders.overlapping(subnet);
+      const hasNames = holder === undefined || !holders.has(gateway);
+      const route = routeTo(subnet, host, network.encrypted === true);
+      if (hasNames) {
+        gateways.add(gateway);
+        routes.push({ ...route, table: REPLY_TABLE });
+        selectors.push({ family: familyOf(gateway), from: only(gateway), table: REPLY_TABLE });
       }
-      gateways.add(gateway);
-      if (network.ingress) continue; // The ingress network is already routed for published ports.
-      const isReached = network.hostReach === true && holder === undefined;
-      addRule(isReached ? reachRule(familyOf(gateway)) : replyRule(gateway));
-      const route = routeTo(subnet, host, { isReached, encrypted: network.encrypted === true });
-      routes.set(textOf(route), route);
+      if (holder !== undefined) {
+        const own = ownAddressLike(gateway, host);
+        const isTaken = ipCidrContains(subnet, own) && holders.has(own);
+        const taken = isTaken && { takenAddress: formatIp(own) };
+        conflicts.push({ ...named, holder, hasNames, ...taken });
+      } else if (network.ingress || network.hostReach === true) {
+        routes.push({ ...route, table: REACH_TABLE, source: ownAddressLike(gateway, host) });
+        reached.push({
+          ...named,
+          sample: sampleOf(subnet, [gateway, ownAddressLike(gateway, host)]),
+        });
+      }
     }
   }
-  const wanted = { gateways, routes, rules };
-  return {
-    ...planDifferences(wanted, host, state),
-    wanted,
-    conflicts,
-    gateways: [...gateways],
+  const rules = selectors.map((selector) => placed(selector, foreign));
+  const wanted = {
+    gateways,
+    routes: new Map(routes.map((route) => [textOf(route), route])),
+    rules: new Map(rules.map((rule) => [ruleTextOf(rule), rule])),
+    uplinks,
   };
+  return { ...planDifferences(wanted, host, state), wanted, conflicts, reached };
+}
+
+/** Plans the routes and rules that depend on no network but the ingress network. */
+function planPublished(
+  host: InterfaceSettings,
+  uplinks: readonly Uplink[],
+): { routes: RouteState[]; selectors: Selector[] } {
+  const sides = [host, ...(host.ipv6 === undefined ? [] : [host.ipv6])];
+  const routes = [parseCidr(TASK_PORT_SUBNET), ...sides.map(({ subnet }) => subnet)].map(
+    (subnet): RouteState => ({ ...routeTo(subnet, host, false), table: PUBLISHED_TABLE }),
+  );
+  const mark = { value: OVERLAY_MARK, mask: OVERLAY_MARK };
+  const local = { input: 'lo', table: REACH_TABLE };
+  const selectors: Selector[] = [
+    ...sides.map(({ address }) => ({ family: familyOf(address), mark, table: PUBLISHED_TABLE })),
+    // A new connection has no source address yet. A reply has one, and so follows the host's routes.
+    { family: 4, from: only(0), ...local },
+    { family: 4, from: only(host.address), ...local },
+    // The host's own DNAT rules, such as those of kube-proxy, may lead into a network.
+    { family: 4, mark, ...local },
+    // No IPv6 rule can match a missing source address.
+    ...(host.ipv6 === undefined ? [] : [{ family: 6, ...local } as const]),
+  ];
+  for (const { family, mark: value, route } of uplinks) {
+    const own = sides.find(({ address }) => familyOf(address) === family)?.address;
+    if (own === undefined) continue;
+    const isMain = route.table === MAIN_TABLE;
+    const table = isMain ? UPLINK_TABLES + (value >>> UPLINK_SHIFT) : route.table;
+    if (isMain) {
+      const { source: _, ...copy } = route;
+      routes.push({ ...copy, subnet: cidrAround(own, 0), table, metric: ROUTE_METRIC });
+    }
+    // The host's own address answers a ping to a floating address.
+    for (const origin of [{ input: host.device }, { from: only(own) }]) {
+      const selector = { family, ...origin, mark: { value, mask: UPLINK_MASK } };
+      const suppressedPrefix = SUPPRESSED_PREFIX[family];
+      if (isMain) selectors.push({ ...selector, table: MAIN_TABLE, suppressedPrefix });
+      selectors.push({ ...selector, table });
+    }
+  }
+  return { routes, selectors };
+}
+
+/** Places a rule before every rule that could send its packets to a default route. */
+function placed(selector: Selector, foreign: RoutingState): RoutingRule {
+  const before = Math.min(RULE_PRIORITY + 1, firstDefaultRule(foreign, selector.family));
+  const priority = before - (selector.suppressedPrefix === undefined ? 1 : 2);
+  return { ...selector, priority: Math.max(1, priority), isKernel: true };
+}
+
+/** Returns the routing state without weft's own addresses, routes and rules. */
+function foreignPartOf(state: RoutingState, device: string): RoutingState {
+  return {
+    ...state,
+    addresses: state.addresses.filter((one) => one.device !== device),
+    routes: state.routes.filter((one) => one.device !== device && !isUplinkTable(one.table)),
+    rules: state.rules.filter((rule) => !isOwnRule(rule)),
+  };
+}
+
+/** Returns an address of `subnet` that is not one of the host's `own`. */
+function sampleOf({ address }: IpCidr, own: readonly Ip[]): Ip {
+  const first = [1n, 2n, 3n].map((offset) => ipOfBits(ipBits(address) + offset, address));
+  return first.find((ip) => !own.includes(ip)) ?? address;
+}
+
+function ownAddressLike(ip: Ip, { address, ipv6 }: InterfaceSettings): Ip {
+  return isIpv6(ip) && ipv6 !== undefined ? ipv6.address : address;
+}
+
+function only(ip: Ip): IpCidr {
+  return cidrAround(ip, widthOf(ip));
 }
 
 /**
@@ -170,9 +242,12 @@ export function planDifferences(
   return byFamily(commandsFor(wanted, host, state));
 }
 
-/** Plans the removal of weft's routing rules, which outlive the host interface. */
-export function planRemoval({ rules }: RoutingState): HostRouteCommands {
-  return byFamily(rules.filter(isOwnRule).map((rule) => ruleCommand('del', rule)));
+/** Plans the removal of weft's routing rules and uplink routes, which outlive the host interface. */
+export function planRemoval({ rules, routes }: RoutingState): HostRouteCommands {
+  return byFamily([
+    ...rules.filter(isOwnRule).map((rule) => ruleCommand('del', rule)),
+    ...routes.filter(({ table }) => isUplinkTable(table)).map((one) => routeCommand('del', one)),
+  ]);
 }
 
 function byFamily(commands: readonly Command[]): HostRouteCommands {
@@ -189,46 +264,17 @@ function subnetsOf(
   return [side, { subnet: parseIpv6Cidr(subnet6), gateway: parseIpv6(gateway6) }];
 }
 
-/**
- * Finds the host's own interface or route that overlaps `subnet`. Checks interfaces first, because
- * an overlap with an interface also disables the overlay network's DNS.
- */
-function holderOf(
-  subnet: IpCidr,
-  device: string,
-  { addresses, routes }: RoutingState,
-): Pick<NetworkConflict, 'holder' | 'hasNames'> | undefined {
-  const link = addresses.find((one) => one.device !== device && ipCidrsOverlap(one.subnet, subnet));
-  if (link !== undefined) return { holder: link.device, hasNames: false };
-  const route = routes.find(
-    (one) =>
-      one.table === MAIN_TABLE &&
-      one.device !== device &&
-      one.subnet.prefix > DEFAULT_ROUTE_PREFIX_MAX &&
-      ipCidrsOverlap(one.subnet, subnet),
-  );
-  if (route === undefined) return undefined;
-  const way = route.via === undefined ? '' : ` via ${formatIp(route.via)}`;
-  const by = route.device === undefined ? '' : ` dev ${route.device}`;
-  return { holder: `${formatIpCidr(route.subnet)}${way}${by}`, hasNames: true };
-}
-
 function routeTo(
   subnet: IpCidr,
-  { device, address, ipv6: own6, mtuBytes, encryptedMtuBytes }: InterfaceSettings,
-  how: { readonly isReached: boolean; readonly encrypted: boolean },
-): RouteState {
-  const ipv6 = isIpv6(subnet.address);
-  const source = ipv6 ? own6?.address : address;
-  const isSmaller = how.encrypted && encryptedMtuBytes < mtuBytes;
+  { device, mtuBytes, encryptedMtuBytes }: InterfaceSettings,
+  encrypted: boolean,
+): Omit<RouteState, 'table'> {
   return {
     subnet,
-    table: how.isReached ? REACH_TABLE : REPLY_TABLE,
     device,
-    via: ipv6 ? NEXT_HOP6 : NEXT_HOP,
-    ...(how.isReached && source !== undefined ? { source } : {}),
+    via: isIpv6(subnet.address) ? NEXT_HOP6 : NEXT_HOP,
     metric: ROUTE_METRIC,
-    ...(isSmaller ? { mtuBytes: encryptedMtuBytes } : {}),
+    ...(encrypted && encryptedMtuBytes < mtuBytes ? { mtuBytes: encryptedMtuBytes } : {}),
   };
 }
 
@@ -253,12 +299,22 @@ function commandsFor(
   );
   const routes = new Map(
     state.routes
-      .filter((one) => one.device === device && one.metric === ROUTE_METRIC)
+      .filter((one) => one.metric === ROUTE_METRIC)
+      .filter((one) => one.device === device || isUplinkTable(one.table))
       .map((one) => [textOf(one), one]),
   );
   const rules = new Map(state.rules.filter(isOwnRule).map((one) => [ruleTextOf(one), one]));
+  // Older agents route the ingress network in the main table.
+  const oldRoutes = state.routes
+    .filter((one) => one.device === device && one.table === MAIN_TABLE && one.via === NEXT_HOP6)
+    .map((route) => routeCommand('del', route));
+  const oldAddresses = state.addresses
+    .filter((one) => one.device === device && hostBitsOf(one.subnet) > 0)
+    .map(({ address, subnet }) => ({
+      family: familyOf(address),
+      line: `addr del ${formatIp(address)}/${subnet.prefix} ${dev}`,
+    }));
   const removals: Command[] = [
-    ...missing(rules, wanted.rules).map((rule) => ruleCommand('del', rule)),
     ...missing(routes, wanted.routes).map((route) => routeCommand('del', route)),
     ...[...addresses]
       .filter((ip) => !wanted.gateways.has(ip))
@@ -271,7 +327,14 @@ function commandsFor(
     ...missing(wanted.routes, routes).map((route) => routeCommand('replace', route)),
     ...missing(wanted.rules, rules).map((rule) => ruleCommand('add', rule)),
   ];
-  return [...removals, ...additions];
+  // The new rules come first, so that no packet lacks a route.
+  return [
+    ...removals,
+    ...additions,
+    ...missing(rules, wanted.rules).map((rule) => ruleCommand('del', rule)),
+    ...oldRoutes,
+    ...oldAddresses,
+  ];
 }
 
 /** Returns the values of `all` whose keys are not in `others`. */
@@ -307,6 +370,8 @@ function textOf({ subnet, table, device, via, source, metric, mtuBytes }: RouteS
     `table ${table}`,
     ...(source === undefined ? [] : [`src ${formatIp(source)}`]),
     `metric ${metric}`,
+    // The gateway of a host with a /32 address is on no connected subnet.
+    ...(isUplinkTable(table) && via !== undefined && !isIpv6(via) ? ['onlink'] : []),
     ...(mtuBytes === undefined ? [] : [`mtu ${mtuBytes}`]),
   ].join(' ');
 }
@@ -315,28 +380,35 @@ function ruleCommand(verb: 'add' | 'del', rule: RoutingRule): Command {
   return { family: rule.family, line: `rule ${verb} ${ruleTextOf(rule).slice(2)}` };
 }
 
-function replyRule(gateway: Ip): RoutingRule {
-  const place = { table: REPLY_TABLE, priority: REPLY_PRIORITY };
-  return { family: familyOf(gateway), from: gateway, ...place };
-}
-
-function reachRule(family: 4 | 6): RoutingRule {
-  return { family, input: 'lo', table: REACH_TABLE, priority: REACH_PRIORITY };
-}
-
 /** Formats a rule as its address family, followed by the rule in `ip rule` syntax. */
-function ruleTextOf({ family, from, input, table, priority }: RoutingRule): string {
+function ruleTextOf(rule: RoutingRule): string {
+  const { family, from, mark, input, table, suppressedPrefix, priority, isKernel } = rule;
   return [
     `${family}`,
-    ...(from === undefined ? [] : [`from ${formatIp(from)}`]),
+    ...(from === undefined ? [] : [`from ${formatIpCidr(from)}`]),
+    ...(mark === undefined
+      ? []
+      : [`fwmark 0x${mark.value.toString(16)}/0x${mark.mask.toString(16)}`]),
     ...(input === undefined ? [] : [`iif ${input}`]),
-    `lookup ${table} priority ${priority}`,
+    `lookup ${table}`,
+    ...(suppressedPrefix === undefined ? [] : [`suppress_prefixlength ${suppressedPrefix}`]),
+    `priority ${priority}`,
+    ...(isKernel ? ['protocol kernel'] : []),
   ].join(' ');
 }
 
-function isOwnRule({ table, priority }: RoutingRule): boolean {
-  const isReply = table === REPLY_TABLE && priority === REPLY_PRIORITY;
-  return isReply || (table === REACH_TABLE && priority === REACH_PRIORITY);
+function isOwnRule({ table, mark, priority, isKernel }: RoutingRule): boolean {
+  if (isKernel) {
+    return (
+      [REPLY_TABLE, REACH_TABLE, PUBLISHED_TABLE].includes(table) || mark?.mask === UPLINK_MASK
+    );
+  }
+  const isReply = table === REPLY_TABLE && priority === RULE_PRIORITY;
+  return isReply || (table === REACH_TABLE && priority === OLD_REACH_PRIORITY);
+}
+
+function isUplinkTable(table: number): boolean {
+  return table > UPLINK_TABLES && table <= UPLINK_TABLES + (UPLINK_MASK >>> UPLINK_SHIFT);
 }
 
 function familyOf(ip: Ip): 4 | 6 {

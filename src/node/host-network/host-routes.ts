@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import { formatMac, GATEWAY_MAC, parseCidr } from '../../core/address.ts';
+import { formatMac, GATEWAY_MAC, macOfIpv4 } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { formatIpCidr, type IpCidr } from '../../core/cidr.ts';
+import { formatIpCidr, hostBitsOf, parseIpCidr } from '../../core/cidr.ts';
+import { RULE_HOLDER } from '../../core/host-subnet.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import {
@@ -10,21 +11,32 @@ import {
   type RoutingState,
   readNeighbours,
   readRoutingState,
+  routesThrough,
 } from '../../io/linux/routing-state.ts';
 import { type RunCommand, runCommand } from '../../io/process.ts';
+import { isDefaultRoute } from '../../ipam/address-space.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 import {
   type HostRouteCommands,
+  type HostRoutePlan,
   type InterfaceSettings,
   NEXT_HOP,
   NEXT_HOP6,
-  type NetworkConflict,
   planDifferences,
   planHostRoutes,
   planRemoval,
   type WantedRoutes,
 } from './host-route-plan.ts';
+import { mayOverlap, type NeededAddress, type NetworkConflict } from './subnet-holders.ts';
+import type { Uplink } from './uplinks.ts';
+
+const NO_ROUTES: WantedRoutes = {
+  gateways: new Set(),
+  routes: new Map(),
+  rules: new Map(),
+  uplinks: [],
+};
 
 export interface HostRoutesDeps {
   readonly log: Log;
@@ -48,14 +60,10 @@ export class HostRoutes {
   readonly #log: Log;
   readonly #ip: IpCommand;
   readonly #host: InterfaceSettings;
-  /**
-   * Networks for which the host's routes were last updated. Undefined if that update had failures
-   * or subnet conflicts.
-   */
-  #done: readonly NetworkAssignment[] | undefined;
-  #wanted: WantedRoutes = { gateways: new Set(), routes: new Map(), rules: new Map() };
+  /** Arguments of the last {@link follow}. Undefined if that call had failures or is outdated. */
+  #done: readonly [readonly NetworkAssignment[], readonly NeededAddress[]] | undefined;
+  #wanted: WantedRoutes = NO_ROUTES;
   #conflicts: readonly NetworkConflict[] = [];
-  #gateways: readonly string[] = [];
 
   constructor({ log, run = runCommand }: HostRoutesDeps, host: InterfaceSettings) {
     this.#log = log;
@@ -70,7 +78,12 @@ export class HostRoutes {
 
   /** Gateway addresses of the overlay networks that are assigned to the host interface. */
   get gateways(): readonly string[] {
-    return this.#gateways;
+    return Array.from(this.#wanted.gateways, formatIp);
+  }
+
+  /** Interfaces on which replies must leave if their request arrived there. */
+  get uplinks(): readonly Uplink[] {
+    return this.#wanted.uplinks;
   }
 
   /**
@@ -79,26 +92,78 @@ export class HostRoutes {
    *
    * @throws {SyscallError} if the routing state cannot be read
    */
-  async expect(networks: readonly NetworkAssignment[]): Promise<void> {
-    const plan = planHostRoutes(networks, this.#host, await readRoutingState());
-    this.#wanted = plan.wanted;
+  async expect(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[] = [],
+  ): Promise<void> {
+    this.#wanted = (await this.#plan(networks, needed)).wanted;
   }
 
   /**
-   * Updates the host interface's addresses and routes to match `networks`. While subnet conflicts
-   * exist, every call checks them again. The interface must be up, and calls must not overlap.
+   * Updates the host interface's addresses and routes to match `networks`. The interface must be
+   * up, and calls must not overlap.
    *
+   * @param needed - Addresses that the host must reach outside the overlay.
    * @throws {SyscallError} if the routing state cannot be read. Rejected `ip` commands are only
    *   logged.
    */
-  async follow(networks: readonly NetworkAssignment[]): Promise<void> {
-    if (isDeepStrictEqual(networks, this.#done)) return;
-    const plan = planHostRoutes(networks, this.#host, await readRoutingState());
-    this.#recordConflicts(plan.conflicts);
-    this.#gateways = plan.gateways.map(formatIp);
+  async follow(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[] = [],
+  ): Promise<void> {
+    if (isDeepStrictEqual([networks, needed], this.#done)) return;
+    const plan = await this.#plan(networks, needed);
     this.#wanted = plan.wanted;
     const isDone = await this.#apply(plan);
-    this.#done = isDone && plan.conflicts.length === 0 ? networks : undefined;
+    this.#recordConflicts(await this.#conflictsOf(plan));
+    this.#done = isDone ? [networks, needed] : undefined;
+  }
+
+  /**
+   * Checks whether the host's own addresses, routes or rules now call for other routes. The next
+   * {@link follow} then applies them.
+   *
+   * @throws {SyscallError} if the routing state cannot be read
+   */
+  async isOutdated(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[] = [],
+  ): Promise<boolean> {
+    const plan = await this.#plan(networks, needed);
+    const isCurrent =
+      isDeepStrictEqual(plan.wanted, this.#wanted) &&
+      !plan.lacksUplinkRoute &&
+      isDeepStrictEqual(await this.#conflictsOf(plan), this.#conflicts);
+    if (!isCurrent) this.#done = undefined;
+    return !isCurrent;
+  }
+
+  async #plan(
+    networks: readonly NetworkAssignment[],
+    needed: readonly NeededAddress[],
+  ): Promise<HostRoutePlan & { readonly lacksUplinkRoute: boolean }> {
+    const { device } = this.#host;
+    const subnets = networks.flatMap(({ subnet, subnet6 }) => [subnet, subnet6 ?? []].flat());
+    const isNear = mayOverlap(subnets.map(parseIpCidr));
+    const own = await readRoutingState(device);
+    const all = await readRoutingState(undefined, (one) => isDefaultRoute(one) || isNear(one));
+    const others = all.routes.filter((one) => one.device !== device);
+    const state = { ...all, routes: [...own.routes, ...others] };
+    const plan = planHostRoutes(networks, this.#host, state, needed);
+    const lacksUplinkRoute = [...plan.wanted.routes.values()].some(
+      (route) => route.device !== device && !others.some(({ table }) => table === route.table),
+    );
+    return { ...plan, lacksUplinkRoute };
+  }
+
+  /** Adds the networks that the kernel routes elsewhere, although weft's routes are in place. */
+  async #conflictsOf({ conflicts, reached }: HostRoutePlan): Promise<readonly NetworkConflict[]> {
+    const samples = reached.map(({ sample }) => sample);
+    const isRouted = await routesThrough(this.#host.device, samples);
+    const diverted = reached
+      .filter((_, index) => isRouted[index] !== true)
+      .map(({ network, subnet }) => ({ network, subnet, holder: RULE_HOLDER, hasNames: true }));
+    return [...conflicts, ...diverted];
   }
 
   /**
@@ -119,8 +184,10 @@ export class HostRoutes {
   async missingNextHops(): Promise<readonly string[]> {
     const neighbours = await readNeighbours(this.#host.device);
     if (neighbours === undefined) return [];
-    const { commands, commands6 } = planInterface(this.#host, { ...NOTHING, neighbours });
-    return [...commands, ...commands6].filter((command) => command.startsWith('neigh '));
+    const { device, address, ipv6 } = this.#host;
+    return [address, ...(ipv6 === undefined ? [] : [ipv6.address])]
+      .flatMap((own) => planFamily(device, { ...NOTHING, neighbours }, own))
+      .filter((command) => command.startsWith('neigh '));
   }
 
   /**
@@ -134,15 +201,20 @@ export class HostRoutes {
 
   /** Removes weft's routing rules, which would outlive the host interface. */
   async remove(): Promise<void> {
-    this.#wanted = { gateways: new Set(), routes: new Map(), rules: new Map() };
-    await this.#apply(planRemoval(await readRoutingState(this.#host.device)));
+    this.#wanted = NO_ROUTES;
+    await this.#apply(planRemoval(await readRoutingState(undefined, isDefaultRoute)));
   }
 
   async #compare(): Promise<HostRouteCommands & Pick<RouteDifferences, 'isInterfaceMissing'>> {
     const state = await readRoutingState(this.#host.device);
     if (state.links.length === 0) return { isInterfaceMissing: true, commands: [], commands6: [] };
     const own = planInterface(this.#host, state);
-    const networks = planDifferences(this.#wanted, this.#host, state);
+    const routes = [...this.#wanted.routes].filter(([, one]) => one.device === this.#host.device);
+    const networks = planDifferences(
+      { ...this.#wanted, routes: new Map(routes) },
+      this.#host,
+      state,
+    );
     return {
       isInterfaceMissing: false,
       commands: [...own.commands, ...networks.commands],
@@ -177,7 +249,7 @@ export class HostRoutes {
 
 /**
  * Plans the `ip` commands that configure the host interface itself. They cover its link state,
- * addresses and next hops, and the routes for the ingress network and host-mode ports.
+ * addresses and next hops.
  *
  * @param state - Observed routing state. The interface must exist.
  */
@@ -185,18 +257,25 @@ function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteC
   const { device, address, ipv6, mtuBytes } = host;
   const link = state.links.find((one) => one.device === device);
   const lines: string[] = [];
+  const mac = formatMac(macOfIpv4(address));
+  if (link?.mac !== mac) lines.push(`link set dev ${device} address ${mac}`);
   if (link?.mtuBytes !== mtuBytes) lines.push(`link set dev ${device} mtu ${mtuBytes}`);
   if (link?.isUp !== true) lines.push(`link set dev ${device} up`);
-  const ownRoutes = [
-    { subnet: host.subnet, source: address, extraArgs: 'proto kernel scope link' },
-    { subnet: parseCidr(TASK_PORT_SUBNET), source: address, extraArgs: '' },
-  ];
-  const commands = planFamily(host, state, { address, prefix: host.subnet.prefix, ownRoutes });
+  // A new MAC address flushes the neighbor entries.
+  const kept = link?.mac === mac ? state : { ...state, neighbours: [] };
+  const commands = planFamily(device, kept, address);
+  // This route also puts the next hop on the link.
+  const hasRoute = state.routes.some(
+    (one) =>
+      one.table === MAIN_TABLE &&
+      one.source === address &&
+      formatIpCidr(one.subnet) === TASK_PORT_SUBNET,
+  );
+  if (!hasRoute) {
+    commands.push(`route replace ${TASK_PORT_SUBNET} dev ${device} src ${formatIp(address)}`);
+  }
   if (ipv6 === undefined) return { commands: [...lines, ...commands], commands6: [] };
-  const via = `via ${formatIp(NEXT_HOP6)}`;
-  const ownRoutes6 = [{ subnet: ipv6.subnet, source: ipv6.address, extraArgs: via }];
-  const family6 = { address: ipv6.address, prefix: 128, ownRoutes: ownRoutes6 };
-  const commands6 = [...planFamily(host, state, family6)];
+  const commands6 = planFamily(device, kept, ipv6.address);
   // IPv6 has no route_localnet. A reply to a client on ::1 arrives on this interface, and the
   // kernel looks up ::1 on the incoming interface. So this interface needs its own local route for
   // ::1, ranked after the loopback route.
@@ -206,27 +285,12 @@ function planInterface(host: InterfaceSettings, state: RoutingState): HostRouteC
   return { commands: [...lines, ...commands], commands6 };
 }
 
-/** Addresses and routes of the host interface in one address family. */
-interface FamilySettings {
-  readonly address: Ip;
-  readonly prefix: number;
-  readonly ownRoutes: readonly {
-    readonly subnet: IpCidr;
-    readonly source: Ip;
-    /** Extra arguments for the `ip route` command. */
-    readonly extraArgs: string;
-  }[];
-}
-
-function planFamily(
-  { device }: InterfaceSettings,
-  state: RoutingState,
-  { address, prefix, ownRoutes }: FamilySettings,
-): readonly string[] {
+/** Plans the host interface's own address and its next hop in one address family. */
+function planFamily(device: string, state: RoutingState, address: Ip): string[] {
   const lines: string[] = [];
-  if (!state.addresses.some((one) => one.device === device && one.address === address)) {
-    const option = isIpv6(address) ? ' nodad' : '';
-    lines.push(`addr replace ${formatIp(address)}/${prefix} dev ${device}${option}`);
+  if (!state.addresses.some((one) => one.address === address && hostBitsOf(one.subnet) === 0)) {
+    const rest = isIpv6(address) ? `/128 dev ${device} nodad` : `/32 dev ${device}`;
+    lines.push(`addr replace ${formatIp(address)}${rest}`);
   }
   const hop = isIpv6(address) ? NEXT_HOP6 : NEXT_HOP;
   const mac = formatMac(GATEWAY_MAC);
@@ -237,19 +301,6 @@ function planFamily(
   // neighbors from a link-local address, which this interface lacks.
   if (!hasHop) {
     lines.push(`neigh replace ${formatIp(hop)} lladdr ${mac} dev ${device} nud permanent`);
-  }
-  for (const { subnet, source, extraArgs } of ownRoutes) {
-    const text = formatIpCidr(subnet);
-    const isThere = state.routes.some(
-      (one) =>
-        one.device === device &&
-        one.table === MAIN_TABLE &&
-        one.source === source &&
-        formatIpCidr(one.subnet) === text,
-    );
-    if (isThere) continue;
-    const words = ['route replace', text, `dev ${device}`, extraArgs, `src ${formatIp(source)}`];
-    lines.push(words.filter((word) => word !== '').join(' '));
   }
   return lines;
 }

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { hostResolverAddresses } from '../../io/dns/host-resolvers.ts';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
 import type { PortRefusals } from '../../io/linux/published-port-table.ts';
 import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
@@ -25,7 +26,7 @@ import {
   type HostInterfaceOptions,
 } from './host-interface.ts';
 import type { HostReconciler } from './host-reconciler.ts';
-import type { NetworkConflict } from './host-route-plan.ts';
+import { type NeededAddress, type NetworkConflict, neededAddresses } from './subnet-holders.ts';
 
 export interface PortPublisherDeps extends HostInterfaceDeps {
   readonly known: Pick<AssignmentCache, 'networks' | 'services' | 'task' | 'current'>;
@@ -33,7 +34,9 @@ export interface PortPublisherDeps extends HostInterfaceDeps {
   /**
    * Reconciler that repairs the routes, sysctls and firewall rules on which published ports depend.
    */
-  readonly reconciler: Pick<HostReconciler, 'add'>;
+  readonly reconciler: Pick<HostReconciler, 'add' | 'observe'>;
+  /** Called after the host's addresses, routes or resolvers may have changed. */
+  readonly hostChanged: () => Promise<void>;
   /**
    * Queues an asynchronous operation behind the node's earlier operations, and reports the
    * operation's failure.
@@ -50,10 +53,7 @@ type IngressPlace = Pick<HostInterfaceOptions, 'address' | 'subnet' | 'ipv6'>;
 /** Options of the host interface, without the addresses that the manager assigns. */
 export type PortPublisherOptions = Omit<HostInterfaceOptions, keyof IngressPlace>;
 
-/**
- * Interval between attempts to publish ports after a port conflict, a subnet conflict or a failed
- * update.
- */
+/** Interval between attempts to publish ports after a port conflict or a failed update. */
 const RETRY_INTERVAL_MS = 10_000;
 const STEP_NAME = 'published ports';
 
@@ -156,7 +156,7 @@ export class PortPublisher implements HostPorts {
     await this.open(assignments);
     try {
       await this.#setUp(assignments.networks);
-      await this.#hostInterface?.reach(assignments.networks);
+      await this.#hostInterface?.reach(assignments.networks, this.#needed());
     } catch (error) {
       this.#hasFailed = true;
       this.#deps.failed(error, STEP_NAME);
@@ -196,9 +196,25 @@ export class PortPublisher implements HostPorts {
   /** Sets up the host interface, and makes the reconciler watch its addresses, routes and rules. */
   async #setUp(networks: AssignmentSet['networks']): Promise<void> {
     const { reconciler, signal } = this.#deps;
-    const isFirst = await this.#hostInterface?.setUp(networks);
+    const isFirst = await this.#hostInterface?.setUp(networks, this.#needed());
     if (isFirst !== true || signal.aborted) return;
-    this.#watches = this.#hostInterface?.parts().map((part) => reconciler.add(part)) ?? [];
+    this.#watches = [
+      ...(this.#hostInterface?.parts().map((part) => reconciler.add(part)) ?? []),
+      reconciler.observe('routes of the host', () => this.#followHost()),
+    ];
+  }
+
+  /** Adapts weft's routes to the host's own addresses, routes, rules and resolvers. */
+  async #followHost(): Promise<void> {
+    const { known, inTurn, signal, hostChanged } = this.#deps;
+    const isOutdated = await this.#hostInterface?.isOutdated(known.networks, this.#needed());
+    if (isOutdated === true && !signal.aborted) inTurn(STEP_NAME, () => this.#tryBringUp(known));
+    await hostChanged();
+  }
+
+  #needed(): readonly NeededAddress[] {
+    const { current } = this.#deps.known;
+    return current === undefined ? [] : neededAddresses(current, hostResolverAddresses());
   }
 
   /** Stops repairing the host's network state, and waits for any repair in progress. */
@@ -296,20 +312,20 @@ export class PortPublisher implements HostPorts {
   }
 
   #retry(): void {
-    const hasConflicts = this.conflicts.length + this.networkConflicts.length > 0;
-    if (!hasConflicts && !this.#hasFailed) return;
+    if (this.conflicts.length === 0 && !this.#hasFailed) return;
     this.#deps.inTurn(STEP_NAME, async () => {
       await this.#taskPorts.recheckRefused();
       await this.#bringUp(this.#deps.known);
     });
   }
 
-  async #routeAndPublish({
-    networks,
-    services,
-  }: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
-    await this.#hostInterface?.reach(networks);
-    await this.#hostInterface?.publish(services, this.#servedTaskPorts(), this.#assignedAddresses);
+  async #routeAndPublish(assignments: Pick<AssignmentSet, 'networks' | 'services'>): Promise<void> {
+    await this.#hostInterface?.reach(assignments.networks, this.#needed());
+    await this.#hostInterface?.publish(
+      assignments,
+      this.#servedTaskPorts(),
+      this.#assignedAddresses,
+    );
   }
 
   get #assignedAddresses(): AssignmentSet['addresses'] {
@@ -332,7 +348,7 @@ export class PortPublisher implements HostPorts {
       throw new Error(`Cannot publish ports: this host has no ${HOST_DEVICE}`);
     }
     await this.#hostInterface.publish(
-      this.#deps.known.services,
+      this.#deps.known,
       this.#servedTaskPorts(),
       this.#assignedAddresses,
     );

@@ -8,10 +8,9 @@ import { parseIpv6Cidr } from '../../../src/core/cidr.ts';
 import { parseIpv6 } from '../../../src/core/ip.ts';
 import { IpCommand } from '../../../src/io/linux/ip-command.ts';
 import { createNetns, deleteNetns, runInNetns } from '../../../src/io/linux/netns.ts';
-import type { RoutingState } from '../../../src/io/linux/routing-state.ts';
+import { OVERLAY_MARK } from '../../../src/io/linux/route-marks.ts';
 import { type RunCommand, runCommand } from '../../../src/io/process.ts';
 import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
-import { planHostRoutes } from '../../../src/node/host-network/host-route-plan.ts';
 import { HostRoutes } from '../../../src/node/host-network/host-routes.ts';
 import { enterNetns } from '../../support/own-netns.ts';
 
@@ -23,15 +22,6 @@ const HOST = {
   mtuBytes: 1450,
   encryptedMtuBytes: 1418,
 };
-const NOTHING: RoutingState = {
-  links: [],
-  addresses: [],
-  routes: [],
-  rules: [],
-  neighbours: [],
-  loopbacks6: [],
-};
-const HOP6 = 'fe80::57:45ff:fe46:5401';
 
 function network(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssignment {
   return {
@@ -50,37 +40,8 @@ function dual(index: number, more: Partial<NetworkAssignment> = {}): NetworkAssi
   return network(index, { subnet6: `fd00:${index}::/64`, gateway6: `fd00:${index}::1`, ...more });
 }
 
-test('the host gets routes into the overlay networks that it may reach, and only reply routes into the others', (t) => {
-  const networks = [dual(1, { encrypted: true }), network(2, { hostReach: false })];
-  const ingress = network(255, { ingress: true, subnet: '10.255.0.0/16', gateway: '10.255.0.1' });
-  const { wanted: _, ...plan } = planHostRoutes([...networks, ingress], HOST, NOTHING);
-  t.same(plan, {
-    commands: [
-      'addr replace 10.0.1.1/32 scope link preferred_lft 0 dev weft0',
-      'addr replace 10.0.2.1/32 scope link preferred_lft 0 dev weft0',
-      'addr replace 10.255.0.1/32 scope link preferred_lft 0 dev weft0',
-      'route replace 10.0.1.0/24 via 240.86.0.0 dev weft0 table 4790 src 10.255.0.2 metric 4789 mtu 1418',
-      'route replace 10.0.2.0/24 via 240.86.0.0 dev weft0 table 4789 metric 4789',
-      'rule add iif lo lookup 4790 priority 32765',
-      'rule add from 10.0.2.1 lookup 4789 priority 4789',
-    ],
-    commands6: [
-      'addr replace fd00:1::1/128 nodad preferred_lft 0 dev weft0',
-      `route replace fd00:1::/64 via ${HOP6} dev weft0 table 4790 src fdaa::2 metric 4789 mtu 1418`,
-      'rule add iif lo lookup 4790 priority 32765',
-    ],
-    conflicts: [],
-    gateways: [
-      parseIpv4('10.0.1.1'),
-      parseIpv6('fd00:1::1'),
-      parseIpv4('10.0.2.1'),
-      parseIpv4('10.255.0.1'),
-    ],
-  });
-  const { ipv6: _ipv6, ...ipv4 } = HOST;
-  t.same(planHostRoutes([dual(1)], ipv4, NOTHING).commands6, [], 'a host without IPv6');
-  t.end();
-});
+const INGRESS = network(255, { ingress: true, subnet: '10.255.0.0/16', gateway: '10.255.0.1' });
+const MARKED = ['mark', `${OVERLAY_MARK}`];
 
 /**
  * Creates a network namespace with `weft0`, and returns helpers that inspect its routes and the
@@ -99,7 +60,7 @@ async function newHost(t: Test, before: readonly string[] = []) {
   await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.weft0.disable_ipv6=0']);
   await runInNetns(netns)(['sysctl', '-qw', 'net.ipv6.conf.eth0.disable_ipv6=0']);
   await ip.batch(netns, [
-    'addr add 10.255.0.2/16 dev weft0',
+    'addr add 10.255.0.2/32 dev weft0',
     'addr add fdaa::2/128 dev weft0 nodad',
     'route add 240.86.0.0/15 dev weft0 src 10.255.0.2',
     'addr add 192.168.5.9/24 dev eth0',
@@ -131,7 +92,7 @@ async function newHost(t: Test, before: readonly string[] = []) {
       ...(await show('-4', 'rule', 'show')).split('\n'),
       ...(await show('-6', 'rule', 'show')).split('\n'),
     ];
-    const own = rules.filter((line) => line.includes('lookup 47'));
+    const own = rules.filter((line) => /lookup 47|fwmark/.test(line));
     const found = [...Array.from(address, ([, text]) => text ?? ''), ...routes, ...own];
     return found.filter((line) => line !== '').sort();
   };
@@ -145,26 +106,12 @@ async function newHost(t: Test, before: readonly string[] = []) {
 test("a host's routes to overlay networks stay current across an agent restart, and cleanup removes them all", async (t) => {
   const host = await newHost(t);
   const routes = host.newRoutes();
-  const networks = [dual(1), dual(2, { hostReach: false, encrypted: true })];
+  const networks = [dual(1), dual(2, { hostReach: false, encrypted: true }), INGRESS];
   await routes.follow(networks);
   const all = await host.sees();
-  t.same(
-    all.map((line) => line.replace(/\s+/g, ' ').replace(/ pref medium| flags.*/, '')),
-    [
-      '10.0.1.0/24 via 240.86.0.0 dev weft0 table 4790 src 10.255.0.2',
-      '10.0.1.1/32',
-      '10.0.2.0/24 via 240.86.0.0 dev weft0 table 4789 mtu 1418',
-      '10.0.2.1/32',
-      '32765: from all iif lo lookup 4790',
-      '32765: from all iif lo lookup 4790',
-      '4789: from 10.0.2.1 lookup 4789',
-      '4789: from fd00:2::1 lookup 4789',
-      `fd00:1::/64 via ${HOP6} dev weft0 table 4790 src fdaa::2`,
-      'fd00:1::1/128',
-      `fd00:2::/64 via ${HOP6} dev weft0 table 4789 mtu 1418`,
-      'fd00:2::1/128',
-    ].sort(),
-  );
+  t.match(await host.show('route', 'get', '10.0.2.7', 'from', '10.0.2.1'), 'mtu 1418');
+  t.notMatch(await host.show('route'), /^10\./m, 'the main table has no overlay subnet');
+  t.match(await host.show('-d', 'rule'), /lookup 4790 proto kernel/, 'networkd keeps such a rule');
   t.equal(await host.way('10.0.1.7'), 'dev weft0 src 10.255.0.2');
   t.equal(await host.way('fd00:1::7'), 'dev weft0 src fdaa::2');
   t.match(await host.way('10.0.2.7'), 'dev eth0', 'other networks keep the default route');
@@ -175,7 +122,7 @@ test("a host's routes to overlay networks stay current across an agent restart, 
   );
   t.equal(await host.way('10.255.0.7'), 'dev weft0 src 10.255.0.2');
   t.equal(await host.way('240.87.0.7'), 'dev weft0 src 10.255.0.2');
-  t.same(routes.gateways, ['10.0.1.1', 'fd00:1::1', '10.0.2.1', 'fd00:2::1']);
+  t.same(routes.gateways, ['10.0.1.1', 'fd00:1::1', '10.0.2.1', 'fd00:2::1', '10.255.0.1']);
 
   const before = host.batches();
   await routes.follow(networks);
@@ -184,10 +131,9 @@ test("a host's routes to overlay networks stay current across an agent restart, 
   t.same(await host.sees(), all);
 
   await routes.follow([dual(1, { hostReach: false })]);
-  t.equal((await host.sees()).length, 6);
   t.match(await host.way('10.0.1.7'), 'dev eth0');
   await routes.follow([]);
-  t.same(await host.sees(), []);
+  t.notMatch((await host.sees()).join(), /10\.0\.|fd00:/);
   t.equal(await host.way('192.168.5.7'), 'dev eth0 src 192.168.5.9');
 
   await routes.follow([dual(2, { hostReach: false })]);
@@ -230,6 +176,7 @@ test("HostRoutes leaves the host's conflicting addresses and routes in place", a
 
   await host.show('route', 'del', '10.0.2.0/23');
   await host.show('addr', 'del', '10.0.1.200/24', 'dev', 'eth0');
+  t.ok(await routes.isOutdated(networks));
   await routes.follow(networks);
   t.same(routes.conflicts, []);
   t.match(await host.way('10.0.1.7'), 'dev weft0');
@@ -244,7 +191,7 @@ test('HostRoutes runs the remaining `ip` commands when the kernel rejects one', 
   await routes.follow([dual(1)]);
   t.notMatch((await host.sees()).join('\n'), '10.0.1.0/24');
   t.match((await host.sees()).join('\n'), 'fd00:1::/64');
-  t.match(host.errors, [{ command: /^route replace 10\.0\.1\.0\/24/ }]);
+  t.ok(host.errors.some(({ command }) => `${command}`.startsWith('route replace 10.0.1.0/24')));
   await host.show('route', 'add', '240.86.0.0/15', 'dev', 'weft0');
   await routes.follow([dual(1)]);
   t.match((await host.sees()).join('\n'), '10.0.1.0/24', 'the rejected route is retried');
@@ -276,10 +223,11 @@ test('HostRoutes repairs external changes to its own addresses and routes and to
   const before = await state();
   for (const change of [
     'route flush dev weft0',
-    '-6 route flush dev weft0',
+    '-6 route flush table 4790',
     'addr flush dev weft0',
     'neigh del 240.86.0.0 dev weft0',
-    'rule del priority 32765',
+    'rule del priority 4789',
+    'link set weft0 address 02:00:00:00:00:09',
     '-6 rule del priority 4789',
     'link set weft0 down',
     'link set weft0 mtu 1300',
@@ -309,5 +257,139 @@ test('a host routes its own packets into an overlay network, but not packets for
   await runCommand(['sysctl', '-qw', 'net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1']);
   t.match(await host.way('10.0.1.7'), 'dev weft0');
   t.match(await host.way('10.0.1.7', 'from', '192.168.5.50', 'iif', 'eth0'), 'dev eth0');
-  t.match(await host.way('10.255.0.7', 'from', '192.168.5.50', 'iif', 'eth0'), 'dev weft0');
+  const toVip = ['10.255.0.7', 'from', '192.168.5.50', 'iif', 'eth0'];
+  t.match(await host.way(...toVip), 'dev eth0');
+  t.match(await host.way(...toVip, ...MARKED), 'dev weft0', 'except those to a published port');
+  t.match(await host.way('10.0.1.7', ...toVip.slice(1), ...MARKED), 'dev eth0');
+});
+
+test('a host answers a client whose address lies in the subnet of an overlay', async (t) => {
+  const host = await newHost(t);
+  await host.newRoutes().follow([network(1), INGRESS]);
+  for (const client of ['10.0.1.200', '10.255.0.200']) {
+    t.match(await host.way(client, 'from', '192.168.5.9'), 'dev eth0', client);
+  }
+});
+
+const RESOLVER = { address: parseIpv4('10.0.1.53'), holder: 'the resolver 10.0.1.53' };
+for (const [holder, hasNames, changes, needed] of [
+  ['eth0', true, ['addr add 10.0.1.201/29 dev eth0'], []],
+  ['eth0', false, ['addr add 10.0.1.201/24 dev eth0'], []],
+  ['10.0.0.0/8 via 192.168.5.3 dev eth0', true, ['route add 10.0.0.0/8 via 192.168.5.3'], []],
+  [
+    '10.0.1.128/25 dev eth0',
+    true,
+    ['route add 10.0.1.128/25 dev eth0 table 52', 'rule add lookup 52 priority 5270'],
+    [],
+  ],
+  ['the gateway 10.0.1.254', true, ['route replace default via 10.0.1.254 dev eth0 onlink'], []],
+  [RESOLVER.holder, true, [], [RESOLVER]],
+  ['a routing rule', true, ['rule add to 10.0.1.0/24 prohibit priority 10'], []],
+] as const) {
+  test(`a network yields to ${holder} after "${changes.join('; ')}"`, async (t) => {
+    const host = await newHost(t);
+    const routes = host.newRoutes();
+    const networks = [network(1)];
+    await routes.follow(networks);
+    t.notOk(await routes.isOutdated(networks));
+    for (const change of changes) await host.show(...change.split(' '));
+    t.ok(await routes.isOutdated(networks, needed));
+    await routes.follow(networks, needed);
+    t.same(routes.conflicts, [{ network: 'net1', subnet: '10.0.1.0/24', holder, hasNames }]);
+    t.notMatch(await host.way('10.0.1.202').catch(() => ''), 'weft0');
+    t.equal(routes.gateways.length, Number(hasNames));
+    t.notOk(await routes.isOutdated(networks, needed));
+  });
+}
+
+test('published ports keep their route when the host needs the ingress subnet', async (t) => {
+  const host = await newHost(t, ['addr add 10.255.0.77/24 dev eth0 metric 100']);
+  const routes = host.newRoutes();
+  await routes.follow([INGRESS]);
+  t.match(routes.conflicts, [{ holder: 'eth0', hasNames: false, takenAddress: '10.255.0.2' }]);
+  t.match(await host.way('10.255.0.7'), 'dev eth0');
+  t.match(await host.way('10.255.0.7', ...MARKED), 'dev weft0');
+});
+
+test("weft's rules precede those of a VPN that starts later", async (t) => {
+  const host = await newHost(t, ['link add wg0 up type veth peer name far2', 'link set far2 up']);
+  const routes = host.newRoutes();
+  const networks = [network(1), INGRESS];
+  await routes.follow(networks);
+  t.same(routes.uplinks, [], 'one default route needs no marks');
+  await host.show('route', 'add', 'default', 'dev', 'wg0', 'table', '51820');
+  await host.show('rule', 'add', 'not', 'fwmark', '51820', 'table', '51820');
+  await host.show('rule', 'add', 'table', 'main', 'suppress_prefixlength', '0');
+  t.match(await host.way('10.0.1.7'), 'dev wg0');
+  t.ok(await routes.isOutdated(networks));
+  await routes.follow(networks);
+  t.same(routes.conflicts, []);
+  t.match(await host.way('10.0.1.7'), 'dev weft0');
+  t.match(await host.way('10.0.1.7', 'from', '10.0.1.1'), 'dev weft0');
+  t.match(await host.way('10.255.0.7', ...MARKED), 'dev weft0');
+  t.match(await host.way('198.51.100.7'), 'dev wg0', 'other traffic stays in the VPN');
+  t.same(host.errors, []);
+});
+
+for (const [name, second] of [
+  ['a higher metric', ['route add default via 192.168.6.1 metric 200']],
+  [
+    'a source rule',
+    [
+      'route add default via 192.168.6.1 table 101',
+      'rule add from 192.168.6.0/24 lookup 101 priority 100',
+    ],
+  ],
+] as const) {
+  test(`a reply leaves on the uplink of its mark, with ${name} for the second uplink`, async (t) => {
+    const host = await newHost(t, [
+      'link add eth1 up type veth peer name far2',
+      'link set far2 up',
+      'addr add 192.168.6.9/24 dev eth1',
+      ...second,
+    ]);
+    await runCommand(['sysctl', '-qw', 'net.ipv4.ip_forward=1']);
+    const before = await Promise.all([
+      host.show('rule'),
+      host.show('route', 'show', 'table', 'all', 'dev', 'eth0'),
+    ]);
+    const routes = host.newRoutes();
+    await routes.follow([INGRESS]);
+    t.same(routes.uplinks.map(({ device }) => device).sort(), ['eth0', 'eth1']);
+    for (const { device, mark } of routes.uplinks) {
+      const reply = ['from', '10.255.0.7', 'iif', 'weft0', 'mark', `${mark}`];
+      t.match(await host.way('198.51.100.7', ...reply), `dev ${device}`);
+    }
+    t.notOk(await routes.isOutdated([INGRESS]));
+    t.same(
+      (await routes.differences()).commands.filter((one) => /^r(oute .* table 47|ule)/.test(one)),
+      [],
+    );
+    await routes.remove();
+    t.same(
+      await Promise.all([
+        host.show('rule'),
+        host.show('route', 'show', 'table', 'all', 'dev', 'eth0'),
+      ]),
+      before,
+    );
+    t.same(host.errors, []);
+  });
+}
+
+test("an upgrade replaces an older agent's rules and its routes in the main table", async (t) => {
+  const host = await newHost(t, [
+    'addr add 10.255.0.2/16 dev weft0',
+    'route add fdaa::/64 via fe80::57:45ff:fe46:5401 dev weft0 src fdaa::2',
+    'rule add iif lo lookup 4790 priority 32765',
+    'rule add from 10.0.2.1 lookup 4789 priority 4789',
+  ]);
+  const routes = host.newRoutes();
+  await routes.expect([network(1), network(2, { hostReach: false }), INGRESS]);
+  t.ok(await routes.restore());
+  t.same((await routes.differences()).commands, []);
+  t.notMatch(await host.show('route'), /^10\./m);
+  t.notMatch(await host.show('-6', 'route'), 'fdaa::/64');
+  t.notMatch(await host.show('-d', 'rule'), /lookup 47\d\d proto (?!kernel)/);
+  t.match(await host.way('10.0.1.7'), 'dev weft0');
 });
