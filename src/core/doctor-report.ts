@@ -18,6 +18,8 @@ export interface DoctorReport {
   readonly hosts: readonly string[];
   /** Nodes that could not be examined. Other nodes have still tested their paths to these nodes. */
   readonly missing: readonly { readonly name: string; readonly reason: string }[];
+  /** Manager to which a host outside a cluster has tried to connect, with the tested ports. */
+  readonly manager?: { readonly address: string; readonly ports: readonly string[] };
   /** Tests between nodes. Absent outside a cluster. */
   readonly paths?: {
     /** Number of tested paths. Each direction between two nodes is a path. */

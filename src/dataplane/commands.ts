@@ -156,6 +156,8 @@ export type DataPlaneCommand =
       /** Set if the frame is a held SYN. */
       readonly release?: Release;
     }
+  /** Writes a small frame to a switch port's interface. Ignored if the port is unknown. */
+  | { readonly kind: 'deliver'; readonly portId: number; readonly frame: Uint8Array }
   /**
    * Ends TCP flows from the host interface without a reset, except those to local backends. `flows`
    * has the addresses and ports of the clients' packets, as the host interface passes them on.

@@ -596,7 +596,7 @@ export class PacketLoop {
     for (const command of commands) {
       if (isSecureCommand(command)) this.#secureControl.apply(command);
       else if (command.kind === 'setMissTap') this.#fastPath?.setTap(command.tap);
-      else if (command.kind === 'inject') this.#inject(command);
+      else if (command.kind === 'inject' || command.kind === 'deliver') this.#inject(command);
       else if (command.kind === 'endHostFlows')
         this.#tracking.endHostFlows(command.flows, Date.now());
       else if (isMulticastCommand(command)) this.#multicast.apply(command, Date.now());
@@ -604,17 +604,18 @@ export class PacketLoop {
     }
   }
 
-  #inject({
-    portId,
-    frame,
-    release = 'none',
-  }: Extract<DataPlaneCommand, { kind: 'inject' }>): void {
+  #inject(command: Extract<DataPlaneCommand, { kind: 'inject' | 'deliver' }>): void {
+    const { portId, frame } = command;
     const port = this.#tables.port(portId);
     if (port === undefined || this.#place.index !== 0) return;
     const { view } = this.#arena;
     writePlain(view, this.#frame - VNET_HEADER_BYTES);
     new Uint8Array(view.buffer).set(frame, this.#frame);
-    this.#mesh.setRelease(release);
+    if (command.kind === 'deliver') {
+      this.#ports.write(port, this.#frame, frame.length);
+      return;
+    }
+    this.#mesh.setRelease(command.release ?? 'none');
     this.#forward(port, frame.length, Date.now());
     this.#mesh.setRelease('none');
     this.#flush();

@@ -34,7 +34,7 @@ export interface ProbeSender {
  */
 export type TableCommand = Exclude<
   DataPlaneCommand,
-  SecureCommand | MulticastCommand | { kind: 'setMissTap' | 'inject' | 'endHostFlows' }
+  SecureCommand | MulticastCommand | { kind: 'setMissTap' | 'inject' | 'deliver' | 'endHostFlows' }
 >;
 
 type Command<Kind extends DataPlaneCommand['kind']> = Extract<

@@ -150,7 +150,8 @@ export class ClusterLifecycle {
     const closed = hasPorts === true ? closedInterfaceProblems() : [];
     const ejected = this.node?.outliers.board.problems ?? [];
     const floating = this.node?.addresses.warnings ?? [];
-    const others = [...ejected, ...floating, ...(this.manager?.warnings ?? [])];
+    const ipv6 = this.node?.ipv6Problem;
+    const others = [ipv6, ...ejected, ...floating, ...(this.manager?.warnings ?? [])];
     const clock = this.node?.session.clock.warning;
     return [this.#obstacle, this.#files.problem, room, clock, ...closed, ...others].filter(
       (problem) => problem !== undefined,

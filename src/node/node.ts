@@ -33,6 +33,7 @@ import { flowFileIn, removeFlowFiles, watchRoom } from './files/flow-file.ts';
 import { Flows } from './flows/flows.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
+import { ipv6MtuProblem } from './host-network/ipv6-mtu.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { LoadReporter } from './load/load-reporter.ts';
 import { Names } from './names/names.ts';
@@ -287,6 +288,12 @@ export class Node {
   /** MTU of task interfaces on unencrypted networks, in bytes. */
   get overlayMtuBytes(): number {
     return this.#transport.innerMtuBytes;
+  }
+
+  /** Description of what has no IPv6 on this node, because the overlay's MTU is too small. */
+  get ipv6Problem(): string | undefined {
+    const { assignments } = this;
+    return assignments && ipv6MtuProblem(assignments, (one) => this.#transport.mtuBytesOn(one));
   }
 
   /** Tasks, networks and services that the leader last assigned to this node. */

@@ -1,4 +1,4 @@
-// Runs `weft doctor` on a fresh cluster for each of the twelve faults. See `npm run test:doctor`.
+// Runs `weft doctor` on a fresh cluster for each fault of the system test. See `npm run test:doctor`.
 import { test } from 'tap';
 import { checkFault, doctor, FAULTS, startWard } from '../support/doctor-faults.ts';
 

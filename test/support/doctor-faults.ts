@@ -193,7 +193,7 @@ export async function restartWith(
 
 const POLICY_DROP = `nft 'table inet filter { chain input { type filter hook input priority 0; policy drop;
   ct state established,related accept; iif lo accept; meta l4proto { icmp, icmpv6 } accept;
-  tcp dport { 22, 7946 } accept; udp dport 7946 accept; }; }'`;
+  tcp dport { 22, 7946 } accept; udp dport 7946 accept; iifname weft0 accept; }; }'`;
 
 export const FAULTS: readonly Fault[] = [
   {
@@ -235,6 +235,20 @@ export const FAULTS: readonly Fault[] = [
       code: 'firewall',
       nodes: ['host1'],
       text: /rule 1 of chain INPUT in iptables-legacy table filter drops incoming packets to 2377\/tcp/,
+    },
+    isCured: true,
+  },
+  {
+    name: "an nftables rule rejects the tasks' name lookups",
+    begin: onHost(
+      2,
+      `nft 'table inet filter { chain input { type filter hook input priority 0; iif != lo th dport 53 reject; }; }'`,
+      'nft delete table inet filter',
+    ),
+    finding: {
+      code: 'firewall',
+      nodes: ['host3'],
+      text: /drops the DNS lookups of tasks on weft0/,
     },
     isCured: true,
   },

@@ -17,6 +17,7 @@ const NAMES_MAX = 5;
 interface DoctorOptions {
   readonly node?: string;
   readonly allPairs?: boolean;
+  readonly manager?: string;
   readonly format?: string;
 }
 
@@ -25,15 +26,19 @@ export function fillDoctor(command: WeftCommand, cli: Cli): void {
   command
     .option('--node <node>', 'Test only this node and its paths to all other nodes', nonEmpty)
     .option('--all-pairs', 'Test every pair of nodes, even in a cluster of more than 33 nodes')
+    .option('--manager <host:port>', 'Before a join, test the connection to this manager', nonEmpty)
     .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
     .addHelpText('after', '\nExit code: 0 no finding, 2 a fault, 3 only warnings, 1 error')
     .action((options: DoctorOptions) => runDoctor(cli, options));
 }
 
-async function runDoctor(cli: Cli, { node, allPairs, format }: DoctorOptions): Promise<void> {
+async function runDoctor(
+  cli: Cli,
+  { node, allPairs, manager, format }: DoctorOptions,
+): Promise<void> {
   const report = await cli
     .client()
-    .doctor({ node, allPairs: allPairs ? 'true' : undefined })
+    .doctor({ node, manager, allPairs: allPairs ? 'true' : undefined })
     .catch(explainFailure);
   if (format !== undefined) await printObjects(cli.terminal, [report], format);
   else cli.terminal.write(formatReport(report));
@@ -53,11 +58,12 @@ async function explainFailure(error: unknown): Promise<never> {
 }
 
 /** Formats the findings, followed by a summary of the tests. */
-export function formatReport({ findings, hosts, missing, paths }: DoctorReport): string {
+export function formatReport({ findings, hosts, missing, manager, paths }: DoctorReport): string {
   const lines = findings.flatMap(formatFinding);
   const examined = `Examined ${countOf(hosts.length, 'host')}: firewalls, addresses, kernel, disks`;
   if (paths === undefined) lines.push(`${examined}. This host is in no cluster.`);
   else lines.push(`${examined}, certificates, versions.`);
+  if (manager) lines.push(`Tested the manager ${manager.address}: ${manager.ports.join(', ')}.`);
   if (paths !== undefined && paths.tested > 0) {
     const { tested, total, ports } = paths;
     const share = tested < total ? `${tested} of ${total} paths` : countOf(tested, 'path');

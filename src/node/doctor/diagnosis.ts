@@ -2,9 +2,8 @@
 
 import type { DoctorReport } from '../../core/doctor-report.ts';
 import { clockFindings } from './clock-findings.ts';
-import type { InspectedHost, Survey, SurveyedNode } from './doctor-facts.ts';
+import type { InspectedHost, JoinFacts, Survey, SurveyedNode } from './doctor-facts.ts';
 import { type Draft, finish, type HostProblem, mergeProblems } from './finding-words.ts';
-import { firewallProblems } from './firewall-findings.ts';
 import {
   hostProblems,
   isConntrackFull,
@@ -12,6 +11,7 @@ import {
   sharedStatusFindings,
 } from './host-findings.ts';
 import { addressFindings, duplicateAddress, identityFindings } from './identity-findings.ts';
+import { joinProblems } from './join-findings.ts';
 import { PathDiagnosis } from './path-findings.ts';
 import { type TestedPath, testedPaths } from './path-symptoms.ts';
 
@@ -60,19 +60,17 @@ export function diagnose(survey: Survey): DoctorReport {
   };
 }
 
-/** Diagnoses a host outside a cluster. No test confirms a firewall's drop, so drops are warnings. */
-export function diagnoseLoneHost(node: {
-  readonly name: string;
-  readonly address: string;
-  readonly host: InspectedHost;
-  readonly obstacle: string | undefined;
-}): DoctorReport {
-  const { name, host, obstacle } = node;
-  const firewalls = firewallProblems(host.drops.filter(({ when }) => when === 'always'));
-  const problems = [
-    ...hostProblems(host),
-    ...firewalls.map((one) => ({ ...one, severity: 'warning' as const })),
-  ];
+/** Diagnoses a host outside a cluster. */
+export function diagnoseLoneHost(
+  node: JoinFacts & {
+    readonly name: string;
+    readonly address: string;
+    readonly host: InspectedHost;
+    readonly obstacle: string | undefined;
+  },
+): DoctorReport {
+  const { name, host, obstacle, manager } = node;
+  const problems = [...hostProblems(host), ...joinProblems(host.drops, node)];
   const drafts: Draft[] = mergeProblems(problems.map((one) => ({ ...one, node })));
   if (host.rivals.length > 0) drafts.push(duplicateAddress([node], host.rivals, true));
   if (obstacle !== undefined) {
@@ -85,7 +83,10 @@ export function diagnoseLoneHost(node: {
       command: 'weft status',
     });
   }
-  return { findings: finish(drafts), hosts: [name], missing: [] };
+  const report = { findings: finish(drafts), hosts: [name], missing: [] };
+  if (manager === undefined) return report;
+  const ports = [manager.session, manager.gossip].map(({ port }) => `${port}/tcp`);
+  return { ...report, manager: { address: manager.address, ports } };
 }
 
 /** Lists the missing examinations, quorums and sessions that the troubled nodes do not explain. */

@@ -28,6 +28,7 @@ export interface DoctorNode {
   readonly diagnostics: Diagnostics;
   readonly names: Names | undefined;
   readonly assignments: AssignmentSet | undefined;
+  readonly ipv6Problem: string | undefined;
   /** Addresses of the managers, as `host:port`. */
   readonly likelyManagers: readonly string[];
 }

@@ -41,9 +41,14 @@ export interface FirewallDrop {
   readonly rule: DroppingRule;
   /** See `PredictedDrop`. `large` marks a rule that drops only full-size packets. */
   readonly when: 'always' | 'likely' | 'sometimes' | 'large';
-  /** Part of this host in the exchange. A router forwards the traffic of a published port. */
-  readonly role: 'client' | 'server' | 'router';
+  /**
+   * Part of this host in the exchange. A router forwards the traffic of a published port. A resolver
+   * answers the DNS queries of tasks.
+   */
+  readonly role: 'client' | 'server' | 'router' | 'resolver';
   readonly isReply: boolean;
+  /** True if the firewall would accept the VXLAN packet as the start of a tracked flow. */
+  readonly needsTracking?: boolean | undefined;
   /** Port of the server, such as `4789/udp`. */
   readonly port: string;
   /** IDs of the affected peers. */
@@ -74,6 +79,28 @@ export interface InspectedHost {
   readonly failedRepairs: readonly FailedRepair[];
 }
 
+/** DNS query from an address of a network to the network's gateway. */
+export interface Lookup {
+  readonly network: string;
+  readonly gateway: string;
+  readonly client: string;
+}
+
+/** Facts that only a host outside a cluster has. */
+export interface JoinFacts {
+  /** Ports of weft that other programs hold. */
+  readonly heldPorts: readonly PortConflict[];
+  /** Results of the connections to a manager. Absent unless the operator has named a manager. */
+  readonly manager?:
+    | {
+        readonly address: string;
+        readonly hasRoute: boolean;
+        readonly session: TcpResult;
+        readonly gossip: TcpResult;
+      }
+    | undefined;
+}
+
 /** Facts that only a node of a cluster has. */
 export interface MemberFacts {
   readonly managerState: ReportedManagerState;
@@ -89,6 +116,15 @@ export interface MemberFacts {
   readonly networkConflicts: readonly NetworkConflict[];
   /** Addresses on which the DNS server cannot listen. */
   readonly names: readonly { readonly address: string; readonly failure: string }[];
+  /**
+   * Results of the lookups from the overlay. The drops are not among the host's drops, because an
+   * earlier release would reject their role.
+   */
+  readonly lookups?:
+    | { readonly unanswered: readonly Lookup[]; readonly drops: readonly FirewallDrop[] }
+    | undefined;
+  /** Description of what has no IPv6, because the overlay's MTU is too small. */
+  readonly ipv6Problem?: string | undefined;
 }
 
 interface TcpResult {

@@ -31,8 +31,9 @@ const ruleSchema = z.object({
 const dropSchema = z.object({
   rule: ruleSchema,
   when: z.enum(['always', 'likely', 'sometimes', 'large']),
-  role: z.enum(['client', 'server', 'router']),
+  role: z.enum(['client', 'server', 'router', 'resolver']),
   isReply: z.boolean(),
+  needsTracking: z.boolean().optional(),
   port: z.string().regex(/^\d{1,5}\/(tcp|udp)$/),
   peers: z.array(text).max(PEERS_MAX).readonly(),
 });
@@ -67,6 +68,13 @@ const memberSchema = z.object({
     }),
   ),
   names: list(z.object({ address: text, failure: text })),
+  lookups: z
+    .object({
+      unanswered: list(z.object({ network: text, gateway: z.ipv4(), client: z.ipv4() })),
+      drops: list(dropSchema),
+    })
+    .optional(),
+  ipv6Problem: text.optional(),
 });
 
 const tcpSchema = z.object({ port: count, state: z.enum(['open', 'refused', 'silent']) });

@@ -16,8 +16,9 @@ import {
   type PathFacts,
   PEERS_MAX,
 } from './doctor-facts.ts';
-import type { Exchange } from './firewall-drops.ts';
+import { type Exchange, lookupExchanges } from './firewall-drops.ts';
 import { claimantsOf, inspectHost } from './host-inspection.ts';
+import { lookupsOf, unansweredLookups } from './lookup-test.ts';
 import { managerPortOf, PathTest } from './path-test.ts';
 
 /** Maximum number of peers that a node tests at a time. */
@@ -39,19 +40,28 @@ export async function examine(
   const { identity, stateDir, runDir } = options;
   const known = deps.node.queries.nodes();
   const peers = known.filter(({ id, isSelf }) => ids.has(id) && !isSelf).slice(0, PEERS_MAX);
+  const lookups = lookupsOf(deps.node);
   const exchanges = [
     ...peers.flatMap((peer) => exchangesWith(deps, options, peer)),
     ...publishedExchanges(deps.node),
+    ...lookups.flatMap((lookup) => lookupExchanges(lookup)),
   ];
   const { advertiseAddress: address, clusterId: key } = identity;
-  const [host, tested] = await Promise.all([
+  const [inspected, unanswered, tested] = await Promise.all([
     inspectHost(deps.reconciler, { address, exchanges, stateDir, runDir, key }),
+    unansweredLookups(deps, lookups),
     mapConcurrently(peers, PEERS_AT_ONCE, async (peer) =>
       signal.aborted ? [] : [{ peer, path: await new PathTest(deps, peer, signal).run() }],
     ),
   ]);
+  const host = { ...inspected, drops: inspected.drops.filter(({ role }) => role !== 'resolver') };
+  const drops = inspected.drops.filter(({ role }) => role === 'resolver');
   const paths = await withLinkFacts(host, tested.flat());
-  return { host, member: await memberFacts(deps, options), paths };
+  return {
+    host,
+    member: { ...(await memberFacts(deps, options)), lookups: { unanswered, drops } },
+    paths,
+  };
 }
 
 /** Lists all traffic between this node and a peer. */
@@ -132,6 +142,7 @@ async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<Me
     certificate: deps.certificate.validity,
     fastPathPort: fastPath.port,
     fastPathFault: isWanted && reason !== undefined ? { reason, isActive } : undefined,
+    ipv6Problem: deps.node.ipv6Problem,
     closedInterfaces: hasPorts ? closedInterfaces().slice(0, ITEMS_MAX) : [],
     portConflicts: publishedPorts.conflicts.slice(0, ITEMS_MAX),
     networkConflicts: publishedPorts.networkConflicts.slice(0, ITEMS_MAX),

@@ -1,4 +1,5 @@
-import type { FirewallDrop } from './doctor-facts.ts';
+import { DNS_PORT } from '../../dataplane/host-networks.ts';
+import type { FirewallDrop, Lookup } from './doctor-facts.ts';
 import { type ModelPacket, type ModelTable, predictDrops } from './firewall-model.ts';
 
 /** Port of a client, from Linux's default range of ephemeral ports. */
@@ -8,7 +9,7 @@ const SMALL_BYTES = 80;
 const INCOMING = ['ingress', 'prerouting', 'input'];
 const OUTGOING = ['output', 'postrouting', 'egress'];
 
-/** Traffic between this host and a peer, or of a published port. */
+/** Traffic between this host and a peer, of a published port, or to the DNS server. */
 export interface Exchange {
   readonly role: FirewallDrop['role'];
   readonly protocol: 'tcp' | 'udp';
@@ -17,6 +18,8 @@ export interface Exchange {
   readonly isTunnel?: boolean;
   /** Absent if the peer is unknown. */
   readonly peer?: { readonly id: string; readonly address: string };
+  /** Addresses of a task's DNS query. Absent if the host has no networks yet. */
+  readonly lookup?: Lookup | undefined;
 }
 
 /** Side of this host in an exchange. */
@@ -28,6 +31,17 @@ export interface OwnSide {
   readonly hostDevice: string;
 }
 
+/** Lists the traffic of a task's lookup. A resolver repeats its query over TCP for a large answer. */
+export function lookupExchanges(lookup?: Lookup): Exchange[] {
+  const protocols = ['udp', 'tcp'] as const;
+  return protocols.map((protocol) => ({ role: 'resolver', protocol, port: DNS_PORT, lookup }));
+}
+
+/** Checks whether an exchange uses IPv6. Tasks send their queries over IPv4. */
+export function usesIpv6({ address }: OwnSide, { role }: Exchange): boolean {
+  return role !== 'resolver' && address.includes(':');
+}
+
 /** Predicts which rules drop the packets of an exchange. */
 export function exchangeDrops(
   tables: readonly ModelTable[],
@@ -36,8 +50,8 @@ export function exchangeDrops(
 ): FirewallDrop[] {
   const { role, protocol, port, isTunnel = false, peer } = exchange;
   const peers = peer === undefined ? [] : [peer.id];
-  const predict = (isReply: boolean, bytes: number): FirewallDrop[] => {
-    const packet = { ...packetOf(own, exchange, isReply), bytes };
+  const predict = (isReply: boolean, changes: Partial<ModelPacket> = {}): FirewallDrop[] => {
+    const packet = { ...packetOf(own, exchange, isReply), ...changes };
     const local = packet.outDevice === '' ? INCOMING : OUTGOING;
     return predictDrops(tables, role === 'router' ? ['forward'] : local, packet).map((drop) => ({
       ...drop,
@@ -47,10 +61,19 @@ export function exchangeDrops(
       peers,
     }));
   };
-  const drops = predict(false, SMALL_BYTES);
-  if (protocol === 'tcp') return [...drops, ...predict(true, SMALL_BYTES)];
-  if (drops.length > 0 || !isTunnel) return drops;
-  return predict(false, own.mtuBytes).map((drop) => ({ ...drop, when: 'large' }));
+  const drops = predict(false);
+  if (protocol === 'tcp' || role === 'resolver') return [...drops, ...predict(true)];
+  if (!isTunnel) return drops;
+  if (drops.length === 0) {
+    return predict(false, { bytes: own.mtuBytes }).map((drop) => ({ ...drop, when: 'large' }));
+  }
+  const ifTracked = predict(false, { state: 'new' }).filter(({ when }) => when === 'always');
+  const baseOf = ({ rule }: FirewallDrop) => `${rule.program} ${rule.table} ${rule.baseChain}`;
+  return drops.map((drop) =>
+    drop.when === 'always' && !ifTracked.map(baseOf).includes(baseOf(drop))
+      ? { ...drop, needsTracking: true }
+      : drop,
+  );
 }
 
 /** Merges the drops that differ only in their peers. */
@@ -61,24 +84,27 @@ export function mergeDrops(drops: readonly FirewallDrop[]): FirewallDrop[] {
   );
 }
 
-function packetOf(
-  { address, device, hostDevice }: OwnSide,
-  { role, protocol, port, isTunnel = false, peer }: Exchange,
-  isReply: boolean,
-): Omit<ModelPacket, 'bytes'> {
+function packetOf(own: OwnSide, exchange: Exchange, isReply: boolean): ModelPacket {
+  const { role, protocol, port, isTunnel = false, peer, lookup } = exchange;
+  const { hostDevice } = own;
+  const [device, address, other] =
+    role === 'resolver'
+      ? [hostDevice, lookup?.gateway, lookup?.client]
+      : [own.device, own.address, peer?.address];
   const isIncoming = (role === 'client') === isReply;
   const [inner, innerAddress] = role === 'router' ? [hostDevice, undefined] : ['', address];
   const first = isTunnel ? 'untracked' : 'new';
   return {
-    family: address.includes(':') ? 'ip6' : 'ip',
+    family: usesIpv6(own, exchange) ? 'ip6' : 'ip',
     protocol,
-    source: isIncoming ? peer?.address : innerAddress,
-    destination: isIncoming ? innerAddress : peer?.address,
+    source: isIncoming ? other : innerAddress,
+    destination: isIncoming ? innerAddress : other,
     sourcePort: isReply ? port : CLIENT_PORT,
     port: isReply ? CLIENT_PORT : port,
     inDevice: isIncoming ? device : inner,
     outDevice: isIncoming ? inner : device,
     state: isReply ? 'established' : first,
     isDnat: role === 'router',
+    bytes: SMALL_BYTES,
   };
 }

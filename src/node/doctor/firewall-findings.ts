@@ -1,21 +1,46 @@
 import { shellCommand } from '../../core/shell-words.ts';
+import { DNS_PORT } from '../../dataplane/host-networks.ts';
 import { HOST_DEVICE } from '../host-network/host-interface.ts';
-import type { DroppingRule, FirewallDrop } from './doctor-facts.ts';
+import type { DroppingRule, FirewallDrop, MemberFacts } from './doctor-facts.ts';
 import { groupsOf, type HostProblem, listWords } from './finding-words.ts';
 
+/** Words for the traffic of a role that needs no port numbers. */
+const TRAFFIC: Partial<Record<FirewallDrop['role'], string>> = {
+  router: 'forwarded packets of published ports',
+  resolver: `the DNS lookups of tasks on ${HOST_DEVICE}`,
+};
+/** Zone of firewalld for the host interface, as in packaging/firewall. */
+const OWN_ZONE = 'weft';
+
 /** Describes each rule that drops weft's traffic on one host, with a command that ends the drops. */
-export function firewallProblems(drops: readonly FirewallDrop[]): HostProblem[] {
+export function firewallProblems(
+  drops: readonly FirewallDrop[],
+  severityOf: (ofRule: readonly FirewallDrop[]) => HostProblem['severity'] = () => 'fault',
+): HostProblem[] {
   return groupsOf(drops, ({ rule }) => ruleKey(rule)).map((same) => {
     const [{ rule, when }] = same;
     const traffic = groupsOf(same, kindOf).map((ofKind) => {
       const ports = listWords(ofKind.map(({ port }) => port).sort());
-      return ofKind[0].role === 'router' ? kindOf(ofKind[0]) : `${kindOf(ofKind[0])} ${ports}`;
+      return TRAFFIC[ofKind[0].role] ?? `${kindOf(ofKind[0])} ${ports}`;
     });
     const share = { always: '', likely: '', sometimes: 'some ', large: 'large ' }[when];
     const command = share === '' ? allowCommand(rule, same) : deleteCommand(rule);
-    const text = `${describe(rule)} drops ${share}${traffic.join(', and ')}`;
-    return { severity: 'fault', code: 'firewall', text, command };
+    const reason = same.some(({ needsTracking }) => needsTracking)
+      ? '. VXLAN is untracked, so the rule for the state "new" does not match it'
+      : '';
+    const text = `${describe(rule)} drops ${share}${traffic.join(', and ')}${reason}`;
+    return { severity: severityOf(same), code: 'firewall', text, command };
   });
+}
+
+/**
+ * Returns the drops that explain unanswered lookups. No test uses TCP, so a drop of TCP alone counts
+ * only if the drop is certain.
+ */
+export function lookupDrops({ lookups }: MemberFacts): readonly FirewallDrop[] {
+  const { unanswered = [], drops = [] } = lookups ?? {};
+  if (unanswered.length > 0) return drops;
+  return drops.filter(({ port, when }) => port.endsWith('/tcp') && when === 'always');
 }
 
 /** Returns a key that is equal for the drops of one rule. */
@@ -24,9 +49,8 @@ export function ruleKey({ program, family, table, chain, number }: DroppingRule)
 }
 
 function kindOf({ role, isReply }: FirewallDrop): string {
-  if (role === 'router') return 'forwarded packets of published ports';
   const way = (role === 'client') === isReply ? 'incoming' : 'outgoing';
-  return isReply ? `${way} replies from` : `${way} packets to`;
+  return TRAFFIC[role] ?? (isReply ? `${way} replies from` : `${way} packets to`);
 }
 
 function describe({ program, owner, family, table, chain, number }: DroppingRule): string {
@@ -48,31 +72,43 @@ function deleteCommand({ program, family, table, chain, number }: DroppingRule):
 
 /** Returns commands that accept the traffic: by the rule's front end, or at the base chain's start. */
 function allowCommand(rule: DroppingRule, drops: readonly FirewallDrop[]): string {
-  const commands = drops.flatMap(
-    (drop) => frontEndCommands(rule, drop) ?? [insertCommand(rule, drop)],
+  const lines = drops.flatMap(
+    (drop) => frontEndCommands(rule, drop) ?? shellCommand(insertCommand(rule, drop)),
   );
-  const reload = commands.some(([program]) => program === 'firewall-cmd');
-  const lines = [...commands, ...(reload ? [['firewall-cmd', '--reload']] : [])].map(shellCommand);
+  if (lines.some((line) => line.startsWith('firewall-cmd'))) lines.push('firewall-cmd --reload');
   return [...new Set(lines)].join(' && ');
 }
 
 function frontEndCommands(
   { owner, chain }: DroppingRule,
   { role, isReply, port }: FirewallDrop,
-): string[][] | undefined {
+): string[] | undefined {
   if (isReply) return undefined;
   if (owner === 'ufw' && /^(ufw|[A-Z]+$)/.test(chain)) {
     const ufw = role === 'router' ? ['ufw', 'route'] : ['ufw'];
-    const traffic = { router: ['out', 'on', HOST_DEVICE], client: ['out', port], server: [port] };
+    const traffic = {
+      router: ['out', 'on', HOST_DEVICE],
+      client: ['out', port],
+      server: [port],
+      resolver: ['in', 'on', HOST_DEVICE, 'to', 'any', 'port', `${DNS_PORT}`],
+    };
     const allow = [...ufw, 'allow', ...traffic[role]];
     // `prepend` overrides a broader rule, but does not replace a rule for the same traffic.
-    return chain.includes('-user-') ? [allow.toSpliced(ufw.length, 0, 'prepend'), allow] : [allow];
+    const first = chain.includes('-user-') ? [allow.toSpliced(ufw.length, 0, 'prepend')] : [];
+    return [...first, allow].map(shellCommand);
   }
-  if (owner !== 'firewalld' || role !== 'server' || chain.endsWith('_deny')) return undefined;
+  if (owner !== 'firewalld' || chain.endsWith('_deny')) return undefined;
+  const permanent = (...flags: string[]) => shellCommand(['firewall-cmd', '--permanent', ...flags]);
+  if (role === 'resolver') {
+    // Port 53 stays closed in the zones of other interfaces. Only the packages install the zone.
+    return [
+      `(${permanent(`--path-zone=${OWN_ZONE}`)} || ${permanent(`--new-zone=${OWN_ZONE}`)})`,
+      permanent(`--zone=${OWN_ZONE}`, `--change-interface=${HOST_DEVICE}`, '--add-service=dns'),
+    ];
+  }
+  if (role !== 'server') return undefined;
   const zone = /^filter_IN_([^_]+)$/.exec(chain)?.[1];
-  return [
-    ['firewall-cmd', '--permanent', ...(zone ? [`--zone=${zone}`] : []), `--add-port=${port}`],
-  ];
+  return [permanent(...(zone ? [`--zone=${zone}`] : []), `--add-port=${port}`)];
 }
 
 function insertCommand(
@@ -86,7 +122,8 @@ function insertCommand(
   const byState = isNft
     ? ['ct', 'state', 'established']
     : ['-m', 'conntrack', '--ctstate', 'ESTABLISHED'];
-  const request = role === 'router' ? byDevice : byPort;
+  const byOrigin = role === 'resolver' ? [isNft ? 'iifname' : '-i', HOST_DEVICE] : [];
+  const request = role === 'router' ? byDevice : [...byOrigin, ...byPort];
   const match = isReply ? byState : request;
   if (isNft) return ['nft', 'insert', 'rule', family, table, baseChain, ...match, 'accept'];
   return [program, '-t', table, '-I', baseChain, ...match, '-j', 'ACCEPT'];

@@ -3,12 +3,14 @@
 import { humanDuration } from '../../core/durations.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { type StatusFacts, statusFindings } from '../../core/status-findings.ts';
+import { HOST_DEVICE } from '../host-network/host-interface.ts';
 import type { InspectedHost, MemberFacts } from './doctor-facts.ts';
 import {
   type Draft,
   groupsOf,
   type HostProblem,
   listNames,
+  listWords,
   type NamedNode,
 } from './finding-words.ts';
 
@@ -90,7 +92,23 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
       command: 'journalctl -u weft --grep "fast path"',
     });
   }
-  return problems;
+  if (member.ipv6Problem !== undefined) {
+    const command = shellCommand(['ip', 'link', 'show', host.underlay?.device ?? 'up']);
+    problems.push({ severity: 'warning', code: 'ipv6-mtu', text: member.ipv6Problem, command });
+  }
+  return [...problems, ...lookupProblems(host, member)];
+}
+
+/** Describes the unanswered lookups that no other finding explains. */
+function lookupProblems(host: InspectedHost, { lookups }: MemberFacts): HostProblem[] {
+  const { unanswered = [], drops = [] } = lookups ?? {};
+  const [first] = unanswered;
+  const hasRule = drops.some(({ port }) => port.endsWith('/udp'));
+  if (!first || hasRule || isConntrackFull(host) || host.failedRepairs.length > 0) return [];
+  const networks = listWords(unanswered.map(({ network }) => network));
+  const text = `the DNS lookups of tasks on ${networks} get no answer, although no known rule drops them, so check that the answers are routed into ${HOST_DEVICE}`;
+  const command = shellCommand(['ip', 'route', 'get', first.client, 'from', first.gateway]);
+  return [{ severity: 'fault', code: 'dns-unanswered', text, command }];
 }
 
 /** Returns the findings that `weft status` also has. Equal facts of several nodes become one. */

@@ -12,7 +12,13 @@ import { flowFileProblem } from '../files/flow-file.ts';
 import { HOST_DEVICE } from '../host-network/host-interface.ts';
 import type { HostReconciler } from '../host-network/host-reconciler.ts';
 import { type FirewallDrop, type InspectedHost, ITEMS_MAX } from './doctor-facts.ts';
-import { type Exchange, exchangeDrops, mergeDrops, type OwnSide } from './firewall-drops.ts';
+import {
+  type Exchange,
+  exchangeDrops,
+  mergeDrops,
+  type OwnSide,
+  usesIpv6,
+} from './firewall-drops.ts';
 import { readFirewalls } from './firewall-reader.ts';
 
 const MACHINE_ID_FILE = '/etc/machine-id';
@@ -75,12 +81,13 @@ async function firewallDrops(
   own: OwnSide,
   exchanges: readonly Exchange[],
 ): Promise<FirewallDrop[]> {
-  const tables = await readFirewalls(own.address.includes(':'));
-  if (tables.length === 0) return [];
   const drops: FirewallDrop[] = [];
-  for (const exchange of exchanges) {
-    drops.push(...exchangeDrops(tables, own, exchange));
-    await endOfTurn(); // A large ruleset must not stall gossip.
+  for (const [isIpv6, ofFamily] of Map.groupBy(exchanges, (one) => usesIpv6(own, one))) {
+    const tables = await readFirewalls(isIpv6);
+    for (const exchange of tables.length === 0 ? [] : ofFamily) {
+      drops.push(...exchangeDrops(tables, own, exchange));
+      await endOfTurn(); // A large ruleset must not stall gossip.
+    }
   }
   return mergeDrops(drops);
 }

@@ -10,7 +10,7 @@ import {
   listWords,
   mergeProblems,
 } from './finding-words.ts';
-import { firewallProblems, ruleKey } from './firewall-findings.ts';
+import { firewallProblems, lookupDrops, ruleKey } from './firewall-findings.ts';
 import {
   describePaths,
   gossipBytesOf,
@@ -120,13 +120,14 @@ export class PathDiagnosis {
       return causes.length === 0;
     });
     const problems = this.#nodes.flatMap((node) =>
-      groupsOf(node.examination?.host.drops ?? [], ({ rule }) => ruleKey(rule)).flatMap((drops) => {
+      groupsOf(dropsOn(node), ({ rule }) => ruleKey(rule)).flatMap((drops) => {
         const isFault = confirmed.get(node)?.get(ruleKey(drops[0].rule));
         // No test passes the forward hook, so only a certain drop counts there.
-        const shown = drops.filter(({ role, when }) =>
-          role === 'router' ? when === 'always' && node.isSelected : isFault !== undefined,
-        );
-        const isSlowOnly = isFault === false && shown.every(({ role }) => role !== 'router');
+        const shown = drops.filter((drop) => {
+          if (isBetweenNodes(drop)) return isFault !== undefined;
+          return node.isSelected && (drop.role === 'resolver' || drop.when === 'always');
+        });
+        const isSlowOnly = isFault === false && shown.every(isBetweenNodes);
         const severity = isSlowOnly ? ('warning' as const) : ('fault' as const);
         return firewallProblems(shown).map((problem) => ({ ...problem, severity, node }));
       }),
@@ -164,6 +165,14 @@ export class PathDiagnosis {
     const distinct = symptoms.filter((one) => !one.isEitherWay || !certain.has(keyOf(one)));
     return groupSymptoms(distinct, this.#nodes.length).map(groupFinding);
   }
+}
+
+function dropsOn({ examination }: SurveyedNode): FirewallDrop[] {
+  return examination ? [...examination.host.drops, ...lookupDrops(examination.member)] : [];
+}
+
+function isBetweenNodes({ role }: FirewallDrop): boolean {
+  return role === 'client' || role === 'server';
 }
 
 /** Returns a key that is equal for both directions between two nodes. */

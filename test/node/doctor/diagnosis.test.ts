@@ -35,6 +35,15 @@ const DROP: FirewallDrop = {
   port: '4789/udp',
   peers: ['id1', 'id2', 'id3', 'id4'],
 };
+const DNS_DROP: FirewallDrop = { ...DROP, role: 'resolver', port: '53/udp', peers: [] };
+const UNANSWERED = [{ network: 'app', gateway: '10.9.0.1', client: '10.9.0.254' }];
+const LONE = {
+  name: 'a',
+  address: '10.0.0.1',
+  host: HEALTHY_HOST,
+  obstacle: undefined,
+  heldPorts: [],
+};
 const NO_SESSION = { sessionFailure: 'Cannot reach the manager' };
 
 const open = (more: object): Partial<PathFacts> => ({
@@ -55,6 +64,39 @@ const CASES: readonly (readonly [string, number, Deviations, ...string[]])[] = [
     { path: () => ({ clock: { offsetMs: 9_000, errorMs: 8_000 } }) },
   ],
   ['a predicted drop that no test confirms', 3, { host: () => ({ drops: [DROP] }) }],
+  [
+    'a predicted drop of lookups that are answered',
+    1,
+    { member: () => ({ lookups: { unanswered: [], drops: [DNS_DROP] } }) },
+  ],
+  [
+    'unanswered lookups that a rule explains',
+    1,
+    {
+      member: () => ({
+        lookups: { unanswered: UNANSWERED, drops: [{ ...DNS_DROP, when: 'likely' }] },
+      }),
+    },
+    'firewall host1: drops the DNS lookups',
+  ],
+  [
+    'unanswered lookups without a rule',
+    1,
+    { member: () => ({ lookups: { unanswered: UNANSWERED, drops: [] } }) },
+    'dns-unanswered host1: tasks on app get no answer',
+  ],
+  [
+    'a certain drop of DNS over TCP',
+    1,
+    { member: () => ({ lookups: { unanswered: [], drops: [{ ...DNS_DROP, port: '53/tcp' }] } }) },
+    'firewall host1: drops the DNS lookups',
+  ],
+  [
+    'an MTU that is too small for IPv6',
+    2,
+    { member: () => ({ ipv6Problem: 'IPv6 is off' }) },
+    'ipv6-mtu host1,host2: IPv6 is off',
+  ],
   [
     'an uncertain drop of published ports',
     3,
@@ -339,8 +381,29 @@ test('another node can neither choose a command nor send control characters', (t
 test('outside a cluster, a certain drop is a warning', (t) => {
   const drops = [DROP, { ...DROP, port: '2377/tcp', when: 'likely' } as const];
   const host = { ...HEALTHY_HOST, drops };
-  const report = diagnoseLoneHost({ name: 'a', address: '10.0.0.1', host, obstacle: undefined });
+  const report = diagnoseLoneHost({ ...LONE, host });
   t.match(report.findings, [{ severity: 'warning', text: /packets to 4789\/udp\.$/ }]);
+  t.end();
+});
+
+test('before a join, each obstacle on the way to the manager gives one finding', (t) => {
+  type State = 'open' | 'refused' | 'silent';
+  const found = (session: State, gossip: State, drops: FirewallDrop[] = [], hasRoute = true) => {
+    const ports = {
+      session: { port: 2377, state: session },
+      gossip: { port: 7946, state: gossip },
+    };
+    const manager = { address: '10.0.0.2', hasRoute, ...ports };
+    const { findings } = diagnoseLoneHost({ ...LONE, host: { ...HEALTHY_HOST, drops }, manager });
+    return findings.map(({ severity, code }) => `${severity} ${code}`);
+  };
+  const outgoing = { ...DROP, role: 'client', port: '2377/tcp', when: 'likely' } as const;
+  t.same(found('open', 'open', [outgoing]), []);
+  t.same(found('silent', 'open', [outgoing]), ['fault firewall']);
+  t.same(found('silent', 'silent'), ['fault port-blocked']);
+  t.same(found('open', 'silent'), ['warning port-blocked']);
+  t.same(found('refused', 'refused'), ['fault port-refused']);
+  t.same(found('silent', 'silent', [], false), ['fault no-route']);
   t.end();
 });
 

@@ -1,7 +1,11 @@
 // `rulesets/` has the rules of ufw 0.36 and firewalld 1.3, each with only ports 22 and 7946 open.
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
-import { type Exchange, exchangeDrops } from '../../../src/node/doctor/firewall-drops.ts';
+import {
+  type Exchange,
+  exchangeDrops,
+  lookupExchanges,
+} from '../../../src/node/doctor/firewall-drops.ts';
 import { firewallProblems } from '../../../src/node/doctor/firewall-findings.ts';
 import type { ModelTable } from '../../../src/node/doctor/firewall-model.ts';
 import { iptablesModel } from '../../../src/node/doctor/iptables-model.ts';
@@ -66,6 +70,31 @@ test('a match that the model does not know makes no drop certain', (t) => {
   t.match(dropsOf(filter(':INPUT DROP [0:0]', `${bySet} ACCEPT`), TUNNEL), [{ when: 'likely' }]);
   const limited = filter(':INPUT DROP [0:0]', '-A INPUT -m limit --limit 9/sec -j ACCEPT');
   t.match(dropsOf(limited, TUNNEL), [{ when: 'sometimes' }]);
+  t.end();
+});
+
+test('the command for dropped lookups opens port 53 only for the host interface', (t) => {
+  const commandFor = (tables: readonly ModelTable[]) =>
+    firewallProblems(dropsOf(tables, ...lookupExchanges())).map(({ command }) => command);
+  t.same(commandFor(iptablesModel('iptables-nft', recorded('ufw.txt'))), [
+    'ufw allow in on weft0 to any port 53',
+  ]);
+  t.match(commandFor(nftablesModel(JSON.parse(recorded('firewalld.jsonl')))), [
+    /--zone=weft --change-interface=weft0 --add-service=dns && firewall-cmd --reload$/,
+  ]);
+  t.match(commandFor(filter(':INPUT DROP [0:0]')), [
+    /-I INPUT -i weft0 -p udp --dport 53 .* -i weft0 -p tcp --dport 53 /,
+  ]);
+  t.end();
+});
+
+test('a rule for new connections is named as the reason why VXLAN is dropped', (t) => {
+  const textFor = (port: number) => {
+    const rule = `-A INPUT -p udp -m state --state NEW --dport ${port} -j ACCEPT`;
+    return firewallProblems(dropsOf(filter(':INPUT DROP [0:0]', rule), TUNNEL))[0]?.text;
+  };
+  t.match(textFor(4789), /to 4789\/udp\. VXLAN is untracked/);
+  t.match(textFor(7946), /to 4789\/udp$/);
   t.end();
 });
 

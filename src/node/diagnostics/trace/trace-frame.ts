@@ -1,6 +1,7 @@
 // Builds the packet that a trace sends, and describes the packets that the nodes see.
 import { type Mac, macWords } from '../../../core/address.ts';
 import { AddressWords } from '../../../core/address-words.ts';
+import type { Random } from '../../../core/capabilities.ts';
 import { fold16, sum16BigEndian } from '../../../core/checksum.ts';
 import { formatIp, formatIpPort, type Ip, isIpv6, writeIp16 } from '../../../core/ip.ts';
 import { IPV6_HEADER_BYTES } from '../../../core/ipv6-headers.ts';
@@ -29,6 +30,9 @@ import {
 import type { TraceProtocol, TraceStep } from '../../../core/trace-types.ts';
 import { isIcmpError } from '../../../routing-mesh/icmp-error.ts';
 
+/** Range of the source ports. The ports lie above Linux's ephemeral ports, which tasks use. */
+const FIRST_PORT = 61_000;
+const PORT_MAX = 65_535;
 const TIME_TO_LIVE = 64;
 /** Receive window of the SYN, which is Linux's default. */
 const WINDOW_BYTES = 64_240;
@@ -45,22 +49,33 @@ export interface FrameSide {
   readonly port: number;
 }
 
-/**
- * Builds the Ethernet frame of a TCP SYN, an empty UDP datagram or an echo request.
- *
- * @param sequence - Initial sequence number of the SYN.
- */
+/** Content of a packet, apart from its addresses. */
+export interface FrameContent {
+  /** Initial sequence number of a SYN. */
+  readonly sequence?: number;
+  /** Payload of a datagram. */
+  readonly payload?: Uint8Array;
+}
+
+/** Chooses a source port that no socket of a task is likely to use. */
+export function tracePort(random: Random): number {
+  return FIRST_PORT + Math.floor(random.next() * (PORT_MAX + 1 - FIRST_PORT));
+}
+
+/** Builds the Ethernet frame of a TCP SYN, a UDP datagram or an echo request. */
 export function traceFrame(
   protocol: TraceProtocol,
   from: FrameSide,
   to: FrameSide,
-  sequence: number,
+  { sequence = 0, payload = new Uint8Array() }: FrameContent,
 ): Uint8Array {
   const isV6 = isIpv6(from.address);
-  const { number, bytes, checksumAt } = transportOf(protocol, isV6);
+  const { number, bytes: headerBytes, checksumAt } = transportOf(protocol, isV6);
+  const bytes = headerBytes + payload.length;
   const l4 = ETHERNET_HEADER_BYTES + (isV6 ? IPV6_HEADER_BYTES : IPV4_HEADER_BYTES_MIN);
   const frame = new Uint8Array(l4 + bytes);
   const view = new DataView(frame.buffer);
+  frame.set(payload, l4 + headerBytes);
   writeMacWords(view, 0, macWords(to.mac));
   writeMacWords(view, 6, macWords(from.mac));
   view.setUint16(12, isV6 ? ETHERTYPE_IPV6 : ETHERTYPE_IPV4);
@@ -75,7 +90,7 @@ export function traceFrame(
   if (protocol === 'udp') view.setUint16(l4 + 4, bytes);
   if (protocol === 'tcp') {
     view.setUint32(l4 + 4, sequence);
-    view.setUint16(l4 + 12, ((bytes / 4) << 12) | TCP_SYN);
+    view.setUint16(l4 + 12, ((headerBytes / 4) << 12) | TCP_SYN);
     view.setUint16(l4 + 14, WINDOW_BYTES);
   }
   // The addresses of the pseudo-header directly precede the transport header. ICMP has no pseudo-header.

@@ -27,7 +27,7 @@ import {
   requireLive,
 } from '../../common/node-queries.ts';
 import type { EndpointIndex } from '../../tables/endpoint-index.ts';
-import { traceFrame } from './trace-frame.ts';
+import { traceFrame, tracePort } from './trace-frame.ts';
 import { orderSteps, outcomeOf } from './trace-outcome.ts';
 import { planTrace } from './trace-plan.ts';
 import {
@@ -41,8 +41,6 @@ import {
 const REPLY_TIMEOUT_MS_DEFAULT = 2_000;
 /** Timeout of the query that sends the packet, on top of the timeout of the reply. */
 const QUERY_MARGIN_MS = 10_000;
-/** First source port of a trace. The ports lie above Linux's ephemeral ports, which tasks use. */
-const FIRST_PORT = 61_000;
 const PORT_MAX = 65_535;
 
 const name = z.string().min(1).max(512);
@@ -125,7 +123,7 @@ export class Tracer {
     const plan = planTrace(request, { networks, services, endpoints: [...view.announced()] });
     const { network, address, source, sourceName } = plan;
     const { destination, protocol, port, timeoutMs = REPLY_TIMEOUT_MS_DEFAULT } = request;
-    const clientPort = FIRST_PORT + Math.floor(random.next() * (PORT_MAX + 1 - FIRST_PORT));
+    const clientPort = tracePort(random);
     const nodes = queries.nodes().filter(({ id }) => plan.nodeIds.includes(id));
     const calls = new TraceCalls(queries, Buffer.from(random.bytes(8)).toString('hex'));
     const watching = await calls.watch(nodes, { vni: network.vni, clientPort });
@@ -192,7 +190,7 @@ export class Tracer {
         ?.record ?? {};
     const from = { mac: own.mac, address: source, port: clientPort };
     const sequence = Buffer.from(random.bytes(4)).readUInt32LE();
-    const frame = traceFrame(protocol, from, { mac, address, port }, sequence);
+    const frame = traceFrame(protocol, from, { mac, address, port }, { sequence });
     await dataPlane.apply([{ kind: 'inject', portId: switchPort.portId, frame }]);
   }
 }
