@@ -444,3 +444,32 @@ test('an address or its pool names an interface, which older nodes cannot serve'
     t.match(await add('198.51.100.9', { Interface }), refusal(/Interface.*such as eth1/));
   }
 });
+
+test("the network and broadcast addresses of a node's subnets cannot float", async (t) => {
+  const { lab, add, pool, create } = await start(t);
+  const hostSubnets = [
+    ...['198.51.100.64/26', '192.0.2.8/31', '2001:db8::/64'].map((destination) => ({
+      destination,
+      holder: 'eth1',
+    })),
+    { destination: '192.0.2.16/29', holder: 'eth1', isRouted: true as const },
+  ];
+  await FakeAgent.join(lab, 'beta', 'worker', {
+    description: { ...describeHost('beta'), hostSubnets },
+  });
+  for (const address of ['198.51.100.64', '198.51.100.127', '2001:db8::']) {
+    const refused = refusal(/network or broadcast address of \S+ on node beta/);
+    t.match(await add(address), refused);
+    t.match(await create('web', address), refused);
+  }
+  for (const address of [
+    '198.51.100.126',
+    '192.0.2.9',
+    '192.0.2.16',
+    '2001:db8::ffff:ffff:ffff:ffff',
+  ]) {
+    t.match(await add(address), { status: 201 });
+  }
+  await pool('dmz', '198.51.100.64/28');
+  t.equal((await add('dmz')).body.Address, '198.51.100.65');
+});

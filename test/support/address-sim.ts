@@ -1,6 +1,7 @@
 import { ok } from 'node:assert/strict';
 import { AddressElection, type ElectionEffect } from '../../src/node/addresses/address-election.ts';
 import type { Offer } from '../../src/node/addresses/address-offers.ts';
+import type { Place } from '../../src/node/addresses/address-places.ts';
 import type { LinkQuery } from '../../src/node/addresses/link-watch.ts';
 import { TICK_MS } from '../../src/node/addresses/peer-liveness.ts';
 import { seededRandom } from './gossip-sim.ts';
@@ -8,14 +9,14 @@ import { seededRandom } from './gossip-sim.ts';
 /** Ticks after which the simulated gossip hides the offer of an unreachable node. */
 export const SUSPICION_TICKS = 24;
 /** Ticks in a second. */
-export const SECOND_TICKS = 1_000 / TICK_MS;
+export const SECOND_TICKS: number = 1_000 / TICK_MS;
 /** Maximum number of unasked ARP and ND frames per second and interface. */
 const FRAMES_PER_SECOND = 10;
 /** Maximum time for which a node serves a link that is dead, if other nodes can tell. */
-export const DEAD_LINK_TICKS = 7 * SECOND_TICKS;
+export const DEAD_LINK_TICKS: number = 7 * SECOND_TICKS;
 
 /** Returns the place of an address on a simulated host. */
-export function placeOf(address: string, mac = 'mac') {
+export function placeOf(address: string, mac = 'mac'): Place {
   const link = address.includes(':') ? '2001:db8::/64' : '192.0.2.0/24';
   return { link, device: 'eth0', index: 2, mac };
 }

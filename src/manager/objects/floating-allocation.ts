@@ -1,5 +1,6 @@
 // Choice and validation of floating addresses. No function here writes to the cluster state.
 
+import { isSubnetBound, parseIpCidr } from '../../core/cidr.ts';
 import {
   ADDRESS_LABEL,
   isPoolName,
@@ -109,11 +110,30 @@ export function chooseAddress(
   const other = existing.find(({ address }) => address === entry.address);
   if (other !== undefined) throw invalid(inUseMessage(other), field);
   refuseOverlap(parseRange(entry.address), unusableRanges(view), field);
+  const subnet = subnetNamedBy(view, entry.address);
+  if (subnet !== undefined) {
+    throw invalid(
+      `Cannot add floating address ${entry.address}: it is the network or broadcast address of ${subnet}, expected the address of a host`,
+      field,
+    );
+  }
   if (used.size < FLOATING_ADDRESSES_MAX) return entry;
   throw invalid(
     `Cannot add floating address ${entry.address}: the cluster has ${FLOATING_ADDRESSES_MAX} already, which is the maximum`,
     field,
   );
+}
+
+/** Describes the subnet of a node's interface whose network or broadcast address is `address`. */
+function subnetNamedBy(view: StateView, address: string): string | undefined {
+  const ip = parseIp(address);
+  for (const { description, hasLeft } of view.all('nodes')) {
+    const found = description.hostSubnets?.find(
+      ({ destination, isRouted }) => !isRouted && isSubnetBound(parseIpCidr(destination), ip),
+    );
+    if (found && !hasLeft) return `${found.destination} on node ${description.hostname}`;
+  }
+  return undefined;
 }
 
 /** Words the refusal of an address that the cluster already has. */
@@ -134,7 +154,8 @@ function allocate(
     const expected = 'expected a pool of "weft address pool ls", or an address';
     throw invalid(`${action}: there is no such pool, ${expected}`, field);
   }
-  const address = firstFree(rangesOf(pool), used);
+  const has = (one: string): boolean => used.has(one) || subnetNamedBy(view, one) !== undefined;
+  const address = firstFree(rangesOf(pool), { has });
   if (address !== undefined) return { address, pool: name };
   throw invalid(`${action}: no address of ${pool.ranges.join(', ')} is free`, field);
 }

@@ -81,7 +81,8 @@ test('isolated ports, older agents and lost frames move nothing', async (t) => {
     { older: [SECOND, THIRD] },
     { loss: 0.05 },
   ]) {
-    const sim = Object.assign(started(), { hasClient: true }, change);
+    const sim = started();
+    Object.assign(sim, { hasClient: true }, change);
     sim.run(2 * MINUTE);
     t.strictSame(stateOf(sim), [[FIRST], FIRST, 1], JSON.stringify(change));
     t.notOk(sim.nodes.some(({ election }) => election.isLinkDead(ADDRESS)));
