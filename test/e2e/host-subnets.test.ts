@@ -61,7 +61,7 @@ async function refusesOverlaps(t: Test, { lab, manager, agents }: Cluster): Prom
   const token = (await manager.weft('join-token', '-q', 'worker')).stdout.trim();
   const join = ['join', '--advertise-addr', host.address, '--token', token, manager.host.address];
   t.match(await agent.refused(...join), /10\.0\.0\.0\/24 of this host \(eth0\) overlaps/);
-  t.notMatch((await lab.exec(host, ['ip', 'link'])).stdout, 'weft', 'the host is unchanged');
+  t.notMatch((await lab.exec(host, ['ip', 'link'])).stdout, /: weft/, 'the host is unchanged');
 }
 
 test('a host keeps the machines whose addresses lie in overlay subnets', {

@@ -60,7 +60,10 @@ export function renderRouteMarks(marks: RouteMarks): string {
   const impostors = targets.filter(isIpv6Cidr).map((one) => `ip6 saddr ${formatIpCidr(one)} drop`);
   const mayGetNat = 'ct direction original ct status & (confirmed | dnat) != confirmed';
   const standIn = `snat ip to ip saddr & 0.255.255.255 | ${STAND_IN_OCTET}.0.0.0`;
-  const pairs = taskSubnets.map((pair) => pair.join(' . ')).join(', ');
+  const onLink = Array.from(
+    Map.groupBy(new Map(taskSubnets), ([, subnet]) => subnet),
+    ([subnet, pairs]) => `ip saddr ${subnet} ip daddr { ${pairs.map(([vip]) => vip).join(', ')} }`,
+  );
   const chains = [
     chain('before-rpfilter', 'filter hook prerouting priority raw - 10', [
       `meta nfproto ipv6 iifname "${device}" ${overlay}`,
@@ -87,8 +90,7 @@ export function renderRouteMarks(marks: RouteMarks): string {
       `oifname != "${device}" return`,
       `ip saddr ${formatIp(address)} return`,
       'ct status & dnat == 0 return',
-      `ip saddr ${ingress} ${standIn}`,
-      ...(pairs === '' ? [] : [`ip daddr . ip saddr { ${pairs} } ${standIn}`]),
+      ...[`ip saddr ${ingress}`, ...onLink].map((match) => `${match} ${standIn}`),
     ]),
   ];
   return `# Made by weft, replaced at every change: edits are lost.
