@@ -25,6 +25,12 @@ export class Testbed {
     const program = plan.startsOld ? releaseProgram(LATEST_RELEASE) : WEFT;
     this.nodes = plan.nodes.map((node) => new LabNode(this.lab, this.journal, node, program));
     this.outside = this.lab.addHost(OUTSIDE);
+    // Every second host has two uplinks, so the replies of its published ports depend on marks.
+    for (const { host } of this.nodes.filter((_, index) => index % 2 === 1)) {
+      const routes = [`via ${this.outside.address} metric 200`, 'dev wan0 metric 100'];
+      const link = ['link add wan0 up type veth peer name wan1', 'link set wan1 up'];
+      this.lab.ip([...link, ...routes.map((route) => `route add default ${route}`)], host);
+    }
   }
 
   /** Manager that takes all commands. */
