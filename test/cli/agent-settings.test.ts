@@ -50,9 +50,23 @@ test('the packaged file documents every flag with its default', async (t) => {
   t.match(await start(uncommented), { hostname: 'host1', autoJoin: { managers: ['192.0.2.11'] } });
 });
 
+test('a mistyped address and several labels in one text are refused', async (t) => {
+  for (const [text, expected] of [
+    ['advertise-addr: 192.0.2.311', 'expected an IP address or the name of an interface'],
+    ['advertise-addr: fd00:::1', 'expected an IP address or the name of an interface'],
+    ['listen-addr: 192.0.2.311:2377', 'expected host:port'],
+    ['init-node: 192.0.2.311', 'expected a host name or an IP address'],
+    ['label: a=1, b=2', 'expected [a=1, b=2] for several values, or ["a=1, b=2"] for one'],
+  ] as const) {
+    t.match(await start(text), expected, text);
+  }
+});
+
 test('a setting has the effect of its flag, and no value changes its type', async (t) => {
   for (const [text, flags] of [
     ['dns: off\nfast-path: off\nhostname: no', '--dns=off --fast-path=off --hostname=no'],
+    ['dns: no\nfast-path: false\nrecorder: False', '--dns=off --fast-path=off --recorder=off'],
+    ['dns: true\nlabel: ["a=1,b=2"]', '--dns=on --label=a=1,b=2'],
     ['hostname: 1.10\ngossip-port: 0123', '--hostname=1.10 --gossip-port=123'],
     ['advertise-addr: ::1\nlisten-addr: "[::]:1"', '--advertise-addr=::1 --listen-addr=[::]:1'],
     ['\ufeffhostname: a\r\ndns:\toff # why\r\n', '--hostname=a --dns=off'],

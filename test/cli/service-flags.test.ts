@@ -242,7 +242,7 @@ test('boolean service flags accept =true and =false, and --env-file supplies env
     agent,
     [...create, '--init=false', '--read-only=true', 'img', '--tty=true'],
     {
-      files: { '/home/user/vars': '# no variable\n\nA=1\r\nB=a b\nHOME\nGONE\n' },
+      files: { '/home/user/vars': '# no variable\n\nA=1\r\nB=a b\rHOME\nGONE\n' },
       env: { HOME: '/root' },
     },
   );

@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 import { parseBase64 } from '../../core/base64.ts';
 import { formatIpCidr, parseIpCidr } from '../../core/cidr.ts';
-import { formatHostPort, formatIp, parseIp } from '../../core/ip.ts';
+import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/ip.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
 import { usageError } from './cli-error.ts';
 
@@ -157,7 +157,13 @@ export function parseHostAndPort(
   const match = HOST_AND_PORT.exec(text);
   const number = Number(match?.[3]);
   const host = match?.[1] ?? match?.[2];
-  return host === undefined || number < 1 || number > PORT_MAX ? undefined : { host, port: number };
+  if (host === undefined || isMistypedIpv4(host)) return undefined;
+  return number < 1 || number > PORT_MAX ? undefined : { host, port: number };
+}
+
+/** Checks for four numbers that are no IPv4 address, such as `192.0.2.311`. */
+export function isMistypedIpv4(text: string): boolean {
+  return /^\d+(?:\.\d+){3}$/.test(text) && !isIpAddress(text);
 }
 
 /** Validates a `host:port` flag. Returns the text unchanged, because the API takes a string. */

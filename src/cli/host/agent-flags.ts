@@ -11,7 +11,7 @@ import { parseIp } from '../../core/ip.ts';
 import { parseSizeBytes } from '../../core/units.ts';
 import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';
-import { type Pair, PORT_MAX, parseHostAndPort } from '../common/values.ts';
+import { isMistypedIpv4, type Pair, PORT_MAX, parseHostAndPort } from '../common/values.ts';
 
 /** Maximum length of a socket path: `sun_path` of unix(7) without the terminating zero. */
 const SOCKET_PATH_BYTES_MAX = 107;
@@ -20,8 +20,8 @@ const ENGINE_SOCKET_PATH = '/var/run/docker.sock';
 /** Pattern of one hostname label: letters, digits and hyphens (RFC 1123, section 2.1). */
 const HOSTNAME_LABEL = '[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?';
 const HOSTNAME = new RegExp(`^(?=.{1,253}$)${HOSTNAME_LABEL}(\\.${HOSTNAME_LABEL})*$`);
-/** Pattern of an IPv4 or IPv6 address, or of an interface name (at most 15 bytes, IFNAMSIZ). */
-const IP_OR_INTERFACE = /^([0-9a-fA-F:.]{2,39}|[^\s/:]{1,15})$/;
+/** Pattern of an interface name (at most 15 bytes, IFNAMSIZ) that does not resemble an address. */
+const INTERFACE = /^(?!\d+\.[\d.]*$)[^\s/:]{1,15}$/;
 /**
  * Maximum number of packet threads. Each peer spreads its flows over four UDP source ports, so more
  * than four threads help only hosts with many peers.
@@ -98,7 +98,9 @@ const agentFlags = z.object({
     }),
   advertiseAddr: z
     .string()
-    .regex(IP_OR_INTERFACE, { error: 'an IP address or the name of an interface' })
+    .refine((text) => isIp(text) || INTERFACE.test(text), {
+      error: 'an IP address or the name of an interface',
+    })
     .optional(),
   allowImageLabels: z.boolean().optional(),
   standby: z.boolean().optional(),
@@ -165,7 +167,9 @@ const agentFlags = z.object({
   init: z.boolean().default(false),
   initNode: z
     .string()
-    .refine((text) => HOSTNAME.test(text) || isIp(text), { error: 'a host name or an IP address' })
+    .refine((text) => (HOSTNAME.test(text) && !isMistypedIpv4(text)) || isIp(text), {
+      error: 'a host name or an IP address',
+    })
     .optional(),
   initAddrPool: z.array(z.string()).default([]),
   join: z.array(z.string()).default([]),

@@ -15,6 +15,8 @@ const ACTIVE_LINE = /^[ \t]*[^#\s]/m;
 /** Patterns of the booleans of YAML 1.1, which Ansible and cloud-init write. */
 const TRUE = /^(true|yes|on)$/i;
 const FALSE = /^(false|no|off)$/i;
+/** Pattern of a text with a second `name=` after a comma. */
+const SEVERAL_PAIRS = /,\s*[^\s=,]+=/;
 
 /** Result of combining the flags with the configuration file. */
 export interface EffectiveSettings {
@@ -95,7 +97,13 @@ function parseSetting(option: Option, value: ConfigValue): unknown {
     if (TRUE.test(text) || FALSE.test(text)) return TRUE.test(text);
     throw new InvalidArgumentError('expected true or false');
   }
-  const words = form === 'text' ? [textOf(value)] : wordsOf(value, form === 'pairs');
+  if (form === 'pairs' && value.kind === 'text' && SEVERAL_PAIRS.test(value.text)) {
+    throw new InvalidArgumentError(
+      `expected [${value.text}] for several values, or [${JSON.stringify(value.text)}] for one`,
+    );
+  }
+  const words =
+    form === 'text' ? [switchWord(option, textOf(value))] : wordsOf(value, form === 'pairs');
   return words.reduce<unknown>((previous, word) => {
     try {
       return option.parseArg === undefined ? word : option.parseArg(word, previous);
@@ -105,6 +113,12 @@ function parseSetting(option: Option, value: ConfigValue): unknown {
       throw error;
     }
   }, option.defaultValue);
+}
+
+/** Converts a boolean to `on` or `off`, if the flag takes that word. YAML 1.1 equates them. */
+function switchWord({ flags }: Option, text: string): string {
+  const word = TRUE.test(text) ? 'on' : FALSE.test(text) ? 'off' : text;
+  return flags.split(/[<|>]/).includes(word) ? word : text;
 }
 
 function wordsOf(value: ConfigValue, allowsMap: boolean): readonly string[] {

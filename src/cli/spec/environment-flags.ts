@@ -27,7 +27,7 @@ export async function readEnvironmentFiles(
   const variables: string[] = []; // The list is BOUNDED by the size of the env files.
   for (const file of files) {
     const data = await readInputFile(terminal, file, FILE_BYTES_MAX);
-    const lines = new TextDecoder().decode(data).split(/\r?\n/);
+    const lines = new TextDecoder().decode(data).split(/\r\n?|\n/);
     for (const [index, line] of lines.entries()) {
       const text = line.trimStart();
       if (text === '' || text.startsWith('#')) continue;
