@@ -41,6 +41,10 @@ const PORT_MAX = 65_535;
 const ANY = 'any';
 /** Pattern of interface names: at most IFNAMSIZ - 1 characters, none with a meaning in nft(8). */
 const INTERFACE = /^\w[\w.-]{0,14}$/;
+/** Pattern of the interfaces that come and go with tasks, containers and virtual machines. */
+const GUEST_INTERFACE = /^(?:weft|veth|cali|lxc|tap|vnet)/;
+/** Maximum number of interfaces that a node reports. */
+export const INTERFACES_MAX = 256;
 const PORTS = /^(0:)?(\d{1,5})(?:-(\d{1,5}))?(?:\/(tcp|udp))?$/;
 
 /** Returns `8080/tcp`, or `0:80/tcp` for a port whose published number weft chooses. */
@@ -109,6 +113,11 @@ function readPlace(text: string): string {
 /** Checks whether a value of `on` is the name of an interface. */
 export function isInterfaceName(text: string): boolean {
   return INTERFACE.test(text) && !/^[\d.]+$/.test(text);
+}
+
+/** Checks for an interface that nodes do not report, because each report changes the cluster state. */
+export function isGuestInterface(name: string): boolean {
+  return GUEST_INTERFACE.test(name);
 }
 
 /**

@@ -74,6 +74,8 @@ const TARGET_CONNECTIONS_MAX = 1_000_000;
 const FROM_ZERO_HOLD_MS = 30_000;
 const NODE_LABEL = /^(?:node\.labels\.)?([\w./-]+)$/;
 const WEIGHT_RULE = /^(slot|node|node\.labels\.[\w./-]+)=(\S+):(\d+)$/;
+/** Pattern of a selector with the `==` of constraints. Stored rules keep `=` in their value. */
+const DOUBLE_EQUALS = /(?:^|,)[^=,]*==/;
 const SWITCHES: ReadonlyMap<string, boolean> = new Map([
   ['on', true],
   ['true', true],
@@ -123,6 +125,9 @@ export const POLICY_FIELDS = Object.keys(POLICIES) as readonly PolicyField[];
 /** Value of a policy's label that stands for the default. */
 export const NO_POLICY = 'none';
 
+/** Start of the manager's warnings about policies. Such a warning keeps no task from running. */
+export const POLICY_WARNING = 'policy: ';
+
 /** Returns the name of a policy in its flag, its label and its Compose field. */
 export function policyName(field: PolicyField): string {
   return POLICIES[field].name;
@@ -137,9 +142,12 @@ export const REBALANCE_LABEL: string = policyLabel('rebalance');
 
 export const POLICY_LABELS: readonly string[] = POLICY_FIELDS.map(policyLabel);
 
-/** Describes the valid values of a policy if `text` is not one of them. */
+/** Describes the valid values of a policy if the new value `text` is not one of them. */
 export function policyProblem(field: PolicyField, text: string): string | undefined {
   const { parse, expected } = POLICIES[field];
+  if (field === 'weights' && DOUBLE_EQUALS.test(text)) {
+    return 'expected one "=" in a selector, such as node=host-a:0';
+  }
   return text === NO_POLICY || parse(text) !== undefined ? undefined : `expected ${expected}`;
 }
 
@@ -158,6 +166,22 @@ export function readPolicies(labels: Labels = {}): ServicePolicies {
     if (value !== undefined) policies[field] = value;
   }
   return policies as ServicePolicies;
+}
+
+/** Lists the policies that have no effect without another policy, each with the missing flag. */
+export function unusedPolicies(
+  policies: ServicePolicies,
+): { readonly field: PolicyField; readonly needed: string }[] {
+  const range = 'a range, such as --replicas 0..10';
+  const needs = [
+    ['clientTimeoutMs', policies.balance === 'client', '--balance client'],
+    ['targetConnections', policies.replicas !== undefined, range],
+    ['scaleDownDelayMs', policies.replicas !== undefined, range],
+    ['canaryTimeMs', policies.canaryShare !== undefined, 'a share, such as --canary 10%'],
+  ] as const;
+  return needs.flatMap(([field, isUsed, needed]) =>
+    isUsed || policies[field] === undefined ? [] : { field, needed },
+  );
 }
 
 /** Checks whether a service's labels set any policy. */

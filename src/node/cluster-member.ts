@@ -307,6 +307,7 @@ export class ClusterMember {
           const { condition } = this;
           return condition === undefined ? 'none' : REPORTED_STATES[condition.state];
         },
+        unknownInterfaces: () => this.#manager?.unknownInterfaces ?? [],
         onAssigned: (assignments, before) => this.#assigned(assignments, before),
         onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
       },

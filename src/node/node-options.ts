@@ -31,6 +31,8 @@ export interface NodeDeps {
    * leader.
    */
   readonly managerState: () => ReportedManagerState;
+  /** Returns the warnings of this host's manager about interfaces that no node has. */
+  readonly unknownInterfaces: () => readonly string[];
   /** Called with the leader's new task and network assignments, before the node applies them. */
   readonly onAssigned: (
     assignments: AssignmentSet,

@@ -33,6 +33,7 @@ import { flowFileIn, removeFlowFiles, watchRoom } from './files/flow-file.ts';
 import { Flows } from './flows/flows.ts';
 import { HOST_DEVICE } from './host-network/host-interface.ts';
 import { fastPathPart } from './host-network/host-parts.ts';
+import { InterfaceNames } from './host-network/interface-names.ts';
 import { ipv6MtuProblem } from './host-network/ipv6-mtu.ts';
 import { PortPublisher } from './host-network/port-publisher.ts';
 import { LoadReporter } from './load/load-reporter.ts';
@@ -116,6 +117,7 @@ export class Node {
   readonly #unwatchPorts: () => Promise<void>;
   readonly #tasks: NodeTasks;
   readonly #session: SessionClient;
+  readonly #interfaces = new InterfaceNames();
   readonly #load: LoadReporter;
   #manager: string | undefined;
   #isAddressMissing: boolean;
@@ -207,6 +209,7 @@ export class Node {
     this.diagnostics = this.#createDiagnostics();
     this.recorder = this.#makeRecorder();
     this.#load = this.#makeLoadReporter();
+    this.#interfaces.watch(() => this.#session.descriptionChanged());
     this.doctor = new Doctor({ ...deps, node: this }, options);
   }
 
@@ -402,6 +405,7 @@ export class Node {
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#stopped.abort();
+    this.#interfaces.close();
     await this.addresses.close();
     await this.attachments.close();
     await this.#session.close();
@@ -627,7 +631,12 @@ export class Node {
         log,
         description: () => {
           const subnets = this.#hostSubnets && { hostSubnets: this.#hostSubnets };
-          const described = { ...description, ...subnets, tls: certificate.description };
+          const described = {
+            ...description,
+            ...subnets,
+            ...this.#interfaces.described,
+            tls: certificate.description,
+          };
           return this.dockerIntegration?.describe(described) ?? described;
         },
         events: {

@@ -11,7 +11,7 @@ import {
   toPlain,
 } from './tree.ts';
 
-type Rule = 'replace' | 'replace-null' | 'logging' | 'ulimit' | 'subnets';
+type Rule = 'replace' | 'replace-null' | 'logging' | 'ulimit' | 'subnets' | 'weights';
 
 /**
  * Compose fields that have special rules when several files are merged (compose-go
@@ -25,6 +25,7 @@ const RULES = new PathTable<Rule>([
   ['services.*.build.args.*', 'replace-null'],
   ['services.*.logging', 'logging'],
   ['services.*.ulimits.*', 'ulimit'],
+  ['services.*.x-weft-weight', 'weights'],
   ['networks.*.ipam.config', 'subnets'],
 ]);
 
@@ -140,6 +141,7 @@ function mergeNodes(base: TreeNode, over: TreeNode, path: TreePath, finish: Fini
   if (base.kind === 'list' && over.kind === 'list') {
     const finished = finish(over);
     const appended = finished.kind === 'list' ? finished : over;
+    if (rule === 'weights') return mergeWeights(base, appended);
     return rule === 'subnets'
       ? mergeSubnets(base, appended, path, finish)
       : uniqueItems({ ...over, items: [...base.items, ...appended.items] }, path);
@@ -175,6 +177,14 @@ function mergeSubnets(base: ListNode, over: ListNode, path: TreePath, finish: Fi
     }
   }
   return { ...over, items };
+}
+
+/** Merges two lists of weights. The first matching rule applies, so the overriding rules lead. */
+function mergeWeights(base: ListNode, over: ListNode): ListNode {
+  const selectorOf = (item: TreeNode) => textOf(item)?.replace(/:\d+$/, '') ?? item;
+  const overridden = new Set(over.items.map(selectorOf));
+  const kept = base.items.filter((item) => !overridden.has(selectorOf(item)));
+  return { ...over, items: [...over.items, ...kept] };
 }
 
 function uniqueItems(node: ListNode, path: TreePath): ListNode {

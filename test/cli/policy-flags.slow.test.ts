@@ -1,6 +1,8 @@
 // Tests the flags, labels and Compose fields for the policies of a service, with a real manager.
 import { type Test, test } from 'tap';
 import { readPolicies } from '../../src/core/service-policies.ts';
+import { nodeWarnings } from '../../src/manager/objects/node-warnings.ts';
+import { weft } from './fake-agent.ts';
 import { startRealManager } from './real-manager.ts';
 
 const DEPLOY = 'stack deploy -d -c stack.yml st';
@@ -65,6 +67,8 @@ test('an invalid or useless policy is refused with its name', async (t) => {
     ['--hold 3m', /--hold.*expected a duration from 0s to 2m/],
     ['--canary 10', /--canary.*expected a share from 0.1% to 99%/],
     ['--weight slot=0:1', /--weight.*such as slot=1:3/],
+    ['--weight node==a:0', /--weight.*expected one "="/],
+    ['--label-add weft.weight=slot=1:1,node.labels.a==b:2', /weft.weight.*expected one "="/],
     ['--replicas 3..2', /--replicas.*expected MIN..MAX/],
     ['--replicas 0..2', /weft.replicas.*expected --target-connections/],
     ['--target-connections 5', /--target-connections alone: expected a range/],
@@ -83,12 +87,64 @@ test('an invalid or useless policy is refused with its name', async (t) => {
   t.match((await create('--mode global --rebalance')).stderr, 'expected the mode replicated');
 });
 
+test('a value that matches nothing gives a warning', async (t) => {
+  const { lab, agent, nodeId, must, create, update } = await start(t);
+  await must(`node update --label-add zone=east ${nodeId}`);
+  t.equal((await create('--name web -p 80:80,on=eth9')).stderr, '', 'no interface is known yet');
+  const description = lab.manager.state.find('nodes', nodeId)?.description;
+  if (description === undefined) throw new Error('The node has not joined');
+  const report = (interfaces: string[]) =>
+    agent.report([], { description: { ...description, interfaces } });
+  await report(['eth0', 'lo']);
+  for (const [flags, warning] of [
+    ['--weight node=Alpha:0', 'there is no node Alpha; did you mean alpha?'],
+    ['--weight node.labels.zone=north:2', 'no node has the label zone=north'],
+    ['--weight node=alpha:1,node.labels.zone=east:2,slot=9:1', ''],
+    ['--prefer samenode', 'no node has the label samenode; did you mean same-node?'],
+    ['--hold 1s', ''],
+    ['--prefer zone', ''],
+    ['--label-add weft.client-timeout=1m', 'it needs --balance client'],
+    ['--label-add weft.canary-time=1m', 'it needs a share'],
+    ['--publish-add 80:80,on=eth0,on=lo,on=veth1,on=192.0.2.1', ''],
+    ['--label-add weft.deny-from=127.0.0.1', 'a rule for 127.0.0.1 matches nothing'],
+    ['--publish-add 80:80,on=eth7', 'on=eth7 of service web admits no client'],
+  ] as const) {
+    const { code, stderr } = await update(flags);
+    t.ok(code === 0 && (warning === '' ? stderr === '' : stderr.includes(warning)), flags, {
+      stderr,
+    });
+  }
+  t.match(nodeWarnings(lab.manager.state), [/^on=eth7 of service web/]);
+  await report(['eth7']);
+  t.same(nodeWarnings(lab.manager.state), []);
+});
+
+test('a stored weight with == keeps its meaning', async (t) => {
+  t.same(readPolicies({ 'weft.weight': 'node==a:0,slot=1:2' }).weights, [
+    { kind: 'node', hostname: '=a', weight: 0 },
+    { kind: 'slot', slot: 1, weight: 2 },
+  ]);
+});
+
 const stackOf = (fields: string): string => `x-weft-runtime: process
 services:
   web:
     command: x
     ${fields.replaceAll('\n', '\n    ')}
 `;
+
+test('the weights of an overriding Compose file come first', async (t) => {
+  const { lab, socket } = await start(t);
+  await weft(undefined, 'stack deploy -d -c a.yml -c b.yml st'.split(' '), {
+    env: { WEFT_HOST: `unix://${socket}` },
+    files: {
+      '/home/user/a.yml': stackOf('x-weft-weight: ["node=alpha:2", "slot=1:5"]'),
+      '/home/user/b.yml': 'services: {web: {x-weft-weight: ["slot=1:0"]}}',
+    },
+  });
+  const { Labels } = (await lab.get('/services/st_web')).body.Spec;
+  t.equal(Labels['weft.weight'], 'slot=1:0,node=alpha:2');
+});
 
 test('a Compose file sets policies, and its errors name the line', async (t) => {
   const { run, must, policies } = await start(t);

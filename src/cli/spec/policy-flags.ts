@@ -9,6 +9,7 @@ import {
   policyName,
   policyProblem,
   readPolicies,
+  unusedPolicies,
 } from '../../core/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
@@ -109,14 +110,8 @@ export function withPolicies(spec: ServiceSpec, flags: PolicyFlags): ServiceSpec
     else if (text !== undefined) labels.set(policyLabel(field), text);
   }
   const Labels = Object.fromEntries(labels);
-  const policies = readPolicies(Labels);
-  for (const [field, isUsed, needed] of [
-    ['clientTimeoutMs', policies.balance === 'client', '--balance client'],
-    ['targetConnections', policies.replicas !== undefined, 'a range, such as --replicas 0..10'],
-    ['scaleDownDelayMs', policies.replicas !== undefined, 'a range, such as --replicas 0..10'],
-    ['canaryTimeMs', policies.canaryShare !== undefined, 'a share, such as --canary 10%'],
-  ] as const) {
-    if (isUsed || (given[field] ?? NO_POLICY) === NO_POLICY) continue;
+  for (const { field, needed } of unusedPolicies(readPolicies(Labels))) {
+    if (given[field] === undefined) continue;
     throw usageError(`Cannot use --${policyName(field)} alone: expected ${needed} with it`);
   }
   return { ...spec, Labels };

@@ -1,4 +1,5 @@
 import { ACCESS_WARNING, LABEL_WARNING } from '../../core/access-labels.ts';
+import { POLICY_WARNING } from '../../core/service-policies.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
 import type { ServicePlan } from '../../stack/convert-service.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
@@ -27,7 +28,7 @@ export interface Deployed {
   readonly id: string;
   readonly name: string;
   /**
-   * False if the manager returned a warning for the service, except about access or labels. Such a
+   * False if the manager returned a warning for the service, except about access, labels or policies. Such a
    * service may never converge, so `stack deploy` does not wait for it.
    */
   readonly isExpectedToRun: boolean;
@@ -180,9 +181,8 @@ export class StackDeployment {
   /** Prints the given warnings. Returns true if all are only about access or labels. */
   #warnAll(warnings: readonly string[] | null | undefined): boolean {
     for (const warning of warnings ?? []) this.#warn(warning);
-    return (warnings ?? []).every(
-      (warning) => warning.startsWith(LABEL_WARNING) || warning.startsWith(ACCESS_WARNING),
-    );
+    const harmless = [ACCESS_WARNING, LABEL_WARNING, POLICY_WARNING];
+    return (warnings ?? []).every((one) => harmless.some((start) => one.startsWith(start)));
   }
 
   #print(text: string): void {

@@ -12,6 +12,7 @@ import { accessWarnings, emptyListWarnings } from '../objects/access-warnings.ts
 import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
+import { policyWarnings } from '../objects/policy-warnings.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
 import { firstVersionOf, replicaWarnings } from '../objects/scaled-replicas.ts';
@@ -176,6 +177,7 @@ function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRec
     ...runtimeWarnings(view, service),
     ...accessWarnings(view, service, before),
     ...floatingWarnings(service, before),
+    ...policyWarnings(view, service, before),
     ...scalingWarnings(service),
   ];
 }

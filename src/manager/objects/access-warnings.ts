@@ -6,6 +6,7 @@ import {
   emptyAccessLabels,
   hasSameAccess,
 } from '../../core/access-labels.ts';
+import { formatIp, isLoopback } from '../../core/ip.ts';
 import { formatRestriction, restrictionKey } from '../../core/port-restrictions.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
 import {
@@ -19,6 +20,7 @@ import { nameKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import { deniesByDefault, restrictionsOf, rulesOf } from './access-limits.ts';
 import { isSuccessor } from './service-access.ts';
+import { unknownInterfaces } from './unknown-interfaces.ts';
 
 /**
  * Returns the warnings for an accepted change of a service.
@@ -38,6 +40,7 @@ export function accessWarnings(
       ? []
       : [...openedPorts(service, before), ...lostRules(service, before)]),
     ...(hasSameLabels ? [] : unknownNames(view, service)),
+    ...(hasSameLabels ? [] : [...loopbackRules(service), ...unknownInterfaces(view, [service])]),
     ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
   ].map((warning) => ACCESS_WARNING + warning);
 }
@@ -113,6 +116,17 @@ function unknownNames(view: StateView, service: ServiceRecord): string[] {
     return [`there is no ${kind} ${name}: the rule matches nothing until there is one${hint}`];
   });
   return [...new Set(warnings)];
+}
+
+/** Describes the loopback addresses in rules. Clients on loopback have the address of `weft0`. */
+function loopbackRules(service: ServiceRecord): string[] {
+  const addresses = sourcesOf(service, Object.keys(RULE_LABELS) as RuleList[])
+    .flatMap((source) => (source.kind === 'address' ? source.subnet.address : []))
+    .filter(isLoopback);
+  return [...new Set(addresses)].map(
+    (address) =>
+      `a rule for ${formatIp(address)} matches nothing: for clients on loopback, use "hosts"`,
+  );
 }
 
 /** Describes published ports whose clients no rule allows. */

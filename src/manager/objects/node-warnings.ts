@@ -9,9 +9,10 @@ import { managerAddress } from './managers.ts';
 import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { possibleRivals } from './recover-cluster.ts';
+import { unknownInterfaces } from './unknown-interfaces.ts';
 
 /**
- * Returns warnings about the nodes that need an operator's attention. Each warning suggests a fix.
+ * Returns warnings about the nodes that need an operator's attention. Each warning names a fix or a cause.
  */
 export function nodeWarnings(view: StateView): readonly string[] {
   const { recovery } = clusterOf(view);
@@ -25,7 +26,7 @@ export function nodeWarnings(view: StateView): readonly string[] {
       clockWarning(node),
       enforcementWarning(view, node),
     ])
-    .concat(outageWarning(view))
+    .concat(outageWarning(view), unknownInterfaces(view))
     .filter((warning) => warning !== undefined)
     .sort();
 }

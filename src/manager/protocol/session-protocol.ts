@@ -133,6 +133,8 @@ export interface NodeDescription {
   };
   /** Presence of the devices in {@link ServiceAssignment.devices} on the node, by name. */
   readonly devices?: Readonly<Record<string, boolean>>;
+  /** Names of the host's interfaces, without those of guests. Absent if they are unknown. */
+  readonly interfaces?: readonly string[];
   /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
   readonly genericResources?: readonly GenericResource[];
   /** Subnets that the node's host needs outside the overlay. Absent from older agents. */

@@ -7,6 +7,7 @@ import type { TaskState } from '../../core/docker-api.ts';
 import { DEVICES_MAX } from '../../core/host-config-devices.ts';
 import { HOST_SUBNETS_MAX } from '../../core/host-subnet.ts';
 import { isIpAddress } from '../../core/ip.ts';
+import { INTERFACES_MAX } from '../../core/port-restrictions.ts';
 import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/node-identity.ts';
 import { answerErrors, limitBody } from '../http/http-errors.ts';
@@ -105,6 +106,7 @@ const descriptionSchema = z.object({
     .record(z.string(), z.boolean())
     .refine((all) => Object.keys(all).length <= DEVICES_MAX, `expected ${DEVICES_MAX} at most`)
     .exactOptional(),
+  interfaces: z.array(cutText(15)).max(INTERFACES_MAX).exactOptional(),
   genericResources: z
     .array(
       z.union([

@@ -40,6 +40,7 @@ export interface DoctorDeps {
   readonly certificate: NodeCertificate;
   readonly reconciler: HostReconciler;
   readonly managerState: () => ReportedManagerState;
+  readonly unknownInterfaces: () => readonly string[];
 }
 
 export interface DoctorOptions {

@@ -106,6 +106,8 @@ export interface MemberFacts {
   readonly managerState: ReportedManagerState;
   /** Reason why the node has no session with the leader. */
   readonly sessionFailure?: string | undefined;
+  /** Warnings of a manager about values of `on=` that no node has. */
+  readonly unknownInterfaces?: readonly string[] | undefined;
   readonly certificate: Validity;
   readonly fastPathPort?: number | undefined;
   /** Reason why the fast path is not fully in use, unless the operator has decided so. */

@@ -54,6 +54,7 @@ const memberSchema = z.object({
   managerState: z.enum(MANAGER_STATES),
   sessionFailure: text.optional(),
   certificate: z.object({ notBeforeMs: z.number(), notAfterMs: z.number() }),
+  unknownInterfaces: list(text).optional(),
   fastPathPort: count.optional(),
   fastPathFault: z.object({ reason: text, isActive: z.boolean() }).optional(),
   closedInterfaces: list(text),

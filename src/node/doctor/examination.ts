@@ -139,6 +139,7 @@ async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<Me
   return {
     managerState: deps.managerState(),
     sessionFailure: session.failure,
+    unknownInterfaces: deps.unknownInterfaces().slice(0, ITEMS_MAX),
     certificate: deps.certificate.validity,
     fastPathPort: fastPath.port,
     fastPathFault: isWanted && reason !== undefined ? { reason, isActive } : undefined,

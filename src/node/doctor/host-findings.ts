@@ -120,6 +120,7 @@ export function sharedStatusFindings<Node extends NamedNode>(
       ...member.portConflicts.map((one) => ({ portConflicts: [one] })),
       ...member.networkConflicts.map((one) => ({ networkConflicts: [one] })),
       ...host.failedRepairs.map(({ part, error }) => ({ failedRepairs: [{ part, error }] })),
+      ...(member.unknownInterfaces ?? []).map((text) => ({ problems: [text] })),
       // One DNS server holds port 53 on all addresses.
       ...member.names.slice(0, 1).map((one) => ({ names: [one] })),
       ...(member.managerState === 'locked' ? [{ manager: { state: 'locked' } }] : []),

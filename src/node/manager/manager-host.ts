@@ -14,6 +14,7 @@ import { type InitClusterOptions, initCluster } from '../../manager/objects/init
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
 import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
+import { unknownInterfaces } from '../../manager/objects/unknown-interfaces.ts';
 import type { RecoveredSide } from '../../manager/protocol/recovery.ts';
 import type {
   CertificateRequest,
@@ -405,6 +406,12 @@ export class ManagerHost {
     return running === undefined
       ? []
       : [...running.unknownNodeWarnings, ...nodeWarnings(running.manager.state)];
+  }
+
+  /** The part of {@link warnings} about interfaces that ports name, but that no node has. */
+  get unknownInterfaces(): readonly string[] {
+    const { running } = this.#lifecycle;
+    return running === undefined ? [] : unknownInterfaces(running.manager.state);
   }
 
   /** Nodes that send no heartbeats. Undefined while the cluster store is not open. */

@@ -1,0 +1,65 @@
+// Warnings about policies that are valid, but have no effect.
+
+import { nearestName } from '../../core/nearest-name.ts';
+import {
+  NO_POLICY,
+  POLICY_WARNING,
+  type PolicyField,
+  type Preference,
+  policyLabel,
+  readPolicies,
+  unusedPolicies,
+  type WeightRule,
+} from '../../core/service-policies.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { NodeRecord, ServiceRecord } from '../state/records.ts';
+
+/**
+ * Returns the warnings for the policies that a change of a service has set.
+ *
+ * @param before - Service before an update or a rollback.
+ */
+export function policyWarnings(
+  view: StateView,
+  { spec }: ServiceRecord,
+  before?: ServiceRecord,
+): string[] {
+  const policies = readPolicies(spec.Labels);
+  const nodes = [...view.all('nodes')];
+  const reasons: (readonly [PolicyField, string | undefined])[] = [
+    ['prefer', preferenceMiss(nodes, policies.prefer)],
+    ...(policies.weights ?? []).map((rule) => ['weights', weightMiss(nodes, rule)] as const),
+    ...unusedPolicies(policies).map(({ field, needed }) => [field, `it needs ${needed}`] as const),
+  ];
+  const warnings = reasons.flatMap(([field, reason]) => {
+    const label = policyLabel(field);
+    if (reason === undefined || spec.Labels?.[label] === before?.spec.Labels?.[label]) return [];
+    const subject = field === 'weights' ? `a rule of ${label}` : label;
+    return `${POLICY_WARNING}${subject} of service ${spec.Name} has no effect: ${reason}`;
+  });
+  return [...new Set(warnings)];
+}
+
+function preferenceMiss(nodes: readonly NodeRecord[], prefer?: Preference): string | undefined {
+  if (prefer?.kind !== 'label') return undefined;
+  const names = nodes.flatMap(({ labels }) => Object.keys(labels));
+  if (names.includes(prefer.name)) return undefined;
+  return `no node has the label ${withHint(prefer.name, [...names, 'same-node', NO_POLICY])}`;
+}
+
+function weightMiss(nodes: readonly NodeRecord[], rule: WeightRule): string | undefined {
+  if (rule.kind === 'slot') return undefined;
+  if (rule.kind === 'node') {
+    const names = nodes.map(({ description }) => description.hostname);
+    if (names.includes(rule.hostname)) return undefined;
+    return `there is no node ${withHint(rule.hostname, names)}`;
+  }
+  if (nodes.some(({ labels }) => labels[rule.name] === rule.value)) return undefined;
+  const pairs = nodes.flatMap(({ labels }) => Object.entries(labels).map((one) => one.join('=')));
+  return `no node has the label ${withHint(`${rule.name}=${rule.value}`, pairs)}`;
+}
+
+function withHint(name: string, known: readonly string[]): string {
+  const near = nearestName(name, [...new Set(known)]);
+  return near === undefined ? name : `${name}; did you mean ${near}?`;
+}

@@ -1,0 +1,51 @@
+import { readdirSync } from 'node:fs';
+import { INTERFACES_MAX, isGuestInterface } from '../../core/port-restrictions.ts';
+import { watchInterfaces } from '../../io/linux/interface-watch.ts';
+import type { NodeDescription } from '../../manager/protocol/session-protocol.ts';
+
+/** Directory with one entry per interface of this namespace, besides `all` and `default`. */
+const INTERFACE_SETTINGS = '/proc/sys/net/ipv4/conf';
+/** Delay between an event and the reading of the names. One reading covers a burst of events. */
+const READ_DELAY_MS = 1_000;
+
+/** Names of this host's interfaces, with which the managers compare `on=` of published ports. */
+export class InterfaceNames {
+  #names = readNames();
+  #timer: NodeJS.Timeout | undefined;
+  #unwatch: (() => void) | undefined;
+
+  /** Field of the node's description. */
+  get described(): Pick<NodeDescription, 'interfaces'> {
+    return this.#names === undefined ? {} : { interfaces: this.#names };
+  }
+
+  /** Calls `onChanged` after each change of the names. */
+  watch(onChanged: () => void): void {
+    const read = (): void => {
+      this.#timer = undefined;
+      const before = this.#names;
+      this.#names = readNames();
+      if (`${this.#names}` !== `${before}`) onChanged();
+    };
+    this.#unwatch = watchInterfaces(() => {
+      this.#timer ??= setTimeout(read, READ_DELAY_MS).unref();
+    });
+  }
+
+  close(): void {
+    this.#unwatch?.();
+    clearTimeout(this.#timer);
+  }
+}
+
+/** Lists the names. Returns undefined if they are too many or unreadable. */
+function readNames(): string[] | undefined {
+  try {
+    const names = readdirSync(INTERFACE_SETTINGS).filter(
+      (name) => name !== 'all' && name !== 'default' && !isGuestInterface(name),
+    );
+    return names.length > INTERFACES_MAX ? undefined : names.sort();
+  } catch {
+    return undefined; // The names serve only warnings, so a lack of descriptors must not end the agent.
+  }
+}
