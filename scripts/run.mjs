@@ -8,6 +8,7 @@ import { runTests } from './run-tests.mjs';
 import {
   BENCH_PROGRAMS,
   BIN,
+  DEMO_PROGRAMS,
   environment,
   installDebianPackages,
   installMissing,
@@ -19,6 +20,7 @@ import {
   runNode,
   say,
 } from './setup.mjs';
+import { printHelp } from './task-help.mjs';
 import { isQuickTest, KERNELS_TEST, listTests, planPools, testsOfChanges } from './test-plan.mjs';
 
 /** Flag of `npm test` that repeats tests with a second Docker engine and a second kernel. */
@@ -26,7 +28,7 @@ const MATRIX_FLAG = '--matrix';
 
 const TASKS = {
   demo: (args) => {
-    installPrograms();
+    installMissing(DEMO_PROGRAMS);
     return runNode('demo/demo.ts', ...args);
   },
   bench: (args) => {
@@ -103,13 +105,14 @@ async function capture(args) {
   return { status: status ?? 1, text };
 }
 
-requireNode();
 const [name = '', ...args] = process.argv.slice(2);
 const task = TASKS[name];
 if (task === undefined) {
   say(`no task ${JSON.stringify(name)}: expected one of ${Object.keys(TASKS).join(', ')}`);
   process.exit(1);
 }
+if (args.includes('--help') || args.includes('-h')) process.exit(printHelp(name));
+requireNode();
 try {
   installPackages();
   process.exitCode = await task(args);

@@ -7,16 +7,20 @@ import { accessSync, constants, existsSync, readFileSync, writeFileSync } from '
 import { delimiter, join, resolve } from 'node:path';
 import { withoutServices } from './without-services.mjs';
 
-/** Debian package of each program that weft or its tests call. */
-const PROGRAMS = {
+/** Debian package of each program that the demo calls. */
+export const DEMO_PROGRAMS = {
   ip: { package: 'iproute2', for: 'weft itself' },
   nft: { package: 'nftables', for: 'weft itself' },
   nsenter: { package: 'util-linux', for: 'weft itself' },
-  ping: { package: 'iputils-ping', for: 'tests and bench' },
   iperf3: { package: 'iperf3', for: 'tests, demo and bench' },
+  curl: { package: 'curl', for: 'tests and demo' },
+};
+/** Debian package of each program that weft or its tests call. */
+const PROGRAMS = {
+  ...DEMO_PROGRAMS,
+  ping: { package: 'iputils-ping', for: 'tests and bench' },
   arping: { package: 'iputils-arping', for: 'tests' },
   ndisc6: { package: 'ndisc6', for: 'tests' },
-  curl: { package: 'curl', for: 'tests' },
   git: { package: 'git', for: 'tests' },
   ethtool: { package: 'ethtool', for: 'tests' },
   promtool: { package: 'prometheus', for: 'tests' },
@@ -82,19 +86,23 @@ export const BIN = 'node_modules/.bin';
 /** Path of the Node binary that runs all tasks. package.json pins its version. */
 export const PINNED_NODE = join(process.cwd(), 'node_modules/node/bin/node');
 
-/**
- * Installs the npm packages if package-lock.json has changed since the last installation, or if the
- * pinned Node is missing.
- */
+/** Checks whether the pinned Node and the npm packages of package-lock.json are installed. */
+export function hasPackages() {
+  return existsSync(PINNED_NODE) && existsSync(STAMP) && readFileSync(STAMP, 'utf8') === lockHash();
+}
+
+function lockHash() {
+  return createHash('sha256').update(readFileSync('package-lock.json')).digest('hex');
+}
+
+/** Installs the npm packages, unless they are current. */
 export function installPackages() {
-  const lock = createHash('sha256').update(readFileSync('package-lock.json')).digest('hex');
-  const isCurrent = existsSync(STAMP) && readFileSync(STAMP, 'utf8') === lock;
-  if (!isCurrent || !existsSync(PINNED_NODE)) {
+  if (!hasPackages()) {
     say('installing npm packages');
     // Only the package "node" needs its install script, which installs the Node binary.
     run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund']);
     run('npm', ['rebuild', 'node', '--ignore-scripts=false', '--no-audit', '--no-fund']);
-    writeFileSync(STAMP, lock);
+    writeFileSync(STAMP, lockHash());
   }
 }
 

@@ -1,0 +1,27 @@
+// Prints the help of the `npm run` tasks, and installs nothing. This file loads before any package
+// is installed.
+import { readFileSync } from 'node:fs';
+import { hasPackages, runNode } from './setup.mjs';
+
+/** Arguments of the tasks that take any. */
+const ARGUMENTS = {
+  demo: '[--keep] [--json]',
+  bench: 'AREA [FLAG…]',
+  test: '[--matrix] [FILE…]',
+  kernels: '[SERIES…]',
+  balancing: '[NAME…]',
+  faults: '[--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
+  package: '[--arch NAME…] [--format NAME…] [--output DIR] [--fast]',
+};
+/** Programs of the tasks that have a longer help. The programs need the npm packages. */
+const OWN_HELP = { bench: 'bench/bench.ts', package: 'scripts/package/main.ts' };
+
+/** Prints the help of a task, and returns the exit status. */
+export function printHelp(task) {
+  if (task in OWN_HELP && hasPackages()) return runNode(OWN_HELP[task], '--help');
+  const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
+  const script = Object.keys(scripts).find((name) => scripts[name].endsWith(`run.mjs ${task}`));
+  console.log(`Usage: npm run ${script}${task in ARGUMENTS ? ` -- ${ARGUMENTS[task]}` : ''}`);
+  console.log('README.md and CONTRIBUTING.md describe the tasks.');
+  return 0;
+}
