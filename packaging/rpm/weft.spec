@@ -55,8 +55,14 @@ fi
 %defattr(-,root,root,-)
 %dir /etc/weft
 %config(noreplace) /etc/weft/agent.yaml
+%dir /etc/ufw
+%dir /etc/ufw/applications.d
+%config(noreplace) /etc/ufw/applications.d/weft
 /usr/bin/weft
 /usr/lib/weft
+/usr/lib/firewalld
+/usr/lib/udev/rules.d/85-weft.rules
+/usr/lib/systemd/network/00-weft.*
 /usr/lib/systemd/system/weft.service
 /usr/lib/systemd/system-preset/80-weft.preset
 %dir /usr/libexec/cni

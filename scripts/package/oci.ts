@@ -13,7 +13,8 @@ export const IMAGE_NAME: string = `localhost/weft:${MANIFEST.version}`;
 const MEDIA_TYPE = 'application/vnd.oci.image';
 /** Parts of the staged tree that are of no use in a container. */
 const OMITTED = [
-  'usr/lib/systemd',
+  'etc/ufw',
+  ...['firewalld', 'systemd', 'udev'].map((name) => `usr/lib/${name}`),
   'usr/libexec',
   ...['bash-completion', 'fish', 'zsh', 'man', 'doc/weft/docs', 'doc/weft/deploy'].map(
     (name) => `usr/share/${name}`,

@@ -1,4 +1,5 @@
 // Builds the tar archive, whose folders belong under /usr/local but work anywhere.
+import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { MANIFEST, normalizeTree, put, readSource, run } from './files.ts';
 import { copyTree, type PackageJob } from './tree.ts';
@@ -9,6 +10,8 @@ export function buildTar({ tree, architecture, work, output, isFast }: PackageJo
   const root = join(work, name);
   copyTree(join(tree, 'usr'), root);
   copyTree(join(tree, 'etc'), join(root, 'etc'));
+  // firewalld reads nothing in /usr/local.
+  renameSync(join(root, 'lib/firewalld'), join(root, 'etc/firewalld'));
   const unit = readSource('packaging/weft.service').replace('=/usr/bin/', '=/usr/local/bin/');
   put(join(root, 'lib/systemd/system/weft.service'), unit);
   put(join(root, 'INSTALL'), readSource('packaging/INSTALL'));

@@ -23,6 +23,17 @@ const COMPLETIONS = {
   zsh: 'zsh/site-functions/_weft',
   fish: 'fish/vendor_completions.d/weft.fish',
 };
+/** Installed path of each file in `packaging/` that configures the host. */
+const HOST_FILES = {
+  'agent.yaml': 'etc/weft/agent.yaml',
+  'weft.service': 'usr/lib/systemd/system/weft.service',
+  'interfaces/00-weft.link': 'usr/lib/systemd/network/00-weft.link',
+  'interfaces/00-weft.network': 'usr/lib/systemd/network/00-weft.network',
+  'interfaces/85-weft.rules': 'usr/lib/udev/rules.d/85-weft.rules',
+  'firewall/weft.ufw': 'etc/ufw/applications.d/weft',
+  'firewall/weft-service.xml': 'usr/lib/firewalld/services/weft.xml',
+  'firewall/weft-zone.xml': 'usr/lib/firewalld/zones/weft.xml',
+};
 /** Files of the package `koffi` that its ES module needs. The others are C++ sources. */
 const KOFFI_FILES = ['package.json', 'index.js', 'src/koffi/index.js', 'src/koffi/src/static.js'];
 
@@ -40,8 +51,8 @@ export function stageTree(tree: string, architecture: Architecture): void {
   link(join(tree, 'usr/bin/weft'), '../lib/weft/weft');
   link(join(tree, 'usr/libexec/cni/weft-cni'), '../../lib/weft/weft-cni');
   link(join(tree, 'usr/libexec/netavark/weft'), '../../lib/weft/weft-cni');
-  copy('packaging/weft.service', join(tree, 'usr/lib/systemd/system/weft.service'));
-  copy('packaging/agent.yaml', join(tree, 'etc/weft/agent.yaml'));
+  for (const [file, path] of Object.entries(HOST_FILES))
+    copy(`packaging/${file}`, join(tree, path));
   normalizeTree(tree);
 }
 

@@ -195,7 +195,8 @@ function checkNpmFiles(t: Test, { home, modules }: Installation): void {
     [],
     'no sources, source maps, types or outdated files',
   );
-  for (const path of ['packaging/weft.service', 'packaging/agent.yaml', 'deploy/helm']) {
+  const hostFiles = ['weft.service', 'agent.yaml', 'firewall/weft.ufw', 'interfaces/00-weft.link'];
+  for (const path of [...hostFiles.map((file) => `packaging/${file}`), 'deploy/helm']) {
     t.ok(existsSync(join(home, path)), path);
   }
   const licenses = readFileSync(join(home, 'dist/src/LICENSES.txt'), 'utf8');
