@@ -6,11 +6,15 @@ import { usableCores } from './io/host-facts.ts';
 import { collectWhenIdle, limitFreeMemory } from './io/idle-gc.ts';
 import { prepareContainerizedAgent } from './io/linux/containerized-agent.ts';
 import { NETNS_DIRECTORY } from './io/linux/netns.ts';
+import { notifyReady } from './io/linux/service-readiness.ts';
 import { holdProgramFiles } from './io/program-files.ts';
 import { ReadyFile } from './io/ready-file.ts';
 import { systemLog } from './io/system.ts';
 
-/** Timeout of an orderly stop. The next agent copes with an exit at any point. */
+/**
+ * Timeout of an orderly stop. The next agent copes with an exit at any point. `TimeoutStopSec` of
+ * the systemd unit must be longer.
+ */
 const STOP_TIMEOUT_MS = 10_000;
 /** Time for which unanswered requests may delay the exit of an agent that has stopped. */
 const LINGER_MS = 200;
@@ -33,6 +37,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   const agent = new HostAgent({ ...options, packetThreads }, log, (error) => stopped.reject(error));
   const stopping = new AbortController();
   const readyFile = new ReadyFile(options.readyFile);
+  const reportReady = () => readyFile.create().then(() => notifyReady(log));
   for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     process.once(signal, () => {
       log.info({ signal }, 'stopping; tasks keep running');
@@ -48,15 +53,14 @@ export async function runAgent(options: AgentOptions): Promise<void> {
         options.runDirectory,
         NETNS_DIRECTORY,
       ]);
-      if (options.standby) await agent.standBy(() => readyFile.create(), stopping.signal);
+      if (options.standby) await agent.standBy(reportReady, stopping.signal);
       if (stopping.signal.aborted) return;
       await agent.start(threads);
     } catch (error) {
       throw withAction(error);
     }
     collectWhenIdle();
-    await readyFile
-      .create()
+    await reportReady()
       .then(() => stopped.promise)
       .finally(() => {
         exitAfter(STOP_TIMEOUT_MS, () => {

@@ -114,7 +114,7 @@ export class ProcessRuntime implements TaskRuntime {
     this.#clock = deps.clock;
     this.#log = deps.log;
     this.#options = options;
-    this.#confiner = new Confiner({ content, resolver, run: runCommand });
+    this.#confiner = new Confiner({ log: deps.log, content, resolver, run: runCommand });
     this.#launcher = new TaskLauncher({ confiner: this.#confiner, run: runCommand });
   }
 

@@ -87,7 +87,7 @@ export const PROCESS_FILE = 'process';
  */
 export const EXIT_FILE = 'exit';
 
-/** Shell script that joins the cgroups listed before `--`, then executes the command after `--`. */
+/** Shell script that writes 0 to the files before `--`, then executes the command after `--`. */
 const ENTER_GROUPS_SCRIPT = `while [ "$1" != -- ]; do
   echo 0 >"$1" || exit 125
   shift
@@ -126,7 +126,7 @@ export interface ConfinedCommand {
   readonly netnsPath: string;
   /** Path of the task's mount namespace. Undefined if the task uses the host's. */
   readonly mountNamespace: string | undefined;
-  /** Cgroup files to which a process writes 0 to join the task's cgroups. */
+  /** Files to which a process writes 0 to join the task's cgroups and reset its OOM score. */
   readonly groupFiles: readonly string[];
   /** Options for prlimit(1) that set the task's ulimits. */
   readonly resourceLimits: readonly string[];
@@ -199,7 +199,7 @@ export function supervisorLaunch(
  * Builds the command line of a task's main process or of its health check. Each program executes
  * the next:
  *
- * - `sh` joins the task's cgroups, if there are any;
+ * - `sh` joins the task's cgroups and resets the OOM score, if necessary;
  * - `prlimit` sets the ulimits while it is still privileged to raise them;
  * - `setpriv` sets the groups of the task's user;
  * - `nsenter` enters the network namespace and any mount namespace, and switches to the task's

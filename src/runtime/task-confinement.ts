@@ -1,7 +1,8 @@
-import { closeSync, existsSync } from 'node:fs';
+import { closeSync, existsSync, readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join, normalize, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import type { Log } from '../core/capabilities.ts';
 import { ControlGroups, ControllerError } from '../io/linux/control-groups.ts';
 import { processesInNetns } from '../io/linux/netns.ts';
 import { type SecretFile, SecretMountError } from '../io/linux/secret-mounts.ts';
@@ -27,6 +28,8 @@ const RESOLV_CONF = '/etc/resolv.conf';
 const HOST_RESOLVERS = ['/run/systemd/resolve', '/run/nscd'];
 /** Name of the copy of a task's resolv.conf in the task's state directory. */
 const RESOLVER_FILE = 'resolv.conf';
+/** File with the bias of the OOM killer for the reading or writing process (proc(5)). */
+const OOM_SCORE_FILE = '/proc/self/oom_score_adj';
 
 /**
  * Maximum number of times that SIGKILL is sent to a task's remaining processes. A killed process
@@ -38,8 +41,8 @@ const KILL_ROUND_MS = 20;
 /** Cgroups and mount namespace that confine a task. */
 export interface Confinement {
   /**
-   * Cgroup files to which a process writes 0 to join the task's cgroups. Empty for a task without
-   * limits.
+   * Files to which a process writes 0 to join the task's cgroups, and to give up the agent's
+   * protection from the OOM killer.
    */
   readonly groupFiles: readonly string[];
   /** File descriptor of the task's mount namespace. Undefined if the task uses the host's. */
@@ -71,6 +74,7 @@ export interface TaskPlace {
  * resolv.conf.
  */
 export class Confiner {
+  readonly #log: Log;
   readonly #content: ReadContent;
   readonly #resolver: ResolverText;
   readonly #run: RunCommand;
@@ -78,10 +82,12 @@ export class Confiner {
   #groups: Promise<ControlGroups> | undefined;
 
   constructor(deps: {
+    readonly log: Log;
     readonly content: ReadContent;
     readonly resolver: ResolverText;
     readonly run: RunCommand;
   }) {
+    this.#log = deps.log;
     this.#content = deps.content;
     this.#resolver = deps.resolver;
     this.#run = deps.run;
@@ -89,7 +95,7 @@ export class Confiner {
 
   /** Cgroup hierarchies of this host, discovered on first use. */
   get groups(): Promise<ControlGroups> {
-    this.#groups ??= ControlGroups.find().catch((error: unknown) => {
+    this.#groups ??= ControlGroups.find(this.#log).catch((error: unknown) => {
       this.#groups = undefined; // The next task tries again.
       throw error;
     });
@@ -107,7 +113,8 @@ export class Confiner {
     place: { readonly group: string; readonly scratch: string },
   ): Promise<Confinement> {
     await this.#tryUlimits(task);
-    const groupFiles = await this.#limit(task, place.group);
+    await this.#limit(task, place.group);
+    const groupFiles = await this.groupFiles(place.group);
     return { groupFiles, mountNamespace: await this.#mountFiles(task, place.scratch) };
   }
 
@@ -130,10 +137,9 @@ export class Confiner {
     }
   }
 
-  async #limit(task: TaskAssignment, group: string): Promise<readonly string[]> {
-    if (task.limits === undefined) return [];
+  async #limit(task: TaskAssignment, group: string): Promise<void> {
     try {
-      return await (await this.groups).create(group, task.limits);
+      await (await this.groups).create(group, task.limits ?? {});
     } catch (error) {
       if (!(error instanceof ControllerError)) throw error;
       throw new RuntimeError({ code: 'LIMIT_REFUSED', reason: error.message }, { cause: error });
@@ -149,10 +155,10 @@ export class Confiner {
     return files.length > 0 || existsSync(join(directory, RESOLVER_FILE));
   }
 
-  /** Returns the files through which a process joins the existing cgroups of a task. */
-  async groupFiles(task: TaskAssignment, group: string): Promise<readonly string[]> {
-    if (task.limits === undefined) return [];
-    return (await this.groups).files(group, task.limits);
+  /** Returns the {@link Confinement.groupFiles} of a task whose cgroups exist. */
+  async groupFiles(group: string): Promise<readonly string[]> {
+    const isProtected = Number(readFileSync(OOM_SCORE_FILE, 'latin1')) < 0;
+    return [...(await this.groups).files(group), ...(isProtected ? [OOM_SCORE_FILE] : [])];
   }
 
   /**

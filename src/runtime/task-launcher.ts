@@ -127,7 +127,7 @@ export class TaskLauncher {
     const { identity, argv, timeoutMs } = command;
     const tools = await this.#findTools();
     const common = this.#command(task, netns, await findTaskContext(task, this.#run));
-    const groupFiles = await this.#confiner.groupFiles(task, netns);
+    const groupFiles = await this.#confiner.groupFiles(netns);
     const hasMounts = this.#confiner.hasMounts(task, directory);
     if (!(await awaitEntry(identity, hasMounts ? ['net', 'mnt'] : ['net']))) {
       throw new Error('the task has ended');

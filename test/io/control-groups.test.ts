@@ -45,12 +45,43 @@ test('ControlGroups enables controllers and sets limits in a cgroup v2 hierarchy
   t.match(await read('pids.max'), /^0/);
 });
 
+test("ControlGroups writes only inside systemd's scope, and still finds older cgroups", async (t) => {
+  const root = await unified(t);
+  const scope = join(root, 'system.slice/weft-tasks.scope');
+  await mkdir(join(scope, 'two'), { recursive: true });
+  for (const file of ['cgroup.subtree_control', 'two/pids.max'])
+    await writeFile(join(scope, file), '');
+  await writeFile(join(scope, 'two/memory.events'), 'oom_kill 1\n');
+  const groups = new ControlGroups(mountinfo(root), () => 'memory pids', {
+    hold: async () => true,
+  });
+  t.same(await groups.create('two', { pids: 7 }), [join(scope, 'two/cgroup.procs')]);
+  t.equal(await readFile(join(scope, 'two/pids.max'), 'utf8'), '7');
+  t.equal(await readFile(join(scope, 'cgroup.subtree_control'), 'utf8'), '+pids');
+  t.equal(await readFile(join(root, 'cgroup.subtree_control'), 'utf8'), 'memory\n');
+  t.same(await groups.create('free', {}), [join(scope, 'free/cgroup.procs')], 'without limits');
+  t.same(await groups.list(), ['free', 'one', 'two']);
+  t.same(groups.files('one'), [join(root, 'weft/one/cgroup.procs')]);
+  t.same(await groups.processes('one'), [12, 34]);
+  t.same([await groups.wasOutOfMemory('one'), await groups.wasOutOfMemory('two')], [true, true]);
+});
+
+test('ControlGroups works outside the scope if systemd refuses it', async (t) => {
+  const root = await unified(t);
+  const groups = new ControlGroups(mountinfo(root), () => 'memory pids', {
+    hold: async () => false,
+  });
+  t.same(await groups.create('one', { pids: 7 }), [join(root, 'weft/one/cgroup.procs')]);
+  t.same(await groups.create('free', {}), []);
+});
+
 test('ControlGroups uses the hierarchy of each controller on a hybrid cgroup host', async (t) => {
   const root = await unified(t);
   const first = join(root, 'weft');
   const mounts = mountinfo(root) + mountinfo(first, 'cgroup', 'rw,pids');
   const groups = new ControlGroups(mounts, (path) => (path === root ? 'memory pids' : ''));
-  t.same(groups.files('one', { memoryBytes: 1, pids: 1 }), [
+  await mkdir(join(first, 'weft', 'one'), { recursive: true });
+  t.same(groups.files('one'), [
     join(root, 'weft', 'one', 'cgroup.procs'),
     join(first, 'weft', 'one', 'cgroup.procs'),
   ]);

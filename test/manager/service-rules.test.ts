@@ -53,7 +53,7 @@ for (const [fields, message] of [
     process({ Env: ['A={{.Task.Slot}', 'B={{'] }),
     'expanding env failed: expanding env "A={{.Task.Slot}": template: expansion:1: unexpected "}"',
   ],
-  [process({ OomScoreAdj: 5 }), 'ContainerSpec.OomScoreAdj: a process inherits the OOM score'],
+  [process({ OomScoreAdj: 5 }), 'ContainerSpec.OomScoreAdj: a process has the default OOM'],
   [
     process({ Isolation: 'hyperv' }),
     'ContainerSpec.Isolation: a Linux process has no isolation mode',

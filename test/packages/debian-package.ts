@@ -116,6 +116,11 @@ test('the Debian package', { timeout: 0 }, async (t) => {
     t.equal(await one.sh('dpkg --verify weft'), '');
   });
 
+  await t.test('a restart of the unit returns when the agent is ready', async (t) => {
+    await two.sh('systemctl restart weft && journalctl --sync');
+    t.match(await two.sh(`journalctl _PID=$(${mainPid})`), /agent ready/);
+  });
+
   await t.test('the unit survives twenty quick crashes', async (t) => {
     await two.sh(`for crash in $(seq 20); do
       until pid=$(${mainPid}) && [ $pid != 0 ] && [ $pid != "$killed" ]; do :; done

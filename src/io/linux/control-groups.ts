@@ -1,10 +1,15 @@
+import { existsSync } from 'node:fs';
 import { mkdir, readdir, readFile, rmdir, writeFile } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
+import type { Log } from '../../core/capabilities.ts';
 import { HOST_ROOT, seesContainerHost } from './container-host.ts';
+import { isSystemdService, SCOPE_GROUP, TaskScope } from './task-scope.ts';
 
-/** Name of the parent cgroup of all weft cgroups. */
+/** Name of the parent cgroup of weft's cgroups outside systemd's scope. */
 const PARENT = 'weft';
+/** Mount point of the cgroup v2 hierarchy on a host with systemd and without cgroup v1. */
+const UNIFIED_ROOT = '/sys/fs/cgroup';
 /**
  * Default CFS bandwidth period of the kernel, in microseconds
  * (Documentation/scheduler/sched-bwc.rst).
@@ -57,20 +62,26 @@ const WORDS: Readonly<Record<Controller, string>> = {
 };
 
 /**
- * Access to this host's cgroups in v1, v2 or hybrid mode. Each cgroup is created under `weft/` in
- * every hierarchy where it has a limit. A later agent finds the cgroup by name, without a state
- * file.
+ * Access to this host's cgroups in v1, v2 or hybrid mode. A service of systemd with cgroup v2
+ * creates each cgroup in the {@link TaskScope}. Any other agent creates the cgroup under `weft/`, in
+ * every hierarchy where it has a limit. A later agent finds the cgroup by name in both places.
  */
 export class ControlGroups {
   readonly #hierarchies: ReadonlyMap<Controller, Hierarchy>;
+  readonly #scope: Pick<TaskScope, 'hold'> | undefined;
 
   /** @param mountinfo - Contents of /proc/self/mountinfo (proc(5)). */
-  constructor(mountinfo: string, controllersOf: (path: string) => string) {
+  constructor(
+    mountinfo: string,
+    controllersOf: (path: string) => string,
+    scope?: Pick<TaskScope, 'hold'>,
+  ) {
+    this.#scope = scope;
     this.#hierarchies = findHierarchies(mountinfo, controllersOf);
   }
 
   /** Discovers the cgroup controllers of this host, also from inside a container. */
-  static async find(): Promise<ControlGroups> {
+  static async find(log: Log): Promise<ControlGroups> {
     const mountinfo = await readHostMounts();
     const paths = parseMounts(mountinfo).filter(({ type }) => type === 'cgroup2');
     const texts = await Promise.all(
@@ -80,11 +91,17 @@ export class ControlGroups {
       }),
     );
     const known = new Map(texts);
-    return new ControlGroups(mountinfo, (path) => known.get(path) ?? '');
+    const canDelegate = isSystemdService() && known.get(UNIFIED_ROOT)?.includes('memory') === true;
+    const directory = join(UNIFIED_ROOT, SCOPE_GROUP);
+    const scope = canDelegate ? new TaskScope(log, directory) : undefined;
+    // The cgroup of an adopted task must outlast the task, because it records an OOM kill.
+    if (existsSync(directory)) void scope?.hold();
+    return new ControlGroups(mountinfo, (path) => known.get(path) ?? '', scope);
   }
 
   /**
-   * Creates a cgroup, or updates the limits of an existing cgroup.
+   * Creates a cgroup, or updates the limits of an existing cgroup. Without limits, creates a cgroup
+   * only in systemd's scope, where the cgroup separates the task's memory from the agent's.
    *
    * @param name - Name of the cgroup: a single path component.
    * @returns the `cgroup.procs` files; a process joins the cgroup by writing `0` to each
@@ -92,15 +109,21 @@ export class ControlGroups {
    *   {@link ControlGroups.remove}
    */
   async create(name: string, limits: GroupLimits): Promise<readonly string[]> {
+    const isDelegated = (await this.#scope?.hold()) === true;
+    const parent = isDelegated ? SCOPE_GROUP : PARENT;
     for (const controller of controllersFor(limits)) {
       const hierarchy = this.#hierarchies.get(controller);
       if (hierarchy === undefined) {
         throw new ControllerError({ controller, reason: 'this node has no control groups for it' });
       }
-      const directory = join(hierarchy.path, PARENT, name);
+      const directory = join(hierarchy.path, parent, name);
       try {
-        if (hierarchy.version === 2) await this.#enable(hierarchy.path, controller);
         await mkdir(directory, { recursive: true });
+        if (hierarchy.version === 2) {
+          // cgroup v2 needs the controller at each level. systemd owns the levels above its scope.
+          if (!isDelegated) await enable(hierarchy.path, controller);
+          await enable(dirname(directory), controller);
+        }
         await setLimit(directory, hierarchy.version, controller, limits);
       } catch (error) {
         const code = (error as NodeJS.ErrnoException).code ?? String(error);
@@ -108,29 +131,15 @@ export class ControlGroups {
         throw new ControllerError({ controller, reason }, { cause: error });
       }
     }
-    return this.files(name, limits);
+    const unified = isDelegated ? this.#hierarchies.get('memory') : undefined;
+    if (unified !== undefined) await mkdir(join(unified.path, parent, name), { recursive: true });
+    return this.files(name);
   }
 
-  /**
-   * Returns the `cgroup.procs` files of a cgroup with these limits. A process joins by writing `0`
-   * to each file.
-   */
-  files(name: string, limits: GroupLimits): readonly string[] {
-    const paths = controllersFor(limits).flatMap((one) => this.#hierarchies.get(one)?.path ?? []);
-    return [...new Set(paths)].map((path) => join(path, PARENT, name, 'cgroup.procs'));
-  }
-
-  /**
-   * Enables a controller for weft's cgroups. cgroup v2 requires enabling the controller at each
-   * level of the hierarchy.
-   */
-  async #enable(root: string, controller: Controller): Promise<void> {
-    await mkdir(join(root, PARENT), { recursive: true });
-    for (const directory of [root, join(root, PARENT)]) {
-      const file = join(directory, 'cgroup.subtree_control');
-      const enabled = (await readFile(file, 'utf8')).trim().split(' ');
-      if (!enabled.includes(controller)) await writeFile(file, `+${controller}`);
-    }
+  /** Returns the `cgroup.procs` files of a cgroup. The list is empty if the cgroup does not exist. */
+  files(name: string): readonly string[] {
+    const directories = this.#directories(name).filter((directory) => existsSync(directory));
+    return directories.map((directory) => join(directory, 'cgroup.procs'));
   }
 
   /** Checks whether the OOM killer has killed a process of the cgroup. */
@@ -138,7 +147,7 @@ export class ControlGroups {
     const hierarchy = this.#hierarchies.get('memory');
     if (hierarchy === undefined) return false;
     const file = hierarchy.version === 2 ? 'memory.events' : 'memory.oom_control';
-    const path = join(hierarchy.path, PARENT, name, file);
+    const path = join(locate(hierarchy, name), file);
     const text = await readFile(path, 'utf8').catch(() => '');
     return Number(/^oom_kill (\d+)$/m.exec(text)?.[1] ?? 0) > 0;
   }
@@ -157,7 +166,7 @@ export class ControlGroups {
   async freezeNumber(name: string): Promise<void> {
     const hierarchy = this.#hierarchies.get('pids');
     if (hierarchy === undefined) return;
-    const path = join(hierarchy.path, PARENT, name, 'pids.max');
+    const path = join(locate(hierarchy, name), 'pids.max');
     await writeFile(path, '0', { flag: 'r+' }).catch(() => {}); // Ignore a missing cgroup.
   }
 
@@ -169,7 +178,8 @@ export class ControlGroups {
   async remove(name: string): Promise<void> {
     for (const directory of this.#directories(name)) {
       await removeGroup(directory);
-      await rmdir(dirname(directory)).catch(() => {}); // A non-empty parent cgroup remains.
+      // A non-empty parent cgroup remains, and systemd removes its scope.
+      if (basename(dirname(directory)) === PARENT) await rmdir(dirname(directory)).catch(() => {});
     }
   }
 
@@ -186,8 +196,20 @@ export class ControlGroups {
 
   #directories(name: string): readonly string[] {
     const paths = new Set([...this.#hierarchies.values()].map(({ path }) => path));
-    return [...paths].map((path) => join(path, PARENT, name));
+    return [...paths].flatMap((path) => [join(path, PARENT, name), join(path, SCOPE_GROUP, name)]);
   }
+}
+
+/** Returns the directory of an existing cgroup in one hierarchy. */
+function locate({ path }: Hierarchy, name: string): string {
+  return join(path, existsSync(join(path, SCOPE_GROUP, name)) ? SCOPE_GROUP : PARENT, name);
+}
+
+/** Enables a controller of cgroup v2 for the children of a cgroup. */
+async function enable(directory: string, controller: Controller): Promise<void> {
+  const file = join(directory, 'cgroup.subtree_control');
+  const enabled = (await readFile(file, 'utf8')).trim().split(' ');
+  if (!enabled.includes(controller)) await writeFile(file, `+${controller}`);
 }
 
 /**

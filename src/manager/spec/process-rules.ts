@@ -20,7 +20,7 @@ const CONTAINER_FIELDS = {
   OpenStdin: 'a process reads nothing from its standard input',
   Init: 'a process needs no init: its supervisor reaps its orphaned children',
   Hosts: 'a process has the /etc/hosts of its host',
-  OomScoreAdj: 'a process inherits the OOM score of the agent',
+  OomScoreAdj: 'a process has the default OOM score',
 } as const;
 /**
  * Log drivers accepted for tasks that run as host processes. With either value, the agent stores
