@@ -1,12 +1,12 @@
 // Runs a shell command in a QEMU virtual machine under a Debian kernel: `node
 // scripts/kernel-machine.mjs SERIES COMMAND`.
 //
-// SERIES is a kernel series such as 6.1. The script prints the command's output and exits with the
-// command's exit code.
+// SERIES is a kernel series such as 6.1, or `arm64` for Debian's default kernel on an emulated arm64
+// processor. The script prints the command's output and exits with the command's exit code.
 //
 // The guest sees the host's files, but its writes stay in guest memory and are lost afterward.
 // Without hardware virtualization, a command takes about 20 times as long. Set
-// `KERNEL_ACCELERATOR=kvm` to use KVM.
+// `KERNEL_ACCELERATOR=kvm` to use KVM. An arm64 guest has its own /usr, and its own `node` in PATH.
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -37,8 +37,29 @@ const MODULES = ['tun', 'veth', 'bridge', 'vxlan', 'nf_tables', 'nft_chain_nat',
 const MEMORY = '4G';
 
 /**
+ * Virtual x86-64 machine. `hardware` has QEMU's arguments, which include the serial port for the
+ * command's output. `console` and `output` name the guest's serial ports.
+ */
+const X86_MACHINE = {
+  emulator: 'qemu-system-x86_64',
+  hardware: ['-accel', KERNEL_ACCELERATOR, '-cpu', 'max', '-smp', '2', '-serial', 'stdio'],
+  console: 'ttyS0',
+  output: 'ttyS1',
+};
+/** Virtual arm64 machine. The board has only one serial port, so the second port is a PCI card. */
+const ARM64_MACHINE = {
+  emulator: 'qemu-system-aarch64',
+  hardware: [
+    ...['-accel', 'tcg', '-machine', 'virt', '-cpu', 'neoverse-n1', '-smp', '1'],
+    ...['-chardev', 'stdio,id=output', '-device', 'pci-serial,chardev=output'],
+  ],
+  console: 'ttyAMA0',
+  output: 'ttyS0',
+};
+
+/**
  * Init script of the guest. The script mounts the host's files under a writable overlay, and runs
- * the `guest` script in that root.
+ * the `guest` script in that root. The kernel sets `guest` and `usr` from its command line.
  */
 const INIT = `#!/bin/busybox sh
 /bin/busybox --install -s /bin
@@ -49,18 +70,19 @@ mount -t 9p -o trans=virtio,version=9p2000.L,ro,cache=loose,msize=1048576 files 
 mount -t tmpfs -o size=75% layer /layer
 mkdir /layer/files /layer/work
 mount -t overlay -o lowerdir=/below,upperdir=/layer/files,workdir=/layer/work root /root
+[ -z "$usr" ] || mount --bind "/root$usr" /root/usr
 mount --move /proc /root/proc
 mount --move /dev /root/dev
 mount -t sysfs sys /root/sys
 mount -t tmpfs run /root/run
-exec switch_root /root /bin/sh "$(sed 's/.*guest=\\([^ ]*\\).*/\\1/' /root/proc/cmdline)"
+exec switch_root /root /bin/sh "$guest"
 `;
 
 /**
  * Returns the script that sets up the guest like a booted Debian system and runs the command. The
  * command writes its output to the guest's second serial port.
  */
-const guestScript = (release, modules, folder) => `
+const guestScript = ({ release, modules, folder, output }) => `
 export HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 mkdir -p /dev/pts /dev/shm /run/netns /lib/modules
 mount -t devpts pts /dev/pts
@@ -70,9 +92,9 @@ rm -rf /lib/modules/${release}
 ln -s '${modules}' /lib/modules/${release}
 ip link set lo up
 for module in ${MODULES.join(' ')}; do modprobe -q "$module"; done
-stty -F /dev/ttyS1 raw -echo
+stty -F /dev/${output} raw -echo
 cd '${process.cwd()}'
-sh '${folder}/command' </dev/null >/dev/ttyS1 2>&1
+sh '${folder}/command' </dev/null >/dev/${output} 2>&1
 echo "exit code: $?"
 sync
 echo o >/proc/sysrq-trigger
@@ -104,8 +126,10 @@ function packageOf(series) {
 /**
  * Downloads and unpacks a kernel and builds its initramfs, unless both are cached. Returns their
  * folder.
+ *
+ * @param arm64 - Module `arm64-programs.ts`, for an arm64 guest.
  */
-function prepareKernel(series) {
+function prepareKernel(series, arm64) {
   const folder = join(KERNEL_CACHE, series);
   if (existsSync(folder)) return folder;
   mkdirSync(KERNEL_CACHE, { recursive: true });
@@ -114,13 +138,16 @@ function prepareKernel(series) {
     execFileSync(file, args, { cwd: work, encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] });
   try {
     chmodSync(work, 0o755);
-    run('apt-get', ['download', packageOf(series)]);
-    const [archive] = readdirSync(work);
-    run('dpkg-deb', ['--extract', archive, 'kernel']);
-    rmSync(join(work, archive));
+    if (arm64) arm64.unpackDebian(work);
+    else {
+      run('apt-get', ['download', packageOf(series)]);
+      const [archive] = readdirSync(work);
+      run('dpkg-deb', ['--extract', archive, 'kernel']);
+      rmSync(join(work, archive));
+    }
     const [release] = readdirSync(join(work, 'kernel/lib/modules'));
     run('depmod', ['-b', 'kernel', release]);
-    buildInitramfs(work, release, run);
+    buildInitramfs(work, release, run, join(arm64 ? `${work}/programs` : '/', 'bin/busybox'));
     renameSync(work, folder);
   } finally {
     rmSync(work, { recursive: true, force: true });
@@ -128,11 +155,11 @@ function prepareKernel(series) {
   return folder;
 }
 
-function buildInitramfs(work, release, run) {
+function buildInitramfs(work, release, run, busybox) {
   const root = join(work, 'initial');
   const folders = ['bin', 'modules', 'proc', 'dev', 'below', 'layer', 'root'];
   for (const name of folders) mkdirSync(join(root, name), { recursive: true });
-  copyFileSync('/bin/busybox', join(root, 'bin/busybox'));
+  copyFileSync(busybox, join(root, 'bin/busybox'));
   const options = ['-S', release, '-d', join(work, 'kernel'), '--show-depends'];
   const files = BOOT_MODULES.flatMap((name) =>
     [...run('modprobe', [...options, name]).matchAll(/^insmod (\S+)/gm)].map(([, file]) => file),
@@ -151,21 +178,24 @@ function buildInitramfs(work, release, run) {
  * off.
  */
 async function runUnder(series, command) {
-  const kernel = prepareKernel(series);
+  // Only an arm64 guest needs a Node that runs TypeScript.
+  const arm64 = series === 'arm64' ? await import('./arm64-programs.ts') : undefined;
+  const { emulator, hardware, output, ...ports } = arm64 ? ARM64_MACHINE : X86_MACHINE;
+  const kernel = prepareKernel(series, arm64);
   const [release] = readdirSync(join(kernel, 'kernel/lib/modules'));
   const folder = mkdtempSync(join(tmpdir(), 'weft-kernel-'));
   try {
-    writeFileSync(join(folder, 'command'), command);
+    writeFileSync(join(folder, 'command'), `${arm64?.installNode() ?? ''}\n${command}`);
     const modules = join(kernel, 'kernel/lib/modules', release);
-    writeFileSync(join(folder, 'guest'), guestScript(release, modules, folder));
+    writeFileSync(join(folder, 'guest'), guestScript({ release, modules, folder, output }));
     const console = join(folder, 'console');
-    const words = `console=ttyS0 quiet panic=-1 guest=${folder}/guest`;
+    const usr = arm64 ? join(kernel, 'programs/usr') : '';
+    const words = `console=${ports.console} quiet panic=-1 guest=${folder}/guest usr=${usr}`;
     const machine = spawn(
-      'qemu-system-x86_64',
+      emulator,
       [
-        ...['-accel', KERNEL_ACCELERATOR, '-cpu', 'max', '-smp', '2', '-m', MEMORY],
-        ...['-nodefaults', '-no-reboot', '-display', 'none'],
-        ...['-serial', `file:${console}`, '-serial', 'stdio'],
+        ...['-nodefaults', '-no-reboot', '-display', 'none', '-m', MEMORY],
+        ...['-serial', `file:${console}`, ...hardware],
         ...['-kernel', join(kernel, 'kernel/boot', `vmlinuz-${release}`)],
         ...['-initrd', join(kernel, 'initial.gz'), '-append', words],
         ...[

@@ -7,6 +7,7 @@ import { CURRENT_ENGINE, hasCurrentEngine } from './current-engine.mjs';
 import { runTests } from './run-tests.mjs';
 import {
   installDebianPackages,
+  installMissing,
   installPrograms,
   PACKAGE_PROGRAMS,
   PACKAGE_TEST_PROGRAMS,
@@ -24,6 +25,12 @@ const PACKAGES_TIMEOUT_SECONDS = 1_800;
 /** Timeout of one run with podman, Nomad or the doctor's clusters, including the installation. */
 const RUNTIME_TIMEOUT_SECONDS = 3_000;
 const BALANCING_PROGRAMS = { '/usr/lib/postgresql': { package: 'postgresql', for: 'long tests' } };
+const ARM64_PROGRAMS = {
+  'qemu-system-aarch64': { package: 'qemu-system-arm', for: 'tests on arm64' },
+  modprobe: { package: 'kmod', for: 'tests on arm64' },
+  cpio: { package: 'cpio', for: 'tests on arm64' },
+};
+const ARM64_TESTS = ['test/e2e/packet-path.test.ts', 'test/fast-path/programs.slow.test.ts'];
 
 /** Tasks by name. A task takes the command line's arguments, and returns the exit status. */
 export const LONG_TESTS = {
@@ -32,6 +39,17 @@ export const LONG_TESTS = {
     process.env.KERNELS = series.length > 0 ? series.join(' ') : '6.1 6.12';
     process.env.PACKET_SHARE ??= '1';
     return runTests(planPools([KERNELS_TEST]));
+  },
+  arm64: async () => {
+    if (!installMissing(ARM64_PROGRAMS)) return 1;
+    const settings = [
+      `WEFT_PROGRAM='${await bundleWeft()}'`,
+      `TEST_FILES='${ARM64_TESTS.join(' ')}'`,
+      'NODE_COMPILE_CACHE=/run/compile-cache',
+      'IS_EMULATED=1 PACKET_SHARE=0.04 FAST_PATH_RUNS=1 TAP_TIMEOUT=0',
+    ];
+    const command = `${settings.join(' ')} node scripts/import-tests.mjs`;
+    return runNode('scripts/kernel-machine.mjs', 'arm64', command);
   },
   migration: async () => {
     if (!installPrograms()) return 1;

@@ -36,10 +36,7 @@ export class DebianRoot {
         this.#files.set(merged(path), { archive, source: join(folder, path) });
       }
     }
-    for (const name of MERGED_FOLDERS) {
-      mkdirSync(join(root, 'usr', name), { recursive: true });
-      link(join(root, name), `usr/${name}`);
-    }
+    mergeUsr(root);
   }
 
   /** Lists the packaged files whose absolute paths match `pattern`. */
@@ -132,6 +129,14 @@ export function downloadPackages(
     .filter((name) => name.endsWith('.deb'))
     .sort()
     .map((name) => join(archives, name));
+}
+
+/** Creates the top-level links of a root file system with a merged /usr. */
+export function mergeUsr(root: string): void {
+  for (const name of MERGED_FOLDERS) {
+    mkdirSync(join(root, 'usr', name), { recursive: true });
+    link(join(root, name), `usr/${name}`);
+  }
 }
 
 /** Returns a path as it is on a system with a merged /usr. */

@@ -1,6 +1,6 @@
 // Tests the parts of the packet path between two agents that can differ between kernel versions.
-// `npm run test:kernels` runs this file under other kernels, in an emulated machine that is about
-// 20 times slower.
+// `npm run test:kernels` and `npm run test:arm64` run this file in an emulated machine, which is
+// about 20 times slower.
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
@@ -95,14 +95,15 @@ async function checkPublishedPort(t: Test, lab: Lab, cluster: Cluster, outside: 
   }
 }
 
-async function checkNames(t: Test, lab: Lab, cluster: Cluster, task: PlacedTask) {
-  const { vip, vip6, gateway } = await vipOf(cluster, 'on-plain', 'plain');
+async function checkNames(t: Test, cluster: Cluster, network: string, task: PlacedTask) {
+  const service = `on-${network}`;
+  const { vip, vip6, gateway } = await vipOf(cluster, service, network);
   for (const [type, expected] of [
     ['A', vip],
     ['AAAA', vip6],
   ] as const) {
-    const question = ['dig', '+short', '+time=20', `@${gateway}`, 'on-plain', type];
-    const { stdout } = await lab.exec(task.netns, question, STEP_MS);
+    const question = ['dig', '+short', '+time=20', `@${gateway}`, service, type];
+    const { stdout } = await cluster.lab.exec(task.netns, question, STEP_MS);
     t.equal(stdout.trim(), expected, `the service's name has the ${type} record of its VIP`);
   }
 }
@@ -144,7 +145,9 @@ test(`packets pass between two agents on Linux ${release()}`, {
   await t.test('a published port responds over IPv4 and IPv6', (t) =>
     checkPublishedPort(t, lab, cluster, outside),
   );
-  await t.test('a service name resolves to its VIPs', (t) => checkNames(t, lab, cluster, plain[0]));
+  await t.test('a service name resolves to its VIPs', (t) =>
+    checkNames(t, cluster, 'plain', plain[0]),
+  );
   if (IS_SMOKE_TEST) return;
 
   await t.test('established flows of every kind need no agent', async (t) => {
@@ -157,6 +160,9 @@ test(`packets pass between two agents on Linux ${release()}`, {
   const userspace = await serviceOn(cluster, 'userspace', ['--opt', 'fast-path=off']);
   await t.test('TCP and UDP cross the unencrypted userspace path without drops', (t) =>
     exchangeWhole(t, cluster, userspace, UNENCRYPTED),
+  );
+  await t.test('a service name resolves on the userspace path', (t) =>
+    checkNames(t, cluster, 'userspace', userspace[0]),
   );
 
   const sealed = await serviceOn(cluster, 'sealed', ['--opt', 'encrypted']);
