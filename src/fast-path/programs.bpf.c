@@ -744,6 +744,11 @@ PROGRAM(from_underlay)
 		return MISS;
 	__u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | (has_ipv4(&frame) ? DECAP_TO_IPV4 : DECAP_TO_IPV6);
 
+	// GRO has verified each segment of a superframe. With `rx-gro-list`, only the kernel's mark says
+	// so, and the checksum field is the first segment's. A single packet's mark may cover only the
+	// outer header, so the helper must reset that mark.
+	if (skb->gso_size)
+		flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
 	if (bpf_skb_adjust_room(skb, -inner, BPF_ADJ_ROOM_MAC, flags))
 		return MISS;
 	record(skb, ETH_HLEN, &frame, entry);

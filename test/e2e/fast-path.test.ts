@@ -108,6 +108,9 @@ async function useWire({ cluster, outside }: Setup): Promise<void> {
   const features = ['tx', 'off', 'rx', 'off', 'gso', 'off', 'tso', 'off', 'gro', 'on'];
   for (const host of [outside, ...cluster.agents.map((agent) => agent.host)]) {
     await cluster.lab.exec(host, ['ethtool', '-K', 'eth0', ...features]);
+    // A veth applies GRO only if its peer has no TSO.
+    const port = `p${cluster.lab.hosts.indexOf(host) + 1}`;
+    await cluster.lab.exec(`${cluster.lab.prefix}sw`, ['ethtool', '-K', port, 'tso', 'off']);
   }
 }
 
@@ -239,14 +242,23 @@ for (const [underlay, threads] of [
       const inner = await TestClient.start(lab, await behindGateway(setup));
       await checkTransfers(t, cluster, inner, [`http://${remote.address}`]);
     });
+    const { address, address6 } = remote.agent.host;
+    const hosts = underlay === 'IPv4' ? [address, `[${address6}]`] : [`[${address6}]`];
+    const published = hosts.map((host) => `http://${host}:${PUBLISHED}`);
+    const outsider = await TestClient.start(lab, setup.outside);
     await t.test('segments have valid headers and checksums on a wire', async (t) => {
       await useWire(setup);
       await checkTransfers(t, cluster, client, urls);
-      const { address, address6 } = remote.agent.host;
-      const hosts = underlay === 'IPv4' ? [address, `[${address6}]`] : [`[${address6}]`];
-      const published = hosts.map((host) => `http://${host}:${PUBLISHED}`);
-      await checkTransfers(t, cluster, await TestClient.start(lab, setup.outside), published);
+      await checkTransfers(t, cluster, outsider, published);
       t.same(await flows.failing(), []);
+      t.equal(await checksumErrors(setup), 0);
+    });
+    await t.test('superframes of rx-gro-list have no checksum errors', async (t) => {
+      for (const { host } of cluster.agents) {
+        await lab.exec(host, ['ethtool', '-K', 'eth0', 'rx-gro-list', 'on']);
+      }
+      await checkTransfers(t, cluster, client, urls);
+      await checkTransfers(t, cluster, outsider, published);
       t.equal(await checksumErrors(setup), 0);
     });
     const dropped = [...(await dropsOf(cluster))];
