@@ -33,6 +33,8 @@ export type StatusFacts = Loose<{
 /** Advice for a blocked fast path port, by the likely place of the loss. */
 export const BLOCKED_ADVICE: Readonly<Record<string, string>> = {
   path: "open the port in the peer's firewall and in the network between the hosts",
+  'some-paths':
+    'check the filters and the MTU of each equal path (ECMP, bond): only some source ports pass',
   output: "open the port in this host's output firewall",
   program: "check this host's routes: the BPF program's packets do not arrive",
 };

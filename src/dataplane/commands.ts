@@ -132,7 +132,12 @@ export type DataPlaneCommand =
       /** UDP payload length of the PMTU probe, in bytes. */
       readonly sizeBytes: number;
       /** Fast path port to probe, through the BPF program or through a socket. */
-      readonly fastPath?: { readonly port: number; readonly via: 'program' | 'socket' };
+      readonly fastPath?: {
+        readonly port: number;
+        readonly via: 'program' | 'socket';
+        /** Outer source port of the BPF program, from 49152 to 65535. */
+        readonly sourcePort?: number | undefined;
+      };
     }
   /** Changes the traffic rules, also for open flows. */
   | { readonly kind: 'changeRules'; readonly change: RuleChange }

@@ -49,7 +49,7 @@ export interface PathProbesDeps {
 
 /** Sender of a probe frame through the BPF program of the fast path. */
 export interface ProgramSender {
-  readonly sendProbe: (to: Destination, frame: number, bytes: number) => void;
+  readonly sendProbe: (to: Destination, sourcePort: number, frame: number, bytes: number) => void;
 }
 
 /**
@@ -100,7 +100,12 @@ export class PathProbes {
     writeProbeFrame(view, frame, sizeBytes);
     writeProbe(view, frame + headerBytes, { ...command, sizeBytes, sentUs: nowUs() });
     if (command.fastPath?.via === 'program') {
-      this.fastPath?.sendProbe(to, frame, headerBytes + sizeBytes);
+      this.fastPath?.sendProbe(
+        to,
+        command.fastPath.sourcePort ?? 0,
+        frame,
+        headerBytes + sizeBytes,
+      );
       return;
     }
     const start = frame - VXLAN_HEADER_BYTES;

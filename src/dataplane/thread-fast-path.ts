@@ -1,6 +1,6 @@
 import type { ConnectionTracker } from '../connections/connection-tracker.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
-import { probeEntry } from '../fast-path/probe-frame.ts';
+import { probeEntry, steerProbe } from '../fast-path/probe-frame.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
 import type { Destination } from '../io/linux/datagram-queue.ts';
 import type { Epoll } from '../io/linux/epoll.ts';
@@ -102,13 +102,14 @@ export class ThreadFastPath {
    *
    * @param frame - Arena offset of the frame, behind headroom for a virtio-net header.
    */
-  sendProbe(to: Destination, frame: number, bytes: number): void {
+  sendProbe(to: Destination, sourcePort: number, frame: number, bytes: number): void {
     const { arena } = this.#deps;
     const tap = this.#tap;
     if (tap === undefined) return;
     this.#probe.from.ifindex = tap.ifindex;
     this.#probe.to.vtep.copy(to.words);
     this.#probe.vtepPort = to.port;
+    steerProbe(arena.view, frame, this.#probe, sourcePort);
     const start = frame - VNET_HEADER_BYTES;
     writePlain(arena.view, start);
     // The kernel runs the program within the write.

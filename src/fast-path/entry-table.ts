@@ -344,6 +344,14 @@ export function hashOf({ owner, source, destination, ports }: FlowKey): number {
   return mix(mixAddress(mixAddress(protocolOf(owner), source), destination), ports);
 }
 
+/** Returns the packed ports with which the protocol and addresses of a key have a given hash. */
+export function portsForHash({ owner, source, destination }: FlowKey, hash: number): number {
+  const product = hash ^ (hash >>> 15) ^ (hash >>> 30);
+  const inverseMultiplier = 0x0e8b_2f51;
+  const before = mixAddress(mixAddress(protocolOf(owner), source), destination);
+  return before ^ Math.imul(product, inverseMultiplier);
+}
+
 function mixAddress(hash: number, { w0, w1, w2, w3 }: AddressWords): number {
   return mix(mix(mix(mix(hash, w0), w1), w2), w3);
 }

@@ -1,4 +1,5 @@
 import type { Random } from '../core/capabilities.ts';
+import { drawSourcePorts } from './probe-frame.ts';
 
 /** Interval between the rounds to a peer whose port is open or not yet tested. */
 const ROUND_INTERVAL_MS = 1_000;
@@ -6,8 +7,10 @@ const ROUND_INTERVAL_MS = 1_000;
 const BLOCKED_INTERVAL_MS = 4_000;
 /** Number of consecutive missed rounds after which a port counts as blocked. */
 const MISSES_MAX = 3;
-/** Number of copies of each fast probe after a miss. Random loss rarely takes all copies. */
-const RETRY_COPIES = 3;
+/** Number of `program` probes per round. Routers and bonds choose a path by the source port. */
+const SOURCE_PORTS_PER_ROUND = 4;
+/** Number of copies of each lost fast probe after a miss. Random loss rarely takes all copies. */
+const RETRY_COPIES = 4;
 /**
  * Number of rounds without any reply that follow each other even without traffic. A peer ignores
  * probes until gossip has told the peer about this node.
@@ -25,10 +28,11 @@ export type PortState = 'probing' | 'open' | 'blocked';
 /**
  * Likely place where the packets to a blocked port are lost:
  * - `output`: this host's output firewall, because only the probe from a socket is lost
- * - `program`: this host's BPF program, because only the program's probe is lost
- * - `path`: the underlay or the peer, because both probes are lost
+ * - `program`: this host's BPF program, because only the program's probes are lost
+ * - `path`: the underlay or the peer, because all fast probes are lost
+ * - `some-paths`: one of several equal paths, because only some source ports are lost
  */
-export type BlockedAt = 'output' | 'program' | 'path';
+export type BlockedAt = 'output' | 'program' | 'path' | 'some-paths';
 
 /**
  * Route of a probe. A `program` probe takes the path of the flows, through the BPF program. A
@@ -41,22 +45,27 @@ export type ProbeRoute = 'program' | 'socket' | 'pulse';
 export interface PortProbe {
   readonly route: ProbeRoute;
   readonly nonce: bigint;
+  /** Outer source port of a `program` probe. */
+  readonly sourcePort?: number;
   /** True if the probe must have the size of the path MTU. Other probes have the minimum size. */
   readonly isFullSize: boolean;
 }
+
+type UnsentProbe = Omit<PortProbe, 'nonce'>;
 
 interface Round {
   readonly startedMs: number;
   /** Time that the round waits for the fast probes after the pulse has returned. */
   readonly timeoutMs: number;
-  /** Nonces of the unanswered probes. The map is BOUNDED by the three routes. */
-  readonly pending: Map<ProbeRoute, bigint>;
+  /** Unanswered probes by nonce. The map is BOUNDED by the probes of one round. */
+  readonly pending: Map<bigint, PortProbe>;
+  readonly pulseNonce: bigint;
 }
 
 /**
  * State machine that tests one peer's fast path port. The caller sends the probes.
  *
- * A round passes if both fast probes are answered. A round is a miss only if its pulse returns. A
+ * A round passes if all fast probes are answered. A round is a miss only if its pulse returns. A
  * peer without a running agent thus keeps its state, because the peer's kernel still forwards.
  */
 export class PortProber {
@@ -64,6 +73,8 @@ export class PortProber {
   #state: PortState = 'probing';
   #blockedAt: BlockedAt | undefined;
   #round: Round | undefined;
+  /** Source ports of the latest round that was no retry. */
+  #sourcePorts: readonly number[] = [];
   #dueMs: number;
   #misses = 0;
   /** Number of rounds that began since the last round with a result. */
@@ -119,36 +130,44 @@ export class PortProber {
    */
   answered(nonce: bigint, nowMs: number): boolean {
     const round = this.#round;
-    const [route] = [...(round?.pending ?? [])].find(([, sent]) => sent === nonce) ?? [];
-    if (round === undefined || route === undefined) return false;
-    round.pending.delete(route);
-    if (!round.pending.has('program') && !round.pending.has('socket')) this.#end(round, 'open');
-    else if (route === 'pulse') this.#dueMs = nowMs + round.timeoutMs;
+    if (!round?.pending.delete(nonce)) return false;
+    if ([...round.pending.keys()].every((other) => other === round.pulseNonce))
+      this.#end(round, 'open');
+    else if (nonce === round.pulseNonce) this.#dueMs = nowMs + round.timeoutMs;
     return true;
   }
 
   /** True if the current round's pulse has returned, but a fast probe has not. */
   get #isMissing(): boolean {
-    return this.#round?.pending.has('pulse') === false;
+    return this.#round?.pending.has(this.#round.pulseNonce) === false;
   }
 
   #begin(nowMs: number, timeoutMs: number): PortProbe[] {
-    const [program, socket, pulse] = [this.#nonce(), this.#nonce(), this.#nonce()];
-    const pending = new Map<ProbeRoute, bigint>([
-      ['program', program],
-      ['socket', socket],
-      ['pulse', pulse],
-    ]);
-    this.#round = { startedMs: nowMs, timeoutMs, pending };
+    const isRetry = this.#misses > 0;
+    // A retry repeats the lost probes. Another source port would test another path.
+    const lost = isRetry ? this.#round?.pending.values() : undefined;
+    const fast = Array.from(lost ?? this.#firstProbes(), (probe) => this.#withNonce(probe)).filter(
+      ({ route }) => route !== 'pulse',
+    );
+    // A path MTU black hole also swallows a full-size pulse, and so does not count as a blocked port.
+    const pulse = this.#withNonce({ route: 'pulse', isFullSize: isRetry });
+    const pending = new Map([...fast, pulse].map((probe) => [probe.nonce, probe]));
+    this.#round = { startedMs: nowMs, timeoutMs, pending, pulseNonce: pulse.nonce };
     this.#dueMs = nowMs + Math.max(this.#intervalMs, timeoutMs);
     this.#silences += 1;
-    const isRetry = this.#misses > 0;
-    const fast = Array.from({ length: isRetry ? RETRY_COPIES : 1 }, (): PortProbe[] => [
-      { route: 'program', nonce: program, isFullSize: true },
-      { route: 'socket', nonce: socket, isFullSize: false },
-    ]);
-    // A path MTU black hole also swallows a full-size pulse, and so does not count as a blocked port.
-    return [...fast.flat(), { route: 'pulse', nonce: pulse, isFullSize: isRetry }];
+    return [...Array.from({ length: isRetry ? RETRY_COPIES : 1 }, () => fast).flat(), pulse];
+  }
+
+  /** Lists the fast probes of a round that is no retry. */
+  #firstProbes(): UnsentProbe[] {
+    // The same source ports must pass again, because new ones could all avoid the faulty path.
+    if (this.#blockedAt !== 'some-paths') {
+      this.#sourcePorts = drawSourcePorts(this.#random, SOURCE_PORTS_PER_ROUND);
+    }
+    const ofProgram = this.#sourcePorts.map(
+      (sourcePort): UnsentProbe => ({ route: 'program', sourcePort, isFullSize: true }),
+    );
+    return [...ofProgram, { route: 'socket', isFullSize: false }];
   }
 
   #missed(round: Round): void {
@@ -156,8 +175,10 @@ export class PortProber {
     this.#misses += 1;
     if (this.#state !== 'blocked' && this.#misses < MISSES_MAX) return;
     this.#end(round, 'blocked');
-    if (!round.pending.has('program')) this.#blockedAt = 'output';
-    else this.#blockedAt = round.pending.has('socket') ? 'path' : 'program';
+    const lost = [...round.pending.values()].filter(({ route }) => route === 'program').length;
+    if (lost === 0) this.#blockedAt = 'output';
+    else if (lost < SOURCE_PORTS_PER_ROUND) this.#blockedAt = 'some-paths';
+    else this.#blockedAt = round.pending.size > lost ? 'path' : 'program';
   }
 
   #end({ startedMs }: Round, state: PortState): void {
@@ -173,8 +194,8 @@ export class PortProber {
     return this.#state === 'blocked' ? BLOCKED_INTERVAL_MS : ROUND_INTERVAL_MS;
   }
 
-  #nonce(): bigint {
+  #withNonce(probe: UnsentProbe): PortProbe {
     const bytes = this.#random.bytes(8);
-    return new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(0);
+    return { ...probe, nonce: new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(0) };
   }
 }

@@ -3,6 +3,7 @@
 // The datagram travels on VNI 0, which no network has, and never enters an IP stack.
 
 import { GATEWAY_MAC_WORDS } from '../core/address.ts';
+import type { Random } from '../core/capabilities.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -12,7 +13,7 @@ import {
   writeMacWords,
 } from '../core/packet.ts';
 import { packOwner } from '../routing-mesh/flow-key.ts';
-import { Entry, TO_VTEP } from './entry-table.ts';
+import { Entry, portsForHash, TO_VTEP } from './entry-table.ts';
 
 /** VNI of the probes of the fast path port. */
 export const PROBE_VNI = 0;
@@ -20,6 +21,29 @@ export const PROBE_VNI = 0;
 export const PROBE_FRAME_HEADER_BYTES: number =
   ETHERNET_HEADER_BYTES + IPV4_HEADER_BYTES_MIN + UDP_HEADER_BYTES;
 const IPV4_WITHOUT_OPTIONS = 0x45;
+/** Range of the outer source ports of the BPF program (RFC 7348 section 5). */
+const SOURCE_PORT_MIN = 49_152;
+const SOURCE_PORTS = 16_384;
+
+/** Draws outer source ports for probes, from the range that flows use. */
+export function drawSourcePorts(random: Random, count: number): number[] {
+  return Array.from(
+    { length: count },
+    () => SOURCE_PORT_MIN + Math.floor(random.next() * SOURCE_PORTS),
+  );
+}
+
+/**
+ * Sets the inner ports of a probe frame and of its entry, so that the BPF program sends the frame
+ * from `sourcePort`. The program takes that port from the lower bits of the flow's hash. The upper
+ * bits stay zero, so probes displace entries in only one set of the table.
+ */
+export function steerProbe(view: DataView, start: number, entry: Entry, sourcePort: number): void {
+  const ports = portsForHash(entry.from.key, sourcePort);
+  entry.from.key.ports = ports;
+  entry.to.key.ports = ports;
+  view.setInt32(start + ETHERNET_HEADER_BYTES + IPV4_HEADER_BYTES_MIN, ports);
+}
 
 /** Writes the inner headers for a path probe of `probeBytes`. All addresses and ports are zero. */
 export function writeProbeFrame(view: DataView, start: number, probeBytes: number): void {

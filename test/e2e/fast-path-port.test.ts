@@ -17,9 +17,14 @@ async function statusOf({ api }: LabAgent): Promise<Status> {
   return (await api.json('GET', '/weft/status')) as Status;
 }
 
-/** Drops the packets to the fast path port in one hook of a host's firewall. */
-async function block(lab: Lab, { host }: LabAgent, hook: 'input' | 'output'): Promise<void> {
-  const chain = `chain fence { type filter hook ${hook} priority 0; udp dport ${PORT} drop; }`;
+/** Drops the packets to the fast path port that match `only`, in one hook of a host's firewall. */
+async function block(
+  lab: Lab,
+  { host }: LabAgent,
+  hook: 'input' | 'output',
+  only = '',
+): Promise<void> {
+  const chain = `chain fence { type filter hook ${hook} priority 0; udp dport ${PORT} ${only} drop; }`;
   await lab.exec(host, ['nft', `table inet fence { ${chain}; }`]);
 }
 
@@ -126,6 +131,15 @@ test('a TCP connection survives while the fast path port is blocked and opened a
   t.notOk(await takesFastPath(), 'the sender leaves a port that its own firewall blocks');
   await reopen(sender);
 
-  t.equal(sender.log.match(/fast path port is blocked/g)?.length, 3, 'each block is logged once');
+  // The rule acts like one of two equal paths, between which a router chooses by the source port.
+  await block(lab, receiver, 'input', 'udp sport & 1 == 1');
+  await stream.until('blocked', 'some-paths');
+  t.notOk(await takesFastPath(), 'the sender leaves a port that only some source ports reach');
+  t.match((await sender.weft('status')).stdout, /4790\/udp +check .* each equal path/);
+  await sender.shows(/4790\/udp are lost from host1 to host2 for some source ports/, 'doctor');
+  await unblock(lab, receiver);
+  await stream.until('open');
+
+  t.equal(sender.log.match(/fast path port is blocked/g)?.length, 4, 'each block is logged once');
   t.notMatch(receiver.log, /fast path port is blocked/, 'the other direction stayed open');
 });

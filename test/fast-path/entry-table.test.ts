@@ -7,6 +7,8 @@ import {
   Entry,
   EntryCounts,
   EntryTable,
+  hashOf,
+  portsForHash,
   TO_VTEP,
 } from '../../src/fast-path/entry-table.ts';
 import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
@@ -91,5 +93,14 @@ test('a listing shows both sides, the totals and the idle time', (t) => {
   ]);
   table.add(slot, entry, 250);
   t.hasStrict(table.list(250 * TICK_MS), [{ packets: 0, bytes: 0, idleMs: 0 }]);
+  t.end();
+});
+
+test('ports can be chosen for any hash', (t) => {
+  const { key } = makeEntry().from;
+  for (const hash of [0, 49_152, 49_153, 65_535, 0x7654_3210, -1]) {
+    key.ports = portsForHash(key, hash);
+    t.equal(hashOf(key), hash);
+  }
   t.end();
 });

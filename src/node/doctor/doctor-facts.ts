@@ -167,7 +167,12 @@ export interface PathFacts {
   readonly data?: DataResult | undefined;
   /** `program` means that only the packets of this node's BPF program are lost. */
   readonly fastPath?:
-    | { readonly port: number; readonly state: 'open' | 'blocked' | 'program' }
+    | {
+        readonly port: number;
+        readonly state: 'open' | 'blocked' | 'program';
+        /** True if the port is blocked only for some source ports. */
+        readonly isPartial?: boolean | undefined;
+      }
     | undefined;
   /** Fault of the route to the peer. Examined only if a test has failed. */
   readonly route?: 'missing' | 'rp-filter' | undefined;

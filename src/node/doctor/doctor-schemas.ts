@@ -96,7 +96,13 @@ const pathSchema = z.object({
       limitBytes: count.optional(),
     })
     .optional(),
-  fastPath: z.object({ port: count, state: z.enum(['open', 'blocked', 'program']) }).optional(),
+  fastPath: z
+    .object({
+      port: count,
+      state: z.enum(['open', 'blocked', 'program']),
+      isPartial: z.boolean().optional(),
+    })
+    .optional(),
   route: z.enum(['missing', 'rp-filter']).optional(),
   claimants: list(mac).optional(),
 });

@@ -88,6 +88,7 @@ export class PathDiagnosis {
       ...this.#grouped('small-mtu'),
       ...this.#grouped('unknown-peer'),
       ...this.#grouped('program'),
+      ...this.#grouped('some-paths'),
     ];
     return [...causes, ...underlay, ...losses, ...queries, ...rest];
   }
@@ -268,6 +269,13 @@ function groupFinding(group: SymptomGroup): NodeDraft {
       const text = `The fast path's packets are lost ${where} although ${first.port} is open, so traffic takes the slower userspace path.`;
       const route = ['ip', 'route', 'get', first.to.address];
       return { ...fault('fast-path-lost', text, route), runOn: [first.from] };
+    }
+    case 'some-paths': {
+      const text = `Packets to ${first.port} are lost ${where} for some source ports, so traffic takes the slower userspace path. One of several equal paths (ECMP, bond) filters the port or has a smaller MTU.`;
+      return {
+        ...fault('fast-path-lost', text, ['ip', 'route', 'get', 'fibmatch', first.to.address]),
+        runOn: [first.from],
+      };
     }
     case 'query':
       return fault('query-failed', `Queries ${where} fail: ${first.reason}.`, ['weft', 'status']);

@@ -25,6 +25,7 @@ export interface Symptom {
     | 'size'
     | 'small-mtu'
     | 'program'
+    | 'some-paths'
     | 'query'
     | 'late'
     | 'unknown-peer';
@@ -86,7 +87,9 @@ export function symptomsOf(path: TestedPath): Symptom[] {
   const isAnnounced =
     to.examination === undefined || to.examination.member.fastPathPort === fastPath?.port;
   if (fastPath !== undefined && fastPath.state !== 'open' && isAnnounced) {
-    add(fastPath.state, `${fastPath.port}/udp`, { isFastPath: true });
+    add(fastPath.isPartial ? 'some-paths' : fastPath.state, `${fastPath.port}/udp`, {
+      isFastPath: true,
+    });
   }
   return symptoms;
 }

@@ -1,6 +1,7 @@
 import { createSocket } from 'node:dgram';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isIpv6 } from '../../core/ip.ts';
+import { drawSourcePorts } from '../../fast-path/probe-frame.ts';
 import { encodeMessage } from '../../gossip/messages.ts';
 import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
@@ -24,6 +25,8 @@ const OLD_PEER_PATIENCE_MS = 1_000;
 const DATE_ERROR_MS = 2_000;
 /** Errors of a TLS handshake that one of the two sides has given up. */
 const LATE_HANDSHAKE = ['ETIMEDOUT', 'ECONNRESET', 'EPIPE'];
+/** Number of tested source ports. The chance to miss one of four equal paths is 1 %. */
+const SOURCE_PORTS = 16;
 
 type FastRoute = { readonly port: number; readonly via: 'socket' | 'program' };
 
@@ -182,22 +185,34 @@ export class PathTest {
   async #testFastPath(vtep: Vtep): Promise<PathFacts['fastPath']> {
     const port = vtep.fastPathPort;
     if (port === undefined || this.#deps.node.fastPath.port === undefined) return undefined;
+    const sourcePorts = drawSourcePorts(this.#deps.random, SOURCE_PORTS);
+    const ofProgram = this.#probes(vtep, { port, via: 'program' }, sourcePorts);
     const [socket, program] = await Promise.all([
       makeContact(this.#probes(vtep, { port, via: 'socket' })),
-      makeContact(this.#probes(vtep, { port, via: 'program' })),
+      makeContact(ofProgram, SOURCE_PORTS),
     ]);
+    // The agent's own probes have the full size, and have tried more source ports.
+    const known = this.#deps.node.paths.reports().find(({ node }) => node === vtep.node);
+    const isPartial =
+      program === true ? known?.fastPath.blockedAt === 'some-paths' : ofProgram.answered.size > 0;
+    if (isPartial) return { port, state: 'blocked', isPartial };
     if (socket !== true) return { port, state: 'blocked' };
     return { port, state: program === true ? 'open' : 'program' };
   }
 
-  /** Opens a series of path probes, which the packet threads send and answer. */
-  #probes({ address: to }: Vtep, fastPath?: FastRoute): Series {
+  /**
+   * Opens a series of path probes, which the packet threads send and answer.
+   *
+   * @param sourcePorts - Source port of the BPF program for each index of the series.
+   */
+  #probes({ address: to }: Vtep, route?: FastRoute, sourcePorts: readonly number[] = []): Series {
     const { dataPlane, paths } = this.#deps.node;
     return this.#series((id, receive) => {
       this.#releases.push(paths.tests.listen(id, receive));
       return (index, bytes) => {
         const sizeBytes = bytes ? bytes - outerHeaderBytes(isIpv6(to)) : PROBE_HEADER_BYTES;
         const probe = { to, sequence: COUNTED_SEQUENCE, nonce: seriesNonce(id, index), sizeBytes };
+        const fastPath = route && { ...route, sourcePort: sourcePorts[index] };
         dataPlane.notify([{ kind: 'probe', ...probe, ...(fastPath && { fastPath }) }]);
       };
     });

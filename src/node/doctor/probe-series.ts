@@ -36,21 +36,28 @@ export interface Series {
 }
 
 /**
- * Sends probes until one is answered. A late reply is no loss: only a barrier ends the wait.
+ * Repeats probes until they are answered. A late reply is no loss: only a barrier ends the wait.
  *
- * @returns true after a reply, and otherwise the result of the last barrier
+ * @param count - Number of different probes.
+ * @returns true after a reply to each probe, and otherwise the result of the last barrier
  */
-export async function makeContact(series: Series): Promise<true | Echo | undefined> {
+export async function makeContact(series: Series, count = 1): Promise<true | Echo | undefined> {
+  const isMissing = (): boolean => series.answered.size < count;
+  // The reply to one probe must not hasten the repetition of the others.
+  const wait = count === 1 ? series.wait : delay;
   let echo: Echo | undefined;
   for (const attempts of ATTEMPTS) {
-    for (let attempt = 0; attempt < attempts && series.answered.size === 0; attempt += 1) {
-      for (let copy = 0; copy <= Math.min(attempt, 1); copy += 1) series.send(0);
-      await series.wait(ATTEMPT_INTERVAL_MS);
+    for (let attempt = 0; attempt < attempts && isMissing(); attempt += 1) {
+      for (let index = 0; index < count; index += 1) {
+        if (series.answered.has(index)) continue;
+        for (let copy = 0; copy <= Math.min(attempt, 1); copy += 1) series.send(index);
+      }
+      await wait(ATTEMPT_INTERVAL_MS);
     }
-    if (series.answered.size === 0) echo = await series.barrier();
+    if (isMissing()) echo = await series.barrier();
   }
-  if (series.answered.size === 0) await series.wait(ATTEMPT_INTERVAL_MS);
-  return series.answered.size > 0 || echo;
+  if (isMissing()) await wait(ATTEMPT_INTERVAL_MS);
+  return !isMissing() || echo;
 }
 
 /**

@@ -180,10 +180,10 @@ export class FastPathMonitor {
     const before = prober.state;
     const fullBytes = path.mtuBytes - outerHeaderBytes(isIpv6(to));
     const probes = prober.tick(nowMs, path.quality.timeoutMs);
-    const commands = probes.map(({ route, nonce, isFullSize }): DataPlaneCommand => {
+    const commands = probes.map(({ route, nonce, sourcePort, isFullSize }): DataPlaneCommand => {
       this.#sequence = (this.#sequence + 1) >>> 0;
       const sizeBytes = isFullSize ? fullBytes : PROBE_HEADER_BYTES;
-      const fastPath = route === 'pulse' ? {} : { fastPath: { port, via: route } };
+      const fastPath = route === 'pulse' ? {} : { fastPath: { port, via: route, sourcePort } };
       return { kind: 'probe', to, sequence: this.#sequence, nonce, sizeBytes, ...fastPath };
     });
     if (prober.state === 'blocked' && before !== 'blocked') {

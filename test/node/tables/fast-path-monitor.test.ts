@@ -31,6 +31,8 @@ class World {
   /** Routes on which all probes are lost. */
   cut: readonly Route[] = [];
   mtuBytes = 1500;
+  /** Checks whether the path of a source port loses the packets of the BPF program. */
+  isLost = (_sourcePort: number, _bytes: number): boolean => false;
   /** Probability that a probe is lost, and that its reply is lost. */
   lossRatio = 0;
   /** Peers that receive continuous traffic. */
@@ -70,7 +72,7 @@ class World {
     return this.monitor.reports()[0]?.fastPath;
   }
 
-  /** Advances the time, and returns the number of probes that the BPF program sent meanwhile. */
+  /** Advances the time, and returns the number of probes to the fast path port from a socket. */
   run(ms: number): number {
     const endMs = this.nowMs + ms;
     this.probes = [];
@@ -83,7 +85,7 @@ class World {
       next.run();
     }
     this.nowMs = endMs;
-    return this.probes.filter(({ route }) => route === 'program').length;
+    return this.probes.filter(({ route }) => route === 'socket').length;
   }
 
   #schedule(atMs: number, run: () => void): () => void {
@@ -109,6 +111,7 @@ class World {
       ...(fastPath && { port: fastPath.port }),
     });
     if (this.cut.includes(route) || bytes > this.mtuBytes) return;
+    if (route === 'program' && this.isLost(fastPath?.sourcePort ?? 0, bytes)) return;
     if (this.#random.next() < this.lossRatio || this.#random.next() < this.lossRatio) return;
     const reply = { kind: 'probeReply', from: to, nonce, sizeBytes, rttUs: RTT_MS * 1000 } as const;
     this.#schedule(this.nowMs + RTT_MS, () => this.monitor.handleEvent(reply));
@@ -123,16 +126,13 @@ function busyWorld(): World {
   return world;
 }
 
-test('a fast path port is probed at once, and used only after both fast probes are answered', (t) => {
+test('a fast path port is probed at once, and used only after all fast probes are answered', (t) => {
   const world = new World();
   t.same([world.fastPath, world.ports.size], [{ state: 'probing', port: PORT }, 0]);
   world.run(10);
   t.same(
     world.probes.filter(({ port }) => port === PORT).map(({ route, bytes }) => [route, bytes]),
-    [
-      ['program', 1500],
-      ['socket', 52],
-    ],
+    [...Array.from({ length: 4 }, () => ['program', 1500]), ['socket', 52]],
   );
   t.same([world.fastPath, world.ports.get(PEER.address)], [{ state: 'open', port: PORT }, PORT]);
   t.end();
@@ -194,6 +194,27 @@ for (const [blockedAt, cut] of [
   });
 }
 
+for (const [fault, isLost] of [
+  ['one of two paths drops the port', (port: number) => port % 2 === 0],
+  ['one of four paths drops the port', (port: number) => port % 4 === 1],
+  ['one of 16 paths drops the port', (port: number) => port >> 10 === 50],
+  ['one path has a smaller MTU', (port: number, bytes: number) => port % 4 === 0 && bytes > 1400],
+] as const) {
+  test(`a port stays blocked while ${fault}`, (t) => {
+    const world = busyWorld();
+    world.isLost = isLost;
+    world.run(30_000);
+    const blocked = { state: 'blocked', port: PORT, blockedAt: 'some-paths' };
+    t.same([world.fastPath, world.ports.size], [blocked, 0]);
+    world.run(3_600_000);
+    t.same([world.fastPath, world.logged.length], [blocked, 1], 'the port never opened meanwhile');
+    world.isLost = () => false;
+    world.run(5_000);
+    t.same([world.fastPath, world.ports.size], [{ state: 'open', port: PORT }, 1]);
+    t.end();
+  });
+}
+
 test('a port that was blocked while idle is left within 2 s of the first traffic', (t) => {
   const world = new World();
   world.run(100);
@@ -246,9 +267,9 @@ test('a path MTU black hole does not count as a blocked port', (t) => {
   t.end();
 });
 
-test('a port stays open for an hour with 5 % loss in each direction', (t) => {
+test('a port stays open for an hour with 10 % loss in each direction', (t) => {
   const world = busyWorld();
-  world.lossRatio = 0.05;
+  world.lossRatio = 0.1;
   t.ok(world.run(3_600_000) > 3_600, 'lost probes were repeated');
   t.same([world.fastPath?.state, world.logged], ['open', []]);
   t.end();
