@@ -49,6 +49,10 @@
 # Number of packet threads, from 1 to 8. The default depends on the number of CPU cores. Example:
 #packet-threads: 2
 
+# Drop forwarded packets that no program has asked for: auto, on or off. "auto" drops them if weft
+# has enabled IP forwarding. "off" lets this host be a router.
+#forward-guard: auto
+
 # UDP segmentation offload: auto or off. "off" sends one datagram at a time.
 #udp-segmentation: auto
 

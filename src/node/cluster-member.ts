@@ -317,6 +317,7 @@ export class ClusterMember {
         packetThreads,
         netnsPrefix,
         udpSegmentation,
+        forwardGuard: this.#options.forwardGuard ?? 'auto',
         fastPath,
         recorderBytes,
         ...(fastPathPort === undefined ? {} : { fastPathPort }),

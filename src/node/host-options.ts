@@ -35,6 +35,8 @@ export interface HostOptions {
   readonly packetThreads: number;
   /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
   readonly udpSegmentation: boolean;
+  /** Dropping of forwarded packets for which no program has asked. Defaults to `auto`. */
+  readonly forwardGuard?: 'auto' | 'on' | 'off';
   /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
   readonly fastPath: 'auto' | 'off';
   /** UDP port on which the fast path receives. Defaults to the data path port plus one. */

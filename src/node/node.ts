@@ -509,6 +509,8 @@ export class Node {
         tunnelPort: identity.dataPathPort,
         ...(names?.stub && { stub: names.stub }),
         rulesetFile: `${runDir}/published-ports.nft`,
+        forwardGuard: this.#options.forwardGuard ?? 'auto',
+        forwardingFile: `${this.#options.stateDir}/forwarding.json`,
       },
     );
   }

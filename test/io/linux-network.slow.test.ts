@@ -6,7 +6,7 @@ import { type Test, test } from 'tap';
 import { parseCidr, parseIpv4, parseMac } from '../../src/core/address.ts';
 import { type LogFields, SILENT_LOG } from '../../src/core/capabilities.ts';
 import { parseIpv6 } from '../../src/core/ip.ts';
-import { DockerUserChain } from '../../src/io/linux/docker-user-chain.ts';
+import { DockerForwardRules } from '../../src/io/linux/docker-forward-rules.ts';
 import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { KernelChanges } from '../../src/io/linux/kernel-changes.ts';
 import {
@@ -236,12 +236,11 @@ test('PublishedPortTable replaces its nftables table atomically and leaves other
   const nft = (...args: string[]) => runInNetns(netns)(['nft', ...args]);
   await nft('add table ip other; add chain ip other f { type filter hook forward priority 0; }');
   await table.enableForwarding();
-  t.equal(await readSysctl('net/ipv4/ip_forward', runInNetns(netns)), '1');
   t.equal(await readSysctl('net/ipv4/conf/weft0/route_localnet', runInNetns(netns)), '1');
   t.same(table.settingDifferences(), []);
   const setting = 'net/ipv4/conf/weft0/forwarding';
   await writeSysctls({ [setting]: '0' }, runInNetns(netns));
-  t.same(table.settingDifferences(), [{ setting, value: '0' }], 'ip_forward is still 1');
+  t.same(table.settingDifferences(), [{ setting, value: '0' }]);
   await table.enableForwarding();
   t.same(table.settingDifferences(), []);
   t.same(warnings, []);
@@ -394,29 +393,39 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
     () => false,
   );
   if (!works) return void t.plan(0, `this kernel has no iptables-${variant}`);
-  const chain = new DockerUserChain('weft0', run);
+  const chain = new DockerForwardRules('weft0', run);
   t.same(await chain.missing(), [], 'a host without an engine');
   await run(['iptables', '-N', 'DOCKER-USER']);
-  await run(['iptables', '-A', 'DOCKER-USER', '-i', 'weft01', '-j', 'DROP']);
-  const missing = ['chain ip filter DOCKER-USER drops packets of weft0'];
+  const iptables = (words: string) => run(['iptables', ...words.split(' ')]);
+  const rules = async () => (await iptables('-S')).match(/(?<=^-A ).*/gm);
+  const banned = 'DOCKER-USER -s 192.0.2.1/32 -j DROP';
+  const later = 'FORWARD -s 192.0.2.2/32 -j DROP';
+  const own = ['-i', '-o'].map(
+    (way) => `FORWARD ${way} weft0 -m comment --comment weft0-after-all-rules -j ACCEPT`,
+  );
+  await iptables(`-A ${banned}`);
+  await iptables('-I DOCKER-USER -o weft0 -j ACCEPT');
+  await iptables('-A FORWARD -i weft0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT');
+  const missing = ['chain ip filter FORWARD does not end with the rules for weft0'];
   t.same(await chain.missing(), missing);
-  await chain.allowInterface();
-  t.same(await chain.missing(), []);
-  for (const name of ['DOCKER-USER', 'FORWARD']) {
-    await run(['iptables', '-D', name, '1']);
-    t.same(await chain.missing(), missing, name);
+  await Promise.all([chain.allowInterface(), chain.allowInterface()]);
+  t.same(await rules(), [...own, banned], "a released agent's rules are gone");
+  for (const change of ['-D FORWARD 1', `-A ${later}`]) {
+    await iptables(change);
+    t.same(await chain.missing(), missing, change);
     await chain.allowInterface();
     t.same(await chain.missing(), []);
   }
-  t.equal((await run(['iptables', '-S'])).match(/ weft0 /g)?.length, 4, 'no rule is added twice');
-  t.match(await run(['iptables', '-S', 'DOCKER-USER']), '-i weft01 -j DROP');
+  t.same(await rules(), [later, ...own, banned], "the operator's rules come first");
+  await chain.remove();
+  t.same(await rules(), [later, banned]);
 }
 
-test('the agent detects missing rules in the DOCKER-USER chain without starting a process', async (t) => {
-  await t.test('DockerUserChain detects missing rules in nftables', (t) =>
+test('the agent keeps its rules at the end of Docker’s FORWARD chain', async (t) => {
+  await t.test('DockerForwardRules detects missing rules in nftables', (t) =>
     seesMissingRules(t, 'nft'),
   );
-  await t.test('DockerUserChain detects missing rules in the tables of iptables-legacy', (t) =>
+  await t.test('DockerForwardRules detects missing rules in the tables of iptables-legacy', (t) =>
     seesMissingRules(t, 'legacy'),
   );
 });
@@ -528,17 +537,11 @@ test('a published port preserves the client’s source address', async (t) => {
   );
   enterNetns(t, node);
   await writeSysctls(
-    { 'net/ipv4/ip_forward': '0', 'net/ipv6/conf/up0/accept_ra': '1' },
+    { 'net/ipv4/ip_forward': '1', 'net/ipv6/conf/all/forwarding': '1' },
     runInNetns(node),
   );
   await table.enableForwarding();
-  await table.enableForwarding();
   t.same(table.settingDifferences(), []);
-  t.equal(
-    await readSysctl('net/ipv6/conf/up0/accept_ra', runInNetns(node)),
-    '2',
-    'a host with a default route of router advertisements keeps it',
-  );
   await table.extendTimeouts();
   await table.replace([
     { ...WEB, vip6 },

@@ -3,7 +3,7 @@ export const NETWORK_STATE: string = [
   'ip -brief link',
   'ip -4 -brief address',
   'ip -4 route show table all',
-  // Link-local routes appear late. Anycast routes come with IP forwarding, which stays enabled.
+  // Link-local routes appear late. Anycast routes come with IP forwarding, which an engine may keep enabled.
   'ip -6 route show table all | grep -v -e fe80:: -e anycast',
   'ip -4 rule',
   'ip -6 rule',

@@ -155,6 +155,11 @@ function addNetworkFlags(command: WeftCommand): void {
       'Number of packet threads (default: depends on the number of CPU cores)',
     )
     .option(
+      '--forward-guard <auto|on|off>',
+      'Drop forwarded packets that no program has asked for; "off" lets this host be a router',
+      'auto',
+    )
+    .option(
       '--udp-segmentation <auto|off>',
       'UDP segmentation offload; "off" sends one datagram at a time',
       'auto',

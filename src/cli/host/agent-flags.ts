@@ -118,6 +118,7 @@ const agentFlags = z.object({
     )
     .transform(Number)
     .optional(),
+  forwardGuard: z.enum(['auto', 'on', 'off'], { error: 'auto, on or off' }),
   udpSegmentation: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPath: z.enum(['auto', 'off'], { error: 'auto or off' }),
   fastPathPort: portNumber.optional(),
@@ -247,6 +248,7 @@ export function toAgentOptions(
     gossipPort: data.gossipPort,
     dataPathPort: data.dataPathPort,
     ...(data.packetThreads === undefined ? {} : { packetThreads: data.packetThreads }),
+    forwardGuard: data.forwardGuard,
     udpSegmentation: data.udpSegmentation === 'auto',
     fastPath: data.fastPath,
     recorderBytes: data.recorder,

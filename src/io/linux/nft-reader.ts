@@ -32,6 +32,7 @@ const NFTA_GEN_ID = 1;
 const NFTA_CHAIN_NAME = 3;
 const NFTA_RULE_CHAIN = 2;
 const NFTA_RULE_EXPRESSIONS = 4;
+const NFTA_RULE_USERDATA = 7;
 const NFTA_SET_NAME = 2;
 const NFTA_SET_ELEM_LIST_SET = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
@@ -133,7 +134,7 @@ export async function readNftTable(
 /**
  * Reads the rules of an nftables chain.
  *
- * @returns the raw netlink expressions of each rule; undefined if there is no such chain
+ * @returns the raw netlink expressions and comment of each rule; undefined if there is no such chain
  * @throws {SyscallError} if the kernel refuses
  */
 export async function readNftRules(
@@ -147,7 +148,7 @@ export async function readNftRules(
     if ((await find(socket, NFT_MSG_GETCHAIN, known, false)) === undefined) return undefined;
     const ofChain = [...names, attributeText(NFTA_RULE_CHAIN, chain)];
     const rules = (await find(socket, NFT_MSG_GETRULE, ofChain, true)) ?? [];
-    return rules.map(definitionOf([NFTA_RULE_EXPRESSIONS]));
+    return rules.map(definitionOf([NFTA_RULE_EXPRESSIONS, NFTA_RULE_USERDATA]));
   });
 }
 

@@ -72,7 +72,7 @@ const DSTNAT_PRIORITY = -101;
  *
  * A packet passes only if every nftables table accepts it. If another table drops forwarded
  * packets, as Docker's FORWARD policy does, that table must allow `weft0`.
- * {@link forwardDropChains} finds such tables, and docker-user-chain.ts handles Docker's table.
+ * {@link forwardDropChains} finds such tables, and docker-forward-rules.ts handles Docker's table.
  *
  * @param ports - Published ports. Their order does not affect the result.
  * @param gateways - Gateway addresses assigned to the host interface.

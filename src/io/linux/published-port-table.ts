@@ -7,7 +7,7 @@ import { formatIp, type Ip, isIpv6, parseIp } from '../../core/ip.ts';
 import { formatRestriction } from '../../core/port-restrictions.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from './conntrack.ts';
-import { readOwnSysctl, readSysctl, type Sysctls, writeSysctls } from './netns.ts';
+import { readOwnSysctl, type Sysctls, writeSysctls } from './netns.ts';
 import { readNftCounters, readNftElements } from './nft-reader.ts';
 import { NftTable } from './nft-table.ts';
 import {
@@ -32,9 +32,6 @@ import {
 } from './published-port-elements.ts';
 import { ROUTE_MARKS_TABLE } from './route-marks.ts';
 import { renderTcpTimeouts, TCP_TIMEOUTS_TABLE } from './tcp-timeouts.ts';
-
-const FORWARDING = 'net/ipv4/ip_forward';
-const FORWARDING6 = 'net/ipv6/conf/all/forwarding';
 
 export interface PublishedPortTableOptions {
   readonly uplink: Uplink;
@@ -136,9 +133,8 @@ export class PublishedPortTable {
   }
 
   /**
-   * Enables IP forwarding, and lets the host interface (`weft0`) route packets of loopback clients.
-   * The interface must exist. weft never disables forwarding again, because other software may have
-   * come to rely on it.
+   * Lets the host interface (`weft0`) forward packets, also those of loopback clients. The
+   * interface must exist.
    *
    * Logs a warning if a firewall chain drops forwarded packets by default.
    *
@@ -146,10 +142,8 @@ export class PublishedPortTable {
    * @throws {CommandError} if the kernel refuses a setting
    */
   async enableForwarding(passed: readonly string[] = []): Promise<void> {
-    const { device, address6 } = this.#uplink;
-    await this.#setForwarding(FORWARDING);
+    const { device } = this.#uplink;
     await writeSysctls(settingsOf(this.#uplink), this.#run);
-    if (address6 !== undefined) await this.#enableIpv6Forwarding();
     const dropping = forwardDropChains(await this.#run(['nft', '-j', 'list', 'chains']));
     const chains = dropping.filter((chain) => !passed.includes(chain));
     if (chains.length === 0) return;
@@ -164,12 +158,7 @@ export class PublishedPortTable {
    * /proc/sys directly, without starting a process.
    */
   settingDifferences(): readonly SettingDifference[] {
-    const wanted: Sysctls = {
-      [FORWARDING]: '1',
-      ...settingsOf(this.#uplink),
-      ...(this.#uplink.address6 !== undefined && { [FORWARDING6]: '1' }),
-    };
-    return Object.entries(wanted).flatMap(([setting, expected]) => {
+    return Object.entries(settingsOf(this.#uplink)).flatMap(([setting, expected]) => {
       const value = readOwnSysctl(setting);
       return value === undefined || value === expected ? [] : [{ setting, value }];
     });
@@ -361,23 +350,6 @@ export class PublishedPortTable {
       this.#marksRuleset = undefined;
       await this.#marks.remove();
     });
-  }
-
-  async #setForwarding(key: string): Promise<void> {
-    const before = await readSysctl(key, this.#run);
-    if (before === '1') return;
-    await writeSysctls({ [key]: '1' }, this.#run);
-    this.#log.info({ setting: key, before, after: '1' }, 'kernel setting changed');
-  }
-
-  async #enableIpv6Forwarding(): Promise<void> {
-    // With forwarding on, interfaces with accept_ra = 1 ignore router advertisements and lose their
-    // learned default route (Linux ip-sysctl). Switch them to accept_ra = 2, so that the host keeps
-    // its IPv6 connectivity.
-    const keepRa = `for file in /proc/sys/net/ipv6/conf/*/accept_ra; do
-      if [ "$(cat "$file")" = 1 ]; then printf 2 >"$file" || exit; fi; done`;
-    if ((await readSysctl(FORWARDING6, this.#run)) !== '1') await this.#run(['sh', '-c', keepRa]);
-    await this.#setForwarding(FORWARDING6);
   }
 
   /**

@@ -3,8 +3,9 @@ import type { Log } from '../../core/capabilities.ts';
 import { parseIpv6Cidr } from '../../core/cidr.ts';
 import { formatIp, parseIp, parseIpv6 } from '../../core/ip.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
-import { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
+import { DockerForwardRules } from '../../io/linux/docker-forward-rules.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
+import { type ForwardGuard, IpForwarding } from '../../io/linux/ip-forwarding.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
 import {
   type PortRefusals,
@@ -69,6 +70,9 @@ export interface HostInterfaceOptions {
   readonly stub?: { readonly host: string; readonly port: number };
   /** Path of the file to which the nftables ruleset is written. */
   readonly rulesetFile: string;
+  readonly forwardGuard: ForwardGuard;
+  /** Path of the file that records weft's changes of IP forwarding. */
+  readonly forwardingFile: string;
 }
 
 /** Attachment of the host interface to the data plane. */
@@ -84,9 +88,10 @@ export class HostInterface {
   readonly #deps: HostInterfaceDeps;
   readonly #options: HostInterfaceOptions;
   readonly #table: PublishedPortTable;
+  readonly #forwarding: IpForwarding;
   readonly #rules: PortRules;
   readonly #refusedClients: RefusedClients;
-  readonly #dockerUser = new DockerUserChain(HOST_DEVICE);
+  readonly #dockerRules = new DockerForwardRules(HOST_DEVICE);
   readonly #routes: HostRoutes;
   #marks: Omit<RouteMarks, 'uplinks'>;
   /**
@@ -120,6 +125,16 @@ export class HostInterface {
     const targets6 = host.ipv6 === undefined ? [] : [host.ipv6.subnet];
     const targets = [host.subnet, parseCidr(TASK_PORT_SUBNET), ...targets6];
     this.#table = new PublishedPortTable({ log: deps.log }, { uplink, targets, file });
+    this.#forwarding = new IpForwarding(
+      { log: deps.log },
+      {
+        device: HOST_DEVICE,
+        hasIpv6: options.ipv6 !== undefined,
+        guard: options.forwardGuard,
+        rulesetFile: `${file}.guard`,
+        recordFile: options.forwardingFile,
+      },
+    );
     this.#rules = new PortRules({ ...deps, table: this.#table });
     this.#refusedClients = new RefusedClients({
       read: () => this.#table.refusedClients(),
@@ -163,7 +178,8 @@ export class HostInterface {
       device: HOST_DEVICE,
       routes: this.#routes,
       table: this.#table,
-      dockerUser: this.#dockerUser,
+      forwarding: this.#forwarding,
+      dockerRules: this.#dockerRules,
       recreate: () => this.#recreate(),
       exclusively: (step) => this.#exclusively(step),
     });
@@ -205,7 +221,8 @@ export class HostInterface {
       hasManyQueues: this.#attachment.fds.length > 1,
       ...(ipv6 && { ipv6: { address: parseIpv6(ipv6.address), prefix: 128 } }),
     });
-    await this.#table.enableForwarding(await this.#dockerUser.allowInterface());
+    await this.#forwarding.enable();
+    await this.#table.enableForwarding(await this.#dockerRules.allowInterface());
     await this.#routes.restore();
   }
 
@@ -242,7 +259,7 @@ export class HostInterface {
    * @throws {CommandError} if a rule is rejected
    */
   async passEngine(): Promise<void> {
-    await this.#dockerUser.allowInterface();
+    await this.#dockerRules.allowInterface();
   }
 
   /**
@@ -352,7 +369,8 @@ export class HostInterface {
   /** Removes the firewall rules, the routes and the host interface. */
   async remove(): Promise<void> {
     await this.#table.remove();
-    await this.#dockerUser.remove();
+    await this.#dockerRules.remove();
+    await this.#forwarding.release();
     await this.removeInterface();
   }
 

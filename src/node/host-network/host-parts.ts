@@ -2,7 +2,8 @@ import type { Log } from '../../core/capabilities.ts';
 import { formatIp, parseIp } from '../../core/ip.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import { isEngineProcess } from '../../core/swarm-migration.ts';
-import type { DockerUserChain } from '../../io/linux/docker-user-chain.ts';
+import type { DockerForwardRules } from '../../io/linux/docker-forward-rules.ts';
+import type { IpForwarding } from '../../io/linux/ip-forwarding.ts';
 import type { FastPathVtep } from '../../io/linux/nftables.ts';
 import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
 import type { PublishedPortTable } from '../../io/linux/published-port-table.ts';
@@ -20,7 +21,8 @@ export interface HostNetworkState {
   readonly device: string;
   readonly routes: HostRoutes;
   readonly table: PublishedPortTable;
-  readonly dockerUser: DockerUserChain;
+  readonly forwarding: IpForwarding;
+  readonly dockerRules: DockerForwardRules;
   /** Recreates and configures the host interface. */
   readonly recreate: () => Promise<void>;
   /** Runs a function while no other operation changes the host interface or its routes. */
@@ -90,7 +92,7 @@ export interface WantedPorts {
  * need, in repair order.
  */
 export function hostParts(state: HostNetworkState): readonly HostPart[] {
-  const { table, dockerUser } = state;
+  const { table, forwarding, dockerRules } = state;
   return [
     // Repair the sysctl settings first: the kernel rejects IPv6 addresses on an interface with IPv6
     // disabled.
@@ -99,11 +101,14 @@ export function hostParts(state: HostNetworkState): readonly HostPart[] {
       subsystem: 'route',
       intervalMs: SETTINGS_INTERVAL_MS,
       differences: async () =>
-        table.settingDifferences().map(({ setting, value }) => ({
-          what: 'setting',
-          detail: `${setting} is ${value}`,
-        })),
-      restore: async () => await table.enableForwarding(await dockerUser.allowInterface()),
+        [
+          ...forwarding.settingDifferences(),
+          ...table.settingDifferences().map(({ setting, value }) => `${setting} is ${value}`),
+        ].map((detail) => ({ what: 'setting', detail })),
+      restore: async () => {
+        await forwarding.enable();
+        await table.enableForwarding(await dockerRules.allowInterface());
+      },
     },
     interfacePart(state),
     nextHopsPart(state),
@@ -116,12 +121,20 @@ export function hostParts(state: HostNetworkState): readonly HostPart[] {
       restore: () => table.restore(),
     },
     {
+      name: 'forward guard',
+      subsystem: 'nftables',
+      intervalMs: INTERVAL_MS,
+      differences: async () =>
+        (await forwarding.guardDifferences()).map((detail) => ({ what: 'nftables', detail })),
+      restore: () => forwarding.enable(),
+    },
+    {
       name: 'DOCKER-USER',
       subsystem: 'nftables',
       intervalMs: INTERVAL_MS,
       differences: async () =>
-        (await dockerUser.missing()).map((detail) => ({ what: 'docker-user', detail })),
-      restore: async () => void (await dockerUser.allowInterface()),
+        (await dockerRules.missing()).map((detail) => ({ what: 'docker-user', detail })),
+      restore: async () => void (await dockerRules.allowInterface()),
     },
   ];
 }
