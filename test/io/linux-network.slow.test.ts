@@ -393,7 +393,9 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
     () => false,
   );
   if (!works) return void t.plan(0, `this kernel has no iptables-${variant}`);
-  const chain = new DockerForwardRules('weft0', run);
+  const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
+  t.teardown(() => rm(directory, { recursive: true, force: true }));
+  const chain = new DockerForwardRules('weft0', join(directory, 'docker.nft'), run);
   t.same(await chain.missing(), [], 'a host without an engine');
   await run(['iptables', '-N', 'DOCKER-USER']);
   const iptables = (words: string) => run(['iptables', ...words.split(' ')]);

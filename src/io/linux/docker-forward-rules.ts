@@ -1,8 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import { type RunCommand, runCommand } from '../process.ts';
+import { BRIDGE_REPLIES_TABLE, renderBridgeReplies } from './bridge-client-rules.ts';
 import { close, getsockopt, socket } from './ffi.ts';
 import { readNftRules } from './nft-reader.ts';
+import { NftTable } from './nft-table.ts';
 
 /** Name of Docker's chain for the operator's rules (moby, libnetwork/firewall_linux.go). */
 const DOCKER_USER = 'DOCKER-USER';
@@ -40,7 +42,7 @@ type Family = keyof typeof FAMILIES;
 
 /**
  * Rules that exempt one interface from Docker's drop policy. The rules stay at the end of the chain
- * `FORWARD`, where they override no other rule.
+ * `FORWARD`, where they override no other rule. A table of weft lets replies reach Docker's bridges.
  */
 export class DockerForwardRules {
   readonly #device: string;
@@ -48,11 +50,15 @@ export class DockerForwardRules {
   /** Rules of released agents, which preceded the operator's rules. */
   readonly #outdated: readonly string[];
   readonly #run: RunCommand;
+  readonly #replies: NftTable;
   /** Last queued change. Two changes at once would delete each other's rules. */
   #tail: Promise<unknown> = Promise.resolve();
 
-  /** @param device - Name of the network interface whose forwarded packets the rules accept. */
-  constructor(device: string, run: RunCommand = runCommand) {
+  /**
+   * @param device - Name of the network interface whose forwarded packets the rules accept.
+   * @param file - Path of the input file for `nft`.
+   */
+  constructor(device: string, file: string, run: RunCommand = runCommand) {
     this.#device = device;
     // The comment tells weft's rules from equal rules of the operator.
     this.#rules = DIRECTIONS.map(
@@ -63,6 +69,7 @@ export class DockerForwardRules {
       `${FORWARD} ${way} ${device} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
     ]);
     this.#run = run;
+    this.#replies = new NftTable(BRIDGE_REPLIES_TABLE, file, run);
   }
 
   /**
@@ -93,6 +100,8 @@ export class DockerForwardRules {
       if (own.length === 0) await this.#apply(program, '-D', this.#outdatedIn(known));
       passed.push(`${family} filter FORWARD`);
     }
+    if (passed.length > 0) await this.#replies.load(renderBridgeReplies(this.#device));
+    else if (await this.#replies.difference([])) await this.#replies.remove();
     return passed;
   }
 
@@ -113,12 +122,15 @@ export class DockerForwardRules {
         );
       }
     }
+    const difference = await this.#replies.difference([]);
+    if (difference !== undefined) found.push(`table inet ${BRIDGE_REPLIES_TABLE} is ${difference}`);
     return found;
   }
 
   /** Deletes the interface's accept rules. */
   async remove(): Promise<void> {
     await this.#tail;
+    await this.#replies.remove();
     for (const { program } of TOOLS) {
       const known = (await this.#list(program)) ?? [];
       const own = known.filter((rule) => this.#rules.includes(rule));

@@ -1,5 +1,6 @@
 import { formatIpv4, type Ipv4 } from '../../core/address.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
+import { renderClientBindings } from './bridge-client-rules.ts';
 import { floatingSets, renderFloatingChains, renderFloatingJumps } from './floating-rules.ts';
 import { FAST_PATH_GROUP } from './links.ts';
 import { ADMIT_RULE, renderRestrictions, restrictedGroups } from './port-restriction-rules.ts';
@@ -45,6 +46,8 @@ export interface FastPathVtep {
  * uses. The first matching NAT rule wins, so weft can take over a port that Docker Swarm publishes.
  */
 const DSTNAT_PRIORITY = -101;
+/** Priority of the source NAT chain: just before NF_IP_PRI_NAT_SRC, where engines masquerade. */
+const SRCNAT_PRIORITY = 99;
 
 /**
  * Renders the nftables ruleset for published ports. The ruleset replaces table `inet weft` and
@@ -123,8 +126,9 @@ ${dnat}
 ${dnat}
   }
   chain postrouting {
-    type nat hook postrouting priority srcnat; policy accept;
+    type nat hook postrouting priority ${SRCNAT_PRIORITY}; policy accept;
     oifname "${device}" ip saddr 127.0.0.0/8 snat ip to ${formatIpv4(address)}${snat6}
+    ${renderClientBindings(device)}
   }
   chain tunnel-in {
     type filter hook prerouting priority raw; policy accept;

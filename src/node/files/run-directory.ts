@@ -15,6 +15,8 @@ const OWN_FILES: readonly string[] = [
   'generation',
   'keeper.pid',
   'labelled-containers.json',
+  'published-ports.nft.docker',
+  'published-ports.nft.guard',
   'published-ports.nft',
   'published-ports.nft.routes',
   'published-ports.nft.timeouts',

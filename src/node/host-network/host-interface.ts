@@ -91,7 +91,7 @@ export class HostInterface {
   readonly #forwarding: IpForwarding;
   readonly #rules: PortRules;
   readonly #refusedClients: RefusedClients;
-  readonly #dockerRules = new DockerForwardRules(HOST_DEVICE);
+  readonly #dockerRules: DockerForwardRules;
   readonly #routes: HostRoutes;
   #marks: Omit<RouteMarks, 'uplinks'>;
   /**
@@ -135,6 +135,7 @@ export class HostInterface {
         recordFile: options.forwardingFile,
       },
     );
+    this.#dockerRules = new DockerForwardRules(HOST_DEVICE, `${file}.docker`);
     this.#rules = new PortRules({ ...deps, table: this.#table });
     this.#refusedClients = new RefusedClients({
       read: () => this.#table.refusedClients(),

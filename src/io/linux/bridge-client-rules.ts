@@ -1,0 +1,52 @@
+// nftables rules for containers that call a published port through a bridge of their own host.
+
+import { chain, renderTableRemoval } from './container-rules.ts';
+
+/** Name of the table of {@link renderBridgeReplies}. */
+export const BRIDGE_REPLIES_TABLE = 'weft-docker';
+
+/** Address of the clients on `docker_gwbridge`: the IPv4 dummy address (RFC 7600). */
+const GATEWAY_BRIDGE_CLIENT = '192.0.0.8';
+/** Bit of the packet mark that exists only while a packet passes the chains of priority `raw`. */
+const HIDDEN_MARK = 0x1000_0000;
+/** Changes of a destination address that undo themselves. */
+const FLIPS = ['ip daddr set ip daddr ^ 128.0.0.0', 'ip6 daddr set ip6 daddr ^ 8000::'];
+
+/**
+ * Renders the rules that bind a forwarded connection's source before another program masquerades
+ * it. A masqueraded client would have the host's address, and thus the rights of `hosts`.
+ *
+ * Every node's `docker_gwbridge` has the same subnet, and the tasks are on it. A task could not
+ * answer an address of that subnet through the overlay, so these clients share another address.
+ */
+export function renderClientBindings(device: string): string {
+  const forwarded = `oifname "${device}" meta iif != 0`;
+  return [
+    `${forwarded} iifname "docker_gwbridge" snat ip to ${GATEWAY_BRIDGE_CLIENT}`,
+    `${forwarded} snat ip to ip saddr`,
+    `${forwarded} snat ip6 to ip6 saddr`,
+  ].join('\n    ');
+}
+
+/**
+ * Renders the table that takes replies to a container past Docker's raw table. Since version 28,
+ * Docker drops a packet to a container's address there, unless the packet comes from the bridge.
+ * No table can undo a drop, so the replies have another destination while they pass that table.
+ */
+export function renderBridgeReplies(device: string): string {
+  const isHidden = `meta mark & ${HIDDEN_MARK} != 0`;
+  const flip = [`meta mark set meta mark ^ ${HIDDEN_MARK}`, ...FLIPS];
+  return [
+    `# Made by weft: edits are lost.\n${renderTableRemoval(BRIDGE_REPLIES_TABLE)}`,
+    `table inet ${BRIDGE_REPLIES_TABLE} {\n`,
+    `  chain flip {\n${flip.map((rule) => `    ${rule}\n`).join('')}  }\n`,
+    chain('before-raw', 'filter hook prerouting priority -301', [
+      `iifname != "${device}" accept`,
+      ...['docker0', 'br-*'].map((name) => `fib daddr oifname "${name}" goto flip`),
+    ]),
+    chain('after-raw', 'filter hook prerouting priority -299', [
+      `${isHidden} iifname "${device}" goto flip`,
+    ]),
+    '}\n',
+  ].join('');
+}
