@@ -54,6 +54,9 @@ const PROGRAMS = {
   dnsmasq: { package: 'dnsmasq-base', for: 'tests and bench' },
   'avahi-daemon': { package: 'avahi-daemon', for: 'tests' },
   'redis-server': { package: 'redis-server', for: 'tests' },
+  ufw: { package: 'ufw', for: 'tests' },
+  firewalld: { package: 'firewalld', for: 'tests' },
+  'dbus-daemon': { package: 'dbus', for: 'tests' },
   unbound: { package: 'unbound', for: 'bench' },
 };
 /** Debian package of each further program of the data plane benchmark. Tests need none of these. */
