@@ -170,6 +170,8 @@ test('container discovery drops an exited container at once and ignores late res
   const waiting = new Map<string, (container: EngineContainer | undefined) => void>();
   const running = (id: string) => engineContainer({ id, labels: LABELS });
   const followed = new DiscoveredContainers({
+    allowsImageLabels: false,
+    savedInherited: () => undefined,
     client: {
       imageLabels: async () => ({}),
       containers: async () => [running('a'), running('b')],
