@@ -747,7 +747,8 @@ PROGRAM(from_underlay)
 	// GRO has verified each segment of a superframe. With `rx-gro-list`, only the kernel's mark says
 	// so, and the checksum field is the first segment's. A single packet's mark may cover only the
 	// outer header, so the helper must reset that mark.
-	if (skb->gso_size)
+	// Without `volatile`, clang computes the field's address early, which the verifier rejects.
+	if (*(volatile __u32 *)&skb->gso_size)
 		flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
 	if (bpf_skb_adjust_room(skb, -inner, BPF_ADJ_ROOM_MAC, flags))
 		return MISS;
