@@ -156,8 +156,11 @@ export class Confiner {
   }
 
   /** Returns the {@link Confinement.groupFiles} of a task whose cgroups exist. */
-  async groupFiles(group: string): Promise<readonly string[]> {
-    const isProtected = Number(readFileSync(OOM_SCORE_FILE, 'latin1')) < 0;
+  async groupFiles(
+    group: string,
+    ownOomScore: number = Number(readFileSync(OOM_SCORE_FILE, 'latin1')),
+  ): Promise<readonly string[]> {
+    const isProtected = ownOomScore < 0;
     return [...(await this.groups).files(group), ...(isProtected ? [OOM_SCORE_FILE] : [])];
   }
 

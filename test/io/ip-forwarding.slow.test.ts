@@ -5,8 +5,8 @@ import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { type ForwardGuard, IpForwarding } from '../../src/io/linux/ip-forwarding.ts';
 import { runInNetns } from '../../src/io/linux/netns.ts';
-import { enterNetns } from '../support/own-netns.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
+import { enterNetns } from '../support/own-netns.ts';
 
 const skip = !canMakeLab() && 'needs root';
 const OPEN = [true, true];

@@ -5,7 +5,6 @@
 // Needs root, and that commit's program in `test/fixtures/releases`.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { mock } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Lab } from '../support/lab.ts';
 import { releaseProgram } from '../support/release.ts';
@@ -22,9 +21,11 @@ const { runProcess } = await import(join(program, '../../dist/src/cli/main.js'))
 
 /** Runs the release's command line in this process, which saves about a hundred starts. */
 async function run(...args: string[]): Promise<string> {
-  const write = mock.method(process.stdout, 'write', () => true);
-  await runProcess(args, {}).finally(() => write.mock.restore());
-  return write.mock.calls.map((call) => call.arguments[0]).join('');
+  const { write } = process.stdout;
+  const parts: unknown[] = [];
+  process.stdout.write = (part: unknown) => parts.push(part) > 0;
+  await runProcess(args, {}).finally(() => Object.assign(process.stdout, { write }));
+  return parts.join('');
 }
 
 for (const stream of [process.stdout, process.stderr]) stream.setMaxListeners(0); // Each run adds one.

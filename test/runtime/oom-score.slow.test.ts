@@ -9,19 +9,11 @@ import { findSupervisorTools } from '../../src/runtime/task-environment.ts';
 
 const SCORE = '/proc/self/oom_score_adj';
 
-/** Gives this process the agent's score. Returns false without the privilege. */
-function protect(): boolean {
-  try {
-    writeFileSync(SCORE, '-900');
-    return true;
-  } catch {
-    return false;
-  }
-}
-
-const OPTIONS = { skip: !protect() && 'needs CAP_SYS_RESOURCE' };
+const OPTIONS = { skip: process.geteuid?.() !== 0 && 'needs root' };
 
 test("a task does not inherit the agent's protection from the OOM killer", OPTIONS, async (t) => {
+  // A negative score needs CAP_SYS_RESOURCE, which containers lack. Any score shows the reset.
+  writeFileSync(SCORE, '500');
   const confiner = new Confiner({
     log: systemLog('warn'),
     content: () => undefined,
@@ -36,9 +28,9 @@ test("a task does not inherit the agent's protection from the OOM killer", OPTIO
     credentials: undefined,
     netnsPath: '/proc/self/ns/net',
     resourceLimits: [],
-    groupFiles: await confiner.groupFiles('weft-none'),
+    groupFiles: await confiner.groupFiles('weft-none', -900),
     mountNamespace: undefined,
   });
   t.equal(execFileSync(argv[0]!, argv.slice(1), { env, encoding: 'utf8' }), '0\n');
-  t.equal(readFileSync(SCORE, 'utf8'), '-900\n');
+  t.equal(readFileSync(SCORE, 'utf8'), '500\n');
 });
