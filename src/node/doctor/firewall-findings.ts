@@ -103,7 +103,8 @@ function frontEndCommands(
     // Port 53 stays closed in the zones of other interfaces. Only the packages install the zone.
     return [
       `(${permanent(`--path-zone=${OWN_ZONE}`)} || ${permanent(`--new-zone=${OWN_ZONE}`)})`,
-      permanent(`--zone=${OWN_ZONE}`, `--change-interface=${HOST_DEVICE}`, '--add-service=dns'),
+      permanent(`--zone=${OWN_ZONE}`, `--change-interface=${HOST_DEVICE}`),
+      permanent(`--zone=${OWN_ZONE}`, '--add-service=dns'),
     ];
   }
   if (role !== 'server') return undefined;

@@ -80,7 +80,7 @@ test('the command for dropped lookups opens port 53 only for the host interface'
     'ufw allow in on weft0 to any port 53',
   ]);
   t.match(commandFor(nftablesModel(JSON.parse(recorded('firewalld.jsonl')))), [
-    /--zone=weft --change-interface=weft0 --add-service=dns && firewall-cmd --reload$/,
+    /--zone=weft --change-interface=weft0 && .* --zone=weft --add-service=dns && firewall-cmd --reload$/,
   ]);
   t.match(commandFor(filter(':INPUT DROP [0:0]')), [
     /-I INPUT -i weft0 -p udp --dport 53 .* -i weft0 -p tcp --dport 53 /,
