@@ -128,7 +128,7 @@ ${dnat}
   chain postrouting {
     type nat hook postrouting priority ${SRCNAT_PRIORITY}; policy accept;
     oifname "${device}" ip saddr 127.0.0.0/8 snat ip to ${formatIpv4(address)}${snat6}
-    ${renderClientBindings(device)}
+    ${renderClientBindings(device, hasIpv6)}
   }
   chain tunnel-in {
     type filter hook prerouting priority raw; policy accept;
