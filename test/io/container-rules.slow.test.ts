@@ -39,6 +39,30 @@ function containerOf(t: Test) {
   return { lab, host, path: netnsPath(host.netns), run };
 }
 
+test(
+  'a container on a bridge answers the clients of its published ports through the overlay',
+  options,
+  async (t) => {
+    const { path, run } = containerOf(t);
+    await run(`ip link add bridged up type veth peer name far9; ip link set far9 up
+    ip addr add 172.17.0.2/16 dev bridged; ip route replace default via 172.17.0.1`);
+    await setUpContainer(path, {
+      name: 'eth1',
+      hasManyQueues: false,
+      isOnBridge: true,
+      ...ADDRESSES,
+    });
+    t.match(await run('ip route get 172.17.0.3 from 10.0.1.5'), 'via 10.0.1.1 dev eth1');
+    t.match(
+      await run('ip route get 172.17.0.3'),
+      'dev bridged',
+      'its own connections use the bridge',
+    );
+    await clearContainer(path, ADDRESSES);
+    t.notMatch(await run('ip rule'), '10.0.1.5');
+  },
+);
+
 test('a container replies through the gateway of its source address', options, async (t) => {
   const { path, run } = containerOf(t);
   const rules = () => run('(ip rule; ip -6 rule) | grep -v "from all" || :');

@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs';
-import { formatIpv4, type Ipv4 } from '../../core/address.ts';
+import { formatIpv4, type Ipv4, parseIpv4 } from '../../core/address.ts';
 import { formatIpCidr, type IpCidr, parseIpCidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
@@ -7,6 +7,7 @@ import { getLink, setLink } from './links.ts';
 import { NEIGHBOR_PROBES } from './netns.ts';
 import {
   deleteSourceRules,
+  findGatewayLink,
   type GatewayRoute,
   hasRoute,
   MAIN_TABLE,
@@ -41,6 +42,9 @@ const CLIENT_TIMEOUT_SECONDS = 180;
 /** Maximum number of remembered UDP clients per address family. */
 const CLIENTS_MAX = 65_535;
 
+/** Address that only a default route reaches (RFC 5737). */
+const FAR_ADDRESS = parseIpv4('198.51.100.1');
+
 /** Kernel settings of an interface that control IPv6 autoconfiguration. */
 const AUTOCONF6 = ['accept_ra', 'autoconf', 'router_solicitations', 'accept_dad'];
 
@@ -55,6 +59,8 @@ export interface ContainerInterface {
   readonly gateway6?: Ipv6;
   /** True if the interface is a multiqueue TAP. weft sets the qdisc of such a TAP to `noqueue`. */
   readonly hasManyQueues: boolean;
+  /** True if the container is also on a bridge whose other containers may call its published ports. */
+  readonly isOnBridge?: boolean;
 }
 
 /** Redirection of a container's DNS queries to the gateway of a network. */
@@ -92,7 +98,15 @@ export async function setUpContainer(netnsPath: string, link: ContainerInterface
   const probes = families.map((family) => `${family}/neigh/${name}/ucast_solicit`);
   writeSettings(netnsPath, probes, `${NEIGHBOR_PROBES}`);
   const table = ANSWER_TABLE + Number(/\d+$/.exec(name)?.[0] ?? 0);
-  await routeReplies(netnsPath, address, { gateway, index, table });
+  const bridge =
+    link.isOnBridge === true ? await findGatewayLink(FAR_ADDRESS, netnsPath) : undefined;
+  const isOverlay = bridge === undefined || bridge.device === index;
+  await routeReplies(
+    netnsPath,
+    address,
+    { gateway, index, table },
+    isOverlay ? [] : [bridge.subnet],
+  );
   if (address6 !== undefined && gateway6 !== undefined) {
     await routeReplies(netnsPath, address6, { gateway: gateway6, index, table });
   }
@@ -153,13 +167,25 @@ export async function enableLoopback(netnsPath: string, hasIpv6: boolean): Promi
   if (hasIpv6) writeSettings(netnsPath, ['ipv6/conf/lo/disable_ipv6'], '0');
 }
 
-async function routeReplies(netnsPath: string, from: Ip, route: GatewayRoute): Promise<void> {
+async function routeReplies(
+  netnsPath: string,
+  from: Ip,
+  route: GatewayRoute,
+  bridges: readonly IpCidr[] = [],
+): Promise<void> {
   await replaceRoute(netnsPath, route);
   // Specific routes of the main routing table still apply to replies. The policy rules override
   // only the default route.
   const specific = { from, table: MAIN_TABLE, priority: ANSWER_TABLE, skipsDefault: true };
   const others = { from, table: route.table, priority: ANSWER_TABLE + 1 };
-  await setSourceRules(netnsPath, [specific, others]);
+  // A client of a published port keeps its address, and every host's bridge has the same subnet.
+  const clients = bridges.map((to) => ({
+    from,
+    to,
+    table: route.table,
+    priority: ANSWER_TABLE - 1,
+  }));
+  await setSourceRules(netnsPath, [...clients, specific, others]);
 }
 
 /** Writes one value to kernel settings below /proc/sys/net. Use it only for writes that never wait. */

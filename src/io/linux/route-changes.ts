@@ -11,6 +11,7 @@ import {
   attribute32,
   attributesOf,
   ignoring,
+  ipIn,
   NLM_F_CREATE,
   NLM_F_EXCL,
   NLM_F_REPLACE,
@@ -59,6 +60,8 @@ export interface GatewayRoute {
 /** Rule that selects a routing table for the packets from one address. */
 export interface SourceRule {
   readonly from: Ip;
+  /** Destination subnet. The default is every destination. */
+  readonly to?: IpCidr;
   readonly table: number;
   readonly priority: number;
   /** True to ignore the table's default route (`suppress_prefixlength 0`). */
@@ -109,19 +112,30 @@ export async function hasRoute(netnsPath: string, to: Ip): Promise<boolean> {
 }
 
 /**
- * Finds the route that makes an address a neighbor in the caller's namespace, with the index of its
+ * Finds the route that makes an address a neighbor in a namespace, with the index of its
  * interface. A default route without a gateway says nothing about the link, and does not count.
  */
 export async function findOnLinkRoute(
   to: Ip,
+  netnsPath?: string,
 ): Promise<{ readonly subnet: IpCidr; readonly device: number } | undefined> {
-  const route = await matchRoute(to);
+  const route = await matchRoute(to, netnsPath);
   const [, prefix = 0, , , , , , type] = route ?? [];
   if (route === undefined || prefix === 0 || type !== RTN_UNICAST) return undefined;
   const attributes = attributesOf(route, HEADER_BYTES);
   const device = number32(attributes.get(RTA_OIF));
   const isRouted = attributes.has(RTA_GATEWAY) || attributes.has(RTA_VIA);
   return isRouted || device === undefined ? undefined : { subnet: cidrAround(to, prefix), device };
+}
+
+/** Finds the link of the gateway through which a namespace reaches an address. */
+export async function findGatewayLink(
+  to: Ip,
+  netnsPath: string,
+): ReturnType<typeof findOnLinkRoute> {
+  const route = await matchRoute(to, netnsPath);
+  const gateway = route && ipIn(attributesOf(route, HEADER_BYTES).get(RTA_GATEWAY));
+  return gateway === undefined ? undefined : await findOnLinkRoute(gateway, netnsPath);
 }
 
 /** Returns the index of the interface through which a program of this host reaches an address. */
@@ -159,9 +173,12 @@ export async function setSourceRules(
 
 /** Adds a routing rule. Fails with EEXIST if the same rule exists. */
 async function addSourceRule(netnsPath: string, rule: SourceRule): Promise<void> {
-  const { from, table, priority, skipsDefault } = rule;
+  const { from, to, table, priority, skipsDefault } = rule;
+  const head = header(from, { hasSource: true, type: FR_ACT_TO_TBL });
+  head[1] = to?.prefix ?? 0;
   const body = [
-    header(from, { hasSource: true, type: FR_ACT_TO_TBL }),
+    head,
+    ...(to === undefined ? [] : [attributeIp(FRA_DST, to.address)]),
     attributeIp(FRA_SRC, from),
     attribute32(FRA_TABLE, table),
     attribute32(FRA_PRIORITY, priority),

@@ -286,7 +286,7 @@ function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
       await configureInterface(netnsPath, config);
       const addresses = addressesAndGatewaysOf(config, network);
       const { name, hasManyQueues = false } = config;
-      await setUpContainer(netnsPath, { name, hasManyQueues, ...addresses });
+      await setUpContainer(netnsPath, { name, hasManyQueues, isOnBridge: true, ...addresses });
       if (network.multicast) await setUpMulticast(netnsPath, name, config.ipv6 !== undefined);
       addResolver(made);
       const queries = queriesOf(made);
