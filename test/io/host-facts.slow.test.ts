@@ -63,8 +63,9 @@ test(
       { length: 230_000 },
       (_, n) => `route add ${20 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/24 via 203.0.1.1`,
     );
+    // Each command has a timeout that suits the agent's own batches.
+    while (routes.length > 0) await ip.batch(undefined, routes.splice(0, 10_000));
     await ip.batch(undefined, [
-      ...routes,
       'route add 10.1.2.0/24 via 203.0.1.1',
       'route add 172.20.7.0/24 via 203.0.1.1 mtu 1300',
       'route add default via 203.0.1.1',
