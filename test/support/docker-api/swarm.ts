@@ -9,7 +9,11 @@ export async function creation(api: ApiSession): Promise<void> {
     await api.step(`no cluster: ${kind}`, `GET /${kind}`);
   }
   await api.step('no cluster: leave', 'POST /swarm/leave');
-  const id = await api.step<string>('swarm: init on loopback', 'POST /swarm/init', LOOPBACK);
+  // Without a chosen pool, weft's subnets start later in Docker's default pool.
+  const id = await api.step<string>('swarm: init on loopback', 'POST /swarm/init', {
+    ...LOOPBACK,
+    DefaultAddrPool: ['10.0.0.0/8'],
+  });
   api.name(id, 'node');
   await api.update('node: update just after init', `/nodes/${id}`, { Labels: { early: 'yes' } });
   await api.step('swarm: inspect', 'GET /swarm');
