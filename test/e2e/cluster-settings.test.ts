@@ -125,7 +125,7 @@ test('a cluster grows from a loopback address and replaces its ingress network',
     }
     for (const { host, log } of cluster.agents) {
       const { stdout } = await lab.exec(host, ['ip', 'route', 'show', 'table', 'all']);
-      t.notMatch(stdout, /10\.0\.0\./, 'the old subnet has no route');
+      t.notMatch(stdout, /10\.79\.0\./, 'the old subnet has no route');
       t.notMatch(log, /"level":"error"/);
     }
   });

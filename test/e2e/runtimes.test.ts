@@ -205,7 +205,7 @@ test('podman and Nomad', { skip: !canMakeLab() && 'needs root', timeout: 3_000_0
 
   await t.test('podman shows the reason of a refusal', async (t) => {
     const taken = serve(two, 'twin', '--network=shop', '--ip=10.79.1.200');
-    await t.rejects(taken, /10\.0\.1\.200.*container db/);
+    await t.rejects(taken, /10\.79\.1\.200.*container db/);
   });
 
   await t.test(`${CONTAINERS} containers start and end, and leave nothing`, async (t) => {

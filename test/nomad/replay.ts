@@ -19,7 +19,7 @@ nsenter --net="$1" busybox httpd -h "$2"`;
 
 /** Returns a result without the addresses of weft, which differ between clusters. */
 function withoutAddresses(result: JsonObject | null): string {
-  return JSON.stringify(result).replace(/"(02:42:|10\.0\.|fd)[\da-f.:]+/g, '"$1');
+  return JSON.stringify(result).replace(/"(?:(02:42:|fd)|10\.(?:0|79)\.)[\da-f.:]+/g, '"$1');
 }
 
 /** Runs the plugin as Nomad did. CHECK and DEL get the result of the replayed ADD. */

@@ -42,7 +42,7 @@ const PATTERNS: readonly (readonly [pattern: RegExp, mask: string])[] = [
   [/^[0-9a-z]{12}(?= {2}| \*|$)/gm, '<ID>'],
   [/\.[0-9a-z]{12}(?=@)/g, '.<ID>'],
   // The cluster allocates these subnets and addresses.
-  [/\b10\.0\.\d+\.\d+\b/g, '<IP>'],
+  [/\b10\.(?:0|79)\.\d+\.\d+\b/g, '<IP>'],
 ];
 
 /**
