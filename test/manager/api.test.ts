@@ -166,7 +166,7 @@ test('a network without a subnet gets the first free subnet that overlaps no hos
 
 test('a dual-stack network gives tasks and services an address of each family', async (t) => {
   const lab = await startLab(t, { cluster: { addressPools: ['fd12:3456::/32'] } });
-  t.same((await lab.get('/swarm')).body.DefaultAddrPool, ['10.0.0.0/8', 'fd12:3456::/32']);
+  t.same((await lab.get('/swarm')).body.DefaultAddrPool, ['10.79.0.0/8', 'fd12:3456::/32']);
   t.equal(
     (
       await lab.post('/networks/create', {
@@ -212,7 +212,7 @@ test('a dual-stack network gives tasks and services an address of each family', 
     (await lab.get('/networks/pooled')).body.IPAM.Config.map(
       (config: Answer['body']) => config.Subnet,
     ),
-    ['10.0.1.0/24', 'fd12:3456:0:1::/64'],
+    ['10.79.1.0/24', 'fd12:3456:0:1::/64'],
     'after the ingress network',
   );
   const service = (await lab.get('/services/web')).body;
@@ -228,7 +228,7 @@ test('a dual-stack network gives tasks and services an address of each family', 
     task.NetworksAttachments.map(({ Addresses }: { Addresses: string[] }) => Addresses),
     [
       ['10.20.0.4/24', 'fd00:1::4/64'],
-      ['10.0.1.3/24', 'fd12:3456:0:1::3/64'],
+      ['10.79.1.3/24', 'fd12:3456:0:1::3/64'],
       [], // The task has no address on the ingress network.
     ],
   );
@@ -238,12 +238,12 @@ test('a dual-stack network gives tasks and services an address of each family', 
     MacAddress: '02:42:0a:14:00:04',
   });
   t.match(agent.assignments, {
-    ingressAddress: '10.0.0.2',
+    ingressAddress: '10.79.0.2',
     ingressAddress6: 'fd12:3456::2',
     tasks: [{ attachments: [{ address6: 'fd00:1::4' }, { address6: 'fd12:3456:0:1::3' }] }],
     services: [
       {
-        ingressVip: '10.0.0.3',
+        ingressVip: '10.79.0.3',
         ingressVip6: 'fd12:3456::3',
         vips: [{ address6: 'fd00:1::3' }, {}],
       },
