@@ -166,7 +166,7 @@ test('a network without a subnet gets the first free subnet that overlaps no hos
 
 test('a dual-stack network gives tasks and services an address of each family', async (t) => {
   const lab = await startLab(t, { cluster: { addressPools: ['fd12:3456::/32'] } });
-  t.same((await lab.get('/swarm')).body.DefaultAddrPool, ['10.79.0.0/8', 'fd12:3456::/32']);
+  t.same((await lab.get('/swarm')).body.DefaultAddrPool, ['10.0.0.0/8', 'fd12:3456::/32']);
   t.equal(
     (
       await lab.post('/networks/create', {
