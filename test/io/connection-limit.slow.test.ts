@@ -116,7 +116,12 @@ async function tlsPort(t: Test, of: 'manager' | 'gossip', isNode: boolean): Prom
   t.teardown(() => Promise.all([server.close(), acceptor.close()]));
   const { certificate: cert, key } = await identityFrom(root);
   const options = { host: HOST, port, rejectUnauthorized: false, ...(isNode && { cert, key }) };
-  return () => opened(connectTls(options), 'secureConnect');
+  return async () => {
+    const socket = await opened(connectTls(options), 'secureConnect');
+    // Before its first request, a connection also has Node's timeout for headers, in real time.
+    if (isNode) await responds(socket, GET);
+    return socket;
+  };
 }
 
 /** @param clients - Number of client addresses that take turns. */
