@@ -1,3 +1,4 @@
+import type { Cluster } from '../test/support/cluster.ts';
 import type { LabHost } from '../test/support/lab.ts';
 import { onFastPath, watchTask } from './fast-path-check.ts';
 import type { Ground, Path, Side } from './ground.ts';
@@ -13,13 +14,16 @@ const PUBLISHED_PORTS = { local: 8080, remote: 8081 };
 export const outsideClient = async (ground: Ground): Promise<LabHost> => ground.addHost('client');
 
 /** Returns the path from an outside client through an ingress port to nginx in a task. */
-export function weftPublished(placement: Placement): Side {
-  return { name: 'weft', programs: HTTP_PROGRAMS, build: (ground) => build(ground, placement) };
+export function weftPublished(placement: Placement, name = 'weft', start = publishingAgents): Side {
+  return {
+    name,
+    programs: HTTP_PROGRAMS,
+    build: async (ground) => build(ground, placement, await ground.once(start)),
+  };
 }
 
-async function build(ground: Ground, placement: Placement): Promise<Path> {
+async function build(ground: Ground, placement: Placement, cluster: Cluster): Promise<Path> {
   const { lab } = ground;
-  const cluster = await ground.once(publishingAgents);
   const port = PUBLISHED_PORTS[placement];
   const agent = cluster.agents[placement === 'local' ? 0 : 1]!;
   const flags = ['--publish', `${port}:${SERVER_PORT}`];

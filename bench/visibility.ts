@@ -1,15 +1,22 @@
-// Cost of connection tracking, flow history and recorder: the current checkout against a commit
-// without them. No setting turns tracking off, so only another commit is a complete baseline.
+// The data plane of the current checkout against that of another commit. This shows the cost of
+// what no setting turns off, such as connection tracking or the host's routing rules.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Cluster } from '../test/support/cluster.ts';
 import { Lab } from '../test/support/lab.ts';
 import { vipOf } from '../test/support/services.ts';
 import { Bench, rowNames, type Suite } from './data-plane.ts';
 import { Ground, type Path, type Side } from './ground.ts';
-import { CONNECTIONS_PER_REQUEST, HTTP_PROGRAMS, startHttpServer, untilServed } from './http.ts';
+import {
+  CONNECTIONS_PER_REQUEST,
+  HTTP_PROGRAMS,
+  REQUESTS,
+  startHttpServer,
+  untilServed,
+} from './http.ts';
 import { RTT, TCP_ONE, UDP_SMALL } from './measurements.ts';
 import { REST_SECONDS, residentMegabytes } from './memory.ts';
 import { buildCommit, buildPackage } from './package.ts';
+import { weftPublished } from './published-port.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 import { createPair, FAST_PATH_OFF, fastPath, type Pair, pathOf, startPair } from './weft.ts';
 
@@ -20,6 +27,7 @@ interface Contender {
   readonly cluster: (ground: Ground) => Promise<Cluster>;
   readonly fast: Sides;
   readonly userspace: Sides;
+  readonly published: Side;
 }
 
 /** Paths from one task to another: to the task's address, and to an HTTP server behind the VIP. */
@@ -80,6 +88,12 @@ function suitesOf(ours: Contender, theirs: Contender): Suite[] {
     }));
   return [
     ...onBothPaths('direct', { measurements: [TCP_ONE, UDP_SMALL, RTT] }),
+    {
+      prefix: 'published-',
+      ours: ours.published,
+      peers: [theirs.published],
+      measurements: [REQUESTS, CONNECTIONS_PER_REQUEST],
+    },
     // These suites come last, so that the last row shows the memory of many short connections.
     ...onBothPaths('vip', { prefix: 'vip-', measurements: [CONNECTIONS_PER_REQUEST] }),
   ];
@@ -107,6 +121,7 @@ function contender(name: string, build: (ground: Ground) => Promise<string>): Co
     cluster,
     fast: sides('plain', [], fastPath),
     userspace: sides('userspace', FAST_PATH_OFF, async (pair) => pathOf(pair)),
+    published: weftPublished('local', name, (ground) => ground.once(cluster)),
   };
 }
 
