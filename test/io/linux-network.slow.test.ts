@@ -384,38 +384,40 @@ test('PublishedPortTable detects and repairs external changes to its nftables ta
   t.same(warnings, []);
 });
 
-async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<void> {
+async function seesMissingRules(t: Test, variant: string, family: string): Promise<void> {
+  const tool = `${family}tables`;
   enterNetns(t, await newNetns(t));
   const run: RunCommand = ([program = '', ...args], options) =>
     runCommand([program.replace(/tables$/, `tables-${variant}`), ...args], options);
-  const works = await run(['iptables', '-S']).then(
+  const works = await run([tool, '-S']).then(
     () => true,
     () => false,
   );
-  if (!works) return void t.plan(0, `this kernel has no iptables-${variant}`);
+  if (!works) return void t.plan(0, `this kernel has no ${tool}-${variant}`);
   const directory = await mkdtemp(join(tmpdir(), 'weft-test-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   const chain = new DockerForwardRules('weft0', join(directory, 'docker.nft'), run);
   t.same(await chain.missing(), [], 'a host without an engine');
-  await run(['iptables', '-N', 'DOCKER-USER']);
-  const iptables = (words: string) => run(['iptables', ...words.split(' ')]);
+  await run([tool, '-N', 'DOCKER-USER']);
+  const iptables = (words: string) => run([tool, ...words.split(' ')]);
   const rules = async () => (await iptables('-S')).match(/(?<=^-A ).*/gm);
-  const banned = 'DOCKER-USER -s 192.0.2.1/32 -j DROP';
-  const later = 'FORWARD -s 192.0.2.2/32 -j DROP';
+  const from = (n: number) => (family === 'ip' ? `-s 192.0.2.${n}/32` : `-s 2001:db8::${n}/128`);
+  const banned = `DOCKER-USER ${from(1)} -j DROP`;
+  const later = `FORWARD ${from(2)} -j DROP`;
   const own = ['-i', '-o'].map(
     (way) => `FORWARD ${way} weft0 -m comment --comment weft0-after-all-rules -j ACCEPT`,
   );
   await iptables(`-A ${banned}`);
   await iptables('-I DOCKER-USER -o weft0 -j ACCEPT');
   await iptables('-A FORWARD -i weft0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT');
-  const missing = ['chain ip filter FORWARD does not end with the rules for weft0'];
+  const missing = [`chain ${family} filter FORWARD does not end with the rules for weft0`];
   t.same(await chain.missing(), missing);
   await Promise.all([chain.allowInterface(), chain.allowInterface()]);
   t.same(await rules(), [...own, banned], "a released agent's rules are gone");
   for (const change of ['-D FORWARD 1', `-A ${later}`]) {
     await iptables(change);
     t.same(await chain.missing(), missing, change);
-    await chain.allowInterface();
+    t.same(await chain.allowInterface(), [`${family} filter FORWARD`]);
     t.same(await chain.missing(), []);
   }
   t.same(await rules(), [later, ...own, banned], "the operator's rules come first");
@@ -424,12 +426,11 @@ async function seesMissingRules(t: Test, variant: 'nft' | 'legacy'): Promise<voi
 }
 
 test('the agent keeps its rules at the end of Docker’s FORWARD chain', async (t) => {
-  await t.test('DockerForwardRules detects missing rules in nftables', (t) =>
-    seesMissingRules(t, 'nft'),
-  );
-  await t.test('DockerForwardRules detects missing rules in the tables of iptables-legacy', (t) =>
-    seesMissingRules(t, 'legacy'),
-  );
+  for (const family of ['ip', 'ip6']) {
+    for (const variant of ['nft', 'legacy']) {
+      await t.test(`${family}tables-${variant}`, (t) => seesMissingRules(t, variant, family));
+    }
+  }
 });
 
 test('weft’s nftables rules exempt VXLAN datagrams from connection tracking, but not other traffic', async (t) => {
