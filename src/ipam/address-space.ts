@@ -95,11 +95,11 @@ export type AddressSpaceState = {
  * default route with 0.0.0.0/1 and 128.0.0.0/1. The IPv6 equivalents are ::/1 with 8000::/1, or
  * 2000::/3.
  */
-const DEFAULT_ROUTE_PREFIX_MAX = { 32: 1, 128: 3 } as const;
+export const DEFAULT_ROUTE_PREFIX_MAX = { 4: 1, 6: 3 } as const;
 
 /** Checks whether a route's destination makes it a default route, or a part of one. */
 export function isDefaultRoute({ address, prefix }: IpCidr): boolean {
-  return prefix <= DEFAULT_ROUTE_PREFIX_MAX[widthOf(address)];
+  return prefix <= DEFAULT_ROUTE_PREFIX_MAX[widthOf(address) === 32 ? 4 : 6];
 }
 
 /** Address space of a cluster without networks. */

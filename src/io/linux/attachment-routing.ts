@@ -2,12 +2,8 @@
 import { formatIp, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
 import { type InterfaceFamily, renderAttachmentRuleset } from './attachment-ruleset.ts';
-import {
-  ANSWER_TABLE,
-  acceptClients,
-  enableLoopback,
-  renderTableRemoval,
-} from './container-rules.ts';
+import { ANSWER_TABLE, acceptClients, enableLoopback } from './container-rules.ts';
+import { renderTableRemoval } from './nft-syntax.ts';
 import {
   addDestinationRule,
   deleteDestinationRule,

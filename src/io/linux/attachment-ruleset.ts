@@ -2,7 +2,8 @@
 import { formatIpCidr, type IpCidr } from '../../core/cidr.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
-import { chain, renderTableRemoval, udpReplies } from './container-rules.ts';
+import { udpReplies } from './container-rules.ts';
+import { baseChain, chain, renderTableRemoval } from './nft-syntax.ts';
 
 /** Offset of the queried name from the UDP header (RFC 768; RFC 1035, section 4.1.1). */
 const NAME_OFFSET_BYTES = 8 + 12;
@@ -59,12 +60,12 @@ function nameRedirect({ zone, families }: AttachmentRuleset, domain: string): st
     };
   });
   const rulesOf = (kind: 'query' | 'dnat') => parts.map((part) => part[kind]);
-  const names = nameMatches(domain).map((match) => `    ${match} ct original zone set ${zone}\n`);
+  const names = nameMatches(domain).map((match) => `${match} ct original zone set ${zone}`);
   return [
-    `  chain names {\n${names.join('')}  }\n`,
-    chain('queries', 'filter hook output priority -300', rulesOf('query')),
-    chain('output', 'nat hook output priority -101', rulesOf('dnat')),
-    chain('postrouting', 'nat hook postrouting priority 99', [
+    chain('names', names),
+    baseChain('queries', 'filter hook output priority -300', rulesOf('query')),
+    baseChain('output', 'nat hook output priority -101', rulesOf('dnat')),
+    baseChain('postrouting', 'nat hook postrouting priority 99', [
       `ct original zone ${zone} masquerade`,
     ]),
   ].join('');

@@ -1,6 +1,6 @@
 // nftables rules for containers that call a published port through a bridge of their own host.
 
-import { chain, renderTableRemoval } from './container-rules.ts';
+import { baseChain, chain, renderTable } from './nft-syntax.ts';
 
 /** Name of the table of {@link renderBridgeReplies}. */
 export const BRIDGE_REPLIES_TABLE = 'weft-docker';
@@ -36,17 +36,14 @@ export function renderClientBindings(device: string, hasIpv6: boolean): string {
 export function renderBridgeReplies(device: string): string {
   const isHidden = `meta mark & ${HIDDEN_MARK} != 0`;
   const flip = [`meta mark set meta mark ^ ${HIDDEN_MARK}`, ...FLIPS];
-  return [
-    `# Made by weft: edits are lost.\n${renderTableRemoval(BRIDGE_REPLIES_TABLE)}`,
-    `table inet ${BRIDGE_REPLIES_TABLE} {\n`,
-    `  chain flip {\n${flip.map((rule) => `    ${rule}\n`).join('')}  }\n`,
-    chain('before-raw', 'filter hook prerouting priority -301', [
+  return renderTable(BRIDGE_REPLIES_TABLE, [
+    chain('flip', flip),
+    baseChain('before-raw', 'filter hook prerouting priority -301', [
       `iifname != "${device}" accept`,
       ...['docker0', 'br-*'].map((name) => `fib daddr oifname "${name}" goto flip`),
     ]),
-    chain('after-raw', 'filter hook prerouting priority -299', [
+    baseChain('after-raw', 'filter hook prerouting priority -299', [
       `${isHidden} iifname "${device}" goto flip`,
     ]),
-    '}\n',
-  ].join('');
+  ]);
 }

@@ -5,6 +5,7 @@ import { formatIp, type Ip, type Ipv6, isIpv6 } from '../../core/ip.ts';
 import { runCommand } from '../process.ts';
 import { getLink, setLink } from './links.ts';
 import { NEIGHBOR_PROBES } from './netns.ts';
+import { baseChain, chain, renderTableRemoval } from './nft-syntax.ts';
 import {
   deleteSourceRules,
   findGatewayLink,
@@ -251,18 +252,6 @@ export function renderRedirect(redirect: NameRedirect | undefined): string {
 
 const DNS = 'meta l4proto { tcp, udp } th dport 53';
 
-/** Renders an nftables base chain. */
-export function chain(name: string, hook: string, rules: readonly string[]): string {
-  const lines = [`type ${hook};`, ...rules].map((line) => `    ${line}\n`);
-  return `  chain ${name} {\n${lines.join('')}  }\n`;
-}
-
-/** Renders the commands that delete an `inet` table, whether or not the table exists. */
-export function renderTableRemoval(table: string): string {
-  // Deleting a missing table fails, and nft 1.0.6 has no `destroy`.
-  return `add table inet ${table}\ndelete table inet ${table}\n`;
-}
-
 /**
  * Renders the rules that send replies to UDP clients back through the interface. A socket without
  * a bound address takes its source address from the default route, which may belong to another
@@ -292,8 +281,8 @@ export function udpReplies(
   const replies = parts.map((part) => part.reply);
   return [
     ...parts.map(({ set }) => set),
-    chain('arrivals', 'filter hook prerouting priority -300', arrivals),
-    chain('replies', 'route hook output priority -301', replies),
+    baseChain('arrivals', 'filter hook prerouting priority -300', arrivals),
+    baseChain('replies', 'route hook output priority -301', replies),
   ].join('');
 }
 
@@ -320,8 +309,8 @@ function ofEngine(
   }
   if (out.length === 0) return undefined;
   return (
-    chain('output', 'nat hook output priority -100', out) +
-    chain('postrouting', 'nat hook postrouting priority 100', post)
+    baseChain('output', 'nat hook output priority -100', out) +
+    baseChain('postrouting', 'nat hook postrouting priority 100', post)
   );
 }
 
@@ -342,24 +331,24 @@ function ofContainer({ device, gateway, address }: NameRedirect): string {
   return [
     set('asked', UNANSWERED_RETRY_SECONDS),
     set('recent', UNANSWERED_SECONDS),
-    chain('output', 'nat hook output priority -101', [
+    baseChain('output', 'nat hook output priority -101', [
       `ip daddr ${ENGINE_RESOLVER} meta mark != ${mark} ${DNS} jump ask`,
     ]),
-    '  chain ask {\n',
-    '    ip daddr @asked ip daddr != @recent return\n',
-    '    ip daddr != @asked add @recent { ip daddr }\n',
-    '    add @asked { ip daddr }\n',
-    `    dnat ip to ${to}\n`,
-    '  }\n',
-    chain('postrouting', 'nat hook postrouting priority 100', [
+    chain('ask', [
+      'ip daddr @asked ip daddr != @recent return',
+      'ip daddr != @asked add @recent { ip daddr }',
+      'add @asked { ip daddr }',
+      `dnat ip to ${to}`,
+    ]),
+    baseChain('postrouting', 'nat hook postrouting priority 100', [
       `ip daddr ${to} ${DNS} snat ip to ${from}`,
     ]),
-    chain('input', 'filter hook input priority 0', [
+    baseChain('input', 'filter hook input priority 0', [
       `ip saddr ${to} meta l4proto { tcp, udp } th sport 53 delete @asked { ct original ip daddr }`,
     ]),
     // Drop incoming packets for 127.0.0.0/8. Otherwise `route_localnet` would expose the
     // container's loopback services to the network.
-    chain('prerouting', 'filter hook prerouting priority -300', [
+    baseChain('prerouting', 'filter hook prerouting priority -300', [
       `iifname "${device}" ip daddr 127.0.0.0/8 drop`,
     ]),
   ].join('');

@@ -1,6 +1,6 @@
 // nftables rules that keep a host from becoming a router when weft enables IP forwarding.
 
-import { chain, renderTableRemoval } from './container-rules.ts';
+import { baseChain, chain, renderTable } from './nft-syntax.ts';
 
 export type IpFamily = 'ipv4' | 'ipv6';
 
@@ -37,31 +37,27 @@ export function renderGuard(
   const both = [device, ...POD_INTERFACES];
   const families = [...guarded.keys()];
   const judge = `meta nfproto vmap { ${families.map((one) => `${one} : goto ${one}`).join(', ')} }`;
-  const ofFamilies = [...guarded].map(([family, routed]) => {
-    const rules = [
+  const ofFamilies = [...guarded].map(([family, routed]) =>
+    chain(family, [
       ...[...both, ...CONTAINER_INTERFACES, ...routed].map((name) => `iifname "${name}" accept`),
       ...both.map((name) => `oifname "${name}" accept`),
       'drop',
-    ];
-    return `  chain ${family} {\n${rules.map((rule) => `    ${rule}\n`).join('')}  }\n`;
-  });
-  return [
-    `# Made by weft: edits are lost.\n${renderTableRemoval(GUARD_TABLE)}`,
-    `table inet ${GUARD_TABLE} {\n`,
+    ]),
+  );
+  return renderTable(GUARD_TABLE, [
     ...ofFamilies,
-    chain('untranslated', `nat hook postrouting priority ${AFTER_SRCNAT_PRIORITY}`, [
+    baseChain('untranslated', `nat hook postrouting priority ${AFTER_SRCNAT_PRIORITY}`, [
       // The host's own packets have no input interface here, and neither have bridged packets.
       'meta iif 0 accept',
       'ct status dnat accept',
       'ct state related accept',
       judge,
     ]),
-    chain('unconnected', 'filter hook forward priority filter', [
+    baseChain('unconnected', 'filter hook forward priority filter', [
       'ct state new,established,related accept',
       // With br_netfilter, bridged packets pass this hook too.
       'meta iifkind "bridge" meta oifkind "bridge" accept',
       judge,
     ]),
-    '}\n',
-  ].join('');
+  ]);
 }

@@ -10,11 +10,10 @@ import {
 } from '../../core/cidr.ts';
 import { HOST_SUBNETS_MAX, type HostSubnet, SUMMARY_PREFIX_MAX } from '../../core/host-subnet.ts';
 import { type Ip, isLoopback, parseIp } from '../../core/ip.ts';
+import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { hostResolverAddresses } from '../dns/host-resolvers.ts';
 import { type RoutingState, readRoutingState } from './routing-state.ts';
 
-/** Longest prefix of a route that stands for a default route. */
-const DEFAULT_PREFIX_MAX = 3;
 /** Maximum number of routes to read. A host may have a million. */
 const ROUTES_MAX = 4_096;
 const LINK_LOCAL6 = parseIpCidr('fe80::/10');
@@ -27,8 +26,7 @@ const LINK_LOCAL6 = parseIpCidr('fe80::/10');
  */
 export async function readHostSubnets(ownDevice: string): Promise<readonly HostSubnet[]> {
   let count = 0;
-  const keeps = ({ prefix }: IpCidr): boolean =>
-    prefix <= DEFAULT_PREFIX_MAX || ++count <= ROUTES_MAX;
+  const keeps = (subnet: IpCidr): boolean => isDefaultRoute(subnet) || ++count <= ROUTES_MAX;
   return hostSubnetsOf(
     await readRoutingState(undefined, keeps),
     hostResolverAddresses(),
@@ -62,7 +60,7 @@ export function hostSubnetsOf(
   for (const one of candidates) {
     const { address, prefix } = one.subnet;
     if (kept.length === HOST_SUBNETS_MAX) break;
-    if (prefix <= DEFAULT_PREFIX_MAX || isLoopback(address) || ipCidrContains(LINK_LOCAL6, address))
+    if (isDefaultRoute(one.subnet) || isLoopback(address) || ipCidrContains(LINK_LOCAL6, address))
       continue;
     // A summary route does not hide the subnets within it, because the leader ignores such a route.
     const isCovered = kept.some(

@@ -17,6 +17,7 @@ import {
   type PortRestriction,
 } from '../../core/port-restrictions.ts';
 import { type FloatingSet, floatingSets } from './floating-rules.ts';
+import { chain } from './nft-syntax.ts';
 import { type PublishedPort, toPort } from './published-port-elements.ts';
 
 /** Ports of one service and protocol that have the same restriction. */
@@ -225,8 +226,4 @@ function outermost(subnets: readonly IpCidr[]): IpCidr[] {
 
 function setOf(elements: readonly string[]): string {
   return `{ ${[...new Set(elements)].join(', ')} }`;
-}
-
-function chain(name: string, rules: readonly string[]): string {
-  return `  chain ${name} {\n${rules.map((rule) => `    ${rule}\n`).join('')}  }\n`;
 }

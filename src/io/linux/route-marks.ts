@@ -3,6 +3,7 @@
 import { formatIpCidr, type IpCidr, isIpv6Cidr } from '../../core/cidr.ts';
 import { STAND_IN_OCTET } from '../../core/client-stand-in.ts';
 import { formatIp, type Ip } from '../../core/ip.ts';
+import { baseChain, chain, renderTable } from './nft-syntax.ts';
 
 export const ROUTE_MARKS_TABLE = 'weft-routes';
 /**
@@ -64,46 +65,35 @@ export function renderRouteMarks(marks: RouteMarks): string {
     Map.groupBy(new Map(taskSubnets), ([, subnet]) => subnet),
     ([subnet, pairs]) => `ip saddr ${subnet} ip daddr { ${pairs.map(([vip]) => vip).join(', ')} }`,
   );
-  const chains = [
-    chain('before-rpfilter', 'filter hook prerouting priority raw - 10', [
+  return renderTable(ROUTE_MARKS_TABLE, [
+    baseChain('before-rpfilter', 'filter hook prerouting priority raw - 10', [
       `meta nfproto ipv6 iifname "${device}" ${overlay}`,
     ]),
-    chain('prerouting', 'filter hook prerouting priority dstnat + 10', [
+    baseChain('prerouting', 'filter hook prerouting priority dstnat + 10', [
       `iifname "${device}" goto from-overlay`,
       ...toTargets.map((to) => `${to} ct status dnat ct direction original goto to-overlay`),
     ]),
-    chain('from-overlay', undefined, [...restore, `ip daddr ${ingress} return`, overlay]),
-    chain('to-overlay', undefined, [...impostors, ...save, ...restore, overlay]),
-    chain('before-nat', 'filter hook output priority -110', [`${mayGetNat} ${overlay}`]),
-    chain('after-nat', 'filter hook output priority -95', [
+    chain('from-overlay', [...restore, `ip daddr ${ingress} return`, overlay]),
+    chain('to-overlay', [...impostors, ...save, ...restore, overlay]),
+    baseChain('before-nat', 'filter hook output priority -110', [`${mayGetNat} ${overlay}`]),
+    baseChain('after-nat', 'filter hook output priority -95', [
       `${mayGetNat} meta mark set meta mark & ${hex(~OVERLAY_MARK)}`,
     ]),
     // The host itself answers a ping to a floating address.
     restore.length === 0
       ? ''
-      : chain('own-replies', 'route hook output priority -90', [
+      : baseChain('own-replies', 'route hook output priority -90', [
           'ct direction original return',
           'ct status & dnat == 0 return',
           ...restore,
         ]),
-    chain('stand-ins', 'nat hook postrouting priority srcnat - 10', [
+    baseChain('stand-ins', 'nat hook postrouting priority srcnat - 10', [
       `oifname != "${device}" return`,
       `ip saddr ${formatIp(address)} return`,
       'ct status & dnat == 0 return',
       ...[`ip saddr ${ingress}`, ...onLink].map((match) => `${match} ${standIn}`),
     ]),
-  ];
-  return `# Made by weft, replaced at every change: edits are lost.
-table inet ${ROUTE_MARKS_TABLE}
-delete table inet ${ROUTE_MARKS_TABLE}
-table inet ${ROUTE_MARKS_TABLE} {
-${chains.join('')}}
-`;
-}
-
-function chain(name: string, hook: string | undefined, rules: readonly string[]): string {
-  const lines = [...(hook === undefined ? [] : [`type ${hook}; policy accept;`]), ...rules];
-  return `  chain ${name} {\n${lines.map((line) => `    ${line}\n`).join('')}  }\n`;
+  ]);
 }
 
 function hex(bits: number): string {

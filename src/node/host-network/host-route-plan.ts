@@ -19,6 +19,7 @@ import {
   type RoutingRule,
   type RoutingState,
 } from '../../io/linux/routing-state.ts';
+import { DEFAULT_ROUTE_PREFIX_MAX } from '../../ipam/address-space.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 import { holdersOf, type NeededAddress, type NetworkConflict } from './subnet-holders.ts';
@@ -41,8 +42,6 @@ const RULE_PRIORITY = 4789;
 const OLD_REACH_PRIORITY = 32_765;
 /** Metric of weft's routes, by which weft recognizes them. */
 const ROUTE_METRIC = 4789;
-/** Longest prefix that the rule for an uplink ignores in the main table. See `isDefaultRoute`. */
-const SUPPRESSED_PREFIX = { 4: 1, 6: 3 } as const;
 
 /**
  * Next hops for all routes into the overlay: unassigned addresses that resolve to the gateway's
@@ -191,7 +190,7 @@ function planPublished(
     // The host's own address answers a ping to a floating address.
     for (const origin of [{ input: host.device }, { from: only(own) }]) {
       const selector = { family, ...origin, mark: { value, mask: UPLINK_MASK } };
-      const suppressedPrefix = SUPPRESSED_PREFIX[family];
+      const suppressedPrefix = DEFAULT_ROUTE_PREFIX_MAX[family];
       if (isMain) selectors.push({ ...selector, table: MAIN_TABLE, suppressedPrefix });
       selectors.push({ ...selector, table });
     }

@@ -1,0 +1,27 @@
+// Building blocks of rulesets in the syntax of nft(8).
+
+/** Renders a regular chain, which only a jump or a goto reaches. */
+export function chain(name: string, rules: readonly string[]): string {
+  return `  chain ${name} {\n${rules.map((rule) => `    ${rule}\n`).join('')}  }\n`;
+}
+
+/**
+ * Renders a base chain with the policy `accept`.
+ *
+ * @param hook - Type, hook and priority, such as `nat hook output priority -101`.
+ */
+export function baseChain(name: string, hook: string, rules: readonly string[]): string {
+  return chain(name, [`type ${hook};`, ...rules]);
+}
+
+/** Renders the commands that delete an `inet` table, whether or not the table exists. */
+export function renderTableRemoval(table: string): string {
+  // Deleting a missing table fails, and nft 1.0.6 has no `destroy`.
+  return `add table inet ${table}\ndelete table inet ${table}\n`;
+}
+
+/** Renders the commands that replace an `inet` table in one transaction. */
+export function renderTable(table: string, parts: readonly string[]): string {
+  const head = `# Made by weft: edits are lost.\n${renderTableRemoval(table)}`;
+  return `${head}table inet ${table} {\n${parts.join('')}}\n`;
+}
