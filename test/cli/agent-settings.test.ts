@@ -50,13 +50,22 @@ test('the packaged file documents every flag with its default', async (t) => {
   t.match(await start(uncommented), { hostname: 'host1', autoJoin: { managers: ['192.0.2.11'] } });
 });
 
-test('a mistyped address and several labels in one text are refused', async (t) => {
+test('several labels in one text fail the check, but start the agent as one label', async (t) => {
+  const text = 'label: a=1, b=2';
+  const expected = 'expected [a=1, b=2] for several values, or ["a=1, b=2"] for one';
+  t.match(await start(text, ['--check']), expected);
+  t.match(await start(text), { labels: { a: '1, b=2' } });
+  const options = { runAgent: async () => {}, files: { [PATH]: text } };
+  const { stderr } = await weft(undefined, ['agent'], options);
+  t.equal(stderr, `Warning: ${PATH}:1: label has one value: ${expected}\n`);
+});
+
+test('a mistyped address is refused', async (t) => {
   for (const [text, expected] of [
     ['advertise-addr: 192.0.2.311', 'expected an IP address or the name of an interface'],
     ['advertise-addr: fd00:::1', 'expected an IP address or the name of an interface'],
     ['listen-addr: 192.0.2.311:2377', 'expected host:port'],
     ['init-node: 192.0.2.311', 'expected a host name or an IP address'],
-    ['label: a=1, b=2', 'expected [a=1, b=2] for several values, or ["a=1, b=2"] for one'],
   ] as const) {
     t.match(await start(text), expected, text);
   }

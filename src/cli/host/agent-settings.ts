@@ -56,6 +56,10 @@ export async function applySettings(
     try {
       const option = findSetting(settings, name);
       const parsed = parseSetting(option, value);
+      const doubt = doubtAbout(option, value);
+      // A host whose file a released agent accepted must still start.
+      if (doubt && command.getOptionValue('check') === true) throw new InvalidArgumentError(doubt);
+      if (doubt) terminal.writeError(`Warning: ${place}: ${name} has one value: ${doubt}\n`);
       const key = option.attributeName();
       if (command.getOptionValueSource(key) === 'cli') continue;
       command.setOptionValueWithSource(key, parsed, 'config');
@@ -97,11 +101,6 @@ function parseSetting(option: Option, value: ConfigValue): unknown {
     if (TRUE.test(text) || FALSE.test(text)) return TRUE.test(text);
     throw new InvalidArgumentError('expected true or false');
   }
-  if (form === 'pairs' && value.kind === 'text' && SEVERAL_PAIRS.test(value.text)) {
-    throw new InvalidArgumentError(
-      `expected [${value.text}] for several values, or [${JSON.stringify(value.text)}] for one`,
-    );
-  }
   const words =
     form === 'text' ? [switchWord(option, textOf(value))] : wordsOf(value, form === 'pairs');
   return words.reduce<unknown>((previous, word) => {
@@ -113,6 +112,13 @@ function parseSetting(option: Option, value: ConfigValue): unknown {
       throw error;
     }
   }, option.defaultValue);
+}
+
+/** Returns both readings of a text that may stand for several pairs. */
+function doubtAbout(option: Option, value: ConfigValue): string | undefined {
+  if (formOf(option) !== 'pairs' || value.kind !== 'text' || !SEVERAL_PAIRS.test(value.text))
+    return;
+  return `expected [${value.text}] for several values, or [${JSON.stringify(value.text)}] for one`;
 }
 
 /** Converts a boolean to `on` or `off`, if the flag takes that word. YAML 1.1 equates them. */
