@@ -2,10 +2,17 @@
 import { type Test, test } from 'tap';
 import { type Cluster, eventually, LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
-import { runningTasks, SERVER_COMMAND, TestClient } from '../support/services.ts';
+import { runningTasks, SERVER_COMMAND, TestClient, vipOf } from '../support/services.ts';
 
 const [IN_INGRESS, IN_APP, IN_OTHER] = ['10.0.0.200', '10.0.1.200', '10.0.2.200'];
-const HOST_PROGRAM = `require('http').createServer((_, r) => r.end()).listen(8000)`;
+/** Server that answers `/hold` only at a request for `/release`. Every answer counts those it holds. */
+const HOST_PROGRAM = `const held = [];
+  require('http').createServer(({ url }, response) => {
+    if (url === '/hold') return held.push(response);
+    if (url === '/release') held.pop().end();
+    response.end(String(held.length));
+  }).listen(8000)`;
+const CURL = ['curl', '-sfm', '30', '--noproxy', '*'];
 
 /** Adds a client with a /32 address behind the hosts' router. */
 async function farClient(lab: Lab, router: LabHost, address: string): Promise<TestClient> {
@@ -42,6 +49,34 @@ async function yieldsToLateLink(t: Test, cluster: Cluster, client: TestClient): 
   t.same(await seenAs(client, cluster), [IN_OTHER], 'published ports go on');
   await manager.shows(/cannot reach the machine at 10\.0\.0\.2/, 'doctor');
   lab.ip(['link del lan0'], manager.host);
+}
+
+/** Lets the host send the first tracked packet, as in an SSH session that runs `weft init`. */
+async function keepsOlderConnection(t: Test, { lab, manager: { host } }: Cluster): Promise<void> {
+  const ask = async (from: string | LabHost, path: string) =>
+    (await lab.exec(from, [...CURL, `http://${host.address}:8000${path}`])).stdout;
+  const chains = Object.entries({ prerouting: 'saddr', output: 'daddr' }).map(
+    ([hook, key]) =>
+      `chain ${hook} { type filter hook ${hook} priority raw; ip ${key} ${IN_APP} notrack; };`,
+  );
+  await lab.exec(host, ['nft', `table ip untracked { ${chains.join(' ')} }`]);
+  const answered = t.resolves(ask(`${lab.prefix}far1`, '/hold'));
+  await eventually('the request arrives', async () => (await ask(host, '/')) === '1' || undefined);
+  await lab.exec(host, ['nft', 'delete table ip untracked']);
+  await ask(host, '/release');
+  await answered;
+}
+
+async function reachesFromUnderlay(t: Test, cluster: Cluster, router: LabHost): Promise<void> {
+  const { lab, agents } = cluster;
+  const { vip } = await vipOf(cluster, 'web', 'app');
+  for (const { host } of agents) {
+    const curl = [...CURL, '--interface', host.address, `http://${vip}`];
+    await t.resolves(lab.exec(host, curl), host.name);
+    lab.ip(['route del default'], host);
+    await t.resolves(lab.exec(host, curl), `${host.name} without a default route`);
+    lab.ip([`route add default via ${router.address}`], host);
+  }
 }
 
 async function refusesOverlaps(t: Test, { lab, manager, agents }: Cluster): Promise<void> {
@@ -94,10 +129,16 @@ test('a host keeps the machines whose addresses lie in overlay subnets', {
     t.same(await seenAs(inApp, cluster), ['241.0.1.200']);
     t.same(await seenAs(inIngress, cluster), ['241.0.0.200']);
     for (const address of [IN_INGRESS, IN_APP, IN_OTHER]) {
-      const curl = ['curl', '-sfm', '30', '--noproxy', '*', `http://${manager.host.address}:8000`];
+      const curl = [...CURL, `http://${manager.host.address}:8000`];
       await t.resolves(lab.exec(`${lab.prefix}far${address.split('.')[2]}`, curl), address);
     }
   });
+  await t.test('a connection from before connection tracking stays outside', (t) =>
+    keepsOlderConnection(t, cluster),
+  );
+  await t.test('a program that binds an underlay address reaches the networks', (t) =>
+    reachesFromUnderlay(t, cluster, router),
+  );
   await t.test('a later link in the ingress subnet wins', (t) =>
     yieldsToLateLink(t, cluster, inOther),
   );

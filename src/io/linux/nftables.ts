@@ -12,6 +12,7 @@ import {
   renderElementSet,
   toPort,
 } from './published-port-elements.ts';
+import { MARK_OVERLAY } from './route-marks.ts';
 
 /** Host interface (`weft0`), through which the host reaches service VIPs. */
 export interface Uplink {
@@ -61,6 +62,9 @@ const SRCNAT_PRIORITY = 99;
  *
  * The NAT rules enable connection tracking for the whole host. VXLAN datagrams are exempt, because
  * tracking them would waste time and conntrack entries.
+ *
+ * An IPv6 packet from `weft0` gets its routing mark before the reverse path filters of firewalls. That
+ * rule shares a chain with those for VXLAN, because each base chain slows down every packet.
  *
  * A segment that conntrack rejects gets no DNAT, and the host's TCP answers with a reset that would
  * end the client's connection. The ruleset drops that reset. Dropping the segment instead could harm
@@ -131,8 +135,10 @@ ${dnat}
     ${renderClientBindings(device, hasIpv6)}
   }
   chain tunnel-in {
-    type filter hook prerouting priority raw; policy accept;
+    type filter hook prerouting priority raw - 10; policy accept;
     iifgroup ${FAST_PATH_GROUP} drop
+    meta nfproto ipv6 iifname "${device}" ${MARK_OVERLAY}
+    meta l4proto != udp accept
     udp dport ${toPort(uplink.tunnelPort)} fib daddr type local notrack${renderUntracked(fastPath)}
   }
   chain tunnel-out {

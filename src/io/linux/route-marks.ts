@@ -14,6 +14,8 @@ export const OVERLAY_MARK = 0x8000_0000;
 /** Bits of the conntrack mark and of the packet mark that name a connection's uplink. */
 export const UPLINK_MASK = 0x7f00_0000;
 export const UPLINK_SHIFT = 24;
+/** Statement that sets {@link OVERLAY_MARK}. */
+export const MARK_OVERLAY: string = `meta mark set meta mark | ${hex(OVERLAY_MARK)}`;
 
 /** Inputs of {@link renderRouteMarks}. */
 export interface RouteMarks {
@@ -26,6 +28,8 @@ export interface RouteMarks {
   /** Subnets of the addresses to which DNAT forwards published ports. */
   readonly targets: readonly IpCidr[];
   readonly uplinks: readonly { readonly device: string; readonly mark: number }[];
+  /** Subnets of the networks that the host's programs may reach. */
+  readonly reached: readonly string[];
   /** IPv4 VIPs of published ports, each with the subnet of its tasks. */
   readonly taskSubnets: readonly (readonly [vip: string, subnet: string])[];
 }
@@ -36,7 +40,9 @@ export interface RouteMarks {
  *
  * - A packet that DNAT has sent to a VIP gets {@link OVERLAY_MARK}. So does a packet from the host
  *   interface, because a reverse path filter looks up the route to its source.
- * - The host's own packets have that mark only during DNAT, which repeats the route lookup.
+ * - The host's own packets have that mark during DNAT, which repeats the route lookup.
+ * - They keep it if a program opens a connection into a network from an underlay address. For TCP,
+ *   only a SYN counts: conntrack may take the host for the client of a connection that it joins late.
  * - A connection keeps the mark of the uplink on which it arrived. The kernel routes a reply while
  *   its source is still the VIP, so the operator's source rules would not match.
  * - A client in its task's subnet gets a stand-in address, because the task would look for the client
@@ -45,7 +51,6 @@ export interface RouteMarks {
 export function renderRouteMarks(marks: RouteMarks): string {
   const { device, address, subnet, targets, taskSubnets } = marks;
   const ingress = formatIpCidr(subnet);
-  const overlay = `meta mark set meta mark | ${hex(OVERLAY_MARK)}`;
   const withUplink = (key: string, mark: number): string =>
     `${key} mark set ${key} mark & ${hex(~UPLINK_MASK)} | ${hex(mark)}`;
   const uplinks = [...new Map(marks.uplinks.map((one) => [one.device, one.mark]))];
@@ -59,6 +64,8 @@ export function renderRouteMarks(marks: RouteMarks): string {
     (one) => `${isIpv6Cidr(one) ? 'ip6' : 'ip'} daddr ${formatIpCidr(one)}`,
   );
   const impostors = targets.filter(isIpv6Cidr).map((one) => `ip6 saddr ${formatIpCidr(one)} drop`);
+  const reached = marks.reached.filter((one) => !one.includes(':'));
+  const isBound = `ip saddr != ${formatIp(address)} ip daddr { ${reached.join(', ')} }`;
   const mayGetNat = 'ct direction original ct status & (confirmed | dnat) != confirmed';
   const standIn = `snat ip to ip saddr & 0.255.255.255 | ${STAND_IN_OCTET}.0.0.0`;
   const onLink = Array.from(
@@ -66,27 +73,30 @@ export function renderRouteMarks(marks: RouteMarks): string {
     ([subnet, pairs]) => `ip saddr ${subnet} ip daddr { ${pairs.map(([vip]) => vip).join(', ')} }`,
   );
   return renderTable(ROUTE_MARKS_TABLE, [
-    baseChain('before-rpfilter', 'filter hook prerouting priority raw - 10', [
-      `meta nfproto ipv6 iifname "${device}" ${overlay}`,
-    ]),
     baseChain('prerouting', 'filter hook prerouting priority dstnat + 10', [
       `iifname "${device}" goto from-overlay`,
       ...toTargets.map((to) => `${to} ct status dnat ct direction original goto to-overlay`),
     ]),
-    chain('from-overlay', [...restore, `ip daddr ${ingress} return`, overlay]),
-    chain('to-overlay', [...impostors, ...save, ...restore, overlay]),
-    baseChain('before-nat', 'filter hook output priority -110', [`${mayGetNat} ${overlay}`]),
+    chain('from-overlay', [...restore, `ip daddr ${ingress} return`, MARK_OVERLAY]),
+    chain('to-overlay', [...impostors, ...save, ...restore, MARK_OVERLAY]),
+    baseChain('before-nat', 'filter hook output priority -110', [`${mayGetNat} ${MARK_OVERLAY}`]),
     baseChain('after-nat', 'filter hook output priority -95', [
       `${mayGetNat} meta mark set meta mark & ${hex(~OVERLAY_MARK)}`,
     ]),
-    // The host itself answers a ping to a floating address.
-    restore.length === 0
-      ? ''
-      : baseChain('own-replies', 'route hook output priority -90', [
-          'ct direction original return',
-          'ct status & dnat == 0 return',
-          ...restore,
-        ]),
+    baseChain('own-packets', 'route hook output priority -90', [
+      'ct direction original goto own-requests',
+      // The host itself answers a ping to a floating address.
+      ...restore.map((rule) => `ct status dnat ${rule}`),
+    ]),
+    chain('own-requests', [
+      ...(reached.length === 0
+        ? []
+        : ['tcp flags & (syn | ack) == syn', 'meta l4proto != tcp']
+      ).map(
+        (opens) => `ct state new ${opens} ${isBound} ct mark set ct mark | ${hex(OVERLAY_MARK)}`,
+      ),
+      `ct mark & ${hex(OVERLAY_MARK)} != 0 ${MARK_OVERLAY}`,
+    ]),
     baseChain('stand-ins', 'nat hook postrouting priority srcnat - 10', [
       `oifname != "${device}" return`,
       `ip saddr ${formatIp(address)} return`,

@@ -63,6 +63,7 @@ ${objects.join('\n')}
 flush chain inet ${TCP_TIMEOUTS_TABLE} postrouting
 table inet ${TCP_TIMEOUTS_TABLE} {
   chain postrouting {
+    ct status confirmed accept
 ${rules.join('\n')}
   }
 }

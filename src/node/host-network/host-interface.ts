@@ -33,7 +33,7 @@ import {
 import { floatingPorts, toPublished } from './floating-ports.ts';
 import { hostParts, PortRules, type WantedPorts } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';
-import type { InterfaceSettings } from './host-route-plan.ts';
+import type { InterfaceSettings } from './host-route-commands.ts';
 import { HostRoutes } from './host-routes.ts';
 import { GSO_BYTES_MAX, openPortTap } from './port-tap.ts';
 import { RefusedClients } from './refused-clients.ts';
@@ -93,7 +93,7 @@ export class HostInterface {
   readonly #refusedClients: RefusedClients;
   readonly #dockerRules: DockerForwardRules;
   readonly #routes: HostRoutes;
-  #marks: Omit<RouteMarks, 'uplinks'>;
+  #marks: Omit<RouteMarks, 'uplinks' | 'reached'>;
   /**
    * Current switch port and TAP descriptors of `weft0`. Replaced when the interface is recreated.
    */
@@ -228,9 +228,7 @@ export class HostInterface {
   }
 
   async #markRoutes(): Promise<void> {
-    await this.#table.markRoutes(
-      renderRouteMarks({ ...this.#marks, uplinks: this.#routes.uplinks }),
-    );
+    await this.#table.markRoutes(renderRouteMarks({ ...this.#marks, ...this.#routes.marked }));
   }
 
   /** Recreates the host interface after another program deleted, renamed or moved it. */

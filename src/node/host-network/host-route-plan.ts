@@ -1,9 +1,9 @@
-import { GATEWAY_MAC, type Ipv4, parseCidr, parseIpv4 } from '../../core/address.ts';
-import { linkLocalOf } from '../../core/address-words.ts';
+// Decides which gateway addresses, routes and routing rules a host needs for its networks.
+
+import { parseCidr, parseIpv4 } from '../../core/address.ts';
 import {
   cidrAround,
   formatIpCidr,
-  hostBitsOf,
   type IpCidr,
   ipBits,
   ipCidrContains,
@@ -22,78 +22,43 @@ import {
 import { DEFAULT_ROUTE_PREFIX_MAX } from '../../ipam/address-space.ts';
 import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
+import {
+  familyOf,
+  type HostRouteCommands,
+  type InterfaceSettings,
+  isOwnRule,
+  isUplinkTable,
+  NEXT_HOP,
+  NEXT_HOP6,
+  PUBLISHED_TABLE,
+  planDifferences,
+  REACH_TABLE,
+  REPLY_TABLE,
+  ROUTE_METRIC,
+  RULE_PRIORITY,
+  ruleTextOf,
+  textOf,
+  UPLINK_TABLES,
+  type WantedRoutes,
+} from './host-route-commands.ts';
 import { holdersOf, type NeededAddress, type NetworkConflict } from './subnet-holders.ts';
 import { findUplinks, firstDefaultRule, type Uplink } from './uplinks.ts';
 
-/** Routing table for replies from a network's gateway address to tasks. Has every network. */
-const REPLY_TABLE = 4789;
 /**
- * Routing table for overlay networks that the host's own programs may reach. Its rules match only
- * locally generated packets. Forwarded packets therefore find no route into these networks.
+ * Rule after the kernel's last one. Without a default route, a program that binds an underlay address
+ * would fail before its packet could get {@link OVERLAY_MARK}.
  */
-const REACH_TABLE = 4790;
-/** Routing table for connections to published ports, which {@link OVERLAY_MARK} selects. */
-const PUBLISHED_TABLE = 4791;
-/** First of the tables that hold the default route of one uplink each. */
-const UPLINK_TABLES = 478_900;
-/** Priority of weft's routing rules, unless an earlier rule leads to a default route. */
-const RULE_PRIORITY = 4789;
-/** Priority at which older agents select {@link REACH_TABLE}. */
-const OLD_REACH_PRIORITY = 32_765;
-/** Metric of weft's routes, by which weft recognizes them. */
-const ROUTE_METRIC = 4789;
-
-/**
- * Next hops for all routes into the overlay: unassigned addresses that resolve to the gateway's
- * MAC. The host thus needs only one neighbor entry for all tasks. The IPv4 next hop is the unused
- * first address of {@link TASK_PORT_SUBNET}.
- */
-export const NEXT_HOP: Ip = parseCidr(TASK_PORT_SUBNET).address;
-export const NEXT_HOP6: Ip = linkLocalOf(GATEWAY_MAC).toIp();
-
-/** Settings of the host interface, through which the host reaches overlay networks. */
-export interface InterfaceSettings {
-  readonly device: string;
-  /**
-   * Host's address on the ingress network, and the source address of the host's packets into the
-   * overlay.
-   */
-  readonly address: Ipv4;
-  /** Subnet of the ingress network. */
-  readonly subnet: IpCidr;
-  /**
-   * Host's IPv6 address on the ingress network, and that network's IPv6 subnet. Absent on a host
-   * without IPv6.
-   */
-  readonly ipv6?: { readonly address: Ip; readonly subnet: IpCidr };
-  /** MTU of the host interface. `encryptedMtuBytes` is the MTU on encrypted networks. */
-  readonly mtuBytes: number;
-  readonly encryptedMtuBytes: number;
-}
-
-/** Desired gateway addresses, routes and routing rules of the host interface. */
-export interface WantedRoutes {
-  readonly gateways: ReadonlySet<Ip>;
-  /** Routes, keyed by their text in `ip route` syntax. */
-  readonly routes: ReadonlyMap<string, RouteState>;
-  /** Routing rules, keyed by their address family and their text in `ip rule` syntax. */
-  readonly rules: ReadonlyMap<string, RoutingRule>;
-  /** Interfaces on which replies must leave if their request arrived there. */
-  readonly uplinks: readonly Uplink[];
-}
-
-/** Commands for `ip -batch`, per address family. */
-export interface HostRouteCommands {
-  readonly commands: readonly string[];
-  readonly commands6: readonly string[];
-}
-
+const LAST_RULE: RoutingRule = {
+  family: 4,
+  input: 'lo',
+  table: REACH_TABLE,
+  priority: 32_768,
+  isKernel: true,
+};
 /** Desired routing state of the host, with the `ip` commands that produce that state. */
 export interface HostRoutePlan extends HostRouteCommands {
   readonly wanted: WantedRoutes;
   readonly conflicts: readonly NetworkConflict[];
-  /** Subnets that the host's programs may reach, each with an address for a route lookup. */
-  readonly reached: readonly { network: string; subnet: string; sample: Ip }[];
 }
 
 /** Rule without its place among the other rules. */
@@ -119,7 +84,7 @@ export function planHostRoutes(
   const holders = holdersOf(foreign, needed);
   const uplinks = findUplinks(foreign);
   const conflicts: NetworkConflict[] = [];
-  const reached: HostRoutePlan['reached'][number][] = [];
+  const reached: WantedRoutes['reached'][number][] = [];
   const gateways = new Set<Ip>();
   const { routes, selectors } = planPublished(host, uplinks);
   for (const network of networks) {
@@ -147,14 +112,15 @@ export function planHostRoutes(
       }
     }
   }
-  const rules = selectors.map((selector) => placed(selector, foreign));
+  const rules = [...selectors.map((selector) => placed(selector, foreign)), LAST_RULE];
   const wanted = {
     gateways,
     routes: new Map(routes.map((route) => [textOf(route), route])),
     rules: new Map(rules.map((rule) => [ruleTextOf(rule), rule])),
     uplinks,
+    reached,
   };
-  return { ...planDifferences(wanted, host, state), wanted, conflicts, reached };
+  return { ...planDifferences(wanted, host, state), wanted, conflicts };
 }
 
 /** Plans the routes and rules that depend on no network but the ingress network. */
@@ -173,7 +139,7 @@ function planPublished(
     // A new connection has no source address yet. A reply has one, and so follows the host's routes.
     { family: 4, from: only(0), ...local },
     { family: 4, from: only(host.address), ...local },
-    // The host's own DNAT rules, such as those of kube-proxy, may lead into a network.
+    // A program may bind another address, and DNAT rules such as kube-proxy's may lead into a network.
     { family: 4, mark, ...local },
     // No IPv6 rule can match a missing source address.
     ...(host.ipv6 === undefined ? [] : [{ family: 6, ...local } as const]),
@@ -229,31 +195,6 @@ function only(ip: Ip): IpCidr {
   return cidrAround(ip, widthOf(ip));
 }
 
-/**
- * Plans the `ip` commands that turn the observed routing `state` into the desired addresses, routes
- * and rules.
- */
-export function planDifferences(
-  wanted: WantedRoutes,
-  host: InterfaceSettings,
-  state: RoutingState,
-): HostRouteCommands {
-  return byFamily(commandsFor(wanted, host, state));
-}
-
-/** Plans the removal of weft's routing rules and uplink routes, which outlive the host interface. */
-export function planRemoval({ rules, routes }: RoutingState): HostRouteCommands {
-  return byFamily([
-    ...rules.filter(isOwnRule).map((rule) => ruleCommand('del', rule)),
-    ...routes.filter(({ table }) => isUplinkTable(table)).map((one) => routeCommand('del', one)),
-  ]);
-}
-
-function byFamily(commands: readonly Command[]): HostRouteCommands {
-  const { v4 = [], v6 = [] } = Object.groupBy(commands, ({ family }) => `v${family}` as const);
-  return { commands: v4.map(({ line }) => line), commands6: v6.map(({ line }) => line) };
-}
-
 function subnetsOf(
   { subnet, gateway, subnet6, gateway6 }: NetworkAssignment,
   { ipv6 }: InterfaceSettings,
@@ -275,141 +216,4 @@ function routeTo(
     metric: ROUTE_METRIC,
     ...(encrypted && encryptedMtuBytes < mtuBytes ? { mtuBytes: encryptedMtuBytes } : {}),
   };
-}
-
-/** Command line for `ip`, with its address family. */
-interface Command {
-  readonly family: 4 | 6;
-  readonly line: string;
-}
-
-function commandsFor(
-  wanted: WantedRoutes,
-  { device, ...own }: InterfaceSettings,
-  state: RoutingState,
-): Command[] {
-  const dev = `dev ${device}`;
-  const ownAddresses = [own.address, own.ipv6?.address];
-  const addresses = new Set(
-    state.addresses
-      .filter((one) => one.device === device && !ownAddresses.includes(one.address))
-      .filter((one) => hostBitsOf(one.subnet) === 0)
-      .map(({ address }) => address),
-  );
-  const routes = new Map(
-    state.routes
-      .filter((one) => one.metric === ROUTE_METRIC)
-      .filter((one) => one.device === device || isUplinkTable(one.table))
-      .map((one) => [textOf(one), one]),
-  );
-  const rules = new Map(state.rules.filter(isOwnRule).map((one) => [ruleTextOf(one), one]));
-  // Older agents route the ingress network in the main table.
-  const oldRoutes = state.routes
-    .filter((one) => one.device === device && one.table === MAIN_TABLE && one.via === NEXT_HOP6)
-    .map((route) => routeCommand('del', route));
-  const oldAddresses = state.addresses
-    .filter((one) => one.device === device && hostBitsOf(one.subnet) > 0)
-    .map(({ address, subnet }) => ({
-      family: familyOf(address),
-      line: `addr del ${formatIp(address)}/${subnet.prefix} ${dev}`,
-    }));
-  const removals: Command[] = [
-    ...missing(routes, wanted.routes).map((route) => routeCommand('del', route)),
-    ...[...addresses]
-      .filter((ip) => !wanted.gateways.has(ip))
-      .map((ip) => ({ family: familyOf(ip), line: `addr del ${formatIp(ip)} ${dev}` })),
-  ];
-  const additions: Command[] = [
-    ...[...wanted.gateways]
-      .filter((ip) => !addresses.has(ip))
-      .map((ip) => ({ family: familyOf(ip), line: `addr replace ${addressText(ip)} ${dev}` })),
-    ...missing(wanted.routes, routes).map((route) => routeCommand('replace', route)),
-    ...missing(wanted.rules, rules).map((rule) => ruleCommand('add', rule)),
-  ];
-  // The new rules come first, so that no packet lacks a route.
-  return [
-    ...removals,
-    ...additions,
-    ...missing(rules, wanted.rules).map((rule) => ruleCommand('del', rule)),
-    ...oldRoutes,
-    ...oldAddresses,
-  ];
-}
-
-/** Returns the values of `all` whose keys are not in `others`. */
-function missing<Value>(
-  all: ReadonlyMap<string, Value>,
-  others: ReadonlyMap<string, Value>,
-): Value[] {
-  return Array.from(all)
-    .filter(([key]) => !others.has(key))
-    .map(([, value]) => value);
-}
-
-/**
- * Formats a gateway address for `ip addr`. Marks the address as deprecated and, for IPv4,
- * link-scoped, so that the kernel never picks it as a source address. Sockets bound to the address
- * can still use it.
- */
-function addressText(ip: Ip): string {
-  const kind = isIpv6(ip) ? 'nodad' : 'scope link';
-  return `${formatIp(ip)}/${isIpv6(ip) ? 128 : 32} ${kind} preferred_lft 0`;
-}
-
-function routeCommand(verb: 'del' | 'replace', route: RouteState): Command {
-  return { family: familyOf(route.subnet.address), line: `route ${verb} ${textOf(route)}` };
-}
-
-/** Formats a route in `ip route` syntax. Equal routes yield equal text. */
-function textOf({ subnet, table, device, via, source, metric, mtuBytes }: RouteState): string {
-  return [
-    formatIpCidr(subnet),
-    ...(via === undefined ? [] : [`via ${formatIp(via)}`]),
-    ...(device === undefined ? [] : [`dev ${device}`]),
-    `table ${table}`,
-    ...(source === undefined ? [] : [`src ${formatIp(source)}`]),
-    `metric ${metric}`,
-    // The gateway of a host with a /32 address is on no connected subnet.
-    ...(isUplinkTable(table) && via !== undefined && !isIpv6(via) ? ['onlink'] : []),
-    ...(mtuBytes === undefined ? [] : [`mtu ${mtuBytes}`]),
-  ].join(' ');
-}
-
-function ruleCommand(verb: 'add' | 'del', rule: RoutingRule): Command {
-  return { family: rule.family, line: `rule ${verb} ${ruleTextOf(rule).slice(2)}` };
-}
-
-/** Formats a rule as its address family, followed by the rule in `ip rule` syntax. */
-function ruleTextOf(rule: RoutingRule): string {
-  const { family, from, mark, input, table, suppressedPrefix, priority, isKernel } = rule;
-  return [
-    `${family}`,
-    ...(from === undefined ? [] : [`from ${formatIpCidr(from)}`]),
-    ...(mark === undefined
-      ? []
-      : [`fwmark 0x${mark.value.toString(16)}/0x${mark.mask.toString(16)}`]),
-    ...(input === undefined ? [] : [`iif ${input}`]),
-    `lookup ${table}`,
-    ...(suppressedPrefix === undefined ? [] : [`suppress_prefixlength ${suppressedPrefix}`]),
-    `priority ${priority}`,
-    ...(isKernel ? ['protocol kernel'] : []),
-  ].join(' ');
-}
-
-function isOwnRule({ table, mark, priority, isKernel }: RoutingRule): boolean {
-  if (isKernel) {
-    return (
-      [REPLY_TABLE, REACH_TABLE, PUBLISHED_TABLE].includes(table) || mark?.mask === UPLINK_MASK
-    );
-  }
-  const isReply = table === REPLY_TABLE && priority === RULE_PRIORITY;
-  return isReply || (table === REACH_TABLE && priority === OLD_REACH_PRIORITY);
-}
-
-function isUplinkTable(table: number): boolean {
-  return table > UPLINK_TABLES && table <= UPLINK_TABLES + (UPLINK_MASK >>> UPLINK_SHIFT);
-}
-
-function familyOf(ip: Ip): 4 | 6 {
-  return isIpv6(ip) ? 6 : 4;
 }

@@ -5,6 +5,7 @@ import { formatIpCidr, hostBitsOf, parseIpCidr } from '../../core/cidr.ts';
 import { RULE_HOLDER } from '../../core/host-subnet.ts';
 import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
+import type { RouteMarks } from '../../io/linux/route-marks.ts';
 import {
   MAIN_TABLE,
   NOTHING,
@@ -19,23 +20,22 @@ import type { NetworkAssignment } from '../../manager/protocol/session-protocol.
 import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
 import {
   type HostRouteCommands,
-  type HostRoutePlan,
   type InterfaceSettings,
   NEXT_HOP,
   NEXT_HOP6,
   planDifferences,
-  planHostRoutes,
   planRemoval,
   type WantedRoutes,
-} from './host-route-plan.ts';
+} from './host-route-commands.ts';
+import { type HostRoutePlan, planHostRoutes } from './host-route-plan.ts';
 import { mayOverlap, type NeededAddress, type NetworkConflict } from './subnet-holders.ts';
-import type { Uplink } from './uplinks.ts';
 
 const NO_ROUTES: WantedRoutes = {
   gateways: new Set(),
   routes: new Map(),
   rules: new Map(),
   uplinks: [],
+  reached: [],
 };
 
 export interface HostRoutesDeps {
@@ -81,9 +81,10 @@ export class HostRoutes {
     return Array.from(this.#wanted.gateways, formatIp);
   }
 
-  /** Interfaces on which replies must leave if their request arrived there. */
-  get uplinks(): readonly Uplink[] {
-    return this.#wanted.uplinks;
+  /** Uplinks and subnets whose routing rules need marks. */
+  get marked(): Pick<RouteMarks, 'uplinks' | 'reached'> {
+    const { uplinks, reached } = this.#wanted;
+    return { uplinks, reached: reached.map(({ subnet }) => subnet) };
   }
 
   /**
@@ -157,7 +158,8 @@ export class HostRoutes {
   }
 
   /** Adds the networks that the kernel routes elsewhere, although weft's routes are in place. */
-  async #conflictsOf({ conflicts, reached }: HostRoutePlan): Promise<readonly NetworkConflict[]> {
+  async #conflictsOf({ conflicts, wanted }: HostRoutePlan): Promise<readonly NetworkConflict[]> {
+    const { reached } = wanted;
     const samples = reached.map(({ sample }) => sample);
     const isRouted = await routesThrough(this.#host.device, samples);
     const diverted = reached

@@ -316,7 +316,7 @@ test("weft's rules precede those of a VPN that starts later", async (t) => {
   const routes = host.newRoutes();
   const networks = [network(1), INGRESS];
   await routes.follow(networks);
-  t.same(routes.uplinks, [], 'one default route needs no marks');
+  t.same(routes.marked.uplinks, [], 'one default route needs no marks');
   await host.show('route', 'add', 'default', 'dev', 'wg0', 'table', '51820');
   await host.show('rule', 'add', 'not', 'fwmark', '51820', 'table', '51820');
   await host.show('rule', 'add', 'table', 'main', 'suppress_prefixlength', '0');
@@ -355,8 +355,8 @@ for (const [name, second] of [
     ]);
     const routes = host.newRoutes();
     await routes.follow([INGRESS]);
-    t.same(routes.uplinks.map(({ device }) => device).sort(), ['eth0', 'eth1']);
-    for (const { device, mark } of routes.uplinks) {
+    t.same(routes.marked.uplinks.map(({ device }) => device).sort(), ['eth0', 'eth1']);
+    for (const { device, mark } of routes.marked.uplinks) {
       const reply = ['from', '10.255.0.7', 'iif', 'weft0', 'mark', `${mark}`];
       t.match(await host.way('198.51.100.7', ...reply), `dev ${device}`);
     }
