@@ -114,6 +114,18 @@ const FURTHER: readonly Fault[] = [
     finding: { code: 'rp-filter', nodes: ['host3'], text: /packets of host2 on eth0/ },
   },
   {
+    name: 'strict reverse path filtering meets a second uplink',
+    begin: onHost(
+      2,
+      `ip link add side up type veth peer name far; ip link set far up
+       sysctl -w net.ipv4.conf.side.rp_filter=1
+       ip route add default dev eth0 metric 7; ip route add default dev side metric 8`,
+      'ip link del side; ip route del default dev eth0 metric 7',
+    ),
+    finding: { code: 'rp-filter', nodes: ['host3'], text: /behind the gateway of side/ },
+    isCured: true,
+  },
+  {
     name: 'forwarding is off on the underlay',
     begin: onHost(2, 'sysctl -w net.ipv4.conf.eth0.forwarding=0', 'true'),
     finding: { code: 'forwarding-off', nodes: ['host3'], text: /off for eth0/ },

@@ -265,7 +265,8 @@ export const HOST_PROFILES: readonly HostProfile[] = [
         site,
         site.host,
         `ip route add default via ${site.neighbor.address}; ip route add default via 192.168.80.2 table 101
-        ip rule add from 192.168.80.0/24 lookup 101 priority 100`,
+        ip rule add from 192.168.80.0/24 lookup 101 priority 100
+        sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth1.src_valid_mark=1`,
       );
       site.client = { from: gateway, to: '192.168.80.1' };
       site.floatingAddress = '192.168.80.100';

@@ -114,6 +114,8 @@ export interface MemberFacts {
   readonly fastPathFault?: { readonly reason: string; readonly isActive: boolean } | undefined;
   /** Interfaces that do not forward packets to published ports. */
   readonly closedInterfaces: readonly string[];
+  /** Uplinks on which strict reverse path filtering drops the routed clients of published ports. */
+  readonly strictUplinks?: readonly string[] | undefined;
   readonly portConflicts: readonly PortConflict[];
   readonly networkConflicts: readonly NetworkConflict[];
   /** Addresses on which the DNS server cannot listen. */

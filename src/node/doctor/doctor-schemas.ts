@@ -58,6 +58,7 @@ const memberSchema = z.object({
   fastPathPort: count.optional(),
   fastPathFault: z.object({ reason: text, isActive: z.boolean() }).optional(),
   closedInterfaces: list(text),
+  strictUplinks: list(text).optional(),
   portConflicts: list(z.object({ protocol: z.enum(['tcp', 'udp']), port: count, holder: text })),
   networkConflicts: list(
     z.object({

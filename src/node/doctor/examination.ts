@@ -2,11 +2,14 @@ import { parseIp } from '../../core/ip.ts';
 import { IpCommand } from '../../io/linux/ip-command.ts';
 import { hasIpsecPolicy } from '../../io/linux/ipsec-policies.ts';
 import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { readRoutingState, routesThrough } from '../../io/linux/routing-state.ts';
 import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
+import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { mapConcurrently } from '../common/map-concurrently.ts';
 import type { QueriedNode } from '../common/node-queries.ts';
 import { namesAddresses } from '../diagnostics/name-lookup.ts';
 import { closedInterfaces } from '../host-network/closed-interfaces.ts';
+import { findUplinks } from '../host-network/uplinks.ts';
 import type { DoctorDeps, DoctorNode, DoctorOptions } from './doctor-deps.ts';
 import {
   type Examination,
@@ -25,6 +28,8 @@ import { managerPortOf, PathTest } from './path-test.ts';
 const PEERS_AT_ONCE = 32;
 /** Maximum number of published ports against which to check the firewalls. */
 const PUBLISHED_MAX = 16;
+/** Address that stands for a client behind a default route (RFC 5737). */
+const FAR_CLIENT = parseIp('203.0.113.1');
 
 /**
  * Examines this host, and its paths to the nodes with the given IDs. Ignores unknown IDs.
@@ -122,10 +127,28 @@ async function withLinkFacts(
 /** Checks for a missing route, and for a route that strict reverse path filtering rejects. */
 async function routeFault(device: string, address: string): Promise<PathFacts['route']> {
   if (kernelPathMtu(parseIp(address)) === undefined) return 'missing';
-  const modes = ['all', device].map((name) => readOwnSysctl(`net/ipv4/conf/${name}/rp_filter`));
-  if (address.includes(':') || Math.max(...modes.map(Number)) !== 1) return undefined;
+  if (address.includes(':') || settingOf(device, 'rp_filter') !== 1) return undefined;
   const route = await new IpCommand().command(['route', 'get', address]).catch(() => '');
   return route === '' || route.includes(` dev ${device} `) ? undefined : 'rp-filter';
+}
+
+/**
+ * Finds the uplinks whose reverse path filter ignores weft's marks. After DNAT, the filter looks for
+ * a route from the VIP, which the host's source rules do not match.
+ */
+async function strictUplinks(): Promise<string[]> {
+  const uplinks = findUplinks(await readRoutingState(undefined, isDefaultRoute));
+  const usual = await Promise.all(uplinks.map(({ device }) => routesThrough(device, [FAR_CLIENT])));
+  return uplinks
+    .filter(({ family }, index) => family === 4 && usual[index]?.[0] !== true)
+    .map(({ device }) => device)
+    .filter((one) => settingOf(one, 'rp_filter') === 1 && settingOf(one, 'src_valid_mark') === 0);
+}
+
+/** Reads an IPv4 setting of which the kernel uses the higher value: the interface's, or that of all. */
+function settingOf(device: string, name: string): number {
+  const values = ['all', device].map((one) => readOwnSysctl(`net/ipv4/conf/${one}/${name}`));
+  return Math.max(...values.map(Number));
 }
 
 async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<MemberFacts> {
@@ -145,6 +168,7 @@ async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<Me
     fastPathFault: isWanted && reason !== undefined ? { reason, isActive } : undefined,
     ipv6Problem: deps.node.ipv6Problem,
     closedInterfaces: hasPorts ? closedInterfaces().slice(0, ITEMS_MAX) : [],
+    strictUplinks: hasPorts ? (await strictUplinks()).slice(0, ITEMS_MAX) : [],
     portConflicts: publishedPorts.conflicts.slice(0, ITEMS_MAX),
     networkConflicts: publishedPorts.networkConflicts.slice(0, ITEMS_MAX),
     names: (names === undefined ? [] : namesAddresses(names))

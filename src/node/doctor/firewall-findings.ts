@@ -70,7 +70,7 @@ function deleteCommand({ program, family, table, chain, number }: DroppingRule):
   return shellCommand(program === 'nft' ? nft : [program, '-t', table, '-D', chain, `${number}`]);
 }
 
-/** Returns commands that accept the traffic: by the rule's front end, or at the base chain's start. */
+/** Returns commands that accept the traffic: by the rule's front end, or by a new rule. */
 function allowCommand(rule: DroppingRule, drops: readonly FirewallDrop[]): string {
   const lines = drops.flatMap(
     (drop) => frontEndCommands(rule, drop) ?? shellCommand(insertCommand(rule, drop)),
@@ -112,12 +112,9 @@ function frontEndCommands(
   return [permanent(...(zone ? [`--zone=${zone}`] : []), `--add-port=${port}`)];
 }
 
-function insertCommand(
-  { program, family, table, baseChain }: DroppingRule,
-  { role, isReply, port }: FirewallDrop,
-): string[] {
+function insertCommand(rule: DroppingRule, { role, isReply, port }: FirewallDrop): string[] {
   const [number = '', protocol = ''] = port.split('/');
-  const isNft = program === 'nft';
+  const isNft = rule.program === 'nft';
   const byPort = isNft ? [protocol, 'dport', number] : ['-p', protocol, '--dport', number];
   const byDevice = [isNft ? 'oifname' : '-o', HOST_DEVICE];
   const byState = isNft
@@ -126,6 +123,21 @@ function insertCommand(
   const byOrigin = role === 'resolver' ? [isNft ? 'iifname' : '-i', HOST_DEVICE] : [];
   const request = role === 'router' ? byDevice : [...byOrigin, ...byPort];
   const match = isReply ? byState : request;
-  if (isNft) return ['nft', 'insert', 'rule', family, table, baseChain, ...match, 'accept'];
-  return [program, '-t', table, '-I', baseChain, ...match, '-j', 'ACCEPT'];
+  const place = placeOf(rule, role === 'router');
+  return [...place, ...match, ...(isNft ? ['accept'] : ['-j', 'ACCEPT'])];
+}
+
+/**
+ * Returns the start of a command that adds a rule.
+ *
+ * @param isLate - True to go directly before the drop, so that earlier bans of clients still apply.
+ */
+function placeOf(rule: DroppingRule, isLate: boolean): string[] {
+  const { program, family, table, number } = rule;
+  const chain = isLate ? rule.chain : rule.baseChain;
+  const isLast = isLate && number === undefined;
+  const position = isLate && !isLast ? [`${number}`] : [];
+  if (program !== 'nft') return [program, '-t', table, isLast ? '-A' : '-I', chain, ...position];
+  const handle = position.flatMap((one) => ['handle', one]);
+  return ['nft', isLast ? 'add' : 'insert', 'rule', family, table, chain, ...handle];
 }

@@ -83,6 +83,14 @@ export function memberProblems(host: InspectedHost, member: MemberFacts): HostPr
         command: shellCommand(['sysctl', '-w', `net/ipv4/conf/${device}/forwarding=1`]),
       }),
     );
+  for (const device of member.strictUplinks ?? []) {
+    problems.push({
+      severity: 'warning',
+      code: 'rp-filter',
+      text: `strict reverse path filtering drops the clients of published ports behind the gateway of ${device}`,
+      command: shellCommand(['sysctl', '-w', `net/ipv4/conf/${device}/src_valid_mark=1`]),
+    });
+  }
   if (member.fastPathFault !== undefined && host.underlay !== undefined) {
     const { reason, isActive } = member.fastPathFault;
     problems.push({

@@ -56,11 +56,29 @@ test("a drop of firewalld gets a command for the interface's zone", (t) => {
   t.end();
 });
 
-test("Docker's policy is harmless behind weft's rules in DOCKER-USER", (t) => {
+test("Docker's policy is harmless behind weft's rules", (t) => {
   const docker = [':FORWARD DROP [0:0]', ':DOCKER-USER - [0:0]', '-A FORWARD -j DOCKER-USER'];
-  const own = ['-A DOCKER-USER -o weft0 -j ACCEPT', '-A DOCKER-USER -i weft0 -j ACCEPT'];
+  const own = ['-i', '-o'].map(
+    (way) => `-A FORWARD ${way} weft0 -m comment --comment weft0-after-all-rules -j ACCEPT`,
+  );
   t.same(dropsOf(filter(...docker, ...own), PUBLISHED), []);
   t.match(dropsOf(filter(...docker), PUBLISHED), [{ isReply: false }, { isReply: true }]);
+  t.end();
+});
+
+test("the command for published ports leaves the operator's bans in force", (t) => {
+  const ban = '-A FORWARD -s 203.0.113.9/32 -j DROP';
+  const replies = '-A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT';
+  const commandFor = (...lines: string[]) =>
+    firewallProblems(dropsOf(filter(...lines), PUBLISHED)).at(-1)?.command;
+  t.equal(
+    commandFor(':FORWARD DROP [0:0]', replies, ban),
+    'iptables-legacy -t filter -A FORWARD -o weft0 -j ACCEPT',
+  );
+  t.equal(
+    commandFor(':FORWARD ACCEPT [0:0]', replies, ban, '-A FORWARD -j REJECT'),
+    'iptables-legacy -t filter -I FORWARD 3 -o weft0 -j ACCEPT',
+  );
   t.end();
 });
 
