@@ -21,7 +21,8 @@ const SAFE_FIX = /^(apt-get install (iproute2|nftables|util-linux|coreutils)|mod
 /** Commands that reveal the program that changes a part of the network state. */
 const WATCH_COMMANDS: Readonly<Record<string, string>> = {
   nftables: "nft monitor | grep 'by process'",
-  setting: 'grep -rE "forward|route_localnet|disable_ipv6" /etc/sysctl.conf /etc/sysctl.d',
+  setting:
+    'grep -rE "forward|route_localnet|disable_ipv6|rp_filter|src_valid_mark" /etc/sysctl.conf /etc/sysctl.d /usr/lib/sysctl.d',
 };
 
 /** Lists the problems that a host can have inside and outside a cluster. */
