@@ -5,17 +5,18 @@ import { drawPlan } from '../faults/plan.ts';
 import { explain, summarize } from '../faults/report.ts';
 import { canMakeLab } from '../support/lab.ts';
 
-const SEED = 1965;
+const SEED = 113_585;
 const SECONDS = 60;
+const VPN = { fault: { kind: 'vpn', node: 'host2', durationMs: 3_000 }, calmMs: 2_000 } as const;
 
-test('a drain, a rule during a pause, a long restart and an update break no guarantee', {
+test('an update, a rule during a pause, a drain, a long restart and a VPN break no guarantee', {
   skip: !canMakeLab() && 'needs root',
   timeout: 600_000,
 }, async (t) => {
   const plan = drawPlan(SEED, SECONDS);
   const steps = plan.steps.flatMap(({ operation, fault }) => [operation?.kind, fault?.kind]);
-  t.same(steps.filter(Boolean), ['drain', 'forbid', 'sigstop', 'permit', 'sigterm', 'update']);
-  const { history, violations, evidence } = await run(plan);
+  t.same(steps.filter(Boolean), ['update', 'forbid', 'sigstop', 'permit', 'drain', 'sigterm']);
+  const { history, violations, evidence } = await run({ ...plan, steps: [...plan.steps, VPN] });
   t.comment(summarize(history, violations));
   if (violations.length > 0) t.comment(`${explain(history, violations)}\nEvidence: ${evidence}`);
   t.equal(violations.length, 0, 'no guarantee is broken');

@@ -96,7 +96,9 @@ export async function takeCensus(bed: Testbed): Promise<void> {
 /** Records all that the nodes keep of the removed workload. */
 export async function findLeftovers(bed: Testbed, workload: Workload): Promise<void> {
   const ports = bed.plan.services.flatMap(({ publishedPort }) => publishedPort ?? []);
-  const words = new RegExp(`\\b(${[...ports, ...Object.values(workload.floating)].join('|')})\\b`);
+  const names = [...ports, ...Object.values(workload.floating)];
+  // A port is not the start of an IPv6 address, such as 8000::.
+  const words = new RegExp(`\\b(${names.join('|')})\\b(?!::)`);
   const isTrace = (line: string) =>
     [OVERLAY_ADDRESS, ENDPOINT_INTERFACE, words].some((pattern) => pattern.test(line));
   const leftoversOf = async (node: LabNode): Promise<string[]> => {

@@ -16,6 +16,8 @@ const SLOW_PAUSE_MS = 180;
 const DEAF = `add table inet deaf
   add chain inet deaf input { type filter hook input priority 0; }
   add rule inet deaf input meta l4proto { tcp, udp } drop`;
+/** Routing rules of wg-quick for a full tunnel. */
+const VPN_RULES = ['not fwmark 51820 table 51820', 'table main suppress_prefixlength 0'];
 
 /** Injects a fault, and repairs it after `durationMs`. Resolves when the host is whole again. */
 type Injection = (bed: Testbed, node: LabNode, durationMs: number) => Promise<void>;
@@ -61,6 +63,18 @@ const INJECTIONS: Readonly<Record<Fault['kind'], Injection>> = {
     await delay(durationMs);
     lab.setLink(node.host, true);
     await node.boot();
+  },
+  vpn: async ({ lab }, { host }, durationMs) => {
+    const link = ['link add wg0 up type veth peer name wg1', 'link set wg1 up'];
+    const rules = (verb: string) => VPN_RULES.map((rule) => `rule ${verb} ${rule}`);
+    lab.ip([...link, 'route add default dev wg0 table 51820', ...rules('add')], host);
+    await delay(durationMs);
+    lab.ip([...rules('del'), 'link del wg0'], host);
+  },
+  'no-forwarding': async ({ lab }, { host }, durationMs) => {
+    await lab.exec(host, ['sysctl', '-qw', 'net.ipv4.conf.eth0.forwarding=0']);
+    await delay(durationMs);
+    await lab.exec(host, ['sysctl', '-qw', 'net.ipv4.conf.eth0.forwarding=1']);
   },
 };
 

@@ -62,6 +62,8 @@ export const FAULT_KINDS = [
   'lost-replies',
   'full-run-directory',
   'power-cut',
+  'vpn',
+  'no-forwarding',
 ] as const;
 
 export interface Fault {

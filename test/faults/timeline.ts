@@ -24,6 +24,9 @@ const GRACE_MS: Readonly<Record<Fault['kind'], number | undefined>> = {
   partition: SILENT_HOST_MS,
   'power-cut': 0,
   'lost-replies': NEVER,
+  // The rules of a new VPN precede weft's until the agent has moved its own.
+  vpn: NEVER,
+  'no-forwarding': NEVER,
   'full-run-directory': undefined,
 };
 
