@@ -14,7 +14,11 @@ const PUBLISHED_PORTS = { local: 8080, remote: 8081 };
 export const outsideClient = async (ground: Ground): Promise<LabHost> => ground.addHost('client');
 
 /** Returns the path from an outside client through an ingress port to nginx in a task. */
-export function weftPublished(placement: Placement, name = 'weft', start = publishingAgents): Side {
+export function weftPublished(
+  placement: Placement,
+  name = 'weft',
+  start: (ground: Ground) => Promise<Cluster> = publishingAgents,
+): Side {
   return {
     name,
     programs: HTTP_PROGRAMS,
