@@ -66,6 +66,9 @@ export function renderRouteMarks(marks: RouteMarks): string {
   const impostors = targets.filter(isIpv6Cidr).map((one) => `ip6 saddr ${formatIpCidr(one)} drop`);
   const reached = marks.reached.filter((one) => !one.includes(':'));
   const isBound = `ip saddr != ${formatIp(address)} ip daddr { ${reached.join(', ')} }`;
+  const markBound = ['tcp flags & (syn | ack) == syn', 'meta l4proto != tcp'].map(
+    (opens) => `ct state new ${opens} ${isBound} ct mark set ct mark | ${hex(OVERLAY_MARK)}`,
+  );
   const mayGetNat = 'ct direction original ct status & (confirmed | dnat) != confirmed';
   const standIn = `snat ip to ip saddr & 0.255.255.255 | ${STAND_IN_OCTET}.0.0.0`;
   const onLink = Array.from(
@@ -89,12 +92,7 @@ export function renderRouteMarks(marks: RouteMarks): string {
       ...restore.map((rule) => `ct status dnat ${rule}`),
     ]),
     chain('own-requests', [
-      ...(reached.length === 0
-        ? []
-        : ['tcp flags & (syn | ack) == syn', 'meta l4proto != tcp']
-      ).map(
-        (opens) => `ct state new ${opens} ${isBound} ct mark set ct mark | ${hex(OVERLAY_MARK)}`,
-      ),
+      ...(reached.length === 0 ? [] : markBound),
       `ct mark & ${hex(OVERLAY_MARK)} != 0 ${MARK_OVERLAY}`,
     ]),
     baseChain('stand-ins', 'nat hook postrouting priority srcnat - 10', [

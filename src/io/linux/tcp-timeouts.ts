@@ -53,6 +53,7 @@ export function renderTcpTimeouts(device: string, settings: TcpSettings = readSe
     (family) =>
       `    oifname "${device}" meta nfproto ${protocols[family]} meta l4proto tcp ct timeout set "tcp-${family}"`,
   );
+  // Only a connection's first packet can take a policy, so later packets skip these rules.
   return `# Made by weft: edits are lost.
 table inet ${TCP_TIMEOUTS_TABLE} {
 ${objects.join('\n')}

@@ -55,6 +55,7 @@ const LAST_RULE: RoutingRule = {
   priority: 32_768,
   isKernel: true,
 };
+
 /** Desired routing state of the host, with the `ip` commands that produce that state. */
 export interface HostRoutePlan extends HostRouteCommands {
   readonly wanted: WantedRoutes;
