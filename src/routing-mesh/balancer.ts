@@ -14,8 +14,10 @@ import {
   FLOW_SYN_SENT,
   firstTcpState,
   MARK_GONE,
+  MARK_UNANSWERED,
   opensConnection,
 } from './tcp-tracking.ts';
+import { HOST_SCOPE } from './verdict.ts';
 
 /**
  * Error codes that {@link Balancer.open} returns instead of a flow table index. Valid indexes are
@@ -64,11 +66,12 @@ export class Balancer {
    * Creates a DNAT flow for a TCP or UDP packet to a VIP, and replaces any flow with the packet's key.
    * The caller must hold the flow table's lock.
    *
-   * The client's address and port are preserved, with two exceptions:
+   * The client's address and port are preserved, with three exceptions:
    * - Hairpin: if the backend is the client itself, the source becomes the gateway address.
    *   Otherwise the reply would bypass NAT.
    * - Port conflict: if another flow to the same backend port uses the source port, the port is
    *   replaced. Otherwise replies would be ambiguous. The other flow may be a direct one.
+   * - Repeated moves: see {@link Balancer.#portOfSuccessor}.
    *
    * @param client - Flow key of the packet, whose destination is the VIP of `service`.
    * @param tcpFlags - TCP flags of the packet; 0 for UDP.
@@ -82,11 +85,15 @@ export class Balancer {
     if (known !== NO_SLOT && this.#isOvertaken(known)) return OPEN_OVERTAKEN;
     const isRetry = attempt > 0 && known !== NO_SLOT && entries.action(known) === ACTION_FORWARD;
     const tried = isRetry ? entries.tried(entries.pair(known)) : 0;
-    if (known !== NO_SLOT) flows.remove(known);
+    if (known !== NO_SLOT) {
+      entries.read(known, this.#flow);
+      flows.remove(known);
+    }
     const index = this.#choose(client, tcpFlags, service, tried);
     const target = service.take(index);
     if (target === undefined) return OPEN_NO_BACKEND;
-    const forward = this.openTo(client, tcpFlags, service, target);
+    const port = known === NO_SLOT ? client.ports >>> 16 : this.#portOfSuccessor(client, target);
+    const forward = this.openTo(client, tcpFlags, service, target, port);
     if (forward < 0) return forward;
     entries.setAttempt(forward, attempt);
     entries.setTried(entries.pair(forward), withTried(tried, index));
@@ -94,17 +101,41 @@ export class Balancer {
   }
 
   /**
+   * Returns the source port for the flow that replaces `#flow`.
+   *
+   * A task answers the late SYN-ACK of an abandoned backend with a reset. If the SYN returned there
+   * with the same port, the task could accept a copy of that SYN-ACK, whose connection is gone. So
+   * after its first silent backend, a SYN gets another port with every move. The host and outside
+   * clients never see such a SYN-ACK.
+   */
+  #portOfSuccessor({ owner, ports }: FlowKey, target: BackendTarget): number {
+    const { status, rewrite } = this.#flow;
+    const own = ports >>> 16;
+    if ((status & 0xff) !== FLOW_SYN_SENT || scopeOf(owner) === HOST_SCOPE) return own;
+    if (target.address.equals(rewrite.destination)) return rewrite.sourcePort;
+    const mayReturn = ((status >>> 8) & MARK_UNANSWERED) !== 0 || rewrite.sourcePort !== own;
+    return mayReturn ? portAfter(rewrite.sourcePort, 1) : own;
+  }
+
+  /**
    * Creates a DNAT flow to a given backend of `service`, for a key that has no flow. The caller must
    * hold the flow table's lock.
    *
+   * @param port - Source port that the backend sees, unless another flow has that port.
    * @returns the slot of the forward entry, or {@link OPEN_NO_PORT}
    */
-  openTo(client: FlowKey, tcpFlags: number, service: Service, target: BackendTarget): number {
+  openTo(
+    client: FlowKey,
+    tcpFlags: number,
+    service: Service,
+    target: BackendTarget,
+    port: number = client.ports >>> 16,
+  ): number {
     const { source } = client;
     const rewrite = this.#rewrite;
     rewrite.source.copy(target.address.equals(source) ? service.gatewayWords : source);
     rewrite.destination.copy(target.address);
-    if (!this.#claimSourcePort(client, tcpFlags, target.scope, hashOf(client))) return OPEN_NO_PORT;
+    if (!this.#claimSourcePort(client, tcpFlags, target.scope, port)) return OPEN_NO_PORT;
     return this.#insert(client, tcpFlags, target.scope);
   }
 
@@ -139,7 +170,7 @@ export class Balancer {
     const rewrite = this.#rewrite;
     rewrite.source.copy(client.source);
     rewrite.destination.copy(client.destination);
-    if (!this.#claimSourcePort(client, tcpFlags, scope, hashOf(client))) return OPEN_NO_PORT;
+    if (!this.#claimSourcePort(client, tcpFlags, scope, client.ports >>> 16)) return OPEN_NO_PORT;
     return this.#insert(client, tcpFlags, scope);
   }
 
@@ -254,7 +285,7 @@ export class Balancer {
    * Finds a source port for a new flow whose replies would match no other flow. Leaves the port in
    * `#rewrite` and the reply direction's flow key in `#key`.
    */
-  #claimSourcePort(client: FlowKey, tcpFlags: number, scope: number, hash: number): boolean {
+  #claimSourcePort(client: FlowKey, tcpFlags: number, scope: number, first: number): boolean {
     const protocol = protocolOf(client.owner);
     const owner = packOwner(scope, protocol);
     const destinationPort = client.ports & 0xffff;
@@ -264,7 +295,7 @@ export class Balancer {
     // An ICMP echo identifier is never rewritten, so a ping gets one try.
     const tries = isIcmpProtocol(protocol) ? 1 : PORT_TRIES;
     for (let attempt = 0; attempt < tries; attempt++) {
-      const port = attempt === 0 ? client.ports >>> 16 : portAfter(hash >>> 1, attempt);
+      const port = attempt === 0 ? first : portAfter(hashOf(client) >>> 1, attempt);
       key.set(owner, rewrite.destination, rewrite.source, packPorts(destinationPort, port));
       rewrite.sourcePort = port;
       if (this.directFlows?.hasDirect(key) !== true && this.vacate(key, tcpFlags)) return true;

@@ -47,6 +47,8 @@ class Thread {
   readonly #family: Family;
   /** Backend that got the last packet. */
   backend = '';
+  /** Source port that the backend saw. */
+  port = 40_000;
   nowMs = NOW_MS;
 
   constructor(family: Family, states: readonly MeshBackend['state'][], holdMs = 0) {
@@ -85,12 +87,14 @@ class Thread {
     this.world.mesh.setRelease('none');
     if (!/^(port bob|vtep)/.test(decision)) return decision;
     this.backend = decision.startsWith('port') ? BOB : REMOTE;
+    this.port = this.world.decide.packet.sourcePort;
     return 'forwarded';
   }
 
   /** Sends a segment of the last backend. */
   answer(extra: Extra): string {
-    const spec = frameIn(this.#family, { from: `${this.backend}:80`, to: ALICE, ...extra });
+    const to = ALICE.replace(/\d+$/, `${this.port}`);
+    const spec = frameIn(this.#family, { from: `${this.backend}:80`, to, ...extra });
     return this.#pass(this.backend === BOB ? 'bob' : BLUE, ethernetFrame(spec));
   }
 
@@ -354,6 +358,34 @@ test('a released SYN leaves a backend that stays silent', async (t) => {
   thread.answer(SYN_ACK);
   t.same(thread.events, [{ kind: 'accepted', client }]);
 });
+
+for (const family of FAMILIES) {
+  const visit = (thread: Thread) => {
+    thread.send(thread.frame(SYN));
+    thread.nowMs += 1_000;
+    return { backend: thread.backend, port: thread.port };
+  };
+
+  test(`a SYN returns to a silent backend with another port (IPv${family})`, async (t) => {
+    const thread = new Thread(family, ['active', 'active']);
+    const visits = Array.from({ length: 7 }, () => visit(thread));
+    t.equal(new Set(visits.map(({ backend, port }) => `${backend}:${port}`)).size, visits.length);
+    t.match(visits.slice(0, 2), [{ port: 40_000 }, { port: 40_000 }], 'one move keeps the port');
+    const comesFromVip = visits.map((one) => {
+      Object.assign(thread, one).answer(SYN_ACK);
+      return thread.world.decide.verdict.changed;
+    });
+    t.same(comesFromVip, [...Array(6).fill(false), true], 'only the last visit can connect');
+  });
+
+  test(`a SYN keeps its port at the only backend (IPv${family})`, async (t) => {
+    const thread = new Thread(family, ['active']);
+    t.same(
+      Array.from({ length: 4 }, () => visit(thread).port),
+      Array(4).fill(40_000),
+    );
+  });
+}
 
 test('an expired SYN gets a reset and a flow record', async (t) => {
   const thread = new Thread(4, [], 5_000);
