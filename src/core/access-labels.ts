@@ -2,14 +2,17 @@
 // Flags, labels, Compose keys, discovered containers and CNI arguments all pass through this file.
 // A mistake would leave a service open, so the reader refuses doubtful input.
 
+import { hostBitsOf, ipBits } from './cidr.ts';
 import { nearestName } from './nearest-name.ts';
 import { PUBLISH_LABEL, parsePortRestrictions } from './port-restrictions.ts';
 import {
   DENY_BY_DEFAULT_OPTION,
   formatRule,
   formatRulePorts,
+  formatRules,
   invalidRule,
   isBarePort,
+  keywordOf,
   parseRule,
   parseRules,
   RULE_LABELS,
@@ -54,25 +57,38 @@ export function readRules(...values: readonly string[]): TrafficRule[] {
   const text = values.filter((value) => value.trim() !== '').join(',');
   const rules = parseRules(text);
   if (rules.length === 0) return rules;
-  let limited: TrafficRule | undefined;
+  let before: TrafficRule | undefined;
   for (const entry of text.split(',').map((one) => one.trim())) {
     const rule = parseRule(entry);
-    if (rule.source.kind !== 'any') {
-      if (formatRulePorts(rule) !== '') limited = rule;
-    } else if (entry.startsWith(':')) {
-      throw invalidRule(
-        entry,
-        `a source before the colon, or ${formatRule(rule)} for every client`,
-      );
-    } else if (limited !== undefined && isBarePort(entry)) {
-      const same = `${formatRule(limited)},${formatRule({ ...rule, source: limited.source })}`;
-      throw invalidRule(
-        entry,
-        `${same} for the same clients, or ${formatRule(rule)} for every client`,
-      );
-    }
+    const expected = readingsOf(entry, rule, before);
+    if (expected !== undefined) throw invalidRule(entry, expected);
+    if (rule.source.kind !== 'any') before = rule;
   }
   return rules;
+}
+
+/**
+ * Describes what a doubtful rule may mean. Returns undefined for a clear rule.
+ *
+ * @param before - Last rule of the list that names its clients.
+ */
+function readingsOf(entry: string, rule: TrafficRule, before?: TrafficRule): string | undefined {
+  const { source } = rule;
+  const given = formatRule(rule);
+  if (entry.startsWith(':') && source.kind === 'any') {
+    return `a source before the colon, or ${given} for every client`;
+  }
+  if (before !== undefined && isBarePort(entry)) {
+    const kept = formatRulePorts(before) === '' ? [] : [before];
+    const same = formatRules([...kept, { ...rule, source: before.source }]);
+    return `${same} for the same clients, or ${given} for every client`;
+  }
+  if (source.kind === 'address' && ipBits(source.subnet.address) === 0n) {
+    return hostBitsOf(source.subnet) === 0 ? 'a subnet, or outside for all addresses' : undefined;
+  }
+  const isBareName = source.kind === 'service' && !entry.startsWith('service:');
+  const kind = isBareName ? keywordOf(source.name) : undefined;
+  return kind && `${formatRule({ ...rule, source: { kind } })}, or ${given} for a service`;
 }
 
 /** Label that the reader refuses. */
@@ -98,6 +114,35 @@ export function invalidAccessLabel(
       if (!(error instanceof RangeError)) throw error;
       return { name, reason: error.message };
     }
+  }
+  return undefined;
+}
+
+/**
+ * Finds a new deny rule that names a published port. Rules see target ports, so that port would stay
+ * open.
+ *
+ * @param labels - Labels that {@link invalidAccessLabel} accepts.
+ */
+export function misdirectedDenial(
+  ports: readonly { readonly publishedPort: number; readonly targetPort: number }[],
+  labels: Labels = {},
+  stored: Labels = {},
+): LabelProblem | undefined {
+  const name = RULE_LABELS.denyFrom;
+  const known = parseRules(stored[name] ?? '').map(formatRule);
+  for (const rule of parseRules(labels[name] ?? '')) {
+    const text = formatRule(rule);
+    const { source, ports: range } = rule;
+    if (range === undefined || 'name' in source || known.includes(text)) continue;
+    const has = (port: number): boolean => range[0] <= port && port <= range[1];
+    const meant = ports.find(({ publishedPort }) => has(publishedPort))?.targetPort;
+    if (meant === undefined || ports.some(({ targetPort }) => has(targetPort))) continue;
+    const expected = formatRule({ ...rule, ports: [meant, meant] });
+    return {
+      name,
+      reason: `${text} names a published port, expected its target, as in ${expected}`,
+    };
   }
   return undefined;
 }
@@ -128,12 +173,12 @@ export function protectiveNameOf(name: string, others: readonly string[] = []): 
   // A name with "/" has a domain as its prefix, and so another owner.
   if (/\..*\//.test(name)) return undefined;
   const lower = name.toLowerCase().trim();
-  const [, first = '', rest = ''] = /^(?:x[-_.])?(weft|[a-z]*)(.*)$/s.exec(lower) ?? [];
+  const [, first = '', rest = ''] = /^(?:x[-_.])?(weft|wetf|[a-z]*)(.*)$/s.exec(lower) ?? [];
   const known = new Map(
     [...PROTECTIVE_NAMES, ...others].map((one) => [lettersOf(one.slice('weft'.length)), one]),
   );
   const words = lettersOf(rest);
-  if (first === 'weft') {
+  if (first === 'weft' || first === 'wetf') {
     const near = known.get(nearestName(words, [...known.keys()]) ?? '');
     return near ?? SYNONYMS.find(([pattern]) => pattern.test(words))?.[1];
   }

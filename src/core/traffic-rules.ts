@@ -208,9 +208,17 @@ function formatSource(source: RuleSource): string {
   }
 }
 
+/** Finds the keyword that a name spells, in any case. */
+export function keywordOf(name: string): Keyword | undefined {
+  return KEYWORDS.find((word) => word === name.toLowerCase());
+}
+
 /** Checks whether a service's bare name would be read as something else. */
 function isAmbiguous(name: string): boolean {
   return (
-    [...KEYWORDS, 'service', 'network'].includes(name) || PORTS.test(name) || IPV4_LIKE.test(name)
+    keywordOf(name) !== undefined ||
+    ['service', 'network'].includes(name) ||
+    PORTS.test(name) ||
+    IPV4_LIKE.test(name)
   );
 }

@@ -2,6 +2,7 @@ import {
   accessLabelsOf,
   emptyAccessLabels,
   invalidAccessLabel,
+  misdirectedDenial,
   misnamedAccessLabel,
   protectiveNameOf,
 } from '../core/access-labels.ts';
@@ -68,9 +69,12 @@ export function readContainerLabels(
 ): ReadLabels | undefined {
   const request = Object.keys(labels).find(isRequestLabel);
   if (request === undefined) return undefined;
+  const port = labelOf(labels, PORT_LABEL);
+  const ports = port === undefined ? [] : readPorts(port);
   const wrong =
     misnamedAccessLabel(labels) ??
     invalidAccessLabel(labels, stored) ??
+    misdirectedDenial(ports ?? [], labels, stored) ??
     emptyAccessLabels(labels, stored)[0];
   if (wrong !== undefined) {
     return { problem: `Invalid label ${wrong.name.slice(0, SHOWN_CHARS_MAX)}: ${wrong.reason}` };
@@ -80,7 +84,6 @@ export function readContainerLabels(
     return problem(request, labels[request] ?? '', `${SERVICE_LABEL} as well`);
   }
   const network = labelOf(labels, NETWORK_LABEL);
-  const port = labelOf(labels, PORT_LABEL);
   const weight = labelOf(labels, WEIGHT_LABEL);
   for (const [label, value] of [
     [SERVICE_LABEL, service],
@@ -89,7 +92,6 @@ export function readContainerLabels(
     if (value === undefined || NAME.test(value)) continue;
     return problem(label, value, 'a name of 1 to 63 letters, digits, "-" and "_"');
   }
-  const ports = port === undefined ? [] : readPorts(port);
   if (port !== undefined && ports === undefined) {
     return problem(
       PORT_LABEL,

@@ -37,6 +37,9 @@ export function convertProcess(service: Section): Partial<ContainerSpec> {
  */
 function convertEnvironment(service: Section): Environment {
   const variables = Object.entries(service.pairs('environment')).map(([name, value]) => {
+    if (name.startsWith('x-weft-')) {
+      service.warn(['environment', name], 'is a variable here: expected the key in the service');
+    }
     if (textOf(nearestTo(service.node, ['environment', name])) !== undefined)
       return `${name}=${value}`;
     service.warn(['environment', name], 'has no value here, and is left out');

@@ -164,11 +164,12 @@ function readRestriction(section: Section): PortRestriction {
     return values;
   });
   const bound = section
-    .parsedItems('host_ip', (text) =>
-      text === ''
-        ? []
-        : toRestriction([], [formatIp(parseIp(text.replace(/^\[(.*)\]$/, '$1')))]).on,
-    )
+    .parsedItems('host_ip', (text) => {
+      // An unset variable must not open the port on every address.
+      if (text === '')
+        throw new RangeError('the address is empty: expected one, or 0.0.0.0 for all');
+      return toRestriction([], [formatIp(parseIp(text.replace(/^\[(.*)\]$/, '$1')))]).on;
+    })
     .flat();
   if (bound.length > 0 && on.length > 0) {
     section.fail(ON_KEY, `contradicts host_ip: expected the address in ${ON_KEY} instead`);

@@ -8,6 +8,7 @@ import {
 } from '../core/traffic-rules.ts';
 import { scopedName } from './namespace.ts';
 import type { Section } from './section.ts';
+import { textOf } from './tree.ts';
 
 /** Extension fields of a Compose service, by the list of rules that each sets. */
 export const RULE_KEYS: Readonly<Record<RuleList, string>> = {
@@ -40,6 +41,8 @@ export function convertRules(service: Section, labels: Labels, scope: RuleScope)
     }
     const rules = service.parsedList(key, (texts) => readRules(...texts));
     const text = formatRules(rules.map((rule) => withFullName(rule, scope)));
+    const hasGap = service.items(key).some((item) => !textOf(item)?.trim());
+    if (hasGap && text !== '') service.warn([key], 'has an empty entry, which matches no client');
     // An allow list without entries, as after an unset variable, must not accept every client.
     if (text !== '' || !key.endsWith('allow-from')) return [[label, text]];
     service.warn([key], 'is empty, so it admits no client: expected rules, none or any');

@@ -57,6 +57,7 @@ export function extensionWarnings(root: Section): Problem[] {
 
 function isRefused(path: TreePath): boolean {
   const name = String(path.at(-1));
+  if (path[2] === 'ports' && /^x-(from|on)$/i.test(name)) return true;
   // A field at the top level may only hold a YAML anchor.
   return PREFIX.test(name) || (path.length > 1 && protectiveNameOf(name) !== undefined);
 }

@@ -72,7 +72,7 @@ export function parseShortPort(text: string): LongPort[] | string {
     return `${JSON.stringify(text)}: expected as many published ports as target ports`;
   }
   return Array.from({ length: count }, (_, index) => ({
-    ...(hostIp === '' ? {} : { hostIp }),
+    ...(hostIp === undefined ? {} : { hostIp }),
     ...(sources === undefined
       ? {}
       : { published: count === 1 ? published : String(sources.first + index) }),
@@ -87,7 +87,7 @@ function splitShortPort(text: string) {
   // In `8080:80` the first field is the published port. In `127.0.0.1:8080:80` it is the host
   // address.
   const hasAddress = bracketed !== undefined || second !== undefined;
-  const hostIp = hasAddress ? (bracketed ?? first ?? '') : '';
+  const hostIp = hasAddress ? (bracketed ?? first) : undefined;
   const published = (hasAddress ? second : first) ?? '';
   return { hostIp, published, target, protocol: protocol.toLowerCase() };
 }

@@ -43,11 +43,21 @@ const ROWS: readonly Row[] = [
     '10.8.0.0/16,hosts:ping',
     'none',
   ].map((value) => ({ name: ALLOW, value, stored: value })),
+  ...['outside:80-9000', 'web:9000', 'service:Outside', '0.0.0.0/0,::/0'].map((value) => ({
+    name: DENY,
+    value,
+    stored: value,
+  })),
   { name: PUBLISH, value: '9000/tcp,from=10.0.0.0/8', stored: '9000/tcp,from=10.0.0.0/8' },
 
   { name: ALLOW, value: 'web:443,80', message: /web:443,web:80 for .*, or any:80 for every/ },
   { name: DENY, value: 'web:22,23', message: /web:22,web:23 for .*, or any:23 for every/ },
-  { name: ALLOW, value: 'web:443,db,53/udp', message: /web:443,web:53\/udp .* any:53\/udp/ },
+  { name: ALLOW, value: 'web:443,db,53/udp', message: /expected db:53\/udp .* any:53\/udp/ },
+  { name: ALLOW, value: 'web,80', message: /expected web:80 for .*, or any:80 for every/ },
+  { name: DENY, value: 'outside:9000', message: /published port, .* outside:80/ },
+  { name: DENY, value: '8999-9001/tcp', message: /published port, .* any:80\/tcp/ },
+  { name: DENY, value: 'Outside:80', message: 'outside:80, or service:Outside:80' },
+  { name: DENY, value: '0.0.0.0', message: 'outside for all addresses' },
   { name: ALLOW, value: '[fd00::/64]:1,2-3', message: /,\[fd00::\/64\]:2-3 .* any:2-3/ },
   { name: 'weft.trial.allow-from', value: 'web:443,80', message: 'web:443,web:80' },
   { name: ALLOW, value: ':80', message: 'a source before the colon, or any:80' },
@@ -76,6 +86,11 @@ const ROWS: readonly Row[] = [
   { name: 'weft.denyfrom', value: 'web', message: /(weft\.|x-weft-)deny-from/ },
   {
     name: 'weft.publsh',
+    value: '9000/tcp,from=10.0.0.0/8',
+    message: /weft\.publish|x-weft-runtime/,
+  },
+  {
+    name: 'wetf.publish',
     value: '9000/tcp,from=10.0.0.0/8',
     message: /weft\.publish|x-weft-runtime/,
   },
@@ -209,6 +224,23 @@ test('no flag erases or overrides an access label of the same command', async (t
     ['service update -d --allow-from-add= open', 'the value is empty'],
   ] as const) {
     t.match(await run(line), { code: 1, stderr }, line);
+  }
+});
+
+test('an unset variable or a misplaced key in a Compose file does not pass in silence', async (t) => {
+  const { run } = await startRealManager(t);
+  const port = { published: 9000, target: 80 };
+  for (const [fields, code, stderr] of [
+    [{ ports: [':9000:80'] }, 1, 'the address is empty'],
+    [{ ports: [{ ...port, host_ip: '' }] }, 1, 'the address is empty'],
+    [{ ports: [{ ...port, 'x-from': '10.0.0.0/8' }] }, 1, 'expected x-weft-from'],
+    [{ 'x-weft-deny-from': ['hosts', ''] }, 0, 'has an empty entry'],
+    [{ environment: { 'x-weft-deny-from': 'outside' } }, 0, 'is a variable here'],
+    [{ 'x-weft-deny-from': '0.0.0.0/0' }, 0, 'refuses no IPv6 client'],
+  ] as const) {
+    const db = { command: 'x', 'x-weft-runtime': 'process', ...fields };
+    const file = JSON.stringify({ services: { db } });
+    t.match(await run('stack deploy -d -c stack.yml st', file), { code, stderr }, file);
   }
 });
 

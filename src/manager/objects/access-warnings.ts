@@ -6,6 +6,7 @@ import {
   emptyAccessLabels,
   hasSameAccess,
 } from '../../core/access-labels.ts';
+import { formatIpCidr } from '../../core/cidr.ts';
 import { formatIp, isLoopback } from '../../core/ip.ts';
 import { formatRestriction, restrictionKey } from '../../core/port-restrictions.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
@@ -40,7 +41,13 @@ export function accessWarnings(
       ? []
       : [...openedPorts(service, before), ...lostRules(service, before)]),
     ...(hasSameLabels ? [] : unknownNames(view, service)),
-    ...(hasSameLabels ? [] : [...loopbackRules(service), ...unknownInterfaces(view, [service])]),
+    ...(hasSameLabels
+      ? []
+      : [
+          ...loopbackRules(service),
+          ...oneFamilyDenial(service),
+          ...unknownInterfaces(view, [service]),
+        ]),
     ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
   ].map((warning) => ACCESS_WARNING + warning);
 }
@@ -127,6 +134,16 @@ function loopbackRules(service: ServiceRecord): string[] {
     (address) =>
       `a rule for ${formatIp(address)} matches nothing: for clients on loopback, use "hosts"`,
   );
+}
+
+/** Describes a deny list that refuses all IPv4 addresses, but no IPv6 address. */
+function oneFamilyDenial(service: ServiceRecord): string[] {
+  const all = sourcesOf(service, ['denyFrom']).flatMap((source) =>
+    source.kind === 'address' && source.subnet.prefix === 0 ? formatIpCidr(source.subnet) : [],
+  );
+  return all.includes('0.0.0.0/0') && !all.includes('::/0')
+    ? ['a rule for 0.0.0.0/0 refuses no IPv6 client: for both families, use "outside"']
+    : [];
 }
 
 /** Describes published ports whose clients no rule allows. */

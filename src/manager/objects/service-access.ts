@@ -6,6 +6,7 @@ import {
   emptyAccessLabels,
   hasSameAccess,
   invalidAccessLabel,
+  misdirectedDenial,
 } from '../../core/access-labels.ts';
 import {
   type PortRestriction,
@@ -47,8 +48,13 @@ export function admitAccess(
   const isUnchanged = hasSameAccess(spec.Labels, before?.spec.Labels);
   if (isUnchanged && before?.hasAccessLabels !== true) return {};
   const stored = before?.hasAccessLabels === true ? before.spec.Labels : undefined;
+  const ports = (spec.EndpointSpec?.Ports ?? []).map(({ PublishedPort, TargetPort }) => ({
+    publishedPort: PublishedPort,
+    targetPort: TargetPort,
+  }));
   const problem =
     invalidAccessLabel(spec.Labels, stored) ??
+    misdirectedDenial(ports, spec.Labels, stored) ??
     emptyAccessLabels(spec.Labels, stored).find(({ name }) =>
       // An empty `weft.publish` lifts the stored restrictions.
       name === PUBLISH_LABEL
