@@ -520,14 +520,21 @@ eachFamily(
   (t, { make, three }) => {
     const node = make([three]);
     for (let port = 2000; port < 2050; port++) {
-      const tried = [pickedBy(node.send(syn(port)))];
+      const sent = [node.send(syn(port))];
       node.nowMs += 100;
-      t.equal(pickedBy(node.send(syn(port))), tried[0], 'a duplicated SYN keeps its backend');
+      t.equal(node.send(syn(port)), sent[0], 'a duplicated SYN keeps its backend');
       for (const waitMs of [1000, 2000]) {
         node.nowMs += waitMs;
-        tried.push(pickedBy(node.send(syn(port))));
+        sent.push(node.send(syn(port)));
       }
+      const tried = sent.map(pickedBy);
       t.equal(new Set(tried).size, 3, `${tried}`);
+      const ports = sent.map((outcome) => Number(/:(\d+) >/.exec(outcome)?.[1]));
+      t.same(
+        ports.map((seen) => seen === port),
+        [true, true, false],
+        'the second move changes the source port',
+      );
       const [first, , last] = tried;
       t.equal(
         node.send(`4096 tcp SA ${first}:80 > 10.0.1.5:${port}`),
@@ -535,7 +542,7 @@ eachFamily(
         'the first backend no longer matches the flow',
       );
       t.equal(
-        node.send(`4096 tcp SA ${last}:80 > 10.0.1.5:${port}`),
+        node.send(`4096 tcp SA ${last}:80 > 10.0.1.5:${ports[2]}`),
         `4096 ${VIP}:80 > 10.0.1.5:${port}`,
       );
       node.nowMs += 4000;
