@@ -117,11 +117,14 @@ function contender(name: string, build: (ground: Ground) => Promise<string>): Co
       },
     };
   };
+  const fast = sides('plain', [], fastPath);
+  // As in the data plane benchmark, the cluster has a network besides the ingress network.
+  const publishing = async (ground: Ground) => (await ground.once(fast.tasks)).cluster;
   return {
     cluster,
-    fast: sides('plain', [], fastPath),
+    fast,
     userspace: sides('userspace', FAST_PATH_OFF, async (pair) => pathOf(pair)),
-    published: weftPublished('local', name, (ground) => ground.once(cluster)),
+    published: weftPublished('local', name, publishing),
   };
 }
 
