@@ -205,9 +205,9 @@ test('the Debian package', { timeout: 0 }, async (t) => {
   await t.test('removal leaves only the state and the settings', async (t) => {
     for (const [index, host] of hosts.entries()) {
       t.match(await host.sh('apt-get remove -y weft'), /state stays in \/var\/lib\/weft/);
-      // dpkg and its helper remember the conffile, and whether the unit was enabled.
+      // dpkg and its helper remember the conffiles, and whether the unit was enabled.
       const kept =
-        /^\+\/(var\/lib\/weft|etc\/weft|var\/lib\/dpkg\/info\/weft\.|.*\/(deb-systemd-helper-enabled|multi-user.target.wants)\/.*weft\.service)/;
+        /^\+\/(var\/lib\/weft|etc\/weft|etc\/ufw(\/applications\.d(\/weft)?)?$|var\/lib\/dpkg\/info\/weft\.|.*\/(deb-systemd-helper-enabled|multi-user.target.wants)\/.*weft\.service)/;
       t.same(
         changes(clean[index]!, await inventory(host)).filter((line) => !kept.test(line)),
         [],
