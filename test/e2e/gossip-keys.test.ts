@@ -188,7 +188,12 @@ test('gossip keys are distributed, rotated and removed', {
       return keys[0]?.id === keyFile(first).keys[0]?.id || undefined;
     });
     await allAlive(agents);
-    t.match(await keysOf(cluster), [{ Nodes: '3/3' }, { Nodes: '3/3' }, { Nodes: '3/3' }]);
+    // A node uses its keys before it reports them.
+    const keys = await eventually('the leader has the report of the restarted node', async () => {
+      const listed = await keysOf(cluster);
+      return listed.at(-1)?.Nodes === '3/3' ? listed : undefined;
+    });
+    t.match(keys, [{ Nodes: '3/3' }, { Nodes: '3/3' }, { Nodes: '3/3' }]);
   });
 
   t.test('a node starts with its saved gossip keys while the manager is down', async (t) => {
