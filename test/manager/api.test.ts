@@ -1081,11 +1081,12 @@ test('a randomly mutated API request body never causes a server error or a parti
       const before = (await lab.store.list('')).revision;
       const { status, body: answer } = await lab.post(path, mutate(body, at, value));
       const after = (await lab.store.list('')).revision;
-      // Swarm refuses a change of mode as Unimplemented, which the Docker API maps to 501.
-      const isMode = status === 501 && answer.message.endsWith('mode change is not allowed');
-      return (status < 500 || isMode) && (status < 300 || after === before);
+      // Swarm refuses a change of mode or name as Unimplemented, which the Docker API maps to 501.
+      const isAsSwarm =
+        status === 501 && /mode change is not allowed|renaming services/.test(answer.message);
+      return (status < 500 || isAsSwarm) && (status < 300 || after === before);
     }),
-    { numRuns: 600 },
+    { numRuns: 600, examples: [[{ template: 2, at: 0, value: 'renamed' }]] },
   );
 });
 
