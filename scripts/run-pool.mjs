@@ -41,8 +41,9 @@ async function runJob({ files, env = {}, timeoutSeconds = Number(TAP_TIMEOUT) })
   ended += 1;
   if (isQuiet) return;
   const seconds = ((performance.now() - startMs) / 1_000).toFixed(1);
-  console.error(`weft: [${ended}/${total}] ${ok ? 'passed' : 'FAILED'} in ${seconds} s: ${name}`);
-  if (!ok) for (const failure of failuresIn(spawned.subtest.output)) console.error(failure);
+  const line = `weft: [${ended}/${total}] ${ok ? 'passed' : 'FAILED'} in ${seconds} s: ${name}`;
+  // One write keeps the output of running jobs out of the report.
+  console.error([line, ...(ok ? [] : failuresIn(spawned.subtest.output))].join('\n'));
 }
 
 /** Starts a job, and keeps its promise in each of `sets` until the job ends. */
