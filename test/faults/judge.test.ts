@@ -157,6 +157,13 @@ test('1: a connection waits only as long as an outage and TCP explain', async (t
   t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host3', 10, 35)), [1]);
   t.same(brokenBy(long('unanswered', 10, 50), fault('sigstop', 'host2', 25, 50)), [1]);
   t.same(brokenBy(long('unanswered', 10, 50), fault('full-run-directory', 'host2', 9, 35)), [1]);
+
+  const outage = fault('sigkill', 'host2', 10, 32);
+  const next = long('late', 30.2, 59);
+  t.same(brokenBy(outage, long('late', 10, 30), next), [], 'a slow answer raises the timeout');
+  t.same(brokenBy(outage, next), [1]);
+  t.same(brokenBy(outage, long('late', 10, 30), long('late', 30.2, 80)), [1]);
+  t.same(brokenBy(outage, long('late', 10, 40), long('late', 40.2, 69)), [1], 'on a free path');
 });
 
 test('1: a floating address carries its connections beyond the loss of its holder', async (t) => {

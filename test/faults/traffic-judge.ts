@@ -1,6 +1,6 @@
 // Decides whether the guarantees allow the failure of a connection, request or datagram. Only the
 // tasks and nodes on its own path can excuse a failure.
-import type { Exchange } from './history.ts';
+import { type Exchange, eventsOf } from './history.ts';
 import { GUARDED, OUTSIDE } from './plan.ts';
 import {
   isPlanned,
@@ -16,6 +16,8 @@ import {
 
 /** Time within which a working path answers, also on a busy machine. */
 const PATIENCE_MS = 10_000;
+/** Time within which a busy connection asks its next question. */
+const NEXT_QUESTION_MS = 1_000;
 /** Time for which a datagram or its answer can be on the way. */
 const FLIGHT_MS = 1_000;
 
@@ -86,7 +88,7 @@ function isAllowed(timeline: Timeline, exchange: Exchange, path: Path): boolean 
   const fatalMs = firstFatalMs(timeline, exchange, path);
   if (outcome === 'late' || outcome === 'unanswered') {
     const blocked = [...path.outages, ...gapsOf(timeline, exchange), ...heldSpans(timeline, path)];
-    return !hasHung(exchange, [...blocked, { fromMs: fatalMs, toMs: NEVER }]);
+    return !hasHung(timeline, exchange, [...blocked, { fromMs: fatalMs, toMs: NEVER }]);
   }
   return fatalMs <= atMs || (outcome !== 'broken' && mayRefuse(timeline, exchange, path));
 }
@@ -114,13 +116,26 @@ function firstFatalMs(timeline: Timeline, exchange: Exchange, path: Path): numbe
 
 /**
  * Checks whether a client has waited although its path was free. TCP doubles its timeout, so the
- * next retransmission can take as long as the wait so far.
+ * next retransmission can take as long as the wait so far. If an outage has delayed the previous
+ * answer, TCP takes that delay for a round trip, and starts with a timeout of that length.
  */
-function hasHung({ askedMs, atMs }: Exchange, blocked: readonly Span[]): boolean {
+function hasHung(timeline: Timeline, exchange: Exchange, blocked: readonly Span[]): boolean {
+  const { client, sourcePort, openedMs, askedMs, atMs } = exchange;
+  const previous = eventsOf(timeline.history, 'exchange').find(
+    (one) =>
+      one.outcome === 'late' &&
+      one.client === client &&
+      one.sourcePort === sourcePort &&
+      one.openedMs === openedMs &&
+      one.atMs <= askedMs &&
+      one.atMs > askedMs - NEXT_QUESTION_MS,
+  );
+  const mayLose = blocked.some((span) => isWithin(askedMs, span));
+  const timeoutMs = previous !== undefined && mayLose ? previous.atMs - previous.askedMs : 0;
   let freeMs = askedMs;
   const spans = [...blocked, { fromMs: atMs, toMs: NEVER }].sort((a, b) => a.fromMs - b.fromMs);
   for (const { fromMs, toMs } of spans) {
-    if (fromMs - freeMs > freeMs - askedMs + PATIENCE_MS) return true;
+    if (fromMs - freeMs > freeMs - askedMs + timeoutMs + PATIENCE_MS) return true;
     freeMs = Math.max(freeMs, toMs);
   }
   return false;
