@@ -1083,7 +1083,8 @@ test('a randomly mutated API request body never causes a server error or a parti
       const after = (await lab.store.list('')).revision;
       // Swarm refuses a change of mode or name as Unimplemented, which the Docker API maps to 501.
       const isAsSwarm =
-        status === 501 && /mode change is not allowed|renaming services/.test(answer.message);
+        status === 501 &&
+        /(mode change is not allowed|renaming services is not supported)$/.test(answer.message);
       return (status < 500 || isAsSwarm) && (status < 300 || after === before);
     }),
     { numRuns: 600, examples: [[{ template: 2, at: 0, value: 'renamed' }]] },
