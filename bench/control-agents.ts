@@ -6,9 +6,9 @@
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { newCertificateRequest } from '../src/io/pki/node-key.ts';
 import { digestOfToken } from '../src/manager/objects/join-tokens.ts';
-import type { LogRecord, NodeDescription } from '../src/manager/protocol/session-protocol.ts';
 import { requestJoin } from '../src/node/session/join-client.ts';
 import { SessionClient } from '../src/node/session/session-client.ts';
+import type { LogRecord, NodeDescription } from '../src/protocol/session-protocol.ts';
 import { SimulatedTasks } from './simulated-tasks.ts';
 
 const [managerAddress = '', token = '', count = '0'] = process.argv.slice(2);

@@ -7,7 +7,7 @@
 // The script sends queries on a fixed schedule and measures each latency from the scheduled time. A
 // stalled server therefore still receives the full load. The script busy-polls its sockets on one
 // CPU, so that latencies exclude its own wake-up time.
-import { parseIpv4 } from '../src/core/address.ts';
+import { parseIpv4 } from '../src/core/net/address.ts';
 import { MessageWriter } from '../src/dns/message-writer.ts';
 import { FLAG, HEADER_BYTES, MESSAGE_BYTES_MAX, TYPE, UDP_BYTES_MAX } from '../src/dns/protocol.ts';
 import { addressOf, check, close, connect, readAt, writeAt } from '../src/io/linux/ffi.ts';

@@ -1,4 +1,4 @@
-import { formatIpv4, parseCidr, parseIpv4 } from '../src/core/address.ts';
+import { formatIpv4, parseCidr, parseIpv4 } from '../src/core/net/address.ts';
 import type { ZoneNetwork } from '../src/dns/zone.ts';
 
 /** Size of the network in the DNS benchmark. The numbers represent a large cluster. */

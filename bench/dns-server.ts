@@ -4,7 +4,7 @@
 // line of JSON. That line holds the resident memory of the process before the server's thread
 // started.
 import { setTimeout as delay } from 'node:timers/promises';
-import { parseIpv4 } from '../src/core/address.ts';
+import { parseIpv4 } from '../src/core/net/address.ts';
 import { collectGarbage } from '../src/io/idle-gc.ts';
 import { systemLog } from '../src/io/system.ts';
 import { benchNetwork } from './dns-names.ts';

@@ -1,12 +1,12 @@
-import { formatIpv4, parseIpv4 } from '../src/core/address.ts';
+import { formatIpv4, parseIpv4 } from '../src/core/net/address.ts';
 import type { Json } from '../src/core/store.ts';
-import type { EndpointRecord } from '../src/gossip/endpoint-record.ts';
+import type { EndpointRecord } from '../src/gossip/endpoints/endpoint-record.ts';
 import { Gossip } from '../src/gossip/gossip.ts';
 import type { Member } from '../src/gossip/member.ts';
 import type { PeerAddress } from '../src/gossip/peer-address.ts';
 import { NodeGossipCipher } from '../src/io/gossip-cipher.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../src/io/system.ts';
-import { endpointKey } from '../src/node/tables/announcements.ts';
+import { endpointKey } from '../src/node/gossip/announcements.ts';
 import { firstChanges, SIZE } from './table-load.ts';
 
 /** Number of nodes that announce endpoints. */

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { TaskState } from '../src/core/docker-api.ts';
-import type { AssignmentSet, TaskStatusReport } from '../src/manager/protocol/session-protocol.ts';
+import type { AssignmentSet, TaskStatusReport } from '../src/protocol/session-protocol.ts';
 
 /**
  * Delay until a simulated task runs. A real process in a network namespace takes about as long to

@@ -1,12 +1,9 @@
-import { formatIpv4, formatMac, macOfIpv4 } from '../src/core/address.ts';
+import { formatIpv4, formatMac, macOfIpv4 } from '../src/core/net/address.ts';
 import type { Json } from '../src/core/store.ts';
 import type { EndpointChange } from '../src/gossip/effects.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../src/manager/protocol/session-protocol.ts';
-import { endpointKey, VTEP_KEY } from '../src/node/tables/announcements.ts';
-import type { VisibleEntry } from '../src/node/tables/endpoint-index.ts';
+import { endpointKey, VTEP_KEY } from '../src/node/gossip/announcements.ts';
+import type { VisibleEntry } from '../src/node/gossip/endpoint-index.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../src/protocol/session-protocol.ts';
 
 /**
  * Size of the largest cluster that weft is designed for. This file generates the assignments and

@@ -1,8 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { parseIpv4 } from '../src/core/address.ts';
 import { SILENT_LOG } from '../src/core/capabilities.ts';
+import { parseIpv4 } from '../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../src/dataplane/commands.ts';
 import { DataPlane } from '../src/dataplane/data-plane.ts';
 import { Peers } from '../src/dataplane/peers.ts';
@@ -11,13 +11,13 @@ import { type TableCommand, Tables } from '../src/dataplane/tables.ts';
 import { collectGarbage } from '../src/io/idle-gc.ts';
 import { openSharedPort } from '../src/io/linux/shared-port.ts';
 import { SYSTEM_RANDOM } from '../src/io/system.ts';
-import { DesiredTables } from '../src/node/tables/desired-tables.ts';
+import { DesiredTables } from '../src/node/forwarding/desired-tables.ts';
+import { TableSync } from '../src/node/forwarding/node-tables.ts';
 import {
   EndpointIndex,
   type PlacedVtep,
   type VisibleEntry,
-} from '../src/node/tables/endpoint-index.ts';
-import { TableSync } from '../src/node/tables/node-tables.ts';
+} from '../src/node/gossip/endpoint-index.ts';
 import { flowTableBytes } from '../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
 import { makePacketMemory } from '../test/dataplane/frames.ts';

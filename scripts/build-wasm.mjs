@@ -6,8 +6,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-const source = 'src/core/checksum-kernel.as.ts';
-const target = 'src/core/checksum-wasm.ts';
+const source = 'src/core/net/checksum-kernel.as.ts';
+const target = 'src/core/net/checksum-wasm.ts';
 const folder = mkdtempSync(join(tmpdir(), 'weft-wasm-'));
 try {
   const out = join(folder, 'checksum.wasm');

@@ -31,7 +31,7 @@ export async function runAgent(options: AgentOptions): Promise<void> {
   // agent. Packets of running tasks wait until all threads have loaded.
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const threads = Array.from({ length: packetThreads }, () => new PacketThread());
-  const { HostAgent } = await import('./host-agent.ts');
+  const { HostAgent } = await import('./host/host-agent.ts');
   const log = systemLog(options.logLevel, options.logLevelNumbers);
   const stopped = Promise.withResolvers<void>();
   const agent = new HostAgent({ ...options, packetThreads }, log, (error) => stopped.reject(error));
@@ -93,7 +93,7 @@ function exitAfter(ms: number, beforeExit?: () => void): void {
 export async function cleanUpAgent(options: AgentOptions): Promise<boolean> {
   // A chroot also has no run directory, and must not touch the network that it shares with its host.
   if (!existsSync(options.runDirectory)) return false;
-  const { HostAgent } = await import('./host-agent.ts');
+  const { HostAgent } = await import('./host/host-agent.ts');
   const failed = Promise.withResolvers<never>();
   const packetThreads = options.packetThreads ?? packetThreadsFor(usableCores());
   const log = systemLog('warn');

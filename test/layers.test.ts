@@ -3,6 +3,9 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
 import { test } from 'tap';
 
+const BELOW_NODE =
+  'core vxlan routing-mesh fast-path connections rules multicast ipam gossip noise dns pki cni protocol io dataplane manager runtime docker';
+
 /** Layers that each layer may import besides itself, and whether `node:` modules are allowed. */
 const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boolean }>> = {
   core: { may: '', node: false },
@@ -21,34 +24,39 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   pki: { may: 'core', node: false },
   cni: { may: 'core', node: false },
   dashboard: { may: 'core', node: false },
-  io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki manager', node: true },
+  protocol: { may: 'core', node: false },
+  io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki protocol', node: true },
   dataplane: {
     may: 'core vxlan routing-mesh fast-path connections rules multicast noise io',
     node: true,
   },
-  manager: { may: 'core ipam routing-mesh pki', node: false },
-  runtime: { may: 'core io manager', node: true },
-  docker: { may: 'core io manager', node: true },
-  node: {
-    may: 'core vxlan routing-mesh fast-path connections rules multicast ipam gossip noise dns pki cni io dataplane manager runtime docker',
-    node: true,
-  },
-  'host-agent.ts': { may: 'core io docker dataplane node agent-options.ts', node: true },
-  'agent.ts': { may: 'io dataplane agent-options.ts host-agent.ts', node: true },
+  manager: { may: 'core ipam routing-mesh pki protocol', node: false },
+  runtime: { may: 'core io protocol', node: true },
+  docker: { may: 'core io protocol', node: true },
+  node: { may: `${BELOW_NODE} features`, node: true },
+  features: { may: `${BELOW_NODE} node host`, node: true },
+  host: { may: `${BELOW_NODE} node features agent-options.ts`, node: true },
+  'agent.ts': { may: 'io dataplane agent-options.ts host', node: true },
   'agent-options.ts': { may: 'core', node: false },
-  cli: { may: 'core stack swarm-import cni io agent.ts agent-options.ts', node: true },
+  cli: { may: 'core protocol stack swarm-import cni io agent.ts agent-options.ts', node: true },
 };
 
 /** Subfolders of a layer, lowest first. The layer's own files are above all its subfolders. */
 const FOLDER_ORDER: Readonly<Record<string, string>> = {
   cli: 'cni common output spec service stack cluster host diagnose',
   dashboard: 'data widgets map panels pages',
-  manager: 'protocol spec http state objects orchestration scaling session events api',
-  node: 'common files session tables names host-network addresses tasks load containers cni outliers flows diagnostics doctor recorder manager dashboard',
+  manager: 'spec state objects orchestration scaling session events api',
+  node: 'common files session queries gossip underlay forwarding names host-network tasks',
+  features:
+    'multicast addresses containers cni outliers load flows diagnostics doctor recorder dashboard',
 };
 
 /** Pairs of layers that share types, such as the session protocol, but no code. */
-const TYPES_ONLY: readonly string[] = ['io -> manager', 'runtime -> manager', 'docker -> manager'];
+const TYPES_ONLY: readonly string[] = [
+  'io -> protocol',
+  'runtime -> protocol',
+  'docker -> protocol',
+];
 /** npm packages that do I/O, each with the only layer that may load the package. */
 const OUTSIDE_PACKAGES: Readonly<Record<string, string>> = {
   koffi: 'io',
@@ -209,16 +217,16 @@ test('reports each kind of forbidden import', (t) => {
     ['src/manager/api.ts', "import koffi from 'koffi';", true],
     ['src/io/x.ts', "import { build } from 'esbuild';", true],
     ['src/noise/x.ts', "import { gcm } from '@noble/ciphers/aes.js';", false],
-    ['src/io/x.ts', "import { x } from '../manager/session-protocol.ts';", true],
-    ['src/io/x.ts', "import type { X } from '../manager/session-protocol.ts';", false],
+    ['src/io/x.ts', "import { x } from '../protocol/session-protocol.ts';", true],
+    ['src/io/x.ts', "import type { X } from '../protocol/session-protocol.ts';", false],
     ['src/core/x.ts', "export { y } from '../vxlan/vni.ts';", true],
     ['src/cli/x.ts', "const agent = await import('../agent.ts');", false],
     ['src/nowhere/x.ts', "import '../core/x.ts';", true],
     ['src/dataplane/x.ts', "import { x } from '../vxlan/vni.ts';", false],
     ['src/manager/state/x.ts', "import type { X } from '../objects/nodes.ts';", true],
     ['src/manager/api/x.ts', "import { x } from '../objects/nodes.ts';", false],
-    ['src/node/tables/x.ts', "import type { X } from '../node.ts';", true],
-    ['src/node/x.ts', "import { x } from './manager/manager-host.ts';", false],
+    ['src/node/gossip/x.ts', "import type { X } from '../node.ts';", true],
+    ['src/node/x.ts', "import { x } from './tasks/node-tasks.ts';", false],
     ['src/node/x.ts', "import { x } from './unlisted/y.ts';", true],
   ];
   for (const [file, text, isBroken] of cases) {

@@ -1,4 +1,4 @@
-import { isIpAddress } from '../core/ip.ts';
+import { isIpAddress } from '../core/net/ip.ts';
 import { HttpClient } from '../io/http-client.ts';
 import { NAMESPACE_LABEL } from '../stack/namespace.ts';
 import { agentAddress } from './common/agent-client.ts';

@@ -1,4 +1,8 @@
-import { ACCESS_LABELS, INSTEAD_OF_EMPTY, protectiveNameOf } from '../core/access-labels.ts';
+import {
+  ACCESS_LABELS,
+  INSTEAD_OF_EMPTY,
+  protectiveNameOf,
+} from '../core/options/access-labels.ts';
 import { type CniCall, cniArguments } from './cni-call.ts';
 import { invalidValue, unknownName } from './cni-error.ts';
 import { isJsonObject, readObject, valueAt } from './json-fields.ts';

@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import { type FlowKey, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
 import { TICK_MS, ticksBetween } from '../routing-mesh/ticks.ts';
 import {

@@ -1,4 +1,4 @@
-import { PROTO_TCP } from '../core/packet.ts';
+import { PROTO_TCP } from '../core/net/packet.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { CONNECT, LAST_SEEN, RULE, STATUS, TRIAL_RULE } from './connection-entries.ts';
 import {

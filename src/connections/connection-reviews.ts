@@ -1,4 +1,4 @@
-import { PROTO_TCP } from '../core/packet.ts';
+import { PROTO_TCP } from '../core/net/packet.ts';
 import { FlowKey } from '../routing-mesh/flow-key.ts';
 import { JUDGED, STATUS } from './connection-entries.ts';
 import {

@@ -1,6 +1,6 @@
 // Status of a connection: a state in the low byte, and flags above. The connection table stores
 // these numbers: never renumber them.
-import { PROTO_TCP, TCP_FIN, TCP_RST } from '../core/packet.ts';
+import { PROTO_TCP, TCP_FIN, TCP_RST } from '../core/net/packet.ts';
 import { FLOW_DATAGRAM, FLOW_ESTABLISHED, flowIdleLimit } from '../routing-mesh/tcp-tracking.ts';
 import { toTicks } from '../routing-mesh/ticks.ts';
 

@@ -1,4 +1,4 @@
-import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/packet.ts';
+import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/net/packet.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
 import { SYN_RETRY_TICKS } from '../routing-mesh/tcp-tracking.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';

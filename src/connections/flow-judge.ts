@@ -1,4 +1,4 @@
-import { AddressWords } from '../core/address-words.ts';
+import { AddressWords } from '../core/net/address-words.ts';
 
 /** Rule number that stands for no rule. */
 export const NO_RULE = 0;

@@ -1,10 +1,12 @@
 // Defines the terms that select flow records, for `weft flows` and the dashboard's search field.
-import { AddressWords } from './address-words.ts';
-import { cidrAround, type IpCidr, parseIpCidr, widthOf } from './cidr.ts';
+
 import { NANOSECONDS_PER_MS } from './durations.ts';
-import { parseIp } from './ip.ts';
 import { nearestName } from './nearest-name.ts';
-import { isInRanges, type PortRange } from './port-ranges.ts';
+import { AddressWords } from './net/address-words.ts';
+import { cidrAround, type IpCidr, parseIpCidr, widthOf } from './net/cidr.ts';
+import { parseIp } from './net/ip.ts';
+import { isInRanges, type PortRange } from './net/port-ranges.ts';
+import { SubnetMap } from './net/subnet-map.ts';
 import {
   FLOW_ENDS,
   type FlowParty,
@@ -12,7 +14,6 @@ import {
   type PartyNames,
   type RecordedFlow,
 } from './recorded-flow.ts';
-import { SubnetMap } from './subnet-map.ts';
 import { parseDurationNs } from './units.ts';
 
 /** Terms that take values. `with` selects either side of a flow. */

@@ -1,5 +1,5 @@
 import type { Finding } from './finding.ts';
-import { RULE_HOLDER } from './host-subnet.ts';
+import { RULE_HOLDER } from './net/host-subnet.ts';
 import { shellCommand } from './shell-words.ts';
 
 /** Object whose fields may be missing, because an agent of another version wrote it. */

@@ -1,4 +1,4 @@
-import { newerFormat } from './migration.ts';
+import { newerFormat } from './options/migration.ts';
 
 /** Reason why the cluster store cannot be opened or used. */
 export type StoreErrorDetail =

@@ -1,4 +1,4 @@
-import { type ChecksumKernel, fold16, swap16 } from '../core/checksum.ts';
+import { type ChecksumKernel, fold16, swap16 } from '../core/net/checksum.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -10,7 +10,7 @@ import {
   TCP_HEADER_BYTES_MIN,
   TCP_PSH,
   UDP_HEADER_BYTES,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
 import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, type Offload } from './offload.ts';

@@ -2,7 +2,7 @@ import { release } from 'node:os';
 import { makeFlowEventMemory } from '../connections/flow-event-ring.ts';
 import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
-import type { Ip } from '../core/ip.ts';
+import type { Ip } from '../core/net/ip.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
 import type { SpareStore } from '../io/linux/fd-store.ts';
 import { addressOf, close } from '../io/linux/ffi.ts';
@@ -12,10 +12,10 @@ import type { MembershipEvent } from '../multicast/multicast-commands.ts';
 import { FlowTableReader } from '../routing-mesh/flow-table-reader.ts';
 import { FRAGMENT_TABLE_BYTES } from '../routing-mesh/fragment-table.ts';
 import { OPEN_FLOWS_BYTES, OpenFlows } from '../routing-mesh/open-flows.ts';
-import { type CaptureFilter, ringBytesFor } from './capture-hooks.ts';
-import type { RecorderPlace } from './capture-memory.ts';
-import { MergedCapture } from './capture-merge.ts';
-import { type CaptureRecords, CaptureRingReader, makeCaptureRing } from './capture-ring.ts';
+import { type CaptureFilter, ringBytesFor } from './capture/capture-hooks.ts';
+import type { RecorderPlace } from './capture/capture-memory.ts';
+import { MergedCapture } from './capture/capture-merge.ts';
+import { type CaptureRecords, CaptureRingReader, makeCaptureRing } from './capture/capture-ring.ts';
 import type {
   DataPlaneCommand,
   DataPlaneStatus,

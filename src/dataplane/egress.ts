@@ -1,5 +1,5 @@
-import type { ChecksumKernel } from '../core/checksum.ts';
-import type { Ip } from '../core/ip.ts';
+import type { ChecksumKernel } from '../core/net/checksum.ts';
+import type { Ip } from '../core/net/ip.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -10,7 +10,7 @@ import {
   parseFrame,
   TCP_RST,
   TCP_SYN,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import type { DatagramQueue, DatagramQueueOptions } from '../io/linux/datagram-queue.ts';
 import { EMSGSIZE } from '../io/linux/ffi.ts';
@@ -25,12 +25,12 @@ import {
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { IPV6_MTU_BYTES_MIN } from '../routing-mesh/too-big.ts';
 import { VXLAN_HEADER_BYTES, writeVxlanHeader } from '../vxlan/header.ts';
-import { type CaptureHooks, CROSSING_PEER_OUT } from './capture-hooks.ts';
+import { type CaptureHooks, CROSSING_PEER_OUT } from './capture/capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import { GSO_NONE, type Offload } from './offload.ts';
 import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, PeerAddress, SendingSession } from './peers.ts';
-import type { SecureSessions } from './secure-sessions.ts';
+import type { SecureSessions } from './secure/secure-sessions.ts';
 import { fitsHeaderSlot, isSuperframe, SegmentHeaders } from './segment-headers.ts';
 
 /**

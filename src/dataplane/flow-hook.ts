@@ -14,7 +14,7 @@ import {
 import { type ConnectionTracker, NewFlow, pingPorts } from '../connections/connection-tracker.ts';
 import { FLOW_REFUSALS, type FlowRefusal } from '../connections/flow-event.ts';
 import { EPHEMERAL_PORT_MIN, type FlowJudge } from '../connections/flow-judge.ts';
-import { PROTO_IPV6_FRAGMENT } from '../core/ipv6-headers.ts';
+import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
 import {
   isEchoReply,
   isEchoRequest,
@@ -23,7 +23,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { ACTION_REVERSE } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
 import { isIcmpError, QuotedPacket, readQuotedPacket } from '../routing-mesh/icmp-error.ts';

@@ -1,6 +1,6 @@
 import type { FlowParties } from '../connections/flow-judge.ts';
-import { GATEWAY_MAC_WORDS } from '../core/address.ts';
-import type { AddressWords } from '../core/address-words.ts';
+import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import {
   copyMac,
   PROTO_TCP,
@@ -9,7 +9,7 @@ import {
   TCP_RST,
   TCP_SYN,
   writeMacWords,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { FlowKey, packPorts, scopeOf } from '../routing-mesh/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { Rewrite, rewritePacket } from '../routing-mesh/nat.ts';

@@ -1,4 +1,4 @@
-import { Packet, parseFrame } from '../core/packet.ts';
+import { Packet, parseFrame } from '../core/net/packet.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import type { Egress } from './egress.ts';
 import type { FrameOutlet } from './flow-refuser.ts';

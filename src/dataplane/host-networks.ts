@@ -1,7 +1,7 @@
-import { AddressMap } from '../core/address-map.ts';
-import type { AddressWords } from '../core/address-words.ts';
-import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
-import { SubnetMap } from '../core/subnet-map.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/net/packet.ts';
+import { SubnetMap } from '../core/net/subnet-map.ts';
 import { isIcmpError } from '../routing-mesh/icmp-error.ts';
 import type { Network } from '../vxlan/fdb.ts';
 import type { Peer } from './peers.ts';

@@ -1,5 +1,5 @@
-import type { ChecksumKernel } from '../core/checksum.ts';
-import { PROTO_TCP, TCP_SYN } from '../core/packet.ts';
+import type { ChecksumKernel } from '../core/net/checksum.ts';
+import { PROTO_TCP, TCP_SYN } from '../core/net/packet.ts';
 import type { Arena } from '../io/linux/arena.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
 import type { VxlanReceiver } from '../io/linux/vxlan-socket.ts';
@@ -13,11 +13,11 @@ import {
 import { clampMss } from '../routing-mesh/mss-clamp.ts';
 import { NOT_VXLAN, readVxlanVni, VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { isProbe } from '../vxlan/path-probe.ts';
-import { type CaptureHooks, CROSSING_PEER_IN } from './capture-hooks.ts';
+import { type CaptureHooks, CROSSING_PEER_IN } from './capture/capture-hooks.ts';
 import { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Egress } from './egress.ts';
-import type { FastPathFlows } from './fast-path-flows.ts';
+import type { FastPathFlows } from './fast-path/fast-path-flows.ts';
 import { Offload, writeNeedsChecksum, writePlain } from './offload.ts';
 import {
   partialChecksumStart,
@@ -29,8 +29,8 @@ import { peerCounterIndex } from './peer-counters.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import type { PortWriter } from './port-writer.ts';
-import type { SecureSession } from './secure-session.ts';
-import type { SecureSessions } from './secure-sessions.ts';
+import type { SecureSession } from './secure/secure-session.ts';
+import type { SecureSessions } from './secure/secure-sessions.ts';
 import type { Switch } from './switch.ts';
 
 const RECEIVES = trafficIndex('underlay-receives');

@@ -1,6 +1,6 @@
-import { GATEWAY_MAC_WORDS, type MacWords } from '../core/address.ts';
-import { AddressWords } from '../core/address-words.ts';
-import { hasMacAt, type Packet } from '../core/packet.ts';
+import { GATEWAY_MAC_WORDS, type MacWords } from '../core/net/address.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { hasMacAt, type Packet } from '../core/net/packet.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import {

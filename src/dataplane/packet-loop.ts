@@ -2,8 +2,8 @@ import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { CONNECTION_CAPACITY, ConnectionTable } from '../connections/connection-table.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
 import type { Clock } from '../core/capabilities.ts';
-import { loadChecksumKernel } from '../core/checksum.ts';
-import { isIpv6 } from '../core/ip.ts';
+import { loadChecksumKernel } from '../core/net/checksum.ts';
+import { isIpv6 } from '../core/net/ip.ts';
 import { aeadProviders, chooseAead } from '../io/aead/choose.ts';
 import { collectIfDue, IdleGc } from '../io/idle-gc.ts';
 import { Arena } from '../io/linux/arena.ts';
@@ -20,8 +20,8 @@ import { Mesh } from '../routing-mesh/mesh.ts';
 import { OpenFlows } from '../routing-mesh/open-flows.ts';
 import { SYN_RETRY_TICKS } from '../routing-mesh/tcp-tracking.ts';
 import { toTicks } from '../routing-mesh/ticks.ts';
-import { CaptureHooks, CROSSING_PORT_IN } from './capture-hooks.ts';
-import { openRecorder } from './capture-recorder.ts';
+import { CaptureHooks, CROSSING_PORT_IN } from './capture/capture-hooks.ts';
+import { openRecorder } from './capture/capture-recorder.ts';
 import type {
   DataPlaneCommand,
   DataPlaneEvent,
@@ -33,6 +33,7 @@ import type {
 import { Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Decision } from './decision.ts';
 import { Egress } from './egress.ts';
+import { ThreadFastPath } from './fast-path/thread-fast-path.ts';
 import { makeFrameOutlet } from './frame-outlet.ts';
 import { Ingress } from './ingress.ts';
 import { Offload, readOffload, writePlain } from './offload.ts';
@@ -42,12 +43,11 @@ import { Peers } from './peers.ts';
 import type { Port } from './port.ts';
 import { PortWriter } from './port-writer.ts';
 import { LAG_TICKS_MAX, QueueLag } from './queue-lag.ts';
-import { isSecureCommand, SecureControl } from './secure-control.ts';
-import { SecureSessions } from './secure-sessions.ts';
+import { isSecureCommand, SecureControl } from './secure/secure-control.ts';
+import { SecureSessions } from './secure/secure-sessions.ts';
 import { ANSWER_BYTES_MAX, Switch } from './switch.ts';
 import { FLOW_CAPACITY } from './table-files.ts';
 import { type PortListener, Tables } from './tables.ts';
-import { ThreadFastPath } from './thread-fast-path.ts';
 import { ThreadMulticast } from './thread-multicast.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from './thread-retries.ts';
 import { ThreadTracking } from './thread-tracking.ts';

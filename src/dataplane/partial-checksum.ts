@@ -1,10 +1,10 @@
-import { type ChecksumKernel, fold16, swap16 } from '../core/checksum.ts';
+import { type ChecksumKernel, fold16, swap16 } from '../core/net/checksum.ts';
 import {
   IPV6_HEADER_BYTES,
   IPV6_PAYLOAD_LENGTH_OFFSET,
   IPV6_SOURCE_OFFSET,
   walkIpv6Headers,
-} from '../core/ipv6-headers.ts';
+} from '../core/net/ipv6-headers.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -14,7 +14,7 @@ import {
   PROTO_UDP,
   TCP_HEADER_BYTES_MIN,
   UDP_HEADER_BYTES,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 
 /** One's complement sum of a segment whose checksum is correct. */
 const VALID_SUM = 0xffff;

@@ -1,5 +1,5 @@
-import { AddressWords } from '../core/address-words.ts';
-import { type Ip, isIpv6 } from '../core/ip.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { PROBE_FRAME_HEADER_BYTES, PROBE_VNI, writeProbeFrame } from '../fast-path/probe-frame.ts';
 import type { Arena } from '../io/linux/arena.ts';

@@ -1,6 +1,6 @@
-import { AddressMap } from '../core/address-map.ts';
-import { AddressWords } from '../core/address-words.ts';
-import { type Ip, isIpv6 } from '../core/ip.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import type { Destination } from '../io/linux/datagram-queue.ts';
 import { innerMtuBytes } from '../vxlan/overhead.ts';
 import { PeerCounters, SLOT_OF_OTHERS } from './peer-counters.ts';

@@ -1,9 +1,9 @@
-import type { ChecksumKernel } from '../core/checksum.ts';
-import { ETHERNET_HEADER_BYTES, type Packet, PROTO_TCP } from '../core/packet.ts';
+import type { ChecksumKernel } from '../core/net/checksum.ts';
+import { ETHERNET_HEADER_BYTES, type Packet, PROTO_TCP } from '../core/net/packet.ts';
 import { type Arena, IOVEC_BYTES } from '../io/linux/arena.ts';
 import { EINVAL, EIO, errno, writeAt, writev } from '../io/linux/ffi.ts';
 import { VNET_HEADER_BYTES } from '../io/linux/tap.ts';
-import { type CaptureHooks, CROSSING_PORT_OUT } from './capture-hooks.ts';
+import { type CaptureHooks, CROSSING_PORT_OUT } from './capture/capture-hooks.ts';
 import type { Coalescer } from './coalesce.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Answer } from './decision.ts';

@@ -1,8 +1,8 @@
-import { type Ipv4, type Mac, type MacWords, macWords } from '../core/address.ts';
-import { AddressWords, linkLocalOf } from '../core/address-words.ts';
 import { invariant } from '../core/invariant.ts';
-import type { Ipv6 } from '../core/ip.ts';
-import { PROTO_TCP } from '../core/packet.ts';
+import { type Ipv4, type Mac, type MacWords, macWords } from '../core/net/address.ts';
+import { AddressWords, linkLocalOf } from '../core/net/address-words.ts';
+import type { Ipv6 } from '../core/net/ip.ts';
+import { PROTO_TCP } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import type { TapOffloads } from '../io/linux/tap.ts';
 import type { ThreadPlace } from './commands.ts';

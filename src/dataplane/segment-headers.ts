@@ -1,4 +1,4 @@
-import { type ChecksumKernel, fold16, swap16 } from '../core/checksum.ts';
+import { type ChecksumKernel, fold16, swap16 } from '../core/net/checksum.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -8,7 +8,7 @@ import {
   PROTO_UDP,
   TCP_FIN,
   TCP_PSH,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, type Offload } from './offload.ts';
 import { TCP_CHECKSUM_OFFSET, UDP_CHECKSUM_OFFSET } from './partial-checksum.ts';

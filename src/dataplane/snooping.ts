@@ -1,4 +1,4 @@
-import type { Packet } from '../core/packet.ts';
+import type { Packet } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import {
   QUERY_INTERVAL_MS,

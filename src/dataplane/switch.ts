@@ -1,5 +1,5 @@
-import { GATEWAY_MAC_WORDS } from '../core/address.ts';
-import { AddressWords } from '../core/address-words.ts';
+import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
+import { AddressWords } from '../core/net/address-words.ts';
 import {
   ETHERTYPE_ARP,
   hasMacAt,
@@ -9,7 +9,7 @@ import {
   PROTO_UDP,
   parseFrame,
   writeMacWords,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
 import { writeEchoReply, writeTcpReset } from '../routing-mesh/replies.ts';
 import { opensConnection } from '../routing-mesh/tcp-tracking.ts';

@@ -1,7 +1,7 @@
-import { formatMac, isInterfaceMac } from '../core/address.ts';
-import { AddressWords } from '../core/address-words.ts';
 import { invariant } from '../core/invariant.ts';
-import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
+import { formatMac, isInterfaceMac } from '../core/net/address.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/net/packet.ts';
 import { TableChanges } from '../fast-path/table-changes.ts';
 import type { MulticastCommand } from '../multicast/multicast-commands.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';
@@ -9,12 +9,12 @@ import type { MeshService } from '../routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../routing-mesh/verdict.ts';
 import { RuleJudge } from '../rules/rule-judge.ts';
 import { Endpoint, type EndpointNames, Network } from '../vxlan/fdb.ts';
-import type { CaptureHooks } from './capture-hooks.ts';
+import type { CaptureHooks } from './capture/capture-hooks.ts';
 import type { DataPlaneCommand, SecureCommand, ThreadPlace, ThreadStatus } from './commands.ts';
 import type { OffloadFacts } from './offload-report.ts';
 import type { Peer, Peers } from './peers.ts';
 import { Port, shareOfPort } from './port.ts';
-import type { SecureSessions } from './secure-sessions.ts';
+import type { SecureSessions } from './secure/secure-sessions.ts';
 import type { Switch } from './switch.ts';
 
 /** Callbacks for added and removed switch ports. */

@@ -1,6 +1,6 @@
 import { type FlowJudge, FlowParties, Judgment } from '../connections/flow-judge.ts';
-import { AddressWords } from '../core/address-words.ts';
-import { isEchoRequest, type Packet, PROTO_TCP } from '../core/packet.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { isEchoRequest, type Packet, PROTO_TCP } from '../core/net/packet.ts';
 import { FragmentPorts } from '../multicast/fragment-ports.ts';
 import { hasGroupMacAt, isCarriedGroup } from '../multicast/group-addresses.ts';
 import { type Group, GroupTable } from '../multicast/group-table.ts';
@@ -8,7 +8,7 @@ import { isReport, PROTO_IGMP } from '../multicast/membership-messages.ts';
 import type { MulticastCommand } from '../multicast/multicast-commands.ts';
 import { SenderLimits } from '../multicast/sender-limits.ts';
 import type { Endpoint, Network } from '../vxlan/fdb.ts';
-import type { CaptureHooks } from './capture-hooks.ts';
+import type { CaptureHooks } from './capture/capture-hooks.ts';
 import { type Counters, dropIndex, trafficIndex } from './counters.ts';
 import type { Decision } from './decision.ts';
 import type { Egress } from './egress.ts';

@@ -1,5 +1,5 @@
-import { GATEWAY_MAC_WORDS } from '../core/address.ts';
-import { PROTO_TCP, writeMacWords } from '../core/packet.ts';
+import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
+import { PROTO_TCP, writeMacWords } from '../core/net/packet.ts';
 import { TokenBucket } from '../core/token-bucket.ts';
 import { CLIENT_SEGMENT_BYTES_MAX } from '../routing-mesh/client-segment.ts';
 import { type FlowKey, protocolOf } from '../routing-mesh/flow-key.ts';

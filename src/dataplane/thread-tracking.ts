@@ -5,10 +5,10 @@ import {
 } from '../connections/connection-tracker.ts';
 import type { FlowEnd } from '../connections/flow-event.ts';
 import type { FlowJudge, FlowParties } from '../connections/flow-judge.ts';
-import { AddressWords } from '../core/address-words.ts';
-import { PROTO_TCP } from '../core/packet.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { PROTO_TCP } from '../core/net/packet.ts';
 import type { TableChanges } from '../fast-path/table-changes.ts';
-import type { FlowEnds } from '../io/linux/conntrack.ts';
+import type { FlowEnds } from '../io/routing/conntrack.ts';
 import { Flow } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts } from '../routing-mesh/flow-key.ts';
 import type { Mesh } from '../routing-mesh/mesh.ts';

@@ -1,4 +1,4 @@
-import { type Ip, ipWords, isIpv6 } from '../core/ip.ts';
+import { type Ip, ipWords, isIpv6 } from '../core/net/ip.ts';
 import { nameKey, nameOf, splitName } from './name.ts';
 import { TYPE } from './protocol.ts';
 import type { NumberedEndpoint, ServiceHead, ZoneEndpoint } from './zone.ts';

@@ -1,4 +1,4 @@
-import { type Ip, ipFromWords } from '../core/ip.ts';
+import { type Ip, ipFromWords } from '../core/net/ip.ts';
 import { readName } from './name.ts';
 import { HEADER_BYTES, type NamingData, TYPE } from './protocol.ts';
 

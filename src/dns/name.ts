@@ -1,4 +1,4 @@
-import { formatIp, type Ip, ipFromWords, ipWords, isIpv6 } from '../core/ip.ts';
+import { formatIp, type Ip, ipFromWords, ipWords, isIpv6 } from '../core/net/ip.ts';
 import { HEADER_BYTES } from './protocol.ts';
 
 /**

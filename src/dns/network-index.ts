@@ -1,6 +1,6 @@
-import { cidrContains, type Ipv4Cidr } from '../core/address.ts';
-import { type Ipv6Cidr, ipCidrContains } from '../core/cidr.ts';
-import { type Ip, isIpv6 } from '../core/ip.ts';
+import { cidrContains, type Ipv4Cidr } from '../core/net/address.ts';
+import { type Ipv6Cidr, ipCidrContains } from '../core/net/cidr.ts';
+import { type Ip, isIpv6 } from '../core/net/ip.ts';
 import { EndpointEntry, ServiceEntry } from './index-entries.ts';
 import { nameOf, parentsOf } from './name.ts';
 import type { NumberedEndpoint, ServiceHead } from './zone.ts';

@@ -1,6 +1,6 @@
-import type { Ipv4Cidr } from '../core/address.ts';
-import type { Ipv6Cidr } from '../core/cidr.ts';
-import type { Ip } from '../core/ip.ts';
+import type { Ipv4Cidr } from '../core/net/address.ts';
+import type { Ipv6Cidr } from '../core/net/cidr.ts';
+import type { Ip } from '../core/net/ip.ts';
 
 /**
  * Top-level domain of all weft names, such as `web.backend.weft`, `tasks.web.backend.weft` and

@@ -1,4 +1,4 @@
-import { formatIp, type Ip } from '../core/ip.ts';
+import { formatIp, type Ip } from '../core/net/ip.ts';
 import { type AddressData, addressData } from './index-entries.ts';
 import { nameKey, nameOf, parentsOf } from './name.ts';
 import { type Named, NetworkIndex, type Owner } from './network-index.ts';

@@ -1,6 +1,6 @@
-import { ipOfBits } from '../core/cidr.ts';
-import { formatIp, parseIp } from '../core/ip.ts';
-import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
+import { ipOfBits } from '../core/net/cidr.ts';
+import { formatIp, parseIp } from '../core/net/ip.ts';
+import type { NetworkAssignment } from '../protocol/session-protocol.ts';
 import { firstAddressOf, isSame, prefixOf } from './cidr-text.ts';
 import { DriverError } from './driver-deps.ts';
 import { APART_MAX, POOLS_MAX, type PoolRecord } from './driver-records.ts';

@@ -1,5 +1,5 @@
-import { ipBits, ipOfBits, parseIpCidr } from '../core/cidr.ts';
-import { formatIp, parseIp } from '../core/ip.ts';
+import { ipBits, ipOfBits, parseIpCidr } from '../core/net/cidr.ts';
+import { formatIp, parseIp } from '../core/net/ip.ts';
 
 /** Returns an address without its optional prefix length. */
 export function addressOf(text: string): string {

@@ -5,8 +5,8 @@ import {
   misdirectedDenial,
   misnamedAccessLabel,
   protectiveNameOf,
-} from '../core/access-labels.ts';
-import type { PortAssignment } from '../manager/protocol/session-protocol.ts';
+} from '../core/options/access-labels.ts';
+import type { PortAssignment } from '../protocol/session-protocol.ts';
 
 /** Service membership that a container declares with its `weft.*` labels. */
 export interface DiscoveredMembership {

@@ -1,4 +1,4 @@
-import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment, NetworkRequest } from '../protocol/session-protocol.ts';
 import type { EngineEndpointRecord, OwnerRecord } from './driver-records.ts';
 
 /** This node's view of the cluster networks. */

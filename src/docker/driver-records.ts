@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { NetworkChoice } from '../manager/protocol/session-protocol.ts';
+import type { NetworkChoice } from '../protocol/session-protocol.ts';
 
 /**
  * Settings, such as the subnet, that a Docker network requires of the cluster network behind it. An

@@ -1,10 +1,10 @@
-import { RULE_LABELS, type RuleList } from '../core/traffic-rules.ts';
+import { RULE_LABELS, type RuleList } from '../core/options/traffic-rules.ts';
 import type { EngineContainer } from '../io/docker/engine-objects.ts';
 import type {
   DiscoveredContainer,
   NetworkAssignment,
   ServiceAssignment,
-} from '../manager/protocol/session-protocol.ts';
+} from '../protocol/session-protocol.ts';
 import {
   type DiscoveredMembership,
   isRequestLabel,

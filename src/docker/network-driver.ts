@@ -1,7 +1,7 @@
-import { formatMac, macOfIpv4, parseIpv4 } from '../core/address.ts';
 import type { Log } from '../core/capabilities.ts';
+import { formatMac, macOfIpv4, parseIpv4 } from '../core/net/address.ts';
 import type { SavedValue } from '../io/versioned-file.ts';
-import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment } from '../protocol/session-protocol.ts';
 import { type AddressPools, NETWORK_OPTION, nameIn } from './address-pools.ts';
 import { addressOf, isSame, pairedAddress, prefixOf } from './cidr-text.ts';
 import {

@@ -1,6 +1,6 @@
 import type { Log } from '../core/capabilities.ts';
 import type { EngineNetwork } from '../io/docker/engine-objects.ts';
-import type { NetworkAssignment } from '../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment } from '../protocol/session-protocol.ts';
 import { NETWORK_OPTION } from './address-pools.ts';
 import { type ClusterNetworks, DriverError } from './driver-deps.ts';
 import type { EngineNetworkRecord } from './driver-records.ts';

@@ -2,8 +2,8 @@ import {
   FAST_PATH_OPTION,
   MULTICAST_OPTION,
   MULTICAST_RATE_OPTION,
-} from '../core/network-options.ts';
-import type { NetworkAssignment, NetworkRequest } from '../manager/protocol/session-protocol.ts';
+} from '../core/options/network-options.ts';
+import type { NetworkAssignment, NetworkRequest } from '../protocol/session-protocol.ts';
 import { isSame } from './cidr-text.ts';
 import type { RequestedNetwork } from './driver-records.ts';
 

@@ -1,7 +1,7 @@
-import { ipCidrContains, parseIpCidr } from '../core/cidr.ts';
-import { parseIp } from '../core/ip.ts';
+import { ipCidrContains, parseIpCidr } from '../core/net/cidr.ts';
+import { parseIp } from '../core/net/ip.ts';
 import type { EngineContainer } from '../io/docker/engine-objects.ts';
-import type { NetworkAssignment, ServiceAssignment } from '../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../protocol/session-protocol.ts';
 
 /** Label that holds the service name on the task containers of Docker Swarm and of weft. */
 const SWARM_SERVICE_LABEL = 'com.docker.swarm.service.name';

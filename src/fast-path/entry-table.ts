@@ -1,7 +1,7 @@
-import { AddressWords } from '../core/address-words.ts';
-import type { Ip } from '../core/ip.ts';
 import { fenceBeforeWrites, loadAfterReads } from '../core/memory-order.ts';
-import { ETHERTYPE_IPV4, ETHERTYPE_IPV6 } from '../core/packet.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import type { Ip } from '../core/net/ip.ts';
+import { ETHERTYPE_IPV4, ETHERTYPE_IPV6 } from '../core/net/packet.ts';
 import { NO_SLOT } from '../routing-mesh/flow-entry.ts';
 import { FlowKey, packOwner, packPorts, protocolOf, scopeOf } from '../routing-mesh/flow-key.ts';
 import { TICK_MS, ticksBetween, toTicks } from '../routing-mesh/ticks.ts';

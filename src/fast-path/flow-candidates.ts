@@ -1,4 +1,4 @@
-import { PROTO_TCP } from '../core/packet.ts';
+import { PROTO_TCP } from '../core/net/packet.ts';
 import { type FlowKey, protocolOf } from '../routing-mesh/flow-key.ts';
 import { ticksBetween, toTicks } from '../routing-mesh/ticks.ts';
 import { hashOf } from './entry-table.ts';

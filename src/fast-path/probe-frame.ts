@@ -2,8 +2,8 @@
 // the BPF program sends only IP. The path probe is therefore the payload of an inner UDP datagram.
 // The datagram travels on VNI 0, which no network has, and never enters an IP stack.
 
-import { GATEWAY_MAC_WORDS } from '../core/address.ts';
 import type { Random } from '../core/capabilities.ts';
+import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -11,7 +11,7 @@ import {
   PROTO_UDP,
   UDP_HEADER_BYTES,
   writeMacWords,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { packOwner } from '../routing-mesh/flow-key.ts';
 import { Entry, portsForHash, TO_VTEP } from './entry-table.ts';
 

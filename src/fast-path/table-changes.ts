@@ -1,6 +1,6 @@
-import type { MacWords } from '../core/address.ts';
-import { AddressMap } from '../core/address-map.ts';
-import type { AddressWords } from '../core/address-words.ts';
+import type { MacWords } from '../core/net/address.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import { scopeOf } from '../routing-mesh/flow-key.ts';
 import type { EndpointNames } from '../vxlan/fdb.ts';
 import type { Entry, EntrySide } from './entry-table.ts';

@@ -1,7 +1,7 @@
 import type { Random } from '../core/capabilities.ts';
 import { utf8Bytes } from './bytes.ts';
 import { type GossipTuning, LAN_TUNING } from './config.ts';
-import type { EndpointRecord } from './endpoint-record.ts';
+import type { EndpointRecord } from './endpoints/endpoint-record.ts';
 import { NODE_NAME_BYTES_MAX } from './field-reader.ts';
 import type { Member } from './member.ts';
 import { addressBytes, type PeerAddress } from './peer-address.ts';

@@ -1,5 +1,5 @@
 import { Address6 } from 'ip-address';
-import { formatIpv4, parseIpv4 } from '../core/address.ts';
+import { formatIpv4, parseIpv4 } from '../core/net/address.ts';
 
 /** Gossip address of a node, used for both UDP and TCP. */
 export interface PeerAddress {

@@ -2,7 +2,7 @@ import { createSocket, type RemoteInfo, type Socket as UdpSocket } from 'node:dg
 import { once } from 'node:events';
 import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net';
 import type { Clock, Log } from '../core/capabilities.ts';
-import { swarmPortAdvice } from '../core/swarm-migration.ts';
+import { swarmPortAdvice } from '../core/options/swarm-migration.ts';
 import type {
   AskEffect,
   Effect,

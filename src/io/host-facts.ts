@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, cpus, platform, release, totalmem } from 'node:os';
-import { cidrAround, formatIpCidr, ipCidrContains, parseIpCidr } from '../core/cidr.ts';
+import { cidrAround, formatIpCidr, ipCidrContains, parseIpCidr } from '../core/net/cidr.ts';
 import {
   formatIp,
   type Ip,
@@ -9,8 +9,8 @@ import {
   isLoopback,
   parseIp,
   parseIpv6,
-} from '../core/ip.ts';
-import type { InterfaceState, IpCommand } from './linux/ip-command.ts';
+} from '../core/net/ip.ts';
+import type { InterfaceState, IpCommand } from './routing/ip-command.ts';
 
 /** Interface through which other nodes reach this host. */
 export interface Underlay {

@@ -1,4 +1,4 @@
-import { isIpAddress } from '../core/ip.ts';
+import { isIpAddress } from '../core/net/ip.ts';
 
 /**
  * Pattern of names that public DNS cannot resolve: names without a dot, and subdomains of

@@ -1,7 +1,7 @@
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import { pipeline } from 'node:stream/promises';
 import { parseExactJson } from '../core/int64.ts';
-import { formatHostPort } from '../core/ip.ts';
+import { formatHostPort } from '../core/net/ip.ts';
 import type { ConnectionPool } from './connection-pool.ts';
 import { type HttpAddress, IdleTimeoutError, jsonHeaders, sendRequest } from './http-request.ts';
 

@@ -10,8 +10,8 @@ import {
 import { dirname } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { getRequestListener, type HttpBindings } from '@hono/node-server';
-import { formatHostPort } from '../core/ip.ts';
-import { swarmPortAdvice } from '../core/swarm-migration.ts';
+import { formatHostPort } from '../core/net/ip.ts';
+import { swarmPortAdvice } from '../core/options/swarm-migration.ts';
 import type { Peer } from '../pki/node-identity.ts';
 import { type ConnectionBounds, ConnectionLimit } from './connection-limit.ts';
 import { IDLE_TIMEOUT_MS } from './connection-pool.ts';

@@ -1,5 +1,5 @@
 import { parseExactJson } from '../core/int64.ts';
-import type { LoadReport } from '../manager/protocol/load-protocol.ts';
+import type { LoadReport } from '../protocol/load-protocol.ts';
 import type {
   AddressRequest,
   AddressResponse,
@@ -15,7 +15,7 @@ import type {
   SessionMessage,
   StatusReport,
   StatusResponse,
-} from '../manager/protocol/session-protocol.ts';
+} from '../protocol/session-protocol.ts';
 import { ConnectionPool } from './connection-pool.ts';
 import { HttpClient } from './http-client.ts';
 import type { TlsIdentity } from './pki/tls-identity.ts';

@@ -1,5 +1,10 @@
 import type { z } from 'zod';
-import { latestVersion, type Migration, migrate, NewerFormatError } from '../core/migration.ts';
+import {
+  latestVersion,
+  type Migration,
+  migrate,
+  NewerFormatError,
+} from '../core/options/migration.ts';
 import { FileError } from './file-error.ts';
 import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';
 import type { PendingWrites } from './pending-writes.ts';

@@ -9,8 +9,8 @@ import {
   lastBitsOf,
   parseIpCidr,
   widthOf,
-} from '../core/cidr.ts';
-import { formatIp, type Ip, isIpv6, parseIp } from '../core/ip.ts';
+} from '../core/net/cidr.ts';
+import { formatIp, type Ip, isIpv6, parseIp } from '../core/net/ip.ts';
 
 /** Maximum number of addresses in a range that is not written as a subnet. */
 const RANGE_SIZE_MAX = 65_536n;

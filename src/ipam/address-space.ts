@@ -1,3 +1,4 @@
+import { invariant } from '../core/invariant.ts';
 import {
   cidrOfBits,
   compareIpCidrs,
@@ -10,9 +11,8 @@ import {
   lastBitsOf,
   parseIpCidr,
   widthOf,
-} from '../core/cidr.ts';
-import { invariant } from '../core/invariant.ts';
-import { parseIp } from '../core/ip.ts';
+} from '../core/net/cidr.ts';
+import { parseIp } from '../core/net/ip.ts';
 import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import { parseSubnet, type Refuse } from './subnet.ts';

@@ -1,4 +1,4 @@
-import { formatCidr, type Ipv4, type Ipv4Cidr } from '../core/address.ts';
+import { formatCidr, type Ipv4, type Ipv4Cidr } from '../core/net/address.ts';
 import {
   formatIpCidr,
   hostBitsOf,
@@ -7,8 +7,8 @@ import {
   ipCidrContains,
   ipOfBits,
   parseIpv6Cidr,
-} from '../core/cidr.ts';
-import { type Ipv6, parseIpv6 } from '../core/ip.ts';
+} from '../core/net/cidr.ts';
+import { type Ipv6, parseIpv6 } from '../core/net/ip.ts';
 import { IpamError } from './ipam-error.ts';
 import {
   isHostAddress,

@@ -1,3 +1,4 @@
+import { invariant } from '../core/invariant.ts';
 import {
   cidrContains,
   formatCidr,
@@ -6,8 +7,7 @@ import {
   type Ipv4Cidr,
   parseCidr,
   parseIpv4,
-} from '../core/address.ts';
-import { invariant } from '../core/invariant.ts';
+} from '../core/net/address.ts';
 import { IpamError } from './ipam-error.ts';
 import { lowerBound, nextFree } from './next-fit.ts';
 import {

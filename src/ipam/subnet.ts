@@ -1,4 +1,4 @@
-import { cidrContains, type Ipv4, type Ipv4Cidr, parseCidr } from '../core/address.ts';
+import { cidrContains, type Ipv4, type Ipv4Cidr, parseCidr } from '../core/net/address.ts';
 import {
   formatIpCidr,
   hostBitsOf,
@@ -7,7 +7,7 @@ import {
   ipCidrsOverlap,
   parseIpCidr,
   parseIpv6Cidr,
-} from '../core/cidr.ts';
+} from '../core/net/cidr.ts';
 import { IpamError } from './ipam-error.ts';
 
 /** Minimum number of host bits in a subnet, enough for a gateway and one host. */

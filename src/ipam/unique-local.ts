@@ -1,5 +1,5 @@
-import { formatIpCidr, type Ipv6Cidr, ipOfBits } from '../core/cidr.ts';
-import { type Ipv6, parseIpv6 } from '../core/ip.ts';
+import { formatIpCidr, type Ipv6Cidr, ipOfBits } from '../core/net/cidr.ts';
+import { type Ipv6, parseIpv6 } from '../core/net/ip.ts';
 
 /** Size of the Global ID in an IPv6 unique local address (RFC 4193 section 3.1). */
 export const GLOBAL_ID_BYTES = 5;

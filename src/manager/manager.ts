@@ -6,6 +6,16 @@ import type { HistogramCounts } from '../core/histogram.ts';
 import type { Store } from '../core/store.ts';
 import type { HostRoute } from '../ipam/address-space.ts';
 import type { CertificateMaker } from '../pki/authority.ts';
+import type { AddressHolder } from '../protocol/address-holders.ts';
+import { ManagerError } from '../protocol/http/manager-error.ts';
+import type { Recovery } from '../protocol/recovery.ts';
+import {
+  type CertificateRequest,
+  type CertificateResponse,
+  type JoinRequest,
+  type JoinResponse,
+  TASK_STATES,
+} from '../protocol/session-protocol.ts';
 import type { LocalNode, PortHolders } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
 import { ClusterHealth } from './cluster-health.ts';
@@ -20,15 +30,6 @@ import { type RecoveryRequest, recoverCluster, sideFor } from './objects/recover
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import type { Schedule } from './orchestration/reconcile-pass.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
-import type { AddressHolder } from './protocol/address-holders.ts';
-import type { Recovery } from './protocol/recovery.ts';
-import {
-  type CertificateRequest,
-  type CertificateResponse,
-  type JoinRequest,
-  type JoinResponse,
-  TASK_STATES,
-} from './protocol/session-protocol.ts';
 import { Autoscaling } from './scaling/autoscaling.ts';
 import { Rebalancer } from './scaling/rebalancer.ts';
 import { Dispatcher } from './session/dispatcher.ts';
@@ -37,7 +38,6 @@ import type { TaskLogs } from './session/log-stream.ts';
 import { NetworkRequests } from './session/network-requests.ts';
 import type { ProbeHost } from './session/node-monitor.ts';
 import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
-import { ManagerError } from './spec/manager-error.ts';
 import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
 import { newId } from './state/ids.ts';

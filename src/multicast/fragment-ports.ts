@@ -1,4 +1,4 @@
-import type { Packet } from '../core/packet.ts';
+import type { Packet } from '../core/net/packet.ts';
 
 /** Number of datagrams whose ports a packet thread remembers. */
 const SLOTS = 256;

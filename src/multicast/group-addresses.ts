@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 
 /** All-hosts group 224.0.0.1, which hosts never report (RFC 3376 section 5). */
 export const ALL_HOSTS_WORD: number = 0xe000_0001 | 0;

@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 
 /** Receivers of a group, as one node sees them. */
 export interface Group {

@@ -1,10 +1,10 @@
 // Codec of IGMP (RFC 2236, RFC 3376) and MLD (RFC 2710, RFC 3810).
 
-import { GATEWAY_MAC, GATEWAY_MAC_WORDS, type Ipv4 } from '../core/address.ts';
-import { AddressWords, linkLocalOf } from '../core/address-words.ts';
-import { fold16, sum16BigEndian } from '../core/checksum.ts';
-import type { Ip } from '../core/ip.ts';
-import { IPV6_HEADER_BYTES, IPV6_SOURCE_OFFSET } from '../core/ipv6-headers.ts';
+import { GATEWAY_MAC, GATEWAY_MAC_WORDS, type Ipv4 } from '../core/net/address.ts';
+import { AddressWords, linkLocalOf } from '../core/net/address-words.ts';
+import { fold16, sum16BigEndian } from '../core/net/checksum.ts';
+import type { Ip } from '../core/net/ip.ts';
+import { IPV6_HEADER_BYTES, IPV6_SOURCE_OFFSET } from '../core/net/ipv6-headers.ts';
 import {
   ETHERNET_HEADER_BYTES,
   ETHERTYPE_IPV4,
@@ -13,7 +13,7 @@ import {
   PROTO_ICMPV6,
   parseFrame,
   writeMacWords,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { ALL_HOSTS_WORD, isCarriedGroup, LINK_SCOPE_WORD } from './group-addresses.ts';
 
 export const PROTO_IGMP = 2;

@@ -1,4 +1,4 @@
-import type { Ip } from '../core/ip.ts';
+import type { Ip } from '../core/net/ip.ts';
 import { type GroupRecord, MEMBERSHIP_MS } from './membership-messages.ts';
 
 /** Maximum number of groups of one endpoint. */

@@ -1,4 +1,4 @@
-import type { Ip } from '../core/ip.ts';
+import type { Ip } from '../core/net/ip.ts';
 import type { MemberPort } from './memberships.ts';
 
 /** Command that changes the multicast tables of the packet threads. */

@@ -3,7 +3,7 @@ import type {
   AssignmentSet,
   NodeDescription,
   ReportedManagerState,
-} from '../manager/protocol/session-protocol.ts';
+} from '../protocol/session-protocol.ts';
 import type { HostEngine } from './common/shared-deps.ts';
 import type { AssignmentFile } from './files/assignment-cache.ts';
 import type { Identity } from './files/identity.ts';

@@ -1,5 +1,5 @@
 import type { Clock, Random } from '../core/capabilities.ts';
-import { formatIp, formatIpPort, type Ip } from '../core/ip.ts';
+import { formatIp, formatIpPort, type Ip } from '../core/net/ip.ts';
 import {
   LIMITED_ADDRESSES_MAX,
   LOADED_BURST,

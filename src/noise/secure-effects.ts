@@ -1,4 +1,4 @@
-import type { Ip } from '../core/ip.ts';
+import type { Ip } from '../core/net/ip.ts';
 import type { Keypair } from './keypairs.ts';
 
 /** UDP address and port of a peer. */

@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import { type FlowHashKey, keyedFlowHash } from './flow-hash.ts';
 import { ticksBetween } from './ticks.ts';
 

@@ -1,5 +1,5 @@
-import type { AddressWords } from '../core/address-words.ts';
-import { isInRanges, type PortRange } from '../core/port-ranges.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { isInRanges, type PortRange } from '../core/net/port-ranges.ts';
 import { rehash } from './flow-hash.ts';
 import { MaglevTable } from './maglev.ts';
 import type { OpenFlows } from './open-flows.ts';

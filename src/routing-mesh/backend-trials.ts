@@ -1,4 +1,4 @@
-import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/packet.ts';
+import { type Packet, TCP_ACK, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
 import { Flow, NO_SLOT } from './flow-entry.ts';
 import { type FlowKey, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';

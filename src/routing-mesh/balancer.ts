@@ -1,4 +1,4 @@
-import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP } from '../core/packet.ts';
+import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP } from '../core/net/packet.ts';
 import { NO_BACKEND, withTried } from './backend-choice.ts';
 import { clientHash } from './client-table.ts';
 import { ACTION_FORWARD, ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';

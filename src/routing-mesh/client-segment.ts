@@ -1,4 +1,4 @@
-import { type Packet, TCP_ACK, TCP_HEADER_BYTES_MIN, TCP_SYN } from '../core/packet.ts';
+import { type Packet, TCP_ACK, TCP_HEADER_BYTES_MIN, TCP_SYN } from '../core/net/packet.ts';
 import type { FlowKey } from './flow-key.ts';
 import { beginSegmentOf, finishSegment, TCP_RESET_FRAME_BYTES_MAX } from './replies.ts';
 import {

@@ -1,4 +1,4 @@
-import { AddressWords } from '../core/address-words.ts';
+import { AddressWords } from '../core/net/address-words.ts';
 import type { ClientSegment } from './client-segment.ts';
 import { type FlowKey, scopeOf } from './flow-key.ts';
 import { Rewrite } from './nat.ts';

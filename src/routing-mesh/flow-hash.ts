@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 
 /**
  * Computes HalfSipHash-1-3 of four 32-bit words, to select a flow's hash bucket in the flow table.

@@ -1,4 +1,4 @@
-import { AddressWords } from '../core/address-words.ts';
+import { AddressWords } from '../core/net/address-words.ts';
 
 /**
  * Packs a VNI (or HOST_SCOPE) and an IP protocol number into one 32-bit word of a flow table key.

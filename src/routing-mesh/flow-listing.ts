@@ -1,4 +1,4 @@
-import type { Ip } from '../core/ip.ts';
+import type { Ip } from '../core/net/ip.ts';
 import { ACTION_RETURN, FLOW_ACTION_NAMES, Flow, type FlowActionName } from './flow-entry.ts';
 import { FlowKey, protocolOf, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';

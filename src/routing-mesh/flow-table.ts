@@ -1,4 +1,4 @@
-import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
+import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/net/packet.ts';
 import type { ClientTable } from './client-table.ts';
 import {
   ACTION_FORWARD,

@@ -1,5 +1,5 @@
-import { PROTO_IPV6_FRAGMENT } from '../core/ipv6-headers.ts';
-import type { Packet } from '../core/packet.ts';
+import { PROTO_IPV6_FRAGMENT } from '../core/net/ipv6-headers.ts';
+import type { Packet } from '../core/net/packet.ts';
 import { ACTION_FORWARD, ACTION_RETURN, type Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, packOwner, scopeOf } from './flow-key.ts';
 import { FlowTable, type FlowTableOptions, flowTableBytes } from './flow-table.ts';

@@ -1,12 +1,12 @@
-import { AddressWords } from '../core/address-words.ts';
-import { applyDelta, delta16 } from '../core/checksum.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { applyDelta, delta16 } from '../core/net/checksum.ts';
 import {
   IPV6_DESTINATION_OFFSET,
   IPV6_HEADER_BYTES,
   IPV6_SOURCE_OFFSET,
   type Ipv6Upper,
   walkIpv6Headers,
-} from '../core/ipv6-headers.ts';
+} from '../core/net/ipv6-headers.ts';
 import {
   ICMP_HEADER_BYTES,
   IPV4_HEADER_BYTES_MIN,
@@ -15,7 +15,7 @@ import {
   PROTO_ICMPV6,
   PROTO_TCP,
   PROTO_UDP,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import {
   IPV4_CHECKSUM_OFFSET,
   type Rewrite,

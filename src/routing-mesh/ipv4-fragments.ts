@@ -1,5 +1,5 @@
-import { sum16BigEndian } from '../core/checksum.ts';
-import { ETHERNET_HEADER_BYTES, IPV4_HEADER_BYTES_MIN, type Packet } from '../core/packet.ts';
+import { sum16BigEndian } from '../core/net/checksum.ts';
+import { ETHERNET_HEADER_BYTES, IPV4_HEADER_BYTES_MIN, type Packet } from '../core/net/packet.ts';
 import { IPV4_CHECKSUM_OFFSET } from './nat.ts';
 
 // IPv4 flags and fragment offset (RFC 791 section 3.1): | 0 | DF | MF | offset in units of 8 bytes,

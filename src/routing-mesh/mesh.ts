@@ -1,7 +1,7 @@
-import { AddressMap } from '../core/address-map.ts';
-import type { AddressWords } from '../core/address-words.ts';
-import type { Ip } from '../core/ip.ts';
-import type { Packet } from '../core/packet.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import type { Ip } from '../core/net/ip.ts';
+import type { Packet } from '../core/net/packet.ts';
 import type { DirectFlows } from './balancer.ts';
 import { ACTION_FORWARD, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey, scopeOf } from './flow-key.ts';

@@ -1,12 +1,12 @@
-import { applyDelta, delta16, swap16 } from '../core/checksum.ts';
-import { IPV6_HEADER_BYTES } from '../core/ipv6-headers.ts';
+import { applyDelta, delta16, swap16 } from '../core/net/checksum.ts';
+import { IPV6_HEADER_BYTES } from '../core/net/ipv6-headers.ts';
 import {
   IPV4_HEADER_BYTES_MIN,
   type Packet,
   PROTO_TCP,
   TCP_HEADER_BYTES_MIN,
   TCP_SYN,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { TCP_CHECKSUM_OFFSET } from './nat.ts';
 import { nextOption, OPTION_MSS } from './tcp-options.ts';
 

@@ -1,6 +1,6 @@
-import { AddressWords } from '../core/address-words.ts';
-import { applyDelta, delta16, fold16 } from '../core/checksum.ts';
-import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { applyDelta, delta16, fold16 } from '../core/net/checksum.ts';
+import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/net/packet.ts';
 
 /**
  * Addresses and ports of a packet after NAT, in the packet's address family. The object is reused.

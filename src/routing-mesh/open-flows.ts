@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import { ADDRESS_ENTRY_BYTES, AddressTable } from './address-table.ts';
 import {
   FLOW_DATAGRAM,

@@ -1,4 +1,4 @@
-import type { AddressWords } from '../core/address-words.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
 import { ACTION_FORWARD, ACTION_REVERSE, Flow } from './flow-entry.ts';
 import { FlowKey, scopeOf } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';

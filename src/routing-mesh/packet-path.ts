@@ -7,7 +7,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { BackendTrials, backendAfter, decidesTrial, hasUntried } from './backend-trials.ts';
 import { Balancer, type DirectFlows, OPEN_NO_BACKEND, OPEN_OVERTAKEN } from './balancer.ts';
 import type { ClientSegment } from './client-segment.ts';

@@ -1,5 +1,5 @@
-import { applyDelta, delta16, fold16, sum16BigEndian } from '../core/checksum.ts';
-import { IPV6_HEADER_BYTES, IPV6_HOP_LIMIT_OFFSET } from '../core/ipv6-headers.ts';
+import { applyDelta, delta16, fold16, sum16BigEndian } from '../core/net/checksum.ts';
+import { IPV6_HEADER_BYTES, IPV6_HOP_LIMIT_OFFSET } from '../core/net/ipv6-headers.ts';
 import {
   copyMac,
   ETHERNET_HEADER_BYTES,
@@ -18,7 +18,7 @@ import {
   TCP_HEADER_BYTES_MIN,
   TCP_RST,
   TCP_SYN,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import type { FlowKey } from './flow-key.ts';
 import { IPV4_CHECKSUM_OFFSET, TCP_CHECKSUM_OFFSET } from './nat.ts';
 

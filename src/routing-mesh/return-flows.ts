@@ -1,4 +1,4 @@
-import { isEchoRequest, type Packet, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/packet.ts';
+import { isEchoRequest, type Packet, PROTO_TCP, PROTO_UDP, TCP_RST } from '../core/net/packet.ts';
 import { ACTION_RETURN, ACTION_REVERSE, Flow, NO_SLOT } from './flow-entry.ts';
 import { FlowKey } from './flow-key.ts';
 import type { FlowTable } from './flow-table.ts';

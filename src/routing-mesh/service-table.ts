@@ -1,6 +1,6 @@
-import { AddressMap } from '../core/address-map.ts';
-import { AddressWords } from '../core/address-words.ts';
-import { formatIp, type Ip, isIpv6 } from '../core/ip.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import { formatIp, type Ip, isIpv6 } from '../core/net/ip.ts';
 import { BackendChoice, type BackendTraits, NO_BACKEND } from './backend-choice.ts';
 import { ClientSlots, type MeshSlot } from './client-slots.ts';
 import { hashString } from './flow-hash.ts';

@@ -1,4 +1,4 @@
-import { type Packet, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../core/packet.ts';
+import { type Packet, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../core/net/packet.ts';
 import { toTicks } from './ticks.ts';
 
 /** Flow states. The flow table stores these numbers in one byte: never renumber them. */

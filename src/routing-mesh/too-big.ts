@@ -1,13 +1,13 @@
-import { GATEWAY_MAC_WORDS } from '../core/address.ts';
-import type { AddressWords } from '../core/address-words.ts';
-import { fold16, sum16BigEndian } from '../core/checksum.ts';
+import { GATEWAY_MAC_WORDS } from '../core/net/address.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { fold16, sum16BigEndian } from '../core/net/checksum.ts';
 import {
   IPV6_DESTINATION_OFFSET,
   IPV6_HEADER_BYTES,
   IPV6_NEXT_HEADER_OFFSET,
   IPV6_PAYLOAD_LENGTH_OFFSET,
   IPV6_SOURCE_OFFSET,
-} from '../core/ipv6-headers.ts';
+} from '../core/net/ipv6-headers.ts';
 import {
   copyMac,
   ETHERNET_HEADER_BYTES,
@@ -17,7 +17,7 @@ import {
   PROTO_ICMP,
   PROTO_ICMPV6,
   writeMacWords,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 import { IPV4_CHECKSUM_OFFSET } from './nat.ts';
 
 /** Minimum MTU of an IPv6 link (RFC 8200 section 5). "Packet too big" errors never report less. */

@@ -1,4 +1,4 @@
-import { AddressWords } from '../core/address-words.ts';
+import { AddressWords } from '../core/net/address-words.ts';
 import { ClientSegment } from './client-segment.ts';
 import { FlowKey } from './flow-key.ts';
 

@@ -1,11 +1,11 @@
-import { hostBitsOf, type IpCidr, parseIpCidr } from '../core/cidr.ts';
+import { hostBitsOf, type IpCidr, parseIpCidr } from '../core/net/cidr.ts';
 import {
   type DenyByDefault,
   formatRule,
   parseRules,
   type ServiceRules,
   type TrafficRule,
-} from '../core/traffic-rules.ts';
+} from '../core/options/traffic-rules.ts';
 
 /** Service, as far as rules concern it. */
 export interface RuledService {

@@ -1,4 +1,4 @@
-import { parseIp } from '../core/ip.ts';
+import { parseIp } from '../core/net/ip.ts';
 import {
   defaultRuleOf,
   hasTrial,

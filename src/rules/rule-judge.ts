@@ -5,7 +5,7 @@ import {
   type Judgment,
   NO_RULE,
 } from '../connections/flow-judge.ts';
-import { AddressWords } from '../core/address-words.ts';
+import { AddressWords } from '../core/net/address-words.ts';
 import { type Endpoint, JOINING_SERVICE, type Network } from '../vxlan/fdb.ts';
 import { type CompiledNetwork, type RuleChange, RuleQuestion, RuleTable } from './rule-table.ts';
 

@@ -1,9 +1,9 @@
 // Evaluation of traffic rules for people. The packet threads use rule-table.ts instead.
 
-import { type IpCidr, ipCidrContains } from '../core/cidr.ts';
-import type { PortRange } from '../core/port-ranges.ts';
+import { type IpCidr, ipCidrContains } from '../core/net/cidr.ts';
+import type { PortRange } from '../core/net/port-ranges.ts';
+import { formatRulePorts, type TrafficRule } from '../core/options/traffic-rules.ts';
 import type { RuleOutcome } from '../core/rule-reports.ts';
-import { formatRulePorts, type TrafficRule } from '../core/traffic-rules.ts';
 import {
   defaultRuleOf,
   type NamedRule,

@@ -1,11 +1,11 @@
-import { AddressMap } from '../core/address-map.ts';
-import { AddressWords } from '../core/address-words.ts';
-import type { IpCidr } from '../core/cidr.ts';
-import { STAND_IN_OCTET } from '../core/client-stand-in.ts';
-import type { Ip } from '../core/ip.ts';
-import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/packet.ts';
-import { SubnetWords } from '../core/subnet-map.ts';
-import type { TrafficRule } from '../core/traffic-rules.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import { AddressWords } from '../core/net/address-words.ts';
+import type { IpCidr } from '../core/net/cidr.ts';
+import { STAND_IN_OCTET } from '../core/net/client-stand-in.ts';
+import type { Ip } from '../core/net/ip.ts';
+import { PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP } from '../core/net/packet.ts';
+import { SubnetWords } from '../core/net/subnet-map.ts';
+import type { TrafficRule } from '../core/options/traffic-rules.ts';
 
 /** Rule as the control thread sends it to the packet threads. */
 export interface NumberedRule extends TrafficRule {

@@ -1,7 +1,7 @@
 import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
 import type { RunClient, VolumeRequest } from '../io/docker/run-client.ts';
-import type { ContainerAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { ContainerAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import {
   containerRequest,
   TASK_LABEL,

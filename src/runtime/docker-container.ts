@@ -1,6 +1,6 @@
-import { formatMac, macOfIpv4, parseIpv4 } from '../core/address.ts';
 import type { Privileges } from '../core/container-spec.ts';
 import { fromBigInt, INT64_MAX, toBigInt } from '../core/int64.ts';
+import { formatMac, macOfIpv4, parseIpv4 } from '../core/net/address.ts';
 import type {
   ContainerRequest,
   EndpointRequest,
@@ -10,7 +10,7 @@ import type {
   AddressAssignment,
   ContainerAssignment,
   TaskAssignment,
-} from '../manager/protocol/session-protocol.ts';
+} from '../protocol/session-protocol.ts';
 import { withHostOptions } from './docker-host-config.ts';
 import { qualifiedImage } from './docker-images.ts';
 

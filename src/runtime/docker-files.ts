@@ -4,7 +4,7 @@ import type { Log } from '../core/capabilities.ts';
 import { pathInEngine } from '../io/docker/engine-process.ts';
 import { isInMemory, isMountPoint } from '../io/linux/file-system.ts';
 import type { RunCommand } from '../io/process.ts';
-import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { FileAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import type { ReadContent } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';
 

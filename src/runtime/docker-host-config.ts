@@ -1,5 +1,5 @@
-import type { HostConfig } from '../core/host-config-labels.ts';
-import { type Device, type GpuRequest, isCdiName } from '../core/host-config-values.ts';
+import type { HostConfig } from '../core/options/host-config-labels.ts';
+import { type Device, type GpuRequest, isCdiName } from '../core/options/host-config-values.ts';
 import type { DeviceMapping, DeviceRequest, HostConfigRequest } from '../io/docker/run-objects.ts';
 
 /** Security option that Docker's client turns into empty lists of protected paths. */

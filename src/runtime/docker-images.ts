@@ -1,7 +1,7 @@
 import type { Log } from '../core/capabilities.ts';
 import type { ImageName, RunClient } from '../io/docker/run-client.ts';
 import { EngineError } from '../io/engine.ts';
-import type { ContainerAssignment } from '../manager/protocol/session-protocol.ts';
+import type { ContainerAssignment } from '../protocol/session-protocol.ts';
 import type { ReadContent } from './task-confinement.ts';
 
 /**

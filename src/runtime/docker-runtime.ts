@@ -4,7 +4,7 @@ import { EngineRefusal } from '../io/docker/engine-client.ts';
 import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { RunClient } from '../io/docker/run-client.ts';
 import { EngineError } from '../io/engine.ts';
-import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import { ContainerCreator, type EngineNetworks } from './container-creator.ts';
 import { graceSeconds } from './docker-container.ts';
 import type { DockerFiles } from './docker-files.ts';

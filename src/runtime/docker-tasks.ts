@@ -2,7 +2,7 @@ import type { Clock, Log } from '../core/capabilities.ts';
 import type { EngineEvent } from '../io/docker/engine-objects.ts';
 import type { EngineWatcher } from '../io/docker/engine-watcher.ts';
 import type { ListedRun, RunClient } from '../io/docker/run-client.ts';
-import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import { nodeLabels, TASK_LABEL } from './docker-container.ts';
 import { DockerTask } from './docker-task.ts';
 import { EngineAvailability } from './engine-availability.ts';

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../core/capabilities.ts';
 import type { CommandRun } from '../io/bounded-command.ts';
-import type { HealthCheckAssignment } from '../manager/protocol/session-protocol.ts';
+import type { HealthCheckAssignment } from '../protocol/session-protocol.ts';
 import type { TaskHealth, UnhealthyTask } from './task-runtime.ts';
 
 /** Maximum delay of a Node.js timer, about 24 days. A timer with a longer delay fires at once. */

@@ -12,7 +12,7 @@ import {
   runCommand,
   signalProcess,
 } from '../io/process.ts';
-import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import {
   awaitEntry,
   awaitLastOutput,

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
 import { isInMemory } from '../io/linux/file-system.ts';
 import type { RunCommand } from '../io/process.ts';
-import type { ContentAssignment } from '../manager/protocol/session-protocol.ts';
+import type { ContentAssignment } from '../protocol/session-protocol.ts';
 
 export interface SecretStoreDeps {
   readonly log: Log;

@@ -8,7 +8,7 @@ import { processesInNetns } from '../io/linux/netns.ts';
 import { type SecretFile, SecretMountError } from '../io/linux/secret-mounts.ts';
 import { SecretMountsOpener } from '../io/linux/secret-mounts-opener.ts';
 import { CommandError, killProcess, type RunCommand } from '../io/process.ts';
-import type { FileAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { FileAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import { RuntimeError } from './task-runtime.ts';
 
 /** Resource names that prlimit(1) accepts. Docker uses the same names for ulimits. */

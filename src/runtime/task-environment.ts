@@ -6,7 +6,7 @@ import {
   SYSTEM_PATH,
   toSignal,
 } from '../io/process.ts';
-import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import type { Credentials, SupervisorTools } from './supervisor.ts';
 import { isOwnFile } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';

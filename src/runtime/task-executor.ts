@@ -1,5 +1,5 @@
 import type { Clock, Log } from '../core/capabilities.ts';
-import type { TaskAssignment, TaskStatusReport } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
 import type {
   AdoptedTask,
   LogOptions,

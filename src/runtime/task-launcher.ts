@@ -10,7 +10,7 @@ import {
   type RunCommand,
   spawnDetached,
 } from '../io/process.ts';
-import type { TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../protocol/session-protocol.ts';
 import { awaitEntry } from './exit-watch.ts';
 import { CHECK_OUTPUT_BYTES_MAX } from './health-watch.ts';
 import {

@@ -1,4 +1,4 @@
-import type { PortAssignment, TaskAssignment } from '../manager/protocol/session-protocol.ts';
+import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 
 /** Exit status of a task's process. */
 export interface TaskExit {

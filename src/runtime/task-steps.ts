@@ -3,7 +3,7 @@ import type {
   PortAssignment,
   TaskAssignment,
   TaskStatusReport,
-} from '../manager/protocol/session-protocol.ts';
+} from '../protocol/session-protocol.ts';
 import type { TaskExit } from './task-runtime.ts';
 
 /** Desired state and observed state of a task on this node. */

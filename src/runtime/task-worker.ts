@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
-import type { TaskAssignment, TaskStatusReport } from '../manager/protocol/session-protocol.ts';
+import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
 import { TaskEvents } from './task-events.ts';
 import type {
   AdoptedTask,

@@ -1,15 +1,15 @@
 // Extension fields of a Compose file that are meant for weft, but are mistyped or misplaced.
 
-import { endsLikeRules, protectiveNameOf } from '../core/access-labels.ts';
 import { nearestName } from '../core/nearest-name.ts';
-import { NETWORK_OPTIONS } from '../core/network-options.ts';
-import { POLICY_FIELDS } from '../core/service-policies.ts';
-import { DENY_BY_DEFAULT_OPTION } from '../core/traffic-rules.ts';
-import { ADDRESS_KEY } from './convert-addresses.ts';
-import { policyKey } from './convert-policies.ts';
-import { FROM_KEY, ON_KEY } from './convert-ports.ts';
-import { RULE_KEYS } from './convert-rules.ts';
-import { RUNTIME_KEY } from './convert-service.ts';
+import { endsLikeRules, protectiveNameOf } from '../core/options/access-labels.ts';
+import { NETWORK_OPTIONS } from '../core/options/network-options.ts';
+import { POLICY_FIELDS } from '../core/options/service-policies.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../core/options/traffic-rules.ts';
+import { ADDRESS_KEY } from './convert/convert-addresses.ts';
+import { policyKey } from './convert/convert-policies.ts';
+import { FROM_KEY, ON_KEY } from './convert/convert-ports.ts';
+import { RULE_KEYS } from './convert/convert-rules.ts';
+import { RUNTIME_KEY } from './convert/convert-service.ts';
 import type { Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
 import type { TreePath } from './tree.ts';

@@ -1,8 +1,8 @@
 /** Maps the fields that a manager's errors name back to lines of the Compose files. */
 
-import { POLICY_FIELDS, policyLabel } from '../core/service-policies.ts';
+import { POLICY_FIELDS, policyLabel } from '../core/options/service-policies.ts';
 import type { ServiceSpec } from './api-objects.ts';
-import { policyKey } from './convert-policies.ts';
+import { policyKey } from './convert/convert-policies.ts';
 import type { Referrer } from './source-files.ts';
 import { entryOf, type MapNode, nearestTo, type TreeNode, type TreePath, textOf } from './tree.ts';
 

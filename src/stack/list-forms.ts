@@ -1,4 +1,4 @@
-import { PORTS_MAX } from '../core/port-restrictions.ts';
+import { PORTS_MAX } from '../core/options/port-restrictions.ts';
 import { applyForms, asText, type Form, labels, listOfOne } from './forms.ts';
 import { parseShortPort, tooManyPorts } from './port-form.ts';
 import { list, map, scalar, type TreeNode, textOf, withEntry } from './tree.ts';

@@ -1,4 +1,4 @@
-import { PORTS_MAX } from '../core/port-restrictions.ts';
+import { PORTS_MAX } from '../core/options/port-restrictions.ts';
 
 const PORT_MAX = 65_535;
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp'];

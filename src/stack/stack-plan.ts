@@ -1,14 +1,14 @@
 import type { DataSpec, NetworkRequest } from './api-objects.ts';
-import { type External, readDefinitions } from './convert-data.ts';
-import { readVolume } from './convert-mounts.ts';
-import { networksOf, readNetworks } from './convert-networks.ts';
+import { type External, readDefinitions } from './convert/convert-data.ts';
+import { readVolume } from './convert/convert-mounts.ts';
+import { networksOf, readNetworks } from './convert/convert-networks.ts';
 import {
   convertService,
   hasNetworks,
   readRuntime,
   type ServicePlan,
   type StackObjects,
-} from './convert-service.ts';
+} from './convert/convert-service.ts';
 import { extensionErrors, extensionWarnings } from './extension-keys.ts';
 import { locateField, type PlannedKind } from './field-places.ts';
 import type { Project } from './project.ts';

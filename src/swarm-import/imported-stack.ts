@@ -1,6 +1,6 @@
 import type { Mount } from '../core/container-spec.ts';
+import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../core/options/swarm-migration.ts';
 import { isGlobal, isJob } from '../core/service-spec.ts';
-import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../core/swarm-migration.ts';
 import { scopedName } from '../stack/namespace.ts';
 import { list, map, NOWHERE, scalar, type TreeNode } from '../stack/tree.ts';
 import { writeYaml } from '../stack/write-yaml.ts';

@@ -1,7 +1,7 @@
 import { escapeControls } from '../core/control-characters.ts';
+import { MIGRATION_LABEL } from '../core/options/swarm-migration.ts';
 import { isGlobal, isJob, replicasOf } from '../core/service-spec.ts';
 import { shellCommand } from '../core/shell-words.ts';
-import { MIGRATION_LABEL } from '../core/swarm-migration.ts';
 import { JOBS_PROFILE } from './compose-service.ts';
 import { type ImportedService, type ImportedStack, STANDBY_CONSTRAINT } from './imported-stack.ts';
 import { configPath, contentCommand, networkCommand, pairFlags } from './shared-objects.ts';

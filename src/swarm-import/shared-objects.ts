@@ -1,5 +1,5 @@
 import type { Labels } from '../core/docker-api.ts';
-import { NETWORK_OPTIONS } from '../core/network-options.ts';
+import { NETWORK_OPTIONS } from '../core/options/network-options.ts';
 import { dataNameProblem } from '../stack/namespace.ts';
 import { lostFields } from './lost-fields.ts';
 import { ownLabels, type SwarmContent, type SwarmNetwork } from './swarm-objects.ts';

@@ -1,5 +1,5 @@
-import type { MacWords } from '../core/address.ts';
-import { copyMac, ETHERNET_HEADER_BYTES, writeMacWords } from '../core/packet.ts';
+import type { MacWords } from '../core/net/address.ts';
+import { copyMac, ETHERNET_HEADER_BYTES, writeMacWords } from '../core/net/packet.ts';
 
 // ARP packet for Ethernet and IPv4 (RFC 826): | htype | ptype | hlen plen | oper | sha spa tha tpa
 // |

@@ -1,8 +1,14 @@
-import { type Ipv4, type Ipv4Cidr, type Mac, type MacWords, macWords } from '../core/address.ts';
-import { AddressMap } from '../core/address-map.ts';
-import { AddressWords, isLinkLocalOf, linkLocalOf } from '../core/address-words.ts';
-import type { IpCidr, Ipv6Cidr } from '../core/cidr.ts';
-import type { Ipv6 } from '../core/ip.ts';
+import {
+  type Ipv4,
+  type Ipv4Cidr,
+  type Mac,
+  type MacWords,
+  macWords,
+} from '../core/net/address.ts';
+import { AddressMap } from '../core/net/address-map.ts';
+import { AddressWords, isLinkLocalOf, linkLocalOf } from '../core/net/address-words.ts';
+import type { IpCidr, Ipv6Cidr } from '../core/net/cidr.ts';
+import type { Ipv6 } from '../core/net/ip.ts';
 
 /**
  * Universal/local bit within a MAC's upper 16 bits. Modified EUI-64 addresses invert it (RFC 4291

@@ -1,12 +1,12 @@
-import { type MacWords, macWords } from '../core/address.ts';
-import type { AddressWords } from '../core/address-words.ts';
-import { fold16, sum16BigEndian } from '../core/checksum.ts';
+import { type MacWords, macWords } from '../core/net/address.ts';
+import type { AddressWords } from '../core/net/address-words.ts';
+import { fold16, sum16BigEndian } from '../core/net/checksum.ts';
 import {
   IPV6_DESTINATION_OFFSET,
   IPV6_HEADER_BYTES,
   IPV6_HOP_LIMIT_OFFSET,
   IPV6_SOURCE_OFFSET,
-} from '../core/ipv6-headers.ts';
+} from '../core/net/ipv6-headers.ts';
 import {
   copyMac,
   ETHERNET_HEADER_BYTES,
@@ -14,7 +14,7 @@ import {
   type Packet,
   PROTO_ICMPV6,
   writeMacWords,
-} from '../core/packet.ts';
+} from '../core/net/packet.ts';
 
 // Neighbor Solicitation or Advertisement (RFC 4861 section 4):
 // | type code checksum | reserved or flags 32 | target 128 | options |

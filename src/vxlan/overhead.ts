@@ -1,4 +1,4 @@
-import { ETHERNET_HEADER_BYTES, UDP_HEADER_BYTES } from '../core/packet.ts';
+import { ETHERNET_HEADER_BYTES, UDP_HEADER_BYTES } from '../core/net/packet.ts';
 import { VXLAN_HEADER_BYTES } from './header.ts';
 
 /** Sizes of the outer IP header, without options or extension headers. */

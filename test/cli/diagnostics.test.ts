@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { test } from 'tap';
 import { shortDuration } from '../../src/core/durations.ts';
-import { PcapngWriter } from '../../src/node/diagnostics/pcapng.ts';
+import { PcapngWriter } from '../../src/features/diagnostics/pcapng.ts';
 import { readPcapng } from '../support/pcapng-reader.ts';
 import {
   type FakeAgent,

@@ -1,7 +1,7 @@
 // Tests of the network option `fast-path`, from the command line to the data plane's command.
 import { type Test, test } from 'tap';
 import { conflictOf } from '../../src/docker/requested-network.ts';
-import { DefinitionReader } from '../../src/node/tables/table-definitions.ts';
+import { DefinitionReader } from '../../src/node/forwarding/table-definitions.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { startRealManager } from './real-manager.ts';
 

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import type { ServerResponse } from 'node:http';
 import { test } from 'tap';
-import { PcapngWriter } from '../../src/node/diagnostics/pcapng.ts';
+import { PcapngWriter } from '../../src/features/diagnostics/pcapng.ts';
 import { startFakeAgent, weft } from './fake-agent.ts';
 
 const writer = new PcapngWriter();

@@ -1,6 +1,6 @@
 // Tests that commands wait for the nodes to confirm rules, with a real manager.
 import { type Test, test } from 'tap';
-import type { RulesReport } from '../../src/manager/protocol/session-protocol.ts';
+import type { RulesReport } from '../../src/protocol/session-protocol.ts';
 import { describeHost, FakeAgent } from '../support/manager-agent.ts';
 import { startFakeAgent, weft } from './fake-agent.ts';
 import { startRealManager } from './real-manager.ts';

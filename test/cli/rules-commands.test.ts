@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { checkRules, listRules } from '../../src/node/diagnostics/rule-report.ts';
-import { EndpointIndex } from '../../src/node/tables/endpoint-index.ts';
+import { checkRules, listRules } from '../../src/features/diagnostics/rule-report.ts';
+import { EndpointIndex } from '../../src/node/gossip/endpoint-index.ts';
 import { SAMPLE_BOOK } from '../rules/sample-cluster.ts';
 import { lines, startFakeAgent, weft } from './fake-agent.ts';
 

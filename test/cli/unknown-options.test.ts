@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { parseValue } from '../../src/manager/http/request-body.ts';
 import { backupSchema, initSchema } from '../../src/node/common/swarm-requests.ts';
+import { parseValue } from '../../src/protocol/http/request-body.ts';
 import { startRealManager } from './real-manager.ts';
 
 const CREATE = 'service create -d --name new';

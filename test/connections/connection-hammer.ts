@@ -4,7 +4,7 @@ import { IS_ORIGIN, NEEDS_ANSWER } from '../../src/connections/connection-status
 import { ConnectionTable } from '../../src/connections/connection-table.ts';
 import { ConnectionTracker, NewFlow } from '../../src/connections/connection-tracker.ts';
 import { FlowEventRing } from '../../src/connections/flow-event-ring.ts';
-import { PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { FlowKey, packOwner, packPorts } from '../../src/routing-mesh/flow-key.ts';
 
 export interface HammerTask {

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { AddressMap } from '../../src/core/address-map.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { type Ip, ipFromWords, isIpv6, parseIp, writeIp16 } from '../../src/core/ip.ts';
+import { AddressMap } from '../../src/core/net/address-map.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { type Ip, ipFromWords, isIpv6, parseIp, writeIp16 } from '../../src/core/net/ip.ts';
 
 const word = fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 });
 const anyIp: fc.Arbitrary<Ip> = fc.oneof(

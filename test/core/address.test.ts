@@ -13,7 +13,7 @@ import {
   parseCidr,
   parseIpv4,
   parseMac,
-} from '../../src/core/address.ts';
+} from '../../src/core/net/address.ts';
 
 const addresses = fc.nat({ max: 0xffff_ffff });
 const cidrs = fc

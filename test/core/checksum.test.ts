@@ -8,7 +8,7 @@ import {
   loadChecksumKernel,
   sum16BigEndian,
   swap16,
-} from '../../src/core/checksum.ts';
+} from '../../src/core/net/checksum.ts';
 import { randomBytes } from '../dataplane/frames.ts';
 
 /** Computes the RFC 1071 sum word by word, independently of the code under test. */

@@ -6,7 +6,7 @@ import {
   type Ipv4Cidr,
   netmask,
   parseIpv4,
-} from '../../src/core/address.ts';
+} from '../../src/core/net/address.ts';
 import {
   cidrOfBits,
   compareIpCidrs,
@@ -20,8 +20,8 @@ import {
   lastBitsOf,
   parseIpCidr,
   parseIpv6Cidr,
-} from '../../src/core/cidr.ts';
-import { parseIp, parseIpv6 } from '../../src/core/ip.ts';
+} from '../../src/core/net/cidr.ts';
+import { parseIp, parseIpv6 } from '../../src/core/net/ip.ts';
 
 test('parseIpCidr() normalizes IPv4 and IPv6 subnets', async (t) => {
   for (const [text, expected] of [

@@ -4,7 +4,7 @@ import {
   formatHostConfig,
   type HostConfig,
   parseHostConfig,
-} from '../../src/core/host-config-labels.ts';
+} from '../../src/core/options/host-config-labels.ts';
 
 const PROFILE = JSON.stringify(
   {

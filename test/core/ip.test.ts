@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
 import {
   formatIp,
   formatIpPort,
@@ -10,7 +10,7 @@ import {
   parseIp,
   parseIpv6,
   writeIp16,
-} from '../../src/core/ip.ts';
+} from '../../src/core/net/ip.ts';
 
 test('parseIpv6() returns the canonical text form', async (t) => {
   for (const [text, canonical] of [

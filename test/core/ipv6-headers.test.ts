@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
-import { Packet, parseFrame, TCP_SYN } from '../../src/core/packet.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { Packet, parseFrame, TCP_SYN } from '../../src/core/net/packet.ts';
 
 const MACS = '02420a050002 02420a050003';
 const SOURCE = 'fd000005000000000000000000000003';

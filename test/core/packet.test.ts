@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { macWords, parseIpv4 } from '../../src/core/address.ts';
+import { macWords, parseIpv4 } from '../../src/core/net/address.ts';
 import {
   copyMac,
   hasMacAt,
@@ -9,7 +9,7 @@ import {
   swapMacs,
   TCP_SYN,
   writeMacWords,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import { readMac } from '../support/macs.ts';
 
 const MACS = '02420a0500020242 0a050003';

@@ -5,7 +5,7 @@ import {
   parsePortRestrictions,
   restrictionFinder,
   toRestriction,
-} from '../../src/core/port-restrictions.ts';
+} from '../../src/core/options/port-restrictions.ts';
 
 test('the label of restricted ports has one canonical spelling', (t) => {
   for (const [given, canonical] of [

@@ -1,10 +1,16 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { parseCidr } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { type IpCidr, ipBits, isSameFamily, parseIpv6Cidr, widthOf } from '../../src/core/cidr.ts';
-import { type Ip, parseIp } from '../../src/core/ip.ts';
-import { SubnetMap } from '../../src/core/subnet-map.ts';
+import { parseCidr } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import {
+  type IpCidr,
+  ipBits,
+  isSameFamily,
+  parseIpv6Cidr,
+  widthOf,
+} from '../../src/core/net/cidr.ts';
+import { type Ip, parseIp } from '../../src/core/net/ip.ts';
+import { SubnetMap } from '../../src/core/net/subnet-map.ts';
 
 /** Small set of nested IPv4 and IPv6 subnets. */
 const SUBNETS: readonly IpCidr[] = [

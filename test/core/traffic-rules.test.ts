@@ -4,7 +4,7 @@ import {
   formatRules,
   parseRules,
   serviceRulesOf,
-} from '../../src/core/traffic-rules.ts';
+} from '../../src/core/options/traffic-rules.ts';
 
 test('formats each rule in one spelling, which parses to the same rule', (t) => {
   const cases = [

@@ -1,6 +1,6 @@
 // Worker thread that writes numbered frames into a capture ring as fast as possible.
 import { workerData } from 'node:worker_threads';
-import { CaptureRingWriter } from '../../src/dataplane/capture-ring.ts';
+import { CaptureRingWriter } from '../../src/dataplane/capture/capture-ring.ts';
 
 const { ring, frames, bytesMax } = workerData as {
   readonly ring: SharedArrayBuffer;

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { PROTO_ICMP, PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_FIN } from '../../src/core/packet.ts';
-import { RecorderMemory } from '../../src/dataplane/capture-memory.ts';
-import { openRecorder, PacketRecorder } from '../../src/dataplane/capture-recorder.ts';
+import { PROTO_ICMP, PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_FIN } from '../../src/core/net/packet.ts';
+import { RecorderMemory } from '../../src/dataplane/capture/capture-memory.ts';
+import { openRecorder, PacketRecorder } from '../../src/dataplane/capture/capture-recorder.ts';
 import { dropIndex } from '../../src/dataplane/counters.ts';
 import { Decision } from '../../src/dataplane/decision.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';

@@ -14,13 +14,13 @@ import {
   CROSSING_PORT_OUT,
   directionOf,
   isPeerCrossing,
-} from '../../src/dataplane/capture-hooks.ts';
-import { MergedCapture } from '../../src/dataplane/capture-merge.ts';
+} from '../../src/dataplane/capture/capture-hooks.ts';
+import { MergedCapture } from '../../src/dataplane/capture/capture-merge.ts';
 import {
   CaptureRingReader,
   CaptureRingWriter,
   makeCaptureRing,
-} from '../../src/dataplane/capture-ring.ts';
+} from '../../src/dataplane/capture/capture-ring.ts';
 import { Arena, IOVEC_BYTES } from '../../src/io/linux/arena.ts';
 import { makeRandom, randomBytes } from './frames.ts';
 

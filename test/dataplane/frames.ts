@@ -1,13 +1,19 @@
-import { macOfIpv4, parseIpv4 } from '../../src/core/address.ts';
+import { macOfIpv4, parseIpv4 } from '../../src/core/net/address.ts';
 import {
   type ChecksumKernel,
   fold16,
   loadChecksumKernel,
   sum16BigEndian,
-} from '../../src/core/checksum.ts';
-import { ipWords } from '../../src/core/ip.ts';
-import { ETHERTYPE_IPV4, Packet, PROTO_TCP, PROTO_UDP, parseFrame } from '../../src/core/packet.ts';
-import { CaptureHooks } from '../../src/dataplane/capture-hooks.ts';
+} from '../../src/core/net/checksum.ts';
+import { ipWords } from '../../src/core/net/ip.ts';
+import {
+  ETHERTYPE_IPV4,
+  Packet,
+  PROTO_TCP,
+  PROTO_UDP,
+  parseFrame,
+} from '../../src/core/net/packet.ts';
+import { CaptureHooks } from '../../src/dataplane/capture/capture-hooks.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import { type Peer, Peers } from '../../src/dataplane/peers.ts';
 import { Arena } from '../../src/io/linux/arena.ts';

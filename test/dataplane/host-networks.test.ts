@@ -1,9 +1,9 @@
 // Tests of traffic between the host interface and overlay networks: DNS and host-reachable
 // networks.
 import { type Test, test } from 'tap';
-import { GATEWAY_MAC } from '../../src/core/address.ts';
-import { parseIp } from '../../src/core/ip.ts';
-import { PROTO_ICMP, PROTO_UDP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { GATEWAY_MAC } from '../../src/core/net/address.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { PROTO_ICMP, PROTO_UDP, TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
 import { type FrameSpec, macOf } from './frames.ts';
 import { BLUE, FAMILIES, type Family, GATEWAY, inFamily, RED, VIPS, World } from './world.ts';

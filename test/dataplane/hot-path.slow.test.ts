@@ -1,7 +1,7 @@
 import { closeSync, openSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { FlowEvent } from '../../src/connections/flow-event.ts';
-import { GATEWAY_MAC } from '../../src/core/address.ts';
+import { GATEWAY_MAC } from '../../src/core/net/address.ts';
 import {
   Packet,
   PROTO_ICMP,
@@ -12,7 +12,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import { Coalescer } from '../../src/dataplane/coalesce.ts';
 import { Counters, DROP_REASONS, dropIndex, trafficIndex } from '../../src/dataplane/counters.ts';
 import type { Decision } from '../../src/dataplane/decision.ts';

@@ -1,16 +1,16 @@
 import { closeSync, openSync, readFileSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp } from '../../src/core/ip.ts';
-import { PROTO_ICMP, PROTO_UDP } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp } from '../../src/core/net/ip.ts';
+import { PROTO_ICMP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import {
   CROSSING_PEER_IN,
   CROSSING_PEER_OUT,
   CROSSING_PORT_OUT,
-} from '../../src/dataplane/capture-hooks.ts';
-import { CaptureRingReader, makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
+} from '../../src/dataplane/capture/capture-hooks.ts';
+import { CaptureRingReader, makeCaptureRing } from '../../src/dataplane/capture/capture-ring.ts';
 import type { DropReason, TrafficCounter } from '../../src/dataplane/counters.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import { Ingress } from '../../src/dataplane/ingress.ts';

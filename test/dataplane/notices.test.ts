@@ -1,7 +1,7 @@
 // Tests of notices (commands without a response) on real packet threads.
 import { join } from 'node:path';
 import { test } from 'tap';
-import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/address.ts';
+import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../../src/dataplane/commands.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';

@@ -1,10 +1,10 @@
 // Tests of sending to a peer whose PMTU is smaller than the tasks' frames.
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp } from '../../src/core/ip.ts';
-import { PROTO_ICMP, PROTO_UDP, TCP_SYN } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp } from '../../src/core/net/ip.ts';
+import { PROTO_ICMP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import {
   GSO_NONE,

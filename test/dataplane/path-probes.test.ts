@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
 import type { PathEvent } from '../../src/dataplane/commands.ts';
 import { PathProbes } from '../../src/dataplane/path-probes.ts';
 import { Peers } from '../../src/dataplane/peers.ts';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { PROTO_UDP } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
+import { PROTO_UDP } from '../../src/core/net/packet.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
 import { ethernetFrame, parsedAt } from './frames.ts';

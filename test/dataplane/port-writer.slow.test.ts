@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { PROTO_TCP, PROTO_UDP } from '../../src/core/packet.ts';
-import { CaptureRingReader, makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
+import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
+import { CaptureRingReader, makeCaptureRing } from '../../src/dataplane/capture/capture-ring.ts';
 import { Coalescer } from '../../src/dataplane/coalesce.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, Offload } from '../../src/dataplane/offload.ts';
 import { Port } from '../../src/dataplane/port.ts';

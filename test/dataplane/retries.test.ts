@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
+import { PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import type { HoldEvent, UnservedSyn } from '../../src/dataplane/held-syns.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from '../../src/dataplane/thread-retries.ts';

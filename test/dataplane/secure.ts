@@ -1,7 +1,7 @@
 import type { SecureEvent } from '../../src/dataplane/commands.ts';
 import type { Counters } from '../../src/dataplane/counters.ts';
 import type { Peers } from '../../src/dataplane/peers.ts';
-import { SecureSessions } from '../../src/dataplane/secure-sessions.ts';
+import { SecureSessions } from '../../src/dataplane/secure/secure-sessions.ts';
 import { aeadProviders, chooseAead } from '../../src/io/aead/choose.ts';
 import type { Arena } from '../../src/io/linux/arena.ts';
 

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { fold16, sum16BigEndian } from '../../src/core/checksum.ts';
-import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../src/core/packet.ts';
+import { fold16, sum16BigEndian } from '../../src/core/net/checksum.ts';
+import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { Coalescer } from '../../src/dataplane/coalesce.ts';
 import { Egress } from '../../src/dataplane/egress.ts';
 import {

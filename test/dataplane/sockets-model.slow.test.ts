@@ -3,8 +3,15 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { test } from 'tap';
 import { NO_CONNECTION } from '../../src/connections/connection-table.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import {
+  PROTO_TCP,
+  PROTO_UDP,
+  TCP_ACK,
+  TCP_FIN,
+  TCP_RST,
+  TCP_SYN,
+} from '../../src/core/net/packet.ts';
 import { makeRandom } from './frames.ts';
 import { type Arrival, type Place, SwitchedCluster } from './switched-cluster.ts';
 import { BLUE, FAMILIES, type Family } from './world.ts';

@@ -1,8 +1,8 @@
 import { type Test, test } from 'tap';
-import { GATEWAY_MAC } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { parseIp } from '../../src/core/ip.ts';
-import { PROTO_ICMP, PROTO_UDP, TCP_SYN } from '../../src/core/packet.ts';
+import { GATEWAY_MAC } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { PROTO_ICMP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
 import { endpoint, parsed, wrongChecksums } from '../routing-mesh/packets.ts';
 import { writeMac } from '../support/macs.ts';
 import { type SolicitationSpec, solicitation } from '../vxlan/solicitation.ts';

@@ -4,10 +4,10 @@ import {
   macOfIpv4,
   parseCidr,
   parseIpv4,
-} from '../../src/core/address.ts';
-import { CaptureHooks } from '../../src/dataplane/capture-hooks.ts';
+} from '../../src/core/net/address.ts';
+import { CaptureHooks } from '../../src/dataplane/capture/capture-hooks.ts';
 import { Peers } from '../../src/dataplane/peers.ts';
-import type { SecureSessions } from '../../src/dataplane/secure-sessions.ts';
+import type { SecureSessions } from '../../src/dataplane/secure/secure-sessions.ts';
 import { Switch } from '../../src/dataplane/switch.ts';
 import { type TableCommand, Tables } from '../../src/dataplane/tables.ts';
 import { Arena } from '../../src/io/linux/arena.ts';

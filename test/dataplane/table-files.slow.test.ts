@@ -3,7 +3,7 @@ import { openSync, statSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { NEW } from '../../src/connections/connection-status.ts';
 import { CONNECTION_CAPACITY, ConnectionTable } from '../../src/connections/connection-table.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
 import { FLOW_CAPACITY, openTableFiles } from '../../src/dataplane/table-files.ts';
 import type { SpareStore } from '../../src/io/linux/fd-store.ts';
 import { TableFile } from '../../src/io/linux/table-file.ts';

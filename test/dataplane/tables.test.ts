@@ -1,10 +1,16 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { GATEWAY_MAC, macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { type Ip, parseIpv6 } from '../../src/core/ip.ts';
-import { PROTO_TCP } from '../../src/core/packet.ts';
-import { makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
+import {
+  GATEWAY_MAC,
+  macOfIpv4,
+  parseCidr,
+  parseIpv4,
+  parseMac,
+} from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { type Ip, parseIpv6 } from '../../src/core/net/ip.ts';
+import { PROTO_TCP } from '../../src/core/net/packet.ts';
+import { makeCaptureRing } from '../../src/dataplane/capture/capture-ring.ts';
 import type { ThreadPlace } from '../../src/dataplane/commands.ts';
 import {
   Counters,

@@ -3,8 +3,8 @@ import { ConnectionTable, connectionTableBytes } from '../../src/connections/con
 import { FlowEvent } from '../../src/connections/flow-event.ts';
 import { FlowEventRing, makeFlowEventMemory } from '../../src/connections/flow-event-ring.ts';
 import type { FlowJudge, FlowParties, Judgment } from '../../src/connections/flow-judge.ts';
-import type { AddressWords } from '../../src/core/address-words.ts';
-import { Packet, parseFrame, TCP_RST } from '../../src/core/packet.ts';
+import type { AddressWords } from '../../src/core/net/address-words.ts';
+import { Packet, parseFrame, TCP_RST } from '../../src/core/net/packet.ts';
 import type { FlowRefuserDeps } from '../../src/dataplane/flow-refuser.ts';
 import { ThreadTracking } from '../../src/dataplane/thread-tracking.ts';
 import { TableChanges } from '../../src/fast-path/table-changes.ts';

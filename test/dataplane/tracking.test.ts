@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
 import { NO_CONNECT_TIME } from '../../src/connections/flow-event.ts';
-import { GATEWAY_MAC } from '../../src/core/address.ts';
-import { parseIp } from '../../src/core/ip.ts';
+import { GATEWAY_MAC } from '../../src/core/net/address.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
 import {
   PROTO_ICMP,
   PROTO_ICMPV6,
@@ -11,7 +11,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import { TableChanges } from '../../src/fast-path/table-changes.ts';
 import { endpoint } from '../routing-mesh/packets.ts';
 import { ethernetFrame, type FrameSpec } from './frames.ts';

@@ -1,7 +1,7 @@
 // The datagrams of one client socket reach a task through several nodes.
 import { type Test, test } from 'tap';
-import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { PROTO_TCP, PROTO_UDP, TCP_ACK } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
+import { PROTO_TCP, PROTO_UDP, TCP_ACK } from '../../src/core/net/packet.ts';
 import { ethernetFrame } from './frames.ts';
 import { BLUE, FAMILIES, type Family, frameIn, NOW_MS, namesOf, VIPS, World } from './world.ts';
 

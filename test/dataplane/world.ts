@@ -4,10 +4,10 @@ import {
   macOfIpv4,
   parseCidr,
   parseIpv4,
-} from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIpPort, type Ip, type Ipv6, ipFromWords, isIpv6 } from '../../src/core/ip.ts';
-import { ETHERTYPE_ARP, PROTO_ICMP, PROTO_ICMPV6 } from '../../src/core/packet.ts';
+} from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIpPort, type Ip, type Ipv6, ipFromWords, isIpv6 } from '../../src/core/net/ip.ts';
+import { ETHERTYPE_ARP, PROTO_ICMP, PROTO_ICMPV6 } from '../../src/core/net/packet.ts';
 import { DROP_REASONS } from '../../src/dataplane/counters.ts';
 import type { Decision } from '../../src/dataplane/decision.ts';
 import { PeerCounters } from '../../src/dataplane/peer-counters.ts';

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
 import { ADDRESSES_MAX, LOCAL_TTL_SECONDS } from '../../src/dns/answers.ts';
 import { FLAG, type TYPE, UDP_BYTES_MAX } from '../../src/dns/protocol.ts';
 import { Responder, type Sender } from '../../src/dns/responder.ts';

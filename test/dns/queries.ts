@@ -1,7 +1,7 @@
-import { parseCidr } from '../../src/core/address.ts';
 import type { Random } from '../../src/core/capabilities.ts';
-import { parseIpv6Cidr } from '../../src/core/cidr.ts';
-import { formatIp, type Ip, parseIp } from '../../src/core/ip.ts';
+import { parseCidr } from '../../src/core/net/address.ts';
+import { parseIpv6Cidr } from '../../src/core/net/cidr.ts';
+import { formatIp, type Ip, parseIp } from '../../src/core/net/ip.ts';
 import {
   type Message,
   type RecordView,

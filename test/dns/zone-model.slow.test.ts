@@ -3,7 +3,7 @@
 import { deepEqual } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
-import { formatIp } from '../../src/core/ip.ts';
+import { formatIp } from '../../src/core/net/ip.ts';
 import { answerLocally } from '../../src/dns/answers.ts';
 import { nameOf } from '../../src/dns/name.ts';
 import { TYPE } from '../../src/dns/protocol.ts';

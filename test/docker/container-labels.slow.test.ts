@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { readContainerLabels } from '../../src/docker/container-labels.ts';
-import { nameSchema } from '../../src/manager/spec/common-spec.ts';
+import { nameSchema } from '../../src/protocol/common-spec.ts';
 
 test("a container's service, network, ports and weight are parsed from its labels", (t) => {
   t.equal(readContainerLabels({}), undefined);

@@ -5,10 +5,7 @@ import {
   placeContainer,
 } from '../../src/docker/label-placement.ts';
 import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../src/manager/protocol/session-protocol.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { engineContainer, engineEndpoint } from '../support/engine-container.ts';
 
 function network(name: string, rest: Partial<NetworkAssignment> = {}): NetworkAssignment {

@@ -17,9 +17,9 @@ import { pluginApi } from '../../src/docker/plugin-api.ts';
 import { conflictOf } from '../../src/docker/requested-network.ts';
 import type { EngineContainer, EngineNetwork } from '../../src/io/docker/engine-objects.ts';
 import { engineUpstreams } from '../../src/io/docker/name-servers.ts';
-import { renderRedirect } from '../../src/io/linux/container-rules.ts';
+import { renderRedirect } from '../../src/io/nftables/container-rules.ts';
 import { SavedValue } from '../../src/io/versioned-file.ts';
-import type { NetworkAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { NetworkAssignment } from '../../src/protocol/session-protocol.ts';
 
 const NET: NetworkAssignment = {
   id: 'k1',

@@ -1,9 +1,9 @@
 import { test } from 'tap';
-import type { Migration } from '../../src/core/swarm-migration.ts';
+import type { Migration } from '../../src/core/options/swarm-migration.ts';
 import { placeContainer } from '../../src/docker/label-placement.ts';
 import { standbyNames } from '../../src/docker/swarm-tasks.ts';
 import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
-import type { ServiceAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { engineContainer, engineEndpoint } from '../support/engine-container.ts';
 
 const LABELS = { 'com.docker.swarm.service.name': 'shop_web' };

@@ -2,8 +2,8 @@
 // Connections stay open across all changes.
 import { randomUUID } from 'node:crypto';
 import { type Test, test } from 'tap';
-import type { AssignmentSet } from '../../src/manager/protocol/session-protocol.ts';
 import { AssignmentFile } from '../../src/node/files/assignment-cache.ts';
+import type { AssignmentSet } from '../../src/protocol/session-protocol.ts';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { fastPathIsOpen, fastPathStatusOf } from '../support/established-flows.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';

@@ -2,7 +2,7 @@
 import { test } from 'tap';
 import { ATTACHMENT_PATHS, type Attachment } from '../../src/cni/attachment-protocol.ts';
 import type { CniResult } from '../../src/cni/cni-result.ts';
-import { parseInterfaces } from '../../src/io/linux/ip-command.ts';
+import { parseInterfaces } from '../../src/io/routing/ip-command.ts';
 import { eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { CniChain, type CniContainer } from '../support/cni-chain.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';

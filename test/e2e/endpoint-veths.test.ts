@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import { FastPathPrograms } from '../../src/dataplane/fast-path-programs.ts';
+import { FastPathPrograms } from '../../src/dataplane/fast-path/fast-path-programs.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { FdStore } from '../../src/io/linux/fd-store.ts';
 import { type Cluster, eventually, startCluster } from '../support/cluster.ts';

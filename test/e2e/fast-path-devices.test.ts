@@ -3,8 +3,8 @@
 import { readFileSync } from 'node:fs';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';
-import { hasDirectDelivery } from '../../src/dataplane/fast-path-programs.ts';
-import type { FastPathReport } from '../../src/node/tables/fast-path.ts';
+import { hasDirectDelivery } from '../../src/dataplane/fast-path/fast-path-programs.ts';
+import type { FastPathReport } from '../../src/node/underlay/fast-path.ts';
 import { type Cluster, eventually, type LabAgent, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { MovingHosts } from '../support/moving-hosts.ts';

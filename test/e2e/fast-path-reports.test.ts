@@ -1,6 +1,6 @@
 // Tests that `weft status`, `weft flows` and the metrics report the fast path of real agents.
 import { test } from 'tap';
-import type { FlowView } from '../../src/node/diagnostics/flow-report.ts';
+import type { FlowView } from '../../src/features/diagnostics/flow-report.ts';
 import { eventually, startCluster } from '../support/cluster.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { ECHO_PORT, runningTasks, SERVER_COMMAND, TestClient, vipOf } from '../support/services.ts';

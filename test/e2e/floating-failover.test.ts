@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { rankNodes } from '../../src/node/addresses/address-offers.ts';
+import { rankNodes } from '../../src/features/addresses/address-offers.ts';
 import { eventually, startCluster } from '../support/cluster.ts';
 import {
   Download,

@@ -2,7 +2,7 @@
 // whatever was closed stays closed.
 import { isDeepStrictEqual } from 'node:util';
 import tap, { type Test } from 'tap';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import { allReady, eventually, LabAgent, taskNetns, WEFT } from '../support/cluster.ts';
 import { doctor } from '../support/doctor-faults.ts';
 import {

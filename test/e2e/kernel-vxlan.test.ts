@@ -1,7 +1,7 @@
 // Tests interoperation with the Linux VXLAN device (RFC 7348). One host runs weft's data plane. The
 // other host has a kernel VTEP with a static FDB.
 import { type Test, test } from 'tap';
-import { formatMac, macOfIpv4, parseIpv4 } from '../../src/core/address.ts';
+import { formatMac, macOfIpv4, parseIpv4 } from '../../src/core/net/address.ts';
 import type { HostTables } from '../support/data-plane-host.ts';
 import { canMakeLab, Lab, type LabHost } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';

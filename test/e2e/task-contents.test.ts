@@ -3,7 +3,7 @@
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import type { AssignmentSet, TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { AssignmentSet, TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { eventually, LabAgent } from '../support/cluster.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { controlGroups, mountsBelow } from '../support/leftovers.ts';

@@ -3,10 +3,10 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import fc from 'fast-check';
 import { test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
-import { makeCaptureRing } from '../../src/dataplane/capture-ring.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
+import { makeCaptureRing } from '../../src/dataplane/capture/capture-ring.ts';
 import type { TableCommand } from '../../src/dataplane/tables.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import {

@@ -1,7 +1,7 @@
 import { test } from 'tap';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { parseIp } from '../../src/core/ip.ts';
-import { PROTO_TCP } from '../../src/core/packet.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { PROTO_TCP } from '../../src/core/net/packet.ts';
 import {
   ENTRY_TABLE_BYTES,
   Entry,

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { PROTO_TCP, PROTO_UDP } from '../../src/core/packet.ts';
+import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { FlowCandidates } from '../../src/fast-path/flow-candidates.ts';
 import { FlowKey, packOwner } from '../../src/routing-mesh/flow-key.ts';
 

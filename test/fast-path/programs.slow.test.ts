@@ -4,7 +4,7 @@
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { PROTO_TCP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { PROTO_TCP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, writeSuperframe } from '../../src/dataplane/offload.ts';
 import { VNET_HEADER_BYTES } from '../../src/io/linux/tap.ts';
 import { type FrameSpec, randomBytes, seal, slowSegments } from '../dataplane/frames.ts';

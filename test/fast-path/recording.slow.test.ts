@@ -1,7 +1,7 @@
 // Tests the recorder in the BPF programs.
 
 import { test } from 'tap';
-import { monotonicMs, RecorderMemory } from '../../src/dataplane/capture-memory.ts';
+import { monotonicMs, RecorderMemory } from '../../src/dataplane/capture/capture-memory.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { type PacketRecord, TICK_MS } from '../../src/fast-path/record-rings.ts';
 import { HOST_SCOPE } from '../../src/routing-mesh/verdict.ts';

@@ -1,6 +1,6 @@
 // A client uses one local port for a VIP and for the address of the VIP's backend.
 import { type Test, test } from 'tap';
-import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../../src/fast-path/entry-table.ts';
 import { NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
 import { refusing } from '../dataplane/test-tracking.ts';

@@ -1,6 +1,6 @@
-import { formatIpv4, GATEWAY_MAC } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../src/core/packet.ts';
+import { formatIpv4, GATEWAY_MAC } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from '../dataplane/frames.ts';
 import { BLUE, type Family, frameIn, namesOf, VIPS } from '../dataplane/world.ts';
 import { endpointText } from '../routing-mesh/packets.ts';

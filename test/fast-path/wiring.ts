@@ -1,11 +1,14 @@
 import { equal } from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import type { Test } from 'tap';
-import { formatMac } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../src/core/ip.ts';
-import { Packet, PROTO_UDP, parseFrame } from '../../src/core/packet.ts';
-import { FastPathPrograms, type ProgramName } from '../../src/dataplane/fast-path-programs.ts';
+import { formatMac } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../src/core/net/ip.ts';
+import { Packet, PROTO_UDP, parseFrame } from '../../src/core/net/packet.ts';
+import {
+  FastPathPrograms,
+  type ProgramName,
+} from '../../src/dataplane/fast-path/fast-path-programs.ts';
 import { moveHeaderForward, Offload, readOffload } from '../../src/dataplane/offload.ts';
 import { LAYOUT } from '../../src/fast-path/bytecode.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../../src/fast-path/entry-table.ts';
@@ -21,12 +24,12 @@ import {
   socket,
   writeBuffer,
 } from '../../src/io/linux/ffi.ts';
-import { addVxlan, getLink, setLink } from '../../src/io/linux/links.ts';
 import { mapDescriptor, releaseMapping } from '../../src/io/linux/mapped-file.ts';
 import { netnsPath } from '../../src/io/linux/netns.ts';
 import { runInNetns } from '../../src/io/linux/run-in-netns.ts';
 import { openTap, VNET_HEADER_BYTES } from '../../src/io/linux/tap.ts';
-import { attachFilter } from '../../src/io/linux/tc-filters.ts';
+import { addVxlan, getLink, setLink } from '../../src/io/routing/links.ts';
+import { attachFilter } from '../../src/io/routing/tc-filters.ts';
 import { ethernetFrame, vxlanDatagram } from '../dataplane/frames.ts';
 import { BLUE, type Family, namesOf } from '../dataplane/world.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';

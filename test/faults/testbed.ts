@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import type { Node } from '../../src/core/docker-api.ts';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import type { HttpRequestOptions } from '../../src/io/http-client.ts';
 import { allReady, eventually, WEFT } from '../support/cluster.ts';
 import { Lab, type LabHost } from '../support/lab.ts';

@@ -1,10 +1,13 @@
 import { test } from 'tap';
-import { decodeEndpointMessage } from '../../src/gossip/endpoint-decoder.ts';
-import { encodeEndpointMessage, encodeEndpointPayload } from '../../src/gossip/endpoint-encoder.ts';
-import type { EndpointMessage } from '../../src/gossip/endpoint-messages.ts';
-import { packDigests, packWindows } from '../../src/gossip/endpoint-packing.ts';
-import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../src/gossip/hash-tree.ts';
-import { CONFIRM_RECORDS_MAX } from '../../src/gossip/record-confirmation.ts';
+import { decodeEndpointMessage } from '../../src/gossip/endpoints/endpoint-decoder.ts';
+import {
+  encodeEndpointMessage,
+  encodeEndpointPayload,
+} from '../../src/gossip/endpoints/endpoint-encoder.ts';
+import type { EndpointMessage } from '../../src/gossip/endpoints/endpoint-messages.ts';
+import { packDigests, packWindows } from '../../src/gossip/endpoints/endpoint-packing.ts';
+import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../src/gossip/endpoints/hash-tree.ts';
+import { CONFIRM_RECORDS_MAX } from '../../src/gossip/endpoints/record-confirmation.ts';
 import { content, copy, newTable } from '../support/endpoint-tables.ts';
 
 /** Returns the record versions of a table that contains `nodes`. */

@@ -5,11 +5,11 @@ import { test } from 'tap';
 import { BroadcastQueue } from '../../src/gossip/broadcast-queue.ts';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
 import { type EndpointChange, Outbox } from '../../src/gossip/effects.ts';
-import { EndpointSync } from '../../src/gossip/endpoint-sync.ts';
-import { EndpointTable } from '../../src/gossip/endpoint-table.ts';
-import { HashTree, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
+import { EndpointSync } from '../../src/gossip/endpoints/endpoint-sync.ts';
+import { EndpointTable } from '../../src/gossip/endpoints/endpoint-table.ts';
+import { HashTree, TREE_FANOUT } from '../../src/gossip/endpoints/hash-tree.ts';
+import type { OwnerState } from '../../src/gossip/endpoints/record-store.ts';
 import { MESSAGE_TYPE } from '../../src/gossip/messages.ts';
-import type { OwnerState } from '../../src/gossip/record-store.ts';
 import { seededRandom } from '../support/gossip-sim.ts';
 
 const NAMES = ['a', 'b', 'c', 'd'];

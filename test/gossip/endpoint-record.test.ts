@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { decodeEndpointMessage } from '../../src/gossip/endpoint-decoder.ts';
-import type { Delta } from '../../src/gossip/endpoint-delta.ts';
-import { encodeDeltas } from '../../src/gossip/endpoint-packing.ts';
-import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
+import { decodeEndpointMessage } from '../../src/gossip/endpoints/endpoint-decoder.ts';
+import type { Delta } from '../../src/gossip/endpoints/endpoint-delta.ts';
+import { encodeDeltas } from '../../src/gossip/endpoints/endpoint-packing.ts';
+import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoints/endpoint-record.ts';
 import { content } from '../support/endpoint-tables.ts';
 
 /** Formats the version and entries of `record` for comparison. */

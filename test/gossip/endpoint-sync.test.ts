@@ -2,12 +2,12 @@ import { test } from 'tap';
 import { BroadcastQueue } from '../../src/gossip/broadcast-queue.ts';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
 import { Outbox } from '../../src/gossip/effects.ts';
-import { decodeEndpointMessage } from '../../src/gossip/endpoint-decoder.ts';
-import type { Delta } from '../../src/gossip/endpoint-delta.ts';
-import { encodeEndpointPayload } from '../../src/gossip/endpoint-encoder.ts';
-import { encodeDeltas } from '../../src/gossip/endpoint-packing.ts';
-import { EndpointRecord } from '../../src/gossip/endpoint-record.ts';
-import { EndpointSync } from '../../src/gossip/endpoint-sync.ts';
+import { decodeEndpointMessage } from '../../src/gossip/endpoints/endpoint-decoder.ts';
+import type { Delta } from '../../src/gossip/endpoints/endpoint-delta.ts';
+import { encodeEndpointPayload } from '../../src/gossip/endpoints/endpoint-encoder.ts';
+import { encodeDeltas } from '../../src/gossip/endpoints/endpoint-packing.ts';
+import { EndpointRecord } from '../../src/gossip/endpoints/endpoint-record.ts';
+import { EndpointSync } from '../../src/gossip/endpoints/endpoint-sync.ts';
 import { content, dumpTable, newTable } from '../support/endpoint-tables.ts';
 import { seededRandom } from '../support/gossip-sim.ts';
 

@@ -1,17 +1,22 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
-import { isNewer } from '../../src/gossip/endpoint-delta.ts';
+import { isNewer } from '../../src/gossip/endpoints/endpoint-delta.ts';
 import {
   ENDPOINT_VALUE_BYTES_MAX,
   isJsonTooDeep,
   JSON_DEPTH_MAX,
   jsonDepth,
   RECORD_BYTES_MAX,
-} from '../../src/gossip/endpoint-limits.ts';
-import { cutDelta } from '../../src/gossip/endpoint-packing.ts';
-import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
-import { differingSums, HashTree, leafOf, TREE_FANOUT } from '../../src/gossip/hash-tree.ts';
+} from '../../src/gossip/endpoints/endpoint-limits.ts';
+import { cutDelta } from '../../src/gossip/endpoints/endpoint-packing.ts';
+import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoints/endpoint-record.ts';
+import {
+  differingSums,
+  HashTree,
+  leafOf,
+  TREE_FANOUT,
+} from '../../src/gossip/endpoints/hash-tree.ts';
 import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
 
 test('the endpoint table shows a node’s endpoints while that node is a live member', (t) => {

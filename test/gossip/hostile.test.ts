@@ -3,14 +3,17 @@ import { test } from 'tap';
 import { BroadcastQueue } from '../../src/gossip/broadcast-queue.ts';
 import { LAN_TUNING } from '../../src/gossip/config.ts';
 import { Outbox } from '../../src/gossip/effects.ts';
-import { decodeEndpointMessage } from '../../src/gossip/endpoint-decoder.ts';
-import type { Delta } from '../../src/gossip/endpoint-delta.ts';
-import { encodeEndpointMessage, encodeEndpointPayload } from '../../src/gossip/endpoint-encoder.ts';
-import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoint-record.ts';
-import { EndpointSync } from '../../src/gossip/endpoint-sync.ts';
-import { EndpointTable } from '../../src/gossip/endpoint-table.ts';
+import { decodeEndpointMessage } from '../../src/gossip/endpoints/endpoint-decoder.ts';
+import type { Delta } from '../../src/gossip/endpoints/endpoint-delta.ts';
+import {
+  encodeEndpointMessage,
+  encodeEndpointPayload,
+} from '../../src/gossip/endpoints/endpoint-encoder.ts';
+import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoints/endpoint-record.ts';
+import { EndpointSync } from '../../src/gossip/endpoints/endpoint-sync.ts';
+import { EndpointTable } from '../../src/gossip/endpoints/endpoint-table.ts';
+import { TREE_LEAVES } from '../../src/gossip/endpoints/hash-tree.ts';
 import { Gossip } from '../../src/gossip/gossip.ts';
-import { TREE_LEAVES } from '../../src/gossip/hash-tree.ts';
 import { encodeMessage } from '../../src/gossip/messages.ts';
 import { decodeMsgpack, MSGPACK_VALUES_MAX } from '../../src/gossip/msgpack.ts';
 import type { PeerAddress } from '../../src/gossip/peer-address.ts';

@@ -1,7 +1,7 @@
 // Tests how a node finds out that all peers have applied its announcements.
 import fc from 'fast-check';
 import { test } from 'tap';
-import { CONFIRM_MS_MAX } from '../../src/gossip/record-confirmation.ts';
+import { CONFIRM_MS_MAX } from '../../src/gossip/endpoints/record-confirmation.ts';
 import { GossipSim } from '../support/gossip-sim.ts';
 
 const LIMIT_MS = 30_000;

@@ -1,6 +1,6 @@
 // Restarts of a node whose record exceeds a packet. The simulator checks every event.
 import { test } from 'tap';
-import { PADDING } from '../../src/node/tables/announcements.ts';
+import { PADDING } from '../../src/node/gossip/announcements.ts';
 import { TASK } from '../support/endpoint-value.ts';
 import { GossipSim, type SimNode } from '../support/gossip-sim.ts';
 

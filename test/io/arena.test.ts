@@ -1,7 +1,7 @@
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { test } from 'tap';
-import { loadChecksumKernel } from '../../src/core/checksum.ts';
+import { loadChecksumKernel } from '../../src/core/net/checksum.ts';
 import { Arena, IOVEC_BYTES } from '../../src/io/linux/arena.ts';
 import { readAt, writev } from '../../src/io/linux/ffi.ts';
 

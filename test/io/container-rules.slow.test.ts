@@ -1,13 +1,13 @@
 import { type Test, test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
-import { parseIp, parseIpv6 } from '../../src/core/ip.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { parseIp, parseIpv6 } from '../../src/core/net/ip.ts';
+import { netnsPath } from '../../src/io/linux/netns.ts';
 import {
   clearContainer,
   redirectNames,
   setUpContainer,
   setUpUdpReplies,
-} from '../../src/io/linux/container-rules.ts';
-import { netnsPath } from '../../src/io/linux/netns.ts';
+} from '../../src/io/nftables/container-rules.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { Lines } from '../support/lines.ts';
 

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { type Ip, parseIp } from '../../src/core/ip.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { type Ip, parseIp } from '../../src/core/net/ip.ts';
 import { Arena } from '../../src/io/linux/arena.ts';
 import { DatagramQueue, type Destination } from '../../src/io/linux/datagram-queue.ts';
 import { Epoll } from '../../src/io/linux/epoll.ts';

@@ -2,11 +2,11 @@
 import { randomBytes } from 'node:crypto';
 import { writeSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import { parseIp } from '../../src/core/ip.ts';
-import { hasIpsecPolicy } from '../../src/io/linux/ipsec-policies.ts';
-import { enableLoopbackForwarding } from '../../src/io/linux/loopback-forwarding.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
 import { createNetns, deleteNetns, runInNetns } from '../../src/io/linux/netns.ts';
 import { closeTap, openTap, VNET_HEADER_BYTES } from '../../src/io/linux/tap.ts';
+import { hasIpsecPolicy } from '../../src/io/routing/ipsec-policies.ts';
+import { enableLoopbackForwarding } from '../../src/io/routing/loopback-forwarding.ts';
 import { canMakeLab } from '../support/lab.ts';
 import { enterNetns } from '../support/own-netns.ts';
 

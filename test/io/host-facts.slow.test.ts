@@ -2,8 +2,8 @@
 import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
 import { findUnderlay, hostRoutes } from '../../src/io/host-facts.ts';
-import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { createNetns, deleteNetns, runInNetns, writeSysctls } from '../../src/io/linux/netns.ts';
+import { IpCommand } from '../../src/io/routing/ip-command.ts';
 import { canMakeLab } from '../support/lab.ts';
 import { enterNetns } from '../support/own-netns.ts';
 

@@ -1,7 +1,7 @@
 import { test } from 'tap';
-import { parseIpCidr } from '../../src/core/cidr.ts';
+import { parseIpCidr } from '../../src/core/net/cidr.ts';
 import { findUnderlay, hostRoutes } from '../../src/io/host-facts.ts';
-import { IpCommand } from '../../src/io/linux/ip-command.ts';
+import { IpCommand } from '../../src/io/routing/ip-command.ts';
 
 type Link = readonly [name: string, ...addresses: string[]];
 

@@ -5,7 +5,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { BpfAttributes } from '../../src/io/linux/bpf.ts';
 import { EAGAIN, EINVAL } from '../../src/io/linux/ffi.ts';
-import { LinkEvents } from '../../src/io/linux/link-events.ts';
+import { LinkEvents } from '../../src/io/routing/link-events.ts';
 import { canMakeLab } from '../support/lab.ts';
 
 const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };

@@ -3,8 +3,8 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import { type ForwardGuard, IpForwarding } from '../../src/io/linux/ip-forwarding.ts';
 import { runInNetns } from '../../src/io/linux/netns.ts';
+import { type ForwardGuard, IpForwarding } from '../../src/io/routing/ip-forwarding.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { enterNetns } from '../support/own-netns.ts';
 

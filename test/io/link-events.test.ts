@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import { IpCommand } from '../../src/io/linux/ip-command.ts';
-import { type LinkChange, LinkEvents, parseLinks } from '../../src/io/linux/link-events.ts';
+import { IpCommand } from '../../src/io/routing/ip-command.ts';
+import { type LinkChange, LinkEvents, parseLinks } from '../../src/io/routing/link-events.ts';
 import { canMakeLab, Lab } from '../support/lab.ts';
 import { linkMessage } from '../support/link-message.ts';
 

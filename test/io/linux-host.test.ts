@@ -3,7 +3,6 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'tap';
 import type { PortName } from '../../src/core/service-spec.ts';
-import { parseInterfaces } from '../../src/io/linux/ip-command.ts';
 import {
   dynamicPortRange,
   type Listener,
@@ -27,6 +26,7 @@ import {
   signalProcess,
   toSignal,
 } from '../../src/io/process.ts';
+import { parseInterfaces } from '../../src/io/routing/ip-command.ts';
 
 const PROC_NET_TCP = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 20510 1 0000000000000000 100 0 0 10 0

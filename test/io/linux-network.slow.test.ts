@@ -3,12 +3,9 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { parseCidr, parseIpv4, parseMac } from '../../src/core/address.ts';
 import { type LogFields, SILENT_LOG } from '../../src/core/capabilities.ts';
-import { parseIpv6 } from '../../src/core/ip.ts';
-import { DockerForwardRules } from '../../src/io/linux/docker-forward-rules.ts';
-import { IpCommand } from '../../src/io/linux/ip-command.ts';
-import { KernelChanges } from '../../src/io/linux/kernel-changes.ts';
+import { parseCidr, parseIpv4, parseMac } from '../../src/core/net/address.ts';
+import { parseIpv6 } from '../../src/core/net/ip.ts';
 import {
   canHaveIpv6,
   configureInterface,
@@ -23,10 +20,13 @@ import {
   sweepNetns,
   writeSysctls,
 } from '../../src/io/linux/netns.ts';
-import { forwardDropChains, renderPublishedPorts } from '../../src/io/linux/nftables.ts';
-import type { PublishedPort } from '../../src/io/linux/published-port-elements.ts';
-import { PublishedPortTable } from '../../src/io/linux/published-port-table.ts';
+import { DockerForwardRules } from '../../src/io/nftables/docker-forward-rules.ts';
+import { forwardDropChains, renderPublishedPorts } from '../../src/io/nftables/nftables.ts';
+import type { PublishedPort } from '../../src/io/nftables/published-port-elements.ts';
+import { PublishedPortTable } from '../../src/io/nftables/published-port-table.ts';
 import { killProcess, type RunCommand, runCommand } from '../../src/io/process.ts';
+import { IpCommand } from '../../src/io/routing/ip-command.ts';
+import { KernelChanges } from '../../src/io/routing/kernel-changes.ts';
 import { enterNetns } from '../support/own-netns.ts';
 
 if (process.getuid?.() !== 0) {

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import { splitHostPort } from '../../src/io/manager-client.ts';
 
 for (const [text, host, port] of [

@@ -1,8 +1,8 @@
 import { test } from 'tap';
-import { parseCidr } from '../../src/core/address.ts';
-import { parseIp } from '../../src/core/ip.ts';
-import { elementSets, type PublishedPort } from '../../src/io/linux/published-port-elements.ts';
-import { staleFlowTest } from '../../src/io/linux/published-port-table.ts';
+import { parseCidr } from '../../src/core/net/address.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { elementSets, type PublishedPort } from '../../src/io/nftables/published-port-elements.ts';
+import { staleFlowTest } from '../../src/io/nftables/published-port-table.ts';
 
 const PORT: PublishedPort = {
   protocol: 'udp',

@@ -1,10 +1,10 @@
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { test } from 'tap';
-import { IpCommand } from '../../src/io/linux/ip-command.ts';
 import { portActivityIn } from '../../src/io/linux/listeners.ts';
 import { createNetns, deleteNetns } from '../../src/io/linux/netns.ts';
 import { runCommand } from '../../src/io/process.ts';
+import { IpCommand } from '../../src/io/routing/ip-command.ts';
 import { enterNetns } from '../support/own-netns.ts';
 
 test('a listener on a loopback address is no other port of a task', {

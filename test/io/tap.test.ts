@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
 import {
   configureInterface,
   createNetns,

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { cidrsOverlap, parseCidr } from '../../src/core/address.ts';
-import { ipCidrsOverlap, parseIpCidr } from '../../src/core/cidr.ts';
+import { cidrsOverlap, parseCidr } from '../../src/core/net/address.ts';
+import { ipCidrsOverlap, parseIpCidr } from '../../src/core/net/cidr.ts';
 import type { Json } from '../../src/core/store.ts';
 import {
   type AddressPool,

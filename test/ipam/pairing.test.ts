@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { formatIpv4, parseCidr, parseIpv4 } from '../../src/core/address.ts';
-import { ipCidrContains, parseIpCidr } from '../../src/core/cidr.ts';
-import { formatIp, parseIp, parseIpv6 } from '../../src/core/ip.ts';
+import { formatIpv4, parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
+import { ipCidrContains, parseIpCidr } from '../../src/core/net/cidr.ts';
+import { formatIp, parseIp, parseIpv6 } from '../../src/core/net/ip.ts';
 import type { Json } from '../../src/core/store.ts';
 import { IpamError, type IpamErrorDetail } from '../../src/ipam/ipam-error.ts';
 import { createPairing, type Ipv6Config, pairedIpv4 } from '../../src/ipam/pairing.ts';

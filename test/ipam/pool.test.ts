@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { formatIpv4, parseIpv4 } from '../../src/core/address.ts';
+import { formatIpv4, parseIpv4 } from '../../src/core/net/address.ts';
 import type { Json } from '../../src/core/store.ts';
 import { IpamError, type IpamErrorDetail } from '../../src/ipam/ipam-error.ts';
 import {

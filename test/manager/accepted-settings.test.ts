@@ -1,6 +1,6 @@
 // Tests settings that the Docker Engine accepts, and that have a bounded effect or none in weft.
 import { type Test, test } from 'tap';
-import { MTU_OPTION, VNI_OPTION } from '../../src/core/network-options.ts';
+import { MTU_OPTION, VNI_OPTION } from '../../src/core/options/network-options.ts';
 import {
   mergeSpecs,
   readClusterSpec,

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import type { Json } from '../../src/core/store.ts';
-import type { LogRecord } from '../../src/manager/protocol/session-protocol.ts';
 import { multiplexLogs, type TaskLogs } from '../../src/manager/session/log-stream.ts';
+import type { LogRecord } from '../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import {
   type Answer,

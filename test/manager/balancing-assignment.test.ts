@@ -1,11 +1,11 @@
 import { test } from 'tap';
-import { macOfIpv4 } from '../../src/core/address.ts';
+import { macOfIpv4 } from '../../src/core/net/address.ts';
 import {
   BackendPolicies,
   NO_TRAITS,
   readNodeTraits,
-} from '../../src/node/tables/backend-policies.ts';
-import type { Announced } from '../../src/node/tables/endpoint-index.ts';
+} from '../../src/node/forwarding/backend-policies.ts';
+import type { Announced } from '../../src/node/gossip/endpoint-index.ts';
 import { describeHost, FakeAgent } from '../support/manager-agent.ts';
 import { change, cluster, replicas } from '../support/manager-cluster.ts';
 import { serviceSpec } from '../support/manager-lab.ts';

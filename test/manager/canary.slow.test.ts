@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { clusterReport } from '../../src/node/dashboard/cluster-report.ts';
+import { clusterReport } from '../../src/features/dashboard/cluster-report.ts';
 import { rehash } from '../../src/routing-mesh/flow-hash.ts';
 import { type Cluster, change, cluster, replicas } from '../support/manager-cluster.ts';
 import { type Answer, type ManagerLab, serviceSpec } from '../support/manager-lab.ts';

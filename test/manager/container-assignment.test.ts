@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
 import { readApiDocument } from '../../src/io/api-document.ts';
-import type { TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab } from '../support/manager-lab.ts';
 

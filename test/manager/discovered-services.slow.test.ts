@@ -5,7 +5,7 @@ import type {
   DiscoveredContainer,
   LabelRefusal,
   StatusResponse,
-} from '../../src/manager/protocol/session-protocol.ts';
+} from '../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 

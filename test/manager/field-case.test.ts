@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { z } from 'zod';
-import { parseBody, withSchemaCase } from '../../src/manager/http/request-body.ts';
 import { serviceSpecSchema } from '../../src/manager/spec/service-schema.ts';
+import { parseBody, withSchemaCase } from '../../src/protocol/http/request-body.ts';
 
 const schema = z.strictObject({
   HealthCheck: z.strictObject({ Test: z.array(z.string()) }).exactOptional(),

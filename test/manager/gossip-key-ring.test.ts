@@ -14,8 +14,8 @@ import {
   withNext,
   withoutKey,
 } from '../../src/manager/objects/gossip-key-ring.ts';
-import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
 import type { GossipKey, GossipKeyRing } from '../../src/manager/state/records.ts';
+import type { GossipKeysReport } from '../../src/protocol/gossip-protocol.ts';
 
 function key(id: string): GossipKey {
   return { id, key: `secret-${id}`, createdAtMs: 0 };

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { PoolState } from '../../src/ipam/pool.ts';
-import type { AddressResponse, LeaseClaim } from '../../src/manager/protocol/session-protocol.ts';
 import type { LeaseRecord } from '../../src/manager/state/records.ts';
+import type { AddressResponse, LeaseClaim } from '../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 

@@ -3,7 +3,7 @@ import type {
   AddressRequest,
   AddressResponse,
   LeaseClaim,
-} from '../../src/manager/protocol/session-protocol.ts';
+} from '../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { type LabOptions, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 

@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { readLines } from '../../src/core/json-lines.ts';
-import type { LogSessionMessage } from '../../src/manager/protocol/session-protocol.ts';
 import { Session } from '../../src/manager/session/dispatcher.ts';
 import { LogRelay } from '../../src/manager/session/log-relay.ts';
 import type { NodeRecord } from '../../src/manager/state/records.ts';
+import type { LogSessionMessage } from '../../src/protocol/session-protocol.ts';
 import { FakeTime, seededRandom } from '../support/manager-lab.ts';
 
 const NODE = { id: 'n1', state: 'ready', description: { hostname: 'alpha' } } as NodeRecord;

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import type { NetworkRequest } from '../../src/manager/protocol/session-protocol.ts';
+import type { NetworkRequest } from '../../src/protocol/session-protocol.ts';
 import { FakeAgent } from '../support/manager-agent.ts';
 import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 

@@ -1,8 +1,8 @@
 import { type Test, test } from 'tap';
-import { cidrAround, parseIpCidr } from '../../src/core/cidr.ts';
-import type { HostSubnet } from '../../src/core/host-subnet.ts';
-import { parseIp } from '../../src/core/ip.ts';
-import { hostSubnetsOf } from '../../src/io/linux/host-subnets.ts';
+import { cidrAround, parseIpCidr } from '../../src/core/net/cidr.ts';
+import type { HostSubnet } from '../../src/core/net/host-subnet.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { hostSubnetsOf } from '../../src/io/routing/host-subnets.ts';
 import { describeHost, FakeAgent } from '../support/manager-agent.ts';
 import { ManagerLab } from '../support/manager-lab.ts';
 

@@ -1,6 +1,6 @@
 // Autoscaling and rebalancing in a real manager, with simulated agents and a fake clock.
 import { type Test, test } from 'tap';
-import type { ServiceLoad } from '../../src/manager/protocol/load-protocol.ts';
+import type { ServiceLoad } from '../../src/protocol/load-protocol.ts';
 import { describeHost, FakeAgent } from '../support/manager-agent.ts';
 import { type Cluster, change, cluster, replicas, spread } from '../support/manager-cluster.ts';
 import { ManagerLab, serviceSpec } from '../support/manager-lab.ts';

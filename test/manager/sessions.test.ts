@@ -3,11 +3,11 @@ import { type Test, test } from 'tap';
 import type { TaskState } from '../../src/core/docker-api.ts';
 import { StoreError } from '../../src/core/store-error.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
-import type { SessionMessage } from '../../src/manager/protocol/session-protocol.ts';
 import { AssignmentBuilder } from '../../src/manager/session/assignments.ts';
 import { Session } from '../../src/manager/session/dispatcher.ts';
 import type { NodeRecord } from '../../src/manager/state/records.ts';
 import type { Peer } from '../../src/pki/node-identity.ts';
+import type { SessionMessage } from '../../src/protocol/session-protocol.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
 import { type LabOptions, ManagerLab, serviceSpec, settle } from '../support/manager-lab.ts';
 

@@ -3,7 +3,6 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import type { ServiceSpec } from '../../src/core/service-spec.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
-import { parseBody } from '../../src/manager/http/request-body.ts';
 import { initCluster } from '../../src/manager/objects/init-cluster.ts';
 import { removeNode, setNodeState } from '../../src/manager/objects/nodes.ts';
 import {
@@ -19,13 +18,14 @@ import {
   type ServiceInputs,
   UnchangedServices,
 } from '../../src/manager/orchestration/unchanged-services.ts';
-import { TASK_STATES } from '../../src/manager/protocol/session-protocol.ts';
 import { applyReport } from '../../src/manager/session/status-reports.ts';
-import { ManagerError } from '../../src/manager/spec/manager-error.ts';
 import { serviceSpecSchema } from '../../src/manager/spec/service-schema.ts';
 import { ClusterState } from '../../src/manager/state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../../src/manager/state/records.ts';
 import { Draft } from '../../src/manager/state/state-writer.ts';
+import { ManagerError } from '../../src/protocol/http/manager-error.ts';
+import { parseBody } from '../../src/protocol/http/request-body.ts';
+import { TASK_STATES } from '../../src/protocol/session-protocol.ts';
 import { FAKE_CERTIFICATES } from '../support/fake-certificates.ts';
 import { FakeTime, seededRandom, serviceSpec, sha256 } from '../support/manager-lab.ts';
 

@@ -1,8 +1,8 @@
 import { test } from 'tap';
-import { GATEWAY_MAC } from '../../src/core/address.ts';
-import { linkLocalOf } from '../../src/core/address-words.ts';
-import { formatIp } from '../../src/core/ip.ts';
-import { PROTO_TCP } from '../../src/core/packet.ts';
+import { GATEWAY_MAC } from '../../src/core/net/address.ts';
+import { linkLocalOf } from '../../src/core/net/address-words.ts';
+import { formatIp } from '../../src/core/net/ip.ts';
+import { PROTO_TCP } from '../../src/core/net/packet.ts';
 import { GSO_UDP_L4 } from '../../src/dataplane/offload.ts';
 import { QUERY_INTERVAL_MS } from '../../src/multicast/membership-messages.ts';
 import { BLUE, NOW_MS, namesOf } from '../dataplane/world.ts';

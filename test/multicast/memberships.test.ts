@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { formatIp, parseIp } from '../../src/core/ip.ts';
+import { formatIp, parseIp } from '../../src/core/net/ip.ts';
 import { MEMBERSHIP_MS, readReport } from '../../src/multicast/membership-messages.ts';
 import {
   ENDPOINT_GROUPS_MAX,

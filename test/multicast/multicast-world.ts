@@ -1,5 +1,5 @@
-import { parseIp } from '../../src/core/ip.ts';
-import { PROTO_UDP } from '../../src/core/packet.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { PROTO_UDP } from '../../src/core/net/packet.ts';
 import { Counters } from '../../src/dataplane/counters.ts';
 import { Offload } from '../../src/dataplane/offload.ts';
 import { ThreadMulticast } from '../../src/dataplane/thread-multicast.ts';

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import type { Json } from '../../src/core/store.ts';
-import { VTEP_KEY } from '../../src/node/tables/announcements.ts';
-import type { EndpointIndex, VisibleEntry } from '../../src/node/tables/endpoint-index.ts';
+import { VTEP_KEY } from '../../src/node/gossip/announcements.ts';
+import type { EndpointIndex, VisibleEntry } from '../../src/node/gossip/endpoint-index.ts';
 
 /** Single change that gossip reports about a node. */
 export type GossipStep =

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import type { AssignmentSet } from '../../src/manager/protocol/session-protocol.ts';
 import { withKeptAccess } from '../../src/node/session/kept-access.ts';
+import type { AssignmentSet } from '../../src/protocol/session-protocol.ts';
 
 const PORT = { protocol: 'tcp', targetPort: 80, publishedPort: 8080 };
 const OPEN_PORT = { ...PORT, publishedPort: 8081 };

@@ -3,8 +3,8 @@ import { matchesGlob } from 'node:path';
 import { test } from 'tap';
 import { deviceOf } from '../../src/docker/driver-deps.ts';
 import { HOST_DEVICE } from '../../src/node/host-network/host-interface.ts';
-import { MISS_DEVICE, VXLAN_DEVICE } from '../../src/node/tables/fast-path-tunnel.ts';
 import { vethNamesOf } from '../../src/node/tasks/veth-pair.ts';
+import { MISS_DEVICE, VXLAN_DEVICE } from '../../src/node/underlay/fast-path-tunnel.ts';
 
 const OWN = [
   ...[HOST_DEVICE, VXLAN_DEVICE, MISS_DEVICE, deviceOf('0123456789abcdef')],

@@ -1,7 +1,7 @@
 // Worker thread that inserts and evicts flows as fast as possible. All fields of a flow derive from
 // one number, so readers can detect torn reads.
 import { workerData } from 'node:worker_threads';
-import { AddressWords } from '../../src/core/address-words.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
 import { ACTION_RETURN, NO_SLOT } from '../../src/routing-mesh/flow-entry.ts';
 import { FlowKey, packPorts } from '../../src/routing-mesh/flow-key.ts';
 import { FlowTable, type FlowTableOptions } from '../../src/routing-mesh/flow-table.ts';

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp, ipFromWords, parseIp } from '../../src/core/ip.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp, ipFromWords, parseIp } from '../../src/core/net/ip.ts';
 import {
   Packet,
   PROTO_ICMP,
@@ -11,7 +11,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import {
   ACTION_FORWARD,
   ACTION_RETURN,

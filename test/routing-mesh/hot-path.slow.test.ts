@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { parseIpv4 } from '../../src/core/address.ts';
-import { formatIpPort, parseIp } from '../../src/core/ip.ts';
+import { parseIpv4 } from '../../src/core/net/address.ts';
+import { formatIpPort, parseIp } from '../../src/core/net/ip.ts';
 import {
   Packet,
   PROTO_ICMP,
@@ -8,7 +8,7 @@ import {
   PROTO_UDP,
   parseFrame,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import { type FlowSharing, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import {

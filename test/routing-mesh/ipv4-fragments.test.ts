@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { sum16BigEndian } from '../../src/core/checksum.ts';
-import { PROTO_UDP } from '../../src/core/packet.ts';
+import { sum16BigEndian } from '../../src/core/net/checksum.ts';
+import { PROTO_UDP } from '../../src/core/net/packet.ts';
 import {
   fragmentPayloadBytes,
   mustNotFragment,

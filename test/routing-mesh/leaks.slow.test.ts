@@ -1,6 +1,6 @@
 // Leak tests: half an hour of flows in virtual time must leave no expired entries behind.
 import { test } from 'tap';
-import { parseIp } from '../../src/core/ip.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
 import {
   Packet,
   PROTO_ICMP,
@@ -11,7 +11,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../src/routing-mesh/verdict.ts';

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { ipFromWords, ipWords, isIpv6, parseIp } from '../../src/core/ip.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { ipFromWords, ipWords, isIpv6, parseIp } from '../../src/core/net/ip.ts';
 import { withTried } from '../../src/routing-mesh/backend-choice.ts';
 import {
   hashString,

@@ -1,8 +1,15 @@
 import fc from 'fast-check';
 import { Address6 } from 'ip-address';
 import { type Test, test } from 'tap';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp, formatIpPort, type Ip, ipWords, parseIp, parseIpv6 } from '../../src/core/ip.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import {
+  formatIp,
+  formatIpPort,
+  type Ip,
+  ipWords,
+  parseIp,
+  parseIpv6,
+} from '../../src/core/net/ip.ts';
 import {
   ETHERTYPE_ARP,
   PROTO_ICMP,
@@ -13,7 +20,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import { flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../src/routing-mesh/mesh.ts';
 import type { MeshBackend, MeshService } from '../../src/routing-mesh/service-table.ts';

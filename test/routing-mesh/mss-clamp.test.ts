@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { applyDelta, delta16 } from '../../src/core/checksum.ts';
-import { TCP_ACK, TCP_SYN } from '../../src/core/packet.ts';
+import { applyDelta, delta16 } from '../../src/core/net/checksum.ts';
+import { TCP_ACK, TCP_SYN } from '../../src/core/net/packet.ts';
 import { clampMss } from '../../src/routing-mesh/mss-clamp.ts';
 import { ethernetFrame } from '../dataplane/frames.ts';
 import { frame, parsed, wrongChecksums } from './packets.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { AddressWords } from '../../src/core/address-words.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
 import {
   formatIp,
   formatIpPort,
@@ -9,7 +9,7 @@ import {
   ipWords,
   isIpv6,
   parseIp,
-} from '../../src/core/ip.ts';
+} from '../../src/core/net/ip.ts';
 import {
   PROTO_ICMP,
   PROTO_ICMPV6,
@@ -19,7 +19,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 import {
   QuotedPacket,
   readQuotedPacket,

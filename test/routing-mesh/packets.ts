@@ -1,6 +1,13 @@
-import { parseMac } from '../../src/core/address.ts';
-import { sum16BigEndian } from '../../src/core/checksum.ts';
-import { formatIp, formatIpPort, type Ip, ipWords, isIpv6, parseIp } from '../../src/core/ip.ts';
+import { parseMac } from '../../src/core/net/address.ts';
+import { sum16BigEndian } from '../../src/core/net/checksum.ts';
+import {
+  formatIp,
+  formatIpPort,
+  type Ip,
+  ipWords,
+  isIpv6,
+  parseIp,
+} from '../../src/core/net/ip.ts';
 import {
   Packet,
   PROTO_ICMP,
@@ -8,7 +15,7 @@ import {
   PROTO_TCP,
   PROTO_UDP,
   parseFrame,
-} from '../../src/core/packet.ts';
+} from '../../src/core/net/packet.ts';
 
 /** Description of a test packet. Omitted fields get simple defaults. */
 export interface PacketSpec {

@@ -2,9 +2,16 @@
 // randomness in the shares, so every run measures the same shares.
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp, formatIpPort, type Ip, parseIp } from '../../src/core/ip.ts';
-import { PROTO_TCP, PROTO_UDP, TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp, formatIpPort, type Ip, parseIp } from '../../src/core/net/ip.ts';
+import {
+  PROTO_TCP,
+  PROTO_UDP,
+  TCP_ACK,
+  TCP_FIN,
+  TCP_RST,
+  TCP_SYN,
+} from '../../src/core/net/packet.ts';
 import { Balancer } from '../../src/routing-mesh/balancer.ts';
 import { ClientTable, clientTableBytes } from '../../src/routing-mesh/client-table.ts';
 import { ACTION_FORWARD, Flow } from '../../src/routing-mesh/flow-entry.ts';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { parseIp } from '../../src/core/ip.ts';
-import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/packet.ts';
+import { parseIp } from '../../src/core/net/ip.ts';
+import { TCP_ACK, TCP_RST, TCP_SYN } from '../../src/core/net/packet.ts';
 import { FlowTable, flowTableBytes } from '../../src/routing-mesh/flow-table.ts';
 import { FRAGMENT_TABLE_BYTES, FragmentTable } from '../../src/routing-mesh/fragment-table.ts';
 import { PacketPath } from '../../src/routing-mesh/packet-path.ts';

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { type Test, test } from 'tap';
-import { PROTO_TCP, PROTO_UDP } from '../../src/core/packet.ts';
+import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { Flow } from '../../src/routing-mesh/flow-entry.ts';
 import { FlowKey } from '../../src/routing-mesh/flow-key.ts';
 import { listFlows } from '../../src/routing-mesh/flow-listing.ts';

@@ -1,6 +1,6 @@
-import { AddressWords } from '../../src/core/address-words.ts';
-import { ipFromWords } from '../../src/core/ip.ts';
-import { PROTO_TCP, PROTO_UDP } from '../../src/core/packet.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { ipFromWords } from '../../src/core/net/ip.ts';
+import { PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import {
   ACTION_FORWARD,
   ACTION_REVERSE,

@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { GATEWAY_MAC, parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { sum16BigEndian } from '../../src/core/checksum.ts';
-import { parseIpv6, writeIp16 } from '../../src/core/ip.ts';
-import { type Packet, PROTO_ICMP, PROTO_ICMPV6, PROTO_UDP } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { sum16BigEndian } from '../../src/core/net/checksum.ts';
+import { parseIpv6, writeIp16 } from '../../src/core/net/ip.ts';
+import { type Packet, PROTO_ICMP, PROTO_ICMPV6, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { QuotedPacket, readQuotedPacket } from '../../src/routing-mesh/icmp-error.ts';
 import { TOO_BIG_FRAME_BYTES_MAX, writeTooBig } from '../../src/routing-mesh/too-big.ts';
 import { macsIn } from '../support/macs.ts';

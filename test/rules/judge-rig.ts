@@ -1,12 +1,9 @@
 import { FlowParties, Judgment } from '../../src/connections/flow-judge.ts';
-import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { parseIp, parseIpv6 } from '../../src/core/ip.ts';
-import { PROTO_TCP } from '../../src/core/packet.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../src/manager/protocol/session-protocol.ts';
+import { macOfIpv4, parseCidr, parseIpv4 } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { parseIp, parseIpv6 } from '../../src/core/net/ip.ts';
+import { PROTO_TCP } from '../../src/core/net/packet.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { RuleBook } from '../../src/rules/rule-book.ts';
 import { RuleCompiler } from '../../src/rules/rule-compiler.ts';
 import { RuleJudge } from '../../src/rules/rule-judge.ts';

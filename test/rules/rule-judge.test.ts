@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { PROTO_ICMPV6 } from '../../src/core/packet.ts';
-import type { ServiceRules } from '../../src/core/traffic-rules.ts';
+import { PROTO_ICMPV6 } from '../../src/core/net/packet.ts';
+import type { ServiceRules } from '../../src/core/options/traffic-rules.ts';
 import { JOINING_SERVICE } from '../../src/vxlan/fdb.ts';
 import { JudgeRig } from './judge-rig.ts';
 import { NETWORKS, network, service } from './sample-cluster.ts';

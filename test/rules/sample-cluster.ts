@@ -1,8 +1,5 @@
-import type { DenyByDefault, ServiceRules } from '../../src/core/traffic-rules.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../src/manager/protocol/session-protocol.ts';
+import type { DenyByDefault, ServiceRules } from '../../src/core/options/traffic-rules.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
 import { RuleBook } from '../../src/rules/rule-book.ts';
 
 /** Returns the network 10.0.INDEX.0/24, fd00:INDEX::/64. Its ID is its name. */

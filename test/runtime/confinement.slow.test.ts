@@ -3,10 +3,7 @@ import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { processesInNetns } from '../../src/io/linux/netns.ts';
-import type {
-  FileAssignment,
-  TaskAssignment,
-} from '../../src/manager/protocol/session-protocol.ts';
+import type { FileAssignment, TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import type { ResolverText } from '../../src/runtime/task-confinement.ts';
 import { controlGroups, mountsBelow } from '../support/leftovers.ts';

@@ -5,7 +5,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { isInMemory } from '../../src/io/linux/file-system.ts';
 import { runCommand } from '../../src/io/process.ts';
-import type { FileAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { FileAssignment } from '../../src/protocol/session-protocol.ts';
 import { DockerFiles } from '../../src/runtime/docker-files.ts';
 import { unmountBelow } from '../support/leftovers.ts';
 import { dockerTask } from './docker-fixtures.ts';

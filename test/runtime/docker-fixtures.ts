@@ -8,10 +8,7 @@ import { EngineWatcher } from '../../src/io/docker/engine-watcher.ts';
 import { RunClient } from '../../src/io/docker/run-client.ts';
 import { Engine } from '../../src/io/engine.ts';
 import { runCommand } from '../../src/io/process.ts';
-import type {
-  ContainerAssignment,
-  TaskAssignment,
-} from '../../src/manager/protocol/session-protocol.ts';
+import type { ContainerAssignment, TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { DockerFiles } from '../../src/runtime/docker-files.ts';
 import { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import type { DockerOwner } from '../../src/runtime/docker-tasks.ts';

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { neededDevices } from '../../src/core/host-config-devices.ts';
-import { parseHostConfig } from '../../src/core/host-config-labels.ts';
+import { neededDevices } from '../../src/core/options/host-config-devices.ts';
+import { parseHostConfig } from '../../src/core/options/host-config-labels.ts';
 import type { HostConfigRequest } from '../../src/io/docker/run-objects.ts';
 import { withHostOptions } from '../../src/runtime/docker-host-config.ts';
 

@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import type { TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import {
   type DockerWorld,

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { Clock } from '../../src/core/capabilities.ts';
 import { deleteNetns, listNetns, processesInNetns } from '../../src/io/linux/netns.ts';
 import { killProcess } from '../../src/io/process.ts';
-import type { TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { LogOptions, LogRecord, TaskRuntime } from '../../src/runtime/task-runtime.ts';
 import { removeControlGroups, unmountBelow } from '../support/leftovers.ts';
 

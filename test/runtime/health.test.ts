@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { runBounded } from '../../src/io/bounded-command.ts';
-import type { HealthCheckAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { HealthCheckAssignment } from '../../src/protocol/session-protocol.ts';
 import {
   CHECK_OUTPUT_BYTES_MAX,
   HealthState,

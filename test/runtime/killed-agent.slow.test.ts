@@ -6,10 +6,7 @@ import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { createNetns, deleteNetns, listNetns } from '../../src/io/linux/netns.ts';
 import { runCommand } from '../../src/io/process.ts';
-import type {
-  TaskAssignment,
-  TaskStatusReport,
-} from '../../src/manager/protocol/session-protocol.ts';
+import type { TaskAssignment, TaskStatusReport } from '../../src/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { SecretStore } from '../../src/runtime/secret-store.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';

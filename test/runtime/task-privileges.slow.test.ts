@@ -13,7 +13,7 @@ import {
 import { dirname, join } from 'node:path';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
-import type { FileAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { FileAssignment } from '../../src/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { confinedLaunch } from '../../src/runtime/supervisor.ts';
 import { findSupervisorTools } from '../../src/runtime/task-environment.ts';

@@ -1,9 +1,12 @@
 import { ok } from 'node:assert/strict';
-import { AddressElection, type ElectionEffect } from '../../src/node/addresses/address-election.ts';
-import type { Offer } from '../../src/node/addresses/address-offers.ts';
-import type { Place } from '../../src/node/addresses/address-places.ts';
-import type { LinkQuery } from '../../src/node/addresses/link-watch.ts';
-import { TICK_MS } from '../../src/node/addresses/peer-liveness.ts';
+import {
+  AddressElection,
+  type ElectionEffect,
+} from '../../src/features/addresses/address-election.ts';
+import type { Offer } from '../../src/features/addresses/address-offers.ts';
+import type { Place } from '../../src/features/addresses/address-places.ts';
+import type { LinkQuery } from '../../src/features/addresses/link-watch.ts';
+import { TICK_MS } from '../../src/features/addresses/peer-liveness.ts';
 import { seededRandom } from './gossip-sim.ts';
 
 /** Ticks after which the simulated gossip hides the offer of an unreachable node. */

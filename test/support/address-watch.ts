@@ -1,5 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { EndpointReport } from '../../src/node/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../src/features/diagnostics/endpoint-report.ts';
 import type { LabAgent } from './cluster.ts';
 
 const INTERVAL_MS = 500;

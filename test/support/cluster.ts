@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import { HttpClient } from '../../src/io/http-client.ts';
 import type { Lab, LabHost, Output } from './lab.ts';
 import { Lines } from './lines.ts';

@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { runCommand } from '../../src/io/process.ts';
-import type { TaskAssignment } from '../../src/manager/protocol/session-protocol.ts';
+import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import { ProcessRuntime } from '../../src/runtime/process-runtime.ts';
 import { SecretStore } from '../../src/runtime/secret-store.ts';
 import { TaskExecutor } from '../../src/runtime/task-executor.ts';

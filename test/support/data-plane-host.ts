@@ -2,8 +2,8 @@
 // tables as JSON in argv[2]. Prints "ready", then prints its counters for each line on stdin. Exits
 // when stdin closes.
 import { createInterface } from 'node:readline';
-import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/address.ts';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/net/address.ts';
 import type { DataPlaneCommand } from '../../src/dataplane/commands.ts';
 import { DataPlane } from '../../src/dataplane/data-plane.ts';
 import { SLOT_OF_OTHERS } from '../../src/dataplane/peer-counters.ts';
@@ -11,8 +11,8 @@ import { configureInterface } from '../../src/io/linux/netns.ts';
 import { openSharedPort } from '../../src/io/linux/shared-port.ts';
 import { TapOpener } from '../../src/io/linux/tap-opener.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemSchedule } from '../../src/io/system.ts';
-import { Encryption } from '../../src/node/tables/encryption.ts';
-import { PathMonitor } from '../../src/node/tables/path-monitor.ts';
+import { Encryption } from '../../src/node/underlay/encryption.ts';
+import { PathMonitor } from '../../src/node/underlay/path-monitor.ts';
 import { VXLAN_PORT } from '../../src/vxlan/header.ts';
 
 /** Forwarding tables and settings of a data plane under test. Addresses are strings. */

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import type { Test } from 'tap';
 import type { DoctorFinding, DoctorReport } from '../../src/core/doctor-report.ts';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import { allReady, eventually, LabAgent, WEFT } from './cluster.ts';
 import { giveOwnClock, setClock } from './faults.ts';
 import { Lab, type LabHost, type LabOptions } from './lab.ts';

@@ -7,8 +7,8 @@ import type {
   PathFacts,
   Survey,
   SurveyedNode,
-} from '../../src/node/doctor/doctor-facts.ts';
-import { samplePeers } from '../../src/node/doctor/survey.ts';
+} from '../../src/features/doctor/doctor-facts.ts';
+import { samplePeers } from '../../src/features/doctor/survey.ts';
 
 export const NOW_MS: number = Date.UTC(2026, 0, 1);
 export const DAY_MS = 86_400_000;

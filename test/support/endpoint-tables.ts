@@ -1,5 +1,5 @@
 import { LAN_TUNING } from '../../src/gossip/config.ts';
-import { EndpointTable, type TableApplied } from '../../src/gossip/endpoint-table.ts';
+import { EndpointTable, type TableApplied } from '../../src/gossip/endpoints/endpoint-table.ts';
 
 /** Encodes a value as endpoint records store it. */
 export const content = (value: number | string): string => JSON.stringify(value);

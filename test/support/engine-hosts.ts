@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import { allReady, type Cluster, LabAgent } from './cluster.ts';
 import { DockerEngine, type EngineOptions, enginePlugins, engineSocket } from './docker-engine.ts';
 import type { Lab, LabHost } from './lab.ts';

@@ -1,7 +1,7 @@
 // Configurations that real hosts have before weft arrives. Each profile prepares the host of a site.
 
 import { cpSync, mkdirSync, readFileSync } from 'node:fs';
-import { formatHostPort } from '../../src/core/ip.ts';
+import { formatHostPort } from '../../src/core/net/ip.ts';
 import { eventually } from './cluster.ts';
 import { DockerEngine, engineSocket } from './docker-engine.ts';
 import type { Lab, LabHost } from './lab.ts';

@@ -1,6 +1,6 @@
-import { GATEWAY_MAC, macOfIpv4, parseIpv4 } from '../../src/core/address.ts';
 import type { Random } from '../../src/core/capabilities.ts';
-import { PROTO_ICMP, PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, macOfIpv4, parseIpv4 } from '../../src/core/net/address.ts';
+import { PROTO_ICMP, PROTO_TCP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
 import { frame, type PacketSpec } from '../routing-mesh/packets.ts';
 import { writeMac } from './macs.ts';
 

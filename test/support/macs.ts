@@ -1,4 +1,4 @@
-import type { Mac } from '../../src/core/address.ts';
+import type { Mac } from '../../src/core/net/address.ts';
 
 /** Reads the MAC at `offset`. */
 export function readMac(view: DataView, offset: number): Mac {

@@ -1,5 +1,6 @@
 import type { TaskState } from '../../src/core/docker-api.ts';
-import type { GossipKeysReport } from '../../src/manager/protocol/gossip-protocol.ts';
+import type { Peer } from '../../src/pki/node-identity.ts';
+import type { GossipKeysReport } from '../../src/protocol/gossip-protocol.ts';
 import {
   type AssignmentSet,
   type CertificateResponse,
@@ -11,8 +12,7 @@ import {
   type StatusReport,
   type TaskAssignment,
   type TaskStatusReport,
-} from '../../src/manager/protocol/session-protocol.ts';
-import type { Peer } from '../../src/pki/node-identity.ts';
+} from '../../src/protocol/session-protocol.ts';
 import { fakeChain } from './fake-certificates.ts';
 import { type Answer, type ManagerLab, settle } from './manager-lab.ts';
 

@@ -1,9 +1,9 @@
 import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
+import { ManagerFiles } from '../../src/host/manager/manager-files.ts';
 import { SealedStore } from '../../src/io/store/sealed.ts';
 import { SqliteStore } from '../../src/io/store/sqlite.ts';
-import { ManagerFiles } from '../../src/node/manager/manager-files.ts';
 import type { LabAgent } from './cluster.ts';
 import type { Lab } from './lab.ts';
 

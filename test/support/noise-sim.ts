@@ -1,5 +1,5 @@
 import type { Clock, Random } from '../../src/core/capabilities.ts';
-import { formatIpPort, type Ip } from '../../src/core/ip.ts';
+import { formatIpPort, type Ip } from '../../src/core/net/ip.ts';
 import { NODE_NOISE_CRYPTO as crypto } from '../../src/io/noise-crypto.ts';
 import type { KeyPair } from '../../src/noise/crypto.ts';
 import type { Keypair } from '../../src/noise/keypairs.ts';

@@ -4,7 +4,7 @@ import { createSocket } from 'node:dgram';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import type { Random } from '../../src/core/capabilities.ts';
-import { PROTO_UDP } from '../../src/core/packet.ts';
+import { PROTO_UDP } from '../../src/core/net/packet.ts';
 import { encodeMessage, type Message } from '../../src/gossip/messages.ts';
 import { encodePacket } from '../../src/gossip/packet-codec.ts';
 import { bind, check, setsockopt, socket, writeBuffer } from '../../src/io/linux/ffi.ts';

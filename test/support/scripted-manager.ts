@@ -5,7 +5,7 @@
 //     scripted-manager.ts HOST PORT
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
-import type { StatusReport } from '../../src/manager/protocol/session-protocol.ts';
+import type { StatusReport } from '../../src/protocol/session-protocol.ts';
 import { TestAuthority } from './tls-manager.ts';
 
 const [host = '', port = ''] = process.argv.slice(2);

@@ -1,5 +1,5 @@
 import { bytesEqual } from '../../src/gossip/bytes.ts';
-import type { EndpointRecord } from '../../src/gossip/endpoint-record.ts';
+import type { EndpointRecord } from '../../src/gossip/endpoints/endpoint-record.ts';
 import type { Sharing } from '../../src/gossip/gossip-config.ts';
 import type { Member } from '../../src/gossip/member.ts';
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { macWords, parseIpv4, parseMac } from '../../src/core/address.ts';
+import { macWords, parseIpv4, parseMac } from '../../src/core/net/address.ts';
 import {
   ARP_FRAME_BYTES,
   answerArp,

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { test } from 'tap';
-import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/address.ts';
-import { AddressWords, linkLocalOf } from '../../src/core/address-words.ts';
-import { formatIp, parseIpv6 } from '../../src/core/ip.ts';
+import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/net/address.ts';
+import { AddressWords, linkLocalOf } from '../../src/core/net/address-words.ts';
+import { formatIp, parseIpv6 } from '../../src/core/net/ip.ts';
 import { Endpoint, Network } from '../../src/vxlan/fdb.ts';
 import { writeMac } from '../support/macs.ts';
 

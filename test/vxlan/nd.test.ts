@@ -1,8 +1,8 @@
 import { test } from 'tap';
-import { GATEWAY_MAC, macWords, parseMac } from '../../src/core/address.ts';
-import { AddressWords } from '../../src/core/address-words.ts';
-import { formatIp } from '../../src/core/ip.ts';
-import { Packet, parseFrame } from '../../src/core/packet.ts';
+import { GATEWAY_MAC, macWords, parseMac } from '../../src/core/net/address.ts';
+import { AddressWords } from '../../src/core/net/address-words.ts';
+import { formatIp } from '../../src/core/net/ip.ts';
+import { Packet, parseFrame } from '../../src/core/net/packet.ts';
 import {
   isAddressProbe,
   isNeighborDiscovery,

@@ -1,6 +1,6 @@
-import { macOfIpv4 } from '../../src/core/address.ts';
-import { formatIp, ipFromWords, ipWords, parseIp, writeIp16 } from '../../src/core/ip.ts';
-import { PROTO_ICMPV6 } from '../../src/core/packet.ts';
+import { macOfIpv4 } from '../../src/core/net/address.ts';
+import { formatIp, ipFromWords, ipWords, parseIp, writeIp16 } from '../../src/core/net/ip.ts';
+import { PROTO_ICMPV6 } from '../../src/core/net/packet.ts';
 import { endpoint, frame, type PacketSpec } from '../routing-mesh/packets.ts';
 import { writeMac } from '../support/macs.ts';
 

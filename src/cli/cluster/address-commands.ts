@@ -3,7 +3,7 @@ import type {
   AddressRequest,
   FloatingAddress,
   FloatingPool,
-} from '../../core/floating-addresses.ts';
+} from '../../core/options/floating-addresses.ts';
 import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
 import { nonEmpty } from '../common/values.ts';
 import {

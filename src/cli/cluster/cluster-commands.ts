@@ -1,7 +1,7 @@
 import { Argument, InvalidArgumentError, Option } from 'commander';
 import type { NodeAvailability, SwarmJoinRequest } from '../../core/docker-api.ts';
-import { parseBoolean } from '../../core/host-config-values.ts';
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
+import { parseBoolean } from '../../core/options/host-config-values.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import {

@@ -1,7 +1,7 @@
 import { Option } from 'commander';
 import type { SwarmSpec } from '../../core/docker-api.ts';
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
-import { REBALANCE_LABEL } from '../../core/service-policies.ts';
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/host-config-labels.ts';
+import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
 import { duration } from '../common/values.ts';
 
 /** Cluster label that controls whether hosts can reach addresses on the overlay networks. */

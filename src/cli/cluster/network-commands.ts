@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
-import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/cidr.ts';
 import type { IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
-import { parseIp } from '../../core/ip.ts';
-import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
+import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/net/cidr.ts';
+import { parseIp } from '../../core/net/ip.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { isNotFound } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import {

@@ -1,8 +1,8 @@
 import { stat } from 'node:fs/promises';
 import { CniError } from '../../cni/cni-error.ts';
-import { formatMac, macOfIpv4, parseIpv4 } from '../../core/address.ts';
-import { type InterfaceState, parseInterfaces } from '../../io/linux/ip-command.ts';
+import { formatMac, macOfIpv4, parseIpv4 } from '../../core/net/address.ts';
 import { CommandError, runCommand, withPrefix } from '../../io/process.ts';
+import { type InterfaceState, parseInterfaces } from '../../io/routing/ip-command.ts';
 
 /**
  * Deletes weft's interfaces in a container without the agent. The agent frees their addresses when

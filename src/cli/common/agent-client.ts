@@ -7,7 +7,7 @@ import type {
 } from '../../core/docker-api.ts';
 import type { DoctorReport } from '../../core/doctor-report.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
-import type { AddressPoolRequest, AddressRequest } from '../../core/floating-addresses.ts';
+import type { AddressPoolRequest, AddressRequest } from '../../core/options/floating-addresses.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { Trace, TraceRequest } from '../../core/trace-types.ts';

@@ -1,5 +1,5 @@
 import { Command, Help, Option, type ParseOptionsResult } from 'commander';
-import { parseBoolean } from '../../core/host-config-values.ts';
+import { parseBoolean } from '../../core/options/host-config-values.ts';
 import type { AgentClient } from './agent-client.ts';
 import { CliError, isExpected, refused } from './cli-error.ts';
 import { isBoolean, readWords, type Word } from './flag-words.ts';

@@ -1,7 +1,7 @@
 import { InvalidArgumentError } from 'commander';
 import { parseBase64 } from '../../core/base64.ts';
-import { formatIpCidr, parseIpCidr } from '../../core/cidr.ts';
-import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/ip.ts';
+import { formatIpCidr, parseIpCidr } from '../../core/net/cidr.ts';
+import { formatHostPort, formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
 import { parseDurationNs, parseNanoCpus, parseSizeBytes } from '../../core/units.ts';
 import { usageError } from './cli-error.ts';
 

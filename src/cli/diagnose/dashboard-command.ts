@@ -1,4 +1,4 @@
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import { isLoopbackHost } from '../../io/host-header.ts';
 import type { DashboardAccess } from '../common/api-types.ts';

@@ -1,6 +1,6 @@
 import { CommanderError, InvalidArgumentError } from 'commander';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { isIpAddress } from '../../core/ip.ts';
+import { isIpAddress } from '../../core/net/ip.ts';
 import { missingSentence } from '../../core/phrases.ts';
 import {
   REPLY_TIMEOUT_MS_MAX,

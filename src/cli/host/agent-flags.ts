@@ -7,7 +7,7 @@ import {
   LOG_LEVELS,
   type NodeResource,
 } from '../../agent-options.ts';
-import { parseIp } from '../../core/ip.ts';
+import { parseIp } from '../../core/net/ip.ts';
 import { parseSizeBytes } from '../../core/units.ts';
 import { socketIn } from '../common/agent-paths.ts';
 import { usageError } from '../common/cli-error.ts';

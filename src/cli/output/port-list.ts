@@ -1,10 +1,10 @@
-import { isIpAddress } from '../../core/ip.ts';
+import { isIpAddress } from '../../core/net/ip.ts';
 import {
   formatRestriction,
   type PortRestriction,
   type PublishingSpec,
   restrictionFinder,
-} from '../../core/port-restrictions.ts';
+} from '../../core/options/port-restrictions.ts';
 import type { PortConfig } from '../common/docker-types.ts';
 
 /** Consecutive published ports that map to one target port or to consecutive target ports. */

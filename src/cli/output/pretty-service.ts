@@ -3,15 +3,15 @@
  * Docker's layout.
  */
 
-import { restrictionFinder } from '../../core/port-restrictions.ts';
-import type { ScalingStatus } from '../../core/scaling-status.ts';
+import { restrictionFinder } from '../../core/options/port-restrictions.ts';
 import {
   POLICY_FIELDS,
   policyLabel,
   policyName,
   readPolicies,
-} from '../../core/service-policies.ts';
-import { serviceRulesOf } from '../../core/traffic-rules.ts';
+} from '../../core/options/service-policies.ts';
+import { serviceRulesOf } from '../../core/options/traffic-rules.ts';
+import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { binarySize, goDuration } from './go-values.ts';
 import { age, capitalize } from './output.ts';

@@ -1,7 +1,7 @@
 /** Treatment of autoscaled services in `service ls`, `service inspect` and `service scale`. */
 
+import { readPolicies } from '../../core/options/service-policies.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
-import { readPolicies } from '../../core/service-policies.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { usageError } from '../common/cli-error.ts';

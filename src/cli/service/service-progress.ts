@@ -1,4 +1,4 @@
-import { accessLabelsOf } from '../../core/access-labels.ts';
+import { accessLabelsOf } from '../../core/options/access-labels.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';

@@ -5,7 +5,7 @@ import {
   ADDRESS_LABEL,
   parseAddressSource,
   parseAddressSources,
-} from '../../core/floating-addresses.ts';
+} from '../../core/options/floating-addresses.ts';
 import { refused } from '../common/cli-error.ts';
 import { commaList } from '../common/command.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';

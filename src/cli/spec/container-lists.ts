@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { type Command, InvalidArgumentError } from 'commander';
 import type { Mount, Ulimit } from '../../core/container-spec.ts';
-import { parseUlimit } from '../../core/host-config-values.ts';
+import { parseUlimit } from '../../core/options/host-config-values.ts';
 import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';

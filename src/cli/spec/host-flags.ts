@@ -5,7 +5,7 @@ import {
   type HostConfig,
   PRIVILEGED_SERVICES_LABEL,
   parseHostConfig,
-} from '../../core/host-config-labels.ts';
+} from '../../core/options/host-config-labels.ts';
 import {
   type Device,
   type GpuRequest,
@@ -16,7 +16,7 @@ import {
   parseSecurityOption,
   seccompFileOf,
   seccompOption,
-} from '../../core/host-config-values.ts';
+} from '../../core/options/host-config-values.ts';
 import { refused } from '../common/cli-error.ts';
 import { type Cli, repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';

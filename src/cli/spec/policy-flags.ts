@@ -10,7 +10,7 @@ import {
   policyProblem,
   readPolicies,
   unusedPolicies,
-} from '../../core/service-policies.ts';
+} from '../../core/options/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
 import { integer } from '../common/values.ts';

@@ -12,7 +12,7 @@ import {
   restrictionKey,
   storedRestrictions,
   toRestriction,
-} from '../../core/port-restrictions.ts';
+} from '../../core/options/port-restrictions.ts';
 import { tooManyPorts } from '../../stack/port-form.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { PortConfig } from '../common/docker-types.ts';

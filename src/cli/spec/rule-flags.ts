@@ -1,7 +1,7 @@
 /** Flags for the traffic rules of a service, which the service's labels store. */
 
 import { type Command, Option } from 'commander';
-import { INSTEAD_OF_EMPTY, readRules } from '../../core/access-labels.ts';
+import { INSTEAD_OF_EMPTY, readRules } from '../../core/options/access-labels.ts';
 import {
   formatRule,
   formatRules,
@@ -9,7 +9,7 @@ import {
   RULE_LABELS,
   serviceRulesOf,
   type TrafficRule,
-} from '../../core/traffic-rules.ts';
+} from '../../core/options/traffic-rules.ts';
 import { NAMESPACE_LABEL, scopedName } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';

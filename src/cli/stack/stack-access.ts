@@ -1,12 +1,12 @@
 /** Parts of `stack deploy` that compare rules and restricted ports with the cluster. */
 
-import { PUBLISH_LABEL } from '../../core/port-restrictions.ts';
+import { PUBLISH_LABEL } from '../../core/options/port-restrictions.ts';
 import {
   DENY_BY_DEFAULT_OPTION,
   parseRules,
   RULE_LABELS,
   type TrafficRule,
-} from '../../core/traffic-rules.ts';
+} from '../../core/options/traffic-rules.ts';
 import { scopedName } from '../../stack/namespace.ts';
 import type { Problem } from '../../stack/stack-error.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';

@@ -12,7 +12,7 @@ import {
   type DataSpec,
   type ServiceSpec,
 } from '../../stack/api-objects.ts';
-import { comparePorts } from '../../stack/convert-ports.ts';
+import { comparePorts } from '../../stack/convert/convert-ports.ts';
 import { normalizePath } from '../../stack/file-path.ts';
 import { present } from '../../stack/present.ts';
 import { compareTexts, type Problem } from '../../stack/stack-error.ts';

@@ -4,7 +4,7 @@ import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { engineSpec } from '../../core/engine-spec.ts';
-import { readPolicies } from '../../core/service-policies.ts';
+import { readPolicies } from '../../core/options/service-policies.ts';
 import type * as Api from '../../core/service-spec.ts';
 import {
   bindReferences,

@@ -1,5 +1,5 @@
-import { DENY_BY_DEFAULT_OPTION } from '../../core/traffic-rules.ts';
-import type { External } from '../../stack/convert-data.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
+import type { External } from '../../stack/convert/convert-data.ts';
 import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import { compareTexts, type Problem, StackError } from '../../stack/stack-error.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';

@@ -1,7 +1,7 @@
-import { ACCESS_WARNING, LABEL_WARNING } from '../../core/access-labels.ts';
-import { POLICY_WARNING } from '../../core/service-policies.ts';
+import { ACCESS_WARNING, LABEL_WARNING } from '../../core/options/access-labels.ts';
+import { POLICY_WARNING } from '../../core/options/service-policies.ts';
 import { bindReferences, type ServiceSpec } from '../../stack/api-objects.ts';
-import type { ServicePlan } from '../../stack/convert-service.ts';
+import type { ServicePlan } from '../../stack/convert/convert-service.ts';
 import type { StackPlan } from '../../stack/stack-plan.ts';
 import { type AgentClient, isNameTaken } from '../common/agent-client.ts';
 import { mapInBatches } from '../common/batches.ts';

@@ -1,6 +1,6 @@
 import { networkInterfaces } from 'node:os';
-import { formatIpv4 } from '../../core/address.ts';
-import { formatIp, ipFromWords, parseIp } from '../../core/ip.ts';
+import { formatIpv4 } from '../../core/net/address.ts';
+import { formatIp, ipFromWords, parseIp } from '../../core/net/ip.ts';
 import { HEADER_BYTES, UDP_BYTES_MAX } from '../../dns/protocol.ts';
 import { IOVEC_BYTES } from '../linux/arena.ts';
 import { addressOf, EINTR, errno, recvmmsg, sendmmsg } from '../linux/ffi.ts';

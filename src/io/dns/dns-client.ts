@@ -1,5 +1,5 @@
 import { connect } from 'node:net';
-import { formatIp, formatIpPort, type Ip } from '../../core/ip.ts';
+import { formatIp, formatIpPort, type Ip } from '../../core/net/ip.ts';
 import { type Message, type Question, readMessage } from '../../dns/message-reader.ts';
 import { MessageWriter } from '../../dns/message-writer.ts';
 import { FLAG, MESSAGE_BYTES_MAX } from '../../dns/protocol.ts';

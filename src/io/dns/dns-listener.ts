@@ -1,6 +1,6 @@
 import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { createServer, isIPv6, type Server, type Socket } from 'node:net';
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
 import { StreamFrames, streamFrame } from '../../dns/stream-frames.ts';
 import type { Scope } from '../../dns/zones.ts';
 import { ConnectionLimit } from '../connection-limit.ts';

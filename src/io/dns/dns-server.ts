@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import type { Log } from '../../core/capabilities.ts';
-import { formatIp, type Ip } from '../../core/ip.ts';
+import { formatIp, type Ip } from '../../core/net/ip.ts';
 import type { ZoneChange, ZoneNetwork, ZoneNode } from '../../dns/zone.ts';
 import { ZoneDiffer } from '../../dns/zone-differ.ts';
 import { close, mallocTrim, onceReadable } from '../linux/ffi.ts';

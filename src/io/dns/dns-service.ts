@@ -1,5 +1,5 @@
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
 import { type ForwardEffect, Forwarder } from '../../dns/forwarder.ts';
 import { RCODE, TYPE } from '../../dns/protocol.ts';
 import type { Query } from '../../dns/query.ts';

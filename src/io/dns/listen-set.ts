@@ -1,5 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
-import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../core/ip.ts';
+import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import type { Scope } from '../../dns/zones.ts';
 import {
   bind,

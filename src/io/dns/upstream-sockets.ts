@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram';
 import { connect, isIPv6, Socket } from 'node:net';
-import { parseIp } from '../../core/ip.ts';
+import { parseIp } from '../../core/net/ip.ts';
 import { StreamFrames, streamFrame } from '../../dns/stream-frames.ts';
 import type { UpstreamAddress } from '../../dns/upstreams.ts';
 import { connect as connectSocket } from '../linux/ffi.ts';

@@ -1,4 +1,4 @@
-import { type Ip, isLoopback, parseIp } from '../../core/ip.ts';
+import { type Ip, isLoopback, parseIp } from '../../core/net/ip.ts';
 import { isApiVersion } from './api-version.ts';
 
 /** File in which systemd-resolved lists its own upstream servers. */

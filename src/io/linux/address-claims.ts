@@ -2,11 +2,11 @@
 // solicitations of duplicate address detection (RFC 4862). Neither claims an address.
 
 import { setTimeout as delay } from 'node:timers/promises';
-import { fold16, sum16BigEndian } from '../../core/checksum.ts';
-import { type Ip, isIpv6, parseIp, writeIp16 } from '../../core/ip.ts';
+import { fold16, sum16BigEndian } from '../../core/net/checksum.ts';
+import { type Ip, isIpv6, parseIp, writeIp16 } from '../../core/net/ip.ts';
+import { getLink } from '../routing/links.ts';
+import { macIn } from '../routing/netlink.ts';
 import { addressOf, bind, check, close, readAt, socket, writeBuffer } from './ffi.ts';
-import { getLink } from './links.ts';
-import { macIn } from './netlink.ts';
 import { SOCK_CLOEXEC, SOCK_NONBLOCK } from './udp-socket.ts';
 
 // Constants from sys/socket.h and linux/if_ether.h.

@@ -1,4 +1,4 @@
-import type { AddressWords } from '../../core/address-words.ts';
+import type { AddressWords } from '../../core/net/address-words.ts';
 import { type Arena, IOVEC_BYTES } from './arena.ts';
 import { EINTR, EINVAL, EIO, EMSGSIZE, errno, sendmmsg, sendmsg } from './ffi.ts';
 import {

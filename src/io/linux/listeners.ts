@@ -2,7 +2,7 @@ import { closeSync, existsSync, openSync, readFile as readDescriptor, readFileSy
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import type { PortName } from '../../core/service-spec.ts';
-import { withNetlink } from './netlink.ts';
+import { withNetlink } from '../routing/netlink.ts';
 import { runInNetns } from './run-in-netns.ts';
 
 /** TCP states in which the local side is still open: ESTABLISHED, SYN_RECV and CLOSE_WAIT. */

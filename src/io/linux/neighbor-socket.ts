@@ -1,4 +1,4 @@
-import { type Ip, ipWords, isIpv6 } from '../../core/ip.ts';
+import { type Ip, ipWords, isIpv6 } from '../../core/net/ip.ts';
 import { neighborEtherType, openPacketSocket } from './address-claims.ts';
 import {
   addressOf,

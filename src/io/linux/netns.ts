@@ -1,10 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { mkdir, readdir, stat } from 'node:fs/promises';
-import { formatIpv4, formatMac, type Ipv4, type Mac } from '../../core/address.ts';
 import { invariant } from '../../core/invariant.ts';
-import type { Ipv6 } from '../../core/ip.ts';
+import { formatIpv4, formatMac, type Ipv4, type Mac } from '../../core/net/address.ts';
+import type { Ipv6 } from '../../core/net/ip.ts';
 import { type RunCommand, runCommand, withPrefix } from '../process.ts';
-import { IpCommand } from './ip-command.ts';
+import { IpCommand } from '../routing/ip-command.ts';
 
 /** Directory in which iproute2 keeps named network namespaces (ip-netns(8)). */
 export const NETNS_DIRECTORY = '/run/netns';

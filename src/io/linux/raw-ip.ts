@@ -1,4 +1,4 @@
-import { type Ip, isIpv6 } from '../../core/ip.ts';
+import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { check, close, sendto, socket } from './ffi.ts';
 import { AF_INET, AF_INET6, SOCK_CLOEXEC, SOCK_NONBLOCK, socketAddress } from './udp-socket.ts';
 

@@ -1,4 +1,4 @@
-import { type Ip, isIpv6 } from '../../core/ip.ts';
+import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { check, close } from './ffi.ts';
 import { attachFilter } from './socket-filter.ts';
 import { openUdp, sharePort, udpPort } from './udp-socket.ts';

@@ -1,5 +1,5 @@
-import { AddressWords } from '../../core/address-words.ts';
-import { type Ip, isIpv6 } from '../../core/ip.ts';
+import { AddressWords } from '../../core/net/address-words.ts';
+import { type Ip, isIpv6 } from '../../core/net/ip.ts';
 import { type Arena, IOVEC_BYTES } from './arena.ts';
 import { DatagramQueue, type DatagramQueueOptions, type Destination } from './datagram-queue.ts';
 import { close, recvmmsg, setsockopt } from './ffi.ts';

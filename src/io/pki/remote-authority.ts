@@ -1,7 +1,7 @@
 import type { X509Certificate } from 'node:crypto';
 import { connect, type TLSSocket } from 'node:tls';
 import { shortDuration } from '../../core/durations.ts';
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
 import { ROLE_UNITS } from '../../pki/node-identity.ts';
 import { HttpError, reasonOf } from '../http-client.ts';
 import { sha256 } from '../system.ts';

@@ -4,11 +4,13 @@ import {
   type FloatingAddress,
   type FloatingPool,
   POOL_NAME,
-} from '../../core/floating-addresses.ts';
-import { isInterfaceName } from '../../core/port-restrictions.ts';
+} from '../../core/options/floating-addresses.ts';
+import { isInterfaceName } from '../../core/options/port-restrictions.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { compareRanges, parseRange } from '../../ipam/address-range.ts';
-import { parseBody } from '../http/request-body.ts';
+import { type AddressHolder, VACANCY_REASONS } from '../../protocol/address-holders.ts';
+import { closedObject } from '../../protocol/http/closed-object.ts';
+import { parseBody } from '../../protocol/http/request-body.ts';
 import {
   addAddress,
   createPool,
@@ -24,9 +26,7 @@ import {
   type OwnedAddress,
   poolAround,
 } from '../objects/floating-index.ts';
-import { type AddressHolder, VACANCY_REASONS } from '../protocol/address-holders.ts';
 import { candidatesOf } from '../session/floating-assignments.ts';
-import { closedObject } from '../spec/closed-object.ts';
 import { constraintProblem } from '../spec/constraints.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingPoolRecord } from '../state/floating-records.ts';

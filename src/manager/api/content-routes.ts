@@ -1,7 +1,12 @@
 import type { Hono } from 'hono';
 import type { Content, ContentKind } from '../../core/docker-api.ts';
-import { type Filters, parseFilters, passesAny, passesSwarmLabels } from '../http/query-filters.ts';
-import { parseDockerBody } from '../http/request-body.ts';
+import {
+  type Filters,
+  parseFilters,
+  passesAny,
+  passesSwarmLabels,
+} from '../../protocol/http/query-filters.ts';
+import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { createContent, deleteContent, updateContent } from '../objects/contents.ts';
 import { CONTENT_SCHEMAS, CONTENT_TABLES } from '../spec/content-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';

@@ -1,4 +1,3 @@
-import { formatMac, macOfIpv4, parseIpv4 } from '../../core/address.ts';
 import type {
   DriverOptions,
   EnginePlugin,
@@ -17,12 +16,13 @@ import type {
   TlsInfo,
 } from '../../core/docker-api.ts';
 import { withoutZeros } from '../../core/engine-spec.ts';
-import { VNI_OPTION } from '../../core/network-options.ts';
-import { timestamp } from '../http/docker-json.ts';
+import { formatMac, macOfIpv4, parseIpv4 } from '../../core/net/address.ts';
+import { VNI_OPTION } from '../../core/options/network-options.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
+import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { poolUsage } from '../objects/addresses.ts';
 import { managerAddress, managerStatusOf, reachabilityOf } from '../objects/managers.ts';
 import { absenceOf } from '../objects/node-absence.ts';
-import type { NodeDescription } from '../protocol/session-protocol.ts';
 import { ipamConfigsOf } from '../spec/network-spec.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';

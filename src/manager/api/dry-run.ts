@@ -13,10 +13,10 @@ import {
   type DryRunChange,
   type DryRunRefusal,
 } from '../../core/dry-run-types.ts';
-import { boundedMessage } from '../http/http-errors.ts';
-import { parseBody } from '../http/request-body.ts';
-import { closedObject } from '../spec/closed-object.ts';
-import { ManagerError } from '../spec/manager-error.ts';
+import { closedObject } from '../../protocol/http/closed-object.ts';
+import { boundedMessage } from '../../protocol/http/http-errors.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
+import { parseBody } from '../../protocol/http/request-body.ts';
 import { recordKey } from '../state/record-keys.ts';
 import { Draft } from '../state/state-writer.ts';
 import type { ApiContext } from './api-context.ts';

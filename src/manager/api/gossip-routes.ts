@@ -1,7 +1,7 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
-import { timestamp } from '../http/docker-json.ts';
-import { parseBody } from '../http/request-body.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
+import { parseBody } from '../../protocol/http/request-body.ts';
 import {
   hasConfirmed,
   holdsKey,

@@ -1,7 +1,7 @@
 import type { Context } from 'hono';
-import type { LogRecord } from '../protocol/session-protocol.ts';
+import { invalid, isLogUnavailable, logUnavailable } from '../../protocol/http/manager-error.ts';
+import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { type LogRequest, multiplexLogs, type TaskLogOptions } from '../session/log-stream.ts';
-import { invalid, isLogUnavailable, logUnavailable } from '../spec/manager-error.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 import type { ApiContext } from './api-context.ts';

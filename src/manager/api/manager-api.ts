@@ -1,12 +1,12 @@
 import { Hono } from 'hono';
-import { answerErrors, limitBody } from '../http/http-errors.ts';
+import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
+import { requireJson } from '../../protocol/http/json-content.ts';
 import { addressRoutes } from './address-routes.ts';
 import type { ApiContext } from './api-context.ts';
 import { contentRoutes } from './content-routes.ts';
 import { dryRunRoutes } from './dry-run.ts';
 import { eventRoutes } from './event-routes.ts';
 import { gossipRoutes } from './gossip-routes.ts';
-import { requireJson } from './json-content.ts';
 import { networkRoutes } from './network-routes.ts';
 import { nodeRoutes } from './node-routes.ts';
 import { serviceRoutes } from './service-routes.ts';

@@ -1,7 +1,7 @@
 import type { Hono } from 'hono';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { parseDurationNs } from '../../core/units.ts';
-import { parseTime } from '../events/event-query.ts';
+import { malformed, notFound } from '../../protocol/http/manager-error.ts';
 import {
   type Filters,
   matchesPattern,
@@ -9,8 +9,9 @@ import {
   passes,
   passesLabels,
   requireValues,
-} from '../http/query-filters.ts';
-import { parseBody, parseDockerBody } from '../http/request-body.ts';
+} from '../../protocol/http/query-filters.ts';
+import { parseBody, parseDockerBody } from '../../protocol/http/request-body.ts';
+import { parseTime } from '../events/event-query.ts';
 import {
   createNetwork,
   deleteNetwork,
@@ -18,7 +19,6 @@ import {
   userOf,
   visibleNetworks,
 } from '../objects/networks.ts';
-import { malformed, notFound } from '../spec/manager-error.ts';
 import { networkCreateSchema, networkUpdateSchema, networkWarnings } from '../spec/network-spec.ts';
 import { checkReservedLabels, unusedLabelWarnings } from '../spec/reserved-labels.ts';
 import type { ClusterState } from '../state/cluster-state.ts';

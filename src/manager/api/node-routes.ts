@@ -1,16 +1,16 @@
 import type { Hono } from 'hono';
 import { z } from 'zod';
+import { labelsSchema } from '../../protocol/common-spec.ts';
+import { malformed } from '../../protocol/http/manager-error.ts';
 import {
   parseFilters,
   passes,
   passesSwarmLabels,
   requireValues,
   withKeywords,
-} from '../http/query-filters.ts';
-import { parseDockerBody } from '../http/request-body.ts';
+} from '../../protocol/http/query-filters.ts';
+import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { removeNode, updateNode } from '../objects/nodes.ts';
-import { labelsSchema } from '../spec/common-spec.ts';
-import { malformed } from '../spec/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { findDownNode, findNode } from '../state/lookup.ts';
 import { recordKey } from '../state/record-keys.ts';

@@ -1,7 +1,7 @@
 import type { NetworkSummary, Task } from '../../core/docker-api.ts';
 import { findPredefined } from '../../core/engine-networks.ts';
 import type { TaskSpec } from '../../core/service-spec.ts';
-import { timestamp } from '../http/docker-json.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
 import { predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';

@@ -1,4 +1,4 @@
-import { ManagerError, malformed } from '../spec/manager-error.ts';
+import { ManagerError, malformed } from '../../protocol/http/manager-error.ts';
 
 /**
  * Reads a boolean query parameter leniently, as Docker does. Only an empty value, `0`, `false`,

@@ -12,7 +12,7 @@ import {
   type ServiceSpec,
   type UpdateConfig,
 } from '../../core/service-spec.ts';
-import { timestamp } from '../http/docker-json.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
 import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updates.ts';
 import type { DiscoveredCount } from '../objects/discovered-counts.ts';
 import type { ClusterState } from '../state/cluster-state.ts';

@@ -6,8 +6,9 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { parseFilters, passes, passesSwarmLabels } from '../http/query-filters.ts';
-import { parseDockerBody } from '../http/request-body.ts';
+import { malformed } from '../../protocol/http/manager-error.ts';
+import { parseFilters, passes, passesSwarmLabels } from '../../protocol/http/query-filters.ts';
+import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { accessWarnings, emptyListWarnings } from '../objects/access-warnings.ts';
 import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
@@ -25,7 +26,6 @@ import {
   updateService,
 } from '../objects/services.ts';
 import { scalingWarnings } from '../scaling/scaling-warnings.ts';
-import { malformed } from '../spec/manager-error.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';

@@ -1,7 +1,7 @@
 import type { Hono } from 'hono';
 import type { NodeRole, Swarm } from '../../core/docker-api.ts';
 import { toBigInt } from '../../core/int64.ts';
-import { parseDockerBody } from '../http/request-body.ts';
+import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { authorityOf } from '../objects/cluster-ca.ts';
 import { requestedAuthority } from '../objects/root-rotation.ts';
 import { updateCluster } from '../objects/swarm.ts';

@@ -6,7 +6,7 @@ import type {
   SystemVersion,
 } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { timestamp } from '../http/docker-json.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
 import { authorityOf, issuerOf } from '../objects/cluster-ca.ts';
 import { CLUSTER_NAME, reportedSettings } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';

@@ -3,16 +3,16 @@ import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../core/docker
 import type { TaskEjection } from '../../core/ejection.ts';
 import { engineTaskSpec, withoutZeros } from '../../core/engine-spec.ts';
 import type { PortConfig } from '../../core/service-spec.ts';
-import { timestamp } from '../http/docker-json.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
 import {
   parseFilters,
   passes,
   passesSwarmLabels,
   requireValues,
   withKeywords,
-} from '../http/query-filters.ts';
+} from '../../protocol/http/query-filters.ts';
+import { type PortAssignment, TASK_STATES } from '../../protocol/session-protocol.ts';
 import { isOutdated } from '../orchestration/slots.ts';
-import { type PortAssignment, TASK_STATES } from '../protocol/session-protocol.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';

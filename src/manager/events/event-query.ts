@@ -1,6 +1,11 @@
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { type Filters, parseFilters, passes, passesLabels } from '../http/query-filters.ts';
-import { malformed } from '../spec/manager-error.ts';
+import { malformed } from '../../protocol/http/manager-error.ts';
+import {
+  type Filters,
+  parseFilters,
+  passes,
+  passesLabels,
+} from '../../protocol/http/query-filters.ts';
 import type { ClusterEvent, EventKind } from './cluster-events.ts';
 
 /** Time range and filters of a `GET /events` request. */

@@ -1,8 +1,12 @@
 // Queries for the traffic rules and port restrictions that are in effect.
 
-import { accessLabelsOf } from '../../core/access-labels.ts';
-import { restrictionFinder } from '../../core/port-restrictions.ts';
-import { denyByDefaultOf, type ServiceRules, serviceRulesOf } from '../../core/traffic-rules.ts';
+import { accessLabelsOf } from '../../core/options/access-labels.ts';
+import { restrictionFinder } from '../../core/options/port-restrictions.ts';
+import {
+  denyByDefaultOf,
+  type ServiceRules,
+  serviceRulesOf,
+} from '../../core/options/traffic-rules.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 

@@ -1,21 +1,21 @@
 // Warnings about traffic rules and port restrictions that are valid, but probably not intended.
 
+import { formatIpCidr } from '../../core/net/cidr.ts';
+import { formatIp, isLoopback } from '../../core/net/ip.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
   emptyAccessLabels,
   hasSameAccess,
-} from '../../core/access-labels.ts';
-import { formatIpCidr } from '../../core/cidr.ts';
-import { formatIp, isLoopback } from '../../core/ip.ts';
-import { formatRestriction, restrictionKey } from '../../core/port-restrictions.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
+} from '../../core/options/access-labels.ts';
+import { formatRestriction, restrictionKey } from '../../core/options/port-restrictions.ts';
 import {
   parseRules,
   RULE_LABELS,
   type RuleList,
   type RuleSource,
-} from '../../core/traffic-rules.ts';
+} from '../../core/options/traffic-rules.ts';
+import type { ServiceSpec } from '../../core/service-spec.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';

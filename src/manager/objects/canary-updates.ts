@@ -1,10 +1,10 @@
 // Start and end of canary updates. During a canary, `ServiceRecord.previous` stays the spec of the
 // old tasks, whatever else changes. A canary task shares its slot with an old task.
 
-import { policyLabel, readPolicies } from '../../core/service-policies.ts';
+import { policyLabel, readPolicies } from '../../core/options/service-policies.ts';
 import { isIngressPort, replicasOf } from '../../core/service-spec.ts';
-import type { CanaryAssignment } from '../protocol/balancing-protocol.ts';
-import { invalid, preconditionFailed } from '../spec/manager-error.ts';
+import type { CanaryAssignment } from '../../protocol/balancing-protocol.ts';
+import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { CanaryRecord, ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

@@ -1,8 +1,11 @@
 import type { NodeRole } from '../../core/docker-api.ts';
 import type { CertificateMaker, RootAuthority } from '../../pki/authority.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
-import type { CertificateAssignment, CertificateResponse } from '../protocol/session-protocol.ts';
-import { ManagerError } from '../spec/manager-error.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
+import type {
+  CertificateAssignment,
+  CertificateResponse,
+} from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { AUTHORITY_KEY } from '../state/record-keys.ts';
 import type { AuthorityRecord, Rotation, Signer } from '../state/records.ts';

@@ -1,5 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
+import { invalid, ManagerError } from '../../protocol/http/manager-error.ts';
 import {
   CONTENT_TABLES,
   type ContentRequest,
@@ -7,7 +8,6 @@ import {
   readContentSpec,
   readData,
 } from '../spec/content-spec.ts';
-import { invalid, ManagerError } from '../spec/manager-error.ts';
 import { newId } from '../state/ids.ts';
 import { nameKey } from '../state/record-keys.ts';
 import type { ContentRecord, ServiceRecord } from '../state/records.ts';

@@ -1,10 +1,10 @@
 // Traffic rules and port restrictions of discovered services, from the labels of their containers.
 
-import { hasSameAccess } from '../../core/access-labels.ts';
 import type { Labels } from '../../core/docker-api.ts';
-import { PUBLISH_LABEL } from '../../core/port-restrictions.ts';
-import { RULE_LABELS, serviceRulesOf } from '../../core/traffic-rules.ts';
-import type { DiscoveredContainer } from '../protocol/session-protocol.ts';
+import { hasSameAccess } from '../../core/options/access-labels.ts';
+import { PUBLISH_LABEL } from '../../core/options/port-restrictions.ts';
+import { RULE_LABELS, serviceRulesOf } from '../../core/options/traffic-rules.ts';
+import type { DiscoveredContainer } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 
 /**

@@ -1,4 +1,4 @@
-import { preconditionFailed } from '../spec/manager-error.ts';
+import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 

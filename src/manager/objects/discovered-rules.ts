@@ -1,6 +1,6 @@
-import { hasSameAccess } from '../../core/access-labels.ts';
+import { hasSameAccess } from '../../core/options/access-labels.ts';
 import { type PortConfig, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from '../spec/manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';

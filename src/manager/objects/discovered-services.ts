@@ -1,12 +1,12 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
+import { nameSchema } from '../../protocol/common-spec.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
   PortAssignment,
-} from '../protocol/session-protocol.ts';
-import { nameSchema } from '../spec/common-spec.ts';
-import { ManagerError } from '../spec/manager-error.ts';
+} from '../../protocol/session-protocol.ts';
 import { LABELLED_LABEL } from '../spec/reserved-labels.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { nameKey } from '../state/record-keys.ts';

@@ -1,7 +1,7 @@
 import type { ConfigReference, SecretReference } from '../../core/container-spec.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from '../spec/manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import { fieldOf } from '../spec/task-files.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { recordKey } from '../state/record-keys.ts';

@@ -1,14 +1,14 @@
 // Choice and validation of floating addresses. No function here writes to the cluster state.
 
-import { isSubnetBound, parseIpCidr } from '../../core/cidr.ts';
+import { isSubnetBound, parseIpCidr } from '../../core/net/cidr.ts';
+import { isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
 import {
   ADDRESS_LABEL,
   isPoolName,
   parseAddressSources,
   SERVICE_ADDRESSES_MAX,
-} from '../../core/floating-addresses.ts';
-import { isIpAddress, isIpv6, parseIp } from '../../core/ip.ts';
-import { restrictionFinder, restrictionKey } from '../../core/port-restrictions.ts';
+} from '../../core/options/floating-addresses.ts';
+import { restrictionFinder, restrictionKey } from '../../core/options/port-restrictions.ts';
 import { isIngressPort, type ServiceSpec } from '../../core/service-spec.ts';
 import {
   type AddressRange,
@@ -16,7 +16,7 @@ import {
   parseRange,
   rangesOverlap,
 } from '../../ipam/address-range.ts';
-import { invalid } from '../spec/manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry } from '../state/floating-records.ts';
 import type { ServiceRecord } from '../state/records.ts';

@@ -1,15 +1,20 @@
 // Changes of floating addresses and their pools through `weft address`.
 
-import { isSameFamily } from '../../core/cidr.ts';
+import { isSameFamily } from '../../core/net/cidr.ts';
+import { formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
 import {
   ADDRESS_LABEL,
   type AddressPoolRequest,
   type AddressRequest,
   parseAddressSource,
-} from '../../core/floating-addresses.ts';
-import { formatIp, isIpAddress, parseIp } from '../../core/ip.ts';
+} from '../../core/options/floating-addresses.ts';
 import { parseRange } from '../../ipam/address-range.ts';
-import { invalid, ManagerError, notFound, preconditionFailed } from '../spec/manager-error.ts';
+import {
+  invalid,
+  ManagerError,
+  notFound,
+  preconditionFailed,
+} from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { FloatingEntry, FloatingPoolRecord } from '../state/floating-records.ts';
 import { findService } from '../state/lookup.ts';

@@ -1,4 +1,4 @@
-import type { GossipKeysAssignment, GossipKeysReport } from '../protocol/gossip-protocol.ts';
+import type { GossipKeysAssignment, GossipKeysReport } from '../../protocol/gossip-protocol.ts';
 import type { GossipKey, GossipKeyRing } from '../state/records.ts';
 
 /**

@@ -4,8 +4,8 @@ import {
   type GossipKeysAssignment,
   type GossipSettings,
   LEGACY_GOSSIP_SETTINGS,
-} from '../protocol/gossip-protocol.ts';
-import { invalid, notFound, preconditionFailed } from '../spec/manager-error.ts';
+} from '../../protocol/gossip-protocol.ts';
+import { invalid, notFound, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { toHex } from '../state/ids.ts';
 import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';

@@ -1,5 +1,5 @@
-import { neededDevices } from '../../core/host-config-devices.ts';
-import { type HostConfig, parseHostConfig } from '../../core/host-config-labels.ts';
+import { neededDevices } from '../../core/options/host-config-devices.ts';
+import { type HostConfig, parseHostConfig } from '../../core/options/host-config-labels.ts';
 import type { TaskSpec } from '../../core/service-spec.ts';
 import { predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';

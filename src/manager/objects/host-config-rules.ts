@@ -3,10 +3,10 @@ import {
   type HostConfig,
   PRIVILEGED_SERVICES_LABEL,
   parseHostConfig,
-} from '../../core/host-config-labels.ts';
-import { HostConfigError } from '../../core/host-config-values.ts';
+} from '../../core/options/host-config-labels.ts';
+import { HostConfigError } from '../../core/options/host-config-values.ts';
 import { isIngressPort, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError } from '../spec/manager-error.ts';
+import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
 import { overlaysOf, predefinedNetworksOf } from '../spec/predefined-networks.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { needsNewTasks } from '../spec/service-rules.ts';

@@ -1,5 +1,5 @@
 import { IpamError } from '../../ipam/ipam-error.ts';
-import { invalid, preconditionFailed } from '../spec/manager-error.ts';
+import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

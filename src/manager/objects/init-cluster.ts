@@ -9,13 +9,13 @@ import {
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { GLOBAL_ID_BYTES, uniqueLocalPrefix } from '../../ipam/unique-local.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
-import { type GossipSettings, LEGACY_GOSSIP_SETTINGS } from '../protocol/gossip-protocol.ts';
+import { type GossipSettings, LEGACY_GOSSIP_SETTINGS } from '../../protocol/gossip-protocol.ts';
+import { invalid, malformed, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import {
   type ClusterSpec,
   type ClusterSpecRequest,
   readClusterSpec,
 } from '../spec/cluster-spec.ts';
-import { invalid, malformed, preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';

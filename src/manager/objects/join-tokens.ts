@@ -1,6 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
-import { ManagerError } from '../spec/manager-error.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { equalInConstantTime, newSecret } from '../state/ids.ts';
 import type { AuthorityRecord, ClusterRecord } from '../state/records.ts';
 

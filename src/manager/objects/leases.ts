@@ -1,7 +1,11 @@
-import { formatIp, parseIp } from '../../core/ip.ts';
+import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
-import type { AddressRequest, AddressResponse, LeaseClaim } from '../protocol/session-protocol.ts';
-import { nodeRemoved } from '../spec/manager-error.ts';
+import { nodeRemoved } from '../../protocol/http/manager-error.ts';
+import type {
+  AddressRequest,
+  AddressResponse,
+  LeaseClaim,
+} from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { taskName } from '../state/lookup.ts';
 import { nameKey } from '../state/record-keys.ts';

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { type Recovery, recoverySchema } from '../protocol/recovery.ts';
+import { type Recovery, recoverySchema } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY, type NamedTable, recordKey, type Tables } from '../state/record-keys.ts';

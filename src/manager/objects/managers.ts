@@ -1,4 +1,4 @@
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
 import { absenceOf } from './node-absence.ts';

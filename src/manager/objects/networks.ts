@@ -1,10 +1,15 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { IpamConfig } from '../../core/docker-api.ts';
-import { MULTICAST_OPTION, multicastOf } from '../../core/network-options.ts';
-import { DENY_BY_DEFAULT_OPTION, denyByDefaultOf } from '../../core/traffic-rules.ts';
+import { MULTICAST_OPTION, multicastOf } from '../../core/options/network-options.ts';
+import { DENY_BY_DEFAULT_OPTION, denyByDefaultOf } from '../../core/options/traffic-rules.ts';
 import { type HostRoute, POOL_SUBNET_PREFIX_IPV6 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
-import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
+import {
+  invalid,
+  ManagerError,
+  notAvailable,
+  preconditionFailed,
+} from '../../protocol/http/manager-error.ts';
 import {
   ipamConfigsOf,
   type NetworkCreate,

@@ -1,11 +1,11 @@
 // Clusters upgrade node by node, and an older weft ignores the settings that it does not know. The
 // manager therefore refuses a change while a node would ignore that change.
 
-import { multicastOf } from '../../core/network-options.ts';
-import { hasPolicies, REBALANCE_LABEL } from '../../core/service-policies.ts';
-import type { NodeDescription, NodeFeature } from '../protocol/session-protocol.ts';
+import { multicastOf } from '../../core/options/network-options.ts';
+import { hasPolicies, REBALANCE_LABEL } from '../../core/options/service-policies.ts';
+import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { NodeDescription, NodeFeature } from '../../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
-import { preconditionFailed } from '../spec/manager-error.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';

@@ -1,11 +1,11 @@
 // Keeps the cluster's networks and the subnets of its hosts apart.
 
-import { ipCidrContains, ipCidrsOverlap, parseIpCidr } from '../../core/cidr.ts';
-import { SUMMARY_PREFIX_MAX } from '../../core/host-subnet.ts';
-import { formatIp, type Ip } from '../../core/ip.ts';
+import { ipCidrContains, ipCidrsOverlap, parseIpCidr } from '../../core/net/cidr.ts';
+import { SUMMARY_PREFIX_MAX } from '../../core/net/host-subnet.ts';
+import { formatIp, type Ip } from '../../core/net/ip.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
-import type { NodeDescription } from '../protocol/session-protocol.ts';
-import { preconditionFailed } from '../spec/manager-error.ts';
+import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NetworkRecord } from '../state/records.ts';
 

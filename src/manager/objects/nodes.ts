@@ -1,8 +1,13 @@
-import { isSameFamily } from '../../core/cidr.ts';
 import type { NodeAvailability, NodeRole, NodeState } from '../../core/docker-api.ts';
-import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/ip.ts';
-import type { JoinRequest } from '../protocol/session-protocol.ts';
-import { invalid, ManagerError, notAvailable, preconditionFailed } from '../spec/manager-error.ts';
+import { isSameFamily } from '../../core/net/cidr.ts';
+import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/net/ip.ts';
+import {
+  invalid,
+  ManagerError,
+  notAvailable,
+  preconditionFailed,
+} from '../../protocol/http/manager-error.ts';
+import type { JoinRequest } from '../../protocol/session-protocol.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import type { ClusterRecord, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

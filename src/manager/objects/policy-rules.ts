@@ -7,9 +7,9 @@ import {
   policyLabel,
   policyProblem,
   readPolicies,
-} from '../../core/service-policies.ts';
+} from '../../core/options/service-policies.ts';
 import { isJob, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid, type ManagerError } from '../spec/manager-error.ts';
+import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';

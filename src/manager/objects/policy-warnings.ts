@@ -10,7 +10,7 @@ import {
   readPolicies,
   unusedPolicies,
   type WeightRule,
-} from '../../core/service-policies.ts';
+} from '../../core/options/service-policies.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord } from '../state/records.ts';
 

@@ -4,7 +4,7 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { invalid, preconditionFailed } from '../spec/manager-error.ts';
+import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { publishedPortKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';

@@ -1,6 +1,6 @@
 import { skipSpace } from '../../ipam/address-space.ts';
 import { skipAddresses } from '../../ipam/pool.ts';
-import type { ClusterSide, Recovery } from '../protocol/recovery.ts';
+import type { ClusterSide, Recovery } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { ADDRESS_SPACE_KEY, CLUSTER_KEY, poolKey } from '../state/record-keys.ts';

@@ -1,5 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
-import { preconditionFailed } from '../spec/manager-error.ts';
+import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
 import type { RegistryAuth, ServiceRecord } from '../state/records.ts';

@@ -1,7 +1,7 @@
 // The number of replicas of an autoscaled service. The spec stores the number, but only the leader
 // changes it.
 
-import { readPolicies } from '../../core/service-policies.ts';
+import { readPolicies } from '../../core/options/service-policies.ts';
 import { replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
 import { recordKey } from '../state/record-keys.ts';
 import type { ServiceRecord } from '../state/records.ts';

@@ -7,16 +7,16 @@ import {
   hasSameAccess,
   invalidAccessLabel,
   misdirectedDenial,
-} from '../../core/access-labels.ts';
+} from '../../core/options/access-labels.ts';
 import {
   type PortRestriction,
   PUBLISH_LABEL,
   restrictionKey,
   storedRestrictions,
-} from '../../core/port-restrictions.ts';
+} from '../../core/options/port-restrictions.ts';
+import { RULE_LABELS } from '../../core/options/traffic-rules.ts';
 import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
-import { RULE_LABELS } from '../../core/traffic-rules.ts';
-import { invalid, type ManagerError } from '../spec/manager-error.ts';
+import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord, TaskPortRecord } from '../state/records.ts';

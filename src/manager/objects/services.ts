@@ -1,5 +1,6 @@
 import type { Random } from '../../core/capabilities.ts';
 import { findPredefined } from '../../core/engine-networks.ts';
+import { MIGRATION_LABEL, migrationOf } from '../../core/options/swarm-migration.ts';
 import {
   isIngressPort,
   isJob,
@@ -7,10 +8,9 @@ import {
   type PortName,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
-import { MIGRATION_LABEL, migrationOf } from '../../core/swarm-migration.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import type { AddressPair } from '../../ipam/pool.ts';
-import { invalid, ManagerError, preconditionFailed } from '../spec/manager-error.ts';
+import { invalid, ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import { overlaysOf } from '../spec/predefined-networks.ts';
 import {
   checkServiceSpec,

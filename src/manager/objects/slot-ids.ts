@@ -1,7 +1,7 @@
 // Identities of service slots, for the policy `client`. A slot's ID is the ID of its first task.
 // Older agents hash clients by task ID, so they agree with newer agents until a task is replaced.
 
-import type { SlotAssignment } from '../protocol/balancing-protocol.ts';
+import type { SlotAssignment } from '../../protocol/balancing-protocol.ts';
 import { meetsPlacement } from '../spec/constraints.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';

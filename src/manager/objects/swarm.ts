@@ -1,9 +1,9 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
-import { REBALANCE_LABEL } from '../../core/service-policies.ts';
+import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
+import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { ClusterSpec } from '../spec/cluster-spec.ts';
-import { preconditionFailed } from '../spec/manager-error.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
 import { clusterOf } from '../state/cluster.ts';
 import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';

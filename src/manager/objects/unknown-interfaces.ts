@@ -4,7 +4,7 @@ import {
   isGuestInterface,
   isInterfaceName,
   storedRestrictions,
-} from '../../core/port-restrictions.ts';
+} from '../../core/options/port-restrictions.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 

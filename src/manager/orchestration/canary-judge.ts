@@ -2,8 +2,10 @@ import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { Clock } from '../../core/capabilities.ts';
 import { shortDuration } from '../../core/durations.ts';
 import { describeFault, type EjectionLookup, type TaskEjection } from '../../core/ejection.ts';
+import { policyLabel, readPolicies } from '../../core/options/service-policies.ts';
 import { countOf, percentOf } from '../../core/phrases.ts';
-import { policyLabel, readPolicies } from '../../core/service-policies.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
+import { LOAD_INTERVAL_MS } from '../../protocol/load-protocol.ts';
 import {
   type CanaryService,
   canaryCountOf,
@@ -13,8 +15,6 @@ import {
   hasCanary,
 } from '../objects/canary-updates.ts';
 import { revertService } from '../objects/services.ts';
-import { LOAD_INTERVAL_MS } from '../protocol/load-protocol.ts';
-import { ManagerError } from '../spec/manager-error.ts';
 import type { TaskRecord, UpdateRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive } from '../state/task-states.ts';

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { ConnectionCounts } from '../../core/backend-results.ts';
 import type { Clock } from '../../core/capabilities.ts';
 import type { StoreEvent } from '../../core/store.ts';
-import type { LoadReport, ServiceLoad } from '../protocol/load-protocol.ts';
+import type { LoadReport, ServiceLoad } from '../../protocol/load-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { tableOfKey } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord } from '../state/records.ts';

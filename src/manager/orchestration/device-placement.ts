@@ -1,4 +1,9 @@
-import { gpuIdOf, hasGpu, isGpuKind, neededDevices } from '../../core/host-config-devices.ts';
+import {
+  gpuIdOf,
+  hasGpu,
+  isGpuKind,
+  neededDevices,
+} from '../../core/options/host-config-devices.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { meetsPlacement } from '../spec/constraints.ts';

@@ -1,5 +1,5 @@
 import type { GenericResourceSpec } from '../../core/service-spec.ts';
-import type { GenericResource } from '../protocol/session-protocol.ts';
+import type { GenericResource } from '../../protocol/session-protocol.ts';
 
 /**
  * Free generic resources of one kind, such as GPUs: a count, or a list of names (swarmkit

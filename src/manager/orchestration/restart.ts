@@ -1,5 +1,5 @@
 import type { RestartPolicy } from '../../core/service-spec.ts';
-import { millisecondsOf } from '../spec/common-spec.ts';
+import { millisecondsOf } from '../../protocol/common-spec.ts';
 import type { TaskRecord } from '../state/records.ts';
 
 /** Delay before a finished task is restarted, by default (swarmkit `api/defaults/service.go`). */

@@ -1,5 +1,5 @@
 import { TemplateError } from '../../core/go-template/syntax.ts';
-import { boundedMessage } from '../http/http-errors.ts';
+import { boundedMessage } from '../../protocol/http/http-errors.ts';
 import { finishTask } from '../objects/task-lifecycle.ts';
 import {
   expanderOf,

@@ -1,6 +1,6 @@
 import type { UpdateState } from '../../core/docker-api.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { revertService } from '../objects/services.ts';
-import { ManagerError } from '../spec/manager-error.ts';
 import type { ServiceRecord, TaskRecord, UpdateRecord } from '../state/records.ts';
 import { isFinished, isLive } from '../state/task-states.ts';
 import type { Planning } from './reconcile-pass.ts';

@@ -1,5 +1,5 @@
 import type { Mount } from '../../core/container-spec.ts';
-import { REBALANCE_LABEL, readPolicies } from '../../core/service-policies.ts';
+import { REBALANCE_LABEL, readPolicies } from '../../core/options/service-policies.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import { usesHostNetwork } from '../spec/predefined-networks.ts';
 import type { ClusterRecord, ServiceRecord } from '../state/records.ts';

@@ -1,4 +1,4 @@
-import { readPolicies } from '../../core/service-policies.ts';
+import { readPolicies } from '../../core/options/service-policies.ts';
 import { replicasOf } from '../../core/service-spec.ts';
 import { isPresent } from '../objects/node-absence.ts';
 import { type Candidate, candidateOf } from '../orchestration/candidates.ts';

@@ -1,4 +1,4 @@
-import { readPolicies } from '../../core/service-policies.ts';
+import { readPolicies } from '../../core/options/service-policies.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import { localVolumeOf } from './movable-services.ts';
 

@@ -3,19 +3,19 @@ import type { NodeRole } from '../../core/docker-api.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { validityFrom } from '../../pki/certificate-life.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
+import { invalid, ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
+import type {
+  CertificateRequest,
+  CertificateResponse,
+  JoinRequest,
+  JoinResponse,
+} from '../../protocol/session-protocol.ts';
 import { authorityOf, certify } from '../objects/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
 import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
-import type {
-  CertificateRequest,
-  CertificateResponse,
-  JoinRequest,
-  JoinResponse,
-} from '../protocol/session-protocol.ts';
-import { invalid, ManagerError, nodeRemoved } from '../spec/manager-error.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';

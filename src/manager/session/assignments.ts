@@ -1,18 +1,15 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
 import { graceTimesOf } from '../../core/grace-times.ts';
-import { formatHostPort } from '../../core/ip.ts';
-import { multicastOf } from '../../core/network-options.ts';
-import { readPolicies } from '../../core/service-policies.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
+import { multicastOf } from '../../core/options/network-options.ts';
+import { readPolicies } from '../../core/options/service-policies.ts';
+import { migrationOf } from '../../core/options/swarm-migration.ts';
+import { denyByDefaultOf } from '../../core/options/traffic-rules.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
-import { migrationOf } from '../../core/swarm-migration.ts';
-import { denyByDefaultOf } from '../../core/traffic-rules.ts';
-import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
-import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
-import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
-import type { FloatingAssignment } from '../protocol/floating-protocol.ts';
-import type { GossipKeysAssignment, GossipSettings } from '../protocol/gossip-protocol.ts';
-import type { Recovery } from '../protocol/recovery.ts';
+import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
+import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
+import type { Recovery } from '../../protocol/recovery.ts';
 import {
   type AssignmentChange,
   type AssignmentSet,
@@ -24,7 +21,10 @@ import {
   type NodeAssignment,
   type ServiceAssignment,
   type TaskAssignment,
-} from '../protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
+import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
+import { authorityOf, certificateAssignment } from '../objects/cluster-ca.ts';
+import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
 import { runtimeOf } from '../spec/runtimes.ts';

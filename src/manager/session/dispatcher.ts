@@ -1,6 +1,5 @@
 import type { Peer } from '../../pki/node-identity.ts';
-import { releaseNode, setNodeState } from '../objects/nodes.ts';
-import type { CancelSchedule } from '../orchestration/reconcile-pass.ts';
+import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
 import type {
   JoinRequest,
   JoinResponse,
@@ -9,8 +8,9 @@ import type {
   SessionMessage,
   StatusReport,
   StatusResponse,
-} from '../protocol/session-protocol.ts';
-import { ManagerError, nodeRemoved } from '../spec/manager-error.ts';
+} from '../../protocol/session-protocol.ts';
+import { releaseNode, setNodeState } from '../objects/nodes.ts';
+import type { CancelSchedule } from '../orchestration/reconcile-pass.ts';
 import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';

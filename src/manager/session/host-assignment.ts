@@ -1,7 +1,7 @@
-import { isGpuKind } from '../../core/host-config-devices.ts';
-import type { HostConfig } from '../../core/host-config-labels.ts';
+import { isGpuKind } from '../../core/options/host-config-devices.ts';
+import type { HostConfig } from '../../core/options/host-config-labels.ts';
+import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
-import type { ServiceAssignment } from '../protocol/session-protocol.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Clock } from '../../core/capabilities.ts';
+import type { AddressRequest, AddressResponse } from '../../protocol/session-protocol.ts';
 import { applyAddressRequest, LEASES_PER_NODE_MAX } from '../objects/leases.ts';
-import type { AddressRequest, AddressResponse } from '../protocol/session-protocol.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { StateWriter } from '../state/state-writer.ts';
 

@@ -1,14 +1,14 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
 import { readLines } from '../../core/json-lines.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
+import { logUnavailable, type ManagerError, notFound } from '../../protocol/http/manager-error.ts';
 import {
   type LogRecord,
   type LogRefusal,
   type LogSessionMessage,
   TIMESTAMP_MS_MAX,
-} from '../protocol/session-protocol.ts';
-import { logUnavailable, type ManagerError, notFound } from '../spec/manager-error.ts';
+} from '../../protocol/session-protocol.ts';
+import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { TaskLogOptions } from './log-stream.ts';

@@ -1,7 +1,7 @@
 import type { Clock } from '../../core/capabilities.ts';
-import { timestamp } from '../http/docker-json.ts';
-import type { LogRecord } from '../protocol/session-protocol.ts';
-import { isLogUnavailable } from '../spec/manager-error.ts';
+import { timestamp } from '../../protocol/http/docker-json.ts';
+import { isLogUnavailable } from '../../protocol/http/manager-error.ts';
+import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { taskName } from '../state/lookup.ts';
 import type { TaskRecord } from '../state/records.ts';
 

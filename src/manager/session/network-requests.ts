@@ -1,11 +1,11 @@
 import { z } from 'zod';
 import type { Clock, Random } from '../../core/capabilities.ts';
-import { MTU_OPTION, NETWORK_OPTIONS } from '../../core/network-options.ts';
+import { MTU_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
-import { parseValue } from '../http/request-body.ts';
+import { closedObject } from '../../protocol/http/closed-object.ts';
+import { parseValue } from '../../protocol/http/request-body.ts';
+import type { NetworkAssignment, NetworkRequest } from '../../protocol/session-protocol.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
-import type { NetworkAssignment, NetworkRequest } from '../protocol/session-protocol.ts';
-import { closedObject } from '../spec/closed-object.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';
 import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
 import type { StateWriter } from '../state/state-writer.ts';

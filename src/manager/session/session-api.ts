@@ -1,21 +1,20 @@
 import { type Context, Hono } from 'hono';
 import { z } from 'zod';
-import { accessLabelsOf } from '../../core/access-labels.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { parseIpCidr } from '../../core/cidr.ts';
 import type { TaskState } from '../../core/docker-api.ts';
-import { DEVICES_MAX } from '../../core/host-config-devices.ts';
-import { HOST_SUBNETS_MAX } from '../../core/host-subnet.ts';
-import { isIpAddress } from '../../core/ip.ts';
-import { INTERFACES_MAX } from '../../core/port-restrictions.ts';
+import { parseIpCidr } from '../../core/net/cidr.ts';
+import { HOST_SUBNETS_MAX } from '../../core/net/host-subnet.ts';
+import { isIpAddress } from '../../core/net/ip.ts';
+import { accessLabelsOf } from '../../core/options/access-labels.ts';
+import { DEVICES_MAX } from '../../core/options/host-config-devices.ts';
+import { INTERFACES_MAX } from '../../core/options/port-restrictions.ts';
 import type { Json } from '../../core/store.ts';
 import type { Peer } from '../../pki/node-identity.ts';
-import { answerErrors, limitBody } from '../http/http-errors.ts';
-import { parseBody } from '../http/request-body.ts';
-import type { Inventory } from '../objects/lost-changes.ts';
-import { type ClusterLoad, loadReportSchema } from '../orchestration/cluster-load.ts';
-import { GOSSIP_KEY_MODES } from '../protocol/gossip-protocol.ts';
-import type { ClusterSide } from '../protocol/recovery.ts';
+import { GOSSIP_KEY_MODES } from '../../protocol/gossip-protocol.ts';
+import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
+import { parseBody } from '../../protocol/http/request-body.ts';
+import type { ClusterSide } from '../../protocol/recovery.ts';
 import {
   type CertificateRequest,
   type JoinRequest,
@@ -24,8 +23,9 @@ import {
   type StatusReport,
   TASK_STATES,
   TIMESTAMP_MS_MAX,
-} from '../protocol/session-protocol.ts';
-import { ManagerError } from '../spec/manager-error.ts';
+} from '../../protocol/session-protocol.ts';
+import type { Inventory } from '../objects/lost-changes.ts';
+import { type ClusterLoad, loadReportSchema } from '../orchestration/cluster-load.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { Dispatcher } from './dispatcher.ts';
 import { addressRequestSchema, leaseIdSchema } from './lease-requests.ts';

@@ -1,13 +1,13 @@
-import { isSameFamily } from '../../core/cidr.ts';
-import { formatIp, parseIp } from '../../core/ip.ts';
-import { releaseLeases } from '../objects/leases.ts';
-import { isPresent } from '../objects/node-absence.ts';
-import { finishTask } from '../objects/task-lifecycle.ts';
+import { isSameFamily } from '../../core/net/cidr.ts';
+import { formatIp, parseIp } from '../../core/net/ip.ts';
 import type {
   RestartNotice,
   StatusReport,
   TaskStatusReport,
-} from '../protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
+import { releaseLeases } from '../objects/leases.ts';
+import { isPresent } from '../objects/node-absence.ts';
+import { finishTask } from '../objects/task-lifecycle.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord, TaskStatus } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';

@@ -1,6 +1,6 @@
 import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
 import { argvOf, type TaskSpec } from '../../core/service-spec.ts';
-import { isArriving } from '../orchestration/task-moves.ts';
+import { millisecondsOf } from '../../protocol/common-spec.ts';
 import type {
   ContainerAssignment,
   HealthCheckAssignment,
@@ -8,8 +8,8 @@ import type {
   PortAssignment,
   ResolverAssignment,
   TaskAssignment,
-} from '../protocol/session-protocol.ts';
-import { millisecondsOf } from '../spec/common-spec.ts';
+} from '../../protocol/session-protocol.ts';
+import { isArriving } from '../orchestration/task-moves.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { parseSignal } from '../spec/signals.ts';
 import { filesOf } from '../spec/task-files.ts';

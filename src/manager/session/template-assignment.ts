@@ -1,6 +1,6 @@
 import { TemplateError } from '../../core/go-template/syntax.ts';
+import type { ContentAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 import { expanderOf, renderTask } from '../objects/task-templates.ts';
-import type { ContentAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 import { expandContainer } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';

@@ -2,8 +2,8 @@ import { z } from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { GRACE_SETTINGS, parseGraceMs } from '../../core/grace-times.ts';
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
-import { REBALANCE_LABEL } from '../../core/service-policies.ts';
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/host-config-labels.ts';
+import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
   flagSchema,
@@ -12,8 +12,8 @@ import {
   millisecondsOf,
   nanosecondsSchema,
   uint64Schema,
-} from './common-spec.ts';
-import { invalid, malformed, notAvailable } from './manager-error.ts';
+} from '../../protocol/common-spec.ts';
+import { invalid, malformed, notAvailable } from '../../protocol/http/manager-error.ts';
 
 /** Default number of finished tasks kept per service slot (swarmkit `manager/manager.go`). */
 export const TASK_HISTORY_LIMIT = 5;

@@ -9,8 +9,8 @@ import {
   integerSchema,
   labelsSchema,
   nanosecondsSchema,
-} from './common-spec.ts';
-import { oneOf } from './engine-messages.ts';
+} from '../../protocol/common-spec.ts';
+import { oneOf } from '../../protocol/http/engine-messages.ts';
 import { parseSignal } from './signals.ts';
 
 /** Minimum nonzero duration in a health check, as in Docker. */

@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import { base64Bytes, toBase64 } from '../../core/base64.ts';
 import type { ContentKind, ContentSpec } from '../../core/docker-api.ts';
-import { unsupportedField } from './closed-object.ts';
-import { labelsSchema } from './common-spec.ts';
-import { invalid, malformed } from './manager-error.ts';
+import { labelsSchema } from '../../protocol/common-spec.ts';
+import { unsupportedField } from '../../protocol/http/closed-object.ts';
+import { invalid, malformed } from '../../protocol/http/manager-error.ts';
 
 /** Names of the cluster store tables that hold secrets and configs. */
 export const CONTENT_TABLES = { secret: 'secrets', config: 'configs' } as const;

@@ -1,7 +1,7 @@
 import type { ContainerSpec, Mount } from '../../core/container-spec.ts';
 import { isImageReference } from '../../core/image-syntax.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from './manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 
 const PATH = 'TaskTemplate.ContainerSpec';
 const WINDOWS = 'only Windows containers support it, and nodes are Linux hosts';

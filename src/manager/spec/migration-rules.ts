@@ -1,12 +1,12 @@
 import type { Labels } from '../../core/docker-api.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
 import {
   isEngineProcess,
   MIGRATION_LABEL,
   MIGRATION_PHASES,
   migrationOf,
-} from '../../core/swarm-migration.ts';
-import { invalid } from './manager-error.ts';
+} from '../../core/options/swarm-migration.ts';
+import type { ServiceSpec } from '../../core/service-spec.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 
 /**
  * Validates the migration label of a service.

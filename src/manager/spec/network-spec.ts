@@ -17,11 +17,14 @@ import {
   multicastProblem,
   NETWORK_OPTIONS,
   VNI_OPTION,
-} from '../../core/network-options.ts';
-import { DENY_BY_DEFAULT_OPTION, DENY_BY_DEFAULT_VALUES } from '../../core/traffic-rules.ts';
-import { closedObject } from './closed-object.ts';
-import { cStringSchema, flagSchema, labelsSchema, nameSchema } from './common-spec.ts';
-import { refusedAs } from './engine-messages.ts';
+} from '../../core/options/network-options.ts';
+import {
+  DENY_BY_DEFAULT_OPTION,
+  DENY_BY_DEFAULT_VALUES,
+} from '../../core/options/traffic-rules.ts';
+import { cStringSchema, flagSchema, labelsSchema, nameSchema } from '../../protocol/common-spec.ts';
+import { closedObject } from '../../protocol/http/closed-object.ts';
+import { refusedAs } from '../../protocol/http/engine-messages.ts';
 
 /** Body of `POST /networks/create`, narrowed to the values that weft accepts. */
 export interface NetworkCreate extends NetworkCreateRequest {

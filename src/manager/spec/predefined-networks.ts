@@ -1,5 +1,5 @@
 import { findPredefined, type PredefinedNetwork } from '../../core/engine-networks.ts';
-import { HOST_CONFIG_LABELS } from '../../core/host-config-labels.ts';
+import { HOST_CONFIG_LABELS } from '../../core/options/host-config-labels.ts';
 import type { ServiceSpec, TaskSpec } from '../../core/service-spec.ts';
 
 export function predefinedNetworksOf({ Networks = [] }: TaskSpec): PredefinedNetwork[] {

@@ -1,8 +1,8 @@
 import type { ContainerSpec } from '../../core/container-spec.ts';
-import { isIpAddress } from '../../core/ip.ts';
+import { isIpAddress } from '../../core/net/ip.ts';
 import { argvOf, type ServiceSpec, type TaskSpec } from '../../core/service-spec.ts';
-import { isZeroValue } from './common-spec.ts';
-import { invalid } from './manager-error.ts';
+import { isZeroValue } from '../../protocol/common-spec.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 
 /**
  * Fields of `TaskTemplate.ContainerSpec` that are refused for tasks that run as host processes,

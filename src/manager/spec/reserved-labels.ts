@@ -1,19 +1,26 @@
+import type { Labels } from '../../core/docker-api.ts';
+import { GRACE_SETTINGS } from '../../core/grace-times.ts';
+import { nearestName } from '../../core/nearest-name.ts';
 import {
   ACCESS_LABELS,
   LABEL_WARNING,
   looksLikeSetting,
   protectiveNameOf,
-} from '../../core/access-labels.ts';
-import type { Labels } from '../../core/docker-api.ts';
-import { ADDRESS_LABEL } from '../../core/floating-addresses.ts';
-import { GRACE_SETTINGS } from '../../core/grace-times.ts';
-import { HOST_CONFIG_LABELS, PRIVILEGED_SERVICES_LABEL } from '../../core/host-config-labels.ts';
-import { nearestName } from '../../core/nearest-name.ts';
-import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/network-options.ts';
-import { isContainerWeight, POLICY_LABELS, REBALANCE_LABEL } from '../../core/service-policies.ts';
-import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/swarm-migration.ts';
+} from '../../core/options/access-labels.ts';
+import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
+import {
+  HOST_CONFIG_LABELS,
+  PRIVILEGED_SERVICES_LABEL,
+} from '../../core/options/host-config-labels.ts';
+import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
+import {
+  isContainerWeight,
+  POLICY_LABELS,
+  REBALANCE_LABEL,
+} from '../../core/options/service-policies.ts';
+import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/options/swarm-migration.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import { HOST_REACH_LABEL } from './cluster-spec.ts';
-import { invalid } from './manager-error.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
 import { RUNTIME_LABEL } from './runtimes.ts';
 

@@ -1,4 +1,4 @@
-import type { RuntimeKind } from '../protocol/session-protocol.ts';
+import type { RuntimeKind } from '../../protocol/session-protocol.ts';
 
 /** Service label that selects the runtime of the service's tasks. */
 export const RUNTIME_LABEL = 'weft.runtime';

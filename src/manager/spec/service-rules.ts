@@ -6,8 +6,8 @@ import {
   type ResourceRequirements,
   type ServiceSpec,
 } from '../../core/service-spec.ts';
+import { invalid, ManagerError } from '../../protocol/http/manager-error.ts';
 import { checkDockerSpec } from './docker-rules.ts';
-import { invalid, ManagerError } from './manager-error.ts';
 import { overlaysOf, usesHostNetwork } from './predefined-networks.ts';
 import { checkProcessSpec } from './process-rules.ts';
 import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';

@@ -1,6 +1,5 @@
 import { z } from 'zod';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { unsupportedField } from './closed-object.ts';
 import {
   aliasSchema,
   countSchema,
@@ -12,10 +11,11 @@ import {
   nameSchema,
   nanosecondsSchema,
   uint64Schema,
-} from './common-spec.ts';
+} from '../../protocol/common-spec.ts';
+import { unsupportedField } from '../../protocol/http/closed-object.ts';
+import { oneOf, refusedAs } from '../../protocol/http/engine-messages.ts';
 import { constraintProblem } from './constraints.ts';
 import { containerSpecSchema } from './container-schema.ts';
-import { oneOf, refusedAs } from './engine-messages.ts';
 
 /**
  * Maximum number of replicas. A larger number is probably a typo and would not fit into any subnet.

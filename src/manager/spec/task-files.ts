@@ -7,8 +7,8 @@ import type {
 import type { ContentKind } from '../../core/docker-api.ts';
 import { FILE_MODE } from '../../core/engine-spec.ts';
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import type { FileAssignment } from '../protocol/session-protocol.ts';
-import { invalid } from './manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
+import type { FileAssignment } from '../../protocol/session-protocol.ts';
 
 /** Default directory of a task's secrets (moby `daemon/container/container.go`). */
 const SECRETS_DIRECTORY = '/run/secrets';

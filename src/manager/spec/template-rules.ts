@@ -1,6 +1,6 @@
 import type { ContainerSpec } from '../../core/container-spec.ts';
 import { TemplateError } from '../../core/go-template/syntax.ts';
-import { invalid } from './manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import { type TemplateContext, TemplateExpander } from './template-expander.ts';
 import { expandField, TEMPLATE_FIELDS } from './templates.ts';
 

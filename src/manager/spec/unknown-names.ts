@@ -1,5 +1,5 @@
 import type { ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from './manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
 import { checkReservedLabels, unusedLabelWarnings } from './reserved-labels.ts';
 
 /** Linux capabilities (`include/uapi/linux/capability.h`), plus Docker's wildcard `ALL`. */

@@ -1,6 +1,6 @@
 import type { ContentKind } from '../../core/docker-api.ts';
+import { ManagerError, notFound, type ObjectKind } from '../../protocol/http/manager-error.ts';
 import { CONTENT_TABLES } from '../spec/content-spec.ts';
-import { ManagerError, notFound, type ObjectKind } from '../spec/manager-error.ts';
 import type { StateView } from './cluster-state.ts';
 import type { TableName, Tables } from './record-keys.ts';
 import type {

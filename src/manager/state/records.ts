@@ -6,7 +6,7 @@ import type {
   TaskState,
   UpdateState,
 } from '../../core/docker-api.ts';
-import type { PortRestriction } from '../../core/port-restrictions.ts';
+import type { PortRestriction } from '../../core/options/port-restrictions.ts';
 import type {
   GenericResourceSpec,
   PortConfig,
@@ -18,15 +18,15 @@ import type {
   GossipKeyMode,
   GossipKeysReport,
   GossipSettings,
-} from '../protocol/gossip-protocol.ts';
-import type { Recovery } from '../protocol/recovery.ts';
+} from '../../protocol/gossip-protocol.ts';
+import type { Recovery } from '../../protocol/recovery.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
   NodeDescription,
   PortAssignment,
   ReportedManagerState,
-} from '../protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 import type { RequestedSettings } from '../spec/cluster-spec.ts';
 import type { NetworkCreate } from '../spec/network-spec.ts';
 import type { FloatingEntry } from './floating-records.ts';

@@ -1,5 +1,5 @@
 import type { Json, Store, StoreCondition, StoreOp } from '../../core/store.ts';
-import { ManagerError } from '../spec/manager-error.ts';
+import { ManagerError } from '../../protocol/http/manager-error.ts';
 import type { ClusterState, StateView } from './cluster-state.ts';
 import {
   CLUSTER_KEY,

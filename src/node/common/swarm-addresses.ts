@@ -1,8 +1,8 @@
-import { formatHostPort, isIpAddress } from '../../core/ip.ts';
+import { formatHostPort, isIpAddress } from '../../core/net/ip.ts';
 import { findUnderlay, type Underlay } from '../../io/host-facts.ts';
-import type { IpCommand } from '../../io/linux/ip-command.ts';
 import { splitHostPort } from '../../io/manager-client.ts';
-import { malformed, notAvailable } from '../../manager/spec/manager-error.ts';
+import type { IpCommand } from '../../io/routing/ip-command.ts';
+import { malformed, notAvailable } from '../../protocol/http/manager-error.ts';
 import { LocalApiError } from './local-api-error.ts';
 import type { InitRequest } from './swarm-requests.ts';
 

@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { GOSSIP_PROFILES, type GossipProfile } from '../../manager/protocol/gossip-protocol.ts';
-import { closedObject } from '../../manager/spec/closed-object.ts';
 import { type ClusterSpecRequest, clusterSpecSchema } from '../../manager/spec/cluster-spec.ts';
-import { flagSchema } from '../../manager/spec/common-spec.ts';
+import { flagSchema } from '../../protocol/common-spec.ts';
+import { GOSSIP_PROFILES, type GossipProfile } from '../../protocol/gossip-protocol.ts';
+import { closedObject } from '../../protocol/http/closed-object.ts';
 
 /**
  * Body of `POST /swarm/init` (Docker Engine API). An empty string, 0 or false selects the default.

@@ -6,7 +6,7 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
   TaskAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 
 /**
  * Schema of the saved task and network assignments. Checks only the top-level lists, because a

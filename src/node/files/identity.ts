@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import type { PendingWrites } from '../../io/pending-writes.ts';
 import { VersionedFile } from '../../io/versioned-file.ts';
-import { GOSSIP_PROFILES, type GossipSettings } from '../../manager/protocol/gossip-protocol.ts';
-import { type RecoveredSide, recoveredSideSchema } from '../../manager/protocol/recovery.ts';
+import { GOSSIP_PROFILES, type GossipSettings } from '../../protocol/gossip-protocol.ts';
+import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
 
 /**
  * Record of how a node's advertised IP address was chosen, and of the interface that has the

@@ -4,14 +4,14 @@ import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
 import { systemSchedule } from '../../io/system.ts';
 import type { Schedule } from '../../manager/orchestration/reconcile-pass.ts';
+import { renewalAtMs, renewalRetryMs, type Validity } from '../../pki/certificate-life.ts';
+import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
 import type {
   CertificateAssignment,
   CertificateRequest,
   CertificateResponse,
   NodeTls,
-} from '../../manager/protocol/session-protocol.ts';
-import { renewalAtMs, renewalRetryMs, type Validity } from '../../pki/certificate-life.ts';
-import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
+} from '../../protocol/session-protocol.ts';
 
 export interface NodeCertificateDeps {
   readonly clock: Clock;

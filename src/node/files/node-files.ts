@@ -9,11 +9,8 @@ import { PendingWrites } from '../../io/pending-writes.ts';
 import { type TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
 import { replaceFile } from '../../io/replace-file.ts';
 import { migrateFile, VersionedFile } from '../../io/versioned-file.ts';
-import {
-  GOSSIP_KEY_MODES,
-  type GossipKeysAssignment,
-} from '../../manager/protocol/gossip-protocol.ts';
 import { KEY_BYTES } from '../../noise/crypto.ts';
+import { GOSSIP_KEY_MODES, type GossipKeysAssignment } from '../../protocol/gossip-protocol.ts';
 import { AssignmentFile } from './assignment-cache.ts';
 import { type Identity, IdentityFile } from './identity.ts';
 

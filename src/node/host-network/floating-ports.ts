@@ -1,7 +1,7 @@
-import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
-import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
-import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
-import type { PortAssignment, ServiceAssignment } from '../../manager/protocol/session-protocol.ts';
+import type { PublishedPort } from '../../io/nftables/published-port-elements.ts';
+import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
+import { nodePortsOf } from '../../protocol/ingress-ports.ts';
+import type { PortAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
 
 /** Lists the ports of a service that answer at a floating address. */
 export function portsAt(

@@ -1,35 +1,35 @@
-import { macOfIpv4, parseCidr, parseIpv4 } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { parseIpv6Cidr } from '../../core/cidr.ts';
-import { formatIp, parseIp, parseIpv6 } from '../../core/ip.ts';
+import { macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
+import { parseIpv6Cidr } from '../../core/net/cidr.ts';
+import { formatIp, parseIp, parseIpv6 } from '../../core/net/ip.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
-import { DockerForwardRules } from '../../io/linux/docker-forward-rules.ts';
-import { IpCommand } from '../../io/linux/ip-command.ts';
-import { type ForwardGuard, IpForwarding } from '../../io/linux/ip-forwarding.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
+import { closeTap, releaseTap } from '../../io/linux/tap.ts';
+import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
+import { DockerForwardRules } from '../../io/nftables/docker-forward-rules.ts';
 import {
   type PortRefusals,
   PublishedPortTable,
   type RefusedClient,
-} from '../../io/linux/published-port-table.ts';
-import { type RouteMarks, renderRouteMarks } from '../../io/linux/route-marks.ts';
-import { closeTap, releaseTap } from '../../io/linux/tap.ts';
-import { OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
-import type { FloatingAssignment } from '../../manager/protocol/floating-protocol.ts';
-import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
-import type { AssignmentSet, NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import type { FastPath } from '../tables/fast-path.ts';
+} from '../../io/nftables/published-port-table.ts';
+import { IpCommand } from '../../io/routing/ip-command.ts';
+import { type ForwardGuard, IpForwarding } from '../../io/routing/ip-forwarding.ts';
+import { type RouteMarks, renderRouteMarks } from '../../io/routing/route-marks.ts';
+import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
+import { nodePortsOf } from '../../protocol/ingress-ports.ts';
+import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import {
   TASK_PORT_SUBNET,
   taskPortAddress,
   taskPortAddress6,
-} from '../tables/task-port-address.ts';
+} from '../forwarding/task-port-address.ts';
 import {
   nameOf,
   type PortConflict,
   type PortHolders,
   type TaskPort,
-} from '../tables/task-ports.ts';
+} from '../forwarding/task-ports.ts';
+import type { FastPath } from '../underlay/fast-path.ts';
 import { floatingPorts, toPublished } from './floating-ports.ts';
 import { hostParts, PortRules, type WantedPorts } from './host-parts.ts';
 import type { HostPart } from './host-reconciler.ts';

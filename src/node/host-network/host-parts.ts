@@ -1,14 +1,14 @@
 import type { Log } from '../../core/capabilities.ts';
-import { formatIp, parseIp } from '../../core/ip.ts';
+import { formatIp, parseIp } from '../../core/net/ip.ts';
+import { isEngineProcess } from '../../core/options/swarm-migration.ts';
 import type { PortName } from '../../core/service-spec.ts';
-import { isEngineProcess } from '../../core/swarm-migration.ts';
-import type { DockerForwardRules } from '../../io/linux/docker-forward-rules.ts';
-import type { IpForwarding } from '../../io/linux/ip-forwarding.ts';
-import type { FastPathVtep } from '../../io/linux/nftables.ts';
-import type { PublishedPort } from '../../io/linux/published-port-elements.ts';
-import type { PublishedPortTable } from '../../io/linux/published-port-table.ts';
-import type { FastPath } from '../tables/fast-path.ts';
-import { nameOf, type PortConflict, type PortHolders } from '../tables/task-ports.ts';
+import type { DockerForwardRules } from '../../io/nftables/docker-forward-rules.ts';
+import type { FastPathVtep } from '../../io/nftables/nftables.ts';
+import type { PublishedPort } from '../../io/nftables/published-port-elements.ts';
+import type { PublishedPortTable } from '../../io/nftables/published-port-table.ts';
+import type { IpForwarding } from '../../io/routing/ip-forwarding.ts';
+import { nameOf, type PortConflict, type PortHolders } from '../forwarding/task-ports.ts';
+import type { FastPath } from '../underlay/fast-path.ts';
 import type { HostDifference, HostDifferenceKind, HostPart } from './host-reconciler.ts';
 import type { HostRoutes } from './host-routes.ts';
 

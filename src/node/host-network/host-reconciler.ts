@@ -1,5 +1,5 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
-import type { KernelSubsystem } from '../../io/linux/kernel-changes.ts';
+import type { KernelSubsystem } from '../../io/routing/kernel-changes.ts';
 
 /**
  * Kinds of differences between the host's observed and desired network state, as the metric

@@ -1,17 +1,17 @@
 // weft's routing tables, and the `ip` commands that bring the kernel to a desired state.
 
-import { GATEWAY_MAC, type Ipv4, parseCidr } from '../../core/address.ts';
-import { linkLocalOf } from '../../core/address-words.ts';
-import { formatIpCidr, hostBitsOf, type IpCidr } from '../../core/cidr.ts';
-import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
-import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/linux/route-marks.ts';
+import { GATEWAY_MAC, type Ipv4, parseCidr } from '../../core/net/address.ts';
+import { linkLocalOf } from '../../core/net/address-words.ts';
+import { formatIpCidr, hostBitsOf, type IpCidr } from '../../core/net/cidr.ts';
+import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
+import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
 import {
   MAIN_TABLE,
   type RouteState,
   type RoutingRule,
   type RoutingState,
-} from '../../io/linux/routing-state.ts';
-import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
+} from '../../io/routing/routing-state.ts';
+import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
 import type { Uplink } from './uplinks.ts';
 
 /** Routing table for replies from a network's gateway address to tasks. Has every network. */

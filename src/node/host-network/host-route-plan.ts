@@ -1,6 +1,6 @@
 // Decides which gateway addresses, routes and routing rules a host needs for its networks.
 
-import { parseCidr, parseIpv4 } from '../../core/address.ts';
+import { parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import {
   cidrAround,
   formatIpCidr,
@@ -10,18 +10,18 @@ import {
   ipOfBits,
   parseIpv6Cidr,
   widthOf,
-} from '../../core/cidr.ts';
-import { formatIp, type Ip, isIpv6, parseIpv6 } from '../../core/ip.ts';
-import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/linux/route-marks.ts';
+} from '../../core/net/cidr.ts';
+import { formatIp, type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
+import { OVERLAY_MARK, UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
 import {
   MAIN_TABLE,
   type RouteState,
   type RoutingRule,
   type RoutingState,
-} from '../../io/linux/routing-state.ts';
+} from '../../io/routing/routing-state.ts';
 import { DEFAULT_ROUTE_PREFIX_MAX } from '../../ipam/address-space.ts';
-import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
+import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
+import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
 import {
   familyOf,
   type HostRouteCommands,

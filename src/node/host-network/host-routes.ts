@@ -1,11 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
-import { formatMac, GATEWAY_MAC, macOfIpv4 } from '../../core/address.ts';
 import type { Log } from '../../core/capabilities.ts';
-import { formatIpCidr, hostBitsOf, parseIpCidr } from '../../core/cidr.ts';
-import { RULE_HOLDER } from '../../core/host-subnet.ts';
-import { formatIp, type Ip, isIpv6 } from '../../core/ip.ts';
-import { IpCommand } from '../../io/linux/ip-command.ts';
-import type { RouteMarks } from '../../io/linux/route-marks.ts';
+import { formatMac, GATEWAY_MAC, macOfIpv4 } from '../../core/net/address.ts';
+import { formatIpCidr, hostBitsOf, parseIpCidr } from '../../core/net/cidr.ts';
+import { RULE_HOLDER } from '../../core/net/host-subnet.ts';
+import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
+import { type RunCommand, runCommand } from '../../io/process.ts';
+import { IpCommand } from '../../io/routing/ip-command.ts';
+import type { RouteMarks } from '../../io/routing/route-marks.ts';
 import {
   MAIN_TABLE,
   NOTHING,
@@ -13,11 +14,10 @@ import {
   readNeighbours,
   readRoutingState,
   routesThrough,
-} from '../../io/linux/routing-state.ts';
-import { type RunCommand, runCommand } from '../../io/process.ts';
+} from '../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../ipam/address-space.ts';
-import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
-import { TASK_PORT_SUBNET } from '../tables/task-port-address.ts';
+import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
+import { TASK_PORT_SUBNET } from '../forwarding/task-port-address.ts';
 import {
   type HostRouteCommands,
   type InterfaceSettings,

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
-import { INTERFACES_MAX, isGuestInterface } from '../../core/port-restrictions.ts';
-import { watchInterfaces } from '../../io/linux/interface-watch.ts';
-import type { NodeDescription } from '../../manager/protocol/session-protocol.ts';
+import { INTERFACES_MAX, isGuestInterface } from '../../core/options/port-restrictions.ts';
+import { watchInterfaces } from '../../io/routing/interface-watch.ts';
+import type { NodeDescription } from '../../protocol/session-protocol.ts';
 
 /** Directory with one entry per interface of this namespace, besides `all` and `default`. */
 const INTERFACE_SETTINGS = '/proc/sys/net/ipv4/conf';

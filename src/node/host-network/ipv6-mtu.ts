@@ -1,6 +1,6 @@
 import { networkInterfaces } from 'node:os';
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
-import type { AssignmentSet, NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
+import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import type { AssignmentSet, NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { IPV6_MTU_BYTES_MIN } from '../../routing-mesh/too-big.ts';
 
 /** Maximum number of networks that the problem names. */

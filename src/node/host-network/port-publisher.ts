@@ -1,24 +1,24 @@
 import { isDeepStrictEqual } from 'node:util';
 import { hostResolverAddresses } from '../../io/dns/host-resolvers.ts';
 import { dynamicPortRange, listeningPorts } from '../../io/linux/listeners.ts';
-import type { PortRefusals } from '../../io/linux/published-port-table.ts';
-import { nodePortsOf } from '../../manager/protocol/ingress-ports.ts';
+import type { PortRefusals } from '../../io/nftables/published-port-table.ts';
+import { nodePortsOf } from '../../protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   NetworkAssignment,
   PortAssignment,
   TaskAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 import type { StepFailed } from '../common/shared-deps.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';
-import type { NodeTables } from '../tables/node-tables.ts';
+import type { NodeTables } from '../forwarding/node-tables.ts';
 import {
   nameOf,
   type PortConflict,
   type TaskPort,
   TaskPorts,
   withAssignedRestrictions,
-} from '../tables/task-ports.ts';
+} from '../forwarding/task-ports.ts';
 import {
   HOST_DEVICE,
   HostInterface,

@@ -1,4 +1,4 @@
-import type { RefusedClient } from '../../io/linux/published-port-table.ts';
+import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
 
 /** Interval between reads of the refused clients. nftables keeps each client for three intervals. */
 const READ_INTERVAL_MS = 1_000;

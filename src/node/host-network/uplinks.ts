@@ -1,9 +1,9 @@
 // Reads the host's default routes, and the rules that lead to them.
 
-import { ipCidrContains } from '../../core/cidr.ts';
-import { isIpv6 } from '../../core/ip.ts';
-import { UPLINK_MASK, UPLINK_SHIFT } from '../../io/linux/route-marks.ts';
-import { MAIN_TABLE, type RouteState, type RoutingState } from '../../io/linux/routing-state.ts';
+import { ipCidrContains } from '../../core/net/cidr.ts';
+import { isIpv6 } from '../../core/net/ip.ts';
+import { UPLINK_MASK, UPLINK_SHIFT } from '../../io/routing/route-marks.ts';
+import { MAIN_TABLE, type RouteState, type RoutingState } from '../../io/routing/routing-state.ts';
 import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { hashString } from '../../routing-mesh/flow-hash.ts';
 

@@ -1,14 +1,11 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
-import { formatIp, type Ip, parseIp } from '../../core/ip.ts';
+import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import { DnsServer } from '../../io/dns/dns-server.ts';
 import type { EngineResolver } from '../../io/dns/engine-resolvers.ts';
 import type { DnsListen, DnsListenState } from '../../io/dns/listen-set.ts';
 import type { Listener } from '../../io/linux/listeners.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../manager/protocol/session-protocol.ts';
-import type { EndpointIndex } from '../tables/endpoint-index.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
+import type { EndpointIndex } from '../gossip/endpoint-index.ts';
 import { TaskLookups, type TaskLookupsDeps } from './task-lookups.ts';
 import { ZoneBuilder } from './zone-builder.ts';
 

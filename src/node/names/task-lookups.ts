@@ -1,4 +1,4 @@
-import type { VisibleEntry } from '../tables/endpoint-index.ts';
+import type { VisibleEntry } from '../gossip/endpoint-index.ts';
 
 /**
  * Time for which a node announces a service after its last reported lookup. The time exceeds the

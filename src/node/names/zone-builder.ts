@@ -1,15 +1,12 @@
-import { formatIpv4, parseCidr } from '../../core/address.ts';
-import { parseIpv6Cidr } from '../../core/cidr.ts';
-import { type Ip, parseIp } from '../../core/ip.ts';
+import { formatIpv4, parseCidr } from '../../core/net/address.ts';
+import { parseIpv6Cidr } from '../../core/net/cidr.ts';
+import { type Ip, parseIp } from '../../core/net/ip.ts';
 import type { ZoneEndpoint, ZoneNetwork, ZoneNode, ZoneService } from '../../dns/zone.ts';
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../manager/protocol/session-protocol.ts';
-import { hasWeight } from '../tables/announcements.ts';
-import { eligibleBackends } from '../tables/eligible-backends.ts';
-import type { Announced, EndpointIndex } from '../tables/endpoint-index.ts';
+import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
+import { eligibleBackends } from '../forwarding/eligible-backends.ts';
+import { hasWeight } from '../gossip/announcements.ts';
+import type { Announced, EndpointIndex } from '../gossip/endpoint-index.ts';
 
 /** Assigned networks and services, from which the DNS zones are derived. */
 export interface ZoneSources {

@@ -8,7 +8,7 @@ import type {
   AddressResponse,
   LeaseClaim,
   NetworkAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 
 export interface AddressLeasesDeps {
   readonly log: Log;

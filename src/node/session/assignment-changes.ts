@@ -2,7 +2,7 @@ import type {
   AssignmentChange,
   AssignmentSet,
   TaskAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 
 /**
  * Applies an incremental update from the leader to this node's assigned tasks, networks and

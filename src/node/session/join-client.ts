@@ -2,8 +2,8 @@ import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-client.ts';
 import { remoteAuthority } from '../../io/pki/remote-authority.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
-import type { JoinRequest, JoinResponse } from '../../manager/protocol/session-protocol.ts';
-import { invalid } from '../../manager/spec/manager-error.ts';
+import { invalid } from '../../protocol/http/manager-error.ts';
+import type { JoinRequest, JoinResponse } from '../../protocol/session-protocol.ts';
 import { LocalApiError } from '../common/local-api-error.ts';
 import { clockFault } from './clock-offset.ts';
 

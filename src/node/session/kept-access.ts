@@ -1,9 +1,9 @@
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
+import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
 import type {
   AssignmentSet,
   PortAssignment,
   ServiceAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 
 /**
  * Copies the known traffic rules and port restrictions into the assignments of a leader that is too

@@ -1,11 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { ManagerClient } from '../../io/manager-client.ts';
-import type {
-  LogRecord,
-  LogRefusal,
-  LogSessionMessage,
-} from '../../manager/protocol/session-protocol.ts';
-import { logUnavailable } from '../../manager/spec/manager-error.ts';
+import { logUnavailable } from '../../protocol/http/manager-error.ts';
+import type { LogRecord, LogRefusal, LogSessionMessage } from '../../protocol/session-protocol.ts';
 import { RuntimeError } from '../../runtime/task-runtime.ts';
 
 /**

@@ -1,4 +1,4 @@
-import { formatHostPort } from '../../core/ip.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http-client.ts';
 import {
   MANAGER_PORT,
@@ -15,7 +15,7 @@ import type {
   NetworkRequest,
   NodeAssignment,
   RestartNotice,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 
 /** Maximum time by which the announcement of a restart delays an agent's exit. */
 const ANNOUNCEMENT_TIMEOUT_MS = 1_500;

@@ -1,4 +1,4 @@
-import type { NetworkAssignment, NetworkRequest } from '../../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment, NetworkRequest } from '../../protocol/session-protocol.ts';
 
 /**
  * Timeout for the leader to assign a network to this node after the node has requested that

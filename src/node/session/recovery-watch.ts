@@ -7,7 +7,7 @@ import {
   isBefore,
   type RecoveredSide,
   recoveredSideSchema,
-} from '../../manager/protocol/recovery.ts';
+} from '../../protocol/recovery.ts';
 import { pause } from '../common/pause.ts';
 
 /**

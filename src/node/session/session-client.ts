@@ -2,15 +2,15 @@ import type { Log } from '../../core/capabilities.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
-import type { GossipKeysReport } from '../../manager/protocol/gossip-protocol.ts';
-import type { LoadReport } from '../../manager/protocol/load-protocol.ts';
+import type { GossipKeysReport } from '../../protocol/gossip-protocol.ts';
+import type { LoadReport } from '../../protocol/load-protocol.ts';
 import {
   type ClusterSide,
   describeRecovery,
   isBefore,
   type RecoveredSide,
   type Recovery,
-} from '../../manager/protocol/recovery.ts';
+} from '../../protocol/recovery.ts';
 import type {
   AdvertisedAddress,
   AssignmentSet,
@@ -22,7 +22,7 @@ import type {
   SessionMessage,
   StatusReport,
   TaskStatusReport,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 import { pause } from '../common/pause.ts';
 import { applyChange } from './assignment-changes.ts';
 import { ClockOffset, clockFault } from './clock-offset.ts';

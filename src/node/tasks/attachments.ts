@@ -1,21 +1,21 @@
 import { basename } from 'node:path';
-import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../core/address.ts';
-import { parseIpv6Cidr } from '../../core/cidr.ts';
-import { type Ip, parseIpv6 } from '../../core/ip.ts';
-import { setUpMulticast } from '../../io/linux/multicast-interface.ts';
+import { formatIpv4, type Ipv4, macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
+import { parseIpv6Cidr } from '../../core/net/cidr.ts';
+import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
 import { canHaveIpv6, configureInterface, type InterfaceIpv6 } from '../../io/linux/netns.ts';
-import { type SourceRoute, setSourceRoute } from '../../io/linux/source-route.ts';
+import { setUpMulticast } from '../../io/routing/multicast-interface.ts';
+import { type SourceRoute, setSourceRoute } from '../../io/routing/source-route.ts';
 import type {
   AddressAssignment,
   NetworkAssignment,
   PortAssignment,
   TaskAssignment,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 import type { TaskNetwork } from '../../runtime/task-runtime.ts';
 import { namedTask } from '../common/find-named.ts';
+import type { EndpointState } from '../gossip/announcements.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
 import { GSO_BYTES_MAX } from '../host-network/port-tap.ts';
-import type { EndpointState } from '../tables/announcements.ts';
 import type { EndpointOwner, EndpointPorts } from './endpoint-ports.ts';
 
 /**

@@ -1,6 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
-import { type EndpointState, hasWeight } from '../tables/announcements.ts';
-import { type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
+import { type EndpointState, hasWeight } from '../gossip/announcements.ts';
+import { type EndpointIndex, isReachable } from '../gossip/endpoint-index.ts';
 
 /**
  * Timeout for a replacement task to become ready while the service's last active task waits to

@@ -1,5 +1,4 @@
 import { closeSync, openSync } from 'node:fs';
-import { deleteLink, getLink, type Link } from '../../io/linux/links.ts';
 import {
   closeTap,
   openTapNamespace,
@@ -8,9 +7,10 @@ import {
   tapName,
 } from '../../io/linux/tap.ts';
 import { keptNameOf, type OpenedTap, OWN_NETNS } from '../../io/linux/tap-opener.ts';
-import type { NetworkAssignment } from '../../manager/protocol/session-protocol.ts';
+import { deleteLink, getLink, type Link } from '../../io/routing/links.ts';
+import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
 import { openPortTap, type PortTapDeps } from '../host-network/port-tap.ts';
-import type { FastPath } from '../tables/fast-path.ts';
+import type { FastPath } from '../underlay/fast-path.ts';
 import { EndpointVeths, type VethEvents } from './endpoint-veths.ts';
 import { createVeth, type VethNames, vethNamesOf } from './veth-pair.ts';
 

@@ -1,17 +1,17 @@
-import { formatIpv4, type Ipv4, type Mac } from '../../core/address.ts';
-import type { Ipv6 } from '../../core/ip.ts';
-import type { PortRange } from '../../core/port-ranges.ts';
+import { formatIpv4, type Ipv4, type Mac } from '../../core/net/address.ts';
+import type { Ipv6 } from '../../core/net/ip.ts';
+import type { PortRange } from '../../core/net/port-ranges.ts';
 import type { Json } from '../../core/store.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { JOINING_SERVICE } from '../../vxlan/fdb.ts';
 import type { Named, NamedPort } from '../common/find-named.ts';
-import type { HostPart } from '../host-network/host-reconciler.ts';
 import {
   type EndpointRecord,
   type EndpointState,
   endpointKey,
   writeEndpointRecord,
-} from '../tables/announcements.ts';
+} from '../gossip/announcements.ts';
+import type { HostPart } from '../host-network/host-reconciler.ts';
 import {
   type EndpointInterface,
   EndpointInterfaces,

@@ -1,10 +1,10 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
-import { watchInterfaces } from '../../io/linux/interface-watch.ts';
-import { deleteLinks, type Link, listLinks } from '../../io/linux/links.ts';
 import { keptNameOf, OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
+import { watchInterfaces } from '../../io/routing/interface-watch.ts';
+import { deleteLinks, type Link, listLinks } from '../../io/routing/links.ts';
 import type { HostDifference, HostPart } from '../host-network/host-reconciler.ts';
-import type { FastPath } from '../tables/fast-path.ts';
+import type { FastPath } from '../underlay/fast-path.ts';
 import { hostEndOf, isHostTap, type VethNames, VethPair } from './veth-pair.ts';
 
 /** Interval that makes the reconciler check the changed interfaces at each of its polls. */

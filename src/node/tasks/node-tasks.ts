@@ -1,12 +1,12 @@
-import { parseIpv4 } from '../../core/address.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
+import { parseIpv4 } from '../../core/net/address.ts';
 import type { ExpectedEndpoint } from '../../docker/driver-deps.ts';
 import { runCommand } from '../../io/process.ts';
 import type {
   ContentAssignment,
   TaskAssignment,
   TaskStatusReport,
-} from '../../manager/protocol/session-protocol.ts';
+} from '../../protocol/session-protocol.ts';
 import type { DockerRuntime } from '../../runtime/docker-runtime.ts';
 import { ProcessRuntime } from '../../runtime/process-runtime.ts';
 import { SecretStore } from '../../runtime/secret-store.ts';
@@ -18,7 +18,7 @@ import type { AssignmentCache } from '../files/assignment-cache.ts';
 import type { HostPorts } from '../host-network/port-publisher.ts';
 import { readHostResolvConf } from '../names/host-resolver.ts';
 import { usedContents } from '../session/assignment-changes.ts';
-import type { UnderlayTransport } from '../tables/underlay.ts';
+import type { UnderlayTransport } from '../underlay/underlay.ts';
 import { Attachments } from './attachments.ts';
 import type { EndpointPorts } from './endpoint-ports.ts';
 import { TaskFlows, type TaskFlowsDeps } from './task-flows.ts';

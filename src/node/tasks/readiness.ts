@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises';
-import { isInRanges } from '../../core/port-ranges.ts';
+import { isInRanges } from '../../core/net/port-ranges.ts';
 import { parseListeners, tcpListeners } from '../../io/linux/listeners.ts';
 import { pause } from '../common/pause.ts';
-import { eligibleBackends } from '../tables/eligible-backends.ts';
-import { type Announced, type EndpointIndex, isReachable } from '../tables/endpoint-index.ts';
+import { eligibleBackends } from '../forwarding/eligible-backends.ts';
+import { type Announced, type EndpointIndex, isReachable } from '../gossip/endpoint-index.ts';
 
 /**
  * Interval between polls of a starting task's listening ports. The kernel reports no event for a

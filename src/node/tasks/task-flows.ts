@@ -1,12 +1,12 @@
 import { readFile } from 'node:fs/promises';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
-import { portRanges } from '../../core/port-ranges.ts';
+import { portRanges } from '../../core/net/port-ranges.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { LOCAL_TTL_SECONDS } from '../../dns/answers.ts';
 import { type Connection, parseConnections } from '../../io/linux/listeners.ts';
-import { ingressPortsOf } from '../../manager/protocol/ingress-ports.ts';
-import type { TaskAssignment } from '../../manager/protocol/session-protocol.ts';
+import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import type { TaskAssignment } from '../../protocol/session-protocol.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
 import { pause } from '../common/pause.ts';
 import type { AssignmentCache } from '../files/assignment-cache.ts';

@@ -1,5 +1,5 @@
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
-import type { NetworkAssignment, TaskAssignment } from '../../manager/protocol/session-protocol.ts';
+import type { NetworkAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
 
 /**
  * Resolver options for a task's resolv.conf. The node's DNS server responds immediately or not at

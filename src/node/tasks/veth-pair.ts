@@ -1,6 +1,14 @@
 import { createHash } from 'node:crypto';
 import { closeSync, openSync } from 'node:fs';
-import type { FastPathPrograms } from '../../dataplane/fast-path-programs.ts';
+import type { FastPathPrograms } from '../../dataplane/fast-path/fast-path-programs.ts';
+import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { closeTap } from '../../io/linux/tap.ts';
+import {
+  keptNameOf,
+  type OpenedTap,
+  OWN_NETNS,
+  type TapOpener,
+} from '../../io/linux/tap-opener.ts';
 import {
   addVeth,
   FAST_PATH_GROUP,
@@ -10,16 +18,13 @@ import {
   requireLink,
   setLink,
   silenceLink,
-} from '../../io/linux/links.ts';
-import { readOwnSysctl } from '../../io/linux/netns.ts';
-import { closeTap } from '../../io/linux/tap.ts';
+} from '../../io/routing/links.ts';
 import {
-  keptNameOf,
-  type OpenedTap,
-  OWN_NETNS,
-  type TapOpener,
-} from '../../io/linux/tap-opener.ts';
-import { attachFilter, filterName, setNoqueue, type TcProgram } from '../../io/linux/tc-filters.ts';
+  attachFilter,
+  filterName,
+  setNoqueue,
+  type TcProgram,
+} from '../../io/routing/tc-filters.ts';
 import type { HostDifference } from '../host-network/host-reconciler.ts';
 
 /**

@@ -1,5 +1,5 @@
-import { GATEWAY_MAC, parseIpv4 } from '../../../src/core/address.ts';
-import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/core/packet.ts';
+import { GATEWAY_MAC, parseIpv4 } from '../../../src/core/net/address.ts';
+import { Packet, PROTO_TCP, PROTO_UDP, parseFrame, TCP_SYN } from '../../../src/core/net/packet.ts';
 import { flowTableBytes } from '../../../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../../../src/routing-mesh/mesh.ts';
 import { Verdict } from '../../../src/routing-mesh/verdict.ts';

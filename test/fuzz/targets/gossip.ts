@@ -3,14 +3,17 @@
 import type { Json } from '../../../src/core/store.ts';
 import { compress } from '../../../src/gossip/compression.ts';
 import type { AskEffect, Effect } from '../../../src/gossip/effects.ts';
-import { decodeEndpointMessage } from '../../../src/gossip/endpoint-decoder.ts';
+import { decodeEndpointMessage } from '../../../src/gossip/endpoints/endpoint-decoder.ts';
 import {
   encodeEndpointMessage,
   encodeEndpointPayload,
-} from '../../../src/gossip/endpoint-encoder.ts';
-import { ENDPOINT_MAGIC, type EndpointMessage } from '../../../src/gossip/endpoint-messages.ts';
+} from '../../../src/gossip/endpoints/endpoint-encoder.ts';
+import {
+  ENDPOINT_MAGIC,
+  type EndpointMessage,
+} from '../../../src/gossip/endpoints/endpoint-messages.ts';
+import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../../src/gossip/endpoints/hash-tree.ts';
 import { Gossip } from '../../../src/gossip/gossip.ts';
-import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../../src/gossip/hash-tree.ts';
 import { type Member, newMember } from '../../../src/gossip/member.ts';
 import { decodeMessage, encodeMessage, type Message } from '../../../src/gossip/messages.ts';
 import {
@@ -31,7 +34,7 @@ import {
   type StreamMessage,
   StreamReader,
 } from '../../../src/gossip/push-pull.ts';
-import { readEndpointRecord, readVtepRecord } from '../../../src/node/tables/announcements.ts';
+import { readEndpointRecord, readVtepRecord } from '../../../src/node/gossip/announcements.ts';
 import { bytesOf, type FuzzTarget, require, textOf } from '../target.ts';
 
 /** Source address of all fuzzed messages. */

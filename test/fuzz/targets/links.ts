@@ -1,6 +1,6 @@
 // Fuzz target for the kernel's network interface messages (rtnetlink(7)).
 
-import { parseLinks } from '../../../src/io/linux/link-events.ts';
+import { parseLinks } from '../../../src/io/routing/link-events.ts';
 import { linkMessage } from '../../support/link-message.ts';
 import { type FuzzTarget, require } from '../target.ts';
 

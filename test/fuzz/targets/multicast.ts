@@ -1,8 +1,8 @@
-import { AddressWords } from '../../../src/core/address-words.ts';
+import { AddressWords } from '../../../src/core/net/address-words.ts';
+import { readGroups, writeGroups } from '../../../src/features/multicast/announced-groups.ts';
 import { isCarriedGroup } from '../../../src/multicast/group-addresses.ts';
 import { readReport } from '../../../src/multicast/membership-messages.ts';
 import { ENDPOINT_GROUPS_MAX, Memberships } from '../../../src/multicast/memberships.ts';
-import { readGroups, writeGroups } from '../../../src/node/tables/announced-groups.ts';
 import { BLUE } from '../../dataplane/world.ts';
 import { MulticastWorld, toGroup } from '../../multicast/multicast-world.ts';
 import {

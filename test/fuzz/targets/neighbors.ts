@@ -1,13 +1,13 @@
 // Fuzz target for the ARP and Neighbor Discovery frames about floating addresses.
 
-import { parseIp } from '../../../src/core/ip.ts';
-import { addressProbe } from '../../../src/io/linux/address-claims.ts';
+import { parseIp } from '../../../src/core/net/ip.ts';
 import {
   announcementFrame,
   answerFrame,
   readEchoFrame,
   readNeighborFrame,
-} from '../../../src/node/addresses/neighbor-frames.ts';
+} from '../../../src/features/addresses/neighbor-frames.ts';
+import { addressProbe } from '../../../src/io/linux/address-claims.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
 const [OWN, OTHER] = ['02:00:00:00:00:01', '02:00:00:00:00:02'];

@@ -1,7 +1,7 @@
 // Fuzz target for netlink(7) messages that carry the kernel's connection tracking entries.
 
-import { parseUdpFlow } from '../../../src/io/linux/conntrack.ts';
-import { attribute, nested, parseMessages } from '../../../src/io/linux/netlink.ts';
+import { parseUdpFlow } from '../../../src/io/routing/conntrack.ts';
+import { attribute, nested, parseMessages } from '../../../src/io/routing/netlink.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
 const HEADER_BYTES = 16;

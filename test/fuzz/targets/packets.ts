@@ -1,7 +1,7 @@
 // Fuzz targets for the frames and datagrams that the data plane receives from tasks and from the
 // underlay.
-import { GATEWAY_MAC, macOfIpv4, macWords, parseIpv4 } from '../../../src/core/address.ts';
-import { writeIp16 } from '../../../src/core/ip.ts';
+import { GATEWAY_MAC, macOfIpv4, macWords, parseIpv4 } from '../../../src/core/net/address.ts';
+import { writeIp16 } from '../../../src/core/net/ip.ts';
 import {
   Packet,
   PROTO_ICMP,
@@ -12,7 +12,7 @@ import {
   TCP_FIN,
   TCP_RST,
   TCP_SYN,
-} from '../../../src/core/packet.ts';
+} from '../../../src/core/net/packet.ts';
 import { Coalescer } from '../../../src/dataplane/coalesce.ts';
 import { DROP_REASONS } from '../../../src/dataplane/counters.ts';
 import type { Decision } from '../../../src/dataplane/decision.ts';

@@ -7,14 +7,14 @@ import {
   parseLogLine,
 } from '../../../src/cli/service/service-logs.ts';
 import { publishedPorts } from '../../../src/cli/spec/publish-flags.ts';
-import { parseCidr, parseIpv4, parseMac } from '../../../src/core/address.ts';
-import { formatIp, parseIp } from '../../../src/core/ip.ts';
+import { parseCidr, parseIpv4, parseMac } from '../../../src/core/net/address.ts';
+import { formatIp, parseIp } from '../../../src/core/net/ip.ts';
 import { parseDurationNs } from '../../../src/core/units.ts';
 import { parseListeners } from '../../../src/io/linux/listeners.ts';
 import { parseProcessStat } from '../../../src/io/process.ts';
-import { parseBody } from '../../../src/manager/http/request-body.ts';
 import { networkCreateSchema } from '../../../src/manager/spec/network-spec.ts';
 import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
+import { parseBody } from '../../../src/protocol/http/request-body.ts';
 import { parseExitFile, parseProcessFile } from '../../../src/runtime/supervisor.ts';
 import { bytesOf, type FuzzTarget, type Outcome, require, textOf } from '../target.ts';
 

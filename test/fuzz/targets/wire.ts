@@ -1,7 +1,7 @@
 // Fuzz targets for the outer layers of gossip messages: compression, encryption and labels.
 
 import { compress } from '../../../src/gossip/compression.ts';
-import { encodeEndpointPayload } from '../../../src/gossip/endpoint-encoder.ts';
+import { encodeEndpointPayload } from '../../../src/gossip/endpoints/endpoint-encoder.ts';
 import { lzwCompress, lzwDecompress } from '../../../src/gossip/lzw.ts';
 import { encodeMessage } from '../../../src/gossip/messages.ts';
 import { encodePacket } from '../../../src/gossip/packet-codec.ts';

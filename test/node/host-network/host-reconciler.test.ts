@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { type LogFields, SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { KernelSubsystem } from '../../../src/io/linux/kernel-changes.ts';
+import type { KernelSubsystem } from '../../../src/io/routing/kernel-changes.ts';
 import {
   type HostDifference,
   HostReconciler,

@@ -2,16 +2,16 @@
 // configuration.
 import { randomBytes } from 'node:crypto';
 import { type Test, test } from 'tap';
-import { parseCidr, parseIpv4 } from '../../../src/core/address.ts';
 import { type LogFields, SILENT_LOG } from '../../../src/core/capabilities.ts';
-import { parseIpv6Cidr } from '../../../src/core/cidr.ts';
-import { parseIpv6 } from '../../../src/core/ip.ts';
-import { IpCommand } from '../../../src/io/linux/ip-command.ts';
+import { parseCidr, parseIpv4 } from '../../../src/core/net/address.ts';
+import { parseIpv6Cidr } from '../../../src/core/net/cidr.ts';
+import { parseIpv6 } from '../../../src/core/net/ip.ts';
 import { createNetns, deleteNetns, runInNetns } from '../../../src/io/linux/netns.ts';
-import { OVERLAY_MARK } from '../../../src/io/linux/route-marks.ts';
 import { type RunCommand, runCommand } from '../../../src/io/process.ts';
-import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
+import { IpCommand } from '../../../src/io/routing/ip-command.ts';
+import { OVERLAY_MARK } from '../../../src/io/routing/route-marks.ts';
 import { HostRoutes } from '../../../src/node/host-network/host-routes.ts';
+import type { NetworkAssignment } from '../../../src/protocol/session-protocol.ts';
 import { enterNetns } from '../../support/own-netns.ts';
 
 const HOST = {

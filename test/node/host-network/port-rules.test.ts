@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { PortName } from '../../../src/core/service-spec.ts';
-import type { PublishedPort } from '../../../src/io/linux/published-port-elements.ts';
+import type { PublishedPort } from '../../../src/io/nftables/published-port-elements.ts';
 import { PortRules } from '../../../src/node/host-network/host-parts.ts';
 
 const VIP = '10.255.0.5';

@@ -4,9 +4,9 @@ import { once } from 'node:events';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { SYSTEM_CLOCK, systemSchedule } from '../../../src/io/system.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { Names, type NamesDeps } from '../../../src/node/names/names.ts';
 import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
-import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
 import { TASK } from '../../support/endpoint-value.ts';
 
 const GATEWAY = '127.83.0.1';

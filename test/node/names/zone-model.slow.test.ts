@@ -5,12 +5,12 @@ import fc from 'fast-check';
 import { test } from 'tap';
 import type { Json } from '../../../src/core/store.ts';
 import type { ZoneNetwork, ZoneNode } from '../../../src/dns/zone.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
+import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
 import type {
   NetworkAssignment,
   ServiceAssignment,
-} from '../../../src/manager/protocol/session-protocol.ts';
-import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
-import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
+} from '../../../src/protocol/session-protocol.ts';
 import { applyStep, GossipModel, type GossipStep, gossipSteps } from '../gossip-steps.ts';
 import { type SlowSources, slowNodes, slowZones } from '../slow/zones.ts';
 

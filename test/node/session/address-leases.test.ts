@@ -5,18 +5,18 @@ import fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { HttpError } from '../../../src/io/http-client.ts';
-import type {
-  AddressRequest,
-  AddressResponse,
-  LeaseClaim,
-  NetworkAssignment,
-} from '../../../src/manager/protocol/session-protocol.ts';
 import {
   AddressLeases,
   ATTACHED,
   LABELLED,
   SPARES,
 } from '../../../src/node/session/address-leases.ts';
+import type {
+  AddressRequest,
+  AddressResponse,
+  LeaseClaim,
+  NetworkAssignment,
+} from '../../../src/protocol/session-protocol.ts';
 import { seededRandom } from '../../support/manager-lab.ts';
 
 const NET: NetworkAssignment = {

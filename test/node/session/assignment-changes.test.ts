@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import { applyChange, usedContents } from '../../../src/node/session/assignment-changes.ts';
 import type {
   AssignmentChange,
   AssignmentSet,
@@ -6,8 +7,7 @@ import type {
   NodeAssignment,
   ServiceAssignment,
   TaskAssignment,
-} from '../../../src/manager/protocol/session-protocol.ts';
-import { applyChange, usedContents } from '../../../src/node/session/assignment-changes.ts';
+} from '../../../src/protocol/session-protocol.ts';
 
 function network(id: string, name = id): NetworkAssignment {
   return { id, name, vni: 4096, subnet: '10.0.0.0/24', gateway: '10.0.0.1', ingress: false };

@@ -12,15 +12,11 @@ import {
   type RecoveryRequest,
   recoverCluster,
 } from '../../../src/manager/objects/recover-cluster.ts';
-import {
-  type ClusterSide,
-  isBefore,
-  type Recovery,
-} from '../../../src/manager/protocol/recovery.ts';
 import { clusterOf } from '../../../src/manager/state/cluster.ts';
 import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
 import { StateWriter } from '../../../src/manager/state/state-writer.ts';
 import { RecoveryWatch } from '../../../src/node/session/recovery-watch.ts';
+import { type ClusterSide, isBefore, type Recovery } from '../../../src/protocol/recovery.ts';
 import { FakeAgent } from '../../support/manager-agent.ts';
 import { ManagerLab } from '../../support/manager-lab.ts';
 

@@ -6,6 +6,9 @@ import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
 import { ManagerClient, type ManagerTrust } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
 import { authorityOf } from '../../../src/manager/objects/cluster-ca.ts';
+import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
+import { SessionClient } from '../../../src/node/session/session-client.ts';
+import { isLogUnavailable } from '../../../src/protocol/http/manager-error.ts';
 import type {
   AssignmentSet,
   JoinRequest,
@@ -13,10 +16,7 @@ import type {
   LogRecord,
   LogSessionMessage,
   NodeDescription,
-} from '../../../src/manager/protocol/session-protocol.ts';
-import { isLogUnavailable } from '../../../src/manager/spec/manager-error.ts';
-import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
-import { SessionClient } from '../../../src/node/session/session-client.ts';
+} from '../../../src/protocol/session-protocol.ts';
 import { RuntimeError } from '../../../src/runtime/task-runtime.ts';
 import { type LabOptions, ManagerLab, serviceSpec } from '../../support/manager-lab.ts';
 import { currentCertificates } from '../../support/tls-manager.ts';

@@ -4,7 +4,7 @@ import {
   readVtepRecord,
   VTEP_KEY,
   type VtepRecord,
-} from '../../../src/node/tables/announcements.ts';
+} from '../../../src/node/gossip/announcements.ts';
 import type { PlacedEndpoint } from './tables.ts';
 
 /** Currently visible entry of the endpoint table. */

@@ -1,16 +1,16 @@
-import { parseCidr, parseIpv4 } from '../../../src/core/address.ts';
-import { parseIpv6Cidr } from '../../../src/core/cidr.ts';
-import { formatIp, type Ip, isIpv6, parseIp, parseIpv6 } from '../../../src/core/ip.ts';
+import { parseCidr, parseIpv4 } from '../../../src/core/net/address.ts';
+import { parseIpv6Cidr } from '../../../src/core/net/cidr.ts';
+import { formatIp, type Ip, isIpv6, parseIp, parseIpv6 } from '../../../src/core/net/ip.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../../src/manager/protocol/session-protocol.ts';
 import {
   type EndpointRecord,
   endpointKey,
   type VtepRecord,
-} from '../../../src/node/tables/announcements.ts';
+} from '../../../src/node/gossip/announcements.ts';
+import type {
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../../src/protocol/session-protocol.ts';
 import type { MeshService } from '../../../src/routing-mesh/service-table.ts';
 import { HOST_SCOPE } from '../../../src/routing-mesh/verdict.ts';
 import { toVni } from '../../../src/vxlan/header.ts';

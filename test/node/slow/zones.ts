@@ -1,18 +1,18 @@
-import { parseCidr } from '../../../src/core/address.ts';
-import { parseIpv6Cidr } from '../../../src/core/cidr.ts';
-import { formatIp, parseIp } from '../../../src/core/ip.ts';
+import { parseCidr } from '../../../src/core/net/address.ts';
+import { parseIpv6Cidr } from '../../../src/core/net/cidr.ts';
+import { formatIp, parseIp } from '../../../src/core/net/ip.ts';
 import type { ZoneEndpoint, ZoneNetwork, ZoneNode } from '../../../src/dns/zone.ts';
-import type {
-  NetworkAssignment,
-  ServiceAssignment,
-} from '../../../src/manager/protocol/session-protocol.ts';
 import {
   type EndpointRecord,
   readEndpointRecord,
   readVtepRecord,
   VTEP_KEY,
-} from '../../../src/node/tables/announcements.ts';
-import type { VisibleEntry } from '../../../src/node/tables/endpoint-index.ts';
+} from '../../../src/node/gossip/announcements.ts';
+import type { VisibleEntry } from '../../../src/node/gossip/endpoint-index.ts';
+import type {
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../../src/protocol/session-protocol.ts';
 
 /** Assignments and announcements from which the DNS zones are derived. */
 export interface SlowSources {

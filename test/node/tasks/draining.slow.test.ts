@@ -1,16 +1,16 @@
 // Tests of draining tasks on nodes that receive each other's announcements in any order.
 import fc from 'fast-check';
 import { test } from 'tap';
-import { parseIpv4 } from '../../../src/core/address.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { parseIpv4 } from '../../../src/core/net/address.ts';
+import { meshService } from '../../../src/node/forwarding/desired-tables.ts';
 import {
   type EndpointState,
   VTEP_KEY,
   writeEndpointRecord,
   writeVtepRecord,
-} from '../../../src/node/tables/announcements.ts';
-import { meshService } from '../../../src/node/tables/desired-tables.ts';
-import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
+} from '../../../src/node/gossip/announcements.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { Draining } from '../../../src/node/tasks/draining.ts';
 import { toVni } from '../../../src/vxlan/header.ts';
 

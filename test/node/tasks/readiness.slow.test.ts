@@ -2,13 +2,13 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { type Test, test } from 'tap';
-import { parseIpv4, parseMac } from '../../../src/core/address.ts';
+import { parseIpv4, parseMac } from '../../../src/core/net/address.ts';
 import {
   type EndpointRecord,
   endpointKey,
   writeEndpointRecord,
-} from '../../../src/node/tables/announcements.ts';
-import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
+} from '../../../src/node/gossip/announcements.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import {
   expectedPorts,
   followReadiness,

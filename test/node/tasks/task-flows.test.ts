@@ -1,9 +1,9 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
-import type { TaskAssignment } from '../../../src/manager/protocol/session-protocol.ts';
-import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
+import type { TaskAssignment } from '../../../src/protocol/session-protocol.ts';
 import { shellTask } from '../../runtime/fixtures.ts';
 
 const HOST_PORT = { protocol: 'tcp', publishedPort: 80, targetPort: 80 } as const;

@@ -1,10 +1,10 @@
 // Tests the admission and the drain of a task without published ports, with real sockets.
 import { type Test, test } from 'tap';
-import { parseIpv4 } from '../../../src/core/address.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
-import { writeEndpointRecord } from '../../../src/node/tables/announcements.ts';
-import { EndpointIndex } from '../../../src/node/tables/endpoint-index.ts';
+import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
 import { shellTask } from '../../runtime/fixtures.ts';
 import { eventually } from '../../support/cluster.ts';

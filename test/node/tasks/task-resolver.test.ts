@@ -1,7 +1,7 @@
 // Tests of the resolv.conf that a task gets.
 import { test } from 'tap';
-import type { NetworkAssignment } from '../../../src/manager/protocol/session-protocol.ts';
 import { resolverText } from '../../../src/node/tasks/task-resolver.ts';
+import type { NetworkAssignment } from '../../../src/protocol/session-protocol.ts';
 
 function network(id: string, subnet: string, ingress = false): NetworkAssignment {
   return { id, name: id, vni: 4096, subnet: `${subnet}.0/24`, gateway: `${subnet}.1`, ingress };

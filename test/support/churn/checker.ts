@@ -1,4 +1,4 @@
-import type { EndpointReport } from '../../../src/node/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
 import type { ClusterFacts, HostFact, LeaseFact, NamespaceFact } from './facts.ts';
 import { isAlive, type TrueEnd, trueEnds } from './truth.ts';
 

@@ -1,4 +1,4 @@
-import type { EndpointReport } from '../../../src/node/diagnostics/endpoint-report.ts';
+import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
 import type { EngineCluster, EngineHost } from '../engine-hosts.ts';
 import { readState } from '../manager-state.ts';
 import type { Baseline } from './checker.ts';

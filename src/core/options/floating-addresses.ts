@@ -1,0 +1,97 @@
+// Floating addresses as the manager and its clients name them: the service label, and the objects of the API.
+
+import { formatIp, parseIp } from '../net/ip.ts';
+import type { PortConfig } from '../service-spec.ts';
+
+/** Service label with addresses and names of pools, separated by commas. */
+export const ADDRESS_LABEL = 'weft.address';
+
+/** Maximum number of floating addresses of one service. */
+export const SERVICE_ADDRESSES_MAX = 8;
+
+/** Pattern of a pool's name. No address matches, because the name has no dot or colon. */
+export const POOL_NAME: RegExp = /^[a-z][\w-]{0,62}$/i;
+
+/** Checks whether the result of {@link parseAddressSource} is the name of a pool. */
+export function isPoolName(source: string): boolean {
+  return POOL_NAME.test(source);
+}
+
+/**
+ * Validates an address or the name of a pool, and returns its canonical spelling.
+ *
+ * @throws {RangeError} if `text` is neither
+ */
+export function parseAddressSource(text: string): string {
+  if (isPoolName(text)) return text;
+  try {
+    return formatIp(parseIp(text));
+  } catch (cause) {
+    throw new RangeError(
+      `Cannot use ${JSON.stringify(text)} as a floating address: expected an address without a prefix length, such as 192.0.2.100, or the name of a pool`,
+      { cause },
+    );
+  }
+}
+
+/**
+ * Parses the value of {@link ADDRESS_LABEL}. Drops repeated entries.
+ *
+ * @throws {RangeError} if an entry is invalid, or there are too many
+ */
+export function parseAddressSources(text = ''): string[] {
+  const entries = text.split(/[\s,]+/).filter(Boolean);
+  if (entries.length > SERVICE_ADDRESSES_MAX) {
+    throw new RangeError(
+      `Cannot use ${entries.length} floating addresses: expected ${SERVICE_ADDRESSES_MAX} at most`,
+    );
+  }
+  return [...new Set(entries.map(parseAddressSource))];
+}
+
+/** Body of `POST /weft/addresses`. */
+export interface AddressRequest {
+  /** Address, or the name of the pool from which to allocate one. */
+  readonly Address: string;
+  /** Name or ID of the service. If absent, the address is shared. */
+  readonly Service?: string;
+  /** Interface on which the holder announces the address. If absent, subnets and routes decide. */
+  readonly Interface?: string;
+  readonly Constraints?: readonly string[];
+}
+
+/** A floating address in the API. */
+export interface FloatingAddress {
+  readonly Address: string;
+  /** Service that owns the address. Absent for a shared address. */
+  readonly Service?: { readonly ID: string; readonly Name: string };
+  /** Pool that contains the address. */
+  readonly Pool?: string;
+  /** Interface that the address or its pool names. */
+  readonly Interface?: string;
+  /** Placement constraints of the address and of its pool. */
+  readonly Constraints: readonly string[];
+  /** Ingress ports that answer at the address. */
+  readonly Ports: readonly PortConfig[];
+  /** Node that announces the address. Absent if no node does. */
+  readonly Node?: { readonly ID: string; readonly Hostname: string };
+  /** Reason why no node announces the address. */
+  readonly Message?: string;
+}
+
+/** Body of `POST /weft/address-pools`. */
+export interface AddressPoolRequest {
+  readonly Name: string;
+  /** Subnets such as `192.0.2.96/28`, and ranges such as `192.0.2.100-192.0.2.119`. */
+  readonly Ranges: readonly string[];
+  /** Interface of the addresses that name none themselves. */
+  readonly Interface?: string;
+  readonly Constraints?: readonly string[];
+}
+
+/** A pool of floating addresses in the API. */
+export interface FloatingPool extends AddressPoolRequest {
+  readonly Constraints: readonly string[];
+  /** Addresses of the pool that are in use. */
+  readonly Addresses: readonly string[];
+}

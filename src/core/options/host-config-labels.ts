@@ -1,0 +1,191 @@
+import type { Ulimit } from '../container-spec.ts';
+import { parseSizeBytes } from '../units.ts';
+import {
+  type Device,
+  formatDevice,
+  formatGpus,
+  formatUlimit,
+  type GpuRequest,
+  HostConfigError,
+  parseBoolean,
+  parseDevice,
+  parseGpus,
+  parseJson,
+  parseSecurityOption,
+  parseUlimit,
+  unexpected,
+} from './host-config-values.ts';
+
+/** Cluster label that allows host options for services if its value is `on`. */
+export const PRIVILEGED_SERVICES_LABEL = 'weft.privileged-services';
+
+/**
+ * Host options of a container: the options of `docker run` that a service spec has no field for.
+ * A service carries them as container labels, so every client of Docker can set them.
+ */
+export interface HostConfig {
+  readonly privileged?: boolean;
+  readonly devices?: readonly Device[];
+  readonly gpus?: readonly GpuRequest[];
+  readonly shmSizeBytes?: number;
+  readonly networkMode?: NetworkMode;
+  /** Security options, as `parseSecurityOption` returns them. */
+  readonly securityOpt?: readonly string[];
+  readonly ulimits?: readonly Ulimit[];
+}
+
+const NETWORK_MODES = ['host', 'bridge', 'none'] as const;
+
+/** Network of the engine that a container uses instead of overlay networks. */
+export type NetworkMode = (typeof NETWORK_MODES)[number];
+
+/** Names of the container labels, by host option. */
+export const HOST_CONFIG_LABELS: Readonly<Record<keyof HostConfig, string>> = {
+  privileged: 'weft.privileged',
+  devices: 'weft.devices',
+  gpus: 'weft.gpus',
+  shmSizeBytes: 'weft.shm-size',
+  networkMode: 'weft.network-mode',
+  securityOpt: 'weft.security-opt',
+  ulimits: 'weft.ulimits',
+};
+
+type Labels = Readonly<Record<string, string>>;
+type Key = keyof HostConfig;
+type Values = Required<HostConfig>;
+
+/** Conversion between a host option and the text of its label. */
+interface Codec<Value> {
+  readonly parse: (text: string) => Value;
+  readonly format: (value: Value) => string;
+}
+
+/** Maximum number of items in one label, such as devices. */
+const ITEMS_MAX = 64;
+
+const CODECS: { readonly [Name in Key]: Codec<Values[Name]> } = {
+  privileged: { parse: parsePrivileged, format: String },
+  devices: listOf({ parse: parseDevice, format: formatDevice }, splitAtCommas),
+  // The commas of a request for GPUs separate its keys.
+  gpus: listOf({ parse: parseGpus, format: formatGpus }, (text) => [text]),
+  shmSizeBytes: { parse: parseShmSize, format: formatSize },
+  networkMode: { parse: parseNetworkMode, format: String },
+  securityOpt: listOf({ parse: parseSecurityOption, format: parseSecurityOption }, splitOptions),
+  ulimits: listOf({ parse: parseUlimit, format: formatUlimit }, splitAtCommas),
+};
+
+const KEYS = Object.keys(HOST_CONFIG_LABELS) as readonly Key[];
+
+export function isHostConfigLabel(name: string): boolean {
+  return KEYS.some((key) => HOST_CONFIG_LABELS[key] === name);
+}
+
+/**
+ * Reads the host options from a service's container labels. Omits options without an effect: an
+ * empty label, an empty list, and `weft.privileged=false`.
+ *
+ * @throws {HostConfigError} with the label's name, if a label is invalid
+ */
+export function parseHostConfig(labels: Labels = {}): HostConfig {
+  const entries = KEYS.flatMap((key) => {
+    const text = labels[HOST_CONFIG_LABELS[key]] ?? '';
+    const value = text === '' ? undefined : forLabel(key, () => CODECS[key].parse(text));
+    return hasEffect(value) ? [[key, value]] : [];
+  });
+  return Object.fromEntries(entries);
+}
+
+/**
+ * Returns the container labels for host options. Omits options without an effect.
+ *
+ * @throws {HostConfigError} with the label's name, if an option is invalid
+ */
+export function formatHostConfig(config: HostConfig): Record<string, string> {
+  const labels: Record<string, string> = {};
+  for (const key of KEYS) {
+    const value = config[key];
+    if (!hasEffect(value)) continue;
+    labels[HOST_CONFIG_LABELS[key]] = forLabel(key, () => formatChecked(key, value));
+  }
+  return labels;
+}
+
+function formatChecked<Name extends Key>(key: Name, value: Values[Name]): string {
+  const text = CODECS[key].format(value);
+  CODECS[key].parse(text);
+  return text;
+}
+
+function hasEffect(value: HostConfig[Key]): value is Values[Key] {
+  return Array.isArray(value) ? value.length > 0 : Boolean(value);
+}
+
+/** Runs a conversion, and adds the label's name to its error. */
+function forLabel<Result>(key: Key, convert: () => Result): Result {
+  try {
+    return convert();
+  } catch (error) {
+    if (!(error instanceof HostConfigError)) throw error;
+    throw new HostConfigError(error.message, { label: HOST_CONFIG_LABELS[key], cause: error });
+  }
+}
+
+/**
+ * Returns the codec of a list. The label is plain text that `split` divides, or a JSON array of
+ * strings. The JSON form can hold any item.
+ */
+function listOf<Item>(
+  item: Codec<Item>,
+  split: (text: string) => string[],
+): Codec<readonly Item[]> {
+  return {
+    parse: (text) => {
+      const items = text.startsWith('[') ? parseJson(text) : split(text);
+      if (!Array.isArray(items) || items.some((one) => typeof one !== 'string')) {
+        throw unexpected('a JSON array of strings', text);
+      }
+      if (items.length > ITEMS_MAX) throw unexpected(`at most ${ITEMS_MAX} items`, text);
+      return items.map((one) => item.parse(one));
+    },
+    format: (values) => {
+      const items = values.map((value) => item.format(value));
+      const [plain, json] = [items.join(','), JSON.stringify(items)];
+      return JSON.stringify(split(plain)) === json ? plain : json;
+    },
+  };
+}
+
+function splitAtCommas(text: string): string[] {
+  return text.split(',').map((item) => item.trim());
+}
+
+/** Splits security options. Keeps the commas of seccomp profiles and of SELinux levels (`c1,c2`). */
+function splitOptions(text: string): string[] {
+  return text.split(/,(?!\s*(?:["{[\d-]|c\d))/).map((item) => item.trim());
+}
+
+function parsePrivileged(text: string): boolean {
+  const value = parseBoolean(text);
+  if (value === undefined) throw unexpected('true or false', text);
+  return value;
+}
+
+/** @throws {HostConfigError} if `text` is not a size */
+function parseShmSize(text: string): number {
+  const bytes = parseSizeBytes(text);
+  if (bytes === undefined) throw unexpected('a size such as 64m or 1g', text);
+  return bytes;
+}
+
+/** Formats bytes with the largest unit that loses nothing. */
+function formatSize(bytes: number): string {
+  const power = [3, 2, 1].find((exponent) => bytes % 1024 ** exponent === 0) ?? 0;
+  return `${bytes / 1024 ** power}${['', 'k', 'm', 'g'][power]}`;
+}
+
+/** @throws {HostConfigError} if `text` is not a supported network mode */
+function parseNetworkMode(text: string): NetworkMode {
+  const mode = NETWORK_MODES.find((name) => name === text);
+  if (mode === undefined) throw unexpected('host, bridge or none', text);
+  return mode;
+}

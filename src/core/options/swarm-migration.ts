@@ -1,0 +1,53 @@
+import type { Labels } from '../docker-api.ts';
+
+/** Service label that links a service to its predecessor in a Docker Swarm on the same hosts. */
+export const MIGRATION_LABEL = 'weft.migration';
+/** Service label that holds the predecessor's name, if that name differs from the service's. */
+export const MIGRATION_SOURCE_LABEL = 'weft.migration.from';
+
+/**
+ * Values of {@link MIGRATION_LABEL}. In both phases, Swarm's tasks join the service's networks.
+ * - `standby`: Swarm's tasks are backends of the service, and Swarm keeps the published ports.
+ * - `takeover`: the service's own tasks get all new flows, also those to the published ports.
+ */
+export const MIGRATION_PHASES = ['standby', 'takeover'] as const;
+
+/** Link from a service to its predecessor in a Docker Swarm. */
+export interface Migration {
+  readonly phase: (typeof MIGRATION_PHASES)[number];
+  /** Name of the predecessor. */
+  readonly swarmService: string;
+}
+
+/** Reads a service's migration labels. Returns undefined if the service does not migrate. */
+export function migrationOf(service: {
+  readonly Name?: string;
+  readonly Labels?: Labels;
+}): Migration | undefined {
+  const { Name = '', Labels = {} } = service;
+  const phase = MIGRATION_PHASES.find((one) => one === Labels[MIGRATION_LABEL]);
+  return phase && { phase, swarmService: Labels[MIGRATION_SOURCE_LABEL] || Name };
+}
+
+/**
+ * Checks whether a port's listener belongs to the Docker Engine. `dockerd` reserves Swarm's ingress
+ * ports, and `docker-proxy` serves the ports in host mode.
+ *
+ * @param holder - Description of the listening process, such as `dockerd (pid 123)`.
+ */
+export function isEngineProcess(holder: string): boolean {
+  return /^(dockerd|docker-proxy) \(pid \d+\)$/.test(holder);
+}
+
+/** Flags that move weft away from each port that Docker Swarm also uses by default. */
+const PORT_FLAGS: ReadonlyMap<number, string> = new Map([
+  [2377, '--listen-addr'],
+  [4789, 'weft init --data-path-port'],
+  [7946, 'weft agent --gossip-port'],
+]);
+
+/** Returns advice to append to the error for a busy port. Empty unless Swarm uses the port, too. */
+export function swarmPortAdvice(port: number): string {
+  const flag = PORT_FLAGS.get(port);
+  return flag === undefined ? '' : `; beside Docker Swarm, choose another port with ${flag}`;
+}

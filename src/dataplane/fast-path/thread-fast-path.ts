@@ -1,0 +1,125 @@
+import type { ConnectionTracker } from '../../connections/connection-tracker.ts';
+import { ENTRY_TABLE_BYTES, EntryTable } from '../../fast-path/entry-table.ts';
+import { probeEntry, steerProbe } from '../../fast-path/probe-frame.ts';
+import type { TableChanges } from '../../fast-path/table-changes.ts';
+import type { Destination } from '../../io/linux/datagram-queue.ts';
+import type { Epoll } from '../../io/linux/epoll.ts';
+import { EAGAIN, errno, viewAt, writeAt } from '../../io/linux/ffi.ts';
+import { VNET_HEADER_BYTES } from '../../io/linux/tap.ts';
+import type { Mesh } from '../../routing-mesh/mesh.ts';
+import type { MissTap, ThreadPlace } from '../commands.ts';
+import { writePlain } from '../offload.ts';
+import { shareOfPort } from '../port.ts';
+import { FastPathEntries } from './fast-path-entries.ts';
+import { FastPathFlows } from './fast-path-flows.ts';
+import { FastPathMisses, type FastPathMissesDeps } from './fast-path-misses.ts';
+
+/** Maximum consecutive reads of misses before the packet loop serves other descriptors. */
+const MISSES_PER_TURN = 16;
+
+export interface ThreadFastPathDeps extends Omit<FastPathMissesDeps, 'flows'> {
+  readonly mesh: Mesh;
+  readonly tracker: ConnectionTracker;
+  readonly epoll: Pick<Epoll, 'add' | 'remove'>;
+}
+
+export interface ThreadFastPathOptions {
+  readonly place: ThreadPlace;
+  /** Memory address of the mapped entry table. */
+  readonly entriesAddress: number;
+  /** Epoll token of the TAP of the misses. */
+  readonly token: number;
+}
+
+/** A packet thread's part of the fast path: the entries, and the TAP of the fast path port. */
+export class ThreadFastPath {
+  /** Observer of the switch, which adds the entries. */
+  readonly flows: FastPathFlows;
+  readonly #deps: ThreadFastPathDeps;
+  readonly #options: ThreadFastPathOptions;
+  readonly #entries: FastPathEntries;
+  readonly #misses: FastPathMisses;
+  readonly #probe = probeEntry();
+  /** This thread's queue of the TAP of the misses. */
+  #tap: { readonly fd: number; readonly isRead: boolean; readonly ifindex: number } | undefined;
+  #isServing = false;
+
+  constructor(deps: ThreadFastPathDeps, options: ThreadFastPathOptions) {
+    this.#deps = deps;
+    this.#options = options;
+    const table = new EntryTable(viewAt(options.entriesAddress, ENTRY_TABLE_BYTES));
+    const entries = new FastPathEntries({ ...deps, table });
+    this.#entries = entries;
+    this.flows = new FastPathFlows({ ...deps, view: deps.arena.view, entries });
+    this.#misses = new FastPathMisses({ ...deps, flows: this.flows });
+    deps.mesh.watchFlows((key) => entries.removeFlow(key));
+  }
+
+  /**
+   * Takes over from the previous agent, whose entries have forwarded packets until now. This
+   * agent's tables may differ, so it removes those entries. Active flows get new ones.
+   */
+  serve(nowMs: number): void {
+    this.#isServing = true;
+    this.#entries.sweep(nowMs);
+    this.#entries.removeOutdated();
+    this.#watchTap();
+  }
+
+  /** Removes the entries that changes of the forwarding tables affect. */
+  follow(changes: TableChanges): void {
+    if (this.#isServing && !changes.isEmpty) this.#entries.removeOutdated(changes);
+  }
+
+  /** Passes the entries' traffic on to the counters and the flow table, and expires entries. */
+  sweep(nowMs: number): void {
+    if (this.#options.place.index === 0) this.#entries.sweep(nowMs, this.#isServing);
+  }
+
+  setTap(tap: MissTap | undefined): void {
+    if (this.#tap?.isRead === true) this.#deps.epoll.remove(this.#tap.fd);
+    this.#tap = tap && { ...shareOfPort(0, tap.fds, this.#options.place), ifindex: tap.ifindex };
+    this.#watchTap();
+  }
+
+  /**
+   * Forwards the waiting misses.
+   *
+   * @param frame - Arena offset of a buffer for one frame, behind `MISS_HEADROOM_BYTES`.
+   */
+  receive(frame: number, room: number, nowMs: number): void {
+    const fd = this.#tap?.fd;
+    for (let turn = 0; fd !== undefined && turn < MISSES_PER_TURN; turn += 1) {
+      if (this.#misses.receive(fd, frame, room, nowMs)) continue;
+      // Stop polling a deleted TAP. The host reconciler creates a new one.
+      if (errno() !== EAGAIN) this.setTap(undefined);
+      return;
+    }
+  }
+
+  /**
+   * Sends a probe frame to a VTEP through the program that sends the tasks' packets.
+   *
+   * @param frame - Arena offset of the frame, behind headroom for a virtio-net header.
+   */
+  sendProbe(to: Destination, sourcePort: number, frame: number, bytes: number): void {
+    const { arena } = this.#deps;
+    const tap = this.#tap;
+    if (tap === undefined) return;
+    this.#probe.from.ifindex = tap.ifindex;
+    this.#probe.to.vtep.copy(to.words);
+    this.#probe.vtepPort = to.port;
+    steerProbe(arena.view, frame, this.#probe, sourcePort);
+    const start = frame - VNET_HEADER_BYTES;
+    writePlain(arena.view, start);
+    // The kernel runs the program within the write.
+    this.#entries.withEntry(this.#probe, Date.now(), () => {
+      writeAt(tap.fd, arena.base + start, VNET_HEADER_BYTES + bytes);
+    });
+  }
+
+  #watchTap(): void {
+    if (!this.#isServing || this.#tap?.isRead !== true) return;
+    this.#deps.epoll.add(this.#tap.fd, this.#options.token);
+  }
+}

@@ -1,0 +1,104 @@
+import { AddressWords } from '../../core/net/address-words.ts';
+import type { Arena } from '../../io/linux/arena.ts';
+import type { DatagramQueue, Destination } from '../../io/linux/datagram-queue.ts';
+import type { SecureCommand, ThreadPlace } from '../commands.ts';
+import type { Egress } from '../egress.ts';
+import type { Peers } from '../peers.ts';
+import type { SecureSessions } from './secure-sessions.ts';
+
+/**
+ * Maximum size of a handshake datagram that the control thread sends through a packet thread. The
+ * largest handshake message fits.
+ */
+const DATAGRAM_BYTES_MAX = 1_500;
+
+export interface SecureControlDeps {
+  readonly arena: Arena;
+  readonly peers: Peers;
+  readonly sessions: SecureSessions;
+  readonly egress: Egress;
+  /**
+   * Send queue for handshake messages. It uses the VXLAN UDP port as source port, because peers
+   * respond to the source port.
+   */
+  readonly queue: DatagramQueue;
+  /** Index of this packet thread. Only the first thread sends keepalives and handshake messages. */
+  readonly place: ThreadPlace;
+}
+
+/** Executor of the control thread's commands about encryption sessions. */
+export class SecureControl {
+  readonly #deps: SecureControlDeps;
+  readonly #datagram: number;
+
+  constructor(deps: SecureControlDeps) {
+    this.#deps = deps;
+    this.#datagram = deps.arena.allocate(DATAGRAM_BYTES_MAX);
+  }
+
+  /**
+   * Applies one command from the control thread about encryption sessions.
+   *
+   * @throws {RangeError} if the datagram of a `sendDatagram` command is too long
+   */
+  apply(command: SecureCommand): void {
+    const { egress, peers, place, sessions } = this.#deps;
+    switch (command.kind) {
+      case 'installSession': {
+        const peer = sessions.install(command);
+        egress.sendWaiting(peer);
+        return;
+      }
+      case 'confirmSession': {
+        const peer = sessions.confirm(command.localIndex);
+        if (peer !== undefined) egress.sendWaiting(peer);
+        return;
+      }
+      case 'removeSession':
+        sessions.remove(command.localIndex);
+        return;
+      case 'sendKeepalive': {
+        const peer = peers.find(AddressWords.of(command.vtep));
+        if (place.index === 0 && peer !== undefined) egress.sendKeepalive(peer);
+        return;
+      }
+      case 'movePeer':
+        sessions.move(command.vtep, command.address, command.port);
+        return;
+      case 'sendDatagram':
+        if (place.index === 0) {
+          this.#send(command.bytes, { words: AddressWords.of(command.to), port: command.port });
+        }
+        return;
+    }
+  }
+
+  #send(bytes: Uint8Array, to: Destination): void {
+    if (bytes.length > DATAGRAM_BYTES_MAX) {
+      throw new RangeError(
+        `Cannot send a datagram of ${bytes.length} bytes: expected ${DATAGRAM_BYTES_MAX} at most`,
+      );
+    }
+    const { arena, queue } = this.#deps;
+    arena.bytes.set(bytes, this.#datagram);
+    queue.add(to, this.#datagram, bytes.length);
+    queue.flush();
+  }
+}
+
+/**
+ * Checks whether a data plane command concerns encryption sessions, so that {@link SecureControl}
+ * handles it.
+ */
+export function isSecureCommand(command: { readonly kind: string }): command is SecureCommand {
+  return SECURE_KINDS.has(command.kind);
+}
+
+const SECURE_KINDS: ReadonlySet<string> = new Set<SecureCommand['kind']>([
+  'installSession',
+  'confirmSession',
+  'removeSession',
+  'sendKeepalive',
+  'movePeer',
+  'sendDatagram',
+]);

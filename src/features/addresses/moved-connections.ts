@@ -1,0 +1,292 @@
+import { setImmediate as endOfTurn } from 'node:timers/promises';
+import { Hono } from 'hono';
+import { z } from 'zod';
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { AddressWords } from '../../core/net/address-words.ts';
+import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
+import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/net/packet.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import { sendIpPackets } from '../../io/linux/raw-ip.ts';
+import {
+  type FlowEnds,
+  forgetTcpFlows,
+  relaxTcpFlows,
+  type TrackedFlow,
+} from '../../io/routing/conntrack.ts';
+import { mapConcurrently } from '../../node/common/map-concurrently.ts';
+import { pause } from '../../node/common/pause.ts';
+import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
+import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
+import { portsAt } from '../../node/host-network/floating-ports.ts';
+import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
+import { ACTION_FORWARD, ACTION_RETURN, type Flow } from '../../routing-mesh/flow-entry.ts';
+import { FlowKey, packOwner, packPorts } from '../../routing-mesh/flow-key.ts';
+import type { FlowRecord } from '../../routing-mesh/flow-listing.ts';
+import type { FlowTableReader } from '../../routing-mesh/flow-table-reader.ts';
+import { TCP_RESET_FRAME_BYTES_MAX, writeEmptySegment } from '../../routing-mesh/replies.ts';
+import { FLOW_ESTABLISHED, isHalfOpen } from '../../routing-mesh/tcp-tracking.ts';
+import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+import { localClientTest } from './local-clients.ts';
+import { type ProbeBudget, ProbePacer } from './probe-pacer.ts';
+
+const QUERY_PREFIX = '/addresses';
+/** Pauses before the rounds of probes. Linux answers one such probe per 500 ms and connection. */
+const PAUSES_MS = [0, 600, 1_200, 2_400];
+/** Maximum number of probes in all rounds of one takeover. */
+const PROBES_MAX = 131_072;
+/** Time for which an earlier holder keeps its flows, while the new holder's rounds run. */
+const FORGET_MS = 5_000;
+const QUERY_TIMEOUT_MS = 3_000;
+const QUERIES_MAX = 16;
+/** Maximum number of connections that one node reports. */
+const CONNECTIONS_MAX = 32_768;
+/** Maximum number of earlier holders in a query. */
+const HOLDERS_MAX = 256;
+/** Numbers of flow table slots to read, and of connections to end, before other work gets a turn. */
+const SLOTS_PER_TURN = 8_192;
+const CONNECTIONS_PER_TURN = 512;
+
+const ipText = z.string().max(45).refine(isIpAddress);
+const port = z.int().min(1).max(65_535);
+const requestSchema = z.object({ vteps: z.array(ipText).max(HOLDERS_MAX) });
+/** Connections as client address, client port, backend address and target port. */
+const connectionsSchema = z.array(z.tuple([ipText, port, ipText, port])).max(CONNECTIONS_MAX);
+type Connection = z.infer<typeof connectionsSchema>[number];
+
+export interface MovedConnectionsDeps {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
+  readonly known: Pick<AssignmentCache, 'current'>;
+  readonly view: Pick<EndpointIndex, 'ofService'>;
+  readonly flowTable: FlowTableReader;
+  readonly holds: (address: string) => boolean;
+  readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
+  readonly signal: AbortSignal;
+}
+
+/** Floating address and published port that lead to a port of a backend. */
+interface Front {
+  readonly address: Ip;
+  readonly port: number;
+}
+
+interface Probe {
+  readonly to: Ip;
+  readonly packet: Uint8Array;
+}
+
+/**
+ * Recovery of the TCP connections of addresses that this node has taken over, and removal of those
+ * that have moved away.
+ *
+ * A client's next segment restores its connection, but a client that only receives sends none. The
+ * backends' nodes therefore list the connections whose replies still go to the earlier holder. This
+ * node sends each client a segment outside its window, and the client answers with an
+ * acknowledgment (RFC 9293 section 3.10.7.4). The client of another connection ignores or resets
+ * the segment without harm.
+ */
+export class MovedConnections {
+  readonly #deps: MovedConnectionsDeps;
+  readonly #pacer: ProbePacer<Probe>;
+  /** Budget of the latest running recovery, by address. Earlier ones leave the address to it. */
+  readonly #latest = new Map<string, ProbeBudget>();
+
+  constructor(deps: MovedConnectionsDeps) {
+    this.#deps = deps;
+    this.#pacer = new ProbePacer({ ...deps, pause, send: sendIpPackets });
+    const routes: QueryRoutes = new Hono();
+    routes.post('/connections', async (context) => {
+      const request = requestSchema.safeParse(await context.req.json().catch(() => undefined));
+      if (request.success) return context.json(await this.#returningTo(request.data.vteps));
+      return context.json({ message: 'Cannot use vteps: expected a list of addresses' }, 400);
+    });
+    deps.queries.serve(QUERY_PREFIX, routes);
+  }
+
+  /**
+   * Recovers the connections to `addresses`, and logs any failure.
+   *
+   * @param from - Nodes that held the addresses before.
+   */
+  async recover(addresses: readonly string[], from: readonly string[]): Promise<void> {
+    const { known, log, signal } = this.#deps;
+    const failed = (error: unknown): void => {
+      if (!signal.aborted) log.warn({ error: String(error) }, 'cannot recover moved connections');
+    };
+    const nodes = known.current?.nodes.filter(({ id }) => from.includes(id)) ?? [];
+    const vteps = nodes.map(({ address }) => address).slice(0, HOLDERS_MAX);
+    // Conntrack entries from an earlier hold have outdated sequence numbers.
+    const earlier = (await relaxTcpFlows(new Set(addresses.map(parseIp))).catch(failed)) ?? [];
+    if (vteps.length === 0) return;
+    const budget = { left: PROBES_MAX };
+    for (const address of addresses) this.#latest.set(address, budget);
+    const own = (): string[] => addresses.filter((address) => this.#latest.get(address) === budget);
+    for (const pauseMs of PAUSES_MS) {
+      await pause(pauseMs, signal);
+      if (signal.aborted) return;
+      await this.#probeClients(own().filter(this.#deps.holds), vteps, budget).catch(failed);
+      if (budget.left > 0) continue;
+      log.warn({ addresses, probes: PROBES_MAX }, 'too many moved connections to probe');
+      break;
+    }
+    // Connections of an earlier hold may have ended elsewhere. A probe then draws a reset.
+    const held = new Set(own().filter(this.#deps.holds).map(parseIp));
+    await this.#pacer.send(probesOfTracked(earlier, held), budget).catch(failed);
+    for (const address of own()) this.#latest.delete(address);
+  }
+
+  /**
+   * Waits, and then removes this node's state of the connections to those `addresses` that the node
+   * does not hold. The node would never see these connections end. Logs any failure.
+   */
+  async forget(addresses: readonly string[]): Promise<void> {
+    const { holds, log, signal } = this.#deps;
+    await pause(FORGET_MS, signal);
+    const left = addresses.filter((address) => !holds(address));
+    if (signal.aborted || left.length === 0) return;
+    await forgetTcpFlows(new Set(left.map(parseIp)), async (flows) => {
+      if (flows.length === 0) return [];
+      const isLocal = localClientTest();
+      const away = new Set(left.filter((address) => !holds(address)).map(parseIp));
+      const moved = flows.filter((flow) => away.has(flow.original.destination) && !isLocal(flow));
+      const kept = await this.#endFlows(moved.map(({ reply }) => reversed(reply)));
+      return moved.filter(({ reply }) => !kept.has(nameOf(reversed(reply))));
+    }).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ error: String(error) }, 'cannot forget moved connections');
+    });
+  }
+
+  /** Has the data plane end flows from the host. Returns the names of all such flows that remain. */
+  async #endFlows(ends: readonly FlowEnds[]): Promise<ReadonlySet<string>> {
+    const { apply, signal } = this.#deps;
+    for (let start = 0; start < ends.length; start += CONNECTIONS_PER_TURN) {
+      signal.throwIfAborted();
+      await apply([
+        { kind: 'endHostFlows', flows: ends.slice(start, start + CONNECTIONS_PER_TURN) },
+      ]);
+    }
+    const kept = new Set<string>(); // The set is BOUNDED by the flow table.
+    const isFromHost = ({ owner }: FlowKey, { action }: Flow): boolean =>
+      action === ACTION_FORWARD && owner === packOwner(HOST_SCOPE, PROTO_TCP);
+    for await (const flow of this.#flows(isFromHost)) kept.add(nameOf(flow));
+    return kept;
+  }
+
+  async #probeClients(
+    addresses: readonly string[],
+    vteps: readonly string[],
+    budget: ProbeBudget,
+  ): Promise<void> {
+    const { queries, signal } = this.#deps;
+    const { nodes, fronts } = this.#backendsOf(addresses);
+    const options = { body: { vteps }, timeoutMs: QUERY_TIMEOUT_MS, signal };
+    await mapConcurrently([...nodes], QUERIES_MAX, async (node) => {
+      const connections = await queries
+        .json(node, `${QUERY_PREFIX}/connections`, connectionsSchema, options)
+        .catch(() => []); // The node may be the failed holder, or too old.
+      await this.#pacer.send(probesOf(connections, fronts), budget);
+    });
+  }
+
+  /** Finds the nodes with backends of the addresses, and the fronts by backend address and port. */
+  #backendsOf(addresses: readonly string[]): {
+    readonly nodes: ReadonlySet<string>;
+    readonly fronts: ReadonlyMap<string, readonly Front[]>;
+  } {
+    const { known, view } = this.#deps;
+    const { addresses: assigned = [], services = [] } = known.current ?? {};
+    const nodes = new Set<string>();
+    const fronts = new Map<string, Front[]>();
+    for (const at of assigned.filter(({ address }) => addresses.includes(address))) {
+      const address = parseIp(at.address);
+      for (const service of services) {
+        const ports = portsAt(at, service).filter(({ protocol }) => protocol === 'tcp');
+        for (const { by, record } of ports.length === 0 ? [] : view.ofService(service.id)) {
+          const backend = isIpv6(address) ? record.address6 : record.address;
+          if (backend === undefined) continue;
+          nodes.add(by.node);
+          for (const { targetPort, publishedPort } of ports) {
+            const key = `${formatIp(backend)} ${targetPort}`;
+            fronts.set(key, [...(fronts.get(key) ?? []), { address, port: publishedPort }]);
+          }
+        }
+      }
+    }
+    return { nodes, fronts };
+  }
+
+  /** Lists the open TCP connections to local backends whose replies go to one of `vteps`. */
+  async #returningTo(vteps: readonly string[]): Promise<Connection[]> {
+    const wanted = vteps.map((vtep) => AddressWords.of(parseIp(vtep)));
+    const isReturning = (_: FlowKey, { action, status, vtep }: Flow): boolean =>
+      action === ACTION_RETURN &&
+      (status & 0xff) === FLOW_ESTABLISHED &&
+      !isHalfOpen(status) &&
+      wanted.some((one) => one.equals(vtep));
+    const found: Connection[] = [];
+    for await (const flow of this.#flows(isReturning)) {
+      // The key of a return flow is that of the replies.
+      const { destination, destinationPort, source, sourcePort } = flow;
+      found.push([formatIp(destination), destinationPort, formatIp(source), sourcePort]);
+      if (found.length === CONNECTIONS_MAX) break;
+    }
+    return found;
+  }
+
+  async *#flows(isWanted: (key: FlowKey, flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
+    const { flowTable, clock } = this.#deps;
+    for (let first = 0; first < flowTable.capacity; first += SLOTS_PER_TURN) {
+      await endOfTurn();
+      yield* flowTable.select(first, first + SLOTS_PER_TURN, clock.epochMs(), isWanted);
+    }
+  }
+}
+
+function reversed({ source, sourcePort, destination, destinationPort }: FlowEnds): FlowEnds {
+  return {
+    source: destination,
+    sourcePort: destinationPort,
+    destination: source,
+    destinationPort: sourcePort,
+  };
+}
+
+function nameOf({ source, sourcePort, destination, destinationPort }: FlowEnds): string {
+  return `${source} ${sourcePort} ${destination} ${destinationPort}`;
+}
+
+/** Yields a probe for each connection and each front that leads to its backend's port. */
+function* probesOf(
+  connections: readonly Connection[],
+  fronts: ReadonlyMap<string, readonly Front[]>,
+): Generator<Probe> {
+  for (const [client, clientPort, backend, targetPort] of connections) {
+    for (const front of fronts.get(`${backend} ${targetPort}`) ?? []) {
+      yield* probeOf(front, parseIp(client), clientPort);
+    }
+  }
+}
+
+/** Yields a probe for each connection of an outside client to one of `addresses`. */
+function* probesOfTracked(
+  flows: readonly TrackedFlow[],
+  addresses: ReadonlySet<Ip>,
+): Generator<Probe> {
+  const isLocal = localClientTest();
+  for (const flow of flows) {
+    const { source, sourcePort, destination: address, destinationPort: port } = flow.original;
+    if (addresses.has(address) && !isLocal(flow))
+      yield* probeOf({ address, port }, source, sourcePort);
+  }
+}
+
+/** Builds an IP packet with an empty TCP segment, unless the client has another address family. */
+function probeOf(front: Front, client: Ip, port: number): Probe[] {
+  if (isIpv6(client) !== isIpv6(front.address)) return [];
+  const key = new FlowKey();
+  key.set(0, AddressWords.of(front.address), AddressWords.of(client), packPorts(front.port, port));
+  const frame = new Uint8Array(TCP_RESET_FRAME_BYTES_MAX);
+  const bytes = writeEmptySegment(new DataView(frame.buffer), 0, key, 0, TCP_ACK);
+  return [{ to: client, packet: frame.subarray(ETHERNET_HEADER_BYTES, bytes) }];
+}

@@ -1,0 +1,323 @@
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { parseIpv4 } from '../../core/net/address.ts';
+import { parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { portRanges } from '../../core/net/port-ranges.ts';
+import { DiscoveredContainers } from '../../docker/discovered-containers.ts';
+import type { SeenContainer } from '../../docker/label-placement.ts';
+import { standbyNames } from '../../docker/swarm-tasks.ts';
+import { canHaveIpv6, configureInterface, type InterfaceConfig } from '../../io/linux/netns.ts';
+import {
+  clearContainer,
+  type NameRedirect,
+  redirectNames,
+  setUpContainer,
+  setUpUdpReplies,
+} from '../../io/nftables/container-rules.ts';
+import { deleteLink } from '../../io/routing/links.ts';
+import { setUpMulticast } from '../../io/routing/multicast-interface.ts';
+import { systemSchedule } from '../../io/system.ts';
+import { SavedValue } from '../../io/versioned-file.ts';
+import type { HostEngine } from '../../node/common/shared-deps.ts';
+import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
+import { type AddressLeases, LABELLED } from '../../node/session/address-leases.ts';
+import type { EndpointPorts } from '../../node/tasks/endpoint-ports.ts';
+import { announcedOf, followReadiness } from '../../node/tasks/readiness.ts';
+import type {
+  DiscoveredContainer,
+  LabelRefusal,
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../protocol/session-protocol.ts';
+import type { ContainerNetworks } from './container-networks.ts';
+import type { ContainerResolvers } from './container-resolvers.ts';
+import {
+  DiscoveredEndpoints,
+  type DiscoveredRecord,
+  type DiscoveredStatus,
+  savedReports,
+} from './discovered-endpoints.ts';
+import {
+  type AddedInterface,
+  type ContainerNamespaceOps,
+  DiscoveredInterfaces,
+  deviceOf,
+  type LabelLease,
+  type WantedInterface,
+} from './discovered-interfaces.ts';
+
+export interface ContainerDiscoveryDeps {
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly engine: HostEngine;
+  readonly ports: EndpointPorts;
+  readonly view: Pick<EndpointIndex, 'ofService'>;
+  /** Local Docker networks that represent cluster networks. */
+  readonly networks: Pick<
+    ContainerNetworks,
+    'clusterNetworkOf' | 'enginePath' | 'leases' | 'resolvers'
+  >;
+  /** Returns the networks and services that the leader last assigned to this node. */
+  readonly assigned: () => {
+    readonly networks: readonly NetworkAssignment[];
+    readonly services: readonly ServiceAssignment[];
+  };
+  readonly mtuBytes: (network: NetworkAssignment) => number;
+  /** Called when the manager needs a new report of the containers that join services by label. */
+  readonly reported: () => void;
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Discovery of this host's containers that join a service by their `weft.*` labels. Watches Docker
+ * events, and creates the overlay interfaces and endpoints of these containers.
+ */
+export class ContainerDiscovery {
+  readonly #deps: ContainerDiscoveryDeps;
+  readonly #file: SavedValue<readonly DiscoveredRecord[]>;
+  readonly #containers: DiscoveredContainers;
+  readonly #endpoints: DiscoveredEndpoints;
+  #records: readonly DiscoveredRecord[] = [];
+  #unwatch = async (): Promise<void> => {};
+
+  /**
+   * @param runDir - Directory for the saved state of the discovered containers, which is useless
+   *   after a reboot.
+   */
+  constructor(deps: ContainerDiscoveryDeps, runDir: string) {
+    const { clock, log, engine, ports } = deps;
+    this.#deps = deps;
+    this.#file = new SavedValue(`${runDir}/labelled-containers.json`, () => this.#records);
+    this.#containers = new DiscoveredContainers({
+      client: engine.client,
+      allowsImageLabels: engine.allowsImageLabels === true,
+      savedInherited: (id) => {
+        const record = this.#records.find((one) => one.id === id);
+        return record && (record.inherited ?? []);
+      },
+      clock,
+      log,
+      schedule: systemSchedule,
+      changed: () => this.changed(),
+    });
+    const network = (id: string) => deps.assigned().networks.find((one) => one.id === id);
+    const { networks, mtuBytes } = deps;
+    this.#endpoints = new DiscoveredEndpoints({
+      log,
+      ports,
+      containers: () => this.#containers.all,
+      surroundings: () => ({
+        ...deps.assigned(),
+        clusterNetworkOf: (id) => networks.clusterNetworkOf(id),
+      }),
+      interfaces: new DiscoveredInterfaces({
+        log,
+        ports,
+        network,
+        mtuBytes,
+        lease: (wanted) => this.#lease(wanted, network(wanted.networkId)),
+        giveBack: (networkId, address) => networks.leases.giveBack(networkId, address),
+        enginePath: (path) => networks.enginePath(path),
+        inside: insideOf(networks.resolvers),
+      }),
+      listening: (...args) => this.#listening(...args),
+      save: (records) => this.#save(records),
+      reported: deps.reported,
+    });
+  }
+
+  /**
+   * Restores the container interfaces that the agent created before its restart. Call this method
+   * only after services and networks are known.
+   */
+  async restore(): Promise<void> {
+    // The state file needs no validation: only agents write the file, atomically, and a reboot
+    // deletes it.
+    const saved = await this.#file.read().catch(() => undefined);
+    this.#records = (saved ?? []) as readonly DiscoveredRecord[];
+    await this.#endpoints.restore(this.#records);
+    await this.#leases.keepOnly((...at) => this.#endpoints.isUsed(...at), LABELLED);
+  }
+
+  /** Starts watching the engine's containers. */
+  start(): void {
+    const containers = this.#containers;
+    this.#unwatch = this.#deps.engine.watcher.follow({
+      connected: () => containers.connected(),
+      event: (event) => containers.event(event),
+    });
+  }
+
+  /**
+   * Reconciles the containers that join services by label, after this node's assignments or
+   * Docker's networks change.
+   */
+  changed(): void {
+    const { networks, assigned } = this.#deps;
+    networks.resolvers.setSwarmNames(standbyNames(assigned().services));
+    this.#endpoints.changed();
+  }
+
+  /** Records the manager's reasons for rejecting the `weft.*` labels of containers. */
+  refused(refusals: readonly LabelRefusal[]): void {
+    this.#endpoints.refused(refusals);
+  }
+
+  /**
+   * Containers that join services by label, as reported to the manager. Until Docker has listed
+   * its containers, the previous agent's report applies. Undefined if that report is unknown.
+   */
+  get reports(): readonly DiscoveredContainer[] | undefined {
+    return this.#endpoints.reports ?? savedReports(this.#records);
+  }
+
+  /** Status of every container that joins a service by label, for display to operators. */
+  get status(): readonly DiscoveredStatus[] {
+    return this.#endpoints.status;
+  }
+
+  /** Returns the procfs directory of a container that joins a service by label. */
+  processDirectory(id: string): string | undefined {
+    const pid = this.#endpoints.pidOf(id);
+    return pid === undefined ? undefined : this.#deps.networks.enginePath(`/proc/${pid}`);
+  }
+
+  /**
+   * Stops watching Docker events. Leaves the containers' overlay interfaces in place for a
+   * restarted agent.
+   */
+  async close(): Promise<void> {
+    this.#endpoints.close();
+    this.#containers.close();
+    await this.#unwatch();
+    await this.#file.save().catch(() => undefined); // Wait for any file write in progress.
+  }
+
+  /**
+   * Removes the interfaces that the agent added to containers. Called when this host leaves its
+   * cluster.
+   */
+  async remove(): Promise<void> {
+    this.#containers.close();
+    await this.#unwatch();
+    await this.#endpoints.removeAll();
+    await this.#file.remove();
+  }
+
+  get #leases(): AddressLeases {
+    return this.#deps.networks.leases;
+  }
+
+  async #lease(
+    { name, service }: WantedInterface,
+    network: NetworkAssignment | undefined,
+  ): Promise<LabelLease> {
+    if (network === undefined) throw new Error('Cannot lease an address: the network is gone');
+    const lease = await this.#leases.take(network, {}, { purpose: LABELLED, service });
+    this.#leases.name(network.id, lease.address, name);
+    return lease;
+  }
+
+  /**
+   * Waits until a container is ready to receive connections for its service. Keeps polling in the
+   * background until the container listens on all its target ports.
+   */
+  async #listening(
+    { container }: SeenContainer,
+    serviceId: string,
+    targets: readonly number[],
+  ): Promise<void> {
+    const { networks, log, signal, ports, view } = this.#deps;
+    const { id } = container;
+    const { promise: ready, resolve } = Promise.withResolvers<void>();
+    const follow = async () =>
+      await followReadiness(networks.enginePath(`/proc/${container.pid}`), {
+        ports: targets,
+        ...announcedOf(view, { id, serviceId }, targets),
+        report: ({ isReady, closed }) => {
+          ports.closePorts(id, portRanges(closed));
+          if (isReady) resolve();
+        },
+        signal,
+      });
+    follow()
+      .catch((error: unknown) => {
+        log.debug({ container: container.name, error: String(error) }, 'engine is unreachable');
+      })
+      .finally(resolve);
+    await ready;
+  }
+
+  async #save(records: readonly DiscoveredRecord[]): Promise<void> {
+    this.#records = records;
+    try {
+      await this.#file.save();
+    } catch (error) {
+      this.#deps.log.error({ error: String(error) }, 'cannot save the discovered containers');
+    }
+  }
+}
+
+function insideOf(resolvers: ContainerResolvers): ContainerNamespaceOps {
+  /**
+   * Returns the name server addresses for which a container's DNS queries are redirected to weft's
+   * DNS server. Returns undefined if this overlay interface does not handle the container's DNS
+   * queries.
+   */
+  const queriesOf = (made: AddedInterface): NameRedirect['queries'] | undefined => {
+    const { asksNames, hasEngineResolver = false } = made;
+    const upstreams = asksNames === undefined ? undefined : resolvers.upstreams();
+    if (asksNames === undefined || upstreams === undefined) return undefined;
+    if (asksNames.length > 0) return asksNames.map(parseIp);
+    return hasEngineResolver && upstreams.isHostAsked ? 'container' : upstreams.servers;
+  };
+  const addResolver = (made: AddedInterface): void => {
+    const { id: containerId, sandboxKey, address, isSwarmTask = false } = made;
+    const isQueried = queriesOf(made) === 'container';
+    resolvers.set(
+      parseIpv4(address),
+      isQueried ? { containerId, sandboxKey, isSwarmTask } : undefined,
+    );
+  };
+  return {
+    canHaveIpv6,
+    addResolver,
+    removeResolver: ({ address }) => resolvers.set(parseIpv4(address), undefined),
+    setUp: async (netnsPath, config, { network, made }) => {
+      await configureInterface(netnsPath, config);
+      const addresses = addressesAndGatewaysOf(config, network);
+      const { name, hasManyQueues = false } = config;
+      await setUpContainer(netnsPath, { name, hasManyQueues, isOnBridge: true, ...addresses });
+      if (network.multicast) await setUpMulticast(netnsPath, name, config.ipv6 !== undefined);
+      addResolver(made);
+      const queries = queriesOf(made);
+      if (queries !== undefined)
+        await redirectNames(netnsPath, { queries, device: name, ...addresses });
+      await setUpUdpReplies(netnsPath, { name, ...addresses }, network);
+    },
+    remove: async (netnsPath, made) => {
+      await deleteLink(deviceOf(made), netnsPath);
+      await clearContainer(netnsPath, addressesOf(made));
+      if (made.asksNames !== undefined) await redirectNames(netnsPath, undefined);
+    },
+  };
+}
+
+function addressesOf({ address, address6 }: AddedInterface) {
+  return {
+    address: parseIpv4(address),
+    ...(address6 === undefined ? {} : { address6: parseIpv6(address6) }),
+  };
+}
+
+function addressesAndGatewaysOf(
+  { address, ipv6 }: InterfaceConfig,
+  { gateway, gateway6 }: NetworkAssignment,
+) {
+  return {
+    address,
+    gateway: parseIpv4(gateway),
+    ...(ipv6 === undefined || gateway6 === undefined
+      ? {}
+      : { address6: ipv6.address, gateway6: parseIpv6(gateway6) }),
+  };
+}

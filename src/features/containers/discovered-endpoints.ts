@@ -1,0 +1,522 @@
+import type { Log } from '../../core/capabilities.ts';
+import {
+  type LabelPlacement,
+  type LabelSurroundings,
+  placeContainer,
+  type SeenContainer,
+} from '../../docker/label-placement.ts';
+import type { EngineContainer } from '../../io/docker/engine-objects.ts';
+import type { EndpointPorts, Membership } from '../../node/tasks/endpoint-ports.ts';
+import type { DiscoveredContainer, LabelRefusal } from '../../protocol/session-protocol.ts';
+import {
+  type AddedInterface,
+  type DiscoveredInterfaces,
+  ownerOf,
+  type WantedInterface,
+} from './discovered-interfaces.ts';
+
+/**
+ * Delay before retrying a failed creation of a container's interface. A change of any container,
+ * service or network triggers the retry earlier.
+ */
+const RETRY_DELAY_MS = 2_000;
+
+/** State of a container that joins a service by label, saved across agent restarts. */
+export interface DiscoveredRecord {
+  readonly id: string;
+  readonly membership?: Membership;
+  /** PID of the container's process, once that process listens on its ports. */
+  readonly listeningPid?: number;
+  /** Names of the labels that the container has from its image. */
+  readonly inherited?: readonly string[];
+  /** Interface that the agent added to the container. */
+  readonly made?: AddedInterface;
+  /** Further added interfaces. */
+  readonly others?: readonly AddedInterface[];
+  /** Last report of the container. Absent for a task of Docker Swarm, and from earlier versions. */
+  readonly report?: DiscoveredContainer;
+}
+
+/** Returns the saved reports, or undefined if an earlier version saved containers without them. */
+export function savedReports(
+  records: readonly DiscoveredRecord[],
+): readonly DiscoveredContainer[] | undefined {
+  const members = records.filter(({ membership, made }) => membership && !made?.isSwarmTask);
+  const reports = members.flatMap(({ report }) => report ?? []);
+  return reports.length === members.length ? reports : undefined;
+}
+
+/** Status of a container that joins a service by label, for display to operators. */
+export interface DiscoveredStatus {
+  readonly id: string;
+  readonly name: string;
+  /** Name of the container's service. Undefined if the container's labels are invalid. */
+  readonly service: string | undefined;
+  readonly network: string | undefined;
+  /** Address that the agent gave the container. Undefined if the agent added no interface. */
+  readonly address: string | undefined;
+  readonly state: 'refused' | 'waiting' | Membership['state'];
+  /**
+   * Problems that prevent the agent from applying the container's labels. Empty if there are none.
+   */
+  readonly problems: readonly string[];
+}
+
+export interface DiscoveredEndpointsDeps {
+  readonly log: Log;
+  /**
+   * Returns the containers whose labels name a service, or undefined until the engine has listed
+   * them.
+   */
+  readonly containers: () => readonly SeenContainer[] | undefined;
+  readonly surroundings: () => LabelSurroundings;
+  readonly ports: Pick<EndpointPorts, 'join' | 'describe' | 'has'>;
+  readonly interfaces: Pick<DiscoveredInterfaces, 'make' | 'reopen' | 'remove'>;
+  /** Waits until a container is ready to accept its service's flows on the given TCP ports. */
+  readonly listening: (
+    container: SeenContainer,
+    serviceId: string,
+    ports: readonly number[],
+  ) => Promise<void>;
+  /** Saves the state of the discovered containers across an agent restart. Never rejects. */
+  readonly save: (records: readonly DiscoveredRecord[]) => Promise<void>;
+  /** Called when the manager needs a new report of the containers that join services by label. */
+  readonly reported: () => void;
+}
+
+/** Length of a short container id, as Docker displays it. */
+export const SHORT_ID_CHARS = 12;
+
+/** Desired and observed state of one container that joins a service by label. */
+interface DiscoveredEntry {
+  /**
+   * Last observed state of the container. Undefined once the container has stopped or its labels no
+   * longer apply.
+   */
+  seen: SeenContainer | undefined;
+  placement: LabelPlacement | undefined;
+  /** Interfaces that the agent added. The list is BOUNDED by the networks of the service. */
+  made: readonly AddedInterface[];
+  isWorking: boolean;
+  /** Error message of the last failed attempt to create or remove the container's interface. */
+  failure: string | undefined;
+  retry: NodeJS.Timeout | undefined;
+  /** PID of the container process for which the readiness check was started. */
+  awaitedPid: number | undefined;
+  listeningPid: number | undefined;
+  /** Text of the container's last logged problems, kept to avoid repeating the log line. */
+  loggedProblems: string | undefined;
+}
+
+/** Service and network that a container has joined through its `weft.*` labels. */
+type MemberPlacement = Extract<LabelPlacement, { readonly kind: 'member' }>;
+
+/**
+ * Reconciler for the endpoints of containers that join a service by their `weft.*` labels. Runs
+ * whenever a container, service or network changes.
+ *
+ * A container that is not yet on its service's network gets a new interface on that network. If
+ * Docker already attached the container, the reconciler only updates the endpoint's gossip
+ * announcement.
+ */
+export class DiscoveredEndpoints {
+  readonly #deps: DiscoveredEndpointsDeps;
+  /**
+   * State of each discovered container, keyed by container id. The map is BOUNDED by the watched
+   * containers plus those still being cleaned up.
+   */
+  readonly #entries = new Map<string, DiscoveredEntry>();
+  /**
+   * Manager's reasons for rejecting the `weft.*` labels of this node's containers. The list is
+   * BOUNDED by the manager's response.
+   */
+  #refusals: readonly LabelRefusal[] = [];
+  #reported = '[]';
+  #saved = '[]';
+  #isClosed = false;
+
+  constructor(deps: DiscoveredEndpointsDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * Restores the containers' saved interfaces and service memberships after an agent restart. The
+   * saved state applies until Docker lists its containers. Releases the interfaces of containers
+   * that no longer exist.
+   */
+  async restore(records: readonly DiscoveredRecord[]): Promise<void> {
+    this.#reported = JSON.stringify(savedReports(records) ?? null);
+    for (const { id, membership, listeningPid, made: first, others = [] } of records) {
+      const made = first === undefined ? [] : [first, ...others];
+      const entry = { ...newEntry(), made, listeningPid };
+      this.#deps.ports.join(id, membership);
+      this.#entries.set(id, entry);
+      for (const one of made) await this.#reopen(entry, one);
+    }
+  }
+
+  async #reopen(entry: DiscoveredEntry, made: AddedInterface): Promise<void> {
+    try {
+      await this.#deps.interfaces.reopen(made);
+    } catch (error) {
+      const fields = { container: made.name, error: String(error) };
+      this.#deps.log.info(fields, 'interface of a discovered container is gone');
+      await this.#removeInterface(entry, made);
+    }
+  }
+
+  async #removeInterface(entry: DiscoveredEntry, made: AddedInterface): Promise<void> {
+    entry.made = entry.made.filter((one) => one !== made);
+    await this.#deps.interfaces.remove(made);
+  }
+
+  /**
+   * Reconciles all containers that join services by label. Called when containers, services,
+   * cluster networks or Docker networks may have changed.
+   */
+  changed(): void {
+    const containers = this.#deps.containers();
+    if (containers === undefined || this.#isClosed) return;
+    const surroundings = this.#deps.surroundings();
+    const gone = new Set(this.#entries.keys());
+    for (const seen of containers) {
+      const { id } = seen.container;
+      const placement = placeContainer(seen, surroundings);
+      if (placement === undefined) continue;
+      gone.delete(id);
+      const entry = this.#entries.get(id) ?? newEntry();
+      this.#entries.set(id, entry);
+      entry.seen = seen;
+      entry.placement = placement;
+    }
+    for (const id of gone) {
+      const entry = this.#entries.get(id);
+      if (entry !== undefined) Object.assign(entry, { seen: undefined, placement: undefined });
+    }
+    for (const [id, entry] of this.#entries) this.#reconcile(id, entry);
+    this.#reportAndSave();
+  }
+
+  /** Records and logs the manager's reasons for rejecting the `weft.*` labels of containers. */
+  refused(refusals: readonly LabelRefusal[]): void {
+    this.#refusals = refusals;
+    for (const [id, entry] of this.#entries) this.#logProblems(id, entry);
+  }
+
+  /**
+   * Containers that join services by label, as reported to the manager. Undefined until Docker has
+   * listed its containers.
+   */
+  get reports(): readonly DiscoveredContainer[] | undefined {
+    if (this.#deps.containers() === undefined) return undefined;
+    return [...this.#entries].flatMap(([id, entry]) => this.#reportOf(id, entry) ?? []);
+  }
+
+  #reportOf(id: string, entry: DiscoveredEntry): DiscoveredContainer | undefined {
+    const { placement } = entry;
+    if (placement === undefined || placement.kind === 'refused') return undefined;
+    if (placement.kind === 'member' && placement.isSwarmTask) return undefined;
+    const { report } = placement;
+    return { ...report, serves: report.serves && this.#isServing(id, entry) };
+  }
+
+  /** Returns the PID of a container, as the engine reports the PID. */
+  pidOf(id: string): number | undefined {
+    return this.#entries.get(id)?.seen?.container.pid;
+  }
+
+  /** Status of every container that joins a service by label, for display to operators. */
+  get status(): readonly DiscoveredStatus[] {
+    return [...this.#entries].flatMap(([id, entry]): DiscoveredStatus[] => {
+      const { seen, placement, made } = entry;
+      if (seen === undefined || placement === undefined) return [];
+      const report = placement.kind === 'refused' ? undefined : placement.report;
+      return [
+        {
+          id,
+          name: seen.container.name,
+          service: report?.service,
+          network: report?.network,
+          address: made[0]?.address,
+          state: placement.kind === 'member' ? stateOf(entry, placement) : placement.kind,
+          problems: this.#problemsOf(id, entry),
+        },
+      ];
+    });
+  }
+
+  /**
+   * Checks whether an IP address is in use on any interface that the agent added to a container.
+   * Considers only the given network.
+   */
+  isUsed(networkId: string, address: string): boolean {
+    for (const { made } of this.#entries.values()) {
+      if (made.some((one) => one.networkId === networkId && one.address === address)) return true;
+    }
+    return false;
+  }
+
+  /**
+   * Removes the interfaces that the agent added to containers. Called when this node leaves its
+   * cluster.
+   */
+  async removeAll(): Promise<void> {
+    this.close();
+    for (const [id, { made }] of this.#entries) {
+      this.#deps.ports.join(id, undefined);
+      for (const one of made) await this.#deps.interfaces.remove(one);
+    }
+    this.#entries.clear();
+    await this.#deps.save([]);
+  }
+
+  /**
+   * Stops reconciling the containers. Leaves their overlay interfaces in place for a restarted
+   * agent.
+   */
+  close(): void {
+    this.#isClosed = true;
+    for (const { retry } of this.#entries.values()) clearTimeout(retry);
+  }
+
+  /**
+   * Brings a container's announced service membership and its overlay interface to the desired
+   * state.
+   */
+  #reconcile(id: string, entry: DiscoveredEntry): void {
+    this.#awaitPorts(id, entry);
+    const { placement } = entry;
+    const membership = placement?.kind === 'member' ? membershipOf(entry, placement) : undefined;
+    this.#deps.ports.join(id, membership);
+    this.#rename(entry);
+    this.#logProblems(id, entry);
+    if (!entry.isWorking) void this.#reconcileInterface(id, entry);
+  }
+
+  /**
+   * Removes and creates a container's interfaces, one step at a time, until they match the desired
+   * state.
+   */
+  async #reconcileInterface(id: string, entry: DiscoveredEntry): Promise<void> {
+    entry.isWorking = true;
+    clearTimeout(entry.retry);
+    while (!this.#isClosed) {
+      const wanted = desiredInterfacesOf(entry);
+      const surplus = firstNotIn(entry.made, wanted);
+      const missing = firstNotIn(wanted, entry.made);
+      if (surplus === undefined && missing === undefined) break;
+      try {
+        if (surplus !== undefined) await this.#removeInterface(entry, surplus);
+        else if (missing !== undefined) {
+          const made = await this.#deps.interfaces.make(missing);
+          entry.made = [...entry.made, made];
+          // The container may have been renamed while its interface was being created.
+          this.#rename(entry);
+        }
+        entry.failure = undefined;
+      } catch (error) {
+        entry.failure = error instanceof Error ? error.message : String(error);
+        this.#logProblems(id, entry);
+        if (wanted.map(placeOf).join() === desiredInterfacesOf(entry).map(placeOf).join()) {
+          entry.retry = setTimeout(() => this.#reconcile(id, entry), RETRY_DELAY_MS);
+          break;
+        }
+      }
+      this.#reportAndSave();
+    }
+    entry.isWorking = false;
+    if (entry.made.length === 0 && entry.placement === undefined) this.#forget(id, entry);
+  }
+
+  #forget(id: string, entry: DiscoveredEntry): void {
+    clearTimeout(entry.retry);
+    if (this.#entries.get(id) === entry) this.#entries.delete(id);
+  }
+
+  /**
+   * Keeps a container out of load balancing until it is ready on the TCP ports in its `weft.port`
+   * label.
+   */
+  #awaitPorts(id: string, entry: DiscoveredEntry): void {
+    const { seen, placement } = entry;
+    if (seen === undefined || placement?.kind !== 'member') return;
+    const { pid } = seen.container;
+    if (entry.awaitedPid === pid || placement.state !== 'active') return;
+    entry.awaitedPid = pid;
+    const ports = placement.report.ports.filter(({ protocol }) => protocol === 'tcp');
+    if (ports.length === 0) {
+      entry.listeningPid = pid;
+      return;
+    }
+    const targets = ports.map(({ targetPort }) => targetPort);
+    void this.#deps.listening(seen, placement.serviceId, targets).then(() => {
+      if (this.#isClosed || entry.awaitedPid !== pid) return;
+      entry.listeningPid = pid;
+      this.#reconcile(id, entry);
+      this.#reportAndSave();
+    });
+  }
+
+  /**
+   * Checks whether flows can reach a container: it must be active and have an endpoint on the
+   * network.
+   */
+  #isServing(id: string, entry: DiscoveredEntry): boolean {
+    const { placement } = entry;
+    if (placement?.kind !== 'member' || stateOf(entry, placement) !== 'active') return false;
+    return this.#deps.ports.has(id, placement.networkId);
+  }
+
+  #rename(entry: DiscoveredEntry): void {
+    const { made, seen } = entry;
+    if (seen === undefined || made.every(({ name }) => name === seen.container.name)) return;
+    const { container } = seen;
+    entry.made = made.map((one) => ({ ...one, name: container.name, names: namesOf(container) }));
+    for (const one of entry.made) this.#deps.ports.describe(ownerOf(one));
+  }
+
+  #problemsOf(id: string, { placement, failure }: DiscoveredEntry): readonly string[] {
+    const reason =
+      placement === undefined || placement.kind === 'member' ? undefined : placement.reason;
+    const refusals = this.#refusals.filter(({ containerId }) => containerId === id);
+    return [reason, failure, ...refusals.map(({ message }) => message)].filter(
+      (problem) => problem !== undefined,
+    );
+  }
+
+  /** Logs a container's problems if they changed since they were last logged. */
+  #logProblems(id: string, entry: DiscoveredEntry): void {
+    const { seen } = entry;
+    const problems = this.#problemsOf(id, entry);
+    const text = problems.join('; ');
+    if (seen === undefined || text === (entry.loggedProblems ?? '')) return;
+    entry.loggedProblems = text;
+    if (text === '') return;
+    const { name } = seen.container;
+    const { log } = this.#deps;
+    // A container usually waits only briefly for its service or network, so log no warning.
+    if (entry.placement?.kind === 'waiting')
+      log.info({ container: name, id, problems }, 'discovered container is waiting');
+    else log.warn({ container: name, id, problems }, 'cannot apply the labels of a container');
+  }
+
+  /**
+   * Reports the discovered containers to the manager and saves their state to disk. Skips either
+   * step if its data is unchanged.
+   */
+  #reportAndSave(): void {
+    if (this.#isClosed) return;
+    const reported = JSON.stringify(this.reports ?? []);
+    if (reported !== this.#reported) {
+      this.#reported = reported;
+      this.#deps.reported();
+    }
+    const records = this.#records();
+    const saved = JSON.stringify(records);
+    if (saved === this.#saved) return;
+    this.#saved = saved;
+    void this.#deps.save(records);
+  }
+
+  #records(): readonly DiscoveredRecord[] {
+    return [...this.#entries].flatMap(([id, entry]): DiscoveredRecord[] => {
+      const { placement, listeningPid } = entry;
+      const [made, ...others] = entry.made;
+      if (made === undefined && placement?.kind !== 'member') return [];
+      const report = this.#reportOf(id, entry);
+      return [
+        {
+          id,
+          ...(report === undefined ? {} : { report }),
+          ...(entry.seen?.inherited?.length ? { inherited: entry.seen.inherited } : {}),
+          ...(made === undefined ? {} : { made }),
+          ...(others.length === 0 ? {} : { others }),
+          ...(listeningPid === undefined ? {} : { listeningPid }),
+          ...(placement?.kind === 'member' ? { membership: membershipOf(entry, placement) } : {}),
+        },
+      ];
+    });
+  }
+}
+
+/** Creates the initial state of a newly discovered container. */
+function newEntry(): DiscoveredEntry {
+  return {
+    seen: undefined,
+    placement: undefined,
+    made: [],
+    isWorking: false,
+    failure: undefined,
+    retry: undefined,
+    awaitedPid: undefined,
+    listeningPid: undefined,
+    loggedProblems: undefined,
+  };
+}
+
+/** Returns the interfaces that the agent should add to a container. The first one carries DNS. */
+function desiredInterfacesOf({ seen, placement }: DiscoveredEntry): readonly WantedInterface[] {
+  if (seen === undefined || placement?.kind !== 'member' || placement.isOnNetwork) return [];
+  const { id, name, sandboxKey, dns } = seen.container;
+  const { networkId, otherNetworkIds = [], report, hasNames, isSwarmTask } = placement;
+  const names = namesOf(seen.container);
+  // Docker's default bridge network has no embedded DNS server.
+  const hasEngineResolver = seen.container.endpoints.some((one) => one.networkName !== 'bridge');
+  const common = { id, name, names, sandboxKey, service: report.service };
+  return [
+    {
+      ...common,
+      networkId,
+      ...(hasNames ? {} : { asksNames: dns, hasEngineResolver }),
+      ...(isSwarmTask === undefined ? {} : { isSwarmTask }),
+    },
+    ...otherNetworkIds.map((other, at) => ({ ...common, networkId: other, position: at + 1 })),
+  ];
+}
+
+/** Returns a text that identifies an interface by its namespace, its position and its network. */
+function placeOf({ sandboxKey, position = 0, networkId }: WantedInterface): string {
+  return `${sandboxKey} ${position} ${networkId}`;
+}
+
+/** Returns the first of `interfaces` whose place none of `others` has. */
+function firstNotIn<Interface extends WantedInterface>(
+  interfaces: readonly Interface[],
+  others: readonly WantedInterface[],
+): Interface | undefined {
+  return interfaces.find((one) => others.every((other) => placeOf(other) !== placeOf(one)));
+}
+
+/** Returns the DNS names of a container on its network, excluding the service's name. */
+function namesOf({ id, name, hostname }: EngineContainer): readonly string[] {
+  return [...new Set([name, id.slice(0, SHORT_ID_CHARS), hostname])].filter((one) => one !== '');
+}
+
+/**
+ * Returns the service, network, weight and load-balancing state to announce for a container that
+ * joins a service by label.
+ */
+function membershipOf(entry: DiscoveredEntry, placement: MemberPlacement): Membership {
+  const { serviceId, networkId, otherNetworkIds = [], reserve, weight } = placement;
+  const state = stateOf(entry, placement);
+  return {
+    serviceId,
+    networkId,
+    state,
+    ...(otherNetworkIds.length === 0 ? {} : { otherNetworkIds }),
+    ...(reserve === undefined ? {} : { reserve }),
+    ...(weight === undefined ? {} : { weight }),
+  };
+}
+
+/**
+ * Returns a container's load-balancing state. An otherwise active container is `warm`, and gets no
+ * flows, until its process listens on its ports.
+ */
+function stateOf(
+  { seen, listeningPid }: DiscoveredEntry,
+  { state }: MemberPlacement,
+): Membership['state'] {
+  const listens = listeningPid !== undefined && listeningPid === seen?.container.pid;
+  return state === 'active' && !listens ? 'warm' : state;
+}

@@ -1,0 +1,131 @@
+import {
+  CAPTURES_MAX,
+  type CaptureFilter,
+  isPeerCrossing,
+} from '../../dataplane/capture/capture-hooks.ts';
+import { DROP_REASONS } from '../../dataplane/counters.ts';
+import { SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
+import { findNamed, type Named, type NamedPort } from '../../node/common/find-named.ts';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+
+/** Parameters of a packet capture that an operator requests. */
+export interface CaptureRequest {
+  /** Name or id of a network. */
+  readonly network: string;
+  /** Name, id or address of a peer. Limits the capture to frames to and from that peer. */
+  readonly peer?: string | undefined;
+  /** Name or id of a local task. Limits the capture to frames to and from that task. */
+  readonly task?: string | undefined;
+  /** Maximum number of bytes to keep of each frame. */
+  readonly snaplen: number;
+  /** Number of frames after which the capture stops. */
+  readonly count?: number | undefined;
+  /** Duration after which the capture stops, in milliseconds. */
+  readonly durationMs?: number | undefined;
+}
+
+/** Peer node that a packet capture can filter on. The peer's IP address also works as its name. */
+export interface NamedPeer extends Named {
+  /** Address of the peer's VTEP. */
+  readonly address: string;
+  /**
+   * Index of the peer in the data plane's traffic counters. {@link SLOT_OF_OTHERS} if the peer has
+   * no counters of its own.
+   */
+  readonly slot: number;
+}
+
+/** Networks, switch ports and peers that a packet capture on this node can filter on. */
+export interface CaptureNames {
+  readonly networks: readonly (Named & { readonly vni: number; readonly ingress: boolean })[];
+  readonly ports: readonly NamedPort[];
+  /** Switch port id of the host interface, `weft0`. */
+  readonly hostInterfacePortId?: number | undefined;
+  readonly peers: readonly NamedPeer[];
+}
+
+/** Name and description of an interface in a capture file. */
+export interface InterfaceName {
+  readonly name: string;
+  readonly description: string;
+}
+
+/**
+ * Builds the frame filter for a packet capture. The host interface `weft0` counts as part of the
+ * ingress network.
+ *
+ * @throws {LocalApiError} if the request names an unknown network, task or peer. The error lists
+ *   the known names.
+ */
+export function captureFilter(request: CaptureRequest, names: CaptureNames): CaptureFilter {
+  const network = findNamed('networks', request.network, names.networks);
+  const { snaplen } = request;
+  const scopes = network.ingress ? [network.vni, HOST_SCOPE] : [network.vni];
+  if (request.task !== undefined && request.peer !== undefined) {
+    throw new LocalApiError(400, 'Cannot capture by task and by peer: expected one of them');
+  }
+  if (request.task !== undefined) {
+    const here = names.ports.filter(({ networkId }) => networkId === network.id);
+    const noun = `tasks of this node on the network ${network.name}`;
+    return { scopes, snaplen, port: findNamed(noun, request.task, here).portId };
+  }
+  if (request.peer === undefined) return { scopes, snaplen };
+  const peer = findNamed('peers', request.peer, names.peers);
+  if (peer.slot === SLOT_OF_OTHERS) {
+    throw new LocalApiError(
+      409,
+      `Cannot capture the peer ${peer.name} alone: this node has too many peers to tell them apart`,
+    );
+  }
+  return { scopes, snaplen, peer: peer.slot };
+}
+
+/**
+ * Names the switch port or peer at which a frame was captured. Falls back to the number if the port
+ * or peer no longer exists.
+ */
+export function captureInterface(
+  crossing: number,
+  point: number,
+  names: CaptureNames,
+): InterfaceName {
+  if (isPeerCrossing(crossing)) {
+    const peer = names.peers.find(({ slot }) => slot === point);
+    if (peer === undefined || point === SLOT_OF_OTHERS) {
+      return { name: `peer ${point}`, description: 'another node' };
+    }
+    return { name: `peer ${peer.name}`, description: `node ${peer.id} at ${peer.address}` };
+  }
+  if (point === names.hostInterfacePortId) {
+    return { name: 'weft0', description: "the host's own interface, with published ports" };
+  }
+  const port = names.ports.find(({ portId }) => portId === point);
+  if (port === undefined) return { name: `port ${point}`, description: 'a task that has ended' };
+  const network = names.networks.find(({ id }) => id === port.networkId)?.name ?? port.networkId;
+  return { name: port.name, description: `task ${port.id}, ${port.address} on ${network}` };
+}
+
+/** Lookup of the name of a traffic rule by its number. */
+export type RuleNames = (rule: number) => string | undefined;
+
+/**
+ * Says why the switch did not forward a frame. Returns undefined for a forwarded frame.
+ *
+ * @param verdict - Index of the drop reason plus one, and the number of the rule. Each may be 0.
+ */
+export function verdictText(
+  { drop, rule }: { readonly drop: number; readonly rule: number },
+  ruleName: RuleNames,
+): string | undefined {
+  if (rule !== 0) return `refused by rule ${ruleName(rule) ?? `number ${rule}`}`;
+  return drop === 0 ? undefined : `dropped: ${DROP_REASONS[drop - 1] ?? drop}`;
+}
+
+/** Returns the error for a request that exceeds the maximum number of concurrent captures. */
+export function tooManyCaptures(): LocalApiError {
+  return new LocalApiError(
+    409,
+    `Cannot start a capture: ${CAPTURES_MAX} captures are already running on this node, stop one first`,
+  );
+}

@@ -1,0 +1,161 @@
+import { formatMac } from '../../core/net/address.ts';
+import { formatIp } from '../../core/net/ip.ts';
+import { formatPortRange } from '../../core/net/port-ranges.ts';
+import { findNamed, type Named, namedTask } from '../../node/common/find-named.ts';
+import { readEndpointRecord, readVtepRecord, VTEP_KEY } from '../../node/gossip/announcements.ts';
+import { endpointDigest } from '../../node/gossip/endpoint-digest.ts';
+import type { VisibleEntry } from '../../node/gossip/endpoint-index.ts';
+
+/** Filters for an endpoint listing. Each filter is a name, an id or an id prefix. */
+export interface EndpointRequest {
+  readonly network?: string | undefined;
+  readonly service?: string | undefined;
+  readonly node?: string | undefined;
+}
+
+/** Networks, services and tasks that this node knows, for translating ids to names. */
+export interface EndpointNames {
+  readonly networks: readonly Named[];
+  readonly services: readonly Named[];
+  /** Tasks of this node. */
+  readonly tasks: readonly Named[];
+}
+
+/** Network attachment of a task, as the task's node announces it through gossip. */
+export interface EndpointReport {
+  /**
+   * Name of the network, or its id if the name is unknown. `node`, `service` and `task` follow the
+   * same rule.
+   */
+  readonly network: string;
+  readonly networkId: string;
+  readonly address: string;
+  readonly address6?: string;
+  readonly mac: string;
+  readonly node: string;
+  readonly nodeId: string;
+  readonly service: string;
+  readonly serviceId: string;
+  readonly task: string;
+  readonly taskId: string;
+  readonly state: string;
+  /**
+   * Published TCP ports on which the task does not listen, such as `443` or `21100-21110`. Absent
+   * if there are none.
+   */
+  readonly closedPorts?: readonly string[];
+}
+
+/** Hash of the gossiped endpoint table, covering either one network or the whole table. */
+export interface DigestReport {
+  /**
+   * Name of the network that the digest covers. Absent for the digest of the whole endpoint table,
+   * which includes VTEPs.
+   */
+  readonly network?: string;
+  readonly networkId?: string;
+  readonly endpoints: number;
+  readonly digest: string;
+}
+
+/** Returns the ids and host names of the nodes that have entries in the endpoint table. */
+export function announcingNodes(entries: readonly VisibleEntry[]): Named[] {
+  const names = new Map<string, string>();
+  for (const { node, key, value } of entries) {
+    const hostname = key === VTEP_KEY ? readVtepRecord(value)?.hostname : undefined;
+    names.set(node, hostname ?? names.get(node) ?? node);
+  }
+  return [...names].map(([id, name]) => ({ id, name }));
+}
+
+/**
+ * Returns the endpoints that match a request's filters, sorted by network, address and node.
+ *
+ * @throws {LocalApiError} if the request names an unknown network, service or node. The error lists
+ *   the known names.
+ */
+export function endpointReports(
+  entries: readonly VisibleEntry[],
+  names: EndpointNames,
+  request: EndpointRequest,
+): EndpointReport[] {
+  const nodes = announcingNodes(entries);
+  const { network, service, node } = request;
+  const idOf = (noun: string, reference: string | undefined, from: readonly Named[]) =>
+    reference === undefined ? undefined : findNamed(noun, reference, from).id;
+  const networkId = idOf('networks', network, names.networks);
+  const serviceId = idOf('services', service, names.services);
+  const nodeId = idOf('nodes', node, nodes);
+  const nameOf = nameFinder([...names.networks, ...names.services, ...names.tasks, ...nodes]);
+  return entries
+    .flatMap((entry) => endpointReport(entry, nameOf) ?? [])
+    .filter(
+      (report) =>
+        (networkId ?? report.networkId) === report.networkId &&
+        (serviceId ?? report.serviceId) === report.serviceId &&
+        (nodeId ?? report.nodeId) === report.nodeId,
+    )
+    .sort(
+      (a, b) =>
+        compare(a.network, b.network) || compare(a.address, b.address) || compare(a.node, b.node),
+    );
+}
+
+/** Returns one digest per network, followed by a digest of the whole endpoint table. */
+export function digestReports(
+  entries: readonly VisibleEntry[],
+  networks: readonly Named[],
+): DigestReport[] {
+  const byNetwork = Map.groupBy(entries, ({ key }) => /^endpoint\/([^/]*)\//.exec(key)?.[1]);
+  const nameOf = nameFinder(networks);
+  const ids = new Set([...networks.map(({ id }) => id), ...byNetwork.keys()]);
+  const lines = [...ids].flatMap((networkId): DigestReport[] => {
+    if (networkId === undefined) return [];
+    const group = byNetwork.get(networkId) ?? [];
+    const network = nameOf(networkId);
+    return [{ network, networkId, endpoints: group.length, digest: endpointDigest(group) }];
+  });
+  lines.sort((a, b) => compare(a.network ?? '', b.network ?? ''));
+  const endpoints = lines.reduce((sum, line) => sum + line.endpoints, 0);
+  return [...lines, { endpoints, digest: endpointDigest(entries) }];
+}
+
+function endpointReport(
+  { node, key, value }: VisibleEntry,
+  nameOf: (id: string) => string,
+): EndpointReport | undefined {
+  const record = key === VTEP_KEY ? undefined : readEndpointRecord(value);
+  if (record === undefined) return undefined;
+  const { networkId, address, address6, serviceId, taskId, state } = record;
+  const { names = [], closedPorts = [] } = record;
+  // This node's assignments hold only the names of local tasks. For a remote task, use the name
+  // that its node announces.
+  const announced = namedTask({ id: taskId, name: names[0] ?? taskId });
+  const known = nameOf(taskId);
+  return {
+    network: nameOf(networkId),
+    networkId,
+    address: formatIp(address),
+    ...(address6 === undefined ? {} : { address6: formatIp(address6) }),
+    mac: formatMac(record.mac),
+    node: nameOf(node),
+    nodeId: node,
+    service: nameOf(serviceId),
+    serviceId,
+    task: known === taskId ? announced.name : known,
+    taskId,
+    state,
+    ...(closedPorts.length === 0 ? {} : { closedPorts: closedPorts.map(formatPortRange) }),
+  };
+}
+
+function nameFinder(named: readonly Named[]): (id: string) => string {
+  const names = new Map(named.map(({ id, name }) => [id, name]));
+  return (id) => names.get(id) ?? id;
+}
+
+const ORDER = new Intl.Collator('en', { numeric: true });
+
+function compare(a: string, b: string): number {
+  return ORDER.compare(a, b);
+}

@@ -1,0 +1,120 @@
+import { formatHostPort, formatIp, type Ip } from '../../core/net/ip.ts';
+import { type PeerCounters, SLOT_OF_OTHERS } from '../../dataplane/peer-counters.ts';
+import type { MemberView } from '../../gossip/member.ts';
+import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
+import type { Named } from '../../node/common/find-named.ts';
+
+/** Peer with a known VTEP, and its index in the data plane's per-peer traffic counters. */
+export interface PlacedPeer {
+  /** Id of the node. */
+  readonly node: string;
+  readonly hostname?: string;
+  readonly address: Ip;
+  readonly port: number;
+  /** Index of the peer in the data plane's traffic counters. */
+  readonly slot: number;
+}
+
+/** Pair of counters: received from a peer, and sent to that peer. */
+interface Directions {
+  readonly in: number;
+  readonly out: number;
+}
+
+/** Traffic statistics of a peer, as `weft status` and the metrics show them. */
+export interface PeerReport {
+  readonly id: string;
+  readonly name: string;
+  /** Address of the peer's VTEP. */
+  readonly address: string;
+  readonly port: number;
+  readonly datagrams: Directions;
+  /** Payload bytes of the datagrams exchanged with the peer. */
+  readonly bytes: Directions;
+  readonly drops: Directions;
+}
+
+/** Index of the current protocol version in a member's memberlist version array. */
+const PROTOCOL_CURRENT = 2;
+
+/** Gossip member, as `GET /weft/gossip/members` shows it. */
+export interface MemberReport {
+  /** Host name of the member, or its gossip name if the host name is unknown. */
+  readonly name: string;
+  /** Gossip name of the member: a weft node's id, or the name that a serf agent chose. */
+  readonly id: string;
+  /** Gossip address of the member, as `host:port`. */
+  readonly address: string;
+  readonly state: string;
+  readonly incarnation: number;
+  /**
+   * Version of the memberlist protocol that the member uses. 0 if the member has not reported a
+   * version.
+   */
+  readonly protocol: number;
+  /** Serf tags that the member advertises. */
+  readonly tags: Readonly<Record<string, string>>;
+}
+
+/**
+ * Pattern of Unicode control and format characters. Gossip members can send arbitrary text, and
+ * these characters must not reach a terminal.
+ */
+const CONTROLS = /[\p{Cc}\p{Cf}]/gu;
+
+/** Returns a peer's display name: its host name, or its node id if the host name is unknown. */
+export function peerName({ hostname, node }: PlacedPeer): string {
+  return hostname ?? node;
+}
+
+/**
+ * Returns the traffic counters of every peer that the data plane counts separately, sorted by peer
+ * name.
+ */
+export function peerReports(peers: readonly PlacedPeer[], counters: PeerCounters): PeerReport[] {
+  const apart = peers.filter(({ slot }) => slot !== SLOT_OF_OTHERS);
+  const reports = apart.map((peer) => {
+    const counted = counters.read(peer.slot);
+    return {
+      id: peer.node,
+      name: peerName(peer),
+      address: formatIp(peer.address),
+      port: peer.port,
+      datagrams: { in: counted['datagrams-in'], out: counted['datagrams-out'] },
+      bytes: { in: counted['bytes-in'], out: counted['bytes-out'] },
+      drops: { in: counted['drops-in'], out: counted['drops-out'] },
+    };
+  });
+  return reports.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0));
+}
+
+/**
+ * Describes gossip members for operators.
+ *
+ * @param nodes - Host names that live nodes announce in the endpoint table. For any other node, the
+ *   member's `hostname` tag supplies the name.
+ */
+export function memberReports(
+  members: readonly MemberView[],
+  nodes: readonly Named[],
+): MemberReport[] {
+  const names = new Map(nodes.map(({ id, name }) => [id, name]));
+  return members.map(({ name: id, address, port, state, incarnation, versions, meta }) => {
+    const tags = decodeTags(meta);
+    return {
+      name: printable(names.get(id) ?? (isWeftMeta(meta) ? tags.get('hostname') : undefined) ?? id),
+      id: printable(id),
+      address: formatHostPort(address, port),
+      state,
+      incarnation,
+      protocol: versions[PROTOCOL_CURRENT] ?? 0,
+      tags: Object.fromEntries(
+        Array.from(tags, ([tag, value]) => [printable(tag), printable(value)]),
+      ),
+    };
+  });
+}
+
+function printable(text: string): string {
+  return text.replaceAll(CONTROLS, '\ufffd');
+}

@@ -1,0 +1,135 @@
+// Resolves the names of a trace to the endpoint that sends, the address and the nodes on the path.
+import { formatIpv4 } from '../../../core/net/address.ts';
+import { formatIp, isIpAddress, parseIp } from '../../../core/net/ip.ts';
+import type { TraceRequest } from '../../../core/trace-types.ts';
+import { findNamed, type Named, namedTask } from '../../../node/common/find-named.ts';
+import { LocalApiError } from '../../../node/common/local-api-error.ts';
+import type { Announced } from '../../../node/gossip/endpoint-index.ts';
+import type {
+  AssignmentSet,
+  NetworkAssignment,
+  ServiceAssignment,
+} from '../../../protocol/session-protocol.ts';
+
+/** Networks, services and endpoints of the cluster. */
+export interface TraceNames extends Pick<AssignmentSet, 'networks' | 'services'> {
+  readonly endpoints: readonly Announced[];
+}
+
+export interface TracePlan {
+  readonly network: NetworkAssignment;
+  /** Endpoint that sends the packet, and the name of its task. */
+  readonly source: Announced;
+  readonly sourceName: string;
+  /** Destination address of the packet. */
+  readonly address: string;
+  /** IDs of the nodes that may see the packet, with the source's node first. */
+  readonly nodeIds: readonly string[];
+}
+
+/** Service, task or container, with its endpoints on all networks. */
+interface Party extends Named {
+  readonly endpoints: readonly Announced[];
+  readonly service?: ServiceAssignment;
+}
+
+/**
+ * Plans a trace. A service as the source stands for its first task.
+ *
+ * @throws {LocalApiError} if a name is unknown, or the two sides share no network or IP version
+ */
+export function planTrace(request: TraceRequest, names: TraceNames): TracePlan {
+  const parties = partiesOf(names);
+  const from = findNamed('services and tasks', canonical(request.source), parties);
+  const reference = canonical(request.destination);
+  // A packet to an unused address is a valid question.
+  const to = isIpAddress(reference)
+    ? parties.find(({ aliases }) => aliases?.includes(reference))
+    : findNamed('services and tasks', reference, parties);
+  if (from.endpoints.length === 0) {
+    throw new LocalApiError(409, `Cannot trace from ${from.name}: it has no task on a network`);
+  }
+  const wanted =
+    request.network === undefined
+      ? names.networks
+      : [findNamed('networks', request.network, names.networks)];
+  const usable = wanted.filter((network) => !network.ingress && !network.removed);
+  for (const network of usable) {
+    const source = from.endpoints.find(({ record }) => record.networkId === network.id);
+    const addresses = to === undefined ? [reference] : addressesOf(to, network.id);
+    if (source === undefined || addresses.length === 0) continue;
+    if (isIpAddress(reference) && !addresses.includes(reference)) continue;
+    const address = isIpAddress(reference)
+      ? reference
+      : addresses.find((one) => one.includes(':') === (request.ipv6 === true));
+    if (address === undefined || (address.includes(':') && source.record.address6 === undefined)) {
+      throw new LocalApiError(400, `Cannot trace with IPv6: network ${network.name} has only IPv4`);
+    }
+    const backends = (to?.endpoints ?? []).filter(({ record }) => record.networkId === network.id);
+    const nodeIds = [...new Set([source, ...backends].map(({ by }) => by.node))];
+    return { network, source, sourceName: taskOf(source).name, address, nodeIds };
+  }
+  const shared = request.network === undefined ? 'no network' : `no network ${request.network}`;
+  throw new LocalApiError(
+    409,
+    `Cannot trace from ${from.name} to ${to?.name ?? reference}: they share ${shared}`,
+  );
+}
+
+function canonical(reference: string): string {
+  return isIpAddress(reference) ? formatIp(parseIp(reference)) : reference;
+}
+
+/** Lists the services, then the tasks and containers. Their addresses are among their aliases. */
+function partiesOf({ services, endpoints }: TraceNames): Party[] {
+  const sorted = endpoints.toSorted((a, b) =>
+    taskOf(a).name.localeCompare(taskOf(b).name, 'en', { numeric: true }),
+  );
+  const ofService = Map.groupBy(sorted, ({ record }) => record.serviceId);
+  const serviceParties = services.map((service) => ({
+    id: service.id,
+    name: service.name,
+    aliases: service.vips.flatMap(({ address, address6 }) => [address, address6 ?? []].flat()),
+    endpoints: ofService.get(service.id) ?? [],
+    service,
+  }));
+  const taskParties = [...Map.groupBy(sorted, ({ record }) => record.taskId).values()].flatMap(
+    (own) => {
+      const [first] = own;
+      if (first === undefined) return [];
+      const task = taskOf(first);
+      return {
+        ...task,
+        aliases: [...(task.aliases ?? []), ...own.flatMap(addressTexts)],
+        endpoints: own,
+      };
+    },
+  );
+  // During an update, a draining task and its replacement have the same short name.
+  const isDraining = ({ endpoints: [first] }: Party): boolean => first?.record.state === 'draining';
+  const taken = new Set(
+    [...serviceParties, ...taskParties.filter((task) => !isDraining(task))].map(({ name }) => name),
+  );
+  const renamed = (task: Party): Party =>
+    isDraining(task) && taken.has(task.name) ? { ...task, name: `${task.name}.${task.id}` } : task;
+  return [...serviceParties, ...taskParties.map(renamed)];
+}
+
+function taskOf({ record }: Announced): Named {
+  return namedTask({ id: record.taskId, name: record.names?.[0] ?? record.taskId });
+}
+
+function addressTexts({ record }: Announced): string[] {
+  return [
+    formatIpv4(record.address),
+    ...(record.address6 === undefined ? [] : [formatIp(record.address6)]),
+  ];
+}
+
+/** Returns the addresses to which a party's name resolves on a network: its VIPs, or a task's own. */
+function addressesOf({ service, endpoints }: Party, networkId: string): string[] {
+  const vip = service?.vips.find((one) => one.networkId === networkId);
+  if (vip !== undefined) return [vip.address, vip.address6 ?? []].flat();
+  const endpoint = endpoints.find(({ record }) => record.networkId === networkId);
+  return endpoint === undefined ? [] : addressTexts(endpoint);
+}

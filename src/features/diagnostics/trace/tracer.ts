@@ -1,0 +1,242 @@
+import { Hono } from 'hono';
+import { z } from 'zod';
+import type { Random } from '../../../core/capabilities.ts';
+import { escapeControls } from '../../../core/control-characters.ts';
+import { GATEWAY_MAC } from '../../../core/net/address.ts';
+import { isIpAddress, isIpv6, parseIp } from '../../../core/net/ip.ts';
+import {
+  REPLY_TIMEOUT_MS_MAX,
+  TRACE_ACTIONS,
+  TRACE_PROTOCOLS,
+  TRACE_SIDES,
+  type Trace,
+  type TraceRequest,
+  type TraceStep,
+} from '../../../core/trace-types.ts';
+import type { DataPlane } from '../../../dataplane/data-plane.ts';
+import { LocalApiError } from '../../../node/common/local-api-error.ts';
+import type { EndpointIndex } from '../../../node/gossip/endpoint-index.ts';
+import {
+  type MissingNode,
+  missingNode,
+  type NodeQueries,
+  type QueriedNode,
+  type QueryOptions,
+  type QueryRoutes,
+  requireLive,
+} from '../../../node/queries/node-queries.ts';
+import { parseBody } from '../../../protocol/http/request-body.ts';
+import type { AssignmentSet } from '../../../protocol/session-protocol.ts';
+import { traceFrame, tracePort } from './trace-frame.ts';
+import { orderSteps, outcomeOf } from './trace-outcome.ts';
+import { planTrace } from './trace-plan.ts';
+import {
+  STEPS_MAX,
+  TraceWatches,
+  type TraceWatchesDeps,
+  type WatchedFlow,
+} from './trace-watches.ts';
+
+/** Timeout of the reply, unless the request sets one. */
+const REPLY_TIMEOUT_MS_DEFAULT = 2_000;
+/** Timeout of the query that sends the packet, on top of the timeout of the reply. */
+const QUERY_MARGIN_MS = 10_000;
+const PORT_MAX = 65_535;
+
+const name = z.string().min(1).max(512);
+const port = z.int().min(1).max(PORT_MAX);
+const timeoutMs = z.int().min(1).max(REPLY_TIMEOUT_MS_MAX);
+const text = z.string().max(512).transform(escapeControls);
+
+/** Schema of the body of `POST /weft/trace`. */
+export const traceRequestSchema: z.ZodType<TraceRequest> = z
+  .strictObject({
+    source: name,
+    destination: name,
+    protocol: z.enum(TRACE_PROTOCOLS),
+    port: port.optional(),
+    network: name.optional(),
+    ipv6: z.boolean().optional(),
+    timeoutMs: timeoutMs.optional(),
+  })
+  .refine((request) => (request.protocol === 'ping') === (request.port === undefined), {
+    path: ['port'],
+    error: 'expected a port for TCP and UDP, and none for a ping',
+  });
+const watchSchema = z.object({ vni: z.int().min(1).max(0xff_ffff), clientPort: port });
+const sendSchema = z.object({
+  networkId: name,
+  taskId: name,
+  address: z.string().refine(isIpAddress),
+  protocol: z.enum(TRACE_PROTOCOLS),
+  clientPort: port,
+  port: port.optional(),
+  timeoutMs,
+});
+type TracedPacket = z.infer<typeof sendSchema>;
+const stepsSchema = z
+  .array(
+    z.object({
+      elapsedUs: z.int(),
+      action: z.enum(TRACE_ACTIONS),
+      side: z.enum(TRACE_SIDES),
+      name: text,
+      packet: text,
+      from: text,
+      to: text,
+      reason: text.optional(),
+      rule: text.optional(),
+    }),
+  )
+  .max(STEPS_MAX);
+
+export interface TracerDeps extends TraceWatchesDeps {
+  readonly dataPlane: Pick<DataPlane, 'capture' | 'apply'>;
+  readonly random: Random;
+  readonly queries: NodeQueries;
+  readonly view: Pick<EndpointIndex, 'announced'>;
+  readonly assignments: () => AssignmentSet | undefined;
+}
+
+/**
+ * Both sides of `weft trace`. The tracing node starts a watch on each node that may be on the path.
+ * The source's node then passes one packet to its switch, as if the task had sent the packet.
+ */
+export class Tracer {
+  readonly #deps: TracerDeps;
+  readonly #watches: TraceWatches;
+
+  constructor(deps: TracerDeps) {
+    this.#deps = deps;
+    this.#watches = new TraceWatches(deps);
+    deps.queries.serve('/trace', this.#routes());
+  }
+
+  /**
+   * Sends a packet, and collects the steps of the nodes.
+   *
+   * @throws {LocalApiError} if a name is unknown, or the source's node cannot send
+   */
+  async trace(request: TraceRequest): Promise<Trace> {
+    const { random, queries, view, assignments } = this.#deps;
+    const { networks = [], services = [] } = assignments() ?? {};
+    const plan = planTrace(request, { networks, services, endpoints: [...view.announced()] });
+    const { network, address, source, sourceName } = plan;
+    const { destination, protocol, port, timeoutMs = REPLY_TIMEOUT_MS_DEFAULT } = request;
+    const clientPort = tracePort(random);
+    const nodes = queries.nodes().filter(({ id }) => plan.nodeIds.includes(id));
+    const calls = new TraceCalls(queries, Buffer.from(random.bytes(8)).toString('hex'));
+    const watching = await calls.watch(nodes, { vni: network.vni, clientPort });
+    const origin = watching.find(({ id }) => id === source.by.node);
+    const sender = { networkId: network.id, taskId: source.record.taskId, clientPort };
+    if (origin) await calls.send(origin, { ...sender, address, protocol, port, timeoutMs });
+    const reports = await Promise.all(watching.map((node) => calls.end(node)));
+    const failure = calls.missing.get(source.by.node);
+    if (origin === undefined || failure !== undefined) {
+      const reason = failure ? `node ${failure.name}: ${failure.reason}` : 'its node is unknown';
+      throw new LocalApiError(503, `Cannot send from ${sourceName}: ${reason}`);
+    }
+    const [own = []] = reports.splice(watching.indexOf(origin), 1);
+    const steps = orderSteps(own, reports);
+    const missing = Array.from(calls.missing.values(), ({ name, reason }) => ({ name, reason }));
+    const route = { source: sourceName, destination, network: network.name, protocol };
+    return {
+      ...route,
+      steps,
+      ...outcomeOf(
+        steps,
+        missing.map(({ name }) => name),
+      ),
+      missing,
+    };
+  }
+
+  #routes(): QueryRoutes {
+    const routes: QueryRoutes = new Hono();
+    routes.post('/:id/watch', async ({ req, body }) => {
+      await this.#watches.start(req.param('id'), parseBody(watchSchema, await req.text()));
+      return body(null, 204);
+    });
+    routes.post('/:id/send', async ({ req, body }) => {
+      const packet = parseBody(sendSchema, await req.text());
+      await this.#send(packet);
+      const ended = AbortSignal.any([AbortSignal.timeout(packet.timeoutMs), req.raw.signal]);
+      await this.#watches.complete(req.param('id'), ended);
+      return body(null, 204);
+    });
+    routes.post('/:id/end', async ({ req, json }) =>
+      json(await this.#watches.end(req.param('id'))),
+    );
+    return routes;
+  }
+
+  /** Builds the packet on this node, so that no caller can choose its source or add a payload. */
+  async #send(packet: TracedPacket): Promise<void> {
+    const { dataPlane, names, random, view } = this.#deps;
+    const { networkId, taskId, protocol, clientPort, port = 0 } = packet;
+    const address = parseIp(packet.address);
+    const endpoints = [...view.announced()].filter(({ record }) => record.networkId === networkId);
+    const own = endpoints.find(({ by, record }) => by.isSelf && record.taskId === taskId)?.record;
+    const source = isIpv6(address) ? own?.address6 : own?.address;
+    const switchPort = names().ports.find(
+      (one) => one.id === taskId && one.networkId === networkId,
+    );
+    if (own === undefined || source === undefined || switchPort === undefined) {
+      throw new LocalApiError(409, 'the task has ended');
+    }
+    // ARP and Neighbor Discovery answer with the gateway's MAC for a VIP.
+    const { mac = GATEWAY_MAC } =
+      endpoints.find(({ record }) => record.address === address || record.address6 === address)
+        ?.record ?? {};
+    const from = { mac: own.mac, address: source, port: clientPort };
+    const sequence = Buffer.from(random.bytes(4)).readUInt32LE();
+    const frame = traceFrame(protocol, from, { mac, address, port }, { sequence });
+    await dataPlane.apply([{ kind: 'inject', portId: switchPort.portId, frame }]);
+  }
+}
+
+/** Queries of one trace. A failed query marks its node as missing, and never rejects. */
+class TraceCalls {
+  /** First failure of each node, by node ID. The map is BOUNDED by the number of nodes. */
+  readonly missing = new Map<string, MissingNode>();
+  readonly #queries: NodeQueries;
+  readonly #id: string;
+
+  constructor(queries: NodeQueries, id: string) {
+    this.#queries = queries;
+    this.#id = id;
+  }
+
+  /** Starts the watches, and returns the nodes that have one. */
+  async watch(nodes: readonly QueriedNode[], flow: WatchedFlow): Promise<QueriedNode[]> {
+    await Promise.all(nodes.map((node) => this.#ask(node, 'watch', z.unknown(), { body: flow })));
+    return nodes.filter(({ id }) => !this.missing.has(id));
+  }
+
+  /** Sends the packet from a node, and waits for the reply or its timeout. */
+  async send(node: QueriedNode, body: TracedPacket): Promise<void> {
+    const timeoutMs = body.timeoutMs + QUERY_MARGIN_MS;
+    await this.#ask(node, 'send', z.unknown(), { body, timeoutMs });
+  }
+
+  /** Ends a node's watch, and returns the node's steps. */
+  async end(node: QueriedNode): Promise<TraceStep[]> {
+    const steps = (await this.#ask(node, 'end', stepsSchema, { method: 'POST' })) ?? [];
+    return steps.map((step) => ({ node: node.name, ...step }));
+  }
+
+  async #ask<Value>(
+    node: QueriedNode,
+    step: string,
+    schema: z.ZodType<Value>,
+    options: QueryOptions,
+  ): Promise<Value | undefined> {
+    try {
+      requireLive(node);
+      return await this.#queries.json(node.id, `/trace/${this.#id}/${step}`, schema, options);
+    } catch (error) {
+      if (!this.missing.has(node.id)) this.missing.set(node.id, missingNode(node, error));
+      return undefined;
+    }
+  }
+}

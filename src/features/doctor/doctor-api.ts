@@ -1,0 +1,39 @@
+import { Hono } from 'hono';
+import { z } from 'zod';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { readQuery } from '../../node/common/read-query.ts';
+import type { Doctor } from './doctor.ts';
+import type { LoneHost } from './lone-host.ts';
+
+const doctorQuery = z.object({
+  node: z.string().min(1, 'expected a name or an id').optional(),
+  manager: z.string().min(1, 'expected HOST or HOST:PORT').optional(),
+  allPairs: z.enum(['true', 'false'], { error: 'expected true or false' }).optional(),
+});
+
+/** Agent operations behind `GET /weft/doctor`. */
+export interface DoctorHost {
+  /** Returns the node's doctor, or the facts of a host outside a cluster. */
+  readonly doctor: () => Pick<Doctor, 'run'> | LoneHost;
+}
+
+/** Creates the route `GET /doctor`, which runs `weft doctor`. */
+export function doctorApi(host: DoctorHost): Hono {
+  return new Hono().get('/doctor', async (context) => {
+    const { node, allPairs, manager } = readQuery(context.req.query(), doctorQuery);
+    const doctor = host.doctor();
+    if ('run' in doctor) {
+      if (manager !== undefined) {
+        const reason = 'this host is in a cluster, so the doctor already tests all managers';
+        throw new LocalApiError(
+          400,
+          `Cannot test the manager ${JSON.stringify(manager)}: ${reason}`,
+        );
+      }
+      const { signal } = context.req.raw;
+      return context.json(await doctor.run({ node, allPairs: allPairs === 'true', signal }));
+    }
+    const { checkLoneHost } = await import('./lone-host.ts');
+    return context.json(await checkLoneHost(doctor, { node, manager }));
+  });
+}

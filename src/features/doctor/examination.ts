@@ -1,0 +1,178 @@
+import { parseIp } from '../../core/net/ip.ts';
+import { readOwnSysctl } from '../../io/linux/netns.ts';
+import { kernelPathMtu } from '../../io/linux/udp-socket.ts';
+import { IpCommand } from '../../io/routing/ip-command.ts';
+import { hasIpsecPolicy } from '../../io/routing/ipsec-policies.ts';
+import { readRoutingState, routesThrough } from '../../io/routing/routing-state.ts';
+import { isDefaultRoute } from '../../ipam/address-space.ts';
+import { mapConcurrently } from '../../node/common/map-concurrently.ts';
+import { closedInterfaces } from '../../node/host-network/closed-interfaces.ts';
+import { findUplinks } from '../../node/host-network/uplinks.ts';
+import type { QueriedNode } from '../../node/queries/node-queries.ts';
+import { namesAddresses } from '../diagnostics/name-lookup.ts';
+import type { DoctorDeps, DoctorNode, DoctorOptions } from './doctor-deps.ts';
+import {
+  type Examination,
+  type InspectedHost,
+  ITEMS_MAX,
+  type MemberFacts,
+  type PathFacts,
+  PEERS_MAX,
+} from './doctor-facts.ts';
+import { type Exchange, lookupExchanges } from './firewall-drops.ts';
+import { claimantsOf, inspectHost } from './host-inspection.ts';
+import { lookupsOf, unansweredLookups } from './lookup-test.ts';
+import { managerPortOf, PathTest } from './path-test.ts';
+
+/** Maximum number of peers that a node tests at a time. */
+const PEERS_AT_ONCE = 32;
+/** Maximum number of published ports against which to check the firewalls. */
+const PUBLISHED_MAX = 16;
+/** Address that stands for a client behind a default route (RFC 5737). */
+const FAR_CLIENT = parseIp('203.0.113.1');
+
+/**
+ * Examines this host, and its paths to the nodes with the given IDs. Ignores unknown IDs.
+ *
+ * @throws the reason of `signal` after an abort
+ */
+export async function examine(
+  deps: DoctorDeps,
+  options: DoctorOptions,
+  ids: ReadonlySet<string>,
+  signal: AbortSignal,
+): Promise<Examination> {
+  const { identity, stateDir, runDir } = options;
+  const known = deps.node.queries.nodes();
+  const peers = known.filter(({ id, isSelf }) => ids.has(id) && !isSelf).slice(0, PEERS_MAX);
+  const lookups = lookupsOf(deps.node);
+  const exchanges = [
+    ...peers.flatMap((peer) => exchangesWith(deps, options, peer)),
+    ...publishedExchanges(deps.node),
+    ...lookups.flatMap((lookup) => lookupExchanges(lookup)),
+  ];
+  const { advertiseAddress: address, clusterId: key } = identity;
+  const [inspected, unanswered, tested] = await Promise.all([
+    inspectHost(deps.reconciler, { address, exchanges, stateDir, runDir, key }),
+    unansweredLookups(deps, lookups),
+    mapConcurrently(peers, PEERS_AT_ONCE, async (peer) =>
+      signal.aborted ? [] : [{ peer, path: await new PathTest(deps, peer, signal).run() }],
+    ),
+  ]);
+  const host = { ...inspected, drops: inspected.drops.filter(({ role }) => role !== 'resolver') };
+  const drops = inspected.drops.filter(({ role }) => role === 'resolver');
+  const paths = await withLinkFacts(host, tested.flat());
+  return {
+    host,
+    member: { ...(await memberFacts(deps, options)), lookups: { unanswered, drops } },
+    paths,
+  };
+}
+
+/** Lists all traffic between this node and a peer. */
+function exchangesWith(deps: DoctorDeps, options: DoctorOptions, peer: QueriedNode): Exchange[] {
+  const { advertiseAddress, gossipPort, dataPathPort } = options.identity;
+  const ownFastPort = deps.node.fastPath.port;
+  const vtep = deps.node.paths.vtepOf(peer.id);
+  const both = (
+    kind: Omit<Exchange, 'role' | 'port'>,
+    own?: number,
+    other?: number,
+  ): Exchange[] => [
+    ...(own === undefined ? [] : [{ ...kind, peer, role: 'server', port: own } as const]),
+    ...(other === undefined ? [] : [{ ...kind, peer, role: 'client', port: other } as const]),
+  ];
+  const [tcp, udp] = [{ protocol: 'tcp' }, { protocol: 'udp' }] as const;
+  return [
+    ...both(tcp, managerPortOf(deps, advertiseAddress), managerPortOf(deps, peer.address)),
+    ...both(tcp, gossipPort, peer.port),
+    ...both(udp, gossipPort, peer.port),
+    ...both({ ...udp, isTunnel: true }, dataPathPort, vtep?.port ?? dataPathPort),
+    ...both({ ...udp, isTunnel: true }, ownFastPort, ownFastPort && vtep?.fastPathPort),
+  ];
+}
+
+/** Lists the traffic of some published ports, as the forward hook sees that traffic after DNAT. */
+function publishedExchanges({ assignments, publishedPorts }: DoctorNode): Exchange[] {
+  const ofServices = assignments?.services.flatMap(({ ports }) => ports) ?? [];
+  return [...ofServices, ...publishedPorts.ofTasks]
+    .slice(0, PUBLISHED_MAX)
+    .map(({ protocol, targetPort }) => ({ role: 'router', protocol, port: targetPort }));
+}
+
+/** Adds the route and the claimants of the address to each path on which a test has failed. */
+async function withLinkFacts(
+  { underlay }: InspectedHost,
+  tested: readonly { readonly peer: QueriedNode; readonly path: PathFacts }[],
+): Promise<PathFacts[]> {
+  if (underlay === undefined) return tested.map(({ path }) => path);
+  const isSound = ({ path }: { path: PathFacts }): boolean =>
+    path.gossipTcp.state === 'open' && path.data?.loss?.lost === 0;
+  const failed = tested.filter((one) => !isSound(one));
+  const addresses = failed.map(({ peer }) => peer.address);
+  const [claims, routes] = await Promise.all([
+    claimantsOf(underlay, addresses),
+    mapConcurrently(addresses, 4, (address) => routeFault(underlay.device, address)),
+  ]);
+  return [
+    ...tested.filter(isSound).map(({ path }) => path),
+    ...failed.map(({ path }, index) => ({
+      ...path,
+      claimants: claims[index],
+      route: routes[index],
+    })),
+  ];
+}
+
+/** Checks for a missing route, and for a route that strict reverse path filtering rejects. */
+async function routeFault(device: string, address: string): Promise<PathFacts['route']> {
+  if (kernelPathMtu(parseIp(address)) === undefined) return 'missing';
+  if (address.includes(':') || settingOf(device, 'rp_filter') !== 1) return undefined;
+  const route = await new IpCommand().command(['route', 'get', address]).catch(() => '');
+  return route === '' || route.includes(` dev ${device} `) ? undefined : 'rp-filter';
+}
+
+/**
+ * Finds the uplinks whose reverse path filter ignores weft's marks. After DNAT, the filter looks for
+ * a route from the VIP, which the host's source rules do not match.
+ */
+async function strictUplinks(): Promise<string[]> {
+  const uplinks = findUplinks(await readRoutingState(undefined, isDefaultRoute));
+  const usual = await Promise.all(uplinks.map(({ device }) => routesThrough(device, [FAR_CLIENT])));
+  return uplinks
+    .filter(({ family }, index) => family === 4 && usual[index]?.[0] !== true)
+    .map(({ device }) => device)
+    .filter((one) => settingOf(one, 'rp_filter') === 1 && settingOf(one, 'src_valid_mark') === 0);
+}
+
+/** Reads an IPv4 setting of which the kernel uses the higher value: the interface's, or that of all. */
+function settingOf(device: string, name: string): number {
+  const values = ['all', device].map((one) => readOwnSysctl(`net/ipv4/conf/${one}/${name}`));
+  return Math.max(...values.map(Number));
+}
+
+async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<MemberFacts> {
+  const { session, fastPath, publishedPorts, names } = deps.node;
+  const { isActive, reason = fastPath.report.portReason } = fastPath.report;
+  const { advertiseAddress, dataPathPort } = options.identity;
+  // An operator who encrypts the data path with IPsec has decided against the fast path port.
+  const hasIpsec = await hasIpsecPolicy(parseIp(advertiseAddress), dataPathPort).catch(() => false);
+  const isWanted = options.fastPath !== 'off' && !(isActive && hasIpsec);
+  const hasPorts = publishedExchanges(deps.node).length > 0;
+  return {
+    managerState: deps.managerState(),
+    sessionFailure: session.failure,
+    unknownInterfaces: deps.unknownInterfaces().slice(0, ITEMS_MAX),
+    certificate: deps.certificate.validity,
+    fastPathPort: fastPath.port,
+    fastPathFault: isWanted && reason !== undefined ? { reason, isActive } : undefined,
+    ipv6Problem: deps.node.ipv6Problem,
+    closedInterfaces: hasPorts ? closedInterfaces().slice(0, ITEMS_MAX) : [],
+    strictUplinks: hasPorts ? (await strictUplinks()).slice(0, ITEMS_MAX) : [],
+    portConflicts: publishedPorts.conflicts.slice(0, ITEMS_MAX),
+    networkConflicts: publishedPorts.networkConflicts.slice(0, ITEMS_MAX),
+    names: (names === undefined ? [] : namesAddresses(names))
+      .flatMap(({ address, failure }) => (failure === undefined ? [] : { address, failure }))
+      .slice(0, ITEMS_MAX),
+  };
+}

@@ -1,0 +1,52 @@
+import { Hono } from 'hono';
+import { z } from 'zod';
+import { FLOWS_LIMIT_MAX, type FlowQueryResult } from '../../core/recorded-flow.ts';
+import { readQuery } from '../../node/common/read-query.ts';
+import type { Flows } from './flows.ts';
+import { termsSchema } from './history-protocol.ts';
+
+/** Default number of past records in a response. */
+const LIMIT_DEFAULT = 100;
+
+const querySchema = z.object({
+  terms: termsSchema.default({}),
+  limit: z
+    .string()
+    .refine((text) => /^\d+$/.test(text) && Number(text) <= FLOWS_LIMIT_MAX, {
+      error: `expected a whole number from 0 to ${FLOWS_LIMIT_MAX}`,
+    })
+    .transform(Number)
+    .default(LIMIT_DEFAULT),
+  follow: z.stringbool({ error: 'expected true or false' }).default(false),
+});
+
+/**
+ * Creates the route `GET /flows/records`, which returns the newest matching records of the cluster.
+ * With `follow`, further JSON lines of the same form carry the new records.
+ */
+export function flowRecordsApi(current: () => Pick<Flows, 'query' | 'follow'>): Hono {
+  return new Hono().get('/flows/records', async (context) => {
+    const { terms, limit, follow } = readQuery(context.req.query(), querySchema);
+    const flows = current();
+    if (!follow) return context.json(await flows.query(terms, { limit }));
+    const ended = new AbortController();
+    const signal = AbortSignal.any([ended.signal, context.req.raw.signal]);
+    const results = flows.follow(terms, { limit, signal });
+    // An error of the first result becomes the status of the response.
+    const first = await results.next();
+    const encoder = new TextEncoder();
+    const send = (to: ReadableStreamDefaultController, next: IteratorResult<FlowQueryResult>) =>
+      next.done === true
+        ? to.close()
+        : to.enqueue(encoder.encode(`${JSON.stringify(next.value)}\n`));
+    const lines = new ReadableStream<Uint8Array>({
+      start: (controller) => send(controller, first),
+      pull: async (controller) => {
+        const next = await results.next();
+        if (!ended.signal.aborted) send(controller, next);
+      },
+      cancel: () => ended.abort(),
+    });
+    return context.body(lines, 200, { 'content-type': 'application/x-ndjson' });
+  });
+}

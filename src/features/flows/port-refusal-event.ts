@@ -1,0 +1,24 @@
+import { FlowEvent } from '../../connections/flow-event.ts';
+import { ipWords, isIpv6, parseIp } from '../../core/net/ip.ts';
+import { PROTO_TCP, PROTO_UDP } from '../../core/net/packet.ts';
+import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
+
+/** Describes a client that a restricted port has refused, as the data plane describes its refusals. */
+export function portRefusalEvent(
+  { address, sourcePort, port }: RefusedClient,
+  epochMs: number,
+): FlowEvent {
+  const event = new FlowEvent();
+  event.kind = 'refused';
+  event.refusal = 'restricted-port';
+  event.startMs = epochMs;
+  event.timeMs = epochMs;
+  event.protocol = port.protocol === 'tcp' ? PROTO_TCP : PROTO_UDP;
+  event.client.set(...ipWords(address));
+  event.clientPort = sourcePort;
+  event.server.set(...ipWords(parseIp((isIpv6(address) && port.vip6) || port.vip)));
+  event.serverPort = port.targetPort;
+  event.isOrigin = true;
+  event.isFromHost = true;
+  return event;
+}

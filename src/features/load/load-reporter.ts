@@ -1,0 +1,192 @@
+import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
+import type { Clock, Log } from '../../core/capabilities.ts';
+import { isInRanges } from '../../core/net/port-ranges.ts';
+import type { WaitingClients } from '../../dataplane/waiting-clients.ts';
+import { pause } from '../../node/common/pause.ts';
+import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
+import { servedPorts } from '../../node/tasks/readiness.ts';
+import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
+import {
+  IDLE_INTERVAL_MS,
+  LOAD_INTERVAL_MS,
+  type LoadReport,
+  type ServiceLoad,
+} from '../../protocol/load-protocol.ts';
+import type { ServiceAssignment, TaskAssignment } from '../../protocol/session-protocol.ts';
+import type { BackendUsage } from '../../routing-mesh/flow-usage.ts';
+import { type LoadMeterDeps, measureLoad } from './load-meter.ts';
+
+/** Minimum time between two reports, however often clients begin to wait. */
+const PAUSE_MS_MIN = 100;
+
+type CountsByTask = ReadonlyMap<string, ConnectionCounts>;
+
+export interface LoadReporterDeps extends LoadMeterDeps {
+  readonly known: Pick<AssignmentCache, 'network' | 'service' | 'current'>;
+  readonly waiting: WaitingClients;
+  readonly results: BackendResults;
+  /** Sends a report to the leader. Throws if the report may not have arrived. */
+  readonly send: (report: LoadReport) => Promise<void>;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Signal that ends the reports. */
+  readonly signal: AbortSignal;
+}
+
+/** Sender of a node's load reports. Runs a timer only while the leader needs reports. */
+export class LoadReporter {
+  readonly #deps: LoadReporterDeps;
+  #isRunning = false;
+  /** Controller that ends the pause before the next report. */
+  #hurry = new AbortController();
+  /** Services for which a client waited since the last report. BOUNDED by the services. */
+  readonly #awaited = new Set<string>();
+  /** Counts that the leader has received, by service ID. BOUNDED by the canary updates. */
+  #sentCounts: ReadonlyMap<string, CountsByTask> = new Map();
+  /** Last report that the leader has accepted, with its time on the monotonic clock. */
+  #sent = { text: '', atMs: 0 };
+  /** End of the period that the leader knows, on the monotonic clock. */
+  #measuredAtMs = 0;
+
+  constructor(deps: LoadReporterDeps) {
+    this.#deps = deps;
+    const unwatch = deps.waiting.watch((serviceId) => {
+      if (deps.known.service(serviceId)?.isAutoscaled !== true) return;
+      this.#awaited.add(serviceId);
+      this.#hurry.abort();
+    });
+    deps.signal.addEventListener('abort', () => {
+      unwatch();
+      this.#hurry.abort();
+    });
+  }
+
+  /** Begins to report if the assignments need reports. */
+  assignmentsChanged(): void {
+    if (this.#isRunning || !this.#isNeeded()) return;
+    this.#isRunning = true;
+    void this.#run();
+  }
+
+  #isNeeded(): boolean {
+    return !this.#deps.signal.aborted && this.#services().length + this.#arriving().length > 0;
+  }
+
+  #services(): ServiceAssignment[] {
+    const { services = [] } = this.#deps.known.current ?? {};
+    return services.filter((one) => one.isAutoscaled || one.balancing?.canary !== undefined);
+  }
+
+  #arriving(): TaskAssignment[] {
+    return (this.#deps.known.current?.tasks ?? []).filter(({ move }) => move === 'arriving');
+  }
+
+  async #run(): Promise<void> {
+    const { clock, log, signal } = this.#deps;
+    this.#measuredAtMs = clock.nowMs() - LOAD_INTERVAL_MS;
+    let isFailing = false;
+    while (this.#isNeeded()) {
+      this.#hurry = new AbortController();
+      try {
+        await this.#report();
+        isFailing = false;
+      } catch (error) {
+        if (!isFailing && !signal.aborted)
+          log.info({ error: String(error) }, 'cannot report the load');
+        isFailing = true;
+      }
+      await pause(PAUSE_MS_MIN, signal);
+      await pause(LOAD_INTERVAL_MS - PAUSE_MS_MIN, this.#hurry.signal);
+    }
+    this.#sentCounts = new Map();
+    this.#isRunning = false;
+  }
+
+  /** Sends the load since the last accepted report, so that a lost report hides no connection. */
+  async #report(): Promise<void> {
+    const { clock, known, waiting, results, send } = this.#deps;
+    const services = this.#services();
+    const nowMs = clock.nowMs();
+    const awaited = new Set([...this.#awaited, ...waiting.counts().keys()]);
+    this.#awaited.clear();
+    const ids = services.map(({ id }) => id);
+    const period = { endMs: clock.epochMs(), lengthMs: nowMs - this.#measuredAtMs };
+    const usages = await measureLoad(this.#deps, ids, period);
+    const canaries = services.filter(({ balancing }) => balancing?.canary !== undefined);
+    // The source changes its counters in place, so a comparison needs a deep copy.
+    const counts = new Map(canaries.map(({ id }) => [id, structuredClone(results.counts(id))]));
+    // The first counts of a canary update are its baseline.
+    this.#sentCounts = new Map(
+      Array.from(counts, ([id, now]) => [id, this.#sentCounts.get(id) ?? now]),
+    );
+    const canaryIds = new Set(
+      canaries.flatMap(({ balancing }) => balancing?.canary?.taskIds ?? []),
+    );
+    const deaf = (known.current?.tasks ?? []).filter(
+      (task) => canaryIds.has(task.id) && !this.#isServing(task),
+    );
+    const report: LoadReport = {
+      services: ids.map((serviceId) => ({
+        serviceId,
+        isAwaited: awaited.has(serviceId),
+        ...loadOf(usages.get(serviceId), counts.get(serviceId), this.#sentCounts.get(serviceId)),
+      })),
+      serving: this.#arriving()
+        .filter((task) => this.#isServing(task))
+        .map(({ id }) => id),
+      ...(deaf.length > 0 && { deaf: deaf.map(({ id }) => id) }),
+    };
+    const text = JSON.stringify(report);
+    const isIdle = report.services.every((one) => !one.isUsed && !one.isAwaited);
+    if (!isIdle || text !== this.#sent.text || nowMs - this.#sent.atMs >= IDLE_INTERVAL_MS) {
+      await send(report);
+      this.#sent = { text, atMs: nowMs };
+    }
+    this.#sentCounts = counts;
+    this.#measuredAtMs = nowMs;
+  }
+
+  /** Checks whether a local task gets new flows on every port that the other tasks serve. */
+  #isServing(task: TaskAssignment): boolean {
+    const { view, known } = this.#deps;
+    const service = known.service(task.serviceId);
+    const ports = [...(service ? ingressPortsOf(service) : []), ...(task.hostPorts ?? [])];
+    const served = [
+      ...servedPorts(
+        view,
+        task,
+        ports.map(({ targetPort }) => targetPort),
+      ),
+    ];
+    const own = [...view.ofService(task.serviceId)].filter(
+      ({ record }) => record.taskId === task.id,
+    );
+    return (
+      own.length >= task.attachments.length &&
+      own.every(
+        ({ record: { state, closedPorts = [] } }) =>
+          state === 'active' && !served.some((port) => isInRanges(closedPorts, port)),
+      )
+    );
+  }
+}
+
+function loadOf(
+  usages: ReadonlyMap<string, BackendUsage> = new Map(),
+  counts: CountsByTask = new Map(),
+  sent: CountsByTask = new Map(),
+): Pick<ServiceLoad, 'connections' | 'isUsed' | 'tasks'> {
+  const tasks = Array.from(new Set([...usages.keys(), ...counts.keys()]), (taskId) => {
+    const increase = (field: keyof ConnectionCounts): number =>
+      Math.max(0, (counts.get(taskId)?.[field] ?? 0) - (sent.get(taskId)?.[field] ?? 0));
+    const open = usages.get(taskId)?.open ?? 0;
+    return { taskId, open, good: increase('good'), failed: increase('failed') };
+  });
+  const all = [...usages.values()];
+  return {
+    // Round the sum of fractions, which could otherwise exceed a multiple of the target.
+    connections: Math.round(all.reduce((sum, { average }) => sum + average, 0) * 1_000) / 1_000,
+    isUsed: all.some(({ isUsed }) => isUsed),
+    tasks: tasks.filter(({ open, good, failed }) => open + good + failed > 0),
+  };
+}

@@ -1,0 +1,119 @@
+import { Hono } from 'hono';
+import { z } from 'zod';
+import { RECORDED_MS } from '../../fast-path/record-rings.ts';
+import { packageVersion } from '../../io/package-version.ts';
+import { namedTask } from '../../node/common/find-named.ts';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { readQuery } from '../../node/common/read-query.ts';
+import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
+import type { TaskStatusReport } from '../../protocol/session-protocol.ts';
+import { ClusterRecording } from './cluster-recording.ts';
+import { FailedTasks, type FailedTasksDeps, failedTasksIn } from './failed-tasks.ts';
+import { LocalRecording, type LocalRecordingDeps } from './local-recording.ts';
+import { PreciseClock } from './precise-clock.ts';
+import { milliseconds, packetQuery } from './recorder-api.ts';
+import { encodeRecording, type Recording, SINCE_MS_MAX } from './recording.ts';
+
+/** Maximum number of recordings that a node sends at a time. Each holds a copy of its packets. */
+const STREAMS_MAX = 4;
+/** Timeout of the reader of a recording. */
+const STREAM_TIMEOUT_MS = 300_000;
+
+const packetsSchema = z.object({ ...packetQuery, waitedMs: milliseconds(0).default(0) });
+
+export interface RecorderDeps extends LocalRecordingDeps, FailedTasksDeps {
+  readonly queries: NodeQueries;
+}
+
+/** Recorder of a node. Answers other nodes, and keeps the last packets of failed tasks. */
+export class Recorder {
+  readonly cluster: ClusterRecording;
+  readonly failed: FailedTasks;
+  readonly #deps: RecorderDeps;
+  readonly #local: LocalRecording;
+  /** Functions that end the running streams. The set is BOUNDED by {@link STREAMS_MAX}. */
+  readonly #streams = new Set<() => void>();
+
+  constructor(deps: RecorderDeps, stateDirectory: string) {
+    const { clock, queries } = deps;
+    const precise = new PreciseClock(deps.monotonicMs, () => clock.epochMs());
+    const epochUs = (): number => {
+      const { nowUs, originUs } = precise.read();
+      return originUs + nowUs;
+    };
+    this.#deps = deps;
+    this.#local = new LocalRecording(deps, precise);
+    this.failed = new FailedTasks(deps, failedTasksIn(stateDirectory));
+    this.cluster = new ClusterRecording({
+      queries,
+      epochUs,
+      application: `weft ${packageVersion()}`,
+    });
+    const routes: QueryRoutes = new Hono();
+    routes.get('/clock', (context) => context.json({ epochUs: epochUs() }));
+    routes.get('/packets', (context) => {
+      const { sinceMs, waitedMs, ...filter } = readQuery(context.req.query(), packetsSchema);
+      return this.#stream(() => this.#local.read(sinceMs + waitedMs, filter));
+    });
+    routes.get('/failed', async (context) => context.json(await this.failed.list()));
+    routes.get('/failed/:id', (context) =>
+      this.#stream(() => this.failed.read(context.req.param('id'))),
+    );
+    queries.serve('/recorder', routes);
+  }
+
+  /** Saves the last minute of a task that has just failed. */
+  taskChanged({ taskId, state, timestampMs }: TaskStatusReport): void {
+    const { rings, assignments, clock } = this.#deps;
+    if (state !== 'failed' || rings === undefined) return;
+    const assigned = assignments()?.tasks.find(({ id }) => id === taskId);
+    // A restarted agent also reports earlier failures.
+    if (assigned === undefined || clock.epochMs() - timestampMs > SINCE_MS_MAX) return;
+    const failedAtMs = Math.round(timestampMs);
+    const task = {
+      taskId,
+      task: namedTask(assigned).name,
+      service: assigned.serviceName,
+      failedAtMs,
+    };
+    void this.failed.keep(task, assigned.serviceId, () => {
+      const sinceMs = RECORDED_MS + Math.max(0, clock.epochMs() - failedAtMs);
+      return this.#local.read(sinceMs, { task: taskId }, assigned);
+    });
+  }
+
+  /** Ends all work. Call this method before the rings are released. */
+  async close(): Promise<void> {
+    for (const end of this.#streams) end();
+    await this.failed.close();
+  }
+
+  async #stream(read: () => Recording | Promise<Recording>): Promise<Response> {
+    const { clock, schedule } = this.#deps;
+    if (this.#streams.size >= STREAMS_MAX) {
+      throw new LocalApiError(409, `it already sends ${STREAMS_MAX} recordings`);
+    }
+    let chunks: AsyncGenerator<Uint8Array> | undefined;
+    const end = (): void => {
+      chunks = undefined;
+      cancelTimeout();
+      this.#streams.delete(end);
+    };
+    const cancelTimeout = schedule(clock.nowMs() + STREAM_TIMEOUT_MS, end);
+    this.#streams.add(end);
+    try {
+      chunks = encodeRecording(await read());
+    } catch (error) {
+      end();
+      throw error;
+    }
+    const pull = async (controller: ReadableStreamDefaultController): Promise<void> => {
+      if (chunks === undefined) throw new Error('the reader was too slow');
+      const { done, value } = await chunks.next();
+      if (done !== true) return controller.enqueue(value);
+      end();
+      controller.close();
+    };
+    return new Response(new ReadableStream({ pull, cancel: end }));
+  }
+}

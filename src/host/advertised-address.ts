@@ -1,0 +1,306 @@
+import type { Log } from '../core/capabilities.ts';
+import { isSameFamily } from '../core/net/cidr.ts';
+import { formatHostPort, isIpAddress, isLoopback, parseIp } from '../core/net/ip.ts';
+import {
+  findUnderlay,
+  hostAddresses,
+  replaceUnderlay,
+  type Underlay,
+  underlayWith,
+} from '../io/host-facts.ts';
+import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
+import { AddressEvents } from '../io/routing/address-events.ts';
+import type { IpCommand } from '../io/routing/ip-command.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import type { AddressChoice, Identity } from '../node/files/identity.ts';
+import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
+
+/**
+ * Delay before a node that lost its advertised IP address switches to another existing address of
+ * the same interface.
+ */
+const RETURN_MS = 2_000;
+/**
+ * Delay before a node that lost its advertised IP address switches to an address of another
+ * interface.
+ */
+const OTHER_DEVICE_MS = 15_000;
+/** Default MTU of the underlay interface, used if the node's identity file records no MTU. */
+const MTU_BYTES_DEFAULT = 1_500;
+
+/**
+ * Delay between a kernel address notification and the check of the host's IP addresses. One check
+ * covers a burst of changes.
+ */
+const CHECK_DELAY_MS = 500;
+/**
+ * Interval between searches for a new IP address to advertise while the host lacks its advertised
+ * address.
+ */
+const SEARCH_INTERVAL_MS = 1_000;
+
+/** Advertised address of a node, and how the address was chosen. */
+export interface Advertised {
+  readonly advertiseAddress: string;
+  readonly addressChoice?: Partial<AddressChoice>;
+}
+
+/**
+ * Underlay interface and IP address of a node, with the `--advertise-addr` setting that selected
+ * them. See {@link AddressChoice}.
+ */
+export interface ChosenUnderlay extends Pick<AddressChoice, 'wanted' | 'flag'> {
+  readonly underlay: Underlay;
+}
+
+export interface AddressWatchDeps {
+  readonly log: Log;
+  /** Underlay interface and IP address that the node uses when address monitoring starts. */
+  readonly underlay: Underlay;
+  /**
+   * Looks up the advertised IP address on the host's interfaces, or finds a replacement.
+   * `missingMs` is the time since the host lost the address.
+   */
+  readonly locate: (missingMs: number) => Promise<Underlay>;
+  /** Called when the host loses its advertised address, and when that address returns. */
+  readonly onMissing: (isMissing: boolean) => void;
+  /**
+   * Called once, when the node must restart on another underlay address or interface. Address
+   * monitoring has already stopped by then.
+   */
+  readonly onMoved: (underlay: Underlay) => void;
+}
+
+/**
+ * Finds the underlay interface and IP address of a node at agent startup. Picks a new address if
+ * `--advertise-addr` has changed, or if the host has lost an automatically chosen address.
+ *
+ * @param flag - Value of the agent's `--advertise-addr`.
+ */
+export async function findMemberUnderlay(
+  ip: IpCommand,
+  known: Advertised,
+  flag: string | undefined,
+  log: Log,
+): Promise<ChosenUnderlay> {
+  const { wanted, flag: before } = known.addressChoice ?? {};
+  if (flag !== undefined && flag !== before) {
+    try {
+      const underlay = await findUnderlay(ip, flag);
+      requireFamily(underlay.address, known.advertiseAddress);
+      requireReachable(underlay.address, known.advertiseAddress);
+      return { underlay, wanted: flag, flag };
+    } catch (error) {
+      log.error({ error: String(error) }, 'the node keeps the address that it has advertised');
+    }
+  }
+  const isWithdrawn = flag === undefined && before !== undefined && wanted === before;
+  const { wanted: _, flag: __, ...seen } = known.addressChoice ?? {};
+  const given = {
+    ...(wanted === undefined || isWithdrawn ? {} : { wanted }),
+    ...(before === undefined || isWithdrawn ? {} : { flag: before }),
+  };
+  const { advertiseAddress } = known;
+  const finder = new UnderlayFinder(ip, { advertiseAddress, addressChoice: { ...seen, ...given } });
+  return { underlay: await finder.locate(RETURN_MS), ...given };
+}
+
+/**
+ * Lookup of a node's advertised IP address on the host's interfaces. Picks a replacement if the
+ * address is gone.
+ */
+export class UnderlayFinder {
+  readonly #ip: IpCommand;
+  readonly #advertised: Advertised;
+  /** All IP addresses of the host at the last check that still found the advertised address. */
+  #others: ReadonlySet<string> = new Set();
+
+  constructor(ip: IpCommand, advertised: Advertised) {
+    this.#ip = ip;
+    this.#advertised = advertised;
+  }
+
+  /**
+   * Finds the interface that has the node's advertised IP address, or finds a replacement address.
+   *
+   * @param missingMs - Time since the host lost the address. Shortly after the loss, only a newly
+   *   added address may replace the lost address.
+   * @returns the interface and address; `isMissing` is set if there is no replacement
+   */
+  async locate(missingMs: number): Promise<Underlay> {
+    const { advertiseAddress: address, addressChoice = {} } = this.#advertised;
+    const { wanted, device = '', mtuBytes = MTU_BYTES_DEFAULT } = addressChoice;
+    const present = await underlayWith(this.#ip, address);
+    if (present !== undefined) {
+      this.#others = await hostAddresses(this.#ip);
+      return present;
+    }
+    const missing: Underlay = { device, address, mtuBytes, isMissing: true };
+    if (wanted !== undefined && isIpAddress(wanted)) return missing;
+    const replacement = await replaceUnderlay(this.#ip, {
+      address,
+      ignoredDevice: HOST_DEVICE,
+      device: wanted ?? device,
+      anyDevice: wanted === undefined && (device === '' || missingMs >= OTHER_DEVICE_MS),
+      ignoredAddresses: missingMs < RETURN_MS ? this.#others : new Set(),
+    });
+    return replacement ?? missing;
+  }
+}
+
+/**
+ * Returns the node's identity, updated with the given underlay address and a higher gossip
+ * generation (restart counter).
+ *
+ * @param nowMs - Milliseconds since the Unix epoch.
+ */
+export function identityAt(
+  identity: Identity,
+  { underlay, ...given }: ChosenUnderlay,
+  nowMs: number,
+): Identity {
+  const { advertiseAddress, addressChoice: before, listenAddress } = identity;
+  const { address, device, mtuBytes } = underlay;
+  const hasMoved = address !== advertiseAddress;
+  // Peers detect a restart by a higher gossip generation number, so it must increase even if the
+  // clock was set back.
+  const generation = Math.max(nowMs, identity.generation + 1);
+  const movedAtMs = hasMoved ? generation : before?.movedAtMs;
+  const renewed = (text: string): string => {
+    const { host, port } = splitHostPort(text, MANAGER_PORT);
+    return host === advertiseAddress ? formatHostPort(address, port) : text;
+  };
+  return {
+    ...identity,
+    generation,
+    advertiseAddress: address,
+    addressChoice: {
+      ...given,
+      device,
+      mtuBytes,
+      ...(movedAtMs === undefined ? {} : { movedAtMs }),
+    },
+    listenAddress: renewed(listenAddress),
+    managers: identity.managers.map(renewed),
+  };
+}
+
+/**
+ * Checks that a new advertised address has the same IP family as the previous address.
+ *
+ * @throws {Error} if the families differ, because the other nodes could not reach this node
+ */
+function requireFamily(address: string, before: string): void {
+  if (isSameFamily(parseIp(address), parseIp(before))) return;
+  const family = before.includes(':') ? 'an IPv6' : 'an IPv4';
+  throw new Error(
+    `Cannot advertise ${address}: expected ${family} address, as those of the cluster's other nodes`,
+  );
+}
+
+/**
+ * Checks that a node does not move from a reachable address to a loopback address.
+ *
+ * @throws {Error} if the other nodes could not reach the new address
+ */
+function requireReachable(address: string, before: string): void {
+  if (!isLoopback(parseIp(address)) || isLoopback(parseIp(before))) return;
+  throw new Error(`Cannot advertise ${address}: expected an address that other hosts can reach`);
+}
+
+/** Watcher that detects when this host loses or changes its advertised address. */
+export class AddressWatch {
+  readonly #deps: AddressWatchDeps;
+  readonly #events: AddressEvents | undefined;
+  readonly #timer: NodeJS.Timeout;
+  #missingSinceMs: number | undefined;
+  /**
+   * Earliest time of the next periodic search for the advertised address. Undefined before the
+   * first search.
+   */
+  #searchAtMs: number | undefined;
+  #isClosed = false;
+
+  constructor(deps: AddressWatchDeps) {
+    this.#deps = deps;
+    this.#events = openEvents(deps.log);
+    if (deps.underlay.isMissing === true) this.#missingSinceMs = SYSTEM_CLOCK.nowMs();
+    this.#timer = setTimeout(
+      () => void this.#check().then(() => this.#schedule()),
+      CHECK_DELAY_MS,
+    ).unref();
+  }
+
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    this.#events?.close();
+  }
+
+  /**
+   * Schedules the next check of the advertised address. While the host has that address, only a
+   * kernel notification triggers a check.
+   */
+  #schedule(): void {
+    if (this.#isClosed) return;
+    if (this.#events === undefined || this.#missingSinceMs !== undefined) this.#timer.refresh();
+    else this.#events.wait(() => this.#timer.refresh());
+  }
+
+  /**
+   * Searches for the advertised address if the kernel reported a change or a periodic search is
+   * due. Never rejects.
+   */
+  async #check(): Promise<void> {
+    const nowMs = SYSTEM_CLOCK.nowMs();
+    const hasChanged = this.#events?.take() === true;
+    const needsSearch = this.#missingSinceMs !== undefined || this.#events === undefined;
+    const isDue = needsSearch && nowMs >= (this.#searchAtMs ?? 0);
+    if (!hasChanged && !isDue && this.#searchAtMs !== undefined) return;
+    this.#searchAtMs = nowMs + SEARCH_INTERVAL_MS;
+    try {
+      const missingMs = this.#missingSinceMs === undefined ? 0 : nowMs - this.#missingSinceMs;
+      const found = await this.#deps.locate(missingMs);
+      if (!this.#isClosed) this.#handle(found);
+    } catch (error) {
+      this.#deps.log.warn({ error: String(error) }, 'cannot read the addresses of this host');
+    }
+  }
+
+  #handle(found: Underlay): void {
+    const { underlay, log, onMissing, onMoved } = this.#deps;
+    const { address } = underlay;
+    const wasMissing = this.#missingSinceMs !== undefined;
+    if (found.isMissing === true) {
+      if (wasMissing) return;
+      this.#missingSinceMs = SYSTEM_CLOCK.nowMs();
+      log.warn({ address }, 'this host has lost the address that it advertises');
+      onMissing(true);
+    } else if (found.address !== address || underlay.isMissing === true) {
+      log.warn(
+        { before: address, address: found.address },
+        'restarting the node at another address',
+      );
+      this.close();
+      onMoved(found);
+    } else if (wasMissing) {
+      this.#missingSinceMs = undefined;
+      log.info({ address }, 'this host has its address again');
+      onMissing(false);
+    }
+  }
+}
+
+/**
+ * Subscribes to the kernel's IP address notifications. Returns undefined on failure, and the caller
+ * then polls the addresses.
+ */
+function openEvents(log: Log): AddressEvents | undefined {
+  try {
+    return AddressEvents.open();
+  } catch (error) {
+    log.warn({ error: String(error) }, 'the kernel does not report changes of addresses');
+    return undefined;
+  }
+}

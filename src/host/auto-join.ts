@@ -1,0 +1,199 @@
+import { existsSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
+import { z } from 'zod';
+import type { Log } from '../core/capabilities.ts';
+import { formatIp, isIpAddress, parseIp } from '../core/net/ip.ts';
+import { readBoundedFile } from '../io/bounded-file.ts';
+import { findUnderlay } from '../io/host-facts.ts';
+import { IpCommand } from '../io/routing/ip-command.ts';
+import { SYSTEM_RANDOM } from '../io/system.ts';
+import { VersionedFile } from '../io/versioned-file.ts';
+import { digestOfToken } from '../manager/objects/join-tokens.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+import { ManagerError } from '../protocol/http/manager-error.ts';
+import type { ClusterLifecycle } from './cluster-lifecycle.ts';
+import type { HostOptions } from './host-options.ts';
+
+/** Delay after the first failed attempt. The delay doubles with each further attempt. */
+const RETRY_MS_MIN = 500;
+/** Maximum delay between attempts. */
+const RETRY_MS_MAX = 10_000;
+/** Maximum size of the token file. A join token has 85 characters. */
+const TOKEN_BYTES_MAX = 4_096;
+
+type Membership = Pick<ClusterLifecycle, 'identity' | 'obstacle' | 'init' | 'join'>;
+
+/** Settings for init and join, with the facts that identify this host. */
+export interface AutoJoinSettings
+  extends Pick<HostOptions, 'stateDirectory' | 'hostname' | 'advertiseAddress'> {
+  /** True if this host creates the cluster. */
+  readonly init: boolean;
+  /** Hostname or advertised address of the one host that creates the cluster. */
+  readonly initNode?: string;
+  readonly addressPools: readonly string[];
+  /** Addresses of managers, as `HOST[:PORT]`. */
+  readonly managers: readonly string[];
+  readonly tokenPath?: string;
+}
+
+/**
+ * Init or join by the agent's settings. The settings act once per state directory, so a host that
+ * has left its cluster, or was removed, stays outside. A join token proves that a cluster exists,
+ * so a host with a token never creates a cluster.
+ */
+export class AutoJoin {
+  readonly #membership: Membership;
+  readonly #log: Log;
+  readonly #settings: AutoJoinSettings;
+  /** File whose existence records that this host has been in a cluster. */
+  readonly #marker: VersionedFile<object>;
+  readonly #closing = new AbortController();
+  #isDone: boolean;
+  #reason = 'the first attempt is running';
+
+  constructor(membership: Membership, log: Log, settings: AutoJoinSettings) {
+    this.#membership = membership;
+    this.#log = log;
+    this.#settings = settings;
+    const path = `${settings.stateDirectory}/auto-join.json`;
+    this.#marker = new VersionedFile(path, { schema: z.object({}), migrations: [] });
+    this.#isDone = existsSync(path);
+  }
+
+  /** Reason why this host is not in a cluster. Undefined while the host is in one. */
+  get problem(): string | undefined {
+    if (this.#membership.identity !== undefined) return undefined;
+    if (!this.#isDone) return `This host has not entered a cluster yet: ${this.#reason}`;
+    return (
+      'This host has been in a cluster, so the agent ignores its settings for init and join. ' +
+      `To apply them again, remove ${this.#marker.path} and restart the agent`
+    );
+  }
+
+  /** Repeats the attempt until this host is in a cluster, or until {@link close}. Never rejects. */
+  async run(): Promise<void> {
+    const { signal } = this.#closing;
+    await this.noteMembership();
+    if (this.#isDone && this.problem !== undefined) {
+      this.#log.warn({ problem: this.problem }, 'settings for init and join are ignored');
+    }
+    let delayMs = RETRY_MS_MIN;
+    try {
+      while (!this.#isDone && !signal.aborted) {
+        const reason = await this.#attempt();
+        if (reason !== undefined) {
+          if (reason !== this.#reason) this.#log.warn({ reason }, 'waiting to enter a cluster');
+          this.#reason = reason;
+          // The jitter spreads the requests of hosts that started together.
+          const waitMs = (delayMs * (1 + SYSTEM_RANDOM.next())) / 2;
+          await delay(waitMs, undefined, { signal }).catch(() => {});
+          delayMs = Math.min(2 * delayMs, RETRY_MS_MAX);
+        }
+        await this.noteMembership();
+      }
+    } catch (error) {
+      // The node cannot start on this host. Each further join would add a dead node to the cluster.
+      this.#reason = `${messageOf(error)}. Restart the agent to try again`;
+      this.#log.error({ error: String(error) }, 'cannot enter a cluster');
+    }
+  }
+
+  /** Ends the attempts for good if this host is in a cluster, or has the files of one. */
+  async noteMembership(): Promise<void> {
+    const { identity, obstacle } = this.#membership;
+    if (identity === undefined && obstacle === undefined) return;
+    this.#isDone = true;
+    if (existsSync(this.#marker.path)) return;
+    await this.#marker.write({}).catch((error: unknown) => {
+      this.#log.warn({ error: String(error) }, 'cannot record that this host is in a cluster');
+    });
+  }
+
+  /** Starts no further attempt. */
+  close(): void {
+    this.#closing.abort();
+  }
+
+  /**
+   * Tries once to create or join the cluster.
+   *
+   * @returns the reason of a failure that may pass, or undefined after a success
+   */
+  async #attempt(): Promise<string | undefined> {
+    const { tokenPath, addressPools } = this.#settings;
+    let token: string;
+    let isFirst: boolean;
+    try {
+      token = tokenPath === undefined ? '' : await readToken(tokenPath);
+      isFirst = await this.#isFirstNode();
+    } catch (error) {
+      return messageOf(error);
+    }
+    if (token === '') {
+      if (!isFirst) return `waiting for a join token in ${tokenPath}`;
+      return await this.#enter('cluster initialized', () =>
+        this.#membership.init({ DefaultAddrPool: [...addressPools] }),
+      );
+    }
+    const reasons = await this.#join(token);
+    if (reasons === undefined) return undefined;
+    const guard =
+      `the token in ${tokenPath} shows that a cluster exists, so this host creates none. ` +
+      'Restore a backup with "weft init --restore", or remove the token for a new cluster';
+    return [...reasons, ...(isFirst ? [guard] : [])].join('; ');
+  }
+
+  /** Asks each manager in turn. Returns the reasons of the failures, or undefined after a success. */
+  async #join(token: string): Promise<readonly string[] | undefined> {
+    const { managers, tokenPath } = this.#settings;
+    if (digestOfToken(token) === undefined) {
+      return [`cannot use ${tokenPath}: expected the output of "weft join-token --quiet worker"`];
+    }
+    const reasons: string[] = [];
+    for (const manager of managers) {
+      const reason = await this.#enter('cluster joined', () =>
+        this.#membership.join({ JoinToken: token, RemoteAddrs: [manager] }),
+      );
+      if (reason === undefined) return undefined;
+      reasons.push(`cannot join ${manager}: ${reason}`);
+    }
+    return reasons;
+  }
+
+  /**
+   * Runs init or join, unless the agent stops or an operator was faster.
+   *
+   * @returns the reason of a refusal
+   */
+  async #enter(success: string, change: () => Promise<unknown>): Promise<string | undefined> {
+    const isOver = this.#isDone || this.#closing.signal.aborted;
+    if (isOver || this.#membership.identity !== undefined) return undefined;
+    try {
+      await change();
+      this.#log.info({}, success);
+      return undefined;
+    } catch (error) {
+      if (error instanceof LocalApiError || error instanceof ManagerError) return error.message;
+      throw error;
+    }
+  }
+
+  /** Checks whether the settings select this host to create the cluster. */
+  async #isFirstNode(): Promise<boolean> {
+    const { init, initNode, hostname, advertiseAddress } = this.#settings;
+    if (initNode === undefined) return init;
+    if (!isIpAddress(initNode)) return initNode.toLowerCase() === hostname.toLowerCase();
+    // Only the advertised address counts. Many hosts share other addresses, such as that of docker0.
+    const { address } = await findUnderlay(new IpCommand(), advertiseAddress);
+    return formatIp(parseIp(initNode)) === formatIp(parseIp(address));
+  }
+}
+
+/** Reads the token file. Returns an empty string if the file is missing or blank. */
+async function readToken(path: string): Promise<string> {
+  return new TextDecoder().decode(await readBoundedFile(path, TOKEN_BYTES_MAX)).trim();
+}
+
+function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,0 +1,387 @@
+import type { Log } from '../core/capabilities.ts';
+import type { PacketThread } from '../dataplane/packet-thread.ts';
+import type { Underlay } from '../io/host-facts.ts';
+import type { TlsIdentity } from '../io/pki/tls-identity.ts';
+import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../io/system.ts';
+import type { HostEngine } from '../node/common/shared-deps.ts';
+import type { Identity } from '../node/files/identity.ts';
+import { NodeCertificate } from '../node/files/node-certificate.ts';
+import type { NodeFiles } from '../node/files/node-files.ts';
+import type { HostReconciler } from '../node/host-network/host-reconciler.ts';
+import { Node } from '../node/node.ts';
+import { ManagerRequests } from '../node/session/manager-requests.ts';
+import type { AssignmentSet, ReportedManagerState } from '../protocol/session-protocol.ts';
+import { describeHost, type HostOptions } from './host-options.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import type { ManagerHostOptions } from './manager/manager-lifecycle.ts';
+import type { ManagerCondition } from './manager/store-maintenance.ts';
+import { followRole, loadManager, managerOptions } from './manager-promotion.ts';
+import { NodeRecovery } from './node-recovery.ts';
+
+/** Delay before retrying a failed promotion or demotion. */
+const ROLE_RETRY_MS = 1_000;
+
+/**
+ * Map from the local manager's status (leading, following, locked, …) to the reachability that the
+ * node reports to the leader.
+ */
+const REPORTED_STATES: Readonly<Record<ManagerCondition['state'], ReportedManagerState>> = {
+  leading: 'reachable',
+  following: 'reachable',
+  locked: 'locked',
+  starting: 'starting',
+  waiting: 'unreachable',
+};
+
+export interface ClusterMemberDeps {
+  readonly log: Log;
+  /** Docker Engine of this host. Undefined if the agent uses no engine. */
+  readonly engine: HostEngine | undefined;
+  readonly reconciler: HostReconciler;
+  readonly files: NodeFiles;
+  /** Called after a fatal failure of the agent. */
+  readonly onFailure: (error: Error) => void;
+  /** Runs a change of this host's role or membership after all earlier changes have finished. */
+  readonly exclusively: (change: () => Promise<void>) => Promise<void>;
+  /** Called when the cluster has removed this node. */
+  readonly onRemoved: () => void;
+}
+
+/** Identity, certificate and underlay address with which a host starts its node. */
+export interface MemberFacts {
+  readonly identity: Identity;
+  readonly tls: TlsIdentity;
+  /** Interface and address at which other nodes reach this host. */
+  readonly underlay: Underlay;
+  /**
+   * Manager of the cluster that this host is creating. During `init`, the manager starts before the
+   * host's own node.
+   */
+  readonly manager?: ManagerHost;
+}
+
+/**
+ * Components that run on a host in a cluster: the TLS certificate, the node and, if promoted, the
+ * manager.
+ */
+export class ClusterMember {
+  readonly certificate: NodeCertificate;
+  readonly recovery: NodeRecovery;
+  readonly underlay: Underlay;
+  readonly #deps: ClusterMemberDeps;
+  readonly #options: HostOptions;
+  #identity: Identity;
+  #node: Node | undefined;
+  #manager: ManagerHost | undefined;
+  /** Reason why the last attempt to become a manager failed. */
+  #promotionFailure: string | undefined;
+  #roleRetry: NodeJS.Timeout | undefined;
+  /** Controller that cancels a pending promotion when this host stops or leaves the cluster. */
+  readonly #ending = new AbortController();
+
+  private constructor(
+    deps: ClusterMemberDeps,
+    options: HostOptions,
+    { identity, tls, underlay, manager }: MemberFacts,
+  ) {
+    const { log, files } = deps;
+    this.#deps = deps;
+    this.#options = options;
+    this.#identity = identity;
+    this.#manager = manager;
+    this.underlay = underlay;
+    this.certificate = new NodeCertificate(
+      {
+        clock: SYSTEM_CLOCK,
+        random: SYSTEM_RANDOM,
+        log,
+        file: files.certificate,
+        renew: async (request) =>
+          (await this.#manager?.renewCertificate(request)) ??
+          (await this.requests.renewCertificate(request)),
+        changed: () => this.#certificateChanged(),
+      },
+      tls,
+    );
+    this.recovery = new NodeRecovery({
+      log,
+      trust: () => this.certificate.identity,
+      identity: () => this.#identity,
+      remember: (change) => this.#remember(change),
+      node: () => this.#node,
+      checkManager: async () => {
+        await this.#manager?.recovery.check();
+        if (this.#isPromotedAgain(this.#node?.session.assignments)) void this.#keepFollowingRole();
+      },
+    });
+  }
+
+  /**
+   * Starts this host's node.
+   *
+   * @param threads - Preloaded packet threads for the data plane, if any.
+   * @throws {Error} if a port is in use or a file is damaged; all started components then stop
+   */
+  static async start(
+    deps: ClusterMemberDeps,
+    options: HostOptions,
+    facts: MemberFacts,
+    threads?: readonly PacketThread[],
+  ): Promise<ClusterMember> {
+    const member = new ClusterMember(deps, options, facts);
+    try {
+      await member.#startNode(threads);
+      return member;
+    } catch (error) {
+      await member.certificate.close();
+      throw error;
+    }
+  }
+
+  get identity(): Identity {
+    return this.#identity;
+  }
+
+  /** Node of this host. Undefined while the node starts and after it has stopped. */
+  get node(): Node | undefined {
+    return this.#node;
+  }
+
+  get manager(): ManagerHost | undefined {
+    return this.#manager;
+  }
+
+  /**
+   * Status of this host's manager, such as leading or following. A pending promotion counts as
+   * starting. Undefined on a worker.
+   */
+  get condition(): ManagerCondition | undefined {
+    if (this.#manager !== undefined || this.#identity.role !== 'manager')
+      return this.#manager?.condition;
+    const reason = this.#promotionFailure;
+    return { state: 'starting', ...(reason !== undefined && { reason }) };
+  }
+
+  /** Client for single requests to the managers, such as a certificate renewal or a leave. */
+  get requests(): ManagerRequests {
+    return new ManagerRequests({
+      trust: () => this.certificate.identity,
+      managers: () => this.likelyManagers,
+    });
+  }
+
+  /** Addresses of the managers, with the most likely to respond first. Empty while no node runs. */
+  get likelyManagers(): readonly string[] {
+    return this.#node?.likelyManagers ?? [];
+  }
+
+  /** Restarts this host's manager if the host was a manager before the agent restarted. */
+  async resumeManager(): Promise<void> {
+    const { role, nodeId } = this.#identity;
+    if (role === 'manager') {
+      const { ManagerHost } = await loadManager();
+      const options = this.#managerOptions();
+      // The previous agent may have exited in the middle of a promotion.
+      const hasOthers = (this.#node?.assignments?.managers.length ?? 0) > 1;
+      if (hasOthers && !(await ManagerHost.hasState(options))) this.retryRole();
+      else this.#manager = await ManagerHost.open(options, this.certificate.identity, nodeId);
+    }
+    if (role !== this.certificate.owner.role) this.retryRole();
+  }
+
+  /**
+   * Connects this node to the leader. If this host runs a manager, start that manager's listener
+   * first, because the node may connect through it.
+   */
+  connect(): void {
+    this.#node?.session.start(this.likelyManagers);
+  }
+
+  /**
+   * Retries this host's promotion or demotion in the background, until its role matches its
+   * certificate.
+   */
+  retryRole(): void {
+    clearTimeout(this.#roleRetry);
+    this.#roleRetry = setTimeout(() => void this.#keepFollowingRole(), ROLE_RETRY_MS).unref();
+  }
+
+  /**
+   * Starts or removes this host's manager to match the role in the node's certificate. Must run
+   * inside {@link ClusterMemberDeps.exclusively}.
+   *
+   * @throws {Error} if the other managers cannot admit this host yet
+   */
+  async followRole(): Promise<void> {
+    if (this.#node === undefined) return;
+    const { role } = this.certificate.owner;
+    if (role !== this.#identity.role) await this.#remember({ role });
+    if (this.#isPromotedAgain(this.#node.session.assignments)) {
+      await this.#manager?.leave();
+      this.#manager = undefined;
+    }
+    const { signal } = this.#ending;
+    try {
+      this.#manager = await followRole(
+        this.#manager,
+        this.#managerOptions(),
+        this.#identity,
+        signal,
+      );
+      this.#promotionFailure = undefined;
+    } catch (error) {
+      this.#promotionFailure = error instanceof Error ? error.message : String(error);
+      throw error;
+    }
+    this.#node?.session.managerChanged();
+  }
+
+  /**
+   * Cancels this host's pending promotion to manager, because the host is about to stop or leave
+   * the cluster.
+   */
+  stopWaiting(): void {
+    this.#ending.abort(new Error('This host is leaving its cluster or stopping'));
+  }
+
+  /**
+   * Stops this host's tasks, leaves the cluster and deletes the node's files.
+   *
+   * @param keepsState - True to keep the manager's cluster state on disk.
+   */
+  async leave(keepsState = false): Promise<void> {
+    const { files } = this.#deps;
+    this.recovery.watch.close();
+    await this.#node?.leave();
+    this.#node = undefined;
+    await this.#manager?.leave(keepsState);
+    this.#manager = undefined;
+    await files.identity.remove();
+    await this.certificate.close();
+    await files.removeKeys();
+  }
+
+  /**
+   * Stops this host's node and manager. Tasks keep running, and the connection tracking table is
+   * kept for the next agent process.
+   *
+   * @param nextAddress - Address at which the node restarts, if the address changes.
+   */
+  async close(nextAddress?: string): Promise<void> {
+    await this.#announceRestart(nextAddress);
+    this.recovery.watch.close();
+    await this.certificate.close();
+    await this.#node?.close();
+    this.#node = undefined;
+    await this.#manager?.close();
+  }
+
+  /** Asks the leader to keep this node's tasks. The node forwards packets meanwhile. */
+  async #announceRestart(address: string | undefined): Promise<void> {
+    if (this.#node === undefined) return;
+    try {
+      const notice = address === undefined ? {} : { advertised: { address, isMissing: false } };
+      await this.requests.announceRestart(notice);
+    } catch (error) {
+      this.#deps.log.info({ error: String(error) }, 'no leader knows that this agent restarts');
+    }
+  }
+
+  async #startNode(threads: readonly PacketThread[] | undefined): Promise<void> {
+    const { log, engine, reconciler, files, onFailure, onRemoved } = this.#deps;
+    const { stateDirectory, runDirectory, netnsPrefix, packetThreads, dns } = this.#options;
+    const { udpSegmentation, fastPath, fastPathPort, recorderBytes } = this.#options;
+    const encryptionKey = await files.encryptionKey.load();
+    this.#node = await Node.start(
+      {
+        clock: SYSTEM_CLOCK,
+        random: SYSTEM_RANDOM,
+        log,
+        engine,
+        onFailure,
+        onRemoved,
+        reconciler,
+        certificate: this.certificate,
+        recoveries: this.recovery.watch,
+        managerState: () => {
+          const { condition } = this;
+          return condition === undefined ? 'none' : REPORTED_STATES[condition.state];
+        },
+        unknownInterfaces: () => this.#manager?.unknownInterfaces ?? [],
+        onAssigned: (assignments, before) => this.#assigned(assignments, before),
+        onPeerFailed: (nodeId) => this.#manager?.nodeSuspected(nodeId),
+      },
+      {
+        identity: this.#identity,
+        encryptionKey,
+        packetThreads,
+        netnsPrefix,
+        udpSegmentation,
+        forwardGuard: this.#options.forwardGuard ?? 'auto',
+        fastPath,
+        recorderBytes,
+        ...(fastPathPort === undefined ? {} : { fastPathPort }),
+        description: describeHost(this.#options, encryptionKey),
+        gossipKeyFile: files.gossipKeys,
+        assignmentFile: files.assignments,
+        stateDir: stateDirectory,
+        runDir: runDirectory,
+        underlayMtuBytes: this.underlay.mtuBytes,
+        isAddressMissing: this.underlay.isMissing === true,
+        ...(dns === undefined ? {} : { names: dns }),
+      },
+      threads,
+    );
+    this.recovery.resume();
+  }
+
+  async #assigned(assignments: AssignmentSet, before: AssignmentSet | undefined): Promise<void> {
+    // A promotion normally starts when a manager certificate arrives. A host that was a manager
+    // before a cluster recovery already has that certificate, so start its promotion here.
+    if (this.#isPromotedAgain(assignments)) void this.#keepFollowingRole();
+    await this.recovery.assigned(assignments, before);
+  }
+
+  /**
+   * Checks whether this host was promoted after a cluster recovery but still holds the cluster
+   * state from before that recovery.
+   */
+  #isPromotedAgain(assignments: AssignmentSet | undefined): boolean {
+    return (
+      this.#manager?.recovery.isSuperseded === true &&
+      assignments?.certificate.role === 'manager' &&
+      assignments.recovery?.id === this.recovery.watch.followed?.recovery.id
+    );
+  }
+
+  async #remember(change: Partial<Identity>): Promise<void> {
+    this.#identity = { ...this.#identity, ...change };
+    await this.#deps.files.identity.keep(this.#identity);
+  }
+
+  #managerOptions(): ManagerHostOptions {
+    const addresses = { underlay: this.underlay, listenAddress: this.#identity.listenAddress };
+    return managerOptions(this.#options, this.#deps.log, addresses, () => this);
+  }
+
+  #certificateChanged(): void {
+    this.#manager?.setIdentity(this.certificate.identity);
+    this.#node?.certificateChanged();
+    void this.#keepFollowingRole();
+  }
+
+  /**
+   * Promotes or demotes this host to match the role in its certificate. Schedules a retry on
+   * failure, and never rejects.
+   */
+  async #keepFollowingRole(): Promise<void> {
+    const { log, exclusively } = this.#deps;
+    try {
+      await exclusively(() => this.followRole());
+    } catch (error) {
+      if (this.#node === undefined || this.#ending.signal.aborted) return;
+      log.warn({ error: String(error) }, 'cannot switch to the new role of this node yet');
+      this.retryRole();
+    }
+  }
+}

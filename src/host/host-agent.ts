@@ -1,0 +1,315 @@
+import { mkdir } from 'node:fs/promises';
+import type { AgentOptions, ListenAddress } from '../agent-options.ts';
+import type { Log } from '../core/capabilities.ts';
+import type { PacketThread } from '../dataplane/packet-thread.ts';
+import { pluginApi } from '../docker/plugin-api.ts';
+import { isForEngine, type SwarmRole, withEngine } from '../features/containers/engine-api.ts';
+import type { DashboardHost } from '../features/dashboard/dashboard-host.ts';
+import { DashboardListener } from '../features/dashboard/dashboard-listener.ts';
+import { serveReports } from '../features/dashboard/report-routes.ts';
+import { readApiDocument } from '../io/api-document.ts';
+import { EngineClient } from '../io/docker/engine-client.ts';
+import { EngineWatcher } from '../io/docker/engine-watcher.ts';
+import { Engine } from '../io/engine.ts';
+import { isForThisHost, isLoopbackHost, mayBeFromWebPage } from '../io/host-header.ts';
+import { type HttpServer, serveHttp } from '../io/http-server.ts';
+import { missingPrerequisites } from '../io/linux/prerequisites.ts';
+import { waitForTurn } from '../io/linux/standby.ts';
+import { packageVersion } from '../io/package-version.ts';
+import { KernelChanges } from '../io/routing/kernel-changes.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import { removeRunDirectory } from '../node/files/run-directory.ts';
+import { HostReconciler } from '../node/host-network/host-reconciler.ts';
+import { AutoJoin } from './auto-join.ts';
+import { ClusterLifecycle } from './cluster-lifecycle.ts';
+import { hostFacts } from './host-options.ts';
+import { type LocalAgent, localApi } from './local-api.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import { controlStatus, nodeInfo, nodeStatus, nodeVersion } from './status.ts';
+
+/** Interval between checks that the agent's socket files still exist. */
+const SOCKET_INTERVAL_MS = 2_000;
+
+/** API paths that a host can serve without the cluster state. */
+const HOST_PATHS: ReadonlySet<string> = new Set(['/_ping', '/info', '/version']);
+
+/** Agent configuration in which the number of packet forwarding threads is always set. */
+export interface HostAgentOptions extends AgentOptions {
+  readonly packetThreads: number;
+}
+
+/**
+ * Agent of one host. Creates the API servers, the Docker Engine client and the cluster membership,
+ * and starts and stops them in order.
+ */
+export class HostAgent {
+  readonly #options: HostAgentOptions;
+  readonly #log: Log;
+  readonly #engine: Engine;
+  readonly #watcher: EngineWatcher;
+  /**
+   * Subscription to the kernel's notifications of network changes. Undefined until the agent has
+   * checked the host's prerequisites.
+   */
+  #changes: KernelChanges | undefined;
+  readonly #reconciler: HostReconciler;
+  readonly #membership: ClusterLifecycle;
+  readonly #autoJoin: AutoJoin | undefined;
+  readonly #dashboard: DashboardListener;
+  readonly #servers: HttpServer[] = [];
+
+  /** @param onFailure - Called after a fatal failure of the agent. */
+  constructor(options: HostAgentOptions, log: Log, onFailure: (error: Error) => void) {
+    this.#options = options;
+    this.#log = log;
+    this.#engine = new Engine(options.engineSocketPath, options.socketPath);
+    const client = new EngineClient(this.#engine);
+    this.#watcher = new EngineWatcher({ client, clock: SYSTEM_CLOCK, log });
+    const engine =
+      options.engineSocketPath === undefined
+        ? undefined
+        : { client, watcher: this.#watcher, allowsImageLabels: options.allowsImageLabels === true };
+    const takeChanges = () => this.#changes?.take() ?? [];
+    const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
+    this.#reconciler = reconciler;
+    this.#membership = new ClusterLifecycle(
+      { log, engine, reconciler, onFailure, onNode: (node) => serveReports(host, node) },
+      options,
+    );
+    const host: DashboardHost = {
+      clock: SYSTEM_CLOCK,
+      log,
+      hostname: options.hostname,
+      version: packageVersion(),
+      membership: this.#membership,
+      status: () => ({
+        ...controlStatus(options.hostname, this.#membership, this.#autoJoin?.problem),
+        failedRepairs: reconciler.failures,
+      }),
+    };
+    this.#dashboard = new DashboardListener(host, options);
+    const { autoJoin } = options;
+    this.#autoJoin = autoJoin && new AutoJoin(this.#membership, log, { ...options, ...autoJoin });
+  }
+
+  /**
+   * Waits until the running agent has exited, or `signal` is aborted. Changes nothing that the
+   * running agent uses.
+   *
+   * @param onStandby - Called when this agent begins to wait, after it has checked the host.
+   * @throws {Error} if a prerequisite is missing
+   */
+  async standBy(onStandby: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    await requirePrerequisites();
+    const onWait = async (pid: number): Promise<void> => {
+      await onStandby();
+      this.#log.info({ agentPid: pid }, 'standing by until the running agent exits');
+    };
+    await waitForTurn(this.#options, onWait, signal);
+  }
+
+  /**
+   * Starts serving the API. Resumes the cluster membership that this host had before the agent
+   * restarted.
+   *
+   * @param threads - Packet threads for the data plane, used if this host is in a cluster.
+   * @throws {Error} if a prerequisite is missing or a resource is in use; the agent then stops
+   */
+  async start(threads: readonly PacketThread[]): Promise<void> {
+    this.#membership.loadSaved();
+    await requirePrerequisites();
+    this.#changes = KernelChanges.open(this.#log);
+    const { socketPath, metricsAddress, runDirectory } = this.#options;
+    await mkdir(runDirectory, { recursive: true, mode: 0o755 });
+    try {
+      const engine = this.#engine;
+      const api = withEngine(this.#api(), engine, () => this.#swarmRole());
+      const address = { kind: 'unix', path: socketPath } as const;
+      this.#serveSocket(socketPath, await serveHttp(api, address, { engine, isForEngine }));
+      this.#reconciler.start();
+      this.#watcher.start();
+      await this.#membership.resume(threads);
+      await this.#servePlugin();
+      if (metricsAddress !== undefined) await this.#publishMetrics(metricsAddress);
+      await this.#dashboard.start();
+    } catch (error) {
+      await this.stop();
+      throw error;
+    }
+    const inCluster = this.#membership.identity !== undefined;
+    this.#log.info({ socket: socketPath, inCluster }, 'agent ready');
+    void this.#autoJoin?.run();
+  }
+
+  /**
+   * Removes the tasks, processes, interfaces and rules that an earlier agent left, and the run
+   * directory. Call this method instead of {@link start}.
+   *
+   * @throws {Error} if an agent runs, or the node cannot be restored
+   */
+  async cleanUp(): Promise<void> {
+    const { socketPath: path, runDirectory } = this.#options;
+    this.#membership.loadSaved();
+    await requirePrerequisites();
+    try {
+      // Serving the socket keeps agents away.
+      const refuse = () => Response.json({ message: '"weft cleanup" is running' }, { status: 503 });
+      this.#servers.push(await serveHttp(refuse, { kind: 'unix', path }));
+      this.#watcher.start();
+      await this.#servePlugin(); // The engine calls the driver when it removes a container.
+      await this.#membership.cleanUp();
+    } finally {
+      await this.stop();
+    }
+    await removeRunDirectory(runDirectory, this.#log);
+  }
+
+  /**
+   * Stops the agent. Tasks keep running, and the connection tracking table is kept for the next
+   * agent process.
+   */
+  async stop(): Promise<void> {
+    this.#autoJoin?.close();
+    await this.#reconciler.close();
+    await this.#dashboard.close();
+    for (const server of this.#servers) await server.close();
+    await this.#membership.close();
+    await this.#watcher.close();
+    this.#changes?.close();
+  }
+
+  /**
+   * Tracks an HTTP server for shutdown, and recreates its Unix socket file whenever the file is
+   * deleted.
+   */
+  #serveSocket(path: string, server: HttpServer): void {
+    this.#servers.push(server);
+    this.#reconciler.add({
+      name: path,
+      intervalMs: SOCKET_INTERVAL_MS,
+      differences: async () =>
+        (await server.isFileMissing()) ? [{ what: 'socket', detail: `${path} is missing` }] : [],
+      restore: () => server.restoreFile(),
+    });
+  }
+
+  /**
+   * Serves weft's network driver to the Docker Engine. The agent continues if the driver's socket
+   * cannot be opened.
+   *
+   * A host outside a cluster also serves the driver, which then refuses requests. Otherwise the
+   * engine would search a long time for the missing driver.
+   */
+  async #servePlugin(): Promise<void> {
+    const path = this.#options.dockerPluginSocketPath;
+    if (path === undefined || this.#options.engineSocketPath === undefined) return;
+    const driver = () => this.#membership.node?.dockerIntegration?.driver;
+    try {
+      const api = pluginApi({ log: this.#log, driver });
+      this.#serveSocket(path, await serveHttp(api, { kind: 'unix', path }));
+    } catch (error) {
+      this.#log.warn(
+        { path, error: String(error) },
+        'cannot serve the network driver to the engine',
+      );
+    }
+  }
+
+  #swarmRole(): SwarmRole {
+    if (this.#membership.identity === undefined) return 'inactive';
+    return this.#membership.manager === undefined ? 'active/worker' : 'active/manager';
+  }
+
+  #api(): (request: Request) => Response | Promise<Response> {
+    const membership = this.#membership;
+    const host = hostFacts(this.#options);
+    const isLocked = () => membership.manager?.isLocked === true;
+    const agent: LocalAgent = {
+      weftVersion: packageVersion(),
+      apiDocument: readApiDocument,
+      managerApi: (path) => managerApiFor(path, membership.manager),
+      unlock: (unlockKey) => membership.unlock(unlockKey),
+      isLocked,
+      store: () => membership.store(),
+      moveState: (state) => membership.moveState(state),
+      backUp: (request) => membership.backUp(request),
+      hasStarted: () => membership.hasStarted(),
+      isInCluster: () => membership.identity !== undefined,
+      obstacle: () => membership.obstacle,
+      condition: () => membership.condition,
+      recovery: () => membership.recovery,
+      init: (request) => membership.init(request),
+      join: (request) => membership.join(request),
+      leave: async (force) => {
+        await this.#autoJoin?.noteMembership();
+        await membership.leave(force);
+      },
+      info: () =>
+        nodeInfo(packageVersion(), host, membership.identity, membership.node, isLocked()),
+      version: () => nodeVersion(packageVersion(), host),
+      diagnostics: () => membership.node?.diagnostics,
+      recording: () => membership.node?.recorder.cluster,
+      dashboard: (rotate) => this.#dashboard.access(rotate),
+      doctor: () =>
+        membership.node?.doctor ?? {
+          reconciler: this.#reconciler,
+          options: this.#options,
+          obstacle: membership.obstacle ?? this.#autoJoin?.problem,
+        },
+      attachments: () => membership.node?.attachments,
+      status: async () => ({
+        ...(await nodeStatus(
+          packageVersion(),
+          this.#options.hostname,
+          membership,
+          this.#autoJoin?.problem,
+        )),
+        failedRepairs: this.#reconciler.failures,
+        dashboard: this.#dashboard.status,
+      }),
+    };
+    return localApi(agent, this.#log).fetch;
+  }
+
+  /**
+   * Serves `/metrics`. Loads the metrics code last, so that it does not delay packet forwarding.
+   */
+  async #publishMetrics(address: ListenAddress): Promise<void> {
+    const { agentMetrics } = await import('./agent-metrics.ts');
+    const metrics = agentMetrics(this.#membership, this.#reconciler, this.#options);
+    const isLocal = isLoopbackHost(address.host);
+    const serve = async (request: Request): Promise<Response> => {
+      const host = request.headers.get('host');
+      const isForeign = isLocal && !isForThisHost(host, this.#options.hostname);
+      if (isForeign && mayBeFromWebPage(request.headers)) {
+        const text = 'expected an address or the name of this host in the URL, or a Via header';
+        return new Response(`Cannot answer for this host name: ${text}\n`, { status: 403 });
+      }
+      if (new URL(request.url).pathname !== '/metrics') {
+        return new Response('weft serves /metrics here\n', { status: 404 });
+      }
+      const headers = { 'content-type': metrics.contentType };
+      return new Response(await metrics.text(), { headers });
+    };
+    this.#servers.push(await serveHttp(serve, { kind: 'tcp', ...address }));
+  }
+}
+
+async function requirePrerequisites(): Promise<void> {
+  const missing = await missingPrerequisites();
+  if (missing.length === 0) return;
+  const lines = missing.map(({ what, why, fix }) => `  ${what}: ${why}\n    ${fix}`);
+  throw new Error(`Cannot start the agent: this host lacks\n${lines.join('\n')}`);
+}
+
+/**
+ * Returns the manager's API handler if the manager should serve `path`. While the manager starts,
+ * the agent answers `/_ping`, `/info` and `/version` itself, and other requests wait.
+ */
+function managerApiFor(
+  path: string,
+  manager: ClusterLifecycle['manager'],
+): ManagerHost['api'] | undefined {
+  if (manager === undefined || manager.isLocked || manager.isLeaving) return undefined;
+  return manager.isReady || !HOST_PATHS.has(path) ? manager.api : undefined;
+}

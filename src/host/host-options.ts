@@ -1,0 +1,115 @@
+import { machineFacts, systemFacts } from '../io/host-facts.ts';
+import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
+import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
+import { packageVersion } from '../io/package-version.ts';
+import { newCertificateRequest } from '../io/pki/node-key.ts';
+import { readHostSubnets } from '../io/routing/host-subnets.ts';
+import type { HostFacts } from '../manager/api/system-objects.ts';
+import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
+import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
+import type { NamesOptions } from '../node/names/names.ts';
+import {
+  type GenericResource,
+  type JoinRequest,
+  NODE_FEATURES,
+  type NodeDescription,
+} from '../protocol/session-protocol.ts';
+
+/** Settings of this host that do not depend on a cluster. */
+export interface HostOptions {
+  readonly stateDirectory: string;
+  readonly runDirectory: string;
+  readonly hostname: string;
+  /** Address or interface to advertise, unless the init or join request names one. */
+  readonly advertiseAddress?: string;
+  /**
+   * Default address on which this host's manager accepts connections from nodes. An init or join
+   * request can override it.
+   */
+  readonly listenAddress: { readonly host: string; readonly port: number };
+  readonly gossipPort: number;
+  /**
+   * UDP port of VXLAN for a cluster that this host creates. A joining host uses the cluster's port.
+   */
+  readonly dataPathPort: number;
+  readonly packetThreads: number;
+  /** False to disable the kernel's UDP segmentation and receive offloads (GSO and GRO). */
+  readonly udpSegmentation: boolean;
+  /** Dropping of forwarded packets for which no program has asked. Defaults to `auto`. */
+  readonly forwardGuard?: 'auto' | 'on' | 'off';
+  /** Use of the fast path. With `auto`, the node uses the fast path if the kernel supports it. */
+  readonly fastPath: 'auto' | 'off';
+  /** UDP port on which the fast path receives. Defaults to the data path port plus one. */
+  readonly fastPathPort?: number;
+  /** Size of the recorder of packet headers. 0 turns the recorder off. */
+  readonly recorderBytes: number;
+  readonly netnsPrefix: string;
+  /** Labels that the node reports to the managers. */
+  readonly labels: Readonly<Record<string, string>>;
+  readonly genericResources: readonly GenericResource[];
+  /** DNS options. Absent if the node serves no DNS. */
+  readonly dns?: NamesOptions;
+}
+
+/**
+ * Fields of a join request that describe this host, plus the private key of the requested
+ * certificate.
+ */
+export interface HostJoinRequest extends Omit<JoinRequest, 'token' | 'availability'> {
+  /** Private key of the requested certificate. Must never be sent. */
+  readonly key: string;
+}
+
+/**
+ * Builds this host's join request with a new certificate key.
+ *
+ * @param encryptionKey - Private key for the host's encrypted sessions with peers.
+ */
+export async function newJoinRequest(
+  options: HostOptions,
+  { underlay, listenAddress }: ChosenAddresses,
+  encryptionKey: Uint8Array,
+): Promise<HostJoinRequest> {
+  const { key, request } = await newCertificateRequest();
+  return {
+    description: {
+      ...describeHost(options, encryptionKey),
+      hostSubnets: await readHostSubnets(HOST_DEVICE),
+    },
+    advertiseAddress: underlay.address,
+    gossipPort: options.gossipPort,
+    managerPort: splitHostPort(listenAddress, MANAGER_PORT).port,
+    certificateRequest: request,
+    key,
+  };
+}
+
+/**
+ * Builds the description of this host that its node reports to the managers. Docker Engine and
+ * certificate details are added later.
+ */
+export function describeHost(
+  { hostname, labels, genericResources }: HostOptions,
+  encryptionKey: Uint8Array,
+): NodeDescription {
+  const { publicKey } = NODE_NOISE_CRYPTO.keyPair(encryptionKey);
+  return {
+    ...machineFacts(),
+    hostname,
+    agentVersion: packageVersion(),
+    features: NODE_FEATURES,
+    publicKey: Buffer.from(publicKey).toString('base64'),
+    labels,
+    runtimes: ['process'],
+    genericResources,
+  };
+}
+
+/** Collects the facts about this host for `docker info` and `docker version`. */
+export function hostFacts(options: {
+  readonly hostname: string;
+  readonly stateDirectory: string;
+}): HostFacts {
+  const { hostname, stateDirectory } = options;
+  return { ...machineFacts(), ...systemFacts(), hostname, stateDirectory };
+}

@@ -1,0 +1,69 @@
+import { NANOSECONDS_PER_MS } from '../core/durations.ts';
+import type { InitClusterOptions, InitGossipOptions } from '../manager/objects/init-cluster.ts';
+import type { ClusterSpecRequest } from '../manager/spec/cluster-spec.ts';
+import {
+  ETCD_PREFIX,
+  type InitGossip,
+  type InitRequest,
+  type InitState,
+} from '../node/common/swarm-requests.ts';
+import type { StateSettings } from './manager/manager-files.ts';
+
+/**
+ * Converts a `POST /swarm/init` request to options for the new cluster: address pools, VXLAN port,
+ * gossip settings and spec.
+ */
+export function clusterInitOptions(
+  request: InitRequest,
+): Pick<InitClusterOptions, 'addressPools' | 'subnetPrefix' | 'dataPathPort' | 'gossip' | 'spec'> {
+  const { SubnetSize, DataPathPort } = request;
+  return {
+    addressPools: request.DefaultAddrPool ?? [],
+    ...(SubnetSize ? { subnetPrefix: SubnetSize } : {}),
+    ...(DataPathPort ? { dataPathPort: DataPathPort } : {}),
+    gossip: gossipOptions(request.Gossip ?? {}),
+    spec: specOf(request),
+  };
+}
+
+/**
+ * Returns the cluster spec of an init request. Copies the request's `AutoLockManagers` into the
+ * spec, as Docker does (moby `daemon/cluster/swarm.go`).
+ */
+export function specOf({ AutoLockManagers, Spec = {} }: InitRequest): ClusterSpecRequest {
+  return AutoLockManagers === true
+    ? { ...Spec, EncryptionConfig: { AutoLockManagers: true } }
+    : Spec;
+}
+
+/** Converts the `State` field of a request to the settings of the cluster store. */
+export function stateSettings(State: InitState = {}): StateSettings {
+  if (State.Etcd === undefined)
+    return { kind: State.HighlyAvailable === true ? 'members' : 'file' };
+  const { Endpoints, Prefix = '', Ca, Certificate, Key, User, Password = '' } = State.Etcd;
+  const tls = {
+    ...(Ca === undefined ? {} : { ca: Ca }),
+    ...(Certificate === undefined ? {} : { cert: Certificate }),
+    ...(Key === undefined ? {} : { key: Key }),
+  };
+  return {
+    kind: 'etcd',
+    endpoints: Endpoints,
+    prefix: Prefix || ETCD_PREFIX,
+    ...(Object.keys(tls).length === 0 ? {} : { tls }),
+    ...(User === undefined ? {} : { credentials: { user: User, password: Password } }),
+  };
+}
+
+function gossipOptions(gossip: InitGossip): InitGossipOptions {
+  return {
+    ...(gossip.Encryption === undefined ? {} : { encryption: gossip.Encryption }),
+    ...(gossip.Profile === undefined ? {} : { profile: gossip.Profile }),
+    ...(gossip.Compression === undefined ? {} : { compression: gossip.Compression }),
+    ...(gossip.Label === undefined ? {} : { label: gossip.Label }),
+    ...(gossip.Key === undefined ? {} : { key: gossip.Key }),
+    ...(gossip.KeyRotation === undefined
+      ? {}
+      : { keyRotationMs: Math.ceil(gossip.KeyRotation / NANOSECONDS_PER_MS) }),
+  };
+}

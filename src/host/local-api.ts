@@ -1,0 +1,228 @@
+import { type Context, Hono } from 'hono';
+import type { z } from 'zod';
+import type { Log } from '../core/capabilities.ts';
+import type { Json } from '../core/store.ts';
+import { StoreError } from '../core/store-error.ts';
+import { type AttachmentHost, attachmentApi } from '../features/cni/attachment-api.ts';
+import type { DashboardAccess } from '../features/dashboard/dashboard-listener.ts';
+import type { Diagnostics } from '../features/diagnostics/diagnostics.ts';
+import { diagnosticsApi } from '../features/diagnostics/diagnostics-api.ts';
+import { type DoctorHost, doctorApi } from '../features/doctor/doctor-api.ts';
+import { type RecordingService, recorderApi } from '../features/recorder/recorder-api.ts';
+import { BackupError } from '../io/store/backup-error.ts';
+import { answerPing } from '../manager/api/ping.ts';
+import { isFlagSet } from '../manager/api/request-query.ts';
+import { engineApi, VERSION_SEGMENT, withoutVersion } from '../manager/api/version-routing.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+import {
+  type BackupRequest,
+  backupSchema,
+  type InitRequest,
+  type InitState,
+  initSchema,
+  type JoinClusterRequest,
+  joinSchema,
+  stateSchema,
+  unlockSchema,
+} from '../node/common/swarm-requests.ts';
+import { boundedMessage, engineMessage, limitBody } from '../protocol/http/http-errors.ts';
+import { requireJson } from '../protocol/http/json-content.ts';
+import { httpStatusOf, ManagerError } from '../protocol/http/manager-error.ts';
+import { parseBody, parseDockerBody } from '../protocol/http/request-body.ts';
+import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
+import { promotionText } from './manager-promotion.ts';
+import type { RecoveryReport } from './node-recovery.ts';
+
+/** Maximum size of a request body on the agent's own routes, such as init and join. */
+const BODY_BYTES_MAX = 1024 * 1024;
+
+/**
+ * Agent operations behind the HTTP API on the agent's Unix socket. Available whether or not the
+ * host is in a cluster.
+ */
+export interface LocalAgent extends AttachmentHost, DoctorHost {
+  /** Version of weft. */
+  readonly weftVersion: string;
+  /** Returns the OpenAPI document of the whole API. */
+  readonly apiDocument: () => Promise<Json>;
+  /**
+   * Returns the request handler of this host's manager, or undefined if no local manager can serve
+   * `path`.
+   */
+  readonly managerApi: (
+    path: string,
+  ) => ((request: Request) => Response | Promise<Response>) | undefined;
+  /** Waits until this host's node and manager have started. Returns false after a timeout. */
+  readonly hasStarted: () => Promise<boolean>;
+  /**
+   * Returns the reason why this host is not in a cluster, although its state directory still holds
+   * cluster files. Returns undefined if there are no such files.
+   */
+  readonly obstacle: () => string | undefined;
+  /** Creates a cluster and returns the node's ID. */
+  readonly init: (request: InitRequest) => Promise<string>;
+  readonly join: (request: JoinClusterRequest) => Promise<void>;
+  readonly leave: (force: boolean) => Promise<void>;
+  /** Unlocks this host's manager. */
+  readonly unlock: (unlockKey: string) => Promise<void>;
+  /** Checks whether this host's manager waits for its unlock key. */
+  readonly isLocked: () => boolean;
+  /**
+   * Returns the status of this host's manager, such as leading, following or locked. Returns
+   * undefined on a worker.
+   */
+  readonly condition: () => ManagerCondition | undefined;
+  /**
+   * Returns the report of the cluster's last recovery (`--force-new-cluster` or `--restore`), if
+   * any.
+   */
+  readonly recovery: () => RecoveryReport | undefined;
+  /** Returns the location of the cluster store. Rejects unless this host is a manager. */
+  readonly store: () => Promise<StoreReport>;
+  readonly moveState: (state: InitState) => Promise<void>;
+  readonly backUp: (request: BackupRequest) => Promise<void>;
+  /** Returns Docker's `/info` response for a host that is not a manager. */
+  readonly info: () => object;
+  /** Returns Docker's `/version` response. */
+  readonly version: () => object;
+  /** Returns the data that `weft status` shows. */
+  readonly status: () => Promise<Readonly<Record<string, unknown>>>;
+  /** Returns the address and the token of the dashboard. */
+  readonly dashboard: (rotate: boolean) => Promise<DashboardAccess>;
+  /** Returns the node's network diagnostics, or undefined outside a cluster. */
+  readonly diagnostics: () => Diagnostics | undefined;
+  /** Returns the client of the cluster's recorders, or undefined outside a cluster. */
+  readonly recording?: () => RecordingService | undefined;
+}
+
+const STARTING = 'The weft agent is starting: try again in a moment';
+const NOT_IN_CLUSTER =
+  'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.';
+/** Docker's message for a locked manager (moby `daemon/cluster/errors.go`). */
+const LOCKED =
+  'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.';
+const NOT_A_MANAGER =
+  "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
+
+/**
+ * Builds the API on the agent's Unix socket. Serves requests about this host directly. Passes
+ * requests about cluster objects to this host's manager, if there is one.
+ */
+export function localApi(agent: LocalAgent, log: Log): Hono {
+  const app = new Hono();
+  app.onError((error, context) => {
+    if (error instanceof ManagerError) {
+      const message = boundedMessage(engineMessage(error, context.req.path));
+      return context.json({ message }, httpStatusOf(error.detail));
+    }
+    const status = error instanceof LocalApiError ? error.status : statusOf(error);
+    return context.json({ message: boundedMessage(error.message) }, status);
+  });
+  app.use(engineApi(agent.weftVersion));
+  app.use(async (context, next) => {
+    // API requests wait until the agent has started. During startup, a node would appear to be
+    // outside a cluster, and a manager would appear to be a worker.
+    if (await agent.hasStarted()) return await next();
+    return context.json({ message: STARTING }, 503, { 'retry-after': '1' });
+  });
+  const limit = limitBody(BODY_BYTES_MAX);
+  for (const prefix of ['', `/${VERSION_SEGMENT}`]) {
+    app.get(`${prefix}/openapi.json`, async (context) => context.json(await agent.apiDocument()));
+    app.post(`${prefix}/swarm/init`, limit, requireJson, async (context) => {
+      const request = parseDockerBody(initSchema, await context.req.text(), log);
+      return context.json(await agent.init(request));
+    });
+    app.post(`${prefix}/swarm/join`, limit, requireJson, async (context) => {
+      await agent.join(parseDockerBody(joinSchema, await context.req.text(), log));
+      return context.body(null, 200);
+    });
+    app.post(`${prefix}/swarm/leave`, async (context) => {
+      await agent.leave(isFlagSet(context.req.query('force')));
+      return context.body(null, 200);
+    });
+    app.post(`${prefix}/swarm/unlock`, limit, requireJson, async (context) => {
+      await agent.unlock(parseDockerBody(unlockSchema, await context.req.text(), log).UnlockKey);
+      return context.body(null, 200);
+    });
+    app.get(`${prefix}/weft/store`, async (context) => context.json(await agent.store()));
+    app.post(`${prefix}/weft/store/migrate`, limit, requireJson, async (context) => {
+      await agent.moveState(await readBody(context, stateSchema));
+      return context.body(null, 204);
+    });
+    app.post(`${prefix}/weft/store/backup`, limit, requireJson, async (context) => {
+      await agent.backUp(await readBody(context, backupSchema));
+      return context.body(null, 204);
+    });
+    app.get(`${prefix}/weft/status`, async (context) => context.json(await agent.status()));
+    app.post(`${prefix}/weft/dashboard`, async (context) =>
+      context.json(await agent.dashboard(isFlagSet(context.req.query('rotate')))),
+    );
+    app.route(`${prefix}/weft`, diagnosticsApi(agent.diagnostics));
+    app.route(
+      `${prefix}/weft`,
+      recorderApi(() => agent.recording?.()),
+    );
+    app.route(`${prefix}/weft`, doctorApi(agent));
+    app.route(prefix, attachmentApi(agent));
+  }
+  app.all('*', async (context) => {
+    const path = withoutVersion(context.req.path);
+    const manager = agent.managerApi(path);
+    if (manager !== undefined) return await manager(context.req.raw);
+    switch (path) {
+      case '/_ping':
+        return answerPing(context, agent.isInCluster() ? 'active/worker' : 'inactive');
+      case '/info':
+        return context.json(agent.info());
+      case '/version':
+        return context.json(agent.version());
+    }
+    return refuseAsNoManager(context, agent);
+  });
+  return app;
+}
+
+/**
+ * Responds with 503 and the reason why this host cannot serve manager requests. Adds `Retry-After`
+ * while a promotion to manager is in progress without errors.
+ */
+function refuseAsNoManager(context: Context, agent: LocalAgent): Response {
+  if (agent.isLocked()) return context.json({ message: LOCKED }, 503);
+  if (!agent.isInCluster()) return context.json({ message: notInCluster(agent.obstacle()) }, 503);
+  const condition = agent.condition();
+  if (condition?.state === 'starting') {
+    const headers = condition.reason === undefined ? { 'retry-after': '1' } : {};
+    return context.json({ message: promotionText(condition) }, 503, headers);
+  }
+  const { backup, description } = agent.recovery() ?? {};
+  const reason =
+    backup === undefined
+      ? ''
+      : ` This host stopped managing when the cluster was ${description}: see "weft status".`;
+  return context.json({ message: NOT_A_MANAGER + reason }, 503);
+}
+
+/**
+ * Returns the "not a swarm manager" error text for a host outside a cluster. Does not suggest
+ * `init` if the host still has files of an earlier cluster.
+ */
+function notInCluster(obstacle: string | undefined): string {
+  if (obstacle === undefined) return NOT_IN_CLUSTER;
+  return `This node is not a swarm manager. ${obstacle}`;
+}
+
+async function readBody<Body>({ req }: Context, schema: z.ZodType<Body>): Promise<Body> {
+  return parseBody(schema, await req.text());
+}
+
+/**
+ * Maps an error to an HTTP status: 400 for a bad unlock key or backup, 503 for a temporarily
+ * unavailable store.
+ */
+function statusOf(error: Error): 400 | 500 | 503 {
+  if (error instanceof BackupError) return 400;
+  if (!(error instanceof StoreError)) return 500;
+  const { code } = error.detail;
+  if (code === 'STORE_NO_QUORUM' || code === 'STORE_FENCED' || code === 'STORE_LOCKED') return 503;
+  return code.startsWith('UNLOCK_KEY') ? 400 : 500;
+}

@@ -1,0 +1,174 @@
+/**
+ * Promotion and demotion of this host. Workers load this file, so it may import only types from
+ * `manager/`. {@link loadManager} loads the manager's code on demand.
+ */
+
+import { setTimeout as delay } from 'node:timers/promises';
+import { abortable } from '../core/abortable.ts';
+import type { Log } from '../core/capabilities.ts';
+import { invariant } from '../core/invariant.ts';
+import type { Underlay } from '../io/host-facts.ts';
+import { HttpError } from '../io/http-client.ts';
+import { portHolders } from '../io/linux/listeners.ts';
+import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
+import type { Identity } from '../node/files/identity.ts';
+import type { NodeCertificate } from '../node/files/node-certificate.ts';
+import type { Node } from '../node/node.ts';
+import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
+import { type HostOptions, hostFacts } from './host-options.ts';
+import type { ManagerHost } from './manager/manager-host.ts';
+import type { HostRecovery, ManagerHostOptions } from './manager/manager-lifecycle.ts';
+import type { ManagerCondition } from './manager/store-maintenance.ts';
+
+/**
+ * Timeout for the managers to admit a new manager. The CLI waits longer, so that it receives the
+ * reason for a failure.
+ */
+const INVITATION_TIMEOUT_MS = 60_000;
+const INVITATION_RETRY_MS = 1_000;
+
+/**
+ * Identity, certificate and other components of this host's node that the manager on the same host
+ * uses.
+ */
+interface ManagerMember {
+  readonly identity: Identity;
+  readonly certificate: NodeCertificate;
+  readonly node: Node | undefined;
+  readonly requests: ManagerRequests;
+  readonly recovery: HostRecovery;
+}
+
+/** Loads the manager's code on demand, because most nodes are workers. */
+export function loadManager(): Promise<typeof import('./manager/manager-host.ts')> {
+  return import('./manager/manager-host.ts');
+}
+
+/**
+ * Builds the options of this host's manager.
+ *
+ * @param member - Returns this host's cluster membership, or undefined while a new cluster has no
+ *   node yet.
+ */
+export function managerOptions(
+  { hostname, stateDirectory, runDirectory }: HostOptions,
+  log: Log,
+  { underlay, listenAddress }: ChosenAddresses,
+  member: () => ManagerMember | undefined,
+): ManagerHostOptions {
+  const required = (): ManagerMember => {
+    const present = member();
+    invariant(present !== undefined, 'only a host in a cluster has a certificate');
+    return present;
+  };
+  return {
+    log,
+    hostname,
+    hostFacts: () => hostFacts({ hostname, stateDirectory }),
+    stateDirectory,
+    runDirectory,
+    listen: listenOn(listenAddress, underlay),
+    advertiseAddress: underlay.address,
+    nodeId: () => member()?.identity.nodeId,
+    clusterId: () => member()?.identity.clusterId,
+    trust: () => required().certificate.identity,
+    addressOf: (nodeId) => member()?.node?.peers.addressOf(nodeId),
+    invitation: (signal) => untilInvited(required().requests, log, signal),
+    onConditionChanged: () => member()?.node?.session.managerChanged(),
+    recovery: () => member()?.recovery,
+    addressHolders: () => member()?.node?.addresses.holders() ?? [],
+    taskLogs: (taskId, options) => member()?.node?.taskLogs(taskId, options),
+    ejectionOf: (serviceId, taskId) => member()?.node?.outliers.board.find(serviceId, taskId),
+    portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
+  };
+}
+
+/**
+ * Starts or removes this host's manager to match the node's role.
+ *
+ * @param manager - Current manager; undefined on a worker.
+ * @param ending - Signal that cancels the wait for the other managers.
+ * @returns the manager after the change; undefined on a worker
+ * @throws {Error} if the other managers cannot admit this host yet
+ */
+export async function followRole(
+  manager: ManagerHost | undefined,
+  options: ManagerHostOptions,
+  { role, nodeId }: Pick<Identity, 'role' | 'nodeId'>,
+  ending: AbortSignal,
+): Promise<ManagerHost | undefined> {
+  if ((role === 'manager') === (manager !== undefined)) return manager;
+  const { log } = options;
+  if (manager !== undefined) {
+    log.info({}, 'this node is no longer a manager');
+    await manager.leave();
+    return undefined;
+  }
+  const { ManagerHost } = await loadManager();
+  const entered = await ManagerHost.enter(options, nodeId, ending);
+  log.info({}, 'this node is a manager');
+  return entered;
+}
+
+/**
+ * Asks the leader to admit this host as a manager, and retries until the timeout. Retries are
+ * needed because etcd adds only one member at a time.
+ *
+ * @throws if a manager refuses the request, the timeout expires or `signal` aborts
+ */
+export async function untilInvited(
+  requests: ManagerRequests,
+  log: Log,
+  signal: AbortSignal,
+): Promise<unknown> {
+  const deadlineMs = SYSTEM_CLOCK.nowMs() + INVITATION_TIMEOUT_MS;
+  for (;;) {
+    try {
+      return await abortable(requests.invitation(), signal);
+    } catch (error) {
+      if (error instanceof HttpError && isRefusal(error)) throw error;
+      if (signal.aborted || SYSTEM_CLOCK.nowMs() > deadlineMs) throw error;
+      log.info({ error: String(error) }, 'retrying the request to join the managers');
+      await abortable(delay(INVITATION_RETRY_MS), signal);
+    }
+  }
+}
+
+/**
+ * Parses the manager's listen address. Replaces `0.0.0.0` with `::` if the advertised address is
+ * IPv6.
+ */
+function listenOn(
+  text: string,
+  { address }: Underlay,
+): { readonly host: string; readonly port: number } {
+  const { host, port } = splitHostPort(text, MANAGER_PORT);
+  return { host: host === '0.0.0.0' && address.includes(':') ? '::' : host, port };
+}
+
+/**
+ * Returns Docker's error for a manager that leaves without `--force` (moby
+ * `daemon/cluster/swarm.go`).
+ */
+export function leavingManager(manager: ManagerHost): LocalApiError {
+  const consequence =
+    manager.managers === 1
+      ? 'Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message.'
+      : 'The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.';
+  return new LocalApiError(
+    503,
+    `You are attempting to leave the swarm on a node that is participating as a manager. ${consequence}`,
+  );
+}
+
+/**
+ * Returns a message that explains why a promoted node is not a manager yet, or undefined without a
+ * pending promotion.
+ */
+export function promotionText(condition: ManagerCondition | undefined): string | undefined {
+  if (condition?.state !== 'starting') return undefined;
+  return `The manager of this node is starting: ${condition.reason ?? 'try again in a moment'}`;
+}

@@ -1,0 +1,541 @@
+import type { Duplex } from 'node:stream';
+import { z } from 'zod';
+import type { Log } from '../../core/capabilities.ts';
+import type { Json, Store } from '../../core/store.ts';
+import { StoreError } from '../../core/store-error.ts';
+import type { Leadership, LeadershipState } from '../../io/etcd/leadership.ts';
+import type { MemberStart } from '../../io/etcd/member-flags.ts';
+import type { ManagerTrust } from '../../io/manager-client.ts';
+import {
+  type Backup,
+  type BackupSource,
+  restoreBackup,
+  writeBackup,
+} from '../../io/store/backup.ts';
+import { checkEmpty, checkFinished, copyStore } from '../../io/store/copy.ts';
+import { RotatingBackups } from '../../io/store/rotating-backups.ts';
+import { SealedStore } from '../../io/store/sealed.ts';
+import { SqliteStore } from '../../io/store/sqlite.ts';
+import { SYSTEM_CLOCK } from '../../io/system.ts';
+import { RecordFormats } from '../../manager/state/record-formats.ts';
+import type { NodeRecord } from '../../manager/state/records.ts';
+import { ETCD_PREFIX } from '../../node/common/swarm-requests.ts';
+import type { Peer } from '../../pki/node-identity.ts';
+import { ManagedEtcd } from './managed-etcd.ts';
+import {
+  type EtcdSettings,
+  type ManagerFiles,
+  type ManagerPeer,
+  type StateSettings,
+  stateSettingsSchema,
+} from './manager-files.ts';
+
+/**
+ * Schema of an invitation: the store settings and encryption key that the leader sends to a new
+ * manager. An invitation must stay secret.
+ */
+const invitationSchema = z.object({
+  settings: stateSettingsSchema,
+  /** Key that encrypts the cluster state, in base64. */
+  stateKey: z.string(),
+  /** Names of the etcd members. Absent unless the cluster uses managed etcd. */
+  members: z.array(z.string()).exactOptional(),
+  managers: z.array(z.object({ nodeId: z.string(), address: z.string() })),
+});
+
+const QUORUM_ADVICE =
+  'More than half of the managers must run: start or unlock the others. ' +
+  'If they are permanently lost, run "weft init --force-new-cluster" on a remaining manager';
+
+/** Maximum number of automatic backups that a manager keeps. */
+const BACKUPS_KEPT = 24;
+const BACKUP_INTERVAL_MS = 3_600_000;
+const FIRST_BACKUP_INTERVAL_MS = 10_000;
+
+/** ID of the cluster to back up, and the secret needed to restore the backup. */
+export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
+
+export interface ClusterStoreOptions {
+  readonly runDirectory: string;
+  readonly log: Log;
+  readonly trust: () => ManagerTrust;
+  /** Returns the address that gossip reports for a live node. */
+  readonly addressOf: (nodeId: string) => string | undefined;
+  /**
+   * Called when this host's etcd member was removed or lost its data. The store must then be
+   * reopened.
+   */
+  readonly onLost: (error: unknown) => void;
+  /**
+   * Asks the leader for the store settings and encryption key again, so that this host can rejoin
+   * as a manager.
+   */
+  readonly invitation: () => Promise<unknown>;
+}
+
+/**
+ * Handle on one manager's participation in the leader election. A manager with a SQLite store is
+ * always the leader.
+ */
+export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
+
+/** Open connection of one manager to the cluster store. */
+export interface ManagerState {
+  /** True if managers on other hosts can use the cluster store, which is the case with etcd. */
+  readonly isShared: boolean;
+  /** Advice for the operator after a loss of quorum. Absent unless the store is managed etcd. */
+  readonly quorumAdvice?: string | undefined;
+  /** Cluster store with transparent encryption: callers read and write plaintext values. */
+  readonly store: Store;
+  /** Raw cluster store, whose values are encrypted. */
+  readonly sealed: Store;
+  /**
+   * Returns a revision of the cluster store that includes every write committed so far.
+   *
+   * @throws {StoreError} STORE_NO_QUORUM if etcd is unreachable or has no quorum
+   */
+  head(): Promise<number>;
+  /**
+   * Enters the leader election. The cluster store accepts this manager's writes only while this
+   * manager is the leader.
+   *
+   * @param value - Node ID and address to publish to the other managers after winning.
+   */
+  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
+  close(): Promise<void>;
+}
+
+/** Node ID and address of the leader. */
+export interface Leader {
+  readonly nodeId: string;
+  /** Address of the leader's manager port, as `host:port`. */
+  readonly address: string;
+}
+
+/**
+ * Cluster store of this host's manager: SQLite, managed etcd or external etcd. Opens, migrates and
+ * backs up the store, and admits other managers.
+ */
+export class ClusterStore {
+  readonly #files: ManagerFiles;
+  readonly #options: ClusterStoreOptions;
+  /** ID of this host's node. */
+  readonly #nodeId: string;
+  readonly #backups: RotatingBackups;
+  #stateKey: Uint8Array | undefined;
+  #members: ManagedEtcd | undefined;
+  /**
+   * Promise of the managed etcd instance while it opens. Concurrent callers share the promise,
+   * because two instances would use the same file and sockets.
+   */
+  #opening: Promise<ManagedEtcd> | undefined;
+  #isLost = false;
+
+  constructor(files: ManagerFiles, options: ClusterStoreOptions, nodeId: string) {
+    this.#files = files;
+    this.#options = options;
+    this.#nodeId = nodeId;
+    this.#backups = new RotatingBackups(files.backupDirectory, {
+      keep: BACKUPS_KEPT,
+      firstIntervalMs: FIRST_BACKUP_INTERVAL_MS,
+      intervalMs: BACKUP_INTERVAL_MS,
+    });
+  }
+
+  /**
+   * Creates an empty cluster store and a new key to encrypt the cluster state.
+   *
+   * @param baseRevision - Revision from which the new store continues counting.
+   * @throws {StoreError} if the store cannot be created or is not empty
+   */
+  async create(settings: StateSettings, baseRevision = 0): Promise<ManagerState> {
+    this.#stateKey ??= await this.#files.stateKey.create();
+    await this.#files.setSettings(settings);
+    const state = await this.#connect(settings, { kind: 'new' }, baseRevision);
+    try {
+      await checkEmpty(state.sealed);
+      return state;
+    } catch (error) {
+      await state.close();
+      throw error;
+    }
+  }
+
+  /**
+   * Creates a cluster store and fills it from a backup.
+   *
+   * @throws {StoreError} if the store cannot be created
+   */
+  async restore(settings: StateSettings, backup: Backup): Promise<ManagerState> {
+    this.#stateKey = backup.stateKey;
+    await this.#files.setSettings(settings);
+    const state = await this.#connect(settings, { kind: 'new' }, backup.revision);
+    try {
+      await restoreBackup(backup, { store: state.sealed, stateKeyFile: this.#files.stateKey });
+      return state;
+    } catch (error) {
+      await state.close();
+      throw error;
+    }
+  }
+
+  /**
+   * Migrates the cluster state to another store. The caller must stop all writes first. After a
+   * failure, the old store remains in use.
+   *
+   * @throws {StoreError} if the target store cannot be created or already holds a cluster
+   */
+  async move(settings: StateSettings): Promise<void> {
+    const { kind } = await this.#files.settings();
+    const before = await this.open();
+    try {
+      const { revision } = await before.sealed.list('');
+      const after = await this.#connect(settings, { kind: 'new' }, revision);
+      try {
+        await copyStore(before.sealed, after.sealed);
+      } finally {
+        await after.close();
+      }
+      await this.#files.setSettings(settings);
+    } finally {
+      await before.close();
+    }
+    if (kind === 'members') {
+      await (await this.#openMembers()).erase();
+      this.#members = undefined;
+    } else await this.#files.removeStateFile();
+  }
+
+  /**
+   * Restarts this host's etcd member as a single-member cluster after a loss of quorum. Writes that
+   * only the other members had are lost.
+   */
+  async forceNew(): Promise<void> {
+    const { kind } = await this.#files.settings();
+    if (kind !== 'members') return;
+    await this.close();
+    const members = await this.#openMembers();
+    await members.setPeers([]);
+    await members.start({ kind: 'force-new' });
+    this.#isLost = false;
+  }
+
+  /**
+   * Backs up a cluster state that a recovery on another host has made obsolete. Backup rotation
+   * never deletes this file.
+   *
+   * @returns the path of the backup
+   */
+  async backUpOutdated(state: ManagerState, about: BackupFacts): Promise<string> {
+    const time = new Date(SYSTEM_CLOCK.epochMs()).toISOString().replace(/[-:]|\.\d+/g, '');
+    const path = `${this.#files.backupDirectory}/${about.clusterId}-outdated-${time}.weft-backup`;
+    await this.backUp(path, state, about);
+    return path;
+  }
+
+  /** Closes the cluster store and stops this host's etcd member. */
+  async stop(): Promise<void> {
+    const { kind } = await this.#files.settings();
+    await this.close();
+    if (kind === 'members') await this.#stopMember();
+  }
+
+  /** Writes a backup of the cluster state to `path`. */
+  async backUp(path: string, state: ManagerState, about: BackupFacts): Promise<void> {
+    await writeBackup(path, await this.#backupSource(state, about));
+  }
+
+  /**
+   * Writes an automatic backup of the cluster state if one is due. The host keeps several backups
+   * from the first hour, then hourly backups for a day.
+   */
+  async backUpRegularly(state: ManagerState, revision: number, about: BackupFacts): Promise<void> {
+    await this.#backups.run(revision, await this.#backupSource(state, about));
+  }
+
+  async #backupSource(state: ManagerState, about: BackupFacts): Promise<BackupSource> {
+    const nowMs = SYSTEM_CLOCK.epochMs();
+    return { store: state.sealed, stateKey: await this.#openKey(), nowMs, ...about };
+  }
+
+  /**
+   * Opens the existing cluster store.
+   *
+   * @throws {StoreError} if the store is unreachable
+   * @throws {StoreError} STORE_LOCKED if the manager needs its unlock key
+   */
+  async open(): Promise<ManagerState> {
+    if (this.#isLost) await this.#joinAgain();
+    const state = await this.#connect(await this.#files.settings(), { kind: 'resume' });
+    try {
+      await checkFinished(state.sealed);
+      return state;
+    } catch (error) {
+      await state.close();
+      throw error;
+    }
+  }
+
+  /**
+   * Opens the tunnels that carry etcd peer traffic to the other managers, before the cluster store
+   * is opened. Does nothing unless weft runs etcd.
+   */
+  async prepare(): Promise<void> {
+    const { kind } = await this.#files.settings();
+    if (kind === 'members') await this.#openMembers();
+  }
+
+  /**
+   * Unlocks an autolocked manager by decrypting the key that encrypts the cluster state.
+   *
+   * @throws {StoreError} if `unlockKey` is wrong
+   */
+  async unlock(unlockKey: string): Promise<void> {
+    this.#stateKey = await this.#files.stateKey.unlock(unlockKey);
+  }
+
+  /**
+   * Admits a node as a manager. Returns the store settings, encryption key and etcd members that
+   * the new manager needs.
+   */
+  async invite(nodeId: string, managers: readonly NodeRecord[]): Promise<Json> {
+    const settings = await this.#files.settings();
+    const members = await this.#members?.invite(nodeId, managers);
+    return {
+      settings: JSON.parse(JSON.stringify(settings)),
+      stateKey: Buffer.from(await this.#openKey()).toString('base64'),
+      managers: (this.#members?.peers ?? []).map((peer) => ({ ...peer })),
+      ...(members === undefined ? {} : { members }),
+    };
+  }
+
+  /**
+   * Erases this host's cluster state and joins the cluster store of the existing managers. Uses the
+   * settings and key from {@link ClusterStore.invite}.
+   */
+  async accept(invitation: unknown): Promise<void> {
+    const { settings, stateKey, members, managers } = invitationSchema.parse(invitation);
+    await this.erase();
+    const key = new Uint8Array(Buffer.from(stateKey, 'base64'));
+    this.#stateKey = await this.#files.stateKey.create({ key });
+    await this.#files.setSettings(settings);
+    if (members === undefined) return;
+    const own = await this.#openMembers();
+    await own.setPeers(managers);
+    await own.start({ kind: 'join', members });
+  }
+
+  /** Passes a connection from another manager's etcd member to this host's member. */
+  takeOver(socket: Duplex, peer: Peer): void {
+    if (this.#members === undefined) socket.destroy();
+    else this.#members.accept(socket, peer);
+  }
+
+  /** Updates the list of managers that this host's etcd member connects to. */
+  async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
+    await this.#members?.setPeers(peers);
+  }
+
+  /**
+   * Runs the periodic maintenance of managed etcd. The leader also promotes learners and removes
+   * obsolete members.
+   */
+  async maintain(isLeading: boolean): Promise<void> {
+    await this.#members?.reclaimSpace();
+    if (isLeading) await this.#members?.maintain();
+    await this.#members?.savePeers();
+  }
+
+  /** Removes this host's member from managed etcd, so that the quorum no longer counts it. */
+  async depart(): Promise<void> {
+    await this.#members?.depart();
+  }
+
+  /**
+   * Prepares this host for a new cluster state. Deletes an incomplete state and moves a complete
+   * state aside.
+   *
+   * @returns the directory that now holds the previous state; undefined if there was none
+   */
+  async prepareNewState(): Promise<string | undefined> {
+    if (!(await this.#files.hasState())) {
+      await this.erase();
+      await this.#files.setIncomplete();
+      return undefined;
+    }
+    const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
+    if (kind === 'members') await this.#stopMember();
+    const aside = await this.setAside();
+    await this.#files.setIncomplete();
+    return aside;
+  }
+
+  /** Moves the files of the cluster state to a new subdirectory and returns its path. */
+  async setAside(): Promise<string> {
+    const aside = await this.#files.setAside(SYSTEM_CLOCK.epochMs());
+    this.#options.log.warn({ directory: aside }, 'the state of another cluster was moved aside');
+    return aside;
+  }
+
+  /**
+   * Stops this host's etcd member and deletes the local files of the cluster state. Backups remain.
+   */
+  async erase(): Promise<void> {
+    const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
+    if (kind === 'members') await (await this.#openMembers()).erase();
+    this.#members = undefined;
+    await this.#files.erase();
+  }
+
+  async close(): Promise<void> {
+    const members = this.#members;
+    await members?.release();
+    if (this.#members === members) this.#members = undefined;
+  }
+
+  async #stopMember(): Promise<void> {
+    const { MemberProcess } = await import('../../io/etcd/member-process.ts');
+    await new MemberProcess(this.#files.memberDirectory).stop();
+  }
+
+  /** Rejoins etcd as a new member, after this host's member was removed or lost its data. */
+  async #joinAgain(): Promise<void> {
+    await this.accept(await this.#options.invitation());
+    this.#isLost = false;
+  }
+
+  async #openKey(): Promise<Uint8Array> {
+    if (this.#stateKey === undefined) {
+      const known = await this.#files.stateKey.read();
+      if (known?.kind === 'locked') throw new StoreError({ code: 'STORE_LOCKED' });
+      // A missing encryption key is an error, because a new key could not decrypt the existing
+      // cluster state.
+      if (known === undefined) throw this.#files.stateKey.missing();
+      this.#stateKey = known.key;
+    }
+    return this.#stateKey;
+  }
+
+  async #openMembers(): Promise<ManagedEtcd> {
+    const { runDirectory, log, trust, addressOf, onLost } = this.#options;
+    const lost = (error: unknown): void => {
+      this.#isLost = true;
+      onLost(error);
+    };
+    const options = { runDirectory, log, trust, addressOf, onLost: lost };
+    if (this.#members !== undefined) return this.#members;
+    this.#opening ??= ManagedEtcd.open(this.#files, options, this.#nodeId);
+    try {
+      this.#members = await this.#opening;
+      return this.#members;
+    } finally {
+      this.#opening = undefined;
+    }
+  }
+
+  async #connect(
+    settings: StateSettings,
+    start: MemberStart,
+    baseRevision = 0,
+  ): Promise<ManagerState> {
+    const { log } = this.#options;
+    const stateKey = await this.#openKey();
+    if (settings.kind === 'file') {
+      return fileState(this.#files.stateFile, stateKey, { log, isNew: start.kind === 'new' });
+    }
+    const options = { log, baseRevision };
+    if (settings.kind === 'etcd') return await etcdState(settings, stateKey, options);
+    const endpoint = await (await this.#openMembers()).start(start);
+    return await etcdState({ endpoints: [endpoint], prefix: ETCD_PREFIX }, stateKey, {
+      ...options,
+      quorumAdvice: QUORUM_ADVICE,
+    });
+  }
+}
+
+/**
+ * Returns the error text for a cluster without a leader, with advice for the operator if there is
+ * any.
+ */
+export function noLeader({ quorumAdvice }: ManagerState): string {
+  return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
+}
+
+/**
+ * Opens a cluster store in a local SQLite file.
+ *
+ * @param isNew - True to create the file. Otherwise the file must exist.
+ */
+export function fileState(
+  path: string,
+  stateKey: Uint8Array,
+  { log, isNew }: { readonly log: Log; readonly isNew: boolean },
+): ManagerState {
+  const sealed = SqliteStore.open({ path, log, mustExist: !isNew });
+  const store = new SealedStore(sealed, stateKey, new RecordFormats());
+  return {
+    isShared: false,
+    store,
+    sealed,
+    head: async () => 0, // This process is the only SQLite writer, so it has always seen the latest revision.
+    stand: (_, onChange) => {
+      const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
+      queueMicrotask(() => onChange(state));
+      return { state, takeOver: async () => true, resign: async () => {}, close: async () => {} };
+    },
+    close: () => store.close(),
+  };
+}
+
+/**
+ * Opens a cluster store in etcd. Loads the etcd client on demand, because most hosts never need it.
+ */
+async function etcdState(
+  settings: EtcdSettings,
+  stateKey: Uint8Array,
+  options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
+): Promise<ManagerState> {
+  const { log, baseRevision, quorumAdvice } = options;
+  const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
+    import('../../io/etcd/etcd-client.ts'),
+    import('../../io/store/etcd.ts'),
+    import('../../io/etcd/leadership.ts'),
+  ]);
+  const { endpoints, prefix, tls, credentials } = settings;
+  const client = await EtcdClient.open({
+    endpoints,
+    log,
+    quorumAdvice,
+    ...(tls === undefined ? {} : { tls }),
+    ...(credentials === undefined ? {} : { credentials }),
+  });
+  try {
+    const etcd = await EtcdStore.open({ client, prefix, log, baseRevision });
+    const store = new SealedStore(etcd, stateKey, new RecordFormats());
+    return {
+      isShared: true,
+      quorumAdvice,
+      store,
+      sealed: etcd,
+      head: () => etcd.head(),
+      stand: (value, onChange) =>
+        new Leadership({
+          client,
+          prefix,
+          log,
+          value: { ...value },
+          onChange: (state) => {
+            if (state.kind === 'leading') etcd.fence = state.term;
+            onChange(state);
+          },
+        }),
+      close: async () => {
+        await store.close();
+        client.close();
+      },
+    };
+  } catch (error) {
+    client.close();
+    throw error;
+  }
+}

@@ -1,0 +1,263 @@
+import type { Log } from '../../core/capabilities.ts';
+import { StoreError } from '../../core/store-error.ts';
+import { ConnectionPool } from '../../io/connection-pool.ts';
+import { UNAUTHORIZED } from '../../io/http-client.ts';
+import { forward, NotSentError } from '../../io/http-proxy.ts';
+import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import { withoutVersion } from '../../manager/api/version-routing.ts';
+import type { Manager } from '../../manager/manager.ts';
+import {
+  API_PREFIX,
+  PEER_HEADER,
+  type SessionBindings,
+} from '../../manager/session/session-api.ts';
+import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
+import type { ManagerState } from './cluster-store.ts';
+import type { LeaderElection } from './leader-election.ts';
+
+/**
+ * Maximum time that an API request waits for an elected leader. Exceeds the time needed to detect
+ * and replace a dead leader.
+ */
+const LEADER_TIMEOUT_MS = 15_000;
+const CONNECT_TIMEOUT_MS = 2_000;
+/** Delay before retrying a leader that did not respond. A change of leader ends the delay early. */
+const RETRY_MS = 200;
+/**
+ * Timeout for reading the cluster store's latest revision. After the timeout, this manager treats
+ * its cached cluster state as possibly stale.
+ */
+const HEAD_TIMEOUT_MS = 2_000;
+/** Timeout for this manager's cached cluster state to catch up with the latest revision in etcd. */
+const NEWEST_TIMEOUT_MS = 2_000;
+/** Response header by which a manager rejects a forwarded request because it is not the leader. */
+const NOT_LEADING_HEADER = 'weft-not-leading';
+/**
+ * API paths for logs and for the load of services. Only the leader can serve them, because all
+ * nodes are connected to the leader.
+ */
+const FOR_LEADER = /^\/(?:(?:services|tasks)\/[^/]+\/logs|weft\/(?:scaling|rules\/unconfirmed))$/;
+/** Path on which a node uploads a task's log. The body has no size limit. */
+const LOG = /^\/weft\/v1\/logs\/[^/]+$/;
+/** Paths on which nodes report task status and load. These requests are frequent and may repeat. */
+const REPORT_PATHS: readonly string[] = ['/weft/v1/status', '/weft/v1/load'];
+const BODY_BYTES_MAX = 8 * 1024 * 1024;
+
+export interface LeaderProxyDeps {
+  readonly manager: Manager;
+  readonly state: ManagerState;
+  readonly election: LeaderElection;
+  readonly trust: () => ManagerTrust;
+  readonly log: Log;
+}
+
+/**
+ * Request handler of a manager. Serves reads locally and forwards all other requests to the leader.
+ */
+export class LeaderProxy {
+  readonly #deps: LeaderProxyDeps;
+  readonly #pool = new ConnectionPool();
+
+  constructor(deps: LeaderProxyDeps) {
+    this.#deps = deps;
+  }
+
+  /** Closes the persistent connections to the leader. */
+  close(): void {
+    this.#pool.close();
+  }
+
+  /** Handles a Docker Engine API request from a client on this host. */
+  readonly api = async (request: Request): Promise<Response> => {
+    const { manager, state, election } = this.#deps;
+    const { pathname, search } = new URL(request.url);
+    const isRead = request.method === 'GET' || request.method === 'HEAD';
+    const path = `${API_PREFIX}${pathname}${search}`;
+    if (isRead && !FOR_LEADER.test(withoutVersion(pathname))) {
+      const isCurrent = !state.isShared || (await this.isCurrent());
+      const answer = isCurrent ? undefined : await this.#queryLeader(request, path);
+      return answer ?? (await manager.api.fetch(request));
+    }
+    const copy = manager.isLeading && state.isShared ? request.clone() : request;
+    if (manager.isLeading) {
+      const answer = await manager.api.fetch(request);
+      if (copy === request || !answer.headers.has(FENCED_HEADER)) return answer;
+      await election.nextChange(LEADER_TIMEOUT_MS); // This manager was deposed: wait for the new leader.
+    }
+    const answer = await this.#forwardToLeader(copy, path, {});
+    return answer instanceof Response ? answer : await manager.api.fetch(answer);
+  };
+
+  /** Handles a request that a node sends to the manager port. */
+  readonly session = async (request: Request, bindings: SessionBindings): Promise<Response> => {
+    const { manager } = this.#deps;
+    if (!manager.isLeading) {
+      if (isForwarded(request)) {
+        return new Response(null, { status: 503, headers: { [NOT_LEADING_HEADER]: '1' } });
+      }
+      const { pathname, search } = new URL(request.url);
+      const peer = { [PEER_HEADER]: JSON.stringify(bindings.peer) };
+      const answer = await this.#forwardToLeader(request, `${pathname}${search}`, peer);
+      return answer instanceof Response ? answer : await this.#answer(answer, bindings);
+    }
+    return await this.#answer(request, bindings);
+  };
+
+  /**
+   * Serves a node's request as the leader.
+   *
+   * A 401 response (unknown node) makes the node stop its tasks. Before sending a 401, this manager
+   * therefore checks that its list of nodes is current.
+   */
+  async #answer(request: Request, bindings: SessionBindings): Promise<Response> {
+    const { manager, state } = this.#deps;
+    const knownAt = manager.state.changedAt('nodes');
+    const answer = await manager.sessionApi.fetch(request, bindings);
+    const mayBeNode = bindings.peer.kind !== 'none'; // Clients without a certificate must not trigger a read from etcd.
+    if (answer.status !== UNAUTHORIZED || !mayBeNode || !state.isShared) return answer;
+    const isConfirmed = (await this.isCurrent()) && manager.state.changedAt('nodes') === knownAt;
+    return isConfirmed
+      ? answer
+      : refusal('This manager may have an outdated list of nodes: try again');
+  }
+
+  /**
+   * Forwards an HTTP request to the leader. Retries only if the request certainly did not reach a
+   * leader.
+   *
+   * @returns the leader's response. If this manager has become the leader meanwhile, returns the
+   *   request for local handling.
+   */
+  async #forwardToLeader(
+    request: Request,
+    path: string,
+    headers: Readonly<Record<string, string>>,
+  ): Promise<Response | Request> {
+    const { manager, election, trust } = this.#deps;
+    const deadlineMs = performance.now() + LEADER_TIMEOUT_MS;
+    const body = LOG.test(path) ? request.body : await readBody(request);
+    if (body === 'too large') return refusal('the request body is too large', 413);
+    // The leader's failure may also have cost etcd its quorum. Retries therefore stop early if the
+    // cluster store is unavailable.
+    for (let outage: Promise<never> | undefined; ; outage ??= election.outage()) {
+      try {
+        if (outage !== undefined) await Promise.race([election.nextChange(RETRY_MS), outage]);
+        const { address } = await election.waitForLeader(
+          Math.max(0, deadlineMs - performance.now()),
+        );
+        if (manager.isLeading) return withBody(request, body);
+        const target = {
+          ...splitHostPort(address, MANAGER_PORT),
+          path,
+          headers,
+          options: tlsClientOptions(trust()),
+          connectTimeoutMs: CONNECT_TIMEOUT_MS,
+          failover: election.change,
+          pool: REPORT_PATHS.includes(path) ? this.#pool : undefined,
+        };
+        const answer = await forward(request, target, body);
+        if (!answer.headers.has(NOT_LEADING_HEADER)) return answer;
+      } catch (error) {
+        if (error instanceof StoreError) return refusal(error.message);
+        // Do not retry a request that was sent, because the leader may have processed it. A leader
+        // that is being demoted also closes connections without a response.
+        if (!(error instanceof NotSentError)) {
+          const { code = String(error) } = error as NodeJS.ErrnoException;
+          return refusal(
+            `The leader disconnected before it responded (${code}): check whether the request took effect, and try again`,
+          );
+        }
+      }
+      const isOver = performance.now() > deadlineMs || body instanceof ReadableStream;
+      if (isOver) return refusal('This manager cannot reach the leader');
+    }
+  }
+
+  /**
+   * Waits until this manager's cached cluster state includes the latest write to the cluster store.
+   *
+   * @returns false if the store is unavailable or catching up times out
+   */
+  async isCurrent(): Promise<boolean> {
+    const { manager, state } = this.#deps;
+    const revision = await within(
+      HEAD_TIMEOUT_MS,
+      state.head().catch(() => undefined),
+    );
+    if (revision === undefined) return false;
+    const reached = manager.state.reached(revision).then(() => true);
+    return (await within(NEWEST_TIMEOUT_MS, reached)) ?? false;
+  }
+
+  /**
+   * Forwards a read-only API request to the leader.
+   *
+   * @returns undefined if no other manager leads, or the leader cannot serve the request
+   */
+  async #queryLeader(request: Request, path: string): Promise<Response | undefined> {
+    const { manager, election, trust } = this.#deps;
+    if (manager.isLeading || election.leader === undefined) return undefined;
+    const target = {
+      ...splitHostPort(election.leader.address, MANAGER_PORT),
+      path,
+      headers: {},
+      options: tlsClientOptions(trust()),
+      connectTimeoutMs: CONNECT_TIMEOUT_MS,
+      failover: election.change,
+    };
+    const answer = await forward(request, target, null).catch(() => undefined);
+    return answer?.status === 503 ? undefined : answer;
+  }
+}
+
+/** Waits for a promise and returns its value, or returns undefined after `timeoutMs`. */
+async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | undefined> {
+  const { promise, resolve } = Promise.withResolvers<undefined>();
+  const timer = setTimeout(() => resolve(undefined), timeoutMs);
+  try {
+    return await Promise.race([result, promise]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/**
+ * Rebuilds an HTTP request whose body stream was already read, using the given copy of the body.
+ */
+function withBody(
+  { url, method, headers, signal }: Request,
+  body: Uint8Array | ReadableStream | null,
+): Request {
+  const init = { method, headers, signal, duplex: 'half' } as const;
+  // The cast of `body` is safe, because `Request` does not depend on the type of the backing
+  // buffer.
+  return new Request(url, {
+    ...init,
+    body: body as Uint8Array<ArrayBuffer> | ReadableStream | null,
+  });
+}
+
+function isForwarded({ headers, url }: Request): boolean {
+  return headers.has(PEER_HEADER) || new URL(url).pathname.startsWith(API_PREFIX);
+}
+
+function refusal(message: string, status = 503): Response {
+  return Response.json({ message }, { status });
+}
+
+/**
+ * Buffers a request body, so that the request can be retried. The leader enforces the same size
+ * limit, and stricter limits on some routes.
+ */
+export async function readBody({ body }: Request): Promise<Uint8Array | null | 'too large'> {
+  if (body === null) return null;
+  const chunks: Uint8Array[] = []; // The buffered request body is BOUNDED by BODY_BYTES_MAX.
+  let bytes = 0;
+  for await (const chunk of body) {
+    bytes += chunk.length;
+    if (bytes > BODY_BYTES_MAX) return 'too large';
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks);
+}

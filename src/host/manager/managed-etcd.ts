@@ -1,0 +1,318 @@
+import type { Duplex } from 'node:stream';
+import { setTimeout as delay } from 'node:timers/promises';
+import type { Log } from '../../core/capabilities.ts';
+import { StoreError } from '../../core/store-error.ts';
+import type { EtcdClient } from '../../io/etcd/etcd-client.ts';
+import type { EtcdMember } from '../../io/etcd/etcd-member.ts';
+import type { MemberStart } from '../../io/etcd/member-flags.ts';
+import type { MemberList } from '../../io/etcd/member-list.ts';
+import type { PeerTunnels } from '../../io/etcd/peer-tunnels.ts';
+import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import { agreeToUpgrade, connectUpgraded } from '../../io/upgrade.ts';
+import type { NodeRecord } from '../../manager/state/records.ts';
+import type { Peer } from '../../pki/node-identity.ts';
+import { preconditionFailed } from '../../protocol/http/manager-error.ts';
+import { type ManagerFiles, type ManagerPeer, ManagerPeers } from './manager-files.ts';
+
+/** Protocol name in the HTTP upgrade that tunnels etcd peer traffic through the manager port. */
+const PROTOCOL = 'weft-etcd';
+const PATH = '/weft/v1/etcd';
+/**
+ * Timeout for adding a new manager's etcd member while another manager may be joining. The new
+ * manager retries after a timeout.
+ */
+const INVITATION_TIMEOUT_MS = 5_000;
+const INVITATION_RETRY_MS = 500;
+/** Timeout for a leaving manager to remove its etcd member. */
+const DEPARTURE_TIMEOUT_MS = 10_000;
+/**
+ * Minimum interval between defragmentations of a full etcd database. Each one blocks the member
+ * until its file is rewritten.
+ */
+const RECLAIM_INTERVAL_MS = 60_000;
+
+export interface ManagedEtcdOptions {
+  readonly runDirectory: string;
+  readonly log: Log;
+  readonly trust: () => ManagerTrust;
+  /**
+   * Returns the address that gossip reports for a live node. A manager's address may have changed
+   * since the cluster last had a leader.
+   */
+  readonly addressOf: (nodeId: string) => string | undefined;
+  /** Called when this host's etcd member was removed or has lost its data. */
+  readonly onLost: (error: unknown) => void;
+}
+
+/**
+ * Local part of the etcd cluster that weft runs: this host's member, and the tunnels that carry its
+ * peer traffic.
+ */
+export class ManagedEtcd {
+  readonly #files: ManagerFiles;
+  readonly #options: ManagedEtcdOptions;
+  readonly #name: string;
+  readonly #peers: ManagerPeers;
+  readonly #tunnels: PeerTunnels;
+  /** Local etcd member. The first caller starts the member, and later callers share the promise. */
+  #member: Promise<EtcdMember> | undefined;
+  /**
+   * Controller that aborts when {@link ManagedEtcd.release} detaches from the local etcd member.
+   */
+  readonly #release = new AbortController();
+  #client: EtcdClient | undefined;
+  #reclaimedAtMs = Number.NEGATIVE_INFINITY;
+
+  private constructor(
+    files: ManagerFiles,
+    options: ManagedEtcdOptions,
+    known: { readonly name: string; readonly peers: ManagerPeers },
+    tunnels: typeof PeerTunnels,
+  ) {
+    this.#files = files;
+    this.#options = options;
+    this.#name = known.name;
+    this.#peers = known.peers;
+    this.#tunnels = new tunnels({
+      socketDirectory: this.#socketDirectory,
+      name: known.name,
+      log: options.log,
+      connect: (peer) => this.#connect(peer),
+    });
+  }
+
+  /**
+   * Loads the saved list of managers and opens the etcd peer tunnels to them. Does not start the
+   * local etcd member.
+   *
+   * @param name - ID of this host's node, which is also the etcd member's name.
+   */
+  static async open(
+    files: ManagerFiles,
+    options: ManagedEtcdOptions,
+    name: string,
+  ): Promise<ManagedEtcd> {
+    const { PeerTunnels: tunnels } = await import('../../io/etcd/peer-tunnels.ts');
+    const peers = await ManagerPeers.read(files.peersFile);
+    const members = new ManagedEtcd(files, options, { name, peers }, tunnels);
+    await members.#tunnels.setPeers(peers.all.map(({ nodeId }) => nodeId));
+    return members;
+  }
+
+  /**
+   * Starts this host's etcd member, or adopts the member if it already runs.
+   *
+   * @returns the member's client endpoint
+   * @throws {MemberError} if the member cannot be started
+   * @throws {StoreError} STORE_CLOSED if {@link ManagedEtcd.release} was already called
+   */
+  async start(start: MemberStart): Promise<string> {
+    if (this.#release.signal.aborted) throw new StoreError({ code: 'STORE_CLOSED' });
+    this.#member ??= this.#launch(start);
+    try {
+      return (await this.#member).endpoint;
+    } catch (error) {
+      this.#member = undefined;
+      throw error;
+    }
+  }
+
+  async #launch(start: MemberStart): Promise<EtcdMember> {
+    const { EtcdMember } = await import('../../io/etcd/etcd-member.ts');
+    const { log, onLost } = this.#options;
+    const { signal } = this.#release;
+    return await EtcdMember.start({ ...this.#place, start, log, onLost, signal });
+  }
+
+  /**
+   * Updates the etcd peer tunnels to match the list of managers, then saves the list.
+   *
+   * @throws {FileError} DISK_REFUSES if the list cannot be written; {@link ManagedEtcd.savePeers}
+   *   retries the write
+   */
+  async setPeers(peers: readonly ManagerPeer[]): Promise<void> {
+    this.#peers.set(peers);
+    await this.#tunnels.setPeers(peers.map(({ nodeId }) => nodeId));
+    await this.#peers.save();
+  }
+
+  /**
+   * Saves the list of managers if an earlier write failed.
+   *
+   * @throws {FileError} DISK_REFUSES if the write fails again
+   */
+  async savePeers(): Promise<void> {
+    await this.#peers.save();
+  }
+
+  get peers(): readonly ManagerPeer[] {
+    return this.#peers.all;
+  }
+
+  /**
+   * Adds an etcd member for a new manager.
+   *
+   * First removes the members of managers that are down, because etcd refuses additions while a
+   * member is down. Those managers get new members when they return.
+   *
+   * @returns the names of the members in the new member's initial cluster
+   * @throws {StoreError} STORE_NO_QUORUM if other managers are joining
+   * @throws {ManagerError} PRECONDITION if a manager is locked
+   */
+  async invite(name: string, managers: readonly NodeRecord[]): Promise<readonly string[]> {
+    const memberList = await this.#memberList();
+    const others = managers.filter(({ id }) => id !== name && id !== this.#name);
+    const lost = others.filter(({ state }) => state === 'down').map(({ id }) => id);
+    const deadlineMs = performance.now() + INVITATION_TIMEOUT_MS;
+    for (;;) {
+      const answer = await memberList.invite(name);
+      if (answer.kind === 'invited') return answer.members;
+      if (performance.now() > deadlineMs) {
+        const reason = answer.kind === 'busy' ? answer.reason : 'its old member is still there';
+        throw this.#refusal(`node ${name} cannot be a manager yet: ${reason}`, others);
+      }
+      const unwanted = answer.kind === 'member' ? [name, ...lost] : lost;
+      await memberList.remove(new Set(unwanted));
+      await delay(INVITATION_RETRY_MS);
+    }
+  }
+
+  /**
+   * Builds the error for a node that cannot be added as an etcd member. Names the locked or
+   * unreachable manager that is the cause, if any.
+   */
+  #refusal(reason: string, others: readonly NodeRecord[]): Error {
+    const live = others.filter(({ state }) => state !== 'down');
+    const locked = live.find(({ managerState }) => managerState === 'locked')?.description.hostname;
+    if (locked !== undefined) {
+      return preconditionFailed(
+        `manager ${locked} is locked: run "weft unlock" on it, or "weft node demote ${locked}"`,
+      );
+    }
+    const silent = live.find(
+      ({ id, managerState }) =>
+        managerState === 'unreachable' || this.#options.addressOf(id) === undefined,
+    )?.description.hostname;
+    const advice =
+      silent === undefined ? '' : `. If manager ${silent} is lost: weft node demote ${silent}`;
+    return new StoreError({ code: 'STORE_NO_QUORUM', reason: reason + advice });
+  }
+
+  /**
+   * Promotes etcd learners that have caught up, and removes the etcd members of nodes that are no
+   * longer managers.
+   */
+  async maintain(): Promise<void> {
+    const memberList = await this.#memberList();
+    await memberList.promote();
+    await memberList.retain(new Set([this.#name, ...this.#peers.all.map(({ nodeId }) => nodeId)]));
+  }
+
+  /**
+   * Makes this host's etcd member writable again after its database was full. See
+   * {@link clearSpaceAlarm}.
+   */
+  async reclaimSpace(): Promise<void> {
+    if (performance.now() - this.#reclaimedAtMs < RECLAIM_INTERVAL_MS) return;
+    const { clearSpaceAlarm } = await import('../../io/etcd/nospace-alarm.ts');
+    const { addressOf } = this.#options;
+    const isAbsent = (name: string) => addressOf(name) === undefined;
+    const client = await this.#openClient();
+    const isFull = await clearSpaceAlarm(client, await this.#endpoint(), isAbsent);
+    if (!isFull) return;
+    this.#reclaimedAtMs = performance.now();
+    this.#options.log.warn({}, 'the database of etcd was full: its history was compacted');
+  }
+
+  /**
+   * Accepts a tunnel connection for the local etcd member. Responds with 403 unless the peer is a
+   * known manager.
+   */
+  accept(socket: Duplex, peer: Peer): void {
+    const nodeId =
+      peer.kind === 'node' && peer.identity.role === 'manager' ? peer.identity.nodeId : '';
+    if (this.#peers.addressOf(nodeId) === undefined) {
+      socket.end('HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n');
+      return;
+    }
+    agreeToUpgrade(socket, PROTOCOL);
+    this.#tunnels.accept(socket);
+  }
+
+  /**
+   * Stops supervising the local etcd member and closes the peer tunnels. The etcd process keeps
+   * running. This instance cannot start a member again.
+   */
+  async release(): Promise<void> {
+    this.#release.abort();
+    this.#client?.close();
+    const member = await this.#member?.catch(() => undefined); // Ignore a failed etcd startup here, because `start` reports it.
+    await member?.release();
+    await this.#tunnels.close();
+  }
+
+  /**
+   * Removes this host's member from etcd, so that the quorum no longer counts it. Does nothing for
+   * the last member.
+   */
+  async depart(): Promise<void> {
+    const memberList = await this.#memberList();
+    const others = (await memberList.list()).filter(({ name }) => name !== this.#name);
+    if (others.length === 0) return;
+    await memberList.handOver(await this.#endpoint());
+    const deadlineMs = performance.now() + DEPARTURE_TIMEOUT_MS;
+    const kept = new Set(others.map(({ name }) => name));
+    while ((await memberList.retain(kept)).length > 0 && performance.now() < deadlineMs) {
+      await delay(INVITATION_RETRY_MS);
+    }
+  }
+
+  /** Stops this host's etcd member and deletes its data. */
+  async erase(): Promise<void> {
+    await this.release();
+    const { eraseMember } = await import('../../io/etcd/etcd-member.ts');
+    await eraseMember(this.#place);
+  }
+
+  get #socketDirectory(): string {
+    return `${this.#options.runDirectory}/etcd`;
+  }
+
+  get #place(): { dataDirectory: string; socketDirectory: string; name: string } {
+    const { memberDirectory: dataDirectory } = this.#files;
+    return { dataDirectory, socketDirectory: this.#socketDirectory, name: this.#name };
+  }
+
+  async #connect(peer: string): Promise<Duplex> {
+    const address = this.#peers.addressOf(peer);
+    if (address === undefined) throw new Error(`Node ${peer} is no manager`);
+    const { host: known, port } = splitHostPort(address, MANAGER_PORT);
+    const host = this.#options.addressOf(peer) ?? known;
+    const options = tlsClientOptions(this.#options.trust());
+    return await connectUpgraded({ host, port, options, path: PATH, protocol: PROTOCOL });
+  }
+
+  async #memberList(): Promise<MemberList> {
+    const { MemberList: List } = await import('../../io/etcd/member-list.ts');
+    return new List({
+      client: await this.#openClient(),
+      log: this.#options.log,
+      noteHealth: (isHealthy) => this.#tunnels.noteHealth(isHealthy),
+    });
+  }
+
+  async #openClient(): Promise<EtcdClient> {
+    if (this.#client === undefined) {
+      const { EtcdClient: Client } = await import('../../io/etcd/etcd-client.ts');
+      const endpoints = [await this.#endpoint()];
+      this.#client = await Client.open({ endpoints, log: this.#options.log });
+    }
+    return this.#client;
+  }
+
+  /** Returns the client endpoint of this host's etcd member, and starts the member if necessary. */
+  async #endpoint(): Promise<string> {
+    return await this.start({ kind: 'resume' });
+  }
+}

@@ -1,0 +1,337 @@
+import { mkdir, readdir, rename, rm } from 'node:fs/promises';
+import { z } from 'zod';
+import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
+import type { EtcdTls } from '../../io/etcd/etcd-endpoint.ts';
+import { FileError } from '../../io/file-error.ts';
+import { readBackupLines } from '../../io/store/backup-format.ts';
+import { parseBackupName } from '../../io/store/rotating-backups.ts';
+import { StateKeyFile } from '../../io/store/state-key.ts';
+import { SavedValue, VersionedFile } from '../../io/versioned-file.ts';
+import { type RecoveredSide, recoveredSideSchema } from '../../protocol/recovery.ts';
+
+/** Files and directories that hold the cluster state. Backups are not included. */
+const STATE_FILES = ['state.key', 'state.db', 'state.db-wal', 'state.db-shm', 'etcd'] as const;
+/**
+ * Files that record the location of the cluster store, its managers and the progress of a recovery.
+ */
+const SETTINGS_FILES = ['managers.json', 'state.json', 'superseded.json', 'forcing'] as const;
+/**
+ * Name of the marker file that exists while the cluster state is being created or deleted. While
+ * this file exists, the state is safe to delete.
+ */
+const INCOMPLETE = 'incomplete';
+
+/**
+ * Schema of `managers.json`, format version 1. The file is a bare list, so it has no version field.
+ */
+const peersSchema = z.array(z.object({ nodeId: z.string(), address: z.string() }));
+
+/** Codes of store errors that only restoring a backup can fix. */
+const DAMAGES: ReadonlySet<StoreErrorDetail['code']> = new Set([
+  'STORE_MISSING',
+  'STORE_CORRUPT',
+  'STORE_FOREIGN',
+  'STORE_SEALED',
+  'STORE_UNFINISHED',
+  'STATE_KEY_UNUSABLE',
+]);
+
+export const stateSettingsSchema: z.ZodType<StateSettings> = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('file') }),
+  z.object({ kind: z.literal('members') }),
+  z.object({
+    kind: z.literal('etcd'),
+    endpoints: z.array(z.string()).min(1),
+    prefix: z.string(),
+    tls: z
+      .object({
+        ca: z.string().exactOptional(),
+        cert: z.string().exactOptional(),
+        key: z.string().exactOptional(),
+      })
+      .optional(),
+    credentials: z.object({ user: z.string(), password: z.string() }).optional(),
+  }),
+]);
+
+/** Endpoints and credentials of an external etcd. */
+export interface EtcdSettings {
+  readonly endpoints: readonly string[];
+  /** Prefix of the cluster's keys in etcd. */
+  readonly prefix: string;
+  readonly tls?: EtcdTls | undefined;
+  readonly credentials?: { readonly user: string; readonly password: string } | undefined;
+}
+
+/** Type and location of the cluster store. May hold credentials, so keep the value secret. */
+export type StateSettings =
+  /** Cluster store in a SQLite file, for a cluster with one manager. */
+  | { readonly kind: 'file' }
+  /** Cluster store in an etcd that weft runs, with one member on each manager. */
+  | { readonly kind: 'members' }
+  /** Cluster store in an external etcd that the operator runs. */
+  | ({ readonly kind: 'etcd' } & EtcdSettings);
+
+/** Node ID and address of a manager. */
+export interface ManagerPeer {
+  readonly nodeId: string;
+  /** Address of the manager port, as `host:port`. */
+  readonly address: string;
+}
+
+/**
+ * Files of a manager in the state directory: store settings, encryption key, backups and any local
+ * copy of the cluster state.
+ */
+export class ManagerFiles {
+  readonly directory: string;
+  /** File of the key that encrypts the cluster state. */
+  readonly stateKey: StateKeyFile;
+  /**
+   * File that records a cluster recovery on another host, which made this manager's cluster state
+   * obsolete.
+   */
+  readonly superseded: VersionedFile<RecoveredSide>;
+  /** Marker file of a `--force-new-cluster` that has started but not finished. */
+  readonly forcing: VersionedFile<object>;
+  readonly #settings: VersionedFile<StateSettings>;
+  readonly #incomplete: VersionedFile<object>;
+
+  constructor(stateDirectory: string) {
+    this.directory = `${stateDirectory}/manager`;
+    this.stateKey = new StateKeyFile(`${this.directory}/state.key`);
+    const settings = { schema: stateSettingsSchema, migrations: [] };
+    this.#settings = new VersionedFile(`${this.directory}/state.json`, settings);
+    const side = { schema: recoveredSideSchema, migrations: [] };
+    this.superseded = new VersionedFile(`${this.directory}/superseded.json`, side);
+    const mark = { schema: z.object({}), migrations: [] };
+    this.forcing = new VersionedFile(`${this.directory}/forcing`, mark);
+    this.#incomplete = new VersionedFile(`${this.directory}/${INCOMPLETE}`, mark);
+  }
+
+  /** Path of the SQLite store, which a cluster with a single manager uses. */
+  get stateFile(): string {
+    return `${this.directory}/state.db`;
+  }
+
+  /** Data directory of this manager's etcd member. */
+  get memberDirectory(): string {
+    return `${this.directory}/etcd`;
+  }
+
+  get backupDirectory(): string {
+    return `${this.directory}/backups`;
+  }
+
+  get peersFile(): string {
+    return `${this.directory}/managers.json`;
+  }
+
+  /**
+   * Reads the settings of the cluster store. The default is SQLite.
+   *
+   * @throws {FileError} if the file is damaged
+   */
+  async settings(): Promise<StateSettings> {
+    return (await this.#settings.read()) ?? { kind: 'file' };
+  }
+
+  async setSettings(settings: StateSettings): Promise<void> {
+    await this.#settings.write(settings);
+  }
+
+  /**
+   * Checks whether this host holds a complete cluster state, which must not be deleted by accident.
+   */
+  async hasState(): Promise<boolean> {
+    const names = await this.#names();
+    if (names.includes(INCOMPLETE)) return false;
+    return [...STATE_FILES, ...SETTINGS_FILES].some((name) => names.includes(name));
+  }
+
+  /** Marks the cluster state as incomplete, and thus safe to delete, until {@link setComplete}. */
+  async setIncomplete(): Promise<void> {
+    await this.#incomplete.write({});
+  }
+
+  /**
+   * Deletes the file that marks the cluster state as incomplete. Call this once a node has joined
+   * the new cluster.
+   */
+  async setComplete(): Promise<void> {
+    await this.#incomplete.remove();
+  }
+
+  /** Returns the newest backup on this host, or undefined if there is none. */
+  async newestBackup(): Promise<{ readonly path: string; readonly atMs: number } | undefined> {
+    const names = await readdir(this.backupDirectory).catch(() => []);
+    const [newest] = names
+      .flatMap((name) => {
+        const parsed = parseBackupName(name);
+        return parsed === undefined ? [] : [{ path: `${this.backupDirectory}/${name}`, ...parsed }];
+      })
+      .sort((a, b) => b.atMs - a.atMs || b.revision - a.revision);
+    return newest;
+  }
+
+  /**
+   * Moves the files of the cluster state to a new subdirectory, to make room for another state.
+   *
+   * @returns the path of the subdirectory
+   */
+  async setAside(nowMs: number): Promise<string> {
+    const time = new Date(nowMs).toISOString().replace(/[-:]|\.\d+/g, '');
+    const aside = `${this.directory}/replaced-${time}`;
+    await mkdir(aside, { recursive: true, mode: 0o700 });
+    await this.#move(this.directory, aside);
+    this.stateKey.forget();
+    return aside;
+  }
+
+  /** Moves the cluster state files back from the subdirectory that {@link setAside} created. */
+  async putBack(aside: string): Promise<void> {
+    await this.#move(aside, this.directory);
+    await rm(aside, { recursive: true });
+  }
+
+  /**
+   * Deletes the manager's files except the backups, so that an operator can restore a cluster
+   * deleted by mistake.
+   */
+  async erase(): Promise<void> {
+    if (await this.hasState()) {
+      // Ignore a failure to mark the cluster state as incomplete, because a full disk must not
+      // prevent the deletion.
+      await this.setIncomplete().catch(() => {});
+    }
+    await this.stateKey.remove();
+    for (const name of [...STATE_FILES, ...SETTINGS_FILES]) {
+      await rm(`${this.directory}/${name}`, { recursive: true, force: true });
+    }
+    await this.setComplete();
+  }
+
+  /** Deletes the SQLite store after a migration to etcd. */
+  async removeStateFile(): Promise<void> {
+    for (const suffix of ['', '-wal', '-shm']) await rm(this.stateFile + suffix, { force: true });
+  }
+
+  async #names(): Promise<readonly string[]> {
+    return await readdir(this.directory).catch((error: NodeJS.ErrnoException) => {
+      if (error.code === 'ENOENT') return [];
+      throw error;
+    });
+  }
+
+  async #move(from: string, to: string): Promise<void> {
+    for (const name of [...STATE_FILES, ...SETTINGS_FILES]) {
+      await rename(`${from}/${name}`, `${to}/${name}`).catch((error: NodeJS.ErrnoException) => {
+        if (error.code !== 'ENOENT') throw error;
+      });
+    }
+  }
+}
+
+/**
+ * Saved list of the cluster's managers. After all managers restart, they need the list to connect
+ * before the cluster store is available.
+ */
+export class ManagerPeers {
+  readonly #file: SavedValue<readonly ManagerPeer[]>;
+  #peers: readonly ManagerPeer[] = [];
+  /** True if the list of managers in memory has changed since it was last saved. */
+  #isUnsaved = false;
+
+  private constructor(path: string) {
+    this.#file = new SavedValue(path, () => this.#peers);
+  }
+
+  /**
+   * Loads the list of managers.
+   *
+   * @throws {FileError} if the file is damaged or a newer weft wrote it
+   */
+  static async read(path: string): Promise<ManagerPeers> {
+    const managers = new ManagerPeers(path);
+    const { data } = peersSchema.safeParse((await managers.#file.read()) ?? []);
+    if (data === undefined) {
+      const reason = 'expected a list of managers, each with nodeId and address';
+      throw new FileError({ code: 'FILE_DAMAGED', path, reason });
+    }
+    managers.#peers = data;
+    return managers;
+  }
+
+  get all(): readonly ManagerPeer[] {
+    return this.#peers;
+  }
+
+  /** Returns the `host:port` of a manager, or undefined if the node is not a manager. */
+  addressOf(nodeId: string): string | undefined {
+    return this.#peers.find((peer) => peer.nodeId === nodeId)?.address;
+  }
+
+  /** Replaces the list of managers in memory. {@link ManagerPeers.save} writes the list. */
+  set(peers: readonly ManagerPeer[]): void {
+    if (JSON.stringify(peers) === JSON.stringify(this.#peers)) return;
+    this.#peers = peers;
+    this.#isUnsaved = true;
+  }
+
+  /**
+   * Writes the list of managers if the file is out of date.
+   *
+   * @throws {FileError} DISK_REFUSES if the write fails; the next call retries the write
+   */
+  async save(): Promise<void> {
+    if (!this.#isUnsaved) return;
+    this.#isUnsaved = false;
+    try {
+      await this.#file.save();
+    } catch (error) {
+      this.#isUnsaved = true;
+      throw error;
+    }
+  }
+}
+
+/**
+ * Checks whether `error` means that the cluster state is missing or damaged. Other errors may be
+ * temporary.
+ */
+export function isDamage(error: unknown): boolean {
+  if (error instanceof StoreError) return DAMAGES.has(error.detail.code);
+  return error instanceof FileError && error.detail.code === 'FILE_DAMAGED';
+}
+
+/**
+ * Returns advice for the operator that names this host's newest backup and the command that
+ * restores it.
+ */
+export async function restoreAdvice(files: ManagerFiles): Promise<string> {
+  const { kind } = await files.settings().catch(() => ({ kind: 'file' }) as const);
+  const flag = kind === 'members' ? ' --ha' : '';
+  const newest = await files.newestBackup();
+  const others =
+    kind === 'file'
+      ? ''
+      : 'If other managers of the cluster run, use "weft leave --force", and join them again. Otherwise: ';
+  if (newest === undefined) {
+    return `${others}There is no backup in ${files.backupDirectory}. Restore one from elsewhere: "weft init${flag} --restore FILE"`;
+  }
+  const { path, atMs } = newest;
+  const time = `${new Date(atMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
+  const unlock = (await isLocked(path)) ? ' --unlock-key -' : '';
+  return `${others}Restore the newest backup (${time}): "weft init${flag} --restore ${path}${unlock}"`;
+}
+
+async function isLocked(path: string): Promise<boolean> {
+  try {
+    for await (const line of readBackupLines(path)) {
+      return line.kind === 'header' && line.header.stateKey.lock !== 'none';
+    }
+  } catch {
+    // Ignore an unreadable backup here, because the restore command reports that error.
+  }
+  return false;
+}

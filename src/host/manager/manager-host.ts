@@ -1,0 +1,652 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import type { HistogramCounts } from '../../core/histogram.ts';
+import { formatHostPort } from '../../core/net/ip.ts';
+import { StoreError } from '../../core/store-error.ts';
+import { serveTls, type TlsServer } from '../../io/http-server.ts';
+import type { ManagerTrust } from '../../io/manager-client.ts';
+import { certificateMaker } from '../../io/pki/certificate-maker.ts';
+import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
+import { type Backup, readBackup } from '../../io/store/backup.ts';
+import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256 } from '../../io/system.ts';
+import type { ClusterHealth } from '../../manager/cluster-health.ts';
+import type { Manager, ManagerSnapshot } from '../../manager/manager.ts';
+import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
+import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
+import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
+import { nodeWarnings } from '../../manager/objects/node-warnings.ts';
+import { unknownInterfaces } from '../../manager/objects/unknown-interfaces.ts';
+import type { SessionBindings } from '../../manager/session/session-api.ts';
+import { newId } from '../../manager/state/ids.ts';
+import { ManagerError, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { RecoveredSide } from '../../protocol/recovery.ts';
+import type {
+  CertificateRequest,
+  CertificateResponse,
+  JoinRequest,
+  JoinResponse,
+} from '../../protocol/session-protocol.ts';
+import { ClusterStore, type ManagerState, noLeader } from './cluster-store.ts';
+import { PULSE_PATH, pulses } from './leader-election.ts';
+import { readBody } from './leader-proxy.ts';
+import {
+  isDamage,
+  ManagerFiles,
+  type ManagerPeer,
+  restoreAdvice,
+  type StateSettings,
+} from './manager-files.ts';
+import { type ManagerHostOptions, ManagerLifecycle, RunningManager } from './manager-lifecycle.ts';
+import { ManagerRecovery, requireNoLeader } from './manager-recovery.ts';
+import {
+  backupFacts,
+  type ManagerCondition,
+  StoreMaintenance,
+  type StoreReport,
+  storeReport,
+} from './store-maintenance.ts';
+
+/** Timeout for a newly promoted manager to open the cluster store and enter the leader election. */
+const ENTRY_TIMEOUT_MS = 60_000;
+/** Timeout for a manager of a new or recovered cluster to become the leader. */
+const LEAD_TIMEOUT_MS = 30_000;
+const RECOVERY_PATH = '/weft/v1/recovery';
+
+/** Type, location and optional source backup of the store for a new cluster's state. */
+export interface StoreChoice {
+  readonly settings: StateSettings;
+  /** Backup file from which to restore the cluster state, and the secret that decrypts it. */
+  readonly restored?: { readonly path: string; readonly secret?: string | undefined } | undefined;
+}
+
+/**
+ * Options for creating a cluster, without the clock, random source and crypto functions that the
+ * host supplies.
+ */
+export type ClusterInitOptions = Omit<
+  InitClusterOptions,
+  'clock' | 'random' | 'sha256' | 'certificates'
+>;
+
+/**
+ * Manager role of this host. Serves the manager port for nodes, and the Docker Engine API on the
+ * agent's Unix socket.
+ *
+ * The instance exists before the cluster store is open, because opening may need other managers or
+ * an unlock key.
+ */
+export class ManagerHost {
+  readonly recovery: ManagerRecovery;
+  readonly #options: ManagerHostOptions;
+  /** ID of this host's node. A new cluster assigns the ID before its first node joins. */
+  readonly #nodeId: string;
+  readonly #files: ManagerFiles;
+  readonly #clusterStore: ClusterStore;
+  readonly #maintenance: StoreMaintenance;
+  readonly #certificates = certificateMaker();
+  readonly #lifecycle: ManagerLifecycle;
+  #server: TlsServer | undefined;
+  #isLocked = false;
+  /** True from this host's promotion to manager until it has opened the cluster store. */
+  #isEntering = false;
+  /** Addresses (`host:port`) of the managers that a restored backup lists. */
+  #formerManagers: readonly string[] = [];
+  /** Promise that resolves when this manager first enters the leader election. */
+  readonly #ready = Promise.withResolvers<void>();
+
+  private constructor(options: ManagerHostOptions, nodeId: string) {
+    const { log, runDirectory, trust, addressOf, invitation } = options;
+    this.#options = options;
+    this.#nodeId = nodeId;
+    this.#files = new ManagerFiles(options.stateDirectory);
+    this.#clusterStore = new ClusterStore(
+      this.#files,
+      {
+        log,
+        runDirectory,
+        trust,
+        addressOf,
+        invitation: () => invitation(this.#lifecycle.retirement),
+        onLost: (error) => void this.#lifecycle.restart(error),
+      },
+      nodeId,
+    );
+    this.#lifecycle = new ManagerLifecycle({
+      clusterStore: this.#clusterStore,
+      log,
+      start: (state) => this.#start(state),
+      onStarted: () => this.#stand(),
+      adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#files) : undefined),
+    });
+    this.#maintenance = new StoreMaintenance(
+      this.#clusterStore,
+      () => this.#lifecycle.running,
+      log,
+    );
+    this.recovery = new ManagerRecovery({
+      options,
+      files: this.#files,
+      clusterStore: this.#clusterStore,
+      lifecycle: this.#lifecycle,
+    });
+  }
+
+  /**
+   * Creates a cluster. The caller must then call {@link ManagerHost.join} and
+   * {@link ManagerHost.serve}. An existing cluster state on this host is moved aside. A failure
+   * deletes the new state and moves the old state back.
+   *
+   * @throws {ManagerError} if an address pool cannot be used
+   * @throws {StoreError} if the store cannot be created
+   * @throws {BackupError} if the backup cannot be used
+   */
+  static async create(
+    options: ManagerHostOptions,
+    cluster: ClusterInitOptions,
+    { settings, restored }: StoreChoice,
+  ): Promise<ManagerHost> {
+    const host = new ManagerHost(options, newId(SYSTEM_RANDOM));
+    const backup = restored && (await readBackup(restored.path, restored.secret));
+    const aside = await host.#clusterStore.prepareNewState();
+    try {
+      if (backup === undefined) {
+        const state = await host.#clusterStore.create(settings);
+        const machine = { clock: SYSTEM_CLOCK, random: SYSTEM_RANDOM, sha256 };
+        await initCluster(state.store, {
+          ...machine,
+          certificates: host.#certificates,
+          ...cluster,
+        });
+        (await host.#lifecycle.take(state)).manager.lead();
+      } else {
+        await host.#restore(settings, backup);
+      }
+      return host;
+    } catch (error) {
+      await host.close();
+      await host.#clusterStore.erase();
+      if (aside !== undefined) await host.#files.putBack(aside);
+      throw error;
+    }
+  }
+
+  /**
+   * Resumes managing this host's cluster after a restart. If the cluster state is damaged,
+   * {@link condition} reports the damage and the node runs without a manager.
+   *
+   * @throws {Error} if the TCP address is in use
+   */
+  static async open(
+    options: ManagerHostOptions,
+    identity: TlsIdentity,
+    nodeId: string,
+  ): Promise<ManagerHost> {
+    const host = new ManagerHost(options, nodeId);
+    try {
+      await host.serve(identity);
+      // Ignore a damaged file here. Opening the cluster store reports the damage later.
+      await host.#clusterStore.prepare().catch(() => {});
+      const stateKey = await host.#files.stateKey.read().catch(() => undefined);
+      host.#isLocked = stateKey?.kind === 'locked';
+      if (!host.#isLocked) await host.#open();
+      return host;
+    } catch (error) {
+      await host.close();
+      throw error;
+    }
+  }
+
+  /** Checks whether this host has files of a cluster state. */
+  static async hasState({ stateDirectory }: ManagerHostOptions): Promise<boolean> {
+    return await new ManagerFiles(stateDirectory).hasState();
+  }
+
+  /**
+   * Joins this host to the existing managers of its cluster, using the store settings and key that
+   * the leader sends.
+   *
+   * @param ending - Signal that cancels the wait for the other managers.
+   * @throws {Error} if the managers refuse this host, or `ending` aborts first
+   */
+  static async enter(
+    options: ManagerHostOptions,
+    nodeId: string,
+    ending: AbortSignal,
+  ): Promise<ManagerHost> {
+    const host = new ManagerHost(options, nodeId);
+    host.#isEntering = true;
+    try {
+      await host.serve(options.trust());
+      await host.#clusterStore.accept(await options.invitation(ending));
+      await host.#open();
+      // Wait until the cluster store is open. The new manager adds no fault tolerance before its
+      // etcd member can vote.
+      const late = delay(ENTRY_TIMEOUT_MS, undefined, { ref: false, signal: ending });
+      await Promise.race([host.#ready.promise, late]);
+      return host;
+    } catch (error) {
+      await host.close();
+      throw error;
+    }
+  }
+
+  async #restore(settings: StateSettings, backup: Backup): Promise<void> {
+    const state = await this.#clusterStore.restore(settings, backup);
+    const { manager } = await this.#lifecycle.take(state);
+    this.#formerManagers = managersOf(manager.state).map(managerAddress);
+    const { hostname } = this.#options;
+    await manager.recover({ kind: 'restore', hostname, revision: backup.revision });
+    manager.lead();
+  }
+
+  /**
+   * Checks that the backed-up cluster is no longer running: none of its managers may still reach a
+   * leader.
+   *
+   * @throws {LocalApiError} if the former cluster is still managed
+   */
+  async requireNoLeader(trust: ManagerTrust): Promise<void> {
+    await requireNoLeader(this.#formerManagers, trust);
+  }
+
+  /** Joins this host as the first node of the cluster that it created. */
+  async join(request: Omit<JoinRequest, 'token'>): Promise<JoinResponse> {
+    const { manager } = this.#lifecycle.required();
+    const token = manager.joinTokens().manager;
+    return await manager.join({ ...request, token }, this.#nodeId);
+  }
+
+  /**
+   * Starts the TLS server on the manager port, to which nodes connect.
+   *
+   * @throws {Error} if the TCP address is in use
+   */
+  async serve(identity: TlsIdentity): Promise<void> {
+    await this.#files.setComplete();
+    this.#server = await serveTls(
+      (request, bindings) => this.#session(request, bindings),
+      this.#options.listen,
+      identity,
+      (_, socket, peer) => this.#clusterStore.takeOver(socket, peer),
+    );
+    this.#stand();
+  }
+
+  /** Switches the manager port to this host's new certificate. */
+  setIdentity(identity: TlsIdentity): void {
+    this.#server?.setIdentity(identity);
+  }
+
+  /**
+   * Issues this node's next certificate locally. An expired certificate, as after a long power
+   * outage, cannot authenticate a renewal over TLS.
+   *
+   * @returns undefined unless this manager leads
+   */
+  async renewCertificate(request: CertificateRequest): Promise<CertificateResponse | undefined> {
+    const manager = this.#lifecycle.running?.manager;
+    const node = manager?.state.find('nodes', this.#nodeId);
+    if (manager?.isLeading !== true || node === undefined) return undefined;
+    return await manager.renew(node, request);
+  }
+
+  /** True if the manager waits for its unlock key. */
+  get isLocked(): boolean {
+    return this.#isLocked;
+  }
+
+  /** Promise that resolves when this manager first serves requests from the cluster store. */
+  get whenReady(): Promise<void> {
+    return this.#ready.promise;
+  }
+
+  /** True once this host has started to shut down its manager. */
+  get isLeaving(): boolean {
+    return this.#lifecycle.retirement.aborted;
+  }
+
+  /** True if the cluster store is open and this manager serves requests. */
+  get isReady(): boolean {
+    return this.#lifecycle.running?.proxy !== undefined;
+  }
+
+  /**
+   * Unlocks the manager and opens the cluster store.
+   *
+   * @throws {StoreError} if `unlockKey` is wrong
+   */
+  async unlock(unlockKey: string): Promise<void> {
+    await this.#clusterStore.unlock(unlockKey);
+    this.#isLocked = false;
+    await this.#open();
+  }
+
+  /**
+   * Migrates the cluster state to another store while the cluster runs. Requests to this manager
+   * wait during the migration.
+   *
+   * @throws {ManagerError} PRECONDITION if the cluster has other managers
+   * @throws {StoreError} if the migration fails
+   */
+  async moveState(settings: StateSettings): Promise<void> {
+    this.#requireUnlocked();
+    if (this.managers > 1) {
+      throw preconditionFailed('Cannot migrate the state of a cluster with several managers');
+    }
+    await this.#lifecycle.pause(() => this.#clusterStore.move(settings));
+  }
+
+  /**
+   * Runs `--force-new-cluster`: recovers the cluster with this host as its only manager. Lost
+   * managers become workers if they return. This recovery overrides any earlier recovery by another
+   * host.
+   */
+  async forceNewCluster(): Promise<void> {
+    this.#requireUnlocked();
+    const side = await this.recovery.force(this.#nodeId).finally(() => this.#stand());
+    void this.#options.recovery()?.watch.follow(side);
+    await this.waitForLeader();
+  }
+
+  /**
+   * Waits until the cluster has a leader.
+   *
+   * @throws {StoreError} STORE_NO_QUORUM if the cluster store is unavailable, or no leader is
+   *   elected in time
+   */
+  async waitForLeader(): Promise<void> {
+    await this.#lifecycle.required().election?.waitForLeader(LEAD_TIMEOUT_MS);
+  }
+
+  /**
+   * Writes a backup of the cluster state to a file on this host.
+   *
+   * @param secret - Secret needed to restore the backup.
+   */
+  async backUp(path: string, secret?: string): Promise<void> {
+    this.#requireUnlocked();
+    const { manager, state } = this.#lifecycle.required();
+    await this.#clusterStore.backUp(path, state, backupFacts(manager.state, secret));
+  }
+
+  /** Handles a Docker Engine API request. */
+  readonly api = async (request: Request): Promise<Response> => {
+    const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
+    return proxy === undefined ? this.#refusal() : await proxy.api(request);
+  };
+
+  /**
+   * Reports that gossip declared a node dead. The leader can then replace the node's tasks before
+   * its heartbeat times out.
+   */
+  nodeSuspected(nodeId: string): void {
+    this.#lifecycle.running?.manager.nodeSuspected(nodeId);
+  }
+
+  /** Current status of this manager, such as leading, following or locked. */
+  get condition(): ManagerCondition {
+    if (this.#isLocked) return { state: 'locked' };
+    if (this.#lifecycle.isStarting) return { state: 'starting' };
+    if (this.#lifecycle.running === undefined)
+      return { state: 'waiting', reason: this.#lifecycle.unavailableReason };
+    if (this.#lifecycle.running.manager.isLeading) return { state: 'leading' };
+    const isLed = this.#lifecycle.running.election?.leader !== undefined;
+    return isLed
+      ? { state: 'following' }
+      : { state: 'waiting', reason: noLeader(this.#lifecycle.running.state) };
+  }
+
+  /** Returns the type and location of the cluster store, and the list of managers. */
+  async store(): Promise<StoreReport> {
+    return storeReport(await this.#files.settings(), this.condition, this.#lifecycle.running);
+  }
+
+  /** Warnings about other nodes. Each warning names the command that fixes the problem. */
+  get warnings(): readonly string[] {
+    const { running } = this.#lifecycle;
+    return running === undefined
+      ? []
+      : [...running.unknownNodeWarnings, ...nodeWarnings(running.manager.state)];
+  }
+
+  /** The part of {@link warnings} about interfaces that ports name, but that no node has. */
+  get unknownInterfaces(): readonly string[] {
+    const { running } = this.#lifecycle;
+    return running === undefined ? [] : unknownInterfaces(running.manager.state);
+  }
+
+  /** Nodes that send no heartbeats. Undefined while the cluster store is not open. */
+  get absentNodes(): readonly AbsentNode[] | undefined {
+    const { running } = this.#lifecycle;
+    return running && absentNodes(running.manager.state);
+  }
+
+  /** Number of managers in the cluster. Zero while the cluster store is not open. */
+  get managers(): number {
+    const state = this.#lifecycle.running?.manager.state;
+    return state === undefined ? 0 : managersOf(state).length;
+  }
+
+  /**
+   * Returns the counts of the cluster's objects, or undefined while the cluster store is not open.
+   */
+  snapshot(): ManagerSnapshot | undefined {
+    return this.#lifecycle.running?.manager.snapshot();
+  }
+
+  /**
+   * Histogram of the durations of the orchestrator's reconcile passes. Undefined unless this
+   * manager is the leader.
+   */
+  get reconcileSeconds(): HistogramCounts | undefined {
+    return this.#lifecycle.running?.manager.reconcileSeconds;
+  }
+
+  /** Health of the cluster's services and nodes. Undefined unless this manager is the leader. */
+  get health(): ClusterHealth | undefined {
+    return this.#lifecycle.running?.manager.health;
+  }
+
+  /** Autoscaling and rebalancing of the cluster. Undefined unless this manager is the leader. */
+  get scaling(): Manager['scaling'] {
+    return this.#lifecycle.running?.manager.scaling;
+  }
+
+  /** State, health and events of the cluster. Undefined unless this manager is the leader. */
+  get leader(): Pick<Manager, 'state' | 'health' | 'events'> | undefined {
+    const manager = this.#lifecycle.running?.manager;
+    return manager?.isLeading === true ? manager : undefined;
+  }
+
+  /** Number of failed transactions since the cluster store was opened. */
+  get failedCommits(): number | undefined {
+    return this.#lifecycle.running?.manager.failedCommits;
+  }
+
+  /** True if an automatic backup is due and could not be written. */
+  get isBackupOverdue(): boolean {
+    return this.#maintenance.isBackupOverdue;
+  }
+
+  /** True if the cluster store needs a majority of the managers, as managed etcd does. */
+  get needsQuorum(): boolean {
+    return this.#lifecycle.running?.state.quorumAdvice !== undefined;
+  }
+
+  /** True if this host's cluster state is missing or damaged. */
+  get isDamaged(): boolean {
+    return this.#lifecycle.isDamaged;
+  }
+
+  /**
+   * Removes this host from the cluster's managers and deletes the local files of the cluster state.
+   *
+   * @param keepsState - True to keep the files.
+   */
+  async leave(keepsState = false): Promise<void> {
+    const { rival } = this.recovery;
+    this.#lifecycle.retire();
+    this.#maintenance.stop();
+    if (rival !== undefined && !keepsState) return await this.#leaveOutdated(rival);
+    await this.#lifecycle.running?.election?.resign();
+    await this.#clusterStore.depart().catch((error: unknown) => {
+      this.#options.log.warn(
+        { error: String(error) },
+        'cannot remove the etcd member of this manager',
+      );
+    });
+    await this.close();
+    if (!keepsState) await this.#clusterStore.erase();
+  }
+
+  /**
+   * Backs up and then deletes a cluster state that another host's recovery made obsolete. Moves the
+   * files aside if the backup fails.
+   */
+  async #leaveOutdated(side: RecoveredSide): Promise<void> {
+    const isSaved = await this.recovery.supersede(side);
+    await this.close();
+    if (isSaved) await this.#clusterStore.erase();
+    else await this.#clusterStore.setAside();
+  }
+
+  /**
+   * Disconnects all nodes and closes the cluster store. Another manager, if any, takes over
+   * immediately.
+   */
+  async close(): Promise<void> {
+    this.#maintenance.stop();
+    await this.#lifecycle.close();
+    await this.#server?.close();
+    await this.recovery.settled();
+    await this.#clusterStore.close();
+    await this.#lifecycle.settled();
+  }
+
+  /**
+   * Opens the cluster store. Waits only for a SQLite store, because etcd may depend on hosts that
+   * start later.
+   */
+  async #open(): Promise<void> {
+    if (await this.recovery.loadSaved()) return;
+    const { kind } = await this.#files.settings().catch(() => ({ kind: 'file' }));
+    await this.#lifecycle.open(kind === 'file');
+  }
+
+  async #start(state: ManagerState): Promise<RunningManager> {
+    const options = { ...this.#options, certificates: this.#certificates };
+    const events = {
+      managers: (peers: readonly ManagerPeer[]) => void this.#setPeers(peers),
+      unlockKey: (key: string | undefined) => void this.#lock(key),
+      lost: (error: unknown) => void this.#lifecycle.restart(error),
+      invite: (nodeId: string) =>
+        this.#clusterStore.invite(nodeId, managersOf(this.#lifecycle.required().manager.state)),
+    };
+    return await RunningManager.start(options, state, events).catch((error: unknown) => {
+      const isEmpty = error instanceof ManagerError && error.detail.code === 'UNAVAILABLE';
+      if (!isEmpty || state.isShared) throw error;
+      const { stateFile: path } = this.#files;
+      const detail = { code: 'STORE_CORRUPT', path, reason: 'it holds no cluster' } as const;
+      throw new StoreError(detail, { cause: error });
+    });
+  }
+
+  async #setPeers(peers: readonly ManagerPeer[]): Promise<void> {
+    if (this.#lifecycle.retirement.aborted) return;
+    // During `--force-new-cluster`, keep only this host in the list of managers. The cluster state
+    // still lists the lost managers until the command finishes.
+    const kept = peers.filter(({ nodeId }) => !this.recovery.isForcing || nodeId === this.#nodeId);
+    await this.#clusterStore.setPeers(kept).catch((error: unknown) => {
+      this.#options.log.error({ error: String(error) }, 'cannot save the list of managers');
+    });
+  }
+
+  /** Enters the leader election once the cluster store is open and the manager port listens. */
+  #stand(): void {
+    const { advertiseAddress } = this.#options;
+    const { running } = this.#lifecycle;
+    if (this.#server === undefined || running === undefined || this.recovery.isForcing) return;
+    if (running.election !== undefined) return;
+    if (this.recovery.rival !== undefined) {
+      void this.recovery.check();
+      return;
+    }
+    const address = formatHostPort(advertiseAddress, this.#server.port);
+    running.stand({ nodeId: this.#nodeId, address });
+    this.#isEntering = false;
+    this.#lifecycle.markReady();
+    this.#ready.resolve();
+    this.#maintenance.start();
+  }
+
+  #requireUnlocked(): void {
+    if (this.#isLocked) throw new StoreError({ code: 'STORE_LOCKED' });
+  }
+
+  #refusal(): Response {
+    const isStarting = this.condition.state === 'starting';
+    const message = this.#isLocked
+      ? 'the manager is locked: "weft unlock" on its host opens it'
+      : this.#lifecycle.unavailableReason;
+    return Response.json(
+      { message },
+      { status: 503, headers: isStarting ? { 'retry-after': '1' } : {} },
+    );
+  }
+
+  /**
+   * Locks or unlocks the file that holds the cluster state's encryption key, to match the autolock
+   * setting.
+   */
+  async #lock(unlockKey: string | undefined): Promise<void> {
+    const { stateKey } = this.#files;
+    try {
+      if (unlockKey === undefined) await stateKey.removeLock();
+      else await stateKey.lock(unlockKey);
+    } catch (error) {
+      this.#options.log.error({ error: String(error) }, 'the state key cannot be written');
+    }
+  }
+
+  async #session(request: Request, bindings: SessionBindings): Promise<Response> {
+    const { pathname } = new URL(request.url);
+    if (pathname === PULSE_PATH || (pathname === RECOVERY_PATH && request.method === 'POST')) {
+      const { peer } = bindings;
+      const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
+      const isOurs = isManager && peer.identity.clusterId === this.#options.clusterId();
+      if (!isOurs)
+        return Response.json({ message: 'only managers may use this route' }, { status: 403 });
+      return pathname === PULSE_PATH
+        ? this.#pulse()
+        : await this.#receiveRecovery(peer.identity.nodeId, request);
+    }
+    // A manager that is locked or still joining refuses requests immediately, so that nodes try
+    // another manager instead of waiting.
+    if (this.#isLocked || this.#isEntering) return this.#refusal();
+    const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
+    return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);
+  }
+
+  /**
+   * Handles another manager's notice that the cluster was recovered. Works without the cluster
+   * store, because this manager may be locked or lack a quorum.
+   */
+  async #receiveRecovery(nodeId: string, request: Request): Promise<Response> {
+    const body = await readBody(request);
+    const text = body instanceof Uint8Array ? Buffer.from(body).toString() : '';
+    try {
+      this.#options.recovery()?.watch.receiveAnnouncement(nodeId, JSON.parse(text));
+      return new Response(null, { status: 204 });
+    } catch {
+      return Response.json({ message: 'expected a recovery in JSON' }, { status: 400 });
+    }
+  }
+
+  /** Serves the heartbeat stream by which other managers monitor the leader. */
+  #pulse(): Response {
+    const { election, manager } = this.#lifecycle.running ?? {};
+    if (election === undefined || manager?.isLeading !== true) {
+      return Response.json({ message: 'this manager does not lead' }, { status: 503 });
+    }
+    return new Response(pulses(election.term));
+  }
+}

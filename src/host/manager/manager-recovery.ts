@@ -1,0 +1,277 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { formatHostPort } from '../../core/net/ip.ts';
+import { HttpError } from '../../io/http-client.ts';
+import type { ManagerTrust } from '../../io/manager-client.ts';
+import {
+  type Inventory,
+  inventorySchema,
+  lostChanges,
+} from '../../manager/objects/lost-changes.ts';
+import { managerAddresses } from '../../manager/objects/managers.ts';
+import { clusterOf } from '../../manager/state/cluster.ts';
+import { ClusterState } from '../../manager/state/cluster-state.ts';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { ManagerRequests } from '../../node/session/manager-requests.ts';
+import { readSide, undoAdvice } from '../../node/session/recovery-watch.ts';
+import { describeRecovery, isBefore, type RecoveredSide } from '../../protocol/recovery.ts';
+import type { ClusterStore } from './cluster-store.ts';
+import type { ManagerFiles } from './manager-files.ts';
+import type { ManagerHostOptions, ManagerLifecycle } from './manager-lifecycle.ts';
+import { backupFacts } from './store-maintenance.ts';
+
+const INTERRUPTED =
+  'this manager has stopped: "weft init --force-new-cluster" did not finish on this host. Run the command again';
+
+/**
+ * Timeout for the managers listed in a backup to respond before the backup is restored. Lost
+ * managers never respond.
+ */
+const ANSWER_TIMEOUT_MS = 3_000;
+
+/**
+ * HTTP status with which an older weft leader answers `/weft/v1/recovery`, a route that it does not
+ * know.
+ */
+const UNKNOWN_PATH = 404;
+
+export interface ManagerRecoveryDeps {
+  readonly options: ManagerHostOptions;
+  readonly files: ManagerFiles;
+  readonly clusterStore: ClusterStore;
+  readonly lifecycle: ManagerLifecycle;
+}
+
+/**
+ * Disaster recovery logic of a manager. Runs `--force-new-cluster`, and stops this manager when
+ * another host has recovered the cluster.
+ */
+export class ManagerRecovery {
+  readonly #deps: ManagerRecoveryDeps;
+  #isForcing = false;
+  #isSuperseded = false;
+  /**
+   * Promise of the backup that this manager writes after another host's recovery made its cluster
+   * state obsolete. Resolves to true on success.
+   */
+  #saved: Promise<boolean> | undefined;
+
+  constructor(deps: ManagerRecoveryDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * True while `--force-new-cluster` runs. The manager must not lead before the cluster state
+   * records the recovery.
+   */
+  get isForcing(): boolean {
+    return this.#isForcing;
+  }
+
+  /**
+   * True if this manager has stopped because another host recovered the cluster, which made this
+   * manager's state obsolete.
+   */
+  get isSuperseded(): boolean {
+    return this.#isSuperseded;
+  }
+
+  /**
+   * Last cluster recovery that this host knows of, if it is newer than this manager's own cluster
+   * state.
+   */
+  get rival(): RecoveredSide | undefined {
+    const { options, lifecycle } = this.#deps;
+    const side = options.recovery()?.watch.followed;
+    const own = lifecycle.running && clusterOf(lifecycle.running.manager.state).recovery;
+    return isBefore(own, side?.recovery) ? side : undefined;
+  }
+
+  /**
+   * Halts the manager at startup if marker files show an obsolete cluster state or an interrupted
+   * `--force-new-cluster`.
+   *
+   * @returns true if the manager was halted
+   */
+  async loadSaved(): Promise<boolean> {
+    const { files, lifecycle } = this.#deps;
+    const side = await files.superseded.read().catch(() => undefined);
+    const forcing = await files.forcing.read().catch(() => ({}));
+    if (side === undefined && forcing === undefined) return false;
+    this.#isSuperseded = side !== undefined;
+    await lifecycle.halt(side === undefined ? INTERRUPTED : supersededBy(side));
+    return true;
+  }
+
+  /**
+   * Runs `--force-new-cluster`: makes this host the only manager and records the recovery in the
+   * cluster state. This recovery overrides all earlier ones.
+   *
+   * @returns the recovery and the addresses of the managers
+   */
+  async force(nodeId: string): Promise<RecoveredSide> {
+    const { options, files, clusterStore, lifecycle } = this.#deps;
+    const hasMember = (await files.settings()).kind === 'members';
+    // Write a marker file, so that this manager does not lead after an interrupted
+    // `--force-new-cluster`. Its etcd member may already have a quorum by itself then.
+    if (hasMember) await files.forcing.write({});
+    this.#isForcing = true;
+    try {
+      await this.#saved;
+      this.#saved = undefined;
+      await lifecycle.pause(() => clusterStore.forceNew());
+      const { manager } = lifecycle.required();
+      const recovery = await manager.recover({
+        kind: 'force',
+        hostname: options.hostname,
+        revision: manager.state.revision,
+        nodeId,
+        known: options.recovery()?.watch.followed?.recovery,
+      });
+      await files.superseded.remove();
+      await files.forcing.remove();
+      this.#isSuperseded = false;
+      return { recovery, managers: managerAddresses(manager.state, nodeId) };
+    } catch (error) {
+      if (hasMember) await lifecycle.halt(INTERRUPTED);
+      throw error;
+    } finally {
+      this.#isForcing = false;
+    }
+  }
+
+  /**
+   * Stops this manager if another host has recovered the cluster from a different copy of the
+   * cluster state. Never rejects.
+   */
+  async check(): Promise<void> {
+    const { options, files, lifecycle } = this.#deps;
+    if (this.rival === undefined || this.#isForcing) return;
+    // This host may itself be a manager of the recovered cluster, so wait until it has opened the
+    // cluster store.
+    const address = formatHostPort(options.advertiseAddress, options.listen.port);
+    if (lifecycle.running === undefined && this.rival.managers.includes(address))
+      await lifecycle.waitUntilReady();
+    if ((await files.settings().catch(() => undefined))?.kind === 'etcd') {
+      // With an external etcd, `--force-new-cluster` on another host writes to the same store as
+      // this manager. Catch up with the store before treating this manager's state as obsolete.
+      if (lifecycle.running === undefined) return;
+      await lifecycle.running.proxy?.isCurrent();
+    }
+    const { rival } = this;
+    if (rival === undefined || this.#isForcing || lifecycle.retirement.aborted) return;
+    await this.supersede(rival);
+  }
+
+  /**
+   * Stops this manager and backs up its cluster state, which another host's recovery made obsolete.
+   * Repeated calls share one backup.
+   *
+   * @returns false if the backup failed, so that the state files are the only copy
+   */
+  async supersede(side: RecoveredSide): Promise<boolean> {
+    this.#isSuperseded = true;
+    this.#saved ??= this.#stopAndSave(side).then(
+      () => true,
+      (error: unknown) => {
+        const { log } = this.#deps.options;
+        log.warn({ error: String(error) }, 'cannot back up the superseded state');
+        return false;
+      },
+    );
+    return await this.#saved;
+  }
+
+  /** Waits until any running backup of this manager's obsolete cluster state has finished. */
+  async settled(): Promise<void> {
+    await this.#saved;
+  }
+
+  async #stopAndSave(side: RecoveredSide): Promise<void> {
+    const { options, files, clusterStore, lifecycle } = this.#deps;
+    options.log.error({}, supersededBy(side));
+    await lifecycle.halt(supersededBy(side));
+    await files.superseded.write(side);
+    const inventory = this.#inventory(side);
+    try {
+      await clusterStore.forceNew(); // Reading the obsolete cluster state needs an etcd quorum, which may be lost.
+      await this.#save(await inventory);
+    } finally {
+      await clusterStore.stop();
+    }
+  }
+
+  async #save(inventory: Inventory): Promise<void> {
+    const { options, clusterStore } = this.#deps;
+    const state = await clusterStore.open();
+    const view = new ClusterState(state.store);
+    try {
+      await view.start();
+      const lost = lostChanges(view, inventory);
+      const backup = await clusterStore.backUpOutdated(state, backupFacts(view));
+      options.log.warn(
+        { backup, lost, advice: undoAdvice(backup) },
+        'the recovered cluster does not have these changes of this manager',
+      );
+      await options.recovery()?.recordLosses({ backup, changes: lost });
+    } finally {
+      view.stop();
+      await state.close();
+    }
+  }
+
+  /**
+   * Fetches the list of objects in the recovered cluster, to find the changes that the recovery
+   * lost. If the request fails, lost deletions are not reported.
+   */
+  async #inventory({ recovery, managers }: RecoveredSide): Promise<Inventory> {
+    const { trust, log } = this.#deps.options;
+    try {
+      const requests = new ManagerRequests({ trust, managers: () => managers });
+      return inventorySchema.parse(await requests.inventory());
+    } catch (error) {
+      log.warn(
+        { error: String(error) },
+        'cannot list the removals that the recovered cluster lacks',
+      );
+      return { recoveries: [recovery], objects: [] };
+    }
+  }
+}
+
+/**
+ * Returns a message that explains that a cluster recovery stopped this manager, and how to promote
+ * the host again.
+ */
+function supersededBy({ recovery, managers }: RecoveredSide): string {
+  return (
+    `this manager has stopped: the cluster was ${describeRecovery(recovery)}, ` +
+    `and is managed at ${managers.join(', ')}. "weft node promote" there makes this host a manager again`
+  );
+}
+
+/**
+ * Checks that a cluster has no leader before a backup replaces the cluster.
+ *
+ * @param managers - `host:port` of the managers that the backup lists.
+ * @throws {LocalApiError} if one of the managers leads or can reach a leader
+ */
+export async function requireNoLeader(
+  managers: readonly string[],
+  trust: ManagerTrust,
+): Promise<void> {
+  const answers = managers.map(async (manager) => {
+    await readSide(manager, () => trust).catch((error: unknown) => {
+      const status = error instanceof HttpError && error.detail.code === 'STATUS';
+      if (!status || error.detail.status !== UNKNOWN_PATH) throw error;
+    });
+    return manager;
+  });
+  const late = delay(ANSWER_TIMEOUT_MS, undefined, { ref: false });
+  const manager = await Promise.race([Promise.any(answers).catch(() => undefined), late]);
+  if (manager === undefined) return;
+  throw new LocalApiError(
+    409,
+    `Cannot restore the cluster: it is still managed at ${manager}. Stop the agents of its managers first. ` +
+      'Or add --force-new-cluster: the restored cluster takes its place then, and tasks that started after the backup end.',
+  );
+}

@@ -1,0 +1,186 @@
+import { rm } from 'node:fs/promises';
+import type { Log } from '../core/capabilities.ts';
+import { failedTasksIn } from '../features/recorder/failed-tasks.ts';
+import { eraseMember } from '../io/etcd/etcd-member.ts';
+import { MemberProcess } from '../io/etcd/member-process.ts';
+import { FileError } from '../io/file-error.ts';
+import { FdStore } from '../io/linux/fd-store.ts';
+import { RotatingBackups } from '../io/store/rotating-backups.ts';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import { CLUSTER_KEY, UNLOCK_KEY } from '../manager/state/record-keys.ts';
+import type { ClusterRecord } from '../manager/state/records.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+import type { NodeFiles } from '../node/files/node-files.ts';
+import { removeFastPath } from '../node/underlay/fast-path.ts';
+import { ProcessRuntime } from '../runtime/process-runtime.ts';
+import type { HostOptions } from './host-options.ts';
+import { fileState } from './manager/cluster-store.ts';
+import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
+
+/** Reason why a host is not in a cluster although its state directory holds files of one. */
+export interface Obstacle {
+  /** Message for the operator that names the faulty file and the remedy. */
+  readonly message: string;
+  /**
+   * Operations that the host refuses because of leftover cluster files: none, overwriting the
+   * cluster state, or any change. A former worker refuses none, because it may simply rejoin.
+   */
+  readonly forbids: 'nothing' | 'replacement' | 'changes';
+}
+
+type OrphanOptions = Pick<HostOptions, 'stateDirectory' | 'runDirectory' | 'netnsPrefix'>;
+
+/** Maximum number of cluster state backups kept on a host whose node identity file is lost. */
+const BACKUPS_KEPT = 24;
+
+/** Cluster state left on a host whose node identity or certificate file is missing or damaged. */
+export class OrphanedState {
+  readonly #node: NodeFiles;
+  readonly #manager: ManagerFiles;
+  readonly #options: OrphanOptions;
+  readonly #log: Log;
+
+  constructor(node: NodeFiles, options: OrphanOptions, log: Log) {
+    this.#node = node;
+    this.#manager = new ManagerFiles(options.stateDirectory);
+    this.#options = options;
+    this.#log = log;
+  }
+
+  /**
+   * Explains why this host is not in a cluster despite leftover cluster files. Returns undefined if
+   * there are no such files.
+   */
+  async explain(): Promise<Obstacle | undefined> {
+    const fault = await this.#node.loadSaved().then(
+      (known) => known && `This host is node ${known.identity.nodeId} of a cluster`,
+      (error: unknown) => {
+        if (error instanceof FileError) return error;
+        throw error;
+      },
+    );
+    if (typeof fault === 'string') {
+      return { message: `${fault}: restart the agent`, forbids: 'changes' };
+    }
+    if (fault?.detail.code === 'FILE_NEWER') {
+      const message = `${fault.message}. Install that weft. Nothing was changed`;
+      return { message, forbids: 'changes' };
+    }
+    if (await this.#manager.hasState()) {
+      const { path } = this.#node.identity;
+      const reason = fault?.message ?? `Cannot use ${path}: the file is missing`;
+      const advice = await restoreAdvice(this.#manager);
+      const message =
+        `${reason}. This host has the state of a cluster in ${this.#manager.directory}. ` +
+        `${advice}. To delete that state: "weft leave --force"`;
+      return { message, forbids: 'replacement' };
+    }
+    if (fault === undefined) return undefined;
+    const message = `${fault.message}. Join the cluster again: "weft join-token worker" on a manager prints the command`;
+    return { message, forbids: 'nothing' };
+  }
+
+  /**
+   * Backs up any leftover cluster state, then logs and returns why this host cannot resume its
+   * membership. Returns undefined if the host has no cluster files.
+   */
+  async report(): Promise<string | undefined> {
+    if ((await this.explain())?.forbids === 'replacement') await this.#backUp();
+    const problem = (await this.explain())?.message;
+    if (problem !== undefined)
+      this.#log.error({ problem }, 'this host cannot resume its cluster membership');
+    return problem;
+  }
+
+  /**
+   * Checks that creating or joining a cluster would not overwrite an existing cluster state.
+   *
+   * @param mayReplace - True if the operator restores a backup over the state on purpose.
+   * @throws {LocalApiError} if this host has a cluster state, or files of a newer weft
+   */
+  async requireNone(mayReplace = false): Promise<void> {
+    const obstacle = await this.explain();
+    if (obstacle === undefined || obstacle.forbids === 'nothing') return;
+    if (mayReplace && obstacle.forbids === 'replacement') return;
+    throw new LocalApiError(409, obstacle.message);
+  }
+
+  /**
+   * Deletes all cluster files of this host except the backups.
+   *
+   * @returns false if the host has no cluster files
+   * @throws {LocalApiError} if `force` is false, or a newer weft wrote the files
+   */
+  async eraseOnPurpose(force: boolean): Promise<boolean> {
+    const obstacle = await this.explain();
+    if (obstacle === undefined) return false;
+    if (!force || obstacle.forbids === 'changes') throw new LocalApiError(409, obstacle.message);
+    await this.#erase();
+    return true;
+  }
+
+  /**
+   * Backs up the cluster state if it is readable, so that the newest backup is complete. Never
+   * rejects.
+   */
+  async #backUp(): Promise<void> {
+    try {
+      const key = await this.#manager.stateKey.read();
+      const { kind } = await this.#manager.settings();
+      if (kind !== 'file' || key?.kind !== 'open') return;
+      const options = { log: this.#log, isNew: false };
+      const state = fileState(this.#manager.stateFile, key.key, options);
+      try {
+        const cluster = (await state.store.get(CLUSTER_KEY))?.value as unknown as ClusterRecord;
+        const secret = (await state.store.get(UNLOCK_KEY))?.value as string | undefined;
+        const { revision } = await state.store.list('');
+        const schedule = { keep: BACKUPS_KEPT, intervalMs: 0 };
+        await new RotatingBackups(this.#manager.backupDirectory, schedule).run(revision, {
+          store: state.sealed,
+          stateKey: key.key,
+          nowMs: SYSTEM_CLOCK.epochMs(),
+          clusterId: cluster.id,
+          ...(secret === undefined ? {} : { secret }),
+        });
+      } finally {
+        await state.close();
+      }
+    } catch (error) {
+      this.#log.warn({ error: String(error) }, 'the state of a cluster cannot be backed up');
+    }
+  }
+
+  /** Stops the process tasks, the fd store and etcd, and removes the fast path and the kept packets. */
+  async endProcesses(): Promise<void> {
+    await this.#endTasks();
+    await (await FdStore.open(this.#log, this.#options.runDirectory)).end();
+    await removeFastPath();
+    await rm(failedTasksIn(this.#options.stateDirectory), { recursive: true, force: true });
+    await new MemberProcess(this.#manager.memberDirectory).stop();
+  }
+
+  async #erase(): Promise<void> {
+    await this.endProcesses();
+    const { runDirectory } = this.#options;
+    const { memberDirectory: dataDirectory } = this.#manager;
+    await eraseMember({ dataDirectory, socketDirectory: `${runDirectory}/etcd`, name: '' });
+    await this.#manager.erase();
+    await this.#node.assignments.remove();
+    await this.#node.identity.remove();
+    await this.#node.removeKeys();
+  }
+
+  /**
+   * Stops the tasks that run as host processes, on a host that lost its node identity. Container
+   * tasks are stopped when this host next joins a cluster.
+   */
+  async #endTasks(): Promise<void> {
+    const { stateDirectory, netnsPrefix } = this.#options;
+    const deps = { clock: SYSTEM_CLOCK, log: this.#log };
+    const options = { stateDirectory: `${stateDirectory}/tasks`, netnsPrefix };
+    const runtime = new ProcessRuntime(deps, options);
+    const tasks = await runtime.adopt();
+    await Promise.all(tasks.map(({ taskId }) => runtime.remove(taskId)));
+    await runtime.close();
+  }
+}

@@ -1,0 +1,31 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { Swarm } from '../core/docker-api.ts';
+import type { FetchHandler } from '../io/http-server.ts';
+import { type ClusterSpecRequest, mergeSpecs } from '../manager/spec/cluster-spec.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+
+/**
+ * Applies the `Spec` of an init request to a cluster that the request has recovered. The cluster
+ * keeps the settings that the request omits.
+ *
+ * @param api - Docker Engine API of the recovered cluster's manager.
+ * @throws {LocalApiError} if the manager refuses the settings
+ */
+export async function applySpec(api: FetchHandler, request: ClusterSpecRequest): Promise<void> {
+  if (Object.keys(request).length === 0) return;
+  const call = async (path: string, init?: RequestInit): Promise<Response> => {
+    const response = await api(new Request(`http://weft${path}`, init));
+    if (response.ok) return response;
+    const { message } = (await response.json()) as { readonly message: string };
+    const text = `The cluster is recovered, but keeps its old settings: ${message}`;
+    throw new LocalApiError(response.status === 400 ? 400 : 503, text);
+  };
+  const { Spec, Version } = (await (await call('/swarm')).json()) as Swarm;
+  const merged = mergeSpecs(Spec, request);
+  if (isDeepStrictEqual(merged, Spec)) return;
+  await call(`/swarm/update?version=${Version.Index}`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(merged),
+  });
+}

@@ -1,0 +1,57 @@
+import { setTimeout as delay } from 'node:timers/promises';
+import { SYSTEM_CLOCK } from '../io/system.ts';
+import { LocalApiError } from '../node/common/local-api-error.ts';
+import type { Node } from '../node/node.ts';
+
+/**
+ * Timeout for a node to reconnect to managers at new addresses. The managers may need some seconds
+ * to elect a leader.
+ */
+const TIMEOUT_MS = 50_000;
+/** Timeout for the first status report of a node that has just joined. */
+const READY_TIMEOUT_MS = 10_000;
+/** Interval between checks whether the node has connected to the leader and is ready. */
+const POLL_INTERVAL_MS = 100;
+
+/**
+ * Finds the managers of a node's cluster after their addresses have changed.
+ *
+ * @param managers - `HOST[:PORT]` of some of the managers.
+ * @param isEnough - Returns true to end the search early.
+ * @throws {LocalApiError} if no manager responds
+ */
+export async function seekManagers(
+  node: Node,
+  managers: readonly string[],
+  isEnough: () => boolean = () => false,
+): Promise<void> {
+  node.seek(managers);
+  if (await waitFor(() => isReady(node) || isEnough(), TIMEOUT_MS)) return;
+  throw new LocalApiError(
+    503,
+    `This node is already part of a swarm, and no manager of that swarm answers at ${managers.join(', ')}. Use "docker swarm leave" to leave this swarm and join another one.`,
+  );
+}
+
+/**
+ * Waits until the managers consider a node ready. Returns silently after a timeout, while the node
+ * keeps trying.
+ */
+export async function untilReady(node: Node | undefined): Promise<void> {
+  await waitFor(() => node === undefined || isReady(node), READY_TIMEOUT_MS);
+}
+
+/**
+ * Checks whether a node has reported its status to the leader and has applied its task assignments.
+ * Assignments from before the last cluster recovery do not count.
+ */
+function isReady({ session, assignments }: Node): boolean {
+  if (!session.hasReported || session.isOutdated || assignments === undefined) return false;
+  return assignments.recovery?.id === session.assignments?.recovery?.id;
+}
+
+async function waitFor(condition: () => boolean, timeoutMs: number): Promise<boolean> {
+  const deadlineMs = SYSTEM_CLOCK.nowMs() + timeoutMs;
+  while (!condition() && SYSTEM_CLOCK.nowMs() < deadlineMs) await delay(POLL_INTERVAL_MS);
+  return condition();
+}

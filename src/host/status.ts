@@ -1,0 +1,210 @@
+import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
+import { formatIpPort } from '../core/net/ip.ts';
+import { formatPortRange } from '../core/net/port-ranges.ts';
+import type { StatusFacts } from '../core/status-findings.ts';
+import { namesAddresses } from '../features/diagnostics/name-lookup.ts';
+import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
+import {
+  type HostFacts,
+  INACTIVE_SWARM,
+  infoObject,
+  versionObject,
+} from '../manager/api/system-objects.ts';
+import { API_VERSION, API_VERSION_MIN } from '../manager/api/version-routing.ts';
+import { isFinished } from '../manager/state/task-states.ts';
+import type { Identity } from '../node/files/identity.ts';
+import type { NodeCertificate } from '../node/files/node-certificate.ts';
+import type { Node } from '../node/node.ts';
+import type { ClusterLifecycle } from './cluster-lifecycle.ts';
+
+/** Parts of this host's cluster membership that `weft status` reads. */
+type HostMembership = Pick<
+  ClusterLifecycle,
+  'identity' | 'node' | 'certificate' | 'condition' | 'manager' | 'problems' | 'recovery'
+>;
+
+/**
+ * Builds the data that `weft status` shows for this host, inside or outside a cluster.
+ *
+ * @param joinProblem - Reason why the settings for init and join have not led into a cluster.
+ */
+export async function nodeStatus(
+  version: string,
+  hostname: string,
+  membership: HostMembership,
+  joinProblem?: string,
+): Promise<Readonly<Record<string, unknown>>> {
+  const { node } = membership;
+  const status = { version, ...controlStatus(hostname, membership, joinProblem) };
+  if (node === undefined) return status;
+  const { ports, vteps, networks, endpoints, services, flows, aead, offloads } =
+    await node.dataPlane.status();
+  const drops = Object.entries(node.dataPlane.counters.drops()).filter(([, count]) => count > 0);
+  return {
+    ...status,
+    dataPlane: {
+      threads: node.dataPlane.threads,
+      ports,
+      vteps,
+      networks,
+      endpoints,
+      services,
+      flows,
+      mtuBytes: node.overlayMtuBytes,
+      aead,
+      offloads,
+      fastPath: node.diagnostics.fastPath(),
+      packets: node.dataPlane.counters.traffic(),
+      drops: Object.fromEntries(drops),
+    },
+  };
+}
+
+/** Builds the parts of {@link nodeStatus} that need no answer from a packet thread. */
+export function controlStatus(
+  hostname: string,
+  { identity, node, certificate, condition, manager, problems, recovery }: HostMembership,
+  joinProblem?: string,
+): StatusFacts {
+  if (identity === undefined || node === undefined) {
+    const all = joinProblem === undefined ? problems : [...problems, joinProblem];
+    return { problems: all, node: { hostname }, cluster: undefined };
+  }
+  const closedPorts = closedPortsOf(node);
+  const names = new Map(node.assignments?.tasks.map(({ id, name }) => [id, name]) ?? []);
+  const status = {
+    problems,
+    node: {
+      id: identity.nodeId,
+      hostname,
+      role: identity.role,
+      advertiseAddress: identity.advertiseAddress,
+      ...(node.isAddressMissing ? { isAddressMissing: true } : {}),
+    },
+    certificate: certificate && certificateStatus(certificate),
+    manager: condition,
+    cluster: {
+      id: identity.clusterId,
+      managers: node.assignments?.managers ?? identity.managers,
+      connected: node.manager !== undefined,
+      reason: node.session.failure,
+    },
+    absentNodes: manager?.absentNodes,
+    recovery,
+    paths: pathStatus(node),
+    sessions: sessionStatus(node),
+    gossip: {
+      members: node.peers.members().map(({ name, address, state }) => ({ name, address, state })),
+    },
+    peers: node.diagnostics.peers(),
+    tasks: node.tasks.statuses().map(({ taskId, state, message, error, pid }) => ({
+      id: taskId,
+      name: names.get(taskId) ?? taskId,
+      state,
+      message,
+      error,
+      pid,
+      closedPorts: closedPorts.get(taskId),
+    })),
+    labelled: [...(node.dockerIntegration?.labelled ?? []), ...node.attachments.members.status],
+    floatingAddresses: node.addresses.status(),
+    portConflicts: node.publishedPorts.conflicts,
+    networkConflicts: node.publishedPorts.networkConflicts,
+    names: node.names === undefined ? undefined : namesAddresses(node.names),
+  };
+  return status;
+}
+
+/**
+ * Returns, by task ID, the published TCP ports on which each of this node's tasks is not listening.
+ */
+function closedPortsOf(node: Node): ReadonlyMap<string, readonly string[]> {
+  return new Map(
+    [...node.peers.view.own()].flatMap(({ taskId, closedPorts = [] }) =>
+      closedPorts.length === 0 ? [] : [[taskId, closedPorts.map(formatPortRange)]],
+    ),
+  );
+}
+
+function certificateStatus({
+  owner,
+  validity,
+  description,
+}: NodeCertificate): Readonly<Record<string, string>> {
+  const issuer = sha256(Buffer.from(description.issuerPublicKey, 'base64'));
+  return {
+    role: owner.role,
+    notAfter: new Date(validity.notAfterMs).toISOString(),
+    issuer: `sha256:${Buffer.from(issuer).toString('hex')}`,
+  };
+}
+
+/**
+ * Returns the state, MTU, round-trip time and loss of the underlay path to each peer's VTEP. Times
+ * are in milliseconds.
+ */
+function pathStatus({ paths }: Node): StatusFacts['paths'] {
+  return paths.reports().map(({ node, address, port, roundTrips, ...path }) => ({
+    node,
+    address: formatIpPort(address, port),
+    state: path.state,
+    mtuBytes: path.mtuBytes,
+    rttMs: roundTrips === undefined ? undefined : roundTrips.smoothedUs / 1000,
+    rttMinMs: roundTrips === undefined ? undefined : roundTrips.minUs / 1000,
+    lossRatio: path.lossRatio,
+    fastPath: path.fastPath,
+  }));
+}
+
+/** Returns the state of the encrypted sessions with peers. */
+function sessionStatus(node: Node): readonly Readonly<Record<string, unknown>>[] {
+  return node.encryption.status().map(({ peerId, endpoint, state, sessionAgeMs }) => ({
+    node: peerId,
+    address: formatIpPort(endpoint.address, endpoint.port),
+    state,
+    ageSeconds: sessionAgeMs === undefined ? undefined : Math.round(sessionAgeMs / 1000),
+  }));
+}
+
+/** Builds Docker's `GET /info` response for a host that has no manager or a locked manager. */
+export function nodeInfo(
+  version: string,
+  host: HostFacts,
+  identity: Identity | undefined,
+  node: Node | undefined,
+  isLocked: boolean,
+): SystemInfo {
+  const statuses = node?.tasks.statuses() ?? [];
+  return infoObject(host, {
+    version,
+    id: identity?.nodeId ?? '',
+    tasks: {
+      all: statuses.length,
+      running: statuses.filter(({ state }) => state === 'running').length,
+      ended: statuses.filter(({ state }) => isFinished(state)).length,
+    },
+    swarm: identity === undefined ? INACTIVE_SWARM : workerSwarm(identity, node, isLocked),
+    eventListeners: 0,
+    nowMs: SYSTEM_CLOCK.epochMs(),
+  });
+}
+
+/**
+ * Builds Docker's `SwarmInfo` for a worker. A worker knows the addresses of its managers but not
+ * their IDs.
+ */
+function workerSwarm(identity: Identity, node: Node | undefined, isLocked: boolean): SwarmInfo {
+  const managers = node?.assignments?.managers ?? identity.managers;
+  return {
+    ...INACTIVE_SWARM,
+    NodeID: identity.nodeId,
+    NodeAddr: identity.advertiseAddress,
+    LocalNodeState: isLocked ? 'locked' : 'active',
+    RemoteManagers: managers.map((manager) => ({ NodeID: '', Addr: manager })),
+  };
+}
+
+/** Builds Docker's `GET /version` response for a host that is not a manager. */
+export function nodeVersion(version: string, host: HostFacts): SystemVersion {
+  return versionObject(host, { weft: version, api: API_VERSION, apiMin: API_VERSION_MIN });
+}

@@ -1,0 +1,273 @@
+import { formatIp } from '../../core/net/ip.ts';
+import { SyscallError } from '../linux/ffi.ts';
+import {
+  attributesOf,
+  attributeText,
+  eachAttribute,
+  ipIn,
+  NETLINK_NETFILTER,
+  type NetlinkMessage,
+  type NetlinkSocket,
+  textOf,
+  withNetlink,
+} from '../routing/netlink.ts';
+import type { ElementSet } from './published-port-elements.ts';
+
+// Constants from linux/netfilter/nf_tables.h and nfnetlink.h.
+const NFNL_SUBSYS_NFTABLES = 10 << 8;
+const NFT_MSG_GETTABLE = 1;
+const NFT_MSG_GETCHAIN = 4;
+const NFT_MSG_GETRULE = 7;
+const NFT_MSG_GETSET = 10;
+const NFT_MSG_GETSETELEM = 13;
+const NFT_MSG_GETGEN = 16;
+const NFT_MSG_GETOBJ = 19;
+const NFGENMSG_BYTES = 4;
+/**
+ * Netlink attribute type of the nftables table name, identical in messages for tables, chains,
+ * rules, sets, elements and objects.
+ */
+const NFTA_TABLE = 1;
+const NFTA_GEN_ID = 1;
+const NFTA_CHAIN_NAME = 3;
+const NFTA_RULE_CHAIN = 2;
+const NFTA_RULE_EXPRESSIONS = 4;
+const NFTA_RULE_USERDATA = 7;
+const NFTA_SET_NAME = 2;
+const NFTA_SET_ELEM_LIST_SET = 2;
+const NFTA_SET_ELEM_LIST_ELEMENTS = 3;
+const NFTA_SET_ELEM_KEY = 1;
+const NFTA_SET_ELEM_DATA = 2;
+const NFTA_DATA_VALUE = 1;
+const NFTA_OBJ_NAME = 2;
+const NFTA_OBJ_TYPE = 3;
+const NFTA_OBJ_DATA = 4;
+const NFTA_COUNTER_PACKETS = 2;
+const NFT_OBJECT_COUNTER = 1;
+/**
+ * Netlink attribute types that define the behavior of each nftables object. Other attributes, such
+ * as handles and counters, change whenever the ruleset is loaded.
+ */
+const DEFINING_ATTRIBUTES = {
+  chain: [3, 4, 5, 7], // An nftables chain's name, hook, policy and type.
+  rule: [2, 4], // An nftables rule's chain and expressions.
+  set: [2, 3, 4, 5, 6, 7], // An nftables set's name, flags, and type and length of key and data.
+  object: [2, 3, 4], // A stateful nftables object's name, type and data.
+  counter: [2, 3], // A counter's name and type. Its data changes with every counted packet.
+} as const;
+const FAMILIES = { inet: 1, ip: 2, ip6: 10 } as const;
+const NOTHING = new Uint8Array();
+
+/** Address family of an nftables table. */
+export type NftFamily = keyof typeof FAMILIES;
+
+/** Snapshot of an nftables table, read from the kernel. */
+export interface NftTableState {
+  /**
+   * Serialized chains, rules, objects and set definitions of an nftables table. Equal strings mean
+   * equal tables, apart from the elements of named sets.
+   */
+  readonly structure: string;
+  /** Returns the elements of a named map or set in nft syntax, in any order. */
+  readonly elements: (set: Pick<ElementSet, 'name' | 'type'>) => readonly string[];
+}
+
+/**
+ * Reads the ruleset generation, which the kernel increments at every nftables change in this
+ * network namespace.
+ */
+export async function readNftGeneration(): Promise<number> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const [answer] = (await find(socket, NFT_MSG_GETGEN, [headerOf('inet')], false)) ?? [];
+    const id = answer && attributesOf(answer.body, NFGENMSG_BYTES).get(NFTA_GEN_ID);
+    return id === undefined ? 0 : viewOf(id).getUint32(0);
+  });
+}
+
+/**
+ * Reads an nftables table through netlink.
+ *
+ * @returns undefined if there is no such table
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNftTable(
+  family: NftFamily,
+  table: string,
+): Promise<NftTableState | undefined> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const names = [headerOf(family), attributeText(NFTA_TABLE, table)];
+    if ((await find(socket, NFT_MSG_GETTABLE, names, false)) === undefined) return undefined;
+    const dump = async (type: number, ...more: Uint8Array[]): Promise<readonly NetlinkMessage[]> =>
+      (await find(socket, type, [...names, ...more], true)) ?? [];
+    const ofTable = ({ body }: NetlinkMessage) =>
+      textOf(attributesOf(body, NFGENMSG_BYTES).get(NFTA_TABLE)) === table;
+    const sets = (await dump(NFT_MSG_GETSET)).filter(ofTable);
+    const structure = [
+      ...(await dump(NFT_MSG_GETCHAIN))
+        .filter(ofTable)
+        .map(definitionOf(DEFINING_ATTRIBUTES.chain)),
+      ...(await dump(NFT_MSG_GETRULE)).filter(ofTable).map(definitionOf(DEFINING_ATTRIBUTES.rule)),
+      ...sets.map(definitionOf(DEFINING_ATTRIBUTES.set)),
+      ...(await dump(NFT_MSG_GETOBJ))
+        .filter(ofTable)
+        .map((one) =>
+          definitionOf(DEFINING_ATTRIBUTES[isCounter(one) ? 'counter' : 'object'])(one),
+        ),
+    ];
+    const elements = new Map<string, readonly Uint8Array[]>();
+    for (const { body } of sets) {
+      const name = textOf(attributesOf(body, NFGENMSG_BYTES).get(NFTA_SET_NAME));
+      const lists = await dump(NFT_MSG_GETSETELEM, attributeText(NFTA_SET_ELEM_LIST_SET, name));
+      const found = elementsIn(lists);
+      // In nftables, set names that start with `__` denote anonymous sets, which are part of a
+      // rule.
+      if (name.startsWith('__')) structure.push(...found.map(rawText).sort());
+      else elements.set(name, found);
+    }
+    return {
+      structure: structure.join('\n'),
+      elements: ({ name, type }) => (elements.get(name) ?? []).map((one) => elementText(one, type)),
+    };
+  });
+}
+
+/**
+ * Reads the rules of an nftables chain.
+ *
+ * @returns the raw netlink expressions and comment of each rule; undefined if there is no such chain
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNftRules(
+  family: NftFamily,
+  table: string,
+  chain: string,
+): Promise<readonly string[] | undefined> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const names = [headerOf(family), attributeText(NFTA_TABLE, table)];
+    const known = [...names, attributeText(NFTA_CHAIN_NAME, chain)];
+    if ((await find(socket, NFT_MSG_GETCHAIN, known, false)) === undefined) return undefined;
+    const ofChain = [...names, attributeText(NFTA_RULE_CHAIN, chain)];
+    const rules = (await find(socket, NFT_MSG_GETRULE, ofChain, true)) ?? [];
+    return rules.map(definitionOf([NFTA_RULE_EXPRESSIONS, NFTA_RULE_USERDATA]));
+  });
+}
+
+/**
+ * Reads the named counters of an `inet` table.
+ *
+ * @returns the number of packets by counter name
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNftCounters(table: string): Promise<ReadonlyMap<string, number>> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const names = [headerOf('inet'), attributeText(NFTA_TABLE, table)];
+    const objects = (await find(socket, NFT_MSG_GETOBJ, names, true)) ?? [];
+    return new Map(
+      objects.filter(isCounter).map(({ body }) => {
+        const attributes = attributesOf(body, NFGENMSG_BYTES);
+        const packets = attributesOf(attributes.get(NFTA_OBJ_DATA) ?? NOTHING).get(
+          NFTA_COUNTER_PACKETS,
+        );
+        const count = packets === undefined ? 0 : Number(viewOf(packets).getBigUint64(0));
+        return [textOf(attributes.get(NFTA_OBJ_NAME)), count];
+      }),
+    );
+  });
+}
+
+/**
+ * Reads the elements of named sets of an `inet` table, in nft syntax. A missing set is empty.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNftElements(
+  table: string,
+  sets: readonly Pick<ElementSet, 'name' | 'type'>[],
+): Promise<readonly (readonly string[])[]> {
+  return await withNetlink(NETLINK_NETFILTER, async (socket) => {
+    const found: string[][] = [];
+    for (const { name, type } of sets) {
+      const names = [attributeText(NFTA_TABLE, table), attributeText(NFTA_SET_ELEM_LIST_SET, name)];
+      const lists = await find(socket, NFT_MSG_GETSETELEM, [headerOf('inet'), ...names], true);
+      found.push(elementsIn(lists ?? []).map((element) => elementText(element, type)));
+    }
+    return found;
+  });
+}
+
+function isCounter({ body }: NetlinkMessage): boolean {
+  const type = attributesOf(body, NFGENMSG_BYTES).get(NFTA_OBJ_TYPE);
+  return type !== undefined && viewOf(type).getUint32(0) === NFT_OBJECT_COUNTER;
+}
+
+/** Sends an nftables read request. Returns undefined if the table or chain does not exist. */
+async function find(
+  socket: NetlinkSocket,
+  type: number,
+  body: readonly Uint8Array[],
+  isDump: boolean,
+): Promise<readonly NetlinkMessage[] | undefined> {
+  const request = { what: 'read nftables', type: NFNL_SUBSYS_NFTABLES | type, isDump, body };
+  return await socket.ask(request).catch((error: unknown) => {
+    if (error instanceof SyscallError && error.code === 'ENOENT') return undefined;
+    throw error;
+  });
+}
+
+function definitionOf(attributes: readonly number[]): (message: NetlinkMessage) => string {
+  return ({ body }) => {
+    const found = attributesOf(body, NFGENMSG_BYTES);
+    return attributes.map((type) => rawText(found.get(type) ?? NOTHING)).join(' ');
+  };
+}
+
+function elementsIn(lists: readonly NetlinkMessage[]): Uint8Array[] {
+  const elements: Uint8Array[] = [];
+  for (const { body } of lists) {
+    const list = attributesOf(body, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST_ELEMENTS) ?? NOTHING;
+    eachAttribute(list, 0, (_, element) => elements.push(element));
+  }
+  return elements;
+}
+
+/**
+ * Formats a set element in nft syntax.
+ *
+ * @param type - Type of the set, such as `inet_service : ipv4_addr . inet_service`.
+ */
+function elementText(element: Uint8Array, type: string): string {
+  const attributes = attributesOf(element);
+  const [keyType = '', dataType] = type.split(' : ');
+  const key = dataText(attributes.get(NFTA_SET_ELEM_KEY), keyType);
+  if (dataType === undefined) return key;
+  return `${key} : ${dataText(attributes.get(NFTA_SET_ELEM_DATA), dataType)}`;
+}
+
+/**
+ * Formats the key or the value of an nftables set or map element. The fields of a concatenation are
+ * aligned to 4 bytes.
+ */
+function dataText(data: Uint8Array | undefined, type: string): string {
+  const value = attributesOf(data ?? NOTHING).get(NFTA_DATA_VALUE) ?? NOTHING;
+  let at = 0;
+  const parts = type.split(' . ').map((one) => {
+    const start = at;
+    at += one === 'ipv6_addr' ? 16 : 4;
+    if (one === 'inet_service') return String((value[start] ?? 0) * 256 + (value[start + 1] ?? 0));
+    const ip = ipIn(value.subarray(start, at));
+    return ip === undefined ? '' : formatIp(ip);
+  });
+  return parts.join(' . ');
+}
+
+function headerOf(family: NftFamily): Uint8Array {
+  return new Uint8Array([FAMILIES[family], 0, 0, 0]);
+}
+
+function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}
+
+function rawText(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('latin1');
+}

@@ -1,0 +1,390 @@
+import { read as readCallback, readSync, write as writeCallback } from 'node:fs';
+import { promisify } from 'node:util';
+import { type Ip, ipFromWords } from '../../core/net/ip.ts';
+import { bind, check, close, SyscallError, setsockopt, socket, writeBuffer } from '../linux/ffi.ts';
+import { runInNetns } from '../linux/run-in-netns.ts';
+
+// Constants from linux/netlink.h and sys/socket.h.
+const AF_NETLINK = 16;
+const SOCK_RAW_CLOEXEC = 0x8_0003;
+const SOL_SOCKET = 1;
+const SO_RCVTIMEO = 20;
+const SOL_NETLINK = 270;
+const NETLINK_GET_STRICT_CHK = 12;
+const NLM_F_REQUEST = 0x01;
+const NLM_F_ACK = 0x04;
+const NLM_F_DUMP_INTR = 0x10;
+const NLM_F_DUMP = 0x300;
+const NLMSG_ERROR = 2;
+const NLMSG_DONE = 3;
+const MESSAGE_HEADER_BYTES = 16;
+const ATTRIBUTE_HEADER_BYTES = 4;
+/**
+ * Mask that removes the flags for nesting and network byte order from a netlink attribute's type.
+ */
+const ATTRIBUTE_TYPE_MASK = 0x3fff;
+const NLA_F_NESTED = 0x8000;
+
+/** Flags of a request that creates or replaces an object (linux/netlink.h). */
+export const NLM_F_REPLACE = 0x100;
+export const NLM_F_EXCL = 0x200;
+export const NLM_F_CREATE = 0x400;
+
+/** Netlink families that weft uses (linux/netlink.h). */
+export const NETLINK_ROUTE = 0;
+export const NETLINK_NETFILTER = 12;
+
+/**
+ * Netlink port ID of the socket through which this process changes nftables. Each event carries the
+ * port ID of its originator. This value cannot collide with kernel-assigned IDs, which are below
+ * 2^22 or at least 2^31.
+ */
+export const OWN_CHANGES_PORT_ID: number = 2 ** 30 + process.pid;
+
+/** Size of a netlink read buffer. The kernel returns at most 32 KiB per read of a dump. */
+const BUFFER_BYTES = 64 * 1024;
+/**
+ * Timeout of a netlink read. The kernel normally responds during the system call that sends the
+ * request.
+ */
+const READ_TIMEOUT_S = 5;
+/**
+ * Maximum number of attempts at a netlink dump, if concurrent changes keep interrupting the dump
+ * (`NLM_F_DUMP_INTR`).
+ */
+const DUMP_ATTEMPTS_MAX = 5;
+/**
+ * Maximum number of synchronous reads per netlink response, enough for a short response and its
+ * final message. Further reads run in the Node.js thread pool.
+ */
+const DIRECT_READS_MAX = 2;
+
+const read = promisify(readCallback);
+const write = promisify(writeCallback);
+/**
+ * Shared buffer for synchronous netlink reads. The data is copied out immediately after each read.
+ */
+const directBuffer = new Uint8Array(BUFFER_BYTES);
+
+/** Type, flags and payload of one netlink message. */
+export interface NetlinkMessage {
+  readonly type: number;
+  readonly flags: number;
+  readonly body: Uint8Array;
+}
+
+/** Netlink request to the kernel. */
+export interface NetlinkRequest {
+  /** Description of the operation, which completes the error message "Cannot …". */
+  readonly what: string;
+  readonly type: number;
+  /** True to request a netlink dump of all entries of a kernel table, instead of one entry. */
+  readonly isDump?: boolean;
+  /** Further flags, such as {@link NLM_F_CREATE}. */
+  readonly flags?: number;
+  /**
+   * True to send the request from the Node.js thread pool. The kernel executes a request during the
+   * write, and may wait tens of milliseconds for a lock or an RCU grace period.
+   */
+  readonly mayBlock?: boolean;
+  /** Payload of the netlink request: the family-specific header, followed by attributes. */
+  readonly body: readonly Uint8Array[];
+}
+
+/**
+ * A netlink(7) socket in the network namespace of the calling thread. The socket supports one
+ * request at a time.
+ */
+export class NetlinkSocket {
+  readonly #fd: number;
+  /**
+   * Buffer for asynchronous reads of long netlink responses. Allocated on demand, because long
+   * responses are rare.
+   */
+  #poolBuffer: Uint8Array | undefined;
+  #sequence = 1;
+
+  private constructor(fd: number) {
+    this.#fd = fd;
+  }
+
+  /**
+   * Opens a netlink socket.
+   *
+   * @param family - {@link NETLINK_ROUTE} or {@link NETLINK_NETFILTER}.
+   * @throws {SyscallError} if the kernel refuses
+   */
+  static open(family: number): NetlinkSocket {
+    const fd = check(socket(AF_NETLINK, SOCK_RAW_CLOEXEC, family), 'socket', 'open netlink');
+    try {
+      const timeout = new Uint8Array(16);
+      new DataView(timeout.buffer).setBigInt64(0, BigInt(READ_TIMEOUT_S), true);
+      check(
+        setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length),
+        'setsockopt',
+        'limit the time of netlink answers',
+      );
+      // With this option, Linux 4.20 and later filter netlink dumps in the kernel. Older kernels
+      // send all entries.
+      setsockopt(fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, new Uint8Array([1, 0, 0, 0]), 4);
+      const address = netlinkAddress();
+      check(bind(fd, address, address.length), 'bind', 'open netlink');
+      return new NetlinkSocket(fd);
+    } catch (error) {
+      close(fd);
+      throw error;
+    }
+  }
+
+  /**
+   * Sends a netlink request and returns the messages of the kernel's response.
+   *
+   * @throws {SyscallError} with the kernel's errno if the request fails
+   */
+  async ask(
+    request: NetlinkRequest,
+    keeps: (message: NetlinkMessage) => boolean = () => true,
+  ): Promise<readonly NetlinkMessage[]> {
+    let messages: NetlinkMessage[] = [];
+    for (let attempt = 1; attempt <= DUMP_ATTEMPTS_MAX; attempt++) {
+      messages = [];
+      let flags = 0;
+      await this.each(request, (one) => {
+        flags |= one.flags;
+        if (keeps(one)) messages.push(one);
+      });
+      if ((flags & NLM_F_DUMP_INTR) === 0) break;
+    }
+    return messages;
+  }
+
+  close(): void {
+    close(this.#fd);
+  }
+
+  /**
+   * Sends a netlink request and calls `take` for each message of the response, without keeping the
+   * messages. Does not repeat a dump that a concurrent change has interrupted.
+   *
+   * @throws {SyscallError} with the kernel's errno if the request fails
+   */
+  async each(request: NetlinkRequest, take: (message: NetlinkMessage) => void): Promise<void> {
+    const { what, type, isDump, body } = request;
+    this.#sequence += 1;
+    const flags = NLM_F_REQUEST | (isDump === true ? NLM_F_DUMP : NLM_F_ACK) | (request.flags ?? 0);
+    const bytes = message(type, flags, this.#sequence, body);
+    if (request.mayBlock === true) await write(this.#fd, bytes);
+    else check(writeBuffer(this.#fd, bytes, bytes.length), 'write', what);
+    for (let reads = 0; ; reads += 1) {
+      const part =
+        reads < DIRECT_READS_MAX
+          ? directBuffer.slice(0, readSync(this.#fd, directBuffer))
+          : await this.#readInPool();
+      for (const one of parseMessages(part, this.#sequence)) {
+        if (one.type === NLMSG_DONE || one.type === NLMSG_ERROR) {
+          const error = errorOf(one.body);
+          if (error !== 0) throw new SyscallError('netlink', what, error);
+          return;
+        }
+        take(one);
+      }
+    }
+  }
+
+  async #readInPool(): Promise<Uint8Array> {
+    this.#poolBuffer ??= new Uint8Array(BUFFER_BYTES);
+    const { buffer, bytesRead } = await read(this.#fd, this.#poolBuffer, 0, BUFFER_BYTES, null);
+    return buffer.slice(0, bytesRead);
+  }
+}
+
+/**
+ * Opens a netlink socket, runs `work` with it, and closes the socket.
+ *
+ * @throws {SyscallError} if the kernel refuses a request
+ */
+export async function withNetlink<Result>(
+  family: number,
+  work: (socket: NetlinkSocket) => Promise<Result>,
+  netnsPath?: string,
+): Promise<Result> {
+  const open = () => NetlinkSocket.open(family);
+  const socket = netnsPath === undefined ? open() : runInNetns(netnsPath, open);
+  try {
+    return await work(socket);
+  } finally {
+    socket.close();
+  }
+}
+
+/**
+ * Sends one rtnetlink request on a socket of its own, without blocking the calling thread.
+ *
+ * @param netnsPath - Network namespace of the request. The default is that of the calling thread.
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function askRoute(
+  request: NetlinkRequest,
+  netnsPath?: string,
+): Promise<readonly NetlinkMessage[]> {
+  const ask = (socket: NetlinkSocket) => socket.ask({ ...request, mayBlock: true });
+  return await withNetlink(NETLINK_ROUTE, ask, netnsPath);
+}
+
+/** Returns a rejection handler that yields no messages for these errno names, such as `ENODEV`. */
+export function ignoring(...codes: readonly string[]): (error: unknown) => readonly never[] {
+  return (error) => {
+    if (error instanceof SyscallError && codes.includes(error.code)) return [];
+    throw error;
+  };
+}
+
+/** Encodes a `sockaddr_nl`. With port ID 0, the kernel assigns an ID. */
+export function netlinkAddress(portId = 0, groups = 0): Uint8Array {
+  const view = new DataView(new ArrayBuffer(12));
+  view.setUint16(0, AF_NETLINK, true);
+  view.setUint32(4, portId, true);
+  view.setUint32(8, groups, true);
+  return new Uint8Array(view.buffer);
+}
+
+/** Encodes a netlink attribute, including its padding. */
+export function attribute(type: number, value: Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(align(ATTRIBUTE_HEADER_BYTES + value.length));
+  const view = new DataView(bytes.buffer);
+  view.setUint16(0, ATTRIBUTE_HEADER_BYTES + value.length, true);
+  view.setUint16(2, type, true);
+  bytes.set(value, ATTRIBUTE_HEADER_BYTES);
+  return bytes;
+}
+
+/** Encodes a nested netlink attribute. */
+export function nested(type: number, attributes: readonly Uint8Array[]): Uint8Array {
+  return attribute(type | NLA_F_NESTED, Buffer.concat(attributes));
+}
+
+/** Encodes a 32-bit netlink attribute in host byte order. */
+export function attribute32(type: number, value: number): Uint8Array {
+  const bytes = new Uint8Array(4);
+  new DataView(bytes.buffer).setUint32(0, value, true);
+  return attribute(type, bytes);
+}
+
+/** Encodes a string as a null-terminated netlink attribute. */
+export function attributeText(type: number, text: string): Uint8Array {
+  return attribute(type, new TextEncoder().encode(`${text}\0`));
+}
+
+/**
+ * Calls `take` for each netlink attribute, starting at offset `first`. Stops at a malformed
+ * attribute.
+ */
+export function eachAttribute(
+  bytes: Uint8Array,
+  first: number,
+  take: (type: number, value: Uint8Array) => void,
+): void {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  let at = first;
+  while (at + ATTRIBUTE_HEADER_BYTES <= bytes.length) {
+    const length = view.getUint16(at, true);
+    if (length < ATTRIBUTE_HEADER_BYTES || at + length > bytes.length) return;
+    const type = view.getUint16(at + 2, true) & ATTRIBUTE_TYPE_MASK;
+    take(type, bytes.subarray(at + ATTRIBUTE_HEADER_BYTES, at + length));
+    at += align(length);
+  }
+}
+
+/**
+ * Parses the netlink attributes that start at offset `first`. Returns their values, keyed by
+ * attribute type.
+ */
+export function attributesOf(bytes: Uint8Array, first = 0): ReadonlyMap<number, Uint8Array> {
+  const found = new Map<number, Uint8Array>();
+  eachAttribute(bytes, first, (type, value) => found.set(type, value));
+  return found;
+}
+
+/**
+ * Decodes a 32-bit netlink attribute in host byte order. Returns undefined if the attribute is
+ * absent or too short.
+ */
+export function number32(value: Uint8Array | undefined): number | undefined {
+  if (value === undefined || value.length < 4) return undefined;
+  return new DataView(value.buffer, value.byteOffset, 4).getUint32(0, true);
+}
+
+/** Decodes a netlink attribute that holds a null-terminated string. */
+export function textOf(value: Uint8Array | undefined): string {
+  return value === undefined ? '' : new TextDecoder().decode(value).replace(/\0.*$/s, '');
+}
+
+/**
+ * Decodes the IPv4 or IPv6 address in a netlink attribute. Returns undefined if the attribute is
+ * absent or has another length.
+ */
+export function ipIn(value: Uint8Array | undefined): Ip | undefined {
+  if (value === undefined) return undefined;
+  const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
+  if (value.length === 4) return view.getUint32(0);
+  if (value.length !== 16) return undefined;
+  return ipFromWords(view.getInt32(0), view.getInt32(4), view.getInt32(8), view.getInt32(12));
+}
+
+/**
+ * Formats the MAC address in a netlink attribute as `aa:bb:cc:dd:ee:ff`. Returns an empty string if
+ * the attribute is absent.
+ */
+export function macIn(value: Uint8Array | undefined): string {
+  return Array.from(value ?? [], (byte) => byte.toString(16).padStart(2, '0')).join(':');
+}
+
+/**
+ * Splits the data of one read into netlink messages.
+ *
+ * @param sequence - If given, only messages with this sequence number are returned.
+ */
+export function parseMessages(bytes: Uint8Array, sequence?: number): readonly NetlinkMessage[] {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  const messages: NetlinkMessage[] = [];
+  let at = 0;
+  while (at + MESSAGE_HEADER_BYTES <= bytes.length) {
+    const length = view.getUint32(at, true);
+    if (length < MESSAGE_HEADER_BYTES || at + length > bytes.length) break;
+    if (sequence === undefined || view.getUint32(at + 8, true) === sequence) {
+      messages.push({
+        type: view.getUint16(at + 4, true),
+        flags: view.getUint16(at + 6, true),
+        body: bytes.subarray(at + MESSAGE_HEADER_BYTES, at + length),
+      });
+    }
+    at += align(length);
+  }
+  return messages;
+}
+
+function message(
+  type: number,
+  flags: number,
+  sequence: number,
+  body: readonly Uint8Array[],
+): Uint8Array {
+  const header = new Uint8Array(MESSAGE_HEADER_BYTES);
+  const view = new DataView(header.buffer);
+  const length = body.reduce((sum, part) => sum + part.length, MESSAGE_HEADER_BYTES);
+  view.setUint32(0, length, true);
+  view.setUint16(4, type, true);
+  view.setUint16(6, flags, true);
+  view.setUint32(8, sequence, true);
+  return Buffer.concat([header, ...body]);
+}
+
+/** Returns the errno in an `NLMSG_ERROR` or `NLMSG_DONE` message, or 0 for success. */
+function errorOf(body: Uint8Array): number {
+  if (body.length < 4) return 0;
+  return -new DataView(body.buffer, body.byteOffset, 4).getInt32(0, true);
+}
+
+function align(length: number): number {
+  return (length + 3) & ~3;
+}

@@ -1,0 +1,100 @@
+// Reads the main routing table one route at a time. A host may have a million routes.
+
+import { type Ip, parseIpv6 } from '../../core/net/ip.ts';
+import {
+  attributesOf,
+  ipIn,
+  NETLINK_ROUTE,
+  type NetlinkSocket,
+  number32,
+  textOf,
+  withNetlink,
+} from './netlink.ts';
+import { MAIN_TABLE } from './route-changes.ts';
+
+// Constants from linux/rtnetlink.h, if_link.h and sys/socket.h.
+const ADDRESS_FAMILIES = { 4: 2, 6: 10 } as const;
+const RTM_GETLINK = 18;
+const LINK_BYTES = 16;
+const IFLA_IFNAME = 3;
+const RTM_GETROUTE = 26;
+const ROUTE_BYTES = 12;
+const TABLE_OFFSET = 4;
+const RTPROT_KERNEL = 2;
+const RTA_DST = 1;
+const RTA_OIF = 4;
+const RTA_METRICS = 8;
+const RTA_MULTIPATH = 9;
+const RTAX_MTU = 2;
+/** Size of `rtnexthop`. */
+const NEXT_HOP_BYTES = 8;
+const RTNH_F_DEAD = 1;
+const RTNH_F_LINKDOWN = 16;
+
+/** Route of the main table. */
+export interface MainRoute {
+  /** Decodes the first address of the destination, which is slow for IPv6. */
+  readonly address: () => Ip;
+  readonly prefix: number;
+  /** Interfaces of the route's next hops. A multipath route omits those without a carrier. */
+  readonly devices: readonly string[];
+  /** True for the route that the kernel adds for the subnet of an interface's address. */
+  readonly isConnected: boolean;
+  readonly mtuBytes: number | undefined;
+}
+
+/** Function with the contract of {@link scanRoutes}. */
+export type ScanRoutes = typeof scanRoutes;
+
+/**
+ * Calls `take` for each route of the main table, and keeps none. Among routes to one subnet, the
+ * lowest metric comes first. Other work gets a turn after each read of 32 KiB.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function scanRoutes(family: 4 | 6, take: (route: MainRoute) => void): Promise<void> {
+  const names = await withNetlink(NETLINK_ROUTE, interfaceNames);
+  const any = family === 4 ? 0 : parseIpv6('::');
+  const header = new Uint8Array(ROUTE_BYTES);
+  header[0] = ADDRESS_FAMILIES[family];
+  const request = { what: 'read the routes', type: RTM_GETROUTE, isDump: true, body: [header] };
+  await withNetlink(NETLINK_ROUTE, (socket) =>
+    socket.each(request, ({ body }) => {
+      // A kernel without IPv6 returns the routes of other families.
+      if (body[0] !== header[0] || body[TABLE_OFFSET] !== MAIN_TABLE) return;
+      const attributes = attributesOf(body, ROUTE_BYTES);
+      const metrics = attributes.get(RTA_METRICS);
+      take({
+        address: () => ipIn(attributes.get(RTA_DST)) ?? any,
+        prefix: body[1] ?? 0,
+        devices: interfacesOf(attributes).flatMap((index) => names.get(index) ?? []),
+        isConnected: body[TABLE_OFFSET + 1] === RTPROT_KERNEL,
+        mtuBytes: metrics && number32(attributesOf(metrics).get(RTAX_MTU)),
+      });
+    }),
+  );
+}
+
+async function interfaceNames(socket: NetlinkSocket): Promise<Map<number | undefined, string>> {
+  const request = { what: 'list interfaces', type: RTM_GETLINK, isDump: true };
+  const links = await socket.ask({ ...request, body: [new Uint8Array(LINK_BYTES)] });
+  return new Map(
+    links.map(({ body }) => [
+      number32(body.subarray(4)),
+      textOf(attributesOf(body, LINK_BYTES).get(IFLA_IFNAME)),
+    ]),
+  );
+}
+
+function interfacesOf(attributes: ReadonlyMap<number, Uint8Array>): number[] {
+  const hops = attributes.get(RTA_MULTIPATH);
+  if (hops === undefined) return [number32(attributes.get(RTA_OIF)) ?? 0];
+  const view = new DataView(hops.buffer, hops.byteOffset, hops.byteLength);
+  const indexes: number[] = [];
+  for (let at = 0; at + NEXT_HOP_BYTES <= hops.length; ) {
+    const isDown = (view.getUint8(at + 2) & (RTNH_F_DEAD | RTNH_F_LINKDOWN)) !== 0;
+    if (!isDown) indexes.push(view.getUint32(at + 4, true));
+    at += Math.max(NEXT_HOP_BYTES, view.getUint16(at, true));
+  }
+  return indexes;
+}

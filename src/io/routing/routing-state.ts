@@ -1,0 +1,452 @@
+import { cidrAround, type IpCidr } from '../../core/net/cidr.ts';
+import { type Ip, isIpv6, parseIpv6 } from '../../core/net/ip.ts';
+import { SyscallError } from '../linux/ffi.ts';
+import {
+  attribute32,
+  attributesOf,
+  attributeText,
+  ipIn,
+  macIn,
+  NETLINK_ROUTE,
+  type NetlinkMessage,
+  type NetlinkSocket,
+  number32,
+  textOf,
+  withNetlink,
+} from './netlink.ts';
+import { routedInterface } from './route-changes.ts';
+
+// Constants from linux/rtnetlink.h, if_link.h, if_addr.h, neighbour.h, fib_rules.h, if.h and
+// sys/socket.h.
+const RTM_GETLINK = 18;
+const RTM_GETADDR = 22;
+const RTM_GETROUTE = 26;
+const RTM_GETNEIGH = 30;
+const RTM_GETRULE = 34;
+const LINK_BYTES = 16;
+const IFLA_ADDRESS = 1;
+const IFLA_IFNAME = 3;
+const IFLA_MTU = 4;
+const IFF_UP = 1;
+const ADDRESS_BYTES = 8;
+const IFA_ADDRESS = 1;
+const IFA_LOCAL = 2;
+const SCOPE_LINK = 253;
+const ROUTE_BYTES = 12;
+const RTA_DST = 1;
+const RTA_OIF = 4;
+const RTA_GATEWAY = 5;
+const RTA_PRIORITY = 6;
+const RTA_PREFSRC = 7;
+const RTA_METRICS = 8;
+const RTA_TABLE = 15;
+const RTA_VIA = 18;
+const RTAX_MTU = 2;
+const RTN_LOCAL = 2;
+/** Route types that are not ordinary unicast routes: local, broadcast, anycast and multicast. */
+const OTHER_ROUTES: readonly number[] = [RTN_LOCAL, 3, 4, 5];
+const RTM_F_CLONED = 0x200;
+const NEIGHBOUR_BYTES = 12;
+const NDA_DST = 1;
+const NDA_LLADDR = 2;
+const NDA_IFINDEX = 8;
+const NUD_PERMANENT = 0x80;
+const RULE_BYTES = 12;
+const FRA_SRC = 2;
+const FRA_IIFNAME = 3;
+const FRA_PRIORITY = 6;
+const FRA_FWMARK = 10;
+const FRA_SUPPRESS_PREFIXLEN = 14;
+const FRA_TABLE = 15;
+const FRA_FWMASK = 16;
+const FRA_PROTOCOL = 21;
+const FIB_RULE_INVERT = 2;
+const RTPROT_KERNEL = 2;
+const NOT_SUPPRESSED = 0xffff_ffff;
+const AF_INET = 2;
+const AF_INET6 = 10;
+const FAMILIES = [AF_INET, AF_INET6] as const;
+
+/**
+ * Number of the main routing table, which applies unless a rule selects another table
+ * (RT_TABLE_MAIN).
+ */
+export const MAIN_TABLE = 254;
+const LOOPBACK6 = parseIpv6('::1');
+const LINK_LOCAL = /^(fe80|ff00):/i;
+
+/** Unicast route. */
+export interface RouteState {
+  readonly subnet: IpCidr;
+  readonly table: number;
+  /**
+   * Outgoing interface of the route. Absent for a route with no next hop, with several, or with one
+   * of the other address family.
+   */
+  readonly device?: string;
+  readonly via?: Ip;
+  /** Preferred source address of the route, used if the sender has not bound an address. */
+  readonly source?: Ip;
+  readonly metric: number;
+  readonly mtuBytes?: number;
+}
+
+/** Policy routing rule, with the selectors that weft's own rules use. An inverted rule has none. */
+export interface RoutingRule {
+  readonly family: 4 | 6;
+  readonly from?: IpCidr;
+  readonly mark?: { readonly value: number; readonly mask: number };
+  /** Incoming interface that the routing rule matches. `lo` matches locally generated packets. */
+  readonly input?: string;
+  readonly table: number;
+  /** Longest prefix of the table's routes that the rule ignores. */
+  readonly suppressedPrefix?: number;
+  readonly priority: number;
+  /** True for `protocol kernel`, which keeps systemd-networkd from removing the rule. */
+  readonly isKernel: boolean;
+}
+
+/** Address assigned to an interface of this host. */
+export interface InterfaceAddress {
+  readonly device: string;
+  readonly address: Ip;
+  /** On-link subnet that contains the interface's address. */
+  readonly subnet: IpCidr;
+}
+
+/** A network interface. */
+export interface LinkState {
+  readonly device: string;
+  readonly mtuBytes: number;
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
+  readonly mac: string;
+  readonly isUp: boolean;
+}
+
+/** Static neighbor entry (`NUD_PERMANENT`), added by the operator or a program. */
+export interface PermanentNeighbor {
+  readonly device: string;
+  readonly address: Ip;
+  /** MAC address as `aa:bb:cc:dd:ee:ff`. */
+  readonly mac: string;
+}
+
+/** Interfaces, addresses, routes and policy routing rules of this host. */
+export interface RoutingState {
+  readonly links: readonly LinkState[];
+  /** Addresses of all interfaces, except IPv6 link-local addresses. */
+  readonly addresses: readonly InterfaceAddress[];
+  /**
+   * Unicast routes of all routing tables, except local routes and IPv6 link-local and multicast
+   * prefixes.
+   */
+  readonly routes: readonly RouteState[];
+  readonly rules: readonly RoutingRule[];
+  readonly neighbours: readonly PermanentNeighbor[];
+  /**
+   * Interfaces with a local route to ::1, on which replies to an IPv6 loopback client can arrive.
+   */
+  readonly loopbacks6: readonly string[];
+}
+
+/**
+ * Reads interfaces, addresses, routes, rules and neighbors through rtnetlink(7).
+ *
+ * @param device - If given, limits the result to this interface. A host may have a million routes.
+ * @param keeps - Selects routes by their destination, while the kernel sends them.
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readRoutingState(
+  device?: string,
+  keeps: (subnet: IpCidr) => boolean = () => true,
+): Promise<RoutingState> {
+  return await withNetlink(NETLINK_ROUTE, async (socket) => {
+    const links = await readLinks(socket, device);
+    const only = device === undefined ? undefined : [...links.keys()][0];
+    if (device !== undefined && only === undefined) {
+      return { ...NOTHING, rules: await readRules(socket) };
+    }
+    const names = new Map(Array.from(links, ([index, link]) => [index, link.device]));
+    const reader = new TableReader(socket, names, only);
+    return {
+      links: [...links.values()],
+      addresses: await reader.addresses(),
+      ...(await reader.routes(keeps)),
+      rules: await readRules(socket),
+      neighbours: await reader.neighbours(),
+    };
+  });
+}
+
+/** Routing state of a host without interfaces. */
+export const NOTHING: RoutingState = {
+  links: [],
+  addresses: [],
+  routes: [],
+  rules: [],
+  neighbours: [],
+  loopbacks6: [],
+};
+
+/**
+ * Reads the permanent neighbor entries of an interface. The cost does not depend on the number of
+ * routes.
+ *
+ * @returns undefined if there is no such interface
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function readNeighbours(
+  device: string,
+): Promise<readonly PermanentNeighbor[] | undefined> {
+  return await withNetlink(NETLINK_ROUTE, async (socket) => {
+    const [index] = [...(await readLinks(socket, device)).keys()];
+    if (index === undefined) return undefined;
+    return await new TableReader(socket, new Map([[index, device]]), index).neighbours();
+  });
+}
+
+/**
+ * Finds the index of the interface that has an address. Reads no interfaces and no routes.
+ *
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function interfaceIndexWith(address: Ip): Promise<number | undefined> {
+  const entries = await withNetlink(NETLINK_ROUTE, (socket) =>
+    dumpFamilies(socket, RTM_GETADDR, (family) => [headerOf(ADDRESS_BYTES, family)]),
+  );
+  const found = entries.find(({ body }) => addressIn(body) === address);
+  return found && viewOf(found.body).getUint32(4, true);
+}
+
+/**
+ * Asks the kernel whether a program of this host would send through `device`, as `ip route get` does.
+ *
+ * @returns the answer for each destination
+ * @throws {SyscallError} if the kernel refuses
+ */
+export async function routesThrough(
+  device: string,
+  destinations: readonly Ip[],
+): Promise<readonly boolean[]> {
+  const links = await withNetlink(NETLINK_ROUTE, (socket) => readLinks(socket, device));
+  const answers: boolean[] = [];
+  for (const to of destinations) answers.push(links.has((await routedInterface(to)) ?? 0));
+  return answers;
+}
+
+function addressIn(body: Uint8Array): Ip | undefined {
+  const attributes = attributesOf(body, ADDRESS_BYTES);
+  return ipIn(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS));
+}
+
+/**
+ * Reader of the kernel's address, route and neighbor tables, for one interface or all interfaces.
+ */
+class TableReader {
+  readonly #socket: NetlinkSocket;
+  readonly #names: ReadonlyMap<number, string>;
+  readonly #only: number | undefined;
+
+  /**
+   * @param names - Interface names, keyed by index.
+   * @param only - Index of the only interface to read. Undefined selects all interfaces.
+   */
+  constructor(socket: NetlinkSocket, names: ReadonlyMap<number, string>, only: number | undefined) {
+    this.#socket = socket;
+    this.#names = names;
+    this.#only = only;
+  }
+
+  async addresses(): Promise<InterfaceAddress[]> {
+    const entries = await this.#dump(RTM_GETADDR, (family) => {
+      const header = headerOf(ADDRESS_BYTES, family);
+      new DataView(header.buffer).setUint32(4, this.#only ?? 0, true);
+      return [header];
+    });
+    return entries.flatMap(({ body }) => {
+      const [family, prefix = 0, , scope] = body;
+      const device = this.#nameOf(viewOf(body).getUint32(4, true));
+      const address = addressIn(body);
+      const isLinkLocal = family === AF_INET6 && scope === SCOPE_LINK;
+      if (device === undefined || address === undefined || isLinkLocal) return [];
+      return [{ device, address, subnet: cidrAround(address, prefix) }];
+    });
+  }
+
+  async routes(
+    keeps: (subnet: IpCidr) => boolean,
+  ): Promise<Pick<RoutingState, 'routes' | 'loopbacks6'>> {
+    const entries = await dumpFamilies(
+      this.#socket,
+      RTM_GETROUTE,
+      (family) => [headerOf(ROUTE_BYTES, family), ...this.#filter(RTA_OIF)],
+      ({ body }) => keeps(destinationOf(body, attributesOf(body, ROUTE_BYTES))),
+    );
+    const routes: RouteState[] = [];
+    const loopbacks6: string[] = [];
+    for (const { body } of entries) {
+      const [, , , , , , , type = 0] = body;
+      const attributes = attributesOf(body, ROUTE_BYTES);
+      const device = this.#nameOf(number32(attributes.get(RTA_OIF)));
+      if (this.#only !== undefined && device === undefined) continue;
+      if ((viewOf(body).getUint32(8, true) & RTM_F_CLONED) !== 0) continue;
+      if (!OTHER_ROUTES.includes(type)) routes.push(...routeOf(body, attributes, device));
+      else if (type === RTN_LOCAL && body[0] === AF_INET6 && device !== undefined) {
+        if (ipIn(attributes.get(RTA_DST)) === LOOPBACK6) loopbacks6.push(device);
+      }
+    }
+    return { routes, loopbacks6 };
+  }
+
+  async neighbours(): Promise<PermanentNeighbor[]> {
+    const entries = await this.#dump(RTM_GETNEIGH, (family) => [
+      headerOf(NEIGHBOUR_BYTES, family),
+      ...this.#filter(NDA_IFINDEX),
+    ]);
+    return entries.flatMap(({ body }) => {
+      const device = this.#nameOf(viewOf(body).getUint32(4, true));
+      const attributes = attributesOf(body, NEIGHBOUR_BYTES);
+      const address = ipIn(attributes.get(NDA_DST));
+      const isPermanent = (viewOf(body).getUint16(8, true) & NUD_PERMANENT) !== 0;
+      if (device === undefined || address === undefined || !isPermanent) return [];
+      return [{ device, address, mac: macIn(attributes.get(NDA_LLADDR)) }];
+    });
+  }
+
+  #filter(attribute: number): readonly Uint8Array[] {
+    return this.#only === undefined ? [] : [attribute32(attribute, this.#only)];
+  }
+
+  /**
+   * Returns the name of the interface with this index, or undefined if the caller did not request
+   * that interface. Older kernels include all interfaces in a netlink dump.
+   */
+  #nameOf(index: number | undefined): string | undefined {
+    return index === undefined ? undefined : this.#names.get(index);
+  }
+
+  #dump(type: number, body: (family: number) => readonly Uint8Array[]): Promise<NetlinkMessage[]> {
+    return dumpFamilies(this.#socket, type, body);
+  }
+}
+
+/**
+ * Reads the network interfaces through rtnetlink, keyed by interface index. If `device` is given,
+ * reads only that interface.
+ */
+async function readLinks(
+  socket: NetlinkSocket,
+  device: string | undefined,
+): Promise<ReadonlyMap<number, LinkState>> {
+  const name = device === undefined ? [] : [attributeText(IFLA_IFNAME, device)];
+  const body = [headerOf(LINK_BYTES, 0), ...name];
+  const request = {
+    what: 'list interfaces',
+    type: RTM_GETLINK,
+    isDump: device === undefined,
+    body,
+  };
+  const entries = await socket.ask(request).catch((error: unknown) => {
+    if (error instanceof SyscallError && error.code === 'ENODEV') return [];
+    throw error;
+  });
+  return new Map(
+    entries.map(({ body }) => {
+      const attributes = attributesOf(body, LINK_BYTES);
+      const link: LinkState = {
+        device: textOf(attributes.get(IFLA_IFNAME)),
+        mtuBytes: number32(attributes.get(IFLA_MTU)) ?? 0,
+        mac: macIn(attributes.get(IFLA_ADDRESS)),
+        isUp: (viewOf(body).getUint32(8, true) & IFF_UP) !== 0,
+      };
+      return [viewOf(body).getUint32(4, true), link];
+    }),
+  );
+}
+
+async function readRules(socket: NetlinkSocket): Promise<RoutingRule[]> {
+  const header = (family: number) => [headerOf(RULE_BYTES, family)];
+  const entries = await dumpFamilies(socket, RTM_GETRULE, header);
+  return entries.map(({ body }) => {
+    const [family, , sourcePrefix = 0, , table = 0] = body;
+    const attributes = attributesOf(body, RULE_BYTES);
+    const input = textOf(attributes.get(FRA_IIFNAME));
+    const from = ipIn(attributes.get(FRA_SRC));
+    const mask = number32(attributes.get(FRA_FWMASK));
+    const suppressedPrefix = number32(attributes.get(FRA_SUPPRESS_PREFIXLEN)) ?? NOT_SUPPRESSED;
+    const isInverted = (viewOf(body).getUint32(8, true) & FIB_RULE_INVERT) !== 0;
+    const selectors = {
+      ...(from !== undefined && { from: cidrAround(from, sourcePrefix) }),
+      ...(mask && { mark: { value: number32(attributes.get(FRA_FWMARK)) ?? 0, mask } }),
+      ...(input && { input }),
+    };
+    return {
+      family: family === AF_INET6 ? 6 : 4,
+      ...(!isInverted && selectors),
+      table: number32(attributes.get(FRA_TABLE)) ?? table,
+      ...(suppressedPrefix !== NOT_SUPPRESSED && { suppressedPrefix }),
+      priority: number32(attributes.get(FRA_PRIORITY)) ?? 0,
+      isKernel: attributes.get(FRA_PROTOCOL)?.[0] === RTPROT_KERNEL,
+    };
+  });
+}
+
+/**
+ * Requests a netlink dump for IPv4 and for IPv6. Filters each response by address family, because a
+ * kernel without IPv6 returns entries of other families.
+ */
+async function dumpFamilies(
+  socket: NetlinkSocket,
+  type: number,
+  body: (family: number) => readonly Uint8Array[],
+  keeps?: (entry: NetlinkMessage) => boolean,
+): Promise<NetlinkMessage[]> {
+  const found: NetlinkMessage[] = [];
+  for (const family of FAMILIES) {
+    const request = { what: 'read the routing tables', type, isDump: true, body: body(family) };
+    const entries = await socket.ask(request, keeps);
+    for (const entry of entries) if (entry.body[0] === family) found.push(entry);
+  }
+  return found;
+}
+
+function routeOf(
+  body: Uint8Array,
+  attributes: ReadonlyMap<number, Uint8Array>,
+  device: string | undefined,
+): RouteState[] {
+  const [, , , , table = 0] = body;
+  const subnet = destinationOf(body, attributes);
+  if (isIpv6(subnet.address) && LINK_LOCAL.test(subnet.address)) return [];
+  const via = ipIn(attributes.get(RTA_GATEWAY));
+  const source = ipIn(attributes.get(RTA_PREFSRC));
+  const metrics = attributes.get(RTA_METRICS);
+  const mtuBytes = metrics && number32(attributesOf(metrics).get(RTAX_MTU));
+  return [
+    {
+      subnet,
+      table: number32(attributes.get(RTA_TABLE)) ?? table,
+      metric: number32(attributes.get(RTA_PRIORITY)) ?? 0,
+      ...(device === undefined || attributes.has(RTA_VIA) ? {} : { device }),
+      ...(via === undefined ? {} : { via }),
+      ...(source === undefined ? {} : { source }),
+      ...(mtuBytes === undefined ? {} : { mtuBytes }),
+    },
+  ];
+}
+
+function destinationOf(body: Uint8Array, attributes: ReadonlyMap<number, Uint8Array>): IpCidr {
+  const [family, prefix = 0] = body;
+  const address = ipIn(attributes.get(RTA_DST)) ?? (family === AF_INET6 ? parseIpv6('::') : 0);
+  return isIpv6(address) ? { address, prefix } : { address, prefix };
+}
+
+function headerOf(length: number, family: number): Uint8Array<ArrayBuffer> {
+  const header = new Uint8Array(length);
+  header[0] = family;
+  return header;
+}
+
+function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}

@@ -1,0 +1,401 @@
+import type { Ipv4 } from '../../core/net/address.ts';
+import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import type { MeshBackend, MeshService } from '../../routing-mesh/service-table.ts';
+import type { EndpointRecord } from '../gossip/announcements.ts';
+import {
+  type Announced,
+  type EndpointIndex,
+  isAfter,
+  isReachable,
+  type PlacedVtep,
+  type Touched,
+} from '../gossip/endpoint-index.ts';
+import { BackendPolicies, NO_TRAITS, type NodeTraits, readNodeTraits } from './backend-policies.ts';
+import { eligibleBackends } from './eligible-backends.ts';
+import {
+  DefinitionReader,
+  NO_DEFINITIONS,
+  type SetNetwork,
+  type TableDefinitions,
+  type TableSources,
+  type VipDefinition,
+} from './table-definitions.ts';
+
+type SetEndpoint = Extract<DataPlaneCommand, { kind: 'setEndpoint' }>;
+type SetVtep = Extract<DataPlaneCommand, { kind: 'setVtep' }>;
+
+/** Function that assigns each peer's VTEP an index in the data plane's traffic counters. */
+export type PlaceVteps = (
+  vteps: readonly PlacedVtep[],
+) => readonly (PlacedVtep & { readonly slot: number })[];
+
+/**
+ * Desired state of the forwarding tables, excluding switch ports. The state derives from the
+ * assigned networks and services, and from the gossiped endpoints. This class produces the data
+ * plane commands that reach the state, and recomputes only the changed parts.
+ *
+ * Memory use is BOUNDED by the number of networks, services, VTEPs and endpoints.
+ */
+export class DesiredTables {
+  readonly #view: EndpointIndex;
+  readonly #place: PlaceVteps;
+  readonly #reader = new DefinitionReader();
+  #definitions: TableDefinitions = NO_DEFINITIONS;
+  #nodes: NodeTraits = NO_TRAITS;
+  /** Lookup keys of each service's VIPs (see {@link VipDefinition.key}), by service id. */
+  #vipsOf: ReadonlyMap<string, readonly string[]> = new Map();
+  /** True if the assigned networks changed since the forwarding tables were last updated. */
+  #networksChanged = false;
+  readonly #changedVnis = new Set<number>();
+  readonly #changedVips = new Set<string>();
+  /**
+   * Copy of the data plane's table of networks, including all updates produced so far. `#vteps`,
+   * `#endpoints` and `#services` are copies of the other forwarding tables.
+   */
+  #networks: ReadonlyMap<number, SetNetwork> = new Map();
+  #vteps: ReadonlyMap<Ip, SetVtep> = new Map();
+  /** Remote endpoints in the forwarding tables, keyed by VNI and then by address. */
+  readonly #endpoints = new Map<number, Map<Ipv4, SetEndpoint>>();
+  /**
+   * Load-balanced VIPs in the forwarding tables, with their backends, keyed by
+   * {@link VipDefinition.key}.
+   */
+  readonly #services = new Map<string, MeshService>();
+
+  constructor(view: EndpointIndex, place: PlaceVteps) {
+    this.#view = view;
+    this.#place = place;
+  }
+
+  /**
+   * Updates the desired forwarding tables from newly assigned networks, services and host-mode
+   * ports.
+   *
+   * @throws {RangeError} if an address or VNI is invalid. The desired state then stays unchanged.
+   */
+  define(sources: TableSources): void {
+    const before = this.#definitions;
+    const after = this.#reader.read(sources);
+    this.#definitions = after;
+    this.#vipsOf = keysByService(after.vips.values());
+    if (after.networks !== before.networks) this.#compareNetworks(before.networks, after.networks);
+    for (const key of before.vips.keys()) if (!after.vips.has(key)) this.#changedVips.add(key);
+    const nodes = this.#nodes;
+    this.#nodes = readNodeTraits(this.#view.self, sources.nodes ?? [], nodes);
+    for (const vip of after.vips.values()) {
+      const hasOtherNodes = vip.balancing !== undefined && this.#nodes !== nodes;
+      if (hasOtherNodes || !isSameVip(before.vips.get(vip.key), vip))
+        this.#changedVips.add(vip.key);
+    }
+  }
+
+  /**
+   * Returns the data plane commands for all forwarding table changes since the last call. A network
+   * is added before its endpoints and VIPs, and removed after them.
+   */
+  changes(): DataPlaneCommand[] {
+    const touched = this.#view.takeTouched();
+    const changes = new Changes();
+    if (this.#networksChanged) this.#changeNetworks(changes);
+    if (touched.vteps) this.#changeVteps(changes);
+    this.#changeEndpoints(touched, changes);
+    for (const service of touched.services) this.#addVipsOf(service);
+    for (const key of this.#changedVips) this.#changeService(key, changes);
+    this.#changedVips.clear();
+    return changes.commands();
+  }
+
+  #compareNetworks(
+    before: TableDefinitions['networks'],
+    after: TableDefinitions['networks'],
+  ): void {
+    this.#networksChanged = true;
+    for (const id of new Set([...before.keys(), ...after.keys()])) {
+      const [was, is] = [before.get(id)?.vni, after.get(id)?.vni];
+      if (was === is) continue;
+      for (const vni of [was, is]) if (vni !== undefined) this.#changedVnis.add(vni);
+      for (const service of this.#view.servicesOn(id)) this.#addVipsOf(service);
+    }
+  }
+
+  #addVipsOf(serviceId: string): void {
+    for (const key of this.#vipsOf.get(serviceId) ?? []) this.#changedVips.add(key);
+  }
+
+  #changeNetworks(changes: Changes): void {
+    this.#networksChanged = false;
+    const before = this.#networks;
+    const after = new Map([...this.#definitions.networks.values()].map((set) => [set.vni, set]));
+    this.#networks = after;
+    for (const vni of before.keys()) {
+      if (!after.has(vni)) changes.remove({ kind: 'removeNetwork', vni });
+    }
+    for (const [vni, set] of after) {
+      // Comparing network definitions as JSON is cheap, because they are few and small.
+      if (JSON.stringify(before.get(vni)) !== JSON.stringify(set)) changes.set(set);
+    }
+  }
+
+  /**
+   * Recomputes all VTEP entries at once. VTEPs rarely change, and each VTEP's traffic counter index
+   * depends on the whole set.
+   */
+  #changeVteps(changes: Changes): void {
+    const before = this.#vteps;
+    const after = new Map<Ip, SetVtep>();
+    const placed = [...this.#place([...this.#view.vteps()])];
+    // Sort by node id, so that every node picks the same UDP port if two nodes claim one VTEP
+    // address.
+    placed.sort((a, b) => (a.node < b.node ? -1 : 1));
+    for (const { address, port, slot, changesUdpPorts } of placed) {
+      const abilities = changesUdpPorts && { changesUdpPorts };
+      after.set(address, { kind: 'setVtep', address, port, slot, ...abilities });
+    }
+    this.#vteps = after;
+    for (const address of before.keys()) {
+      if (!after.has(address)) changes.remove({ kind: 'removeVtep', address });
+    }
+    for (const [address, set] of after) {
+      const was = before.get(address);
+      const isSame = was?.port === set.port && was.slot === set.slot;
+      if (!isSame || was.changesUdpPorts !== set.changesUdpPorts) changes.set(set);
+    }
+  }
+
+  #changeEndpoints(touched: Touched, changes: Changes): void {
+    for (const [networkId, addresses] of touched.addresses) {
+      const network = this.#definitions.networks.get(networkId);
+      if (network === undefined) continue;
+      for (const address of addresses)
+        this.#changeEndpoint(network.vni, networkId, address, changes);
+    }
+    if (this.#changedVnis.size === 0) return;
+    const ids = new Map([...this.#definitions.networks].map(([id, { vni }]) => [vni, id]));
+    for (const vni of this.#changedVnis) {
+      const networkId = ids.get(vni);
+      const held = this.#endpoints.get(vni)?.keys() ?? [];
+      const announced = networkId === undefined ? [] : this.#view.addressesOf(networkId);
+      for (const address of new Set([...held, ...announced])) {
+        this.#changeEndpoint(vni, networkId, address, changes);
+      }
+    }
+    this.#changedVnis.clear();
+  }
+
+  #changeEndpoint(
+    vni: number,
+    networkId: string | undefined,
+    address: Ipv4,
+    changes: Changes,
+  ): void {
+    const held = this.#endpoints.get(vni) ?? new Map<Ipv4, SetEndpoint>();
+    const before = held.get(address);
+    const after = networkId === undefined ? undefined : this.#endpoint(vni, networkId, address);
+    if (after === undefined) {
+      if (before === undefined) return;
+      held.delete(address);
+      if (held.size === 0) this.#endpoints.delete(vni);
+      changes.remove({ kind: 'removeEndpoint', vni, address, vtep: before.vtep });
+      return;
+    }
+    if (before !== undefined && isSameEndpoint(before, after)) return;
+    held.set(address, after);
+    this.#endpoints.set(vni, held);
+    changes.set(after);
+  }
+
+  #endpoint(vni: number, networkId: string, address: Ipv4): SetEndpoint | undefined {
+    const announced = this.#view.remoteAt(networkId, address);
+    const vtep = announced?.by.vtep?.address;
+    if (announced === undefined || vtep === undefined) return undefined;
+    const { address6, mac, memberOf, serviceId } = announced.record;
+    const ipv6 = address6 === undefined ? {} : { address6 };
+    return {
+      kind: 'setEndpoint',
+      vni,
+      address,
+      ...ipv6,
+      mac,
+      vtep,
+      serviceId: memberOf ?? serviceId,
+    };
+  }
+
+  #changeService(key: string, changes: Changes): void {
+    const before = this.#services.get(key);
+    const definition = this.#definitions.vips.get(key);
+    if (definition === undefined) {
+      if (before === undefined) return;
+      this.#services.delete(key);
+      changes.remove({ kind: 'removeService', scope: before.scope, vip: before.vip });
+      return;
+    }
+    const service =
+      mappedService(definition, this.#definitions.networks) ?? this.#balancedService(definition);
+    if (before !== undefined && isSameService(before, service)) return;
+    this.#services.set(key, service);
+    changes.set({ kind: 'setService', service });
+  }
+
+  #balancedService(definition: VipDefinition): MeshService {
+    const { serviceId, balancing } = definition;
+    const view = this.#view;
+    const { networks } = this.#definitions;
+    const service = meshService(definition, view.ofService(serviceId), networks, this.#nodes);
+    if (balancing?.outlierDetection === false) return service;
+    return view.ejections.mark(service, serviceId, view.ofService(serviceId), view.self);
+  }
+}
+
+/**
+ * Data plane commands of one forwarding table update, in dependency order: networks, then VTEPs and
+ * endpoints, then services.
+ */
+class Changes {
+  readonly #removals: DataPlaneCommand[] = [];
+  readonly #additions: DataPlaneCommand[] = [];
+
+  remove(command: DataPlaneCommand): void {
+    this.#removals.push(command);
+  }
+
+  set(command: DataPlaneCommand): void {
+    this.#additions.push(command);
+  }
+
+  commands(): DataPlaneCommand[] {
+    return [...this.#removals.reverse(), ...this.#additions];
+  }
+}
+
+function keysByService(vips: Iterable<VipDefinition>): Map<string, readonly string[]> {
+  const groups = Map.groupBy(vips, ({ serviceId }) => serviceId);
+  return new Map([...groups].map(([id, group]) => [id, group.map(({ key }) => key)]));
+}
+
+function isSameVip(a: VipDefinition | undefined, b: VipDefinition): boolean {
+  return (
+    a?.serviceId === b.serviceId &&
+    a.gateway === b.gateway &&
+    a.networkId === b.networkId &&
+    a.taskId === b.taskId &&
+    a.balancing === b.balancing
+  );
+}
+
+function isSameEndpoint(a: SetEndpoint, b: SetEndpoint): boolean {
+  return (
+    a.mac === b.mac && a.vtep === b.vtep && a.address6 === b.address6 && a.serviceId === b.serviceId
+  );
+}
+
+/** Candidate backend: an endpoint and its address in the VIP's address family. */
+interface Candidate {
+  readonly announced: Announced;
+  readonly address: Ip;
+}
+
+/**
+ * Computes the backends of a VIP.
+ *
+ * @param announced - Endpoints of the VIP's service.
+ * @param networks - Networks on which backends may be, keyed by id.
+ */
+export function meshService(
+  { scope, vip, gateway, networkId, taskId, serviceId, balancing }: VipDefinition,
+  announced: Iterable<Announced>,
+  networks: ReadonlyMap<string, SetNetwork>,
+  nodes: NodeTraits = NO_TRAITS,
+): MeshService {
+  const candidates: Candidate[] = [];
+  for (const one of announced) {
+    const { record } = one;
+    const isBehind = networkId === undefined ? record.primary : record.networkId === networkId;
+    const address = addressLike(vip, record);
+    if (!isBehind || address === undefined || !isReachable(one.by)) continue;
+    // A host-mode port forwards only to its local task. Ignore peers that announce the same task
+    // id.
+    if (taskId !== undefined && !(record.taskId === taskId && one.by.isSelf)) continue;
+    candidates.push({ announced: one, address });
+  }
+  const policies = new BackendPolicies(balancing, nodes);
+  const isEligible = eligibleBackends(
+    candidates.map(({ announced }) => announced).filter((one) => policies.weightOf(one) > 0),
+  );
+  // Every node must build the same Maglev table, so the backends need a deterministic order.
+  const backends = candidates.sort(inOrder).flatMap(({ announced, address }): MeshBackend[] => {
+    const { taskId: id, state, networkId: on, closedPorts } = announced.record;
+    const network = networks.get(on);
+    if (network === undefined || state === 'warm') return [];
+    const backend: MeshBackend = {
+      id,
+      address,
+      scope: network.vni,
+      weight: policies.weightOf(announced),
+      state: isEligible(announced) ? 'active' : 'draining',
+      ...(closedPorts && { closedPorts }),
+      ...policies.flagsOf(announced),
+    };
+    return [backend];
+  });
+  const slots = policies.slotsOf(candidates.map(({ announced }) => announced));
+  return { scope, vip, gateway, backends, ...slots, ...policies.settingsOf(serviceId) };
+}
+
+/** Checks whether two load-balancer entries for the same VIP are equal. */
+function isSameService(a: MeshService, b: MeshService): boolean {
+  return (
+    a.gateway === b.gateway &&
+    a.serviceId === b.serviceId &&
+    JSON.stringify(a.balancing) === JSON.stringify(b.balancing) &&
+    JSON.stringify(a.slots) === JSON.stringify(b.slots) &&
+    a.backends.length === b.backends.length &&
+    a.backends.every((backend, index) => isSameBackend(backend, b.backends[index]))
+  );
+}
+
+function isSameBackend(a: MeshBackend, b: MeshBackend | undefined): boolean {
+  return (
+    a.id === b?.id &&
+    a.address === b.address &&
+    a.scope === b.scope &&
+    a.weight === b.weight &&
+    a.state === b.state &&
+    a.ramp === b.ramp &&
+    a.canary === b.canary &&
+    a.ejected === b.ejected &&
+    a.preferred === b.preferred &&
+    JSON.stringify(a.closedPorts) === JSON.stringify(b.closedPorts)
+  );
+}
+
+/** Returns the service behind the VIP of a port mapping, or undefined for any other VIP. */
+function mappedService(
+  definition: VipDefinition,
+  networks: ReadonlyMap<string, SetNetwork>,
+): MeshService | undefined {
+  const { vip, endpoint, taskId: id = '' } = definition;
+  if (endpoint === undefined) return undefined;
+  const service = meshService(definition, [], networks);
+  const scope = networks.get(endpoint.networkId)?.vni;
+  const text = isIpv6(vip) ? endpoint.address6 : endpoint.address;
+  if (scope === undefined || text === undefined) return service;
+  const backend = { id, address: parseIp(text), scope, weight: 1, state: 'active' } as const;
+  return { ...service, backends: [backend] };
+}
+
+function inOrder(a: Candidate, b: Candidate): number {
+  const [idA, idB] = [a.announced.record.taskId, b.announced.record.taskId];
+  if (idA !== idB) return idA < idB ? -1 : 1;
+  const [textA, textB] = [formatIp(a.address), formatIp(b.address)];
+  if (textA !== textB) return textA < textB ? -1 : 1;
+  return isAfter(a.announced, b.announced) ? 1 : -1;
+}
+
+/**
+ * Returns an endpoint's address in the same family as `ip`, or undefined if the endpoint has none.
+ */
+function addressLike(ip: Ip, { address, address6 }: EndpointRecord): Ip | undefined {
+  return isIpv6(ip) ? address6 : address;
+}

@@ -1,0 +1,203 @@
+import { parseCidr, parseIpv4 } from '../../core/net/address.ts';
+import { parseIpv6Cidr } from '../../core/net/cidr.ts';
+import { formatIp, type Ip, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import type { BalancingAssignment } from '../../protocol/balancing-protocol.ts';
+import type {
+  NetworkAssignment,
+  NodeAssignment,
+  ServiceAssignment,
+} from '../../protocol/session-protocol.ts';
+import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
+import { toVni } from '../../vxlan/header.ts';
+import { taskPortAddress, taskPortAddress6 } from './task-port-address.ts';
+import type { MappedEndpoint, TaskPort } from './task-ports.ts';
+
+/**
+ * Networks, services and host-mode published ports from which this node builds its forwarding
+ * tables.
+ */
+export interface TableSources {
+  readonly networks: readonly NetworkAssignment[];
+  /** Services to load-balance. */
+  readonly services: readonly ServiceAssignment[];
+  /** Ports that this host publishes in host mode. */
+  readonly taskPorts: readonly TaskPort[];
+  /** Nodes with the host names and labels that the services' weights and preferences use. */
+  readonly nodes?: readonly NodeAssignment[];
+}
+
+/** Data plane command that creates or updates a network. */
+export type SetNetwork = Extract<DataPlaneCommand, { kind: 'setNetwork' }>;
+
+/**
+ * One VIP to load-balance: a service's VIP in one network and address family, or a host-mode port's
+ * host-local VIP. A dual-stack service has two VIPs per network.
+ */
+export interface VipDefinition {
+  /**
+   * Unique lookup key of the VIP, as `scope/address`. The scope is the network's VNI, or
+   * `HOST_SCOPE` for a published port.
+   */
+  readonly key: string;
+  readonly serviceId: string;
+  readonly scope: number;
+  readonly vip: Ip;
+  readonly gateway: Ip;
+  /**
+   * Network whose endpoints can be backends of the VIP. If absent, each task's endpoint on its
+   * first network is used.
+   */
+  readonly networkId?: string;
+  /**
+   * Id of the only task that can be the VIP's backend. If absent, all of the service's tasks can.
+   */
+  readonly taskId?: string;
+  /** Only backend of a port mapping's VIP. The backend then needs no announcement. */
+  readonly endpoint?: MappedEndpoint;
+  readonly balancing?: BalancingAssignment;
+}
+
+/**
+ * Networks and VIPs for the forwarding tables, parsed from the networks and services that the
+ * leader sent.
+ */
+export interface TableDefinitions {
+  /** Networks, keyed by id, in creation order. */
+  readonly networks: ReadonlyMap<string, SetNetwork>;
+  /** VIPs, keyed by {@link VipDefinition.key}. */
+  readonly vips: ReadonlyMap<string, VipDefinition>;
+}
+
+/** Forwarding table definitions without any network or VIP. */
+export const NO_DEFINITIONS: TableDefinitions = { networks: new Map(), vips: new Map() };
+
+/**
+ * Networks that the leader assigned to this node, with the data plane commands and VIPs derived
+ * from them.
+ */
+interface ReadNetworks {
+  readonly assigned: readonly NetworkAssignment[];
+  readonly byId: ReadonlyMap<string, NetworkAssignment>;
+  readonly commands: ReadonlyMap<string, SetNetwork>;
+  /** Cache of each service's parsed VIPs, valid while the assigned networks stay the same. */
+  readonly vips: WeakMap<ServiceAssignment, readonly VipDefinition[]>;
+}
+
+/**
+ * Parser that turns the assigned networks and services into entries for the forwarding tables.
+ * Caches its results, so that unchanged input objects yield the same result objects.
+ */
+export class DefinitionReader {
+  #networks: ReadNetworks = readNetworks([]);
+
+  /**
+   * Parses the assigned networks, services and host-mode ports into network and VIP entries for the
+   * forwarding tables.
+   *
+   * @throws {RangeError} if an address or VNI is invalid
+   */
+  read({ networks, services, taskPorts }: TableSources): TableDefinitions {
+    if (networks !== this.#networks.assigned) this.#networks = readNetworks(networks);
+    const vips = new Map<string, VipDefinition>();
+    for (const service of services) {
+      for (const vip of this.#vipsOf(service)) vips.set(vip.key, vip);
+    }
+    for (const port of taskPorts) {
+      for (const vip of taskPortVips(port, networks)) vips.set(vip.key, vip);
+    }
+    return { networks: this.#networks.commands, vips };
+  }
+
+  #vipsOf(service: ServiceAssignment): readonly VipDefinition[] {
+    const { assigned, byId, vips } = this.#networks;
+    const read = vips.get(service) ?? [
+      ...internalVips(service, byId),
+      ...ingressVips(service, assigned),
+    ];
+    vips.set(service, read);
+    return read;
+  }
+}
+
+function readNetworks(assigned: readonly NetworkAssignment[]): ReadNetworks {
+  return {
+    assigned,
+    byId: new Map(assigned.map((network) => [network.id, network])),
+    commands: new Map(assigned.map((network) => [network.id, setNetwork(network)])),
+    vips: new WeakMap(),
+  };
+}
+
+function setNetwork(network: NetworkAssignment): SetNetwork {
+  const { vni, subnet, gateway, subnet6, gateway6, encrypted, ingress, hostReach } = network;
+  const ipv6 =
+    subnet6 === undefined || gateway6 === undefined
+      ? {}
+      : { subnet6: parseIpv6Cidr(subnet6), gateway6: parseIpv6(gateway6) };
+  return {
+    kind: 'setNetwork',
+    vni: toVni(vni),
+    subnet: parseCidr(subnet),
+    gateway: parseIpv4(gateway),
+    ...ipv6,
+    ...(encrypted === true ? { encrypted } : {}),
+    ...(ingress ? { ingress } : {}),
+    ...(hostReach === true ? { hostReach } : {}),
+    ...(network.fastPath === false ? { fastPath: false } : {}),
+  };
+}
+
+function internalVips(
+  { id: serviceId, vips, balancing }: ServiceAssignment,
+  networks: ReadonlyMap<string, NetworkAssignment>,
+): VipDefinition[] {
+  return vips.flatMap(({ networkId, address, address6 }) => {
+    const network = networks.get(networkId);
+    if (network === undefined) return [];
+    const { vni: scope, gateway, gateway6 } = network;
+    const common = { serviceId, scope, networkId, ...(balancing && { balancing }) };
+    const vips = [vipDefinition({ ...common, vip: address, gateway })];
+    if (address6 === undefined || gateway6 === undefined) return vips;
+    return [...vips, vipDefinition({ ...common, vip: address6, gateway: gateway6 })];
+  });
+}
+
+function ingressVips(
+  { id: serviceId, ingressVip, ingressVip6, balancing }: ServiceAssignment,
+  networks: readonly NetworkAssignment[],
+): VipDefinition[] {
+  if (ingressVip === undefined) return [];
+  const { gateway = '0.0.0.0', gateway6 = '::' } = networks.find(({ ingress }) => ingress) ?? {};
+  const common = { serviceId, scope: HOST_SCOPE, ...(balancing && { balancing }) };
+  const vips = [vipDefinition({ ...common, vip: ingressVip, gateway })];
+  if (ingressVip6 === undefined) return vips;
+  return [...vips, vipDefinition({ ...common, vip: ingressVip6, gateway: gateway6 })];
+}
+
+function taskPortVips(port: TaskPort, networks: readonly NetworkAssignment[]): VipDefinition[] {
+  const { serviceId, taskId, hasIpv6, mapped } = port;
+  const ingress = networks.find((network) => network.ingress);
+  if (ingress === undefined) return [];
+  const { gateway, subnet6, gateway6 } = ingress;
+  const common = {
+    serviceId,
+    taskId,
+    scope: HOST_SCOPE,
+    ...(mapped && { endpoint: mapped.endpoint }),
+  };
+  const vips = [vipDefinition({ ...common, vip: formatIp(taskPortAddress(port)), gateway })];
+  const vip6 = subnet6 === undefined ? undefined : taskPortAddress6(port, subnet6);
+  if (!hasIpv6 || vip6 === undefined || gateway6 === undefined) return vips;
+  return [...vips, vipDefinition({ ...common, vip: vip6, gateway: gateway6 })];
+}
+
+function vipDefinition(
+  text: Omit<VipDefinition, 'key' | 'vip' | 'gateway'> & {
+    readonly vip: string;
+    readonly gateway: string;
+  },
+): VipDefinition {
+  const vip = parseIp(text.vip);
+  return { ...text, vip, gateway: parseIp(text.gateway), key: `${text.scope}/${vip}` };
+}

@@ -1,0 +1,501 @@
+import type { Socket } from 'node:net';
+import { setImmediate as endOfTurn } from 'node:timers/promises';
+import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
+import { parseIp } from '../../core/net/ip.ts';
+import type { Json } from '../../core/store.ts';
+import type { EndpointChange, GossipEvent, MemberChange } from '../../gossip/effects.ts';
+import type { SyncStats } from '../../gossip/endpoints/endpoint-sync.ts';
+import { Gossip } from '../../gossip/gossip.ts';
+import { PROFILE_TUNINGS } from '../../gossip/gossip-config.ts';
+import type { MemberView } from '../../gossip/member.ts';
+import { MOVED_TAG, QUERIES_TAG } from '../../gossip/member-tags.ts';
+import type { PeerAddress } from '../../gossip/peer-address.ts';
+import type { Wire } from '../../gossip/wire.ts';
+import { NodeGossipCipher } from '../../io/gossip-cipher.ts';
+import { GossipTransport } from '../../io/gossip-transport.ts';
+import { removeFile } from '../../io/json-file.ts';
+import { splitHostPort } from '../../io/manager-client.ts';
+import type { GossipSettings } from '../../protocol/gossip-protocol.ts';
+import type { NodeDescription } from '../../protocol/session-protocol.ts';
+import type { Identity } from '../files/identity.ts';
+import { SIDE_KEY } from '../session/recovery-watch.ts';
+import {
+  ADDRESSES_KEY,
+  type EndpointRecord,
+  endpointText,
+  PADDING,
+  VTEP_KEY,
+  type VtepRecord,
+  writeVtepRecord,
+} from './announcements.ts';
+import { EndpointCache, type EndpointCacheDeps, type Verdicts } from './endpoint-cache.ts';
+import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
+
+export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'graceTimes'> {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Log;
+  /** Called when the gossiped endpoints, VTEPs or member states change. */
+  readonly onChanged: () => void;
+  /**
+   * Waits until this node's forwarding tables reflect all endpoints and VTEPs that gossip has
+   * delivered.
+   */
+  readonly applied: () => Promise<void>;
+  /** Called when a peer's address may have changed. */
+  readonly onMoved: () => void;
+  /** Called for each change of a member. */
+  readonly onMember?: (change: MemberChange, member: MemberView) => void;
+  /** Called when gossip declares a peer dead. */
+  readonly onFailed: (nodeId: string) => void;
+  /**
+   * Called when a peer announces that it belongs to a recovered cluster, as after
+   * `--force-new-cluster` (see {@link SIDE_KEY}). `announced` is undefined once the peer withdraws
+   * the announcement.
+   */
+  readonly onSide: (nodeId: string, announced: Json | undefined) => void;
+  /** Called when a peer's entry {@link ADDRESSES_KEY} changes or disappears. */
+  readonly onAddresses?: (nodeId: string, announced: Json | undefined) => void;
+  /** Receives the payloads of {@link ClusterGossip.sendDirect}. */
+  readonly onDirect?: (payload: Uint8Array, from: PeerAddress) => void;
+  /** Takes over a TLS connection to the gossip port, which carries queries of another node. */
+  readonly onQuery?: (socket: Socket) => void;
+}
+
+/** Identity and gossip settings of this node. */
+export interface ClusterGossipOptions {
+  readonly identity: Identity;
+  readonly settings: GossipSettings;
+  /** Host name and agent version of this host, which operators see on other nodes. */
+  readonly description: Pick<NodeDescription, 'hostname' | 'agentVersion'>;
+  /** Path of the tmpfs file that caches the gossiped endpoints across an agent restart. */
+  readonly memoryFile: string;
+  /** Memfd that replaces `memoryFile` while its file system is full. */
+  readonly spareFd?: number;
+}
+
+/** Endpoint that a node has announced through gossip. */
+export interface AnnouncedEndpoint {
+  /** Id of the node that announces the endpoint. */
+  readonly node: string;
+  readonly key: string;
+  readonly record: EndpointRecord;
+  /**
+   * Canonical JSON of the endpoint. Equal endpoints have equal text, regardless of node or
+   * announcement time.
+   */
+  readonly text: string;
+  /**
+   * True if the endpoint comes from the cache, because its node is dead or gossip has not reported
+   * the node since the agent restarted.
+   */
+  readonly isRemembered: boolean;
+}
+
+/**
+ * Histogram buckets for the time to apply a gossiped change to the data plane, in seconds. The
+ * largest buckets cover changes queued behind the initial load of the forwarding tables.
+ */
+const BOUNDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
+
+/**
+ * Gossip of one node: tracks the peers and their announcements, and publishes this node's
+ * announcements.
+ */
+export class ClusterGossip {
+  /** Index of the endpoints and VTEPs that all nodes announce, including silent nodes. */
+  readonly view: EndpointIndex;
+  /**
+   * Latency from receiving a peer's change through gossip until the data plane has applied the
+   * change.
+   */
+  readonly applyTimes: ApplyTimes;
+  readonly #deps: ClusterGossipDeps;
+  readonly #identity: Identity;
+  readonly #memoryFile: string;
+  readonly #gossip: Gossip;
+  readonly #transport: GossipTransport;
+  readonly #cache: EndpointCache;
+  /** VTEP of this node, without its fast path port. */
+  readonly #vtep: VtepRecord;
+  #fastPathPort: number | undefined;
+  /** Seed addresses to contact when gossip starts. Undefined once gossip has started. */
+  #pendingSeeds: string[] | undefined = [];
+  /** Last list of seed addresses passed to the gossip transport, joined by commas. */
+  #seeds = '';
+  /** True if a broadcast of new announcements is scheduled for the end of this event loop turn. */
+  #isBroadcastScheduled = false;
+  /**
+   * Pending requests for all peers to confirm that they have applied the endpoint announcements of
+   * certain nodes. The map is keyed by the list of those nodes. The requests are sent at the end of
+   * this event loop turn.
+   */
+  readonly #confirmations = new Map<string, Promise<readonly string[]>>();
+  #closed = false;
+
+  constructor(deps: ClusterGossipDeps, options: ClusterGossipOptions) {
+    const { clock, random, log, onQuery } = deps;
+    const { identity, settings, description, memoryFile } = options;
+    const { hostname, agentVersion } = description;
+    const { label, compression, profile } = settings;
+    const { movedAtMs } = identity.addressChoice ?? {};
+    this.#deps = deps;
+    this.#identity = identity;
+    this.#memoryFile = memoryFile;
+    this.#gossip = new Gossip(
+      { random, cipher: new NodeGossipCipher(), epochMs: () => clock.epochMs() },
+      {
+        name: identity.nodeId,
+        address: identity.advertiseAddress,
+        port: identity.gossipPort,
+        generation: identity.generation,
+        tuning: PROFILE_TUNINGS[profile],
+        compression,
+        ...(label === undefined ? {} : { label }),
+        tags: new Map([
+          ['hostname', hostname],
+          ['version', agentVersion],
+          ...(onQuery === undefined ? [] : [[QUERIES_TAG, '1'] as const]),
+          ...(movedAtMs === undefined ? [] : [[MOVED_TAG, `${movedAtMs}`] as const]),
+        ]),
+      },
+      clock.nowMs(),
+    );
+    this.#transport = new GossipTransport(
+      { clock, log, gossip: this.#gossip },
+      { onEvent: (event) => this.#handleEvent(event), ...(onQuery && { onTls: onQuery }) },
+    );
+    const { nodeId, advertiseAddress, dataPathPort } = identity;
+    this.view = new EndpointIndex(nodeId);
+    this.applyTimes = new ApplyTimes(() => clock.nowMs());
+    const file = { path: memoryFile, spareFd: options.spareFd };
+    this.#cache = new EndpointCache({ ...deps, view: this.view }, file);
+    // Do not call `onChanged` here: the caller of this constructor is not ready for callbacks yet.
+    this.#vtep = {
+      address: parseIp(advertiseAddress),
+      port: dataPathPort,
+      hostname,
+      awaitsParts: true,
+      changesUdpPorts: true,
+    };
+    this.#set(VTEP_KEY, writeVtepRecord(this.#vtep));
+  }
+
+  /**
+   * Loads the endpoints that the agent cached before its restart. Gossip sends nothing until
+   * {@link start}.
+   */
+  async loadSaved(): Promise<void> {
+    await this.#cache.load();
+    // The padding precedes all endpoints, so no packet can carry the start of the record.
+    if ([...this.view.vteps()].some(({ awaitsParts }) => !awaitsParts)) {
+      this.#set(PADDING.key, PADDING.value);
+    }
+  }
+
+  /** See {@link EndpointCache.judge}. */
+  judge(verdicts: Verdicts | undefined): void {
+    if (!this.#closed) this.#cache.judge(verdicts);
+  }
+
+  /**
+   * Sets the gossip keys. The first key encrypts, and all keys decrypt.
+   *
+   * @param options - With `seal`, no plaintext is sent. With `strict`, no plaintext is accepted.
+   */
+  setKeys(
+    keys: readonly Uint8Array[],
+    options: { readonly seal: boolean; readonly strict: boolean },
+  ): void {
+    this.#gossip.setKeys(keys, options);
+  }
+
+  /**
+   * Starts gossip. Does nothing if gossip has already started. Announce all restored endpoints
+   * first, because peers end the connections of every endpoint that the first record lacks.
+   *
+   * @throws {Error} if the gossip port is in use
+   */
+  async start(): Promise<void> {
+    if (this.isStarted || this.#closed) return;
+    await this.#transport.start();
+    const seeds = this.#pendingSeeds ?? [];
+    this.#pendingSeeds = undefined;
+    this.join(seeds);
+  }
+
+  /** True once gossip has started. */
+  get isStarted(): boolean {
+    return this.#pendingSeeds === undefined;
+  }
+
+  /**
+   * Joins the cluster through seed members. Defers the join until gossip has started.
+   *
+   * @param seeds - Members as `host:port`. The list may include this node's own address.
+   */
+  join(seeds: readonly string[]): void {
+    if (this.#pendingSeeds !== undefined) {
+      this.#pendingSeeds = [...seeds]; // Only the latest list of gossip seeds matters.
+      return;
+    }
+    if (seeds.join() === this.#seeds) return;
+    this.#seeds = seeds.join();
+    this.#transport.join(this.#addressesOf(seeds));
+  }
+
+  /**
+   * Tries to reach gossip peers at additional addresses, including addresses that did not respond
+   * before.
+   */
+  seek(seeds: readonly string[]): void {
+    if (this.isStarted) this.#transport.seek(this.#addressesOf(seeds));
+    else this.join(seeds);
+  }
+
+  #addressesOf(seeds: readonly string[]): readonly PeerAddress[] {
+    return seeds.map((seed) => {
+      const { host, port } = splitHostPort(seed, this.#identity.gossipPort);
+      return { address: host, port };
+    });
+  }
+
+  /**
+   * Sets one of this node's entries in the endpoint table, or deletes the entry if `value` is
+   * undefined.
+   */
+  announce(key: string, value: Json | undefined): void {
+    if (this.#closed) return;
+    this.#set(key, value);
+    this.#scheduleBroadcast();
+    this.#deps.onChanged();
+  }
+
+  /** Announces this node's fast path port with its VTEP, or withdraws the port. */
+  announceFastPathPort(fastPathPort: number | undefined): void {
+    if (fastPathPort === this.#fastPathPort) return;
+    this.#fastPathPort = fastPathPort;
+    const announced = fastPathPort === undefined ? {} : { fastPathPort };
+    this.announce(VTEP_KEY, writeVtepRecord({ ...this.#vtep, ...announced }));
+  }
+
+  /**
+   * Waits until all live peers have applied the announcements of this node and of `nodes`, for a
+   * few seconds at most. Calls in the same event loop turn share one request, because tasks often
+   * stop together.
+   *
+   * @returns the gossip names of the peers that did not confirm
+   */
+  async settled(nodes: readonly string[]): Promise<readonly string[]> {
+    const key = nodes.join();
+    const confirmation = this.#confirmations.get(key) ?? this.#requestConfirmation(key, nodes);
+    this.#confirmations.set(key, confirmation);
+    return await confirmation;
+  }
+
+  async #requestConfirmation(key: string, nodes: readonly string[]): Promise<readonly string[]> {
+    await endOfTurn();
+    this.#confirmations.delete(key);
+    if (!this.isStarted || this.#closed) return [];
+    return await this.#transport.requestConfirmation(nodes);
+  }
+
+  /** Yields all valid announced endpoints, including this node's, in no particular order. */
+  *entries(): Generator<AnnouncedEndpoint> {
+    for (const { by, key, record } of this.view.announced()) {
+      const { node } = by;
+      const isRemembered = this.#cache.isCached(node);
+      yield { node, key, record, text: endpointText(record), isRemembered };
+    }
+  }
+
+  /** Returns the endpoint table entries of all live nodes, including this node. */
+  visible(): readonly VisibleEntry[] {
+    return [...this.#gossip.table.visible()];
+  }
+
+  /** Returns all known gossip members, with this node first. */
+  members(): readonly MemberView[] {
+    return this.#gossip.members();
+  }
+
+  /** Codec of gossip packets, with the cluster's label and keys. */
+  get wire(): Pick<Wire, 'sealPacket' | 'openPacket'> {
+    return this.#gossip.wire;
+  }
+
+  /** See {@link GossipTransport.watchPackets}. */
+  watchPackets(listener: (bytes: Uint8Array) => void): () => void {
+    return this.#transport.watchPackets(listener);
+  }
+
+  /** Sends a small payload to a peer's agent, authenticated like all gossip. */
+  sendDirect(to: PeerAddress, payload: Uint8Array): void {
+    if (this.isStarted && !this.#closed) this.#transport.sendDirect(to, payload);
+  }
+
+  /** Returns the gossip address of a node, even if gossip has declared the node dead. */
+  gossipAddressOf(nodeId: string): PeerAddress | undefined {
+    return this.#gossip.addressOf(nodeId);
+  }
+
+  /** Returns the address of a live node. */
+  addressOf(nodeId: string): string | undefined {
+    return this.members().find(({ name, state }) => name === nodeId && state === 'alive')?.address;
+  }
+
+  /**
+   * Local health score of SWIM's Lifeguard extension. 0 means that this node keeps up with the
+   * gossip protocol.
+   */
+  get healthScore(): number {
+    return this.#gossip.localHealth;
+  }
+
+  /** Returns the numbers of dropped gossip messages and failed gossip streams, by reason. */
+  faults(): Record<string, number> {
+    return this.#transport.counters();
+  }
+
+  /** Returns the anti-entropy statistics of the endpoint table. */
+  syncStats(): SyncStats {
+    return this.#gossip.syncStats();
+  }
+
+  /** Announces that this node leaves permanently, stops gossip and deletes the endpoint cache. */
+  async leave(): Promise<void> {
+    if (this.isStarted) await this.#transport.leave();
+    await this.close();
+    await removeFile(this.#memoryFile);
+  }
+
+  /**
+   * Stops gossip without announcing a leave. Peers keep this node's endpoints until the leader
+   * declares the node down.
+   */
+  async close(): Promise<void> {
+    if (this.#closed) return;
+    this.#closed = true;
+    await this.#transport.close();
+    await this.#cache.close();
+  }
+
+  /** Schedules one broadcast for all announcements made in this event loop turn. */
+  #scheduleBroadcast(): void {
+    if (this.#isBroadcastScheduled || !this.isStarted) return;
+    this.#isBroadcastScheduled = true;
+    setImmediate(() => {
+      this.#isBroadcastScheduled = false;
+      if (!this.#closed) this.#transport.announce();
+    });
+  }
+
+  #handleEvent(event: GossipEvent): void {
+    const { log, onChanged, onFailed, onMoved, onSide } = this.#deps;
+    switch (event.kind) {
+      case 'member': {
+        const { name, address, state } = event.member;
+        log.info({ node: name, address, change: event.change }, 'member changed');
+        this.#deps.onMember?.(event.change, event.member);
+        if (event.change === 'failed') onFailed(name);
+        if (state === 'dead' || state === 'left') onSide(name, undefined);
+        this.#cache.setMember(name, state);
+        if (event.change === 'updated' || event.change === 'returned') onMoved();
+        break;
+      }
+      case 'endpoints':
+        if (event.node !== this.#identity.nodeId) this.applyTimes.received();
+        this.#cache.change(event);
+        if (event.node !== this.#identity.nodeId) this.#handleOtherEntries(event);
+        break;
+      case 'conflict': {
+        const { member, claimed } = event;
+        log.error({ node: member.name, claimed }, 'two nodes have the same name');
+        return;
+      }
+      case 'direct':
+        this.#deps.onDirect?.(event.payload, event.from);
+        return;
+      case 'confirm':
+        void this.#confirm(event);
+        return;
+      default:
+        return;
+    }
+    onChanged();
+  }
+
+  #handleOtherEntries({ node, added, changed, removed }: EndpointChange): void {
+    const { onSide, onAddresses } = this.#deps;
+    for (const [watched, listener] of [
+      [SIDE_KEY, onSide],
+      [ADDRESSES_KEY, onAddresses],
+    ] as const) {
+      const entry = [...added, ...changed].find(({ key }) => key === watched);
+      if (entry !== undefined || removed.includes(watched)) listener?.(node, entry?.value);
+    }
+  }
+
+  async #confirm(request: { readonly to: PeerAddress; readonly id: number }): Promise<void> {
+    try {
+      await this.#deps.applied();
+      if (!this.#closed) this.#transport.confirm(request);
+    } catch (error) {
+      this.#deps.log.warn({ error: String(error) }, 'cannot confirm a change');
+    }
+  }
+
+  #set(key: string, value: Json | undefined): void {
+    if (value === undefined) this.#gossip.table.deleteLocal(key);
+    else this.#gossip.table.setLocal(key, value);
+    const node = this.#identity.nodeId;
+    const added = value === undefined ? [] : [{ key, value }];
+    const removed = value === undefined ? [key] : [];
+    this.view.change({ node, added, changed: [], removed });
+  }
+}
+
+/**
+ * Histogram of the time from receiving a change through gossip until the data plane has applied the
+ * change.
+ */
+export class ApplyTimes {
+  readonly #nowMs: () => number;
+  readonly #seconds = new Histogram(BOUNDS);
+  /**
+   * Arrival times of the gossiped changes that the data plane has not yet applied. The list is
+   * BOUNDED, because applying the changes empties it.
+   */
+  #receivedMs: number[] = [];
+
+  /** @param nowMs - Monotonic clock, in milliseconds. */
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs;
+  }
+
+  /**
+   * Histogram of the seconds from receiving a gossiped change until the data plane has applied the
+   * change.
+   */
+  get seconds(): HistogramCounts {
+    return this.#seconds;
+  }
+
+  /** Records the arrival time of a gossiped change, for the latency histogram. */
+  received(): void {
+    this.#receivedMs.push(this.#nowMs());
+  }
+
+  /**
+   * Runs `apply`, which updates the data plane, and records the latency of each gossiped change
+   * received earlier. Records nothing if `apply` fails.
+   */
+  async during(apply: () => Promise<void>): Promise<void> {
+    const receivedMs = this.#receivedMs;
+    this.#receivedMs = [];
+    await apply();
+    const nowMs = this.#nowMs();
+    for (const sinceMs of receivedMs) this.#seconds.observe((nowMs - sinceMs) / 1000);
+  }
+}

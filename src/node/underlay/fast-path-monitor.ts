@@ -1,0 +1,238 @@
+import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import { formatIp, type Ip, isIpv6 } from '../../core/net/ip.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import { type BlockedAt, PortProber, type PortState } from '../../fast-path/port-prober.ts';
+import { outerHeaderBytes } from '../../vxlan/overhead.ts';
+import type { PathMtu } from '../../vxlan/path-mtu.ts';
+import { PROBE_HEADER_BYTES } from '../../vxlan/path-probe.ts';
+
+/** Maximum number of peers that one turn probes. `TURN_MS` is the minimum interval between turns. */
+const PEERS_PER_TURN = 10;
+const TURN_MS = 50;
+/** Interval between two readings of the peers' traffic counters. */
+const TRAFFIC_INTERVAL_MS = 1_000;
+/**
+ * Time for which a peer counts as busy after its last traffic. Covers the delay of the fast path's
+ * counters, and the pauses between TCP's first retransmissions.
+ */
+const BUSY_MS = 3_000;
+/** Interval between rounds to idle peers whose port is not open. These peers take turns. */
+const IDLE_INTERVAL_MS = 3_000;
+
+/** Dependencies of the path monitor and of the fast path monitor. */
+export interface MonitorDeps {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Log;
+  /**
+   * Runs a task once at `atMs` on the monotonic clock. Returns a function that cancels the task.
+   */
+  readonly schedule: (atMs: number, task: () => void) => () => void;
+  /** Sends commands to the packet threads. */
+  readonly apply: (commands: readonly DataPlaneCommand[]) => void;
+  /** Returns the number of datagrams sent to a VTEP, excluding probes. */
+  readonly sentDatagrams: (address: Ip) => number;
+}
+
+/** Fast path port that a peer announces. */
+export interface AnnouncedPort {
+  /** Id of the node. */
+  readonly node: string;
+  readonly address: Ip;
+  readonly port: number;
+  /** Path MTU discovery of the peer, which supplies the size and the timeout of the probes. */
+  readonly path: Pick<PathMtu, 'mtuBytes' | 'quality'>;
+}
+
+/** State of the fast path to one peer. */
+export interface PeerFastPath {
+  /** `off` if this node has no fast path port, `unsupported` if the peer announces none. */
+  readonly state: PortState | 'off' | 'unsupported';
+  /** Fast path port of the peer. Absent in the states `off` and `unsupported`. */
+  readonly port?: number;
+  readonly blockedAt?: BlockedAt;
+}
+
+interface Peer extends AnnouncedPort {
+  readonly prober: PortProber;
+  /** Number of datagrams sent to the peer as of the last reading. */
+  sentDatagrams: number;
+  busyUntilMs: number;
+}
+
+/**
+ * Monitor that probes the peers' fast path ports, and tells the packet threads which ports to use.
+ * An open port is probed only while its peer has traffic.
+ */
+export class FastPathMonitor {
+  readonly #deps: MonitorDeps;
+  /** Probed peers by VTEP address. The map is BOUNDED by the number of gossip members. */
+  #peers: ReadonlyMap<Ip, Peer> = new Map();
+  #sequence = 0;
+  #lastTurnMs = Number.NEGATIVE_INFINITY;
+  #nextTurnMs = Number.POSITIVE_INFINITY;
+  #nextTrafficMs = Number.NEGATIVE_INFINITY;
+  #nextIdleMs = Number.NEGATIVE_INFINITY;
+  #cancel: (() => void) | undefined;
+
+  constructor(deps: MonitorDeps) {
+    this.#deps = deps;
+  }
+
+  /** Replaces the set of ports. Stops using a withdrawn port, and probes a new port at once. */
+  follow(ports: readonly AnnouncedPort[]): void {
+    const before = this.#peers;
+    this.#peers = new Map(
+      ports.map((announced) => {
+        const known = before.get(announced.address);
+        const isSame = known?.port === announced.port && known.path === announced.path;
+        return [announced.address, isSame ? known : this.#newPeer(announced)];
+      }),
+    );
+    const withdrawn = [...before.values()].filter(
+      (peer) => peer.prober.state === 'open' && this.#peers.get(peer.address) !== peer,
+    );
+    this.#apply(withdrawn.map(({ address }) => ({ kind: 'setFastPathPort', address, port: 0 })));
+    this.#scheduleTurn();
+  }
+
+  /**
+   * Processes a probe reply.
+   *
+   * @returns false if this monitor does not wait for the reply
+   */
+  answered(from: Ip, nonce: bigint): boolean {
+    const peer = this.#peers.get(from);
+    if (peer === undefined) return false;
+    const { prober } = peer;
+    const before = prober.state;
+    if (!prober.answered(nonce, this.#deps.clock.nowMs())) return false;
+    if (prober.state !== before) {
+      this.#apply([portCommand(peer)]);
+      if (before === 'blocked')
+        this.#deps.log.info(logFields(peer), 'fast path port is open again');
+    }
+    if (prober.isUrgent) this.#wakeBy(prober.dueMs);
+    return true;
+  }
+
+  /** Returns the state of a peer's port, or undefined if this monitor does not probe the peer. */
+  report(address: Ip): PeerFastPath | undefined {
+    const peer = this.#peers.get(address);
+    if (peer === undefined) return undefined;
+    const { state, blockedAt } = peer.prober;
+    return { state, port: peer.port, ...(blockedAt === undefined ? {} : { blockedAt }) };
+  }
+
+  /** Stops probing. The ports stay in use, so that the kernel forwards while no agent runs. */
+  close(): void {
+    this.#peers = new Map();
+    this.#cancel?.();
+  }
+
+  #newPeer(announced: AnnouncedPort): Peer {
+    const { clock, random, sentDatagrams } = this.#deps;
+    return {
+      ...announced,
+      prober: new PortProber(random, clock.nowMs()),
+      sentDatagrams: sentDatagrams(announced.address),
+      busyUntilMs: Number.NEGATIVE_INFINITY,
+    };
+  }
+
+  /** Probes the peers that are due: first those that have begun to fail, then the most overdue. */
+  #turn(): void {
+    const nowMs = this.#deps.clock.nowMs();
+    this.#lastTurnMs = nowMs;
+    if (nowMs >= this.#nextTrafficMs) this.#readTraffic(nowMs);
+    const due = [...this.#peers.values()]
+      .filter((peer) => this.#dueMs(peer, nowMs) <= nowMs)
+      .sort(
+        ({ prober: a }, { prober: b }) =>
+          Number(b.isUrgent) - Number(a.isUrgent) || a.dueMs - b.dueMs,
+      );
+    const commands: DataPlaneCommand[] = [];
+    let count = 0;
+    for (const peer of due) {
+      if (isIdle(peer, nowMs)) {
+        if (nowMs < this.#nextIdleMs) continue;
+        this.#nextIdleMs = nowMs + IDLE_INTERVAL_MS;
+      }
+      commands.push(...this.#tick(peer, nowMs));
+      count += 1;
+      if (count === PEERS_PER_TURN) break;
+    }
+    this.#apply(commands);
+    this.#scheduleTurn();
+  }
+
+  #readTraffic(nowMs: number): void {
+    this.#nextTrafficMs = nowMs + TRAFFIC_INTERVAL_MS;
+    for (const peer of this.#peers.values()) {
+      const sent = this.#deps.sentDatagrams(peer.address);
+      if (sent !== peer.sentDatagrams) peer.busyUntilMs = nowMs + BUSY_MS;
+      peer.sentDatagrams = sent;
+    }
+  }
+
+  #tick(peer: Peer, nowMs: number): DataPlaneCommand[] {
+    const { prober, path, address: to, port } = peer;
+    const before = prober.state;
+    const fullBytes = path.mtuBytes - outerHeaderBytes(isIpv6(to));
+    const probes = prober.tick(nowMs, path.quality.timeoutMs);
+    const commands = probes.map(({ route, nonce, sourcePort, isFullSize }): DataPlaneCommand => {
+      this.#sequence = (this.#sequence + 1) >>> 0;
+      const sizeBytes = isFullSize ? fullBytes : PROBE_HEADER_BYTES;
+      const fastPath = route === 'pulse' ? {} : { fastPath: { port, via: route, sourcePort } };
+      return { kind: 'probe', to, sequence: this.#sequence, nonce, sizeBytes, ...fastPath };
+    });
+    if (prober.state === 'blocked' && before !== 'blocked') {
+      const fields = { ...logFields(peer), blockedAt: prober.blockedAt };
+      this.#deps.log.warn(fields, 'fast path port is blocked: using the userspace path');
+    }
+    // Resend an open port with every round. The packet threads forget the port of a VTEP that is
+    // removed and immediately added again.
+    const isResent = prober.state === 'open' || prober.state !== before;
+    return isResent ? [portCommand(peer), ...commands] : commands;
+  }
+
+  #dueMs(peer: Peer, nowMs: number): number {
+    const { dueMs, state } = peer.prober;
+    if (!isIdle(peer, nowMs)) return dueMs;
+    return state === 'open' ? Number.POSITIVE_INFINITY : Math.max(dueMs, this.#nextIdleMs);
+  }
+
+  #scheduleTurn(): void {
+    this.#cancel?.();
+    this.#nextTurnMs = Number.POSITIVE_INFINITY;
+    if (this.#peers.size === 0) return;
+    const nowMs = this.#deps.clock.nowMs();
+    let firstMs = this.#nextTrafficMs;
+    for (const peer of this.#peers.values()) firstMs = Math.min(firstMs, this.#dueMs(peer, nowMs));
+    this.#wakeBy(firstMs);
+  }
+
+  #wakeBy(dueMs: number): void {
+    const atMs = Math.max(dueMs, this.#lastTurnMs + TURN_MS, this.#deps.clock.nowMs());
+    if (atMs >= this.#nextTurnMs) return;
+    this.#cancel?.();
+    this.#nextTurnMs = atMs;
+    this.#cancel = this.#deps.schedule(atMs, () => this.#turn());
+  }
+
+  #apply(commands: readonly DataPlaneCommand[]): void {
+    if (commands.length > 0) this.#deps.apply(commands);
+  }
+}
+
+function isIdle({ prober, busyUntilMs }: Peer, nowMs: number): boolean {
+  return prober.canWait && nowMs >= busyUntilMs;
+}
+
+function portCommand({ address, port, prober }: Peer): DataPlaneCommand {
+  return { kind: 'setFastPathPort', address, port: prober.state === 'open' ? port : 0 };
+}
+
+function logFields({ node, address, port }: Peer): Readonly<Record<string, unknown>> {
+  return { node, address: formatIp(address), port };
+}

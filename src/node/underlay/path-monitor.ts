@@ -1,0 +1,244 @@
+import { formatIp, type Ip } from '../../core/net/ip.ts';
+import type { DataPlaneCommand, PathEvent } from '../../dataplane/commands.ts';
+import { PathMtu, type PathMtuOptions, type PathState } from '../../vxlan/path-mtu.ts';
+import type { RoundTrips } from '../../vxlan/path-quality.ts';
+import { FastPathMonitor, type MonitorDeps, type PeerFastPath } from './fast-path-monitor.ts';
+import { TestProbes } from './test-probes.ts';
+
+/**
+ * Maximum number of peers in one round of path MTU probes. `TURN_MS` is the minimum interval
+ * between two rounds.
+ */
+const PEERS_PER_TURN = 4;
+const TURN_MS = 10;
+/**
+ * Interval between MTU probes on idle paths, which take turns: one idle path is probed per
+ * interval. A path is idle if its MTU is known and it carries no traffic.
+ */
+const IDLE_INTERVAL_MS = 3_750;
+
+/** Address and UDP port on which a peer receives VXLAN. */
+export interface Vtep {
+  /** Id of the node. */
+  readonly node: string;
+  readonly address: Ip;
+  readonly port: number;
+  /** Fast path port of the peer. Absent for older agents and for kernel VTEPs. */
+  readonly fastPathPort?: number;
+}
+
+/** State, MTU and quality of the path to one VTEP. */
+export interface PathReport extends Vtep {
+  readonly state: PathState;
+  /** Maximum size of an outer packet on this path, in bytes. */
+  readonly mtuBytes: number;
+  /** Round-trip times of the path MTU probes. Undefined until the first probe reply. */
+  readonly roundTrips: RoundTrips | undefined;
+  /**
+   * Fraction of recent probes that were lost. Undefined until the first probe is answered or times
+   * out.
+   */
+  readonly lossRatio: number | undefined;
+  readonly fastPath: PeerFastPath;
+}
+
+interface Path {
+  vtep: Vtep;
+  readonly prober: PathMtu;
+  /** Path MTU last sent to the packet threads. */
+  appliedMtuBytes: number;
+  /**
+   * Number of datagrams sent to the VTEP as of the last MTU probe. An unchanged count means that
+   * the path is idle.
+   */
+  sentDatagrams: number;
+}
+
+/**
+ * Monitor that probes the paths to all peers and sends each path's MTU to the packet threads. Idle
+ * paths share one probe interval, so their cost does not grow with their number. Also drives the
+ * probes of the peers' fast path ports.
+ */
+export class PathMonitor {
+  /** Probes of `weft doctor`, which do not affect the monitor's results. */
+  readonly tests: TestProbes = new TestProbes();
+  readonly #deps: MonitorDeps;
+  readonly #options: PathMtuOptions;
+  readonly #fastPaths: FastPathMonitor;
+  #usesFastPath = false;
+  /**
+   * MTU probe state of the path to each peer, keyed by VTEP address as text. The map is BOUNDED by
+   * the number of gossip members.
+   */
+  #paths: ReadonlyMap<string, Path> = new Map();
+  /** Time of the next round of path MTU probes. `#cancel` cancels that round's timer. */
+  #nextTurnMs = Number.POSITIVE_INFINITY;
+  #cancel: (() => void) | undefined;
+  #lastTurnMs = Number.NEGATIVE_INFINITY;
+  #nextIdleMs = Number.NEGATIVE_INFINITY;
+  #isClosed = false;
+
+  constructor(deps: MonitorDeps, options: PathMtuOptions) {
+    this.#deps = deps;
+    this.#options = options;
+    this.#fastPaths = new FastPathMonitor(deps);
+  }
+
+  /** Replaces the set of VTEPs to probe. The packet threads must already know these VTEPs. */
+  follow(vteps: readonly Vtep[]): void {
+    if (this.#isClosed) return;
+    const paths = vteps.map((vtep): [string, Path] => {
+      const key = formatIp(vtep.address);
+      const known = this.#paths.get(key);
+      const isSame = known?.vtep.port === vtep.port && known.vtep.node === vtep.node;
+      if (!isSame) return [key, this.#newPath(vtep)];
+      known.vtep = vtep;
+      return [key, known];
+    });
+    this.#paths = new Map(paths);
+    const added = [...this.#paths.values()];
+    const commands = added.flatMap((path) => this.#changedMtu(path));
+    if (commands.length > 0) this.#deps.apply(commands);
+    this.#scheduleTurn();
+    this.#followFastPathPorts();
+  }
+
+  /** Sets whether this node may send to the peers' fast path ports. At first, the node may not. */
+  useFastPath(isUsable: boolean): void {
+    if (this.#isClosed) return;
+    this.#usesFastPath = isUsable;
+    this.#followFastPathPorts();
+  }
+
+  /** Handles a probe reply or a packet-too-big event from a packet thread. */
+  handleEvent(event: PathEvent): void {
+    if (this.#isClosed) return;
+    if (event.kind === 'probeArrived') {
+      this.tests.count(event.from, event.nonce);
+      return;
+    }
+    if (event.kind === 'probeReply' && this.tests.answered(event.nonce)) return;
+    if (event.kind === 'probeReply' && this.#fastPaths.answered(event.from, event.nonce)) return;
+    const nowMs = this.#deps.clock.nowMs();
+    const path = this.#paths.get(formatIp(event.kind === 'probeReply' ? event.from : event.to));
+    if (path === undefined) return;
+    if (event.kind === 'pathTooBig') path.prober.tooBig(event.limitBytes, nowMs);
+    else path.prober.answered(event.nonce, event.sizeBytes, event.rttUs, nowMs);
+    const commands = this.#changedMtu(path);
+    if (commands.length > 0) this.#deps.apply(commands);
+    // Reschedule the MTU probe timer once a path carries no traffic. The timer would otherwise fire
+    // needlessly at the timeout of a probe that was already answered.
+    if (this.#isIdle(path)) this.#scheduleTurn();
+    else this.#wakeBy(path.prober.dueMs);
+  }
+
+  /** Returns the VTEP of a node, if the packet threads exchange packets with that VTEP. */
+  vtepOf(node: string): Vtep | undefined {
+    return [...this.#paths.values()].find(({ vtep }) => vtep.node === node)?.vtep;
+  }
+
+  /**
+   * Returns the MTU and quality of the path to each VTEP, in the order passed to
+   * {@link PathMonitor.follow}.
+   */
+  reports(): readonly PathReport[] {
+    return [...this.#paths.values()].map(({ vtep, prober }) => ({
+      ...vtep,
+      state: prober.state,
+      mtuBytes: prober.mtuBytes,
+      roundTrips: prober.quality.roundTrips,
+      lossRatio: prober.quality.lossRatio,
+      fastPath: this.#fastPaths.report(vtep.address) ?? {
+        state: this.#usesFastPath ? 'unsupported' : 'off',
+      },
+    }));
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#cancel?.();
+    this.#fastPaths.close();
+  }
+
+  #followFastPathPorts(): void {
+    const paths = this.#usesFastPath ? [...this.#paths.values()] : [];
+    this.#fastPaths.follow(
+      paths.flatMap(({ vtep: { node, address, fastPathPort: port }, prober: path }) =>
+        port === undefined ? [] : [{ node, address, port, path }],
+      ),
+    );
+  }
+
+  #newPath(vtep: Vtep): Path {
+    const { clock, random } = this.#deps;
+    const prober = new PathMtu(random, this.#options, clock.nowMs());
+    return { vtep, prober, appliedMtuBytes: 0, sentDatagrams: 0 };
+  }
+
+  #isIdle({ vtep, prober, sentDatagrams }: Path): boolean {
+    return prober.isSettled && this.#deps.sentDatagrams(vtep.address) === sentDatagrams;
+  }
+
+  /**
+   * Returns the time at which a path's next MTU probe or probe timeout is due. An idle path also
+   * waits for the probe interval that all idle paths share.
+   */
+  #dueMs(path: Path): number {
+    const { dueMs } = path.prober;
+    return dueMs < this.#nextIdleMs && this.#isIdle(path) ? this.#nextIdleMs : dueMs;
+  }
+
+  /** Runs one round of path MTU probes, starting with the paths that are most overdue. */
+  #turn(): void {
+    const nowMs = this.#deps.clock.nowMs();
+    this.#lastTurnMs = nowMs;
+    this.#nextTurnMs = Number.POSITIVE_INFINITY;
+    const due = [...this.#paths.values()]
+      .filter((path) => this.#dueMs(path) <= nowMs)
+      .sort((a, b) => a.prober.dueMs - b.prober.dueMs)
+      .slice(0, PEERS_PER_TURN);
+    const commands = due.flatMap((path): DataPlaneCommand[] => {
+      if (this.#isIdle(path)) {
+        if (nowMs < this.#nextIdleMs) return [];
+        this.#nextIdleMs = nowMs + IDLE_INTERVAL_MS;
+      }
+      const to = path.vtep.address;
+      path.sentDatagrams = this.#deps.sentDatagrams(to);
+      const probes = path.prober
+        .tick(nowMs)
+        .map((probe) => ({ kind: 'probe', to, ...probe }) as const);
+      // Resend the path MTU to the packet threads with every probe. They forget the MTU of a VTEP
+      // that is removed and immediately added again.
+      return probes.length > 0 ? [this.#mtuCommand(path), ...probes] : this.#changedMtu(path);
+    });
+    if (commands.length > 0) this.#deps.apply(commands);
+    this.#scheduleTurn();
+  }
+
+  #changedMtu(path: Path): DataPlaneCommand[] {
+    return path.appliedMtuBytes === path.prober.mtuBytes ? [] : [this.#mtuCommand(path)];
+  }
+
+  #mtuCommand(path: Path): DataPlaneCommand {
+    const { mtuBytes } = path.prober;
+    path.appliedMtuBytes = mtuBytes;
+    return { kind: 'setPathMtu', address: path.vtep.address, mtuBytes };
+  }
+
+  /** Schedules the next round of MTU probes for the time at which the first path is due. */
+  #scheduleTurn(): void {
+    this.#cancel?.();
+    this.#nextTurnMs = Number.POSITIVE_INFINITY;
+    let firstMs = Number.POSITIVE_INFINITY;
+    for (const path of this.#paths.values()) firstMs = Math.min(firstMs, this.#dueMs(path));
+    this.#wakeBy(firstMs);
+  }
+
+  #wakeBy(dueMs: number): void {
+    const atMs = Math.max(dueMs, this.#lastTurnMs + TURN_MS);
+    if (atMs >= this.#nextTurnMs) return;
+    this.#cancel?.();
+    this.#nextTurnMs = atMs;
+    this.#cancel = this.#deps.schedule(atMs, () => this.#turn());
+  }
+}

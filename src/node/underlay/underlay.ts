@@ -1,0 +1,209 @@
+import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import { formatIpPort, type Ip, isIpv6, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { RecorderMemory } from '../../dataplane/capture/capture-memory.ts';
+import type { DataPlaneCommand } from '../../dataplane/commands.ts';
+import { DataPlane } from '../../dataplane/data-plane.ts';
+import type { PacketThread } from '../../dataplane/packet-thread.ts';
+import type { FdStore } from '../../io/linux/fd-store.ts';
+import { openSharedPort } from '../../io/linux/shared-port.ts';
+import { systemSchedule } from '../../io/system.ts';
+import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
+import { innerMtuBytes } from '../../vxlan/overhead.ts';
+import type { StepFailed } from '../common/shared-deps.ts';
+import type { Identity } from '../files/identity.ts';
+import { Encryption } from './encryption.ts';
+import { FastPath, type FastPathOptions } from './fast-path.ts';
+import { PathMonitor } from './path-monitor.ts';
+import { PeerSlots } from './peer-slots.ts';
+
+export interface UnderlayTransportDeps {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Log;
+  /** File descriptor store that keeps the VXLAN sockets open across agent restarts. */
+  readonly fdStore: FdStore;
+  readonly failed: StepFailed;
+  /** Called when a packet thread dies. */
+  readonly onFailure: (error: Error) => void;
+  /** Called with the id of a switch port whose interface was deleted. */
+  readonly onPortGone: (portId: number) => void;
+}
+
+export interface UnderlayTransportOptions extends FastPathOptions {
+  readonly identity: Identity;
+  /** Private key of this node's encrypted channels. */
+  readonly encryptionKey: Uint8Array;
+  /** MTU of the interface that has the advertised address, in bytes. */
+  readonly underlayMtuBytes: number;
+  /** False if the kernel must not segment or coalesce UDP datagrams (GSO, GRO). */
+  readonly udpSegmentation: boolean;
+  /** Path of the file that holds the flow table. */
+  readonly flowFile: string;
+}
+
+/**
+ * Transport of a node's packets to its peers: the data plane, the path MTU monitor and the
+ * encrypted channels.
+ */
+export class UnderlayTransport {
+  readonly dataPlane: DataPlane;
+  readonly fastPath: FastPath;
+  /** Rings of the recorder. Undefined if the recorder is off. */
+  readonly recorder: RecorderMemory | undefined;
+  /** Index of each peer in the data plane's traffic counters. */
+  readonly slots: PeerSlots;
+  /** Monitor of the MTU and quality of the underlay paths to the peers' VTEPs. */
+  readonly paths: PathMonitor;
+  /** Encrypted channels to the peers. */
+  readonly encryption: Encryption;
+  readonly #underlayMtuBytes: number;
+  readonly #ipv6: boolean;
+
+  private constructor(
+    deps: UnderlayTransportDeps,
+    options: UnderlayTransportOptions,
+    {
+      dataPlane,
+      fastPath,
+      recorder,
+    }: Pick<UnderlayTransport, 'dataPlane' | 'fastPath' | 'recorder'>,
+  ) {
+    const { clock, random, log, failed } = deps;
+    const { identity, encryptionKey: privateKey, underlayMtuBytes } = options;
+    const { clusterId, generation, advertiseAddress } = identity;
+    this.dataPlane = dataPlane;
+    this.fastPath = fastPath;
+    this.recorder = recorder;
+    this.#underlayMtuBytes = underlayMtuBytes;
+    this.#ipv6 = isIpv6(parseIp(advertiseAddress));
+    const apply = (commands: readonly DataPlaneCommand[]) => dataPlane.apply(commands);
+    const applyPaths = (commands: readonly DataPlaneCommand[]): void => {
+      apply(commands).catch((error: unknown) => failed(error, 'paths'));
+    };
+    this.slots = new PeerSlots(dataPlane.peerCounters);
+    const sentDatagrams = (address: Ip): number =>
+      dataPlane.peerCounters.total(this.slots.slotOf(address), 'datagrams-out');
+    this.paths = new PathMonitor(
+      { clock, random, log, schedule: systemSchedule, apply: applyPaths, sentDatagrams },
+      { linkMtuBytes: underlayMtuBytes, ipv6: this.#ipv6 },
+    );
+    this.encryption = new Encryption(
+      { clock, random, log, schedule: systemSchedule, apply },
+      { privateKey, clusterId, generation },
+    );
+  }
+
+  /**
+   * Opens the VTEP and starts the packet threads. Packets queue in the kernel until
+   * {@link DataPlane.serve}.
+   *
+   * @param threads - Packet threads that were created in advance, if any. Their number must equal
+   *   `packetThreads`.
+   * @throws {Error} if the VXLAN port is in use, or the flow table cannot be mapped
+   */
+  static async open(
+    deps: UnderlayTransportDeps,
+    options: UnderlayTransportOptions,
+    threads?: readonly PacketThread[],
+  ): Promise<UnderlayTransport> {
+    const fastPath = await FastPath.open(deps, options);
+    const { recorderBytes = 0 } = options;
+    let recorder: RecorderMemory | undefined;
+    try {
+      if (recorderBytes > 0) {
+        recorder = new RecorderMemory(deps.fdStore, recorderBytes, fastPath.programs?.recordsFd);
+      }
+      return await UnderlayTransport.#start(deps, options, { fastPath, recorder }, threads);
+    } catch (error) {
+      recorder?.close();
+      await fastPath.abandon();
+      await fastPath.close();
+      throw error;
+    }
+  }
+
+  static async #start(
+    deps: UnderlayTransportDeps,
+    options: UnderlayTransportOptions,
+    { fastPath, recorder }: Pick<UnderlayTransport, 'fastPath' | 'recorder'>,
+    threads: readonly PacketThread[] | undefined,
+  ): Promise<UnderlayTransport> {
+    const { random, fdStore, onFailure, onPortGone } = deps;
+    const { identity, packetThreads, flowFile, underlayMtuBytes: linkMtuBytes } = options;
+    const { udpSegmentation } = options;
+    const advertised = parseIp(identity.advertiseAddress);
+    // A socket cannot use the advertised address as its source if no interface has that address.
+    // Let the kernel choose the source address instead.
+    const vtepAddress = options.isAddressMissing ? anyAddress(advertised) : advertised;
+    let transport: UnderlayTransport | undefined;
+    const dataPlane = await DataPlane.start(
+      random,
+      {
+        vtepAddress,
+        held: true,
+        flowFile,
+        fdStore,
+        linkMtuBytes,
+        udpSegmentation,
+        fastPathEntriesFd: fastPath.entriesFd,
+        recorder: recorder?.place,
+        onFailure,
+        onPortGone,
+        sockets: underlaySockets(fdStore, vtepAddress, identity.dataPathPort, packetThreads),
+        onNoticeRefused: (error) =>
+          deps.log.error({ error }, 'the data plane refused table entries'),
+        onPath: (event) => transport?.paths.handleEvent(event),
+        onSecureEvent: (event) => transport?.encryption.receive(event),
+      },
+      threads,
+    );
+    transport = new UnderlayTransport(deps, options, { dataPlane, fastPath, recorder });
+    await fastPath.connect(dataPlane);
+    return transport;
+  }
+
+  /** MTU of the interfaces on unencrypted networks, in bytes. */
+  get innerMtuBytes(): number {
+    return this.mtuBytesOn({ encrypted: false });
+  }
+
+  /**
+   * Returns the MTU of the interfaces on a network, in bytes: the underlay MTU minus the
+   * encapsulation overhead.
+   */
+  mtuBytesOn({ encrypted = false }: Pick<NetworkAssignment, 'encrypted'>): number {
+    return innerMtuBytes(this.#underlayMtuBytes, { ipv6: this.#ipv6, encrypted });
+  }
+
+  /** Stops the packet threads. Later packets queue in the kernel until the agent restarts. */
+  async close(): Promise<void> {
+    this.paths.close();
+    this.encryption.close();
+    await this.dataPlane.close();
+    this.recorder?.close();
+    await this.fastPath.close();
+  }
+}
+
+/**
+ * Opens the sockets of this node's VTEP. Reuses the previous agent's sockets, which may hold queued
+ * datagrams, and creates any missing sockets.
+ */
+function underlaySockets(
+  fdStore: FdStore,
+  vtepAddress: Ip,
+  port: number,
+  count: number,
+): readonly number[] {
+  const any = anyAddress(vtepAddress);
+  const name = `udp ${formatIpPort(any, port)}`;
+  const kept = fdStore.takeGroup(name, count);
+  const sockets = openSharedPort(any, port, count, kept);
+  fdStore.keepGroup(name, sockets, kept.length);
+  return sockets;
+}
+
+/** Returns the unspecified address (`0.0.0.0` or `::`) of the same family as `like`. */
+function anyAddress(like: Ip): Ip {
+  return isIpv6(like) ? parseIpv6('::') : 0;
+}

@@ -1,0 +1,105 @@
+import type { Context, Env, Hono, MiddlewareHandler } from 'hono';
+import { bodyLimit } from 'hono/body-limit';
+import type { Log } from '../../core/capabilities.ts';
+import { StoreError, type StoreErrorDetail } from '../../core/store-error.ts';
+import { httpStatusOf, ManagerError, type ManagerErrorDetail } from './manager-error.ts';
+
+/**
+ * Names of the gRPC status codes that the Docker Engine puts before swarmkit's error messages
+ * (google.golang.org/grpc/status). Clients match on these names.
+ */
+const GRPC_CODES: Readonly<Partial<Record<ManagerErrorDetail['code'], string>>> = {
+  INVALID: 'InvalidArgument',
+  UNCODED: 'Unknown',
+  NAME_CONFLICT: 'AlreadyExists',
+  INGRESS_EXISTS: 'AlreadyExists',
+  PRECONDITION: 'FailedPrecondition',
+  NOT_SUPPORTED: 'Unimplemented',
+  OUT_OF_SEQUENCE: 'Unknown',
+};
+/** Cluster store errors that may be temporary, so that a retry can succeed. */
+const TRANSIENT_CODES: ReadonlySet<StoreErrorDetail['code']> = new Set([
+  'STORE_NO_QUORUM',
+  'STORE_FENCED',
+  'STORE_UNAVAILABLE',
+  'STORE_CLOSED',
+]);
+/**
+ * Response header that marks a request as failed because the manager had lost leadership. The
+ * request had no effect.
+ */
+export const FENCED_HEADER = 'weft-fenced';
+/**
+ * Maximum length of an error message. Truncation keeps the message's end, which states the expected
+ * value.
+ */
+const MESSAGE_LENGTH_MAX = 800;
+const MESSAGE_END_LENGTH = 200;
+/** Pattern of weft's own API paths, which the Docker Engine API does not have. */
+const OWN_PATH = /^\/weft\//;
+
+/**
+ * Formats an error message as the Docker Engine would, including the `rpc error:` prefix where
+ * Docker adds it.
+ *
+ * @param path - Path of the request.
+ */
+export function engineMessage({ detail, message }: ManagerError, path: string): string {
+  const grpcCode = GRPC_CODES[detail.code];
+  // The Docker Engine detects a duplicate network name before calling swarmkit, so that error has
+  // no gRPC prefix.
+  const isOfEngine = detail.code === 'NAME_CONFLICT' && detail.kind === 'network';
+  if (grpcCode === undefined || isOfEngine || OWN_PATH.test(path)) return message;
+  return `rpc error: code = ${grpcCode} desc = ${message}`;
+}
+
+/** Shortens an overlong error message by cutting out its middle. */
+export function boundedMessage(message: string): string {
+  if (message.length <= MESSAGE_LENGTH_MAX) return message;
+  const start = message.slice(0, MESSAGE_LENGTH_MAX - MESSAGE_END_LENGTH);
+  return `${start}…${message.slice(-MESSAGE_END_LENGTH)}`;
+}
+
+/**
+ * Installs handlers that report refusals, internal errors and unknown paths in Docker's format:
+ * `{"message": …}`.
+ */
+export function answerErrors<E extends Env>(app: Hono<E>, log: Log): void {
+  app.onError((error, context) => {
+    if (error instanceof ManagerError) {
+      const message = boundedMessage(engineMessage(error, context.req.path));
+      return context.json({ message }, httpStatusOf(error.detail));
+    }
+    if (error instanceof StoreError && TRANSIENT_CODES.has(error.detail.code)) {
+      const headers = error.detail.code === 'STORE_FENCED' ? { [FENCED_HEADER]: '1' } : {};
+      return context.json({ message: error.message }, 503, headers);
+    }
+    const { method, path } = context.req;
+    log.error({ err: error, method, path }, 'request failed');
+    return context.json({ message: 'internal error: the log of the manager has the details' }, 500);
+  });
+  app.notFound((context) => context.json({ message: 'page not found' }, 404));
+}
+
+/**
+ * Returns middleware that refuses request bodies larger than `bytesMax`.
+ *
+ * @param exceptions - Paths that have a different limit.
+ */
+export function limitBody(
+  bytesMax: number,
+  ...exceptions: readonly { readonly path: RegExp; readonly bytesMax: number }[]
+): MiddlewareHandler {
+  const standard = limitTo(bytesMax);
+  const special = exceptions.map(({ path, bytesMax }) => ({ path, limit: limitTo(bytesMax) }));
+  return (context, next) =>
+    (special.find(({ path }) => path.test(context.req.path))?.limit ?? standard)(context, next);
+}
+
+function limitTo(bytesMax: number): MiddlewareHandler {
+  return bodyLimit({
+    maxSize: bytesMax,
+    onError: (context: Context) =>
+      context.json({ message: `the request body is too large: ${bytesMax} bytes at most` }, 413),
+  });
+}

@@ -1,0 +1,914 @@
+/**
+ * Protocol between agents and managers: JSON over HTTP on the managers' TCP port (2377).
+ *
+ * - `POST /weft/v1/join` {@link JoinRequest} -> {@link JoinResponse}. The join token is the
+ *   credential.
+ * - `GET /weft/v1/session` -> newline-delimited {@link SessionMessage}, until either side closes
+ *   the stream.
+ * - `POST /weft/v1/status` {@link StatusReport} -> {@link StatusResponse}. Also serves as the
+ *   heartbeat.
+ * - `POST /weft/v1/load` -> 204. See load-protocol.ts.
+ * - `POST /weft/v1/logs/<requestId>` newline-delimited {@link LogRecord} -> 204. Streams the log
+ *   that a `logs` message requested. The upload ends with the log, or early with a
+ *   {@link LogRefusal}. The manager can stop the upload by sending `endLogs` or by responding.
+ * - `POST /weft/v1/logs/<requestId>/refusal` {@link LogRefusal} -> 204. Refuses a `logs` message.
+ * - `POST /weft/v1/addresses` {@link AddressRequest} -> {@link AddressResponse}. Leases addresses
+ *   for containers that weft did not start.
+ * - `POST /weft/v1/networks` {@link NetworkRequest} -> {@link NetworkAssignment}. 404 if the
+ *   network does not exist and the request does not create it. 409 if the existing network differs
+ *   from the request. 403 if the network is not attachable.
+ * - `POST /weft/v1/certificate` {@link CertificateRequest} -> {@link CertificateResponse}
+ * - `POST /weft/v1/restart` {@link RestartNotice} -> 204. Needs no session. Older leaders answer 404.
+ * - `POST /weft/v1/leave` -> 204
+ * - `GET /weft/v1/recovery` -> {@link ClusterSide}. Also open to nodes that the cluster does not
+ *   know.
+ * - `POST /weft/v1/recovery` {@link RecoveredSide} -> 204. A recovered cluster sends this to a
+ *   manager of an earlier fork.
+ * - `GET /weft/v1/recovery/inventory` -> {@link Inventory}. For managers of this fork and of
+ *   earlier forks.
+ * - `POST /weft/v1/invitation` -> the data that a new manager needs to reach the cluster store.
+ *   Managers only.
+ * - `/weft/v1/api/…`: a user's Docker API request, forwarded by a follower. Managers only.
+ *
+ * Errors have the body `{"message": …}`:
+ * - 400: malformed message
+ * - 401: invalid certificate or token
+ * - 403: a worker called a route that is for managers only
+ * - 404: a log that the manager did not request from this node, or no longer waits for
+ * - 409: a status report without an open session
+ *
+ * Connections use TLS, and the client certificate identifies the node (`src/io/pki`). Only a join
+ * needs no certificate. A follower that forwards a request to the leader names the original client
+ * in the `weft-peer` header.
+ */
+
+import type { HealthConfig, Mount, Privileges } from '../core/container-spec.ts';
+import type { TaskState } from '../core/docker-api.ts';
+import type { GraceTimes } from '../core/grace-times.ts';
+import type { HostSubnet } from '../core/net/host-subnet.ts';
+import type { HostConfig } from '../core/options/host-config-labels.ts';
+import type { MulticastSettings } from '../core/options/network-options.ts';
+import type { PortRestriction } from '../core/options/port-restrictions.ts';
+import type { Migration } from '../core/options/swarm-migration.ts';
+import type { DenyByDefault, ServiceRules } from '../core/options/traffic-rules.ts';
+import type { BalancingAssignment } from './balancing-protocol.ts';
+import type { FloatingAssignment } from './floating-protocol.ts';
+import type { GossipKeysAssignment, GossipKeysReport, GossipSettings } from './gossip-protocol.ts';
+import type { Recovery } from './recovery.ts';
+
+/** Maximum timestamp in a message: the latest time that a Date can hold (ECMA-262, time values). */
+export const TIMESTAMP_MS_MAX = 8_640_000_000_000_000;
+
+/** Task states in Swarm's order (swarmkit `api/types.proto`): a task only ever moves forward. */
+export const TASK_STATES = [
+  'new',
+  'pending',
+  'assigned',
+  'accepted',
+  'preparing',
+  'ready',
+  'starting',
+  'running',
+  'complete',
+  'shutdown',
+  'failed',
+  'rejected',
+  'remove',
+  'orphaned',
+] as const;
+
+/**
+ * Features that older versions of weft lack. Each node reports its features to the managers.
+ *
+ * - `address-interfaces`: the node applies {@link FloatingAssignment.device}, and sends it as a leader.
+ * - `floating-addresses`: the node can hold floating addresses, and sends them as a leader.
+ * - `balancing`: the node applies the policies of services, also as a leader.
+ * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
+ * - `ingress-replacement`: the running agent can move to a new ingress network.
+ * - `multicast`: the node applies {@link NetworkAssignment.multicast}, and sends it as a leader.
+ * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
+ * - `templates`: as a leader, the node renders all Go templates.
+ * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
+ */
+export const NODE_FEATURES = [
+  'address-interfaces',
+  'balancing',
+  'floating-addresses',
+  'host-options',
+  'ingress-replacement',
+  'multicast',
+  'rule-confirmation',
+  'swarm-migration',
+  'templates',
+  'traffic-rules',
+] as const;
+export type NodeFeature = (typeof NODE_FEATURES)[number];
+
+/** Hostname, platform, resources and capabilities that a node reports about itself. */
+export interface NodeDescription {
+  readonly hostname: string;
+  readonly platform: { readonly architecture: string; readonly os: string };
+  readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
+  /** Version of weft on the node. */
+  readonly agentVersion: string;
+  /** {@link NODE_FEATURES} of that version. A newer agent may list names that are unknown here. */
+  readonly features?: readonly string[];
+  /**
+   * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
+   * leaves the node.
+   */
+  readonly publicKey?: string;
+  /** Node labels that `engine.labels.*` placement constraints match. */
+  readonly labels?: Readonly<Record<string, string>>;
+  /**
+   * Task runtimes that the node supports: `process` or `docker`. Absent from older agents, which
+   * only run processes.
+   */
+  readonly runtimes?: readonly RuntimeKind[];
+  /** The node's Docker Engine. Absent while the engine is unreachable. */
+  readonly engine?: {
+    readonly version: string;
+    /** `Log`, `Network` and `Volume` plugins installed in the node's Docker Engine. */
+    readonly plugins: readonly { readonly type: string; readonly name: string }[];
+  };
+  /** Presence of the devices in {@link ServiceAssignment.devices} on the node, by name. */
+  readonly devices?: Readonly<Record<string, boolean>>;
+  /** Names of the host's interfaces, without those of guests. Absent if they are unknown. */
+  readonly interfaces?: readonly string[];
+  /** Resources other than CPU and memory, as configured by the operator (`gpu`: 2). */
+  readonly genericResources?: readonly GenericResource[];
+  /** Subnets that the node's host needs outside the overlay. Absent from older agents. */
+  readonly hostSubnets?: readonly HostSubnet[];
+  /** Trusted root and certificate issuer of the node. Absent in a join request. */
+  readonly tls?: NodeTls;
+}
+
+/** Trusted root and certificate issuer of a node (Docker `TLSInfo`). */
+export interface NodeTls {
+  /** Root certificate that the node trusts, in PEM. */
+  readonly trustRoot: string;
+  /** Subject and public key of the CA that issued the node's certificate, each as DER in base64. */
+  readonly issuerSubject: string;
+  readonly issuerPublicKey: string;
+}
+
+/** Runtime of a task: a process on the host, or a container in the host's Docker Engine. */
+export type RuntimeKind = 'process' | 'docker';
+
+/**
+ * A resource that tasks can reserve: either a count or a single named item (Docker
+ * `GenericResources`).
+ */
+export type GenericResource =
+  | { readonly kind: string; readonly count: number }
+  | { readonly kind: string; readonly name: string };
+
+/** Request of a host to join the cluster as a node. */
+export interface JoinRequest {
+  /** Join token: `SWMTKN-1-<digest>-<secret>`. */
+  readonly token: string;
+  readonly description: NodeDescription;
+  /** IP address at which other nodes reach this node, for VXLAN and gossip. */
+  readonly advertiseAddress: string;
+  readonly gossipPort: number;
+  /** TCP port on which the node accepts connections from other nodes while it is a manager. */
+  readonly managerPort: number;
+  readonly availability: 'active' | 'pause' | 'drain';
+  /**
+   * Certificate signing request (PKCS #10, PEM). The leader refuses a key that another node already
+   * uses.
+   */
+  readonly certificateRequest: string;
+}
+
+/** Request of a node to renew its certificate. */
+export interface CertificateRequest {
+  /** Certificate signing request (PKCS #10, PEM). */
+  readonly certificateRequest: string;
+}
+
+/** A node's certificate and the root certificate that the node must trust. */
+export interface CertificateResponse {
+  /** Node certificate with its intermediates, in PEM. The certificate includes the node's role. */
+  readonly certificate: string;
+  /** Root certificate of the cluster, in PEM. */
+  readonly trust: string;
+}
+
+/**
+ * Response to a join request: the new node's ID, role and certificate, and the cluster's settings.
+ */
+export interface JoinResponse extends CertificateResponse {
+  readonly clusterId: string;
+  readonly nodeId: string;
+  readonly role: 'worker' | 'manager';
+  /** UDP port of VXLAN, the same on every node of the cluster. */
+  readonly dataPathPort: number;
+  /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
+  readonly gossip?: GossipSettings;
+  /**
+   * Gossip keys that a joining node needs before it sends its first gossip packet. Absent while the
+   * cluster has no keys.
+   */
+  readonly gossipKeys?: GossipKeysAssignment;
+}
+
+/** An overlay network as the leader describes it to nodes. Every node receives every network. */
+export interface NetworkAssignment {
+  readonly id: string;
+  readonly name: string;
+  /** VXLAN network identifier, in [4096, 2^24). */
+  readonly vni: number;
+  /** IPv4 subnet, as `a.b.c.d/n`. */
+  readonly subnet: string;
+  readonly gateway: string;
+  /** IPv6 subnet and gateway. Both are present on a dual-stack network. */
+  readonly subnet6?: string;
+  readonly gateway6?: string;
+  /** True for the ingress network, which carries the routing mesh. */
+  readonly ingress: boolean;
+  /** True if all traffic of the network must be encrypted on the underlay. */
+  readonly encrypted?: boolean;
+  /** True if the network gives its containers no route out of the cluster (Docker `Internal`). */
+  readonly internal?: boolean;
+  /**
+   * True if hosts can reach the network's endpoints by address and name. Older managers omit the
+   * field, which means false.
+   */
+  readonly hostReach?: boolean;
+  /** False if all packets of the network must take the userspace path. */
+  readonly fastPath?: false;
+  /** Present if the network carries multicast. */
+  readonly multicast?: MulticastSettings;
+  /** Present if the network refuses, or counts, the flows that no rule allows. */
+  readonly denyByDefault?: DenyByDefault;
+  /**
+   * True if containers that weft did not start may attach to the network (Docker `Attachable`).
+   * Always true for a network that a {@link NetworkRequest} created. If absent, only tasks may
+   * attach.
+   */
+  readonly attachable?: boolean;
+  /**
+   * True if the network is removed but still has allocated addresses. Nodes must attach nothing new
+   * and must release their unused address leases. Another network may already use the name.
+   */
+  readonly removed?: boolean;
+}
+
+/**
+ * Public key and VTEP of a node, for encrypted channels between nodes. The owner of the matching
+ * private key is authenticated as that node.
+ */
+export interface NodeAssignment {
+  readonly id: string;
+  /** X25519 public key of the node: 32 bytes in base64. */
+  readonly publicKey: string;
+  /** Address of the node's VTEP. */
+  readonly address: string;
+  readonly dataPathPort: number;
+  /** Host name of the node. Present only if the weights of a service select the name. */
+  readonly hostname?: string;
+  /** Labels of the node that the weights or the preference of a service use. */
+  readonly labels?: Readonly<Record<string, string>>;
+}
+
+/** Addresses of a service or task on one network. */
+export interface AddressAssignment {
+  readonly networkId: string;
+  readonly address: string;
+  /** IPv6 address, on a dual-stack network. */
+  readonly address6?: string;
+}
+
+/** A published port. */
+export interface PortAssignment {
+  readonly protocol: 'tcp' | 'udp';
+  readonly targetPort: number;
+  /**
+   * Published port number that clients connect to. For a host-mode port, 0 lets the node choose the
+   * number.
+   */
+  readonly publishedPort: number;
+  /** Clients that may use the port. Absent if all may. */
+  readonly restriction?: PortRestriction;
+}
+
+/** A service that the node must load-balance. Every node receives every service. */
+export interface ServiceAssignment {
+  readonly id: string;
+  readonly name: string;
+  /** VIPs of the service on the networks of its tasks. */
+  readonly vips: readonly AddressAssignment[];
+  /** VIP on the ingress network. Absent if the service publishes no port in ingress mode. */
+  readonly ingressVip?: string;
+  /**
+   * IPv6 VIP on the ingress network. Absent if the service has no ingress port, or if its tasks
+   * have no IPv6 address on their first network.
+   */
+  readonly ingressVip6?: string;
+  /** Devices that the service's containers need. Each node reports which of them it has. */
+  readonly devices?: readonly string[];
+  /** Ports published in `ingress` mode without a restriction. */
+  readonly ports: readonly PortAssignment[];
+  /** Ports published in `ingress` mode with a restriction. An older agent leaves them closed. */
+  readonly restrictedPorts?: readonly PortAssignment[];
+  /**
+   * Ingress ports of a service with its own floating addresses, which answer only there. The two
+   * other lists are then empty, so an older agent publishes nothing.
+   */
+  readonly floatingPorts?: readonly PortAssignment[];
+  /**
+   * DNS names of the service on each of its networks, including networks without a VIP. Absent from
+   * older managers.
+   */
+  readonly names?: readonly ServiceNames[];
+  /** Link to the service's predecessor in a Docker Swarm. Absent unless the service migrates. */
+  readonly migration?: Migration;
+  /** Traffic rules of the service. Absent if the service has none. */
+  readonly rules?: ServiceRules;
+  /** True if the leader scales the service, and therefore needs load reports. */
+  readonly isAutoscaled?: true;
+  /** Load-balancing settings of the service. Absent if all have their defaults. */
+  readonly balancing?: BalancingAssignment;
+}
+
+/** DNS names of a service on one network. */
+export interface ServiceNames {
+  readonly networkId: string;
+  /** DNS names in addition to the service's own name. */
+  readonly aliases: readonly string[];
+}
+
+/**
+ * Health check of a task (Docker `HealthConfig`), with defaults filled in. Exit code 0 means
+ * healthy. The leader sends none for a service that disables its health check.
+ */
+export interface HealthCheckAssignment {
+  /**
+   * Command and arguments of the health check. A `CMD-SHELL` command is already wrapped in a shell
+   * call.
+   */
+  readonly argv: readonly string[];
+  readonly intervalMs: number;
+  /** Timeout after which a running health check counts as failed. */
+  readonly timeoutMs: number;
+  /** Number of consecutive failed health checks that make a task unhealthy. */
+  readonly retries: number;
+  /** Period after the task's start during which failed health checks do not count. */
+  readonly startPeriodMs: number;
+  /** Interval between health checks during the start period. */
+  readonly startIntervalMs: number;
+}
+
+/** Resource limits of a task. An absent field means no limit. */
+export interface LimitsAssignment {
+  /** CPU limit. 10^9 equals one CPU. */
+  readonly nanoCpus?: number;
+  readonly memoryBytes?: number;
+  readonly pids?: number;
+}
+
+/** A secret or config that a task receives as a file. */
+export interface FileAssignment {
+  readonly kind: 'secret' | 'config';
+  /** ID of the secret or config whose data the file contains. See {@link ContentAssignment}. */
+  readonly contentId: string;
+  /** Name of the secret or config in the service spec. */
+  readonly name: string;
+  /** Absolute path of the file inside the task. */
+  readonly path: string;
+  readonly uid: number;
+  readonly gid: number;
+  /** Permission bits of the file. */
+  readonly mode: number;
+}
+
+/**
+ * Data of a secret, a config or registry credentials that this node's tasks use. The data is
+ * confidential: never write it to disk.
+ */
+export interface ContentAssignment {
+  /** ID of the secret, config or registry credentials. The data of an ID never changes. */
+  readonly id: string;
+  /** Data of the secret, config or registry credentials, in base64. */
+  readonly data: string;
+}
+
+/** Soft and hard resource limit of a process, as in setrlimit(2). -1 means no limit. */
+export interface UlimitAssignment {
+  /** Name of the ulimit, such as `nofile`. */
+  readonly name: string;
+  readonly soft: number;
+  readonly hard: number;
+}
+
+/** Resolver configuration of a task, as in resolv.conf(5) (Docker `DNSConfig`). */
+export interface ResolverAssignment {
+  /** IP addresses of the name servers. */
+  readonly nameservers: readonly string[];
+  readonly search: readonly string[];
+  readonly options: readonly string[];
+}
+
+/**
+ * A task for this node, with everything that the node needs to run it while no manager is
+ * reachable.
+ */
+export interface TaskAssignment {
+  readonly id: string;
+  readonly serviceId: string;
+  readonly serviceName: string;
+  readonly slot: number;
+  /** Task name: `<service>.<slot>.<id>`. */
+  readonly name: string;
+  readonly desiredState: 'running' | 'shutdown' | 'remove';
+  /** Part of the task in a move by rebalancing. The node reports when an arriving task serves. */
+  readonly move?: 'arriving' | 'leaving';
+  readonly runtime: RuntimeKind;
+  /**
+   * Command and arguments of the task. May be empty only for a container, which then runs the
+   * image's command.
+   */
+  readonly argv: readonly string[];
+  /** Environment variables, as `NAME=value`. */
+  readonly env: readonly string[];
+  readonly directory?: string;
+  /** User that the task runs as: a name or `uid[:gid]`. */
+  readonly user?: string;
+  readonly hostname?: string;
+  /**
+   * Stop signal, such as SIGTERM. A container may use its image's signal instead: see
+   * {@link ContainerAssignment}.
+   */
+  readonly stopSignal: string;
+  readonly stopGraceMs: number;
+  /** Addresses of the task on each of its networks. The first network becomes the task's `eth0`. */
+  readonly attachments: readonly AddressAssignment[];
+  /** Ports that the task publishes in host mode. Absent if there are none. */
+  readonly hostPorts?: readonly PortAssignment[];
+  /**
+   * Health check of a task that runs as a host process. Without a check, a running task counts as
+   * healthy. Absent for containers, which the Docker Engine checks.
+   */
+  readonly healthCheck?: HealthCheckAssignment;
+  readonly limits?: LimitsAssignment;
+  readonly ulimits?: readonly UlimitAssignment[];
+  /** Secrets and configs of the task. Absent if there are none. */
+  readonly files?: readonly FileAssignment[];
+  /**
+   * DNS resolver configuration of a task that runs as a host process, if its service sets one. For
+   * containers, see {@link ContainerAssignment}.
+   */
+  readonly dns?: ResolverAssignment;
+  /** Container settings. Present if `runtime` is `docker`. */
+  readonly container?: ContainerAssignment;
+}
+
+/**
+ * Settings of a task's container, with templates expanded. Settings common to all runtimes (`env`,
+ * `user`, `limits`, …) are in {@link TaskAssignment}. Command, arguments, stop signal and health
+ * check are repeated here, because an absent value selects the image's default.
+ */
+export interface ContainerAssignment {
+  /** Image reference from the service spec, with a digest if the client resolved one. */
+  readonly image: string;
+  /**
+   * ID of the registry credentials (`X-Registry-Auth`) for pulling the image. See
+   * {@link ContentAssignment}. Absent without credentials.
+   */
+  readonly registryAuthId?: string;
+  /** Entry point of the container, which overrides the image's entry point. */
+  readonly command?: readonly string[];
+  readonly args?: readonly string[];
+  /** Signal that stops the container, such as SIGTERM. */
+  readonly stopSignal?: string;
+  /**
+   * Container labels from the spec. The runtime adds the labels that identify the service and task.
+   */
+  readonly labels: Readonly<Record<string, string>>;
+  /** Health check from the service spec. The engine runs the check. */
+  readonly healthCheck?: HealthConfig;
+  readonly groups?: readonly string[];
+  readonly tty?: boolean;
+  readonly openStdin?: boolean;
+  readonly readOnly?: boolean;
+  readonly mounts?: readonly Mount[];
+  /** Lines of /etc/hosts: `address name…`, as Docker's `ContainerSpec.Hosts`. */
+  readonly hosts?: readonly string[];
+  readonly dns?: ResolverAssignment;
+  readonly init?: boolean;
+  readonly isolation?: string;
+  readonly oomScoreAdj?: number;
+  readonly sysctls?: Readonly<Record<string, string>>;
+  readonly capabilityAdd?: readonly string[];
+  readonly capabilityDrop?: readonly string[];
+  readonly privileges?: Privileges;
+  /** Host options that the leader has allowed. The node never reads options from labels. */
+  readonly hostConfig?: HostConfig;
+  /** Log driver (Docker `LogConfig`). If absent, the engine uses its default. */
+  readonly logDriver?: {
+    readonly name: string;
+    readonly options: Readonly<Record<string, string>>;
+  };
+  /** Memory reservation, in bytes. */
+  readonly reservedMemoryBytes?: number;
+  readonly swapBytes?: number;
+  readonly memorySwappiness?: number;
+}
+
+/**
+ * Complete set of tasks, networks, services and secrets that the leader sends to a node. Replaces
+ * everything that the leader sent earlier.
+ */
+export interface AssignmentSet {
+  /** {@link NODE_FEATURES} of the leader. Older leaders omit the field. */
+  readonly leaderFeatures?: readonly string[];
+  /** Number that the node reports once these assignments are in force. See {@link RulesReport}. */
+  readonly rulesRevision?: number;
+  readonly clusterId: string;
+  readonly nodeId: string;
+  /** This node's own address on the ingress network, `a.b.c.d`. */
+  readonly ingressAddress: string;
+  /** This node's IPv6 address on the ingress network. Absent if the ingress network has no IPv6. */
+  readonly ingressAddress6?: string;
+  readonly networks: readonly NetworkAssignment[];
+  readonly services: readonly ServiceAssignment[];
+  readonly tasks: readonly TaskAssignment[];
+  /**
+   * Secrets, configs and registry credentials that the node's tasks use, each listed once. The data
+   * is confidential. Managers of older weft versions omit the field.
+   */
+  readonly contents?: readonly ContentAssignment[];
+  /** All nodes that can use encrypted channels, including this node. */
+  readonly nodes: readonly NodeAssignment[];
+  /** `host:port` of every manager. */
+  readonly managers: readonly string[];
+  /**
+   * Role, issuer and trusted root that the node's certificate must have. The node renews a
+   * mismatching certificate at once.
+   */
+  readonly certificate: CertificateAssignment;
+  /** `host:port` of the members through which the node joins gossip. */
+  readonly gossipSeeds: readonly string[];
+  /** Gossip settings of the cluster. Managers of older weft versions omit the field. */
+  readonly gossip?: GossipSettings;
+  /**
+   * Gossip encryption keys. They are confidential, so the node must not save them with the rest of
+   * this message. Absent while the cluster has no keys.
+   */
+  readonly gossipKeys?: GossipKeysAssignment;
+  /**
+   * Last `--force-new-cluster` or `--restore` of the cluster, if any. The node then rejects
+   * managers that still run the cluster from before that recovery.
+   */
+  readonly recovery?: Recovery;
+  /** Floating addresses of the cluster. Absent or empty if there are none. */
+  readonly addresses?: readonly FloatingAssignment[];
+  /** Leader's verdict on the nodes. Older leaders omit the field. */
+  readonly liveness?: LivenessAssignment;
+}
+
+/** Nodes that the leader has given up, and the times for which it waits before that. */
+export interface LivenessAssignment extends GraceTimes {
+  /**
+   * Sorted IDs of the nodes that are down or have left, whose tasks the leader has replaced. A
+   * removed node is not listed.
+   */
+  readonly downNodeIds: readonly string[];
+}
+
+/** Required properties of a node's certificate. */
+export interface CertificateAssignment {
+  /** Role that the node's certificate must state. */
+  readonly role: 'worker' | 'manager';
+  /** Public key of the CA that must have issued the node's certificate, as DER in base64. */
+  readonly issuerPublicKey: string;
+  /** Root certificate that the node must trust, in PEM. */
+  readonly trust: string;
+}
+
+/**
+ * Incremental update of a node's tasks, networks, services and secrets. Lists the new or changed
+ * objects, and the IDs of removed objects.
+ */
+export interface AssignmentChange {
+  readonly networks: readonly NetworkAssignment[];
+  readonly services: readonly ServiceAssignment[];
+  readonly tasks: readonly TaskAssignment[];
+  readonly nodes: readonly NodeAssignment[];
+  /**
+   * New secrets, configs and credentials. Removals are not sent: the node discards data that no
+   * task uses.
+   */
+  readonly contents?: readonly ContentAssignment[];
+  readonly removedNetworks: readonly string[];
+  readonly removedServices: readonly string[];
+  readonly removedTasks: readonly string[];
+  readonly removedNodes: readonly string[];
+  /** Absent if no traffic rule, port restriction or network default has changed. */
+  readonly rulesRevision?: number;
+  readonly managers: readonly string[];
+  readonly certificate: CertificateAssignment;
+  readonly gossipSeeds: readonly string[];
+  /**
+   * Gossip settings of the cluster. An incremental update includes `gossip`, `gossipKeys` and
+   * `recovery` only if they changed.
+   */
+  readonly gossip?: GossipSettings;
+  readonly gossipKeys?: GossipKeysAssignment;
+  readonly recovery?: Recovery;
+  /** All floating addresses. Absent if none has changed. */
+  readonly addresses?: readonly FloatingAssignment[];
+  /** Absent if unchanged. */
+  readonly liveness?: LivenessAssignment;
+}
+
+/**
+ * One message in the stream from the leader to a node. The first message has the kind `complete`
+ * and carries all of the node's tasks, networks, services and secrets.
+ */
+export type SessionMessage =
+  | { readonly kind: 'complete'; readonly sequence: number; readonly assignments: AssignmentSet }
+  | { readonly kind: 'change'; readonly sequence: number; readonly change: AssignmentChange }
+  /** Keepalive, sent every few seconds so that the node detects a dead connection. */
+  | { readonly kind: 'ping'; readonly sequence: number }
+  /**
+   * Notice that the same node has opened a newer session with the leader. The agent of the newer
+   * session now represents the node.
+   */
+  | { readonly kind: 'superseded'; readonly sequence: number }
+  /**
+   * Notice that the node was removed from the cluster. The agent must stop all tasks and forget the
+   * cluster.
+   */
+  | { readonly kind: 'removed'; readonly sequence: number }
+  | (LogSessionMessage & { readonly sequence: number });
+
+/**
+ * Messages with which the leader requests a task's log from a node, or cancels the request. A
+ * request ends when the node's session ends.
+ */
+export type LogSessionMessage =
+  | {
+      readonly kind: 'logs';
+      /** Unguessable ID that pairs the node's upload of a task log with the leader's request. */
+      readonly requestId: string;
+      readonly taskId: string;
+      /** True to keep streaming new output until the task exits. */
+      readonly follow: boolean;
+      /**
+       * Number of the task's most recent log lines to send first. If absent, the node sends the
+       * whole log.
+       */
+      readonly tail?: number;
+    }
+  /** Request to stop uploading a task's log, because no client reads the log any more. */
+  | { readonly kind: 'endLogs'; readonly requestId: string };
+
+/** One line of a task's output, or part of a line. */
+export interface LogRecord {
+  /** Time of the log line, in milliseconds since the Unix epoch. */
+  readonly timestampMs: number;
+  readonly stream: 'stdout' | 'stderr';
+  /** Text of the log line, without the trailing newline. */
+  readonly line: string;
+}
+
+/** Reason why a node refuses to send a task's log, or stops sending the log early. */
+export interface LogRefusal {
+  /**
+   * Reason why the task's log is unavailable, such as `it does not have the log of this task`.
+   * Users see it after the node's name.
+   */
+  readonly message: string;
+}
+
+/** Observed state of one task, as its node reports it. */
+export interface TaskStatusReport {
+  readonly taskId: string;
+  readonly state: TaskState;
+  readonly message: string;
+  /** Reason for the task's failure or rejection. */
+  readonly error?: string;
+  readonly pid?: number;
+  readonly exitCode?: number;
+  /** Engine's ID of the task's container. Absent if the task has no container. */
+  readonly containerId?: string;
+  /**
+   * Host-mode ports of the task, with the port numbers that the node chose. Absent if there are
+   * none.
+   */
+  readonly ports?: readonly PortAssignment[];
+  /** Time of the task status, in milliseconds since the Unix epoch. */
+  readonly timestampMs: number;
+}
+
+/**
+ * States of the manager role on a node. `none`: the node runs no manager. `unreachable`: the
+ * manager cannot reach the cluster store.
+ */
+export const MANAGER_STATES = ['none', 'starting', 'locked', 'reachable', 'unreachable'] as const;
+
+export type ReportedManagerState = (typeof MANAGER_STATES)[number];
+
+/** Confirmation of the traffic rules, port restrictions and network defaults. */
+export interface RulesReport {
+  /** `rulesRevision` of the last assignments that the node has both saved and applied. */
+  readonly revision: number;
+  /** Reason why later assignments are not saved or not applied. */
+  readonly fault?: string;
+}
+
+/**
+ * Status report from a node to the leader, with the changes since the last report. A report without
+ * changes is a plain heartbeat.
+ */
+export interface StatusReport {
+  /**
+   * State of the manager role on the reporting node. Agents of older weft versions omit the field.
+   */
+  readonly managerState?: ReportedManagerState;
+  /** The node's clock minus the leader's, in milliseconds; absent while the two agree. */
+  readonly clockOffsetMs?: number;
+  /**
+   * Task statuses that changed since the last report. The first report of a session includes all
+   * tasks.
+   */
+  readonly tasks: readonly TaskStatusReport[];
+  /**
+   * Hostname, platform and resources of the node. Present in the first status report of a session
+   * and after each change.
+   */
+  readonly description?: NodeDescription;
+  /** The node's address for other nodes, in the first report of a session; absent from older agents. */
+  readonly advertised?: AdvertisedAddress;
+  /**
+   * Published ports that this node cannot serve, each with a description of what occupies the port.
+   */
+  readonly portConflicts: readonly {
+    readonly protocol: 'tcp' | 'udp';
+    readonly port: number;
+    readonly holder: string;
+  }[];
+  /** Gossip keys that this node uses. Agents that do not support gossip keys omit the field. */
+  readonly gossipKeys?: GossipKeysReport;
+  /** Rules that are in force on this node. Older agents omit the field. */
+  readonly rules?: RulesReport;
+  /**
+   * IDs of all address leases that the node holds or has requested. Sent in the first status report
+   * of a session. The leader releases the node's other leases, except those requested during this
+   * session. Agents that do not support leases omit the field.
+   */
+  readonly leases?: readonly string[];
+  /**
+   * All containers on the node that join a service by their `weft.*` labels. Sent in the first
+   * status report of a session and after each change. Absent if nothing changed.
+   */
+  readonly labelled?: readonly DiscoveredContainer[];
+}
+
+/** Confirmation that the leader has stored a status report. */
+export interface StatusResponse {
+  /** The leader's time, in milliseconds since the Unix epoch; absent from older managers. */
+  readonly nowMs?: number;
+  /** Maximum delay until the node's next report, in milliseconds. */
+  readonly heartbeatMs: number;
+  /**
+   * Reasons why the last reconciliation could not apply `weft.*` labels of this node's containers.
+   * Absent if there are none.
+   */
+  readonly labelRefusals?: readonly LabelRefusal[];
+}
+
+/** Announcement that a node's agent exits and will return. The node's tasks keep running. */
+export interface RestartNotice {
+  /** Address at which the node will return. Absent if the address stays. */
+  readonly advertised?: AdvertisedAddress;
+}
+
+/** The address at which other nodes reach a node. */
+export interface AdvertisedAddress {
+  /** IP address without port. */
+  readonly address: string;
+  /**
+   * True if no interface of the node has the advertised address, so that other nodes cannot reach
+   * the node.
+   */
+  readonly isMissing: boolean;
+}
+
+/** A container that weft did not start, and the service that its labels name. */
+export interface DiscoveredContainer {
+  readonly id: string;
+  /** Name of the container in the Docker Engine, for display. */
+  readonly name: string;
+  /** Service name from the `weft.service` label. */
+  readonly service: string;
+  /** Network name from the `weft.network` label. */
+  readonly network: string;
+  /**
+   * Ports from the `weft.port` label. A `publishedPort` of 0 means that the port is not published.
+   */
+  readonly ports: readonly PortAssignment[];
+  /** Labels for traffic rules and port restrictions, such as `weft.allow-from`. Absent if none. */
+  readonly access?: Readonly<Record<string, string>>;
+  /**
+   * True if the container may get new flows: it is running, not paused, and passes its health
+   * check, if any.
+   */
+  readonly serves: boolean;
+}
+
+/**
+ * Notice that the leader refused a service, network or port named in a container's `weft.*` labels.
+ * The container still joins its service where possible.
+ */
+export interface LabelRefusal {
+  readonly containerId: string;
+  /** Reason why the container's label was refused, as a complete sentence. */
+  readonly message: string;
+}
+
+/**
+ * Request of a node to release address leases and then to claim new ones. A lease lasts until the
+ * node releases it, leaves or is removed, even while the node is unreachable. A node may send this
+ * request before it has a session.
+ */
+export interface AddressRequest {
+  readonly claims: readonly LeaseClaim[];
+  /** IDs of the address leases to release. The leader ignores IDs that the node does not hold. */
+  readonly releases: readonly string[];
+}
+
+/** Request to lease one IP address, or an IPv4 and an IPv6 address on a dual-stack network. */
+export interface LeaseClaim {
+  /**
+   * Random 128-bit ID of the address lease in hexadecimal, chosen by the node. Repeating a request
+   * with the same ID returns the same addresses. If the leader has lost the lease, a repeated
+   * request that names its addresses succeeds while they are free.
+   */
+  readonly leaseId: string;
+  /**
+   * ID of the network on which to lease an address. The network must be attachable, or be used by
+   * the service named in `service`.
+   */
+  readonly networkId: string;
+  /**
+   * Specific IPv4 address to lease. If absent, any address fits. On a dual-stack network, the IPv4
+   * and IPv6 addresses determine each other.
+   */
+  readonly address?: string;
+  readonly address6?: string;
+  /**
+   * Name or description of the container that uses the leased address. Absent for a spare lease,
+   * which a node requests in advance. Spare leases do not block a network's removal, and are
+   * refused when few addresses are free. When a container takes a spare lease, the node repeats the
+   * request with the container's name.
+   */
+  readonly container?: string;
+  /**
+   * Name of the service that the container joins by its labels. The container may attach to that
+   * service's networks.
+   */
+  readonly service?: string;
+}
+
+/** Result for each requested address lease, in the order of the request. */
+export interface AddressResponse {
+  readonly claims: readonly (
+    | { readonly leaseId: string; readonly address: string; readonly address6?: string }
+    /** A refused address lease, with the reason as a complete sentence. */
+    | { readonly leaseId: string; readonly message: string }
+  )[];
+}
+
+/** Request for a network by name, optionally creating the network if it does not exist. */
+export interface NetworkRequest {
+  readonly name: string;
+  /** Settings for creating the network. If absent, the network must already exist. */
+  readonly create?: NetworkChoice;
+}
+
+/**
+ * Settings that a node requires of a network that it joins or creates. An absent field matches any
+ * value.
+ */
+export interface NetworkChoice {
+  readonly subnet?: string;
+  readonly gateway?: string;
+  readonly ipRange?: string;
+  /**
+   * Addresses to exclude from allocation in a new network. Ignored if the network already exists.
+   */
+  readonly apart?: readonly string[];
+  /** True if the network must have IPv6. If false, an existing network may have IPv6 or not. */
+  readonly ipv6: boolean;
+  readonly subnet6?: string;
+  readonly gateway6?: string;
+  readonly apart6?: readonly string[];
+  readonly internal: boolean;
+  /** Driver options, as in `docker network create -d overlay`. */
+  readonly options: Readonly<Record<string, string>>;
+  /** Labels for a new network. An existing network keeps its own labels. */
+  readonly labels: Readonly<Record<string, string>>;
+}

@@ -1,0 +1,84 @@
+import { test } from 'tap';
+import { checkRules, listRules } from '../../../src/features/diagnostics/rule-report.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
+import { SAMPLE_BOOK } from '../../rules/sample-cluster.ts';
+
+const view = new EndpointIndex('self');
+const value = {
+  ...{ networkId: 'front', address: '10.0.1.9', mac: '02:42:0a:00:01:09', serviceId: 'id-web' },
+  ...{ taskId: 'kq5', state: 'active', primary: true, names: ['web.1.kq5'] },
+};
+view.change({ node: 'self', added: [{ key: 'a', value }], changed: [], removed: [] });
+
+function check(question: string) {
+  const [from = '', to = '', ports] = question.split(' ');
+  return checkRules(SAMPLE_BOOK, view, { from, to, ports });
+}
+
+test('explains the deciding rules, the beaten rules, the trial and a misspelled name', (t) => {
+  t.strictSame(check('batch db').explanation, [
+    'Traffic from batch to db is partly allowed.',
+    'Rule db/deny-from=batch refuses all traffic except 5432/tcp, 5432/udp.',
+    'That rule takes precedence over db/allow-from=network:back.',
+    'Rule db/allow-from=batch:5432 allows 5432/tcp, 5432/udp.',
+    'That rule takes precedence over db/deny-from=batch, db/allow-from=network:back.',
+    'On trial, rule db/deny-from=batch would refuse 5432/tcp, 5432/udp.',
+    'Rule db/allow-from=wbe matches nothing: no service has that name.',
+  ]);
+  t.strictSame(check('batch cache').explanation.slice(1), [
+    'The open network allows this traffic on network back, because no rule matches.',
+    'Rule vault/deny-by-default refuses this traffic on network vault.',
+  ]);
+  t.match(
+    check('web web').explanation.at(-1),
+    /deny-from=10.0.1.9 can change the result for some addresses/,
+  );
+  t.end();
+});
+
+test('suggests a command that reverses the result', (t) => {
+  const cases = [
+    ['web db', 'allowed', '--deny-from-add web db'],
+    ['batch db 6379/tcp', 'refused', '--allow-from-add batch:6379/tcp db'],
+    ['batch db', 'partly', '--deny-from-rm batch db'],
+    ['batch keys', 'refused', '--allow-from-add batch keys'],
+    ['hosts db ping', 'refused', '--allow-from-add hosts:ping db'],
+    ['2001:db8::9 db 80', 'refused', "--allow-from-add '[2001:db8::9]:80' db"],
+    ['outside web 22', 'refused', '--deny-from-rm outside:22 web'],
+    ['web.1 web', 'refused', '--deny-from-rm 10.0.1.9 web'],
+    ['web keys', 'unreachable', '--network-add vault web'],
+  ] as const;
+  for (const [question, result, flags] of cases) {
+    t.has(check(question), { result, command: `weft service update ${flags}` }, question);
+  }
+  t.end();
+});
+
+test('names an unknown party and invalid ports', (t) => {
+  t.throws(() => check('wbe db'), { status: 404, message: /Cannot find "wbe" among the services/ });
+  t.throws(() => check('web nothing'), { status: 404, message: /"nothing"/ });
+  t.throws(() => check('web db http'), {
+    status: 400,
+    message: /^Cannot read "db:http": expected a port/,
+  });
+  t.end();
+});
+
+test("lists a service's rules in order of precedence, and the defaults of its networks", (t) => {
+  const names = (service: string) =>
+    listRules(SAMPLE_BOOK, service).map(
+      ({ mode, name, isUnmatched }) => `${mode} ${name}${isUnmatched ? ' ?' : ''}`,
+    );
+  t.strictSame(names('db'), [
+    'enforced db/allow-from=batch:5432',
+    'enforced db/deny-from=batch',
+    'enforced db/allow-from=wbe ?',
+    'enforced db/allow-from=network:back',
+    'enforced db/not-in-allow-from',
+    'trial db/allow-from=web:5432/tcp',
+    'trial db/deny-from=batch',
+    'trial db/not-in-allow-from',
+  ]);
+  t.strictSame(names('keys'), ['enforced vault/deny-by-default']);
+  t.end();
+});
