@@ -6,6 +6,12 @@ export interface Clock {
   epochMs(): number;
 }
 
+/** Runs `task` once, at `atMs` of {@link Clock.nowMs} or soon after, and never synchronously. */
+export type Schedule = (atMs: number, task: () => void) => CancelSchedule;
+
+/** Cancels a scheduled task. Does nothing if the task has run. */
+export type CancelSchedule = () => void;
+
 /** Source of randomness. Tests pass a seeded source, so that a run can be replayed. */
 export interface Random {
   /** Returns a random number in [0, 1). */

@@ -2,6 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { pino } from 'pino';
 import type { Clock, Log, Random } from '../core/capabilities.ts';
 import { escapeControlsInLines } from '../core/control-characters.ts';
+import { Scope } from '../core/scope.ts';
 
 /** The host's monotonic clock and wall clock. */
 export const SYSTEM_CLOCK: Clock = {
@@ -67,4 +68,9 @@ export function systemSchedule(atMs: number, task: () => void): () => void {
   };
   arm();
   return () => clearTimeout(timer);
+}
+
+/** Returns a root scope with the host's clock and timers. */
+export function systemScope(log: Log): Scope {
+  return new Scope({ clock: SYSTEM_CLOCK, schedule: systemSchedule, log });
 }

@@ -1,5 +1,5 @@
 import type { Hono } from 'hono';
-import type { Clock, Log, Random } from '../core/capabilities.ts';
+import type { Clock, Log, Random, Schedule } from '../core/capabilities.ts';
 import type { NodeState, TaskState } from '../core/docker-api.ts';
 import type { EjectionLookup } from '../core/ejection.ts';
 import type { HistogramCounts } from '../core/histogram.ts';
@@ -28,7 +28,6 @@ import { inventoryOf } from './objects/lost-changes.ts';
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster, sideFor } from './objects/recover-cluster.ts';
 import { ClusterLoad } from './orchestration/cluster-load.ts';
-import type { Schedule } from './orchestration/reconcile-pass.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
 import { Autoscaling } from './scaling/autoscaling.ts';
 import { Rebalancer } from './scaling/rebalancer.ts';

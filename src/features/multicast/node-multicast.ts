@@ -1,9 +1,8 @@
-import type { Clock, Log } from '../../core/capabilities.ts';
+import type { CancelSchedule, Clock, Log, Schedule } from '../../core/capabilities.ts';
 import { parseCidr } from '../../core/net/address.ts';
 import type { Ip } from '../../core/net/ip.ts';
 import type { Json } from '../../core/store.ts';
 import { TokenBucket } from '../../core/token-bucket.ts';
-import type { CancelSchedule, Schedule } from '../../manager/orchestration/reconcile-pass.ts';
 import { readReport } from '../../multicast/membership-messages.ts';
 import { type ChangedGroup, Memberships } from '../../multicast/memberships.ts';
 import type { MembershipEvent, MulticastCommand } from '../../multicast/multicast-commands.ts';

@@ -1,4 +1,4 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { PortName } from '../../core/service-spec.ts';
@@ -8,7 +8,6 @@ import type { CertificateMaker } from '../../pki/authority.ts';
 import type { AddressHolder } from '../../protocol/address-holders.ts';
 import type { EventLog } from '../events/event-stream.ts';
 import type { JoinTokens, Sha256 } from '../objects/join-tokens.ts';
-import type { Schedule } from '../orchestration/reconcile-pass.ts';
 import type { LogRelay } from '../session/log-relay.ts';
 import type { TaskLogs } from '../session/log-stream.ts';
 import type { ClusterState } from '../state/cluster-state.ts';

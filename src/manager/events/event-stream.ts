@@ -1,6 +1,5 @@
-import type { Clock } from '../../core/capabilities.ts';
+import type { CancelSchedule, Clock, Schedule } from '../../core/capabilities.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import type { ClusterEvent } from './cluster-events.ts';
 import { type EventQuery, matchesFilters } from './event-query.ts';
 

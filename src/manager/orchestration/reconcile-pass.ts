@@ -10,17 +10,6 @@ const CREATIONS_PER_PASS_MAX = 200;
  */
 const TEMPLATE_STEPS_PER_PASS = 250_000;
 
-/**
- * Runs a callback once, at `atMs` or soon after, and never synchronously. Lets callers inject
- * timers.
- *
- * @param atMs - Time on the monotonic clock (`Clock.nowMs`).
- */
-export type Schedule = (atMs: number, task: () => void) => CancelSchedule;
-
-/** Cancels a scheduled callback. Does nothing if the callback has already run. */
-export type CancelSchedule = () => void;
-
 /** Inputs that all services share during one reconciliation pass. */
 export interface Planning {
   readonly draft: Draft;

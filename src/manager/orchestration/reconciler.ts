@@ -1,4 +1,4 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { CancelSchedule, Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
@@ -18,12 +18,7 @@ import type { ClusterLoad } from './cluster-load.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
-import {
-  type CancelSchedule,
-  type Planning,
-  ReconcilePass,
-  type Schedule,
-} from './reconcile-pass.ts';
+import { type Planning, ReconcilePass } from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
 import { rejectFailedTemplates } from './template-checks.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';

@@ -1,8 +1,7 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { CancelSchedule, Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
 import type { ClusterLoad } from '../orchestration/cluster-load.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import { completeMove, failMove, isArriving } from '../orchestration/task-moves.ts';
 import { updatePolicyOf } from '../orchestration/update-policy.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';

@@ -1,3 +1,4 @@
+import type { CancelSchedule } from '../../core/capabilities.ts';
 import type { Peer } from '../../pki/node-identity.ts';
 import { ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
 import type {
@@ -10,7 +11,6 @@ import type {
   StatusResponse,
 } from '../../protocol/session-protocol.ts';
 import { releaseNode, setNodeState } from '../objects/nodes.ts';
-import type { CancelSchedule } from '../orchestration/reconcile-pass.ts';
 import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { Clock, Random } from '../../core/capabilities.ts';
+import type { CancelSchedule, Clock, Random, Schedule } from '../../core/capabilities.ts';
 import { readLines } from '../../core/json-lines.ts';
 import { logUnavailable, type ManagerError, notFound } from '../../protocol/http/manager-error.ts';
 import {
@@ -8,7 +8,6 @@ import {
   type LogSessionMessage,
   TIMESTAMP_MS_MAX,
 } from '../../protocol/session-protocol.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import { newSecret } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { TaskLogOptions } from './log-stream.ts';

@@ -1,8 +1,7 @@
-import type { Clock, Log } from '../../core/capabilities.ts';
+import type { CancelSchedule, Clock, Log, Schedule } from '../../core/capabilities.ts';
 import { graceTimesOf } from '../../core/grace-times.ts';
 import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
-import type { CancelSchedule, Schedule } from '../orchestration/reconcile-pass.ts';
 import { heartbeatMsOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';

@@ -1,9 +1,8 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
+import type { Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
 import { issuerOf, newCertificateRequest } from '../../io/pki/node-key.ts';
 import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
 import { systemSchedule } from '../../io/system.ts';
-import type { Schedule } from '../../manager/orchestration/reconcile-pass.ts';
 import { renewalAtMs, renewalRetryMs, type Validity } from '../../pki/certificate-life.ts';
 import { identityOf, type NodeIdentity } from '../../pki/node-identity.ts';
 import type {
