@@ -5,7 +5,7 @@
 // standard input closes.
 import { SILENT_LOG } from '../src/core/capabilities.ts';
 import { newCertificateRequest } from '../src/io/pki/node-key.ts';
-import { digestOfToken } from '../src/manager/objects/join-tokens.ts';
+import { digestOfToken } from '../src/manager/trust/join-tokens.ts';
 import { requestJoin } from '../src/node/session/join-client.ts';
 import { SessionClient } from '../src/node/session/session-client.ts';
 import type { LogRecord, NodeDescription } from '../src/protocol/session-protocol.ts';

@@ -45,7 +45,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
 const FOLDER_ORDER: Readonly<Record<string, string>> = {
   cli: 'cni common output spec service stack cluster host diagnose',
   dashboard: 'data widgets map panels pages',
-  manager: 'spec state objects orchestration scaling session events api',
+  manager: 'spec state trust objects orchestration session events api parts',
   node: 'common files session queries gossip underlay forwarding names host-network tasks',
   features:
     'multicast addresses containers cni outliers load flows diagnostics doctor recorder dashboard',

@@ -8,7 +8,7 @@ import { findUnderlay } from '../io/host-facts.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
 import { SYSTEM_RANDOM } from '../io/system.ts';
 import { VersionedFile } from '../io/versioned-file.ts';
-import { digestOfToken } from '../manager/objects/join-tokens.ts';
+import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';

@@ -9,8 +9,8 @@ import { readHostSubnets } from '../io/routing/host-subnets.ts';
 import { IpCommand } from '../io/routing/ip-command.ts';
 import { getLink } from '../io/routing/links.ts';
 import { SYSTEM_CLOCK } from '../io/system.ts';
-import { digestOfToken } from '../manager/objects/join-tokens.ts';
 import { readClusterSpec } from '../manager/spec/cluster-spec.ts';
+import { digestOfToken } from '../manager/trust/join-tokens.ts';
 import { LocalApiError } from '../node/common/local-api-error.ts';
 import { type ChosenAddresses, chooseAddresses } from '../node/common/swarm-addresses.ts';
 import type {

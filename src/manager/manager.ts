@@ -22,15 +22,13 @@ import { ClusterHealth } from './cluster-health.ts';
 import { type ClusterEvent, clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-stream.ts';
 import { poolUsage } from './objects/addresses.ts';
-import { authorityOf } from './objects/cluster-ca.ts';
-import { type JoinTokens, joinTokensOf, type Sha256 } from './objects/join-tokens.ts';
 import { inventoryOf } from './objects/lost-changes.ts';
 import { managerAddresses } from './objects/managers.ts';
 import { type RecoveryRequest, recoverCluster, sideFor } from './objects/recover-cluster.ts';
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
-import { Autoscaling } from './scaling/autoscaling.ts';
-import { Rebalancer } from './scaling/rebalancer.ts';
+import { Autoscaling } from './parts/autoscaling/autoscaling.ts';
+import { Rebalancer } from './parts/rebalancing/rebalancer.ts';
 import { Dispatcher } from './session/dispatcher.ts';
 import { LogRelay } from './session/log-relay.ts';
 import type { TaskLogs } from './session/log-stream.ts';
@@ -43,6 +41,8 @@ import { newId } from './state/ids.ts';
 import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
 import type { NodeRecord } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
+import { authorityOf } from './trust/cluster-ca.ts';
+import { type JoinTokens, joinTokensOf, type Sha256 } from './trust/join-tokens.ts';
 
 export interface ManagerDeps {
   /**

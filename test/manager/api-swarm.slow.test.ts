@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap';
-import { authorityOf } from '../../src/manager/objects/cluster-ca.ts';
+import { authorityOf } from '../../src/manager/trust/cluster-ca.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
 import { type Answer, type LabOptions, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
 

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { Autoscaler, type ScalingPolicy } from '../../src/manager/scaling/autoscaler.ts';
+import { Autoscaler, type ScalingPolicy } from '../../src/manager/parts/autoscaling/autoscaler.ts';
 
 const POLICY: ScalingPolicy = { min: 0, max: 10, target: 50, delayMs: 60_000 };
 

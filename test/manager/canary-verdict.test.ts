@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { failsMoreOften } from '../../src/manager/orchestration/canary-verdict.ts';
+import { failsMoreOften } from '../../src/manager/parts/canaries/canary-verdict.ts';
 
 const of = (failed: number, total: number) => ({ failed, good: total - failed });
 

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
-import { authorityOf } from '../../src/manager/objects/cluster-ca.ts';
-import { digestOfToken } from '../../src/manager/objects/join-tokens.ts';
 import { API_PREFIX, PEER_HEADER } from '../../src/manager/session/session-api.ts';
+import { authorityOf } from '../../src/manager/trust/cluster-ca.ts';
+import { digestOfToken } from '../../src/manager/trust/join-tokens.ts';
 import type { Peer } from '../../src/pki/node-identity.ts';
 import { FAKE_CERTIFICATES, fakeChain, fakeRoot } from '../support/fake-certificates.ts';
 import { FakeAgent, joinRequest } from '../support/manager-agent.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { DISCOVERED_SERVICE_KEPT_MS } from '../../src/manager/objects/discovered-services.ts';
+import { DISCOVERED_SERVICE_KEPT_MS } from '../../src/manager/parts/discovery/discovered-services.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,

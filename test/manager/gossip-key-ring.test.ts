@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { test } from 'tap';
+import type { GossipKey, GossipKeyRing } from '../../src/manager/state/records.ts';
 import {
   conforms,
   firstRing,
@@ -13,8 +14,7 @@ import {
   withKey,
   withNext,
   withoutKey,
-} from '../../src/manager/objects/gossip-key-ring.ts';
-import type { GossipKey, GossipKeyRing } from '../../src/manager/state/records.ts';
+} from '../../src/manager/trust/gossip-key-ring.ts';
 import type { GossipKeysReport } from '../../src/protocol/gossip-protocol.ts';
 
 function key(id: string): GossipKey {

@@ -7,11 +7,11 @@ import type { HostRoute } from '../../ipam/address-space.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import type { AddressHolder } from '../../protocol/address-holders.ts';
 import type { EventLog } from '../events/event-stream.ts';
-import type { JoinTokens, Sha256 } from '../objects/join-tokens.ts';
 import type { LogRelay } from '../session/log-relay.ts';
 import type { TaskLogs } from '../session/log-stream.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { StateWriter } from '../state/state-writer.ts';
+import type { JoinTokens, Sha256 } from '../trust/join-tokens.ts';
 import type { HostFacts } from './system-objects.ts';
 
 /**

@@ -2,6 +2,9 @@ import type { Hono } from 'hono';
 import { z } from 'zod';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import { GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
+import type { GossipKey, GossipKeyRing, NodeRecord } from '../state/records.ts';
 import {
   hasConfirmed,
   holdsKey,
@@ -11,10 +14,7 @@ import {
   removeGossipKey,
   rotateGossipKey,
   useGossipKey,
-} from '../objects/gossip-keys.ts';
-import type { StateView } from '../state/cluster-state.ts';
-import { GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
-import type { GossipKey, GossipKeyRing, NodeRecord } from '../state/records.ts';
+} from '../trust/gossip-keys.ts';
 import type { ApiContext } from './api-context.ts';
 import { isFlagSet } from './request-query.ts';
 

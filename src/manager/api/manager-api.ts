@@ -1,7 +1,7 @@
 import { Hono } from 'hono';
 import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
-import { addressRoutes } from './address-routes.ts';
+import { addressRoutes } from '../parts/floating/address-routes.ts';
 import type { ApiContext } from './api-context.ts';
 import { contentRoutes } from './content-routes.ts';
 import { dryRunRoutes } from './dry-run.ts';

@@ -9,7 +9,6 @@ import {
 import { malformed } from '../../protocol/http/manager-error.ts';
 import { parseFilters, passes, passesSwarmLabels } from '../../protocol/http/query-filters.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
-import { accessWarnings, emptyListWarnings } from '../objects/access-warnings.ts';
 import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
@@ -25,7 +24,8 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
-import { scalingWarnings } from '../scaling/scaling-warnings.ts';
+import { accessWarnings, emptyListWarnings } from '../parts/access/access-warnings.ts';
+import { scalingWarnings } from '../parts/rebalancing/scaling-warnings.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';

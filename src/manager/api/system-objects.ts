@@ -7,12 +7,12 @@ import type {
 } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
-import { authorityOf, issuerOf } from '../objects/cluster-ca.ts';
 import { CLUSTER_NAME, reportedSettings } from '../spec/cluster-spec.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { ClusterRecord } from '../state/records.ts';
+import { authorityOf, issuerOf } from '../trust/cluster-ca.ts';
 
 /** Form of the IPv6 address pool that weft generates: a unique local /48 (RFC 4193). */
 const GENERATED_POOL = /^fd[\da-f]{2}:.*\/48$/;

@@ -22,16 +22,16 @@ import { newId } from '../state/ids.ts';
 import { AUTHORITY_KEY, CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import type { ClusterGossip, ClusterRecord, GossipKey } from '../state/records.ts';
 import { StateWriter } from '../state/state-writer.ts';
-import { addressPoolsOf } from './addresses.ts';
-import { signerOf } from './cluster-ca.ts';
-import { firstRing } from './gossip-key-ring.ts';
+import { signerOf } from '../trust/cluster-ca.ts';
+import { firstRing } from '../trust/gossip-key-ring.ts';
 import {
   KEY_ROTATION_MS_DEFAULT,
   KEY_ROTATION_MS_MIN,
   newGossipKey,
   readGossipKey,
-} from './gossip-keys.ts';
-import { newTokenSecrets, type Sha256 } from './join-tokens.ts';
+} from '../trust/gossip-keys.ts';
+import { newTokenSecrets, type Sha256 } from '../trust/join-tokens.ts';
+import { addressPoolsOf } from './addresses.ts';
 import { createNetwork } from './networks.ts';
 import { lockManagers } from './swarm.ts';
 

@@ -9,8 +9,8 @@ import { clusterOf } from '../state/cluster.ts';
 import { AUTHORITY_KEY, CLUSTER_KEY, UNLOCK_KEY } from '../state/record-keys.ts';
 import type { AuthorityRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
-import { authorityOf } from './cluster-ca.ts';
-import { newTokenSecrets } from './join-tokens.ts';
+import { authorityOf } from '../trust/cluster-ca.ts';
+import { newTokenSecrets } from '../trust/join-tokens.ts';
 import { requireManagerFeature } from './node-features.ts';
 
 /** Prefix and length of an unlock key (swarmkit `manager/encryption/encryption.go`). */

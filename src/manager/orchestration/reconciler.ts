@@ -3,17 +3,20 @@ import type { EjectionLookup } from '../../core/ejection.ts';
 import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
-import { driveRotation } from '../objects/cluster-ca.ts';
-import { type LabelNotice, reconcileDiscoveredServices } from '../objects/discovered-services.ts';
-import { driveGossipKeys, type KeyProgress } from '../objects/gossip-keys.ts';
-import type { Sha256 } from '../objects/join-tokens.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
+import { CanaryJudge } from '../parts/canaries/canary-judge.ts';
+import {
+  type LabelNotice,
+  reconcileDiscoveredServices,
+} from '../parts/discovery/discovered-services.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft, StateWriter } from '../state/state-writer.ts';
 import { isFinished, isLive, withStatus } from '../state/task-states.ts';
-import { CanaryJudge } from './canary-judge.ts';
+import { driveRotation } from '../trust/cluster-ca.ts';
+import { driveGossipKeys, type KeyProgress } from '../trust/gossip-keys.ts';
+import type { Sha256 } from '../trust/join-tokens.ts';
 import type { ClusterLoad } from './cluster-load.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';

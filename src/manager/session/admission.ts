@@ -10,9 +10,6 @@ import type {
   JoinRequest,
   JoinResponse,
 } from '../../protocol/session-protocol.ts';
-import { authorityOf, certify } from '../objects/cluster-ca.ts';
-import { gossipKeysOf, gossipSettingsOf } from '../objects/gossip-keys.ts';
-import { roleOfToken } from '../objects/join-tokens.ts';
 import { managersOf } from '../objects/managers.ts';
 import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
@@ -21,6 +18,9 @@ import type { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { StateWriter } from '../state/state-writer.ts';
+import { authorityOf, certify } from '../trust/cluster-ca.ts';
+import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
+import { roleOfToken } from '../trust/join-tokens.ts';
 
 export interface AdmissionDeps {
   readonly state: ClusterState;

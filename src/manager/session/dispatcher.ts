@@ -11,6 +11,7 @@ import type {
   StatusResponse,
 } from '../../protocol/session-protocol.ts';
 import { releaseNode, setNodeState } from '../objects/nodes.ts';
+import { RuleConfirmations } from '../parts/access/rule-confirmations.ts';
 import { clusterOf, heartbeatMsOf } from '../state/cluster.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord } from '../state/records.ts';
@@ -19,7 +20,6 @@ import { Admission, type AdmissionDeps } from './admission.ts';
 import { AssignmentBuilder, type Assignments, changeBetween, completeSet } from './assignments.ts';
 import { LeaseRequests } from './lease-requests.ts';
 import { NodeMonitor, type NodeMonitorDeps } from './node-monitor.ts';
-import { RuleConfirmations } from './rule-confirmations.ts';
 import { applyReport, applyRestart, hasChanges } from './status-reports.ts';
 
 /**

@@ -5,7 +5,7 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { serveTls, type TlsServer } from '../../../src/io/http-server.ts';
 import { ManagerClient, type ManagerTrust } from '../../../src/io/manager-client.ts';
 import { newCertificateRequest } from '../../../src/io/pki/node-key.ts';
-import { authorityOf } from '../../../src/manager/objects/cluster-ca.ts';
+import { authorityOf } from '../../../src/manager/trust/cluster-ca.ts';
 import { ownRecords, type ReadTaskLog } from '../../../src/node/session/log-answers.ts';
 import { SessionClient } from '../../../src/node/session/session-client.ts';
 import { isLogUnavailable } from '../../../src/protocol/http/manager-error.ts';

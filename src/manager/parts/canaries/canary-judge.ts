@@ -1,11 +1,11 @@
-import type { ConnectionCounts } from '../../core/backend-results.ts';
-import type { Clock } from '../../core/capabilities.ts';
-import { shortDuration } from '../../core/durations.ts';
-import { describeFault, type EjectionLookup, type TaskEjection } from '../../core/ejection.ts';
-import { policyLabel, readPolicies } from '../../core/options/service-policies.ts';
-import { countOf, percentOf } from '../../core/phrases.ts';
-import { ManagerError } from '../../protocol/http/manager-error.ts';
-import { LOAD_INTERVAL_MS } from '../../protocol/load-protocol.ts';
+import type { ConnectionCounts } from '../../../core/backend-results.ts';
+import type { Clock } from '../../../core/capabilities.ts';
+import { shortDuration } from '../../../core/durations.ts';
+import { describeFault, type EjectionLookup, type TaskEjection } from '../../../core/ejection.ts';
+import { policyLabel, readPolicies } from '../../../core/options/service-policies.ts';
+import { countOf, percentOf } from '../../../core/phrases.ts';
+import { ManagerError } from '../../../protocol/http/manager-error.ts';
+import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
 import {
   type CanaryService,
   canaryCountOf,
@@ -13,11 +13,14 @@ import {
   canaryTasksOf,
   continueCanary,
   hasCanary,
-} from '../objects/canary-updates.ts';
-import { revertService } from '../objects/services.ts';
-import type { TaskRecord, UpdateRecord } from '../state/records.ts';
-import type { Draft } from '../state/state-writer.ts';
-import { isLive } from '../state/task-states.ts';
+} from '../../objects/canary-updates.ts';
+import { revertService } from '../../objects/services.ts';
+import type { ClusterLoad } from '../../orchestration/cluster-load.ts';
+import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
+import { updatePolicyOf } from '../../orchestration/update-policy.ts';
+import type { TaskRecord, UpdateRecord } from '../../state/records.ts';
+import type { Draft } from '../../state/state-writer.ts';
+import { isLive } from '../../state/task-states.ts';
 import {
   type CanaryResults,
   describeResults,
@@ -25,9 +28,6 @@ import {
   isUnreached,
   totalOf,
 } from './canary-verdict.ts';
-import type { ClusterLoad } from './cluster-load.ts';
-import type { ReconcilePass } from './reconcile-pass.ts';
-import { updatePolicyOf } from './update-policy.ts';
 
 /**
  * Limits of the interval between two updates of the figures in a canary's status. Each update is a

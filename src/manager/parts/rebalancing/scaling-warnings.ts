@@ -1,5 +1,5 @@
-import { readPolicies } from '../../core/options/service-policies.ts';
-import type { ServiceRecord } from '../state/records.ts';
+import { readPolicies } from '../../../core/options/service-policies.ts';
+import type { ServiceRecord } from '../../state/records.ts';
 import { localVolumeOf } from './movable-services.ts';
 
 /** Returns warnings if a service asks for autoscaling or rebalancing that cannot work. */

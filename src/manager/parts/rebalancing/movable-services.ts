@@ -1,8 +1,8 @@
-import type { Mount } from '../../core/container-spec.ts';
-import { REBALANCE_LABEL, readPolicies } from '../../core/options/service-policies.ts';
-import { isIngressPort } from '../../core/service-spec.ts';
-import { usesHostNetwork } from '../spec/predefined-networks.ts';
-import type { ClusterRecord, ServiceRecord } from '../state/records.ts';
+import type { Mount } from '../../../core/container-spec.ts';
+import { REBALANCE_LABEL, readPolicies } from '../../../core/options/service-policies.ts';
+import { isIngressPort } from '../../../core/service-spec.ts';
+import { usesHostNetwork } from '../../spec/predefined-networks.ts';
+import type { ClusterRecord, ServiceRecord } from '../../state/records.ts';
 
 /**
  * Checks whether rebalancing may move a service's tasks. The cluster's setting does not cover a

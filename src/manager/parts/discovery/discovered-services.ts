@@ -1,22 +1,22 @@
-import type { Random } from '../../core/capabilities.ts';
-import type { PortConfig, ServiceSpec } from '../../core/service-spec.ts';
-import { nameSchema } from '../../protocol/common-spec.ts';
-import { ManagerError } from '../../protocol/http/manager-error.ts';
+import type { Random } from '../../../core/capabilities.ts';
+import type { PortConfig, ServiceSpec } from '../../../core/service-spec.ts';
+import { nameSchema } from '../../../protocol/common-spec.ts';
+import { ManagerError } from '../../../protocol/http/manager-error.ts';
 import type {
   DiscoveredContainer,
   LabelRefusal,
   PortAssignment,
-} from '../../protocol/session-protocol.ts';
-import { LABELLED_LABEL } from '../spec/reserved-labels.ts';
-import type { StateView } from '../state/cluster-state.ts';
-import { nameKey } from '../state/record-keys.ts';
-import type { NetworkRecord, ServiceRecord } from '../state/records.ts';
-import type { Draft } from '../state/state-writer.ts';
-import { hasRequestedAccess, withRequestedAccess } from './discovered-access.ts';
-import { nodeNetworkOf } from './ingress-network.ts';
-import { visibleNetworks } from './networks.ts';
-import { portName, portOwner } from './port-allocation.ts';
-import { createDiscoveredService, deleteService, reshapeService } from './services.ts';
+} from '../../../protocol/session-protocol.ts';
+import { hasRequestedAccess, withRequestedAccess } from '../../objects/discovered-access.ts';
+import { nodeNetworkOf } from '../../objects/ingress-network.ts';
+import { visibleNetworks } from '../../objects/networks.ts';
+import { portName, portOwner } from '../../objects/port-allocation.ts';
+import { createDiscoveredService, deleteService, reshapeService } from '../../objects/services.ts';
+import { LABELLED_LABEL } from '../../spec/reserved-labels.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import { nameKey } from '../../state/record-keys.ts';
+import type { NetworkRecord, ServiceRecord } from '../../state/records.ts';
+import type { Draft } from '../../state/state-writer.ts';
 
 /**
  * Delay before a service that was created from container labels is removed, after its last

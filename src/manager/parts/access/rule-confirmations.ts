@@ -1,11 +1,11 @@
-import { accessLabelsOf } from '../../core/options/access-labels.ts';
-import { denyByDefaultOf } from '../../core/options/traffic-rules.ts';
-import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
-import type { RulesReport } from '../../protocol/session-protocol.ts';
-import { limitsAccess } from '../objects/access-limits.ts';
-import { hasFeature } from '../objects/node-features.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import type { NodeRecord } from '../state/records.ts';
+import { accessLabelsOf } from '../../../core/options/access-labels.ts';
+import { denyByDefaultOf } from '../../../core/options/traffic-rules.ts';
+import type { UnconfirmedNode } from '../../../core/unconfirmed-node.ts';
+import type { RulesReport } from '../../../protocol/session-protocol.ts';
+import { limitsAccess } from '../../objects/access-limits.ts';
+import { hasFeature } from '../../objects/node-features.ts';
+import type { ClusterState } from '../../state/cluster-state.ts';
+import type { NodeRecord } from '../../state/records.ts';
 
 /** Access limits of a service or network, with the store revision at which the leader saw them. */
 interface Limits {

@@ -1,25 +1,20 @@
 // Changes of floating addresses and their pools through `weft address`.
 
-import { isSameFamily } from '../../core/net/cidr.ts';
-import { formatIp, isIpAddress, parseIp } from '../../core/net/ip.ts';
+import { isSameFamily } from '../../../core/net/cidr.ts';
+import { formatIp, isIpAddress, parseIp } from '../../../core/net/ip.ts';
 import {
   ADDRESS_LABEL,
   type AddressPoolRequest,
   type AddressRequest,
   parseAddressSource,
-} from '../../core/options/floating-addresses.ts';
-import { parseRange } from '../../ipam/address-range.ts';
+} from '../../../core/options/floating-addresses.ts';
+import { parseRange } from '../../../ipam/address-range.ts';
 import {
   invalid,
   ManagerError,
   notFound,
   preconditionFailed,
-} from '../../protocol/http/manager-error.ts';
-import type { StateView } from '../state/cluster-state.ts';
-import type { FloatingEntry, FloatingPoolRecord } from '../state/floating-records.ts';
-import { findService } from '../state/lookup.ts';
-import type { ServiceRecord } from '../state/records.ts';
-import type { Draft } from '../state/state-writer.ts';
+} from '../../../protocol/http/manager-error.ts';
 import {
   checkOwnAddresses,
   chooseAddress,
@@ -27,10 +22,19 @@ import {
   parseField,
   refuseOverlap,
   unusableRanges,
-} from './floating-allocation.ts';
-import { floatingAddressesOf, type OwnedAddress, poolRanges } from './floating-index.ts';
-import { requireManagerFeature } from './node-features.ts';
-import { claimPorts, portOwner } from './port-allocation.ts';
+} from '../../objects/floating-allocation.ts';
+import {
+  floatingAddressesOf,
+  type OwnedAddress,
+  poolRanges,
+} from '../../objects/floating-index.ts';
+import { requireManagerFeature } from '../../objects/node-features.ts';
+import { claimPorts, portOwner } from '../../objects/port-allocation.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import type { FloatingEntry, FloatingPoolRecord } from '../../state/floating-records.ts';
+import { findService } from '../../state/lookup.ts';
+import type { ServiceRecord } from '../../state/records.ts';
+import type { Draft } from '../../state/state-writer.ts';
 
 /** Maximum number of pools in a cluster. */
 const POOLS_MAX = 64;

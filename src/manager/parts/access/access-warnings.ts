@@ -1,27 +1,27 @@
 // Warnings about traffic rules and port restrictions that are valid, but probably not intended.
 
-import { formatIpCidr } from '../../core/net/cidr.ts';
-import { formatIp, isLoopback } from '../../core/net/ip.ts';
+import { formatIpCidr } from '../../../core/net/cidr.ts';
+import { formatIp, isLoopback } from '../../../core/net/ip.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
   emptyAccessLabels,
   hasSameAccess,
-} from '../../core/options/access-labels.ts';
-import { formatRestriction, restrictionKey } from '../../core/options/port-restrictions.ts';
+} from '../../../core/options/access-labels.ts';
+import { formatRestriction, restrictionKey } from '../../../core/options/port-restrictions.ts';
 import {
   parseRules,
   RULE_LABELS,
   type RuleList,
   type RuleSource,
-} from '../../core/options/traffic-rules.ts';
-import type { ServiceSpec } from '../../core/service-spec.ts';
-import type { StateView } from '../state/cluster-state.ts';
-import { nameKey } from '../state/record-keys.ts';
-import type { ServiceRecord } from '../state/records.ts';
-import { deniesByDefault, restrictionsOf, rulesOf } from './access-limits.ts';
-import { isSuccessor } from './service-access.ts';
-import { unknownInterfaces } from './unknown-interfaces.ts';
+} from '../../../core/options/traffic-rules.ts';
+import type { ServiceSpec } from '../../../core/service-spec.ts';
+import { deniesByDefault, restrictionsOf, rulesOf } from '../../objects/access-limits.ts';
+import { isSuccessor } from '../../objects/service-access.ts';
+import { unknownInterfaces } from '../../objects/unknown-interfaces.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import { nameKey } from '../../state/record-keys.ts';
+import type { ServiceRecord } from '../../state/records.ts';
 
 /**
  * Returns the warnings for an accepted change of a service.

@@ -1,4 +1,4 @@
-import type { ReplicaRange } from '../../core/options/service-policies.ts';
+import type { ReplicaRange } from '../../../core/options/service-policies.ts';
 
 /** Period over which the load is averaged (Knative's panic window). */
 const AVERAGE_MS = 6_000;

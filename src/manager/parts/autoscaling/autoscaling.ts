@@ -1,15 +1,15 @@
-import type { CancelSchedule, Clock, Log, Schedule } from '../../core/capabilities.ts';
-import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { readPolicies } from '../../core/options/service-policies.ts';
-import type { ScalingStatus } from '../../core/scaling-status.ts';
-import { replicasOf } from '../../core/service-spec.ts';
-import { timestamp } from '../../protocol/http/docker-json.ts';
-import { LOAD_INTERVAL_MS } from '../../protocol/load-protocol.ts';
-import { saveReplicas } from '../objects/scaled-replicas.ts';
-import type { ClusterLoad } from '../orchestration/cluster-load.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import type { ServiceRecord } from '../state/records.ts';
-import type { StateWriter } from '../state/state-writer.ts';
+import type { CancelSchedule, Clock, Log, Schedule } from '../../../core/capabilities.ts';
+import { NANOSECONDS_PER_MS } from '../../../core/durations.ts';
+import { readPolicies } from '../../../core/options/service-policies.ts';
+import type { ScalingStatus } from '../../../core/scaling-status.ts';
+import { replicasOf } from '../../../core/service-spec.ts';
+import { timestamp } from '../../../protocol/http/docker-json.ts';
+import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
+import { saveReplicas } from '../../objects/scaled-replicas.ts';
+import type { ClusterLoad } from '../../orchestration/cluster-load.ts';
+import type { ClusterState } from '../../state/cluster-state.ts';
+import type { ServiceRecord } from '../../state/records.ts';
+import type { StateWriter } from '../../state/state-writer.ts';
 import { Autoscaler, type ScalingDecision, type ScalingPolicy } from './autoscaler.ts';
 
 /** Default delay of scaling down (Knative's stable window). */

@@ -1,10 +1,10 @@
-import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
-import { constraintsOf, deviceOf, floatingAddressesOf } from '../objects/floating-index.ts';
-import { hasFeature } from '../objects/node-features.ts';
-import { meetsPlacement } from '../spec/constraints.ts';
-import type { ClusterState, StateView } from '../state/cluster-state.ts';
-import type { FloatingEntry } from '../state/floating-records.ts';
-import type { NodeRecord } from '../state/records.ts';
+import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts';
+import { constraintsOf, deviceOf, floatingAddressesOf } from '../../objects/floating-index.ts';
+import { hasFeature } from '../../objects/node-features.ts';
+import { meetsPlacement } from '../../spec/constraints.ts';
+import type { ClusterState, StateView } from '../../state/cluster-state.ts';
+import type { FloatingEntry } from '../../state/floating-records.ts';
+import type { NodeRecord } from '../../state/records.ts';
 
 /** Tables from which the assignments of floating addresses follow. */
 const SOURCES = ['addresses', 'address-pools', 'services', 'nodes'] as const;

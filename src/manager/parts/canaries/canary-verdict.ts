@@ -1,6 +1,6 @@
 // Comparison of the connections of canary tasks with those of the old tasks.
 
-import type { ConnectionCounts } from '../../core/backend-results.ts';
+import type { ConnectionCounts } from '../../../core/backend-results.ts';
 
 /** Rule for the evidence that a canary fails more often than the old tasks. */
 interface Evidence {

@@ -4,13 +4,25 @@ import {
   type FloatingAddress,
   type FloatingPool,
   POOL_NAME,
-} from '../../core/options/floating-addresses.ts';
-import { isInterfaceName } from '../../core/options/port-restrictions.ts';
-import { isIngressPort } from '../../core/service-spec.ts';
-import { compareRanges, parseRange } from '../../ipam/address-range.ts';
-import { type AddressHolder, VACANCY_REASONS } from '../../protocol/address-holders.ts';
-import { closedObject } from '../../protocol/http/closed-object.ts';
-import { parseBody } from '../../protocol/http/request-body.ts';
+} from '../../../core/options/floating-addresses.ts';
+import { isInterfaceName } from '../../../core/options/port-restrictions.ts';
+import { isIngressPort } from '../../../core/service-spec.ts';
+import { compareRanges, parseRange } from '../../../ipam/address-range.ts';
+import { type AddressHolder, VACANCY_REASONS } from '../../../protocol/address-holders.ts';
+import { closedObject } from '../../../protocol/http/closed-object.ts';
+import { parseBody } from '../../../protocol/http/request-body.ts';
+import type { ApiContext } from '../../api/api-context.ts';
+import {
+  constraintsOf,
+  deviceOf,
+  floatingAddressesOf,
+  type OwnedAddress,
+  poolAround,
+} from '../../objects/floating-index.ts';
+import { constraintProblem } from '../../spec/constraints.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import type { FloatingPoolRecord } from '../../state/floating-records.ts';
+import { candidatesOf } from './floating-assignments.ts';
 import {
   addAddress,
   createPool,
@@ -18,19 +30,7 @@ import {
   findPool,
   removeAddress,
   removePool,
-} from '../objects/floating-changes.ts';
-import {
-  constraintsOf,
-  deviceOf,
-  floatingAddressesOf,
-  type OwnedAddress,
-  poolAround,
-} from '../objects/floating-index.ts';
-import { candidatesOf } from '../session/floating-assignments.ts';
-import { constraintProblem } from '../spec/constraints.ts';
-import type { StateView } from '../state/cluster-state.ts';
-import type { FloatingPoolRecord } from '../state/floating-records.ts';
-import type { ApiContext } from './api-context.ts';
+} from './floating-changes.ts';
 
 /** Maximum number of ranges of a pool, and of constraints of a pool or address. */
 const ITEMS_MAX = 16;

@@ -1,6 +1,6 @@
-import { isPresent } from '../objects/node-absence.ts';
-import { hasFeature } from '../objects/node-features.ts';
-import type { NodeRecord } from '../state/records.ts';
+import { isPresent } from '../../objects/node-absence.ts';
+import { hasFeature } from '../../objects/node-features.ts';
+import type { NodeRecord } from '../../state/records.ts';
 
 /** Time for which a node must be ready and active before it gets moved tasks. */
 const STABLE_MS = 30_000;
