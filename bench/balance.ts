@@ -2,18 +2,18 @@
 // one is stopped by SIGSTOP, and one refuses connections. weft and HAProxy take turns.
 import { writeFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Cluster } from '../test/support/cluster.ts';
-import { fastPathIsOpen } from '../test/support/established-flows.ts';
-import { Lab, type LabHost } from '../test/support/lab.ts';
-import { Load, type LoadReport } from '../test/support/load.ts';
-import { runningTasks } from '../test/support/services.ts';
+import type { Cluster } from '../test/support/lab/cluster.ts';
+import { Lab, type LabHost } from '../test/support/lab/lab.ts';
+import { runningTasks } from '../test/support/lab/services.ts';
+import { fastPathIsOpen } from '../test/support/traffic/established-flows.ts';
+import { Load, type LoadReport } from '../test/support/traffic/load.ts';
 import { Ground } from './ground.ts';
 import { untilServed } from './http.ts';
 import { startDaemon } from './peers/daemon.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 import { FAST_PATH_OFF, startPair } from './weft.ts';
 
-const SERVER = new URL('../test/support/faulty-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../test/support/traffic/faulty-server.ts', import.meta.url).pathname;
 const PEER = 'haproxy';
 const PATHS = { userspace: FAST_PATH_OFF, fast: [] } as const;
 const BACKENDS = 4;

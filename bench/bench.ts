@@ -5,19 +5,19 @@
 // 1 if a measurement failed.
 import { parseArgs } from 'node:util';
 import { balancePeers, balanceRows, benchBalance } from './balance.ts';
-import { benchCluster, clusterPeers, clusterRows } from './cluster.ts';
-import { benchControl, controlPeers, controlRows } from './control.ts';
-import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane.ts';
-import { benchDns, dnsPeers, dnsRows } from './dns.ts';
-import { benchDocker, dockerPeers, dockerRows } from './docker.ts';
+import { benchCluster, clusterPeers, clusterRows } from './cluster/cluster.ts';
+import { benchControl, controlPeers, controlRows } from './control/control.ts';
+import { benchDataPlane, dataPlanePeers, dataPlaneRows } from './data-plane/data-plane.ts';
+import { benchVisibility, visibilityRows } from './data-plane/visibility.ts';
+import { benchDns, dnsPeers, dnsRows } from './dns/dns.ts';
+import { benchDocker, dockerPeers, dockerRows } from './docker/docker.ts';
 import { benchFailover, failoverPeers, failoverRows } from './failover.ts';
-import { benchGossip, gossipPeers, gossipRows } from './gossip.ts';
+import { benchGossip, gossipPeers, gossipRows } from './gossip/gossip.ts';
 import { describeMachine } from './machine.ts';
 import type { BenchOptions, Row } from './rows.ts';
 import { printMarkdown, printRow, printTable } from './rows.ts';
 import { benchStart, startPeers, startRows } from './start-time.ts';
 import { benchTables, tablePeers, tableRows } from './tables.ts';
-import { benchVisibility, visibilityRows } from './visibility.ts';
 
 const USAGE = `npm run bench -- dataplane|tables|gossip|control|cluster|docker|dns|failover|start|visibility|balance [FLAG…]
 

@@ -1,4 +1,4 @@
-import type { Lab, LabHost } from '../test/support/lab.ts';
+import type { Lab, LabHost } from '../test/support/lab/lab.ts';
 
 /** Two hosts that share a floating address, in front of HTTP servers on port 80. */
 export interface FailoverSide {

@@ -1,14 +1,14 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { allReady, eventually, type LabAgent, startCluster } from '../test/support/cluster.ts';
-import { floatingAddresses, holderAmong, viewOf } from '../test/support/floating-lab.ts';
-import { Lab, type LabHost } from '../test/support/lab.ts';
-import { Load } from '../test/support/load.ts';
-import { runningTasks } from '../test/support/services.ts';
+import { allReady, eventually, type LabAgent, startCluster } from '../test/support/lab/cluster.ts';
+import { floatingAddresses, holderAmong, viewOf } from '../test/support/lab/floating-lab.ts';
+import { Lab, type LabHost } from '../test/support/lab/lab.ts';
+import { runningTasks } from '../test/support/lab/services.ts';
+import { Load } from '../test/support/traffic/load.ts';
 import type { FailoverSide } from './failover-side.ts';
 import { startKeepalived } from './peers/keepalived.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 
-const SERVER = new URL('../test/support/version-server.ts', import.meta.url).pathname;
+const SERVER = new URL('../test/support/traffic/version-server.ts', import.meta.url).pathname;
 const PEER = 'keepalived';
 const CASES = ['drained', 'partitioned', 'healed', 'killed'] as const;
 type Case = (typeof CASES)[number];

@@ -1,6 +1,6 @@
 import type { AgentStatus } from '../src/cli/common/api-types.ts';
-import type { Cluster, LabAgent } from '../test/support/cluster.ts';
-import type { Lab, Output } from '../test/support/lab.ts';
+import type { Cluster, LabAgent } from '../test/support/lab/cluster.ts';
+import type { Lab, Output } from '../test/support/lab/lab.ts';
 
 /**
  * Maximum number of frames through the agents' TAPs, per packet of the task. The first packets of

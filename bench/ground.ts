@@ -1,6 +1,6 @@
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import type { Lab, LabHost } from '../test/support/lab.ts';
+import type { Lab, LabHost } from '../test/support/lab/lab.ts';
 
 /** Network path under test, from a sender to a receiver. */
 export interface Path {

@@ -1,7 +1,7 @@
 import { mkdtempSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { eventually } from '../test/support/cluster.ts';
-import type { Lab, LabHost } from '../test/support/lab.ts';
+import { eventually } from '../test/support/lab/cluster.ts';
+import type { Lab, LabHost } from '../test/support/lab/lab.ts';
 import type { Path } from './ground.ts';
 import type { Measurement } from './measurements.ts';
 import { startDaemon } from './peers/daemon.ts';

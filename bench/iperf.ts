@@ -1,6 +1,6 @@
 import { once } from 'node:events';
-import type { Lab } from '../test/support/lab.ts';
-import { Lines } from '../test/support/lines.ts';
+import type { Lab } from '../test/support/lab/lab.ts';
+import { Lines } from '../test/support/lab/lines.ts';
 import type { Path } from './ground.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { availableParallelism, cpus, release } from 'node:os';
-import type { Lab, LabHost } from '../test/support/lab.ts';
+import type { Lab, LabHost } from '../test/support/lab/lab.ts';
 
 /**
  * Number of ticks per second in /proc/stat. USER_HZ is 100 on every architecture that Node

@@ -1,4 +1,4 @@
-import type { Lab } from '../test/support/lab.ts';
+import type { Lab } from '../test/support/lab/lab.ts';
 import type { Path } from './ground.ts';
 import { sendTcp, sendUdp, withLoad } from './iperf.ts';
 import { busyCpuSeconds, withCpusAwake } from './machine.ts';

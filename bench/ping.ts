@@ -1,4 +1,4 @@
-import type { Lab } from '../test/support/lab.ts';
+import type { Lab } from '../test/support/lab/lab.ts';
 import type { Path } from './ground.ts';
 
 /** Round-trip time recorded for a lost ping. The value equals the timeout of `ping -W 1`. */

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
-import { startCluster } from '../test/support/cluster.ts';
-import { Lab } from '../test/support/lab.ts';
+import { startCluster } from '../test/support/lab/cluster.ts';
+import { Lab } from '../test/support/lab/lab.ts';
 import { buildPackage } from './package.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 

@@ -22,12 +22,12 @@ import { flowTableBytes } from '../src/routing-mesh/flow-table.ts';
 import { Mesh } from '../src/routing-mesh/mesh.ts';
 import { makePacketMemory } from '../test/dataplane/frames.ts';
 import { secureSessions } from '../test/dataplane/secure.ts';
-import { placedEndpoints, vtepRecords } from '../test/node/slow/gossip-view.ts';
+import { placedEndpoints, vtepRecords } from '../test/node/oracles/gossip-view.ts';
 import {
   desiredTables,
   type DesiredTables as SlowTables,
   tableChanges,
-} from '../test/node/slow/tables.ts';
+} from '../test/node/oracles/tables.ts';
 import { type BenchOptions, type Row, row } from './rows.ts';
 import { entriesOf, firstChanges, networks, oneChange, SIZE, services } from './table-load.ts';
 

@@ -1,5 +1,5 @@
-import { type Cluster, LabAgent } from '../test/support/cluster.ts';
-import { type PlacedTask, runningTasks } from '../test/support/services.ts';
+import { type Cluster, LabAgent } from '../test/support/lab/cluster.ts';
+import { type PlacedTask, runningTasks } from '../test/support/lab/services.ts';
 import { onFastPath, untilFastPath, watchTask } from './fast-path-check.ts';
 import type { DualStackHost, Ground, Path, Side } from './ground.ts';
 import { buildPackage } from './package.ts';

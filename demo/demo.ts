@@ -8,9 +8,9 @@ import {
   type LabAgent,
   startCluster,
   taskNetns,
-} from '../test/support/cluster.ts';
-import { canMakeLab, Lab, type LabHost } from '../test/support/lab.ts';
-import { Lines } from '../test/support/lines.ts';
+} from '../test/support/lab/cluster.ts';
+import { canMakeLab, Lab, type LabHost } from '../test/support/lab/lab.ts';
+import { Lines } from '../test/support/lab/lines.ts';
 
 const REPLICAS = 3;
 const REQUESTS = 300;

@@ -30,7 +30,7 @@ const ARM64_PROGRAMS = {
   modprobe: { package: 'kmod', for: 'tests on arm64' },
   cpio: { package: 'cpio', for: 'tests on arm64' },
 };
-const ARM64_TESTS = ['test/e2e/packet-path.test.ts', 'test/fast-path/programs.slow.test.ts'];
+const ARM64_TESTS = ['test/e2e/network/packet-path.test.ts', 'test/fast-path/programs.test.ts'];
 
 /** Tasks by name. A task takes the command line's arguments, and returns the exit status. */
 export const LONG_TESTS = {
@@ -86,7 +86,7 @@ export const LONG_TESTS = {
   podman: async () => {
     if (!installPrograms()) return 1;
     const jobs = [{}, { PODMAN_VERSION: '5.8.2' }].map((env) => ({
-      files: ['test/e2e/runtimes.test.ts'],
+      files: ['test/e2e/cni/runtimes.test.ts'],
       env: { PODMAN_CONTAINERS: '200', ...env },
       timeoutSeconds: RUNTIME_TIMEOUT_SECONDS,
     }));
@@ -125,13 +125,13 @@ export const LONG_TESTS = {
   cni: () => {
     if (!installPrograms()) return 1;
     process.env.WEFT_TEST_CNITOOL = installCnitool();
-    return runTests(planPools(['test/e2e/cni-plugin.test.ts']));
+    return runTests(planPools(['test/e2e/cni/cni-plugin.test.ts']));
   },
   packages: async () => {
     if (!installPrograms({ ...PACKAGE_PROGRAMS, ...PACKAGE_TEST_PROGRAMS })) return 1;
     const job = { timeoutSeconds: PACKAGES_TIMEOUT_SECONDS };
     const jobs = [
-      { ...job, files: ['test/e2e/installed-forms.test.ts'], env: { WEFT_FORMS: 'all' } },
+      { ...job, files: ['test/e2e/agent/installed-forms.test.ts'], env: { WEFT_FORMS: 'all' } },
       ...TASK_TESTS.packages.map((file) => ({ ...job, files: [file] })),
     ];
     return await runTests([{ concurrency: 1, jobs }]);

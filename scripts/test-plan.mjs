@@ -6,7 +6,7 @@ import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 
 /** Test that repeats the packet path tests under another kernel, in a VM with two cores. */
-export const KERNELS_TEST = 'test/e2e/kernels.test.ts';
+export const KERNELS_TEST = 'test/e2e/network/kernels.test.ts';
 /** Timeout of {@link KERNELS_TEST}. */
 const KERNELS_TIMEOUT_SECONDS = 3_600;
 /** Pattern of the system tests that run much longer than the size of their files suggests. */
@@ -26,13 +26,13 @@ const isSerialTest = (file) => file.endsWith('.serial.test.ts');
 
 /** Tests that only `npm run test:NAME` runs, by NAME. Each task takes its files from here. */
 export const TASK_TESTS = {
-  ansible: ['test/clients/ansible.ts'],
+  ansible: ['test/clients/ansible.test.ts'],
   balancing: readdirSync('test/balancing').map((file) => join('test/balancing', file)),
-  doctor: ['test/doctor/fresh-clusters.ts', 'test/doctor/further-faults.ts'],
-  kubernetes: ['test/kubernetes/helm-release.ts'],
-  migration: ['test/e2e/swarm-ingress-migration.ts'],
-  nomad: ['test/nomad/job.ts'],
-  packages: ['test/packages/debian-package.ts', 'test/packages/daemon-set.ts'],
+  doctor: ['test/doctor/fresh-clusters.test.ts', 'test/doctor/further-faults.test.ts'],
+  kubernetes: ['test/kubernetes/helm-release.test.ts'],
+  migration: ['test/e2e/docker/swarm-ingress-migration.test.ts'],
+  nomad: ['test/nomad/job.test.ts'],
+  packages: ['test/packages/debian-package.test.ts', 'test/packages/daemon-set.test.ts'],
 };
 
 /** Lists the test files of `npm test -- --matrix`. */

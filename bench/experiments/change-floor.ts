@@ -11,7 +11,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { NodeGossipCipher } from '../../src/io/gossip-cipher.ts';
 import { writeJsonFile } from '../../src/io/json-file.ts';
-import { cpuMs } from '../process-usage.ts';
+import { cpuMs } from '../cluster/process-usage.ts';
 
 const NODES = 20;
 const CHANGES = 60;

@@ -1,5 +1,5 @@
 import type { ChildProcess } from 'node:child_process';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
 
 /** Maximum length of a program's output in an error message. */
 const TAIL_CHARACTERS = 2_000;

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
-import { allNames } from '../dns-names.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
+import { allNames } from '../dns/dns-names.ts';
 import { startDaemon } from './daemon.ts';
 
 /** Name of dnsmasq in the `peer` field of a result row. */

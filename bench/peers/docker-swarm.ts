@@ -1,7 +1,7 @@
 import { HttpClient } from '../../src/io/http-client.ts';
-import { DockerEngine, type EngineOptions } from '../../test/support/docker-engine.ts';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
-import type { ControlSide } from '../control-side.ts';
+import { DockerEngine, type EngineOptions } from '../../test/support/docker/docker-engine.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
+import type { ControlSide } from '../control/control-side.ts';
 
 /** Name of Docker Swarm in the `peer` field of a result row. */
 export const DOCKER_SWARM = 'docker-swarm';

@@ -2,9 +2,9 @@ import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { rmSync, writeFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
-import { eventually } from '../../test/support/cluster.ts';
-import { floatingAddresses } from '../../test/support/floating-lab.ts';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
+import { eventually } from '../../test/support/lab/cluster.ts';
+import { floatingAddresses } from '../../test/support/lab/floating-lab.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
 import type { FailoverSide } from '../failover-side.ts';
 import { startDaemon } from './daemon.ts';
 

@@ -1,4 +1,4 @@
-import type { Lab, LabHost } from '../../test/support/lab.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
 import type { DualStackHost, Ground, Path, Side } from '../ground.ts';
 import { MTU_BYTES, PORT, type Variant } from './kernel-vxlan.ts';
 

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
+import { outsideClient, type Placement } from '../data-plane/published-port.ts';
 import type { Ground, Side } from '../ground.ts';
 import { HTTP_PROGRAMS, SERVER_PORT, startHttpServer, untilServed } from '../http.ts';
-import { outsideClient, type Placement } from '../published-port.ts';
 import { startDaemon } from './daemon.ts';
 import { MTU_BYTES, PORT as VXLAN_PORT } from './kernel-vxlan.ts';
 import { addBridge, vxlanCommand } from './kernel-vxlan-bridge.ts';

@@ -1,8 +1,8 @@
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
-import { eventually } from '../../test/support/cluster.ts';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
+import { eventually } from '../../test/support/lab/cluster.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
 
 /** Name of serf in the `peer` field of a result row. */
 export const SERF = 'serf';

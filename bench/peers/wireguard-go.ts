@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
-import type { Lab, LabHost } from '../../test/support/lab.ts';
+import type { Lab, LabHost } from '../../test/support/lab/lab.ts';
 import type { Ground, Path, Side } from '../ground.ts';
 import { currentVpn } from './current-vpn.ts';
 import { startDaemon } from './daemon.ts';

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { docker } from '../support/docker-command.ts';
+import { docker } from '../support/docker/docker-command.ts';
 
 /** Returns the major version of a docker CLI, or 0 if the CLI is not installed. */
 export async function majorVersionOf(cli: string): Promise<number> {

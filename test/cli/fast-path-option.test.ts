@@ -2,7 +2,7 @@
 import { type Test, test } from 'tap';
 import { conflictOf } from '../../src/docker/requested-network.ts';
 import { DefinitionReader } from '../../src/node/forwarding/table-definitions.ts';
-import { FakeAgent } from '../support/manager-agent.ts';
+import { FakeAgent } from '../support/manager/manager-agent.ts';
 import { startRealManager } from './real-manager.ts';
 
 const DEPLOY = 'stack deploy -d -c stack.yml st';

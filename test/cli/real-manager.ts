@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
 import { serveHttp } from '../../src/io/http-server.ts';
-import { FakeAgent } from '../support/manager-agent.ts';
-import { type LabOptions, ManagerLab } from '../support/manager-lab.ts';
+import { FakeAgent } from '../support/manager/manager-agent.ts';
+import { type LabOptions, ManagerLab } from '../support/manager/manager-lab.ts';
 import { type WeftResult, weft } from './fake-agent.ts';
 
 /** Real manager on the node `alpha`, served on a Unix socket. */

@@ -1,6 +1,6 @@
 import { test } from 'tap';
 import { flowMatcher, formatFlowTerms, parseFlowTerms } from '../../src/core/flow-terms.ts';
-import { RECORDED_FLOW } from '../support/flow-samples.ts';
+import { RECORDED_FLOW } from '../support/samples/flow-samples.ts';
 
 test('terms have the spelling of the search field and of the command line', async (t) => {
   const terms = { from: ['web'], to: ['db', 'cache'], with: ['fd00::1'], outcomes: ['refused'] };

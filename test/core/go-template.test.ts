@@ -6,11 +6,11 @@ import { TemplateError } from '../../src/core/go-template/syntax.ts';
 import { GoTemplate } from '../../src/core/go-template/template.ts';
 
 /**
- * Outputs of Go's text/template, recorded by `test/support/go-templates/record.go`. Null marks a
+ * Outputs of Go's text/template, recorded by `test/support/recordings/go-templates/record.go`. Null marks a
  * template that Go rejects.
  */
 const RECORDED = JSON.parse(
-  readFileSync(new URL('../support/go-templates/cases.json', import.meta.url), 'utf8'),
+  readFileSync(new URL('../support/recordings/go-templates/cases.json', import.meta.url), 'utf8'),
 ) as { readonly data: unknown; readonly cases: readonly (readonly [string, string | null])[] };
 
 function execute(text: string, data: unknown = RECORDED.data): string | null {

@@ -1,7 +1,7 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { Scope } from '../../src/core/scope.ts';
-import { FakeTime, settle } from '../support/manager-lab.ts';
+import { FakeTime, settle } from '../support/manager/manager-lab.ts';
 
 function setUp() {
   const time = new FakeTime();

@@ -23,8 +23,8 @@ import { openUdp } from '../../src/io/linux/udp-socket.ts';
 import { VxlanReceiver } from '../../src/io/linux/vxlan-socket.ts';
 import { writeVxlanHeader } from '../../src/vxlan/header.ts';
 import { endpoint, frame, type PacketSpec } from '../routing-mesh/packets.ts';
-import { writeMac } from '../support/macs.ts';
-import { udpPortOf } from '../support/udp-port.ts';
+import { writeMac } from '../support/samples/macs.ts';
+import { udpPortOf } from '../support/traffic/udp-port.ts';
 
 export const LOOPBACK: number = parseIpv4('127.0.0.1');
 const ETHERNET_BYTES = 14;

@@ -16,7 +16,7 @@ import {
 import { Peers } from '../../src/dataplane/peers.ts';
 import { QuotedPacket, readQuotedPacket } from '../../src/routing-mesh/icmp-error.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
-import { macsIn } from '../support/macs.ts';
+import { macsIn } from '../support/samples/macs.ts';
 import {
   ethernetFrame,
   type FrameSpec,

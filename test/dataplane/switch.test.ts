@@ -4,7 +4,7 @@ import { AddressWords } from '../../src/core/net/address-words.ts';
 import { parseIp } from '../../src/core/net/ip.ts';
 import { PROTO_ICMP, PROTO_UDP, TCP_SYN } from '../../src/core/net/packet.ts';
 import { endpoint, parsed, wrongChecksums } from '../routing-mesh/packets.ts';
-import { writeMac } from '../support/macs.ts';
+import { writeMac } from '../support/samples/macs.ts';
 import { type SolicitationSpec, solicitation } from '../vxlan/solicitation.ts';
 import { ethernetFrame, type FrameSpec, macOf } from './frames.ts';
 import {

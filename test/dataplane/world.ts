@@ -23,7 +23,7 @@ import {
   type NetworkAddresses,
 } from '../../src/vxlan/fdb.ts';
 import { endpoint, endpointText } from '../routing-mesh/packets.ts';
-import { readMac, writeMac } from '../support/macs.ts';
+import { readMac, writeMac } from '../support/samples/macs.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from './frames.ts';
 
 export const NOW_MS = 1_790_000_000_000;

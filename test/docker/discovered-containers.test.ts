@@ -6,8 +6,8 @@ import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { DiscoveredContainers, LEAVING_MS } from '../../src/docker/discovered-containers.ts';
 import { placeContainer } from '../../src/docker/label-placement.ts';
 import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
-import { engineContainer } from '../support/engine-container.ts';
-import { FakeTime } from '../support/manager-lab.ts';
+import { engineContainer } from '../support/docker/engine-container.ts';
+import { FakeTime } from '../support/manager/manager-lab.ts';
 
 const LABELS = { 'weft.service': 'web' };
 const { SIGTERM, SIGHUP, SIGWINCH } = constants.signals;

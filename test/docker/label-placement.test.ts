@@ -6,7 +6,7 @@ import {
 } from '../../src/docker/label-placement.ts';
 import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../src/protocol/session-protocol.ts';
-import { engineContainer, engineEndpoint } from '../support/engine-container.ts';
+import { engineContainer, engineEndpoint } from '../support/docker/engine-container.ts';
 
 function network(name: string, rest: Partial<NetworkAssignment> = {}): NetworkAssignment {
   const subnet = '10.0.1.0/24';

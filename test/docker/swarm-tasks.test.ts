@@ -4,7 +4,7 @@ import { placeContainer } from '../../src/docker/label-placement.ts';
 import { standbyNames } from '../../src/docker/swarm-tasks.ts';
 import type { EngineContainer } from '../../src/io/docker/engine-objects.ts';
 import type { ServiceAssignment } from '../../src/protocol/session-protocol.ts';
-import { engineContainer, engineEndpoint } from '../support/engine-container.ts';
+import { engineContainer, engineEndpoint } from '../support/docker/engine-container.ts';
 
 const LABELS = { 'com.docker.swarm.service.name': 'shop_web' };
 const NETWORKS = [1, 2].map((number) => ({

@@ -4,7 +4,7 @@ import { PROTO_ICMP, PROTO_TCP, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { ethernetFrame, type FrameSpec, parsedAt } from '../dataplane/frames.ts';
 import { BLUE, type Family, frameIn, namesOf, VIPS } from '../dataplane/world.ts';
 import { endpointText } from '../routing-mesh/packets.ts';
-import { readMac } from '../support/macs.ts';
+import { readMac } from '../support/samples/macs.ts';
 import { type Delivery, OTHER_VIP, type Side, type TestThread, VTEPS } from './thread.ts';
 
 const ALICE = formatIpv4(namesOf('alice').address);

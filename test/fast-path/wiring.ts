@@ -33,9 +33,9 @@ import { attachFilter } from '../../src/io/routing/tc-filters.ts';
 import { ethernetFrame, vxlanDatagram } from '../dataplane/frames.ts';
 import { BLUE, type Family, namesOf } from '../dataplane/world.ts';
 import { wrongChecksums } from '../routing-mesh/packets.ts';
-import { Lab } from '../support/lab.ts';
-import { readMac } from '../support/macs.ts';
-import { enterNetns } from '../support/own-netns.ts';
+import { Lab } from '../support/lab/lab.ts';
+import { enterNetns } from '../support/lab/own-netns.ts';
+import { readMac } from '../support/samples/macs.ts';
 import { type Delivery, FAST_PATH_PORT, PORTS, type Side, VTEPS } from './thread.ts';
 
 // Constants from linux/bpf.h, pkt_cls.h and if_packet.h.

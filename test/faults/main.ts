@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { canMakeLab } from '../support/lab.ts';
+import { canMakeLab } from '../support/lab/lab.ts';
 import { run } from './driver.ts';
 import type { Event } from './history.ts';
 import { Journal } from './journal.ts';

@@ -3,7 +3,7 @@ import { rmSync, statfsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { killMember } from '../support/faults.ts';
+import { killMember } from '../support/lab/faults.ts';
 import { nowMs } from './history.ts';
 import type { LabNode } from './lab-node.ts';
 import type { Fault } from './plan.ts';

@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { NodeSpec, Service } from '../../src/core/docker-api.ts';
 import type { ServiceSpec } from '../../src/core/service-spec.ts';
-import { RELEASE_STOP_MS } from '../support/release.ts';
+import { RELEASE_STOP_MS } from '../releases/release.ts';
 import { CLIENTS, GUARDED, type Operation } from './plan.ts';
 import type { Testbed } from './testbed.ts';
 import type { Workload } from './workload.ts';

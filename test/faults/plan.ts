@@ -1,5 +1,5 @@
 // Draws the cluster, the services and the steps of a fault run from a seed.
-import { seededRandom } from '../support/manager-lab.ts';
+import { seededRandom } from '../support/manager/manager-lab.ts';
 
 /** Name of the host that is no node, and whose client uses published ports and floating addresses. */
 export const OUTSIDE = 'outside';

@@ -8,7 +8,7 @@ import type { EndpointMessage } from '../../src/gossip/endpoints/endpoint-messag
 import { packDigests, packWindows } from '../../src/gossip/endpoints/endpoint-packing.ts';
 import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from '../../src/gossip/endpoints/hash-tree.ts';
 import { CONFIRM_RECORDS_MAX } from '../../src/gossip/endpoints/record-confirmation.ts';
-import { content, copy, newTable } from '../support/endpoint-tables.ts';
+import { content, copy, newTable } from './endpoint-tables.ts';
 
 /** Returns the record versions of a table that contains `nodes`. */
 function versionsOf(nodes: readonly string[]) {

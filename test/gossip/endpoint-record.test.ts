@@ -4,7 +4,7 @@ import { decodeEndpointMessage } from '../../src/gossip/endpoints/endpoint-decod
 import type { Delta } from '../../src/gossip/endpoints/endpoint-delta.ts';
 import { encodeDeltas } from '../../src/gossip/endpoints/endpoint-packing.ts';
 import { EndpointRecord, RECORD_ENTRIES_MAX } from '../../src/gossip/endpoints/endpoint-record.ts';
-import { content } from '../support/endpoint-tables.ts';
+import { content } from './endpoint-tables.ts';
 
 /** Formats the version and entries of `record` for comparison. */
 function dump(record: EndpointRecord): string {

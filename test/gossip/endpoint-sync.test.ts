@@ -8,8 +8,8 @@ import { encodeEndpointPayload } from '../../src/gossip/endpoints/endpoint-encod
 import { encodeDeltas } from '../../src/gossip/endpoints/endpoint-packing.ts';
 import { EndpointRecord } from '../../src/gossip/endpoints/endpoint-record.ts';
 import { EndpointSync } from '../../src/gossip/endpoints/endpoint-sync.ts';
-import { content, dumpTable, newTable } from '../support/endpoint-tables.ts';
-import { seededRandom } from '../support/gossip-sim.ts';
+import { seededRandom } from '../support/sim/gossip-sim.ts';
+import { content, dumpTable, newTable } from './endpoint-tables.ts';
 
 const PEER = { address: '10.0.0.9', port: 7946 };
 

@@ -17,7 +17,7 @@ import {
   leafOf,
   TREE_FANOUT,
 } from '../../src/gossip/endpoints/hash-tree.ts';
-import { copy, dumpTable, newTable } from '../support/endpoint-tables.ts';
+import { copy, dumpTable, newTable } from './endpoint-tables.ts';
 
 test('the endpoint table shows a node’s endpoints while that node is a live member', (t) => {
   const a = newTable('a');

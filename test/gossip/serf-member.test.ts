@@ -16,7 +16,7 @@ import {
   encodeUserState,
   type SerfState,
 } from '../../src/gossip/serf-messages.ts';
-import { GossipSim, seededRandom } from '../support/gossip-sim.ts';
+import { GossipSim, seededRandom } from '../support/sim/gossip-sim.ts';
 
 const SEED = Number(process.env.GOSSIP_SEED ?? 1);
 const WEFT: PeerAddress = { address: '10.0.0.2', port: 7946 };

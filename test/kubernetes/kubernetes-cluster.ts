@@ -3,10 +3,10 @@ import { createHash, generateKeyPairSync, randomUUID } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { isIPv6 } from 'node:net';
 import { join } from 'node:path';
-import { eventually } from '../support/cluster.ts';
-import { BUSYBOX_IMAGE, imageFiles } from '../support/docker-images.ts';
-import type { IsolatedHost } from '../support/isolated-host.ts';
-import type { Lab, LabHost } from '../support/lab.ts';
+import { BUSYBOX_IMAGE, imageFiles } from '../support/docker/docker-images.ts';
+import { eventually } from '../support/lab/cluster.ts';
+import type { IsolatedHost } from '../support/lab/isolated-host.ts';
+import type { Lab, LabHost } from '../support/lab/lab.ts';
 import { createNode, logged, POD_IMAGE, STEP_MS, startNode } from './kubernetes-node.ts';
 
 /** Path of the configuration of the cluster's own network plugin. */

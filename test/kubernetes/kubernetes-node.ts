@@ -1,6 +1,6 @@
-import { eventually } from '../support/cluster.ts';
-import { IsolatedHost } from '../support/isolated-host.ts';
-import type { Lab, LabHost } from '../support/lab.ts';
+import { eventually } from '../support/lab/cluster.ts';
+import { IsolatedHost } from '../support/lab/isolated-host.ts';
+import type { Lab, LabHost } from '../support/lab/lab.ts';
 
 /** Image with busybox. Its default command sleeps, so it also serves as the sandbox image. */
 export const POD_IMAGE = 'localhost/busybox:test';

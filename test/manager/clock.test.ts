@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { change, cluster } from '../support/manager-cluster.ts';
-import { type ManagerLab, serviceSpec } from '../support/manager-lab.ts';
+import { change, cluster } from '../support/manager/manager-cluster.ts';
+import { type ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
 
 const S = 1_000_000_000;
 const HOUR_MS = 3_600_000;

@@ -1,6 +1,6 @@
 import { test } from 'tap';
-import { change, cluster } from '../support/manager-cluster.ts';
-import { type ManagerLab, serviceSpec } from '../support/manager-lab.ts';
+import { change, cluster } from '../support/manager/manager-cluster.ts';
+import { type ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
 
 const servicesOf = (lab: ManagerLab) => lab.manager.health?.services();
 

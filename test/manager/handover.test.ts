@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap';
-import { type Cluster, change, cluster } from '../support/manager-cluster.ts';
-import { type Answer, serviceSpec } from '../support/manager-lab.ts';
+import { type Cluster, change, cluster } from '../support/manager/manager-cluster.ts';
+import { type Answer, serviceSpec } from '../support/manager/manager-lab.ts';
 
 type Body = Answer['body'];
 

@@ -1,8 +1,8 @@
 import { test } from 'tap';
 import type { StoreCondition, StoreOp, StoreResult } from '../../src/core/store.ts';
 import { MemoryStore } from '../../src/io/store/memory.ts';
-import { FakeAgent } from '../support/manager-agent.ts';
-import { ManagerLab, settle } from '../support/manager-lab.ts';
+import { FakeAgent } from '../support/manager/manager-agent.ts';
+import { ManagerLab, settle } from '../support/manager/manager-lab.ts';
 
 /** A store whose writes a test can block. */
 class GatedStore extends MemoryStore {

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap';
 import { PEER_HEADER } from '../../src/manager/session/session-api.ts';
-import { FakeAgent, joinRequest } from '../support/manager-agent.ts';
-import { type Answer, ManagerLab, serviceSpec } from '../support/manager-lab.ts';
+import { FakeAgent, joinRequest } from '../support/manager/manager-agent.ts';
+import { type Answer, ManagerLab, serviceSpec } from '../support/manager/manager-lab.ts';
 
 /** A cluster with a shared store. `alpha` is the first manager and the initial leader. */
 interface SharedCluster {

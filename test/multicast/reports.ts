@@ -1,7 +1,7 @@
 import { macOfIpv4, parseIpv4 } from '../../src/core/net/address.ts';
 import { fold16, sum16BigEndian } from '../../src/core/net/checksum.ts';
 import { ipWords, isIpv6, parseIp } from '../../src/core/net/ip.ts';
-import { writeMac } from '../support/macs.ts';
+import { writeMac } from '../support/samples/macs.ts';
 
 /** Returns the 4 or 16 bytes of an address. */
 function bytesOf(text: string): number[] {

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { eventually } from '../support/cluster.ts';
-import { BUSYBOX_IMAGE, imageFiles } from '../support/docker-images.ts';
+import { BUSYBOX_IMAGE, imageFiles } from '../support/docker/docker-images.ts';
+import { eventually } from '../support/lab/cluster.ts';
 import {
   installScript,
   installShipped,
@@ -9,7 +9,7 @@ import {
   PLUGIN_PATH,
   type RuntimeNode,
   STEP_MS,
-} from '../support/runtime-cluster.ts';
+} from '../support/lab/runtime-cluster.ts';
 import type { PluginCall } from './plugin-calls.ts';
 
 /** Oldest version of the reference plugins with which Nomad sends CHECK. */

@@ -8,7 +8,7 @@ import {
   PLUGIN_PATH,
   type RuntimeCluster,
   type RuntimeNode,
-} from '../support/runtime-cluster.ts';
+} from '../support/lab/runtime-cluster.ts';
 import { type PluginCall, RECORDED_CALLS, type Recording } from './plugin-calls.ts';
 
 /** Shell script that starts a web server in a new namespace. Like Docker, it turns off IPv6 there. */

@@ -3,8 +3,8 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
-import { eventually } from '../support/cluster.ts';
-import type { Lab, LabHost } from '../support/lab.ts';
+import { eventually } from '../support/lab/cluster.ts';
+import type { Lab, LabHost } from '../support/lab/lab.ts';
 
 const CACHE = '/var/cache/weft-tests';
 /** Packages beyond Debian's base: systemd, weft's dependencies, and the tools of the tests. */

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { parseAllDocuments, stringify } from 'yaml';
-import type { PodmanHost } from '../support/podman-host.ts';
+import type { PodmanHost } from '../support/lab/podman-host.ts';
 
 /** Folder of the host that stands in for the Secret's volume. */
 const SECRET_FOLDER = '/run/weft-join-token';

@@ -8,7 +8,7 @@
 // - `/metrics` on loopback refuses a browser that asks for a foreign name. Otherwise any web page
 //   could read the metrics through DNS rebinding.
 import type { Test } from 'tap';
-import { FIRST_RELEASE } from '../support/release.ts';
+import { FIRST_RELEASE } from './release.ts';
 
 /** Part of a release's surface that the current program lacks on purpose. */
 interface Difference {

@@ -6,8 +6,8 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { Lab } from '../support/lab.ts';
-import { releaseProgram } from '../support/release.ts';
+import { Lab } from '../support/lab/lab.ts';
+import { releaseProgram } from './release.ts';
 import { runningSurface, startSample } from './running-surface.ts';
 import { commandSurface, fixtureOf } from './surface.ts';
 

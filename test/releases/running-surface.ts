@@ -1,9 +1,9 @@
 // The part of a program's surface that only a running cluster shows: JSON fields and metrics.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Cluster, startCluster } from '../support/cluster.ts';
-import type { Lab } from '../support/lab.ts';
-import { runningTasks } from '../support/services.ts';
+import { type Cluster, startCluster } from '../support/lab/cluster.ts';
+import type { Lab } from '../support/lab/lab.ts';
+import { runningTasks } from '../support/lab/services.ts';
 
 const PATHS = [
   ...['info', 'version', 'swarm', 'nodes', 'networks', 'networks/app?verbose=true', 'tasks'],

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Json } from '../../src/core/store.ts';
 import { mergePatch } from '../../src/io/api-document.ts';
-import type { Answer } from '../support/manager-lab.ts';
+import type { Answer } from '../support/manager/manager-lab.ts';
 
 type Body = Answer['body'];
 

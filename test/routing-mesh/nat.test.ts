@@ -31,7 +31,7 @@ import {
   writeEchoReply,
   writeTcpReset,
 } from '../../src/routing-mesh/replies.ts';
-import { macsIn } from '../support/macs.ts';
+import { macsIn } from '../support/samples/macs.ts';
 import { frame, parsed, wrongChecksums } from './packets.ts';
 
 const word = fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 });

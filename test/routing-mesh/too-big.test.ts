@@ -7,7 +7,7 @@ import { parseIpv6, writeIp16 } from '../../src/core/net/ip.ts';
 import { type Packet, PROTO_ICMP, PROTO_ICMPV6, PROTO_UDP } from '../../src/core/net/packet.ts';
 import { QuotedPacket, readQuotedPacket } from '../../src/routing-mesh/icmp-error.ts';
 import { TOO_BIG_FRAME_BYTES_MAX, writeTooBig } from '../../src/routing-mesh/too-big.ts';
-import { macsIn } from '../support/macs.ts';
+import { macsIn } from '../support/samples/macs.ts';
 import { frame, type PacketSpec, parsed, wrongChecksums } from './packets.ts';
 
 const GATEWAY = AddressWords.of(parseIpv4('10.0.0.1'));

@@ -7,7 +7,7 @@ import { isInMemory } from '../../src/io/linux/file-system.ts';
 import { runCommand } from '../../src/io/process.ts';
 import type { FileAssignment } from '../../src/protocol/session-protocol.ts';
 import { DockerFiles } from '../../src/runtime/docker-files.ts';
-import { unmountBelow } from '../support/leftovers.ts';
+import { unmountBelow } from '../support/lab/leftovers.ts';
 import { dockerTask } from './docker-fixtures.ts';
 
 function file(contentId: string, overrides: Partial<FileAssignment> = {}): FileAssignment {

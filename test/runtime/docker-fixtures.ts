@@ -12,7 +12,7 @@ import type { ContainerAssignment, TaskAssignment } from '../../src/protocol/ses
 import { DockerFiles } from '../../src/runtime/docker-files.ts';
 import { DockerRuntime } from '../../src/runtime/docker-runtime.ts';
 import type { DockerOwner } from '../../src/runtime/docker-tasks.ts';
-import { FakeDocker } from '../support/fake-docker.ts';
+import { FakeDocker } from './fake-docker.ts';
 import { SYSTEM_CLOCK, shellTask } from './fixtures.ts';
 
 /** Cluster and node that own the test tasks. */

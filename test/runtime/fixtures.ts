@@ -7,7 +7,7 @@ import { deleteNetns, listNetns, processesInNetns } from '../../src/io/linux/net
 import { killProcess } from '../../src/io/process.ts';
 import type { TaskAssignment } from '../../src/protocol/session-protocol.ts';
 import type { LogOptions, LogRecord, TaskRuntime } from '../../src/runtime/task-runtime.ts';
-import { removeControlGroups, unmountBelow } from '../support/leftovers.ts';
+import { removeControlGroups, unmountBelow } from '../support/lab/leftovers.ts';
 
 export const SYSTEM_CLOCK: Clock = { nowMs: () => performance.now(), epochMs: () => Date.now() };
 

@@ -4,7 +4,7 @@ import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../src/core/capabilities.ts';
 import { runCommand } from '../../src/io/process.ts';
 import { SecretStore } from '../../src/runtime/secret-store.ts';
-import { mountsBelow } from '../support/leftovers.ts';
+import { mountsBelow } from '../support/lab/leftovers.ts';
 import { scratch } from './fixtures.ts';
 
 const deps = { log: SILENT_LOG, run: runCommand };

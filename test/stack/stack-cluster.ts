@@ -4,7 +4,7 @@ import { join, relative } from 'node:path';
 import type { Test } from 'tap';
 import { type WeftResult, weft } from '../cli/fake-agent.ts';
 import { type RealManager, startRealManager } from '../cli/real-manager.ts';
-import { FakeAgent } from '../support/manager-agent.ts';
+import { FakeAgent } from '../support/manager/manager-agent.ts';
 
 /** Reads all files below a folder, by their paths relative to the folder. */
 export function readFolder(folder: string): Map<string, Uint8Array> {

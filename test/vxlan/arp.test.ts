@@ -8,7 +8,7 @@ import {
   arpTargetAt,
   isArpRequest,
 } from '../../src/vxlan/arp.ts';
-import { readMac, writeMac } from '../support/macs.ts';
+import { readMac, writeMac } from '../support/samples/macs.ts';
 
 // ARP request from 10.0.0.2 at 02:42:0a:00:00:02 for 10.0.0.3, in RFC 826's wire format.
 const REQUEST =

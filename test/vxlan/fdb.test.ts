@@ -4,7 +4,7 @@ import { macOfIpv4, parseCidr, parseIpv4, parseMac } from '../../src/core/net/ad
 import { AddressWords, linkLocalOf } from '../../src/core/net/address-words.ts';
 import { formatIp, parseIpv6 } from '../../src/core/net/ip.ts';
 import { Endpoint, Network } from '../../src/vxlan/fdb.ts';
-import { writeMac } from '../support/macs.ts';
+import { writeMac } from '../support/samples/macs.ts';
 
 const SUBNET = parseCidr('240.0.0.0/24');
 const GATEWAY = parseIpv4('240.0.0.1');

@@ -12,7 +12,7 @@ import {
   writeNeighborAdvertisement,
 } from '../../src/vxlan/nd.ts';
 import { parsed, wrongChecksums } from '../routing-mesh/packets.ts';
-import { macsIn } from '../support/macs.ts';
+import { macsIn } from '../support/samples/macs.ts';
 import { type SolicitationSpec, solicitation } from './solicitation.ts';
 
 const ALICE = 'fd00::a00:2';

@@ -2,7 +2,7 @@ import { macOfIpv4 } from '../../src/core/net/address.ts';
 import { formatIp, ipFromWords, ipWords, parseIp, writeIp16 } from '../../src/core/net/ip.ts';
 import { PROTO_ICMPV6 } from '../../src/core/net/packet.ts';
 import { endpoint, frame, type PacketSpec } from '../routing-mesh/packets.ts';
-import { writeMac } from '../support/macs.ts';
+import { writeMac } from '../support/samples/macs.ts';
 
 /** Description of a test Neighbor Solicitation. Omitted fields get simple defaults. */
 export interface SolicitationSpec {

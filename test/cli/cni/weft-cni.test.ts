@@ -1,4 +1,4 @@
-// Tests the plugin's commands against a scripted agent. test/e2e/cni-plugin.test.ts uses a real one.
+// Tests the plugin's commands against a scripted agent. test/e2e/cni/cni-plugin.test.ts uses a real one.
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:http';

@@ -2,7 +2,7 @@ import { test } from 'tap';
 import { ATTACHMENT_PATHS } from '../../../src/cni/attachment-protocol.ts';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { type LocalAgent, localApi } from '../../../src/host/local-api.ts';
-import { ATTACH_REQUEST, ATTACHMENT_KEY } from '../../support/attachment-samples.ts';
+import { ATTACH_REQUEST, ATTACHMENT_KEY } from '../../support/samples/attachment-samples.ts';
 
 /** Posts to an agent whose node has not started. */
 async function post(path: string, body: object, isInCluster = true): Promise<Response> {

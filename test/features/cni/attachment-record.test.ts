@@ -9,7 +9,7 @@ import {
   ATTACH_REQUEST,
   ATTACHMENT_KEY,
   attachmentRecord,
-} from '../../support/attachment-samples.ts';
+} from '../../support/samples/attachment-samples.ts';
 
 test('an attachment has an address, a gateway and a default route per family', (t) => {
   t.match(describeAttachment(attachmentRecord()), {

@@ -17,8 +17,8 @@ import type {
   NetworkAssignment,
   ServiceAssignment,
 } from '../../../src/protocol/session-protocol.ts';
-import { engineContainer, engineEndpoint } from '../../support/engine-container.ts';
-import { settle } from '../../support/manager-lab.ts';
+import { engineContainer, engineEndpoint } from '../../support/docker/engine-container.ts';
+import { settle } from '../../support/manager/manager-lab.ts';
 
 const NETWORKS: readonly NetworkAssignment[] = ['a', 'b'].map((name) => ({
   id: name,

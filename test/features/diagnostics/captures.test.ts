@@ -18,7 +18,7 @@ import {
   captureInterface,
 } from '../../../src/features/diagnostics/capture-target.ts';
 import { Captures } from '../../../src/features/diagnostics/captures.ts';
-import { readPcapng } from '../../support/pcapng-reader.ts';
+import { readPcapng } from '../../support/traffic/pcapng-reader.ts';
 
 const EPOCH_MS = 1_790_000_000_000;
 const SNAPLEN = 262_144;

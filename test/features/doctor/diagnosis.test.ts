@@ -9,7 +9,7 @@ import {
   HEALTHY_HOST,
   NOW_MS,
   surveyOf,
-} from '../../support/doctor-surveys.ts';
+} from '../../support/samples/doctor-surveys.ts';
 
 const BLOCKED = { data: { port: 4789, state: 'blocked' }, fastPath: undefined } as const;
 const SILENT: Partial<PathFacts> = {

@@ -6,7 +6,7 @@ import { NodeMulticast } from '../../../src/features/multicast/node-multicast.ts
 import { MEMBERSHIP_MS } from '../../../src/multicast/membership-messages.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { JOIN, LEAVE, type RecordSpec, report } from '../../multicast/reports.ts';
-import { FakeTime } from '../../support/manager-lab.ts';
+import { FakeTime } from '../../support/manager/manager-lab.ts';
 
 const PLAIN = {
   id: 'n',

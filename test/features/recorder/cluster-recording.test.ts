@@ -4,7 +4,7 @@ import { ClusterRecording } from '../../../src/features/recorder/cluster-recordi
 import { PreciseClock } from '../../../src/features/recorder/precise-clock.ts';
 import { encodeRecording, type Recording } from '../../../src/features/recorder/recording.ts';
 import { type QueriedNode, QueryError } from '../../../src/node/queries/node-queries.ts';
-import { readPcapng } from '../../support/pcapng-reader.ts';
+import { readPcapng } from '../../support/traffic/pcapng-reader.ts';
 import { packetAt, recordingOf } from './recordings.ts';
 
 interface FakeNode {

@@ -15,8 +15,8 @@ import {
   MESSAGE_INITIATION,
   RESPONSE_BYTES,
 } from '../../../src/noise/handshake-messages.ts';
-import { seededRandom } from '../../support/gossip-sim.ts';
-import { NoiseSim, type SimNode } from '../../support/noise-sim.ts';
+import { seededRandom } from '../../support/sim/gossip-sim.ts';
+import { NoiseSim, type SimNode } from '../../support/sim/noise-sim.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
 const STRANGER = { address: 0xcb00_7109, port: 4789 };

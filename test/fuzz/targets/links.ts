@@ -1,7 +1,7 @@
 // Fuzz target for the kernel's network interface messages (rtnetlink(7)).
 
 import { parseLinks } from '../../../src/io/routing/link-events.ts';
-import { linkMessage } from '../../support/link-message.ts';
+import { linkMessage } from '../../support/samples/link-message.ts';
 import { type FuzzTarget, require } from '../target.ts';
 
 /** Minimum size of a message that describes a link. */

@@ -1,8 +1,8 @@
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { LeaderProxy, type LeaderProxyDeps } from '../../../src/host/manager/leader-proxy.ts';
-import { FakeAgent } from '../../support/manager-agent.ts';
-import { ManagerLab } from '../../support/manager-lab.ts';
+import { FakeAgent } from '../../support/manager/manager-agent.ts';
+import { ManagerLab } from '../../support/manager/manager-lab.ts';
 
 /** Starts a leader's proxy. `head` stands in for reading the store's latest revision. */
 async function leader(t: Test, head: (lab: ManagerLab) => Promise<number>) {

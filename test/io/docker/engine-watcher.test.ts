@@ -12,7 +12,7 @@ import { type EngineListener, EngineWatcher } from '../../../src/io/docker/engin
 import { RunClient } from '../../../src/io/docker/run-client.ts';
 import { Engine } from '../../../src/io/engine.ts';
 import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
+import { FakeEngine } from '../../support/docker/fake-engine.ts';
 
 interface World {
   readonly engine: FakeEngine;

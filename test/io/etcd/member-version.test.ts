@@ -5,9 +5,9 @@ import {
   parseVersion,
   refuseVersion,
 } from '../../../src/io/etcd/member-version.ts';
-import { eventually } from '../../support/cluster.ts';
-import { ETCD_MISSING } from '../../support/etcd.ts';
-import { EtcdHosts } from '../../support/etcd-hosts.ts';
+import { eventually } from '../../support/lab/cluster.ts';
+import { ETCD_MISSING } from '../../support/lab/etcd.ts';
+import { EtcdHosts } from '../../support/lab/etcd-hosts.ts';
 
 for (const [installed, data, cluster, expected] of [
   ['3.4.23', '3.4.16', '3.4.0', undefined],

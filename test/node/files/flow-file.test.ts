@@ -2,7 +2,7 @@ import { truncateSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { TABLE_FILES } from '../../../src/dataplane/table-files.ts';
 import { flowFileIn, flowFileProblem } from '../../../src/node/files/flow-file.ts';
-import { tmpfsDirectory } from '../../support/full-directory.ts';
+import { tmpfsDirectory } from '../../support/lab/full-directory.ts';
 
 const skip = process.getuid?.() !== 0 && 'needs root';
 

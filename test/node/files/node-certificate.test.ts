@@ -7,8 +7,8 @@ import { type TlsIdentity, TlsIdentityFile } from '../../../src/io/pki/tls-ident
 import { NodeCertificate } from '../../../src/node/files/node-certificate.ts';
 import type { NodeIdentity } from '../../../src/pki/node-identity.ts';
 import type { CertificateAssignment } from '../../../src/protocol/session-protocol.ts';
-import { FakeTime } from '../../support/manager-lab.ts';
-import { TestAuthority } from '../../support/tls-manager.ts';
+import { FakeTime } from '../../support/manager/manager-lab.ts';
+import { TestAuthority } from '../../support/manager/tls-manager.ts';
 import { Transcript } from '../../support/transcript.ts';
 
 const SECOND_MS = 1_000;

@@ -12,7 +12,7 @@ import {
 } from '../../../src/node/forwarding/task-port-address.ts';
 import { TaskPorts } from '../../../src/node/forwarding/task-ports.ts';
 import type { PortAssignment, TaskAssignment } from '../../../src/protocol/session-protocol.ts';
-import { attachmentRecord } from '../../support/attachment-samples.ts';
+import { attachmentRecord } from '../../support/samples/attachment-samples.ts';
 
 const TASK: TaskAssignment = {
   id: 't1',

@@ -7,7 +7,7 @@ import { GossipTransport } from '../../../src/io/gossip-transport.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../../../src/io/system.ts';
 import type { Identity } from '../../../src/node/files/identity.ts';
 import { ClusterGossip } from '../../../src/node/gossip/cluster-gossip.ts';
-import { TASK } from '../../support/endpoint-value.ts';
+import { TASK } from '../../support/samples/endpoint-value.ts';
 
 /** Creates the gossip of a node `name` on a loopback address, without starting it. */
 function makePeers(memoryFile: string, name: string, address: string) {

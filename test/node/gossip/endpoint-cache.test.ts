@@ -5,8 +5,8 @@ import { type Test, test } from 'tap';
 import { openSpare } from '../../../src/io/linux/fd-store.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from '../../../src/node/gossip/endpoint-index.ts';
-import { TASK } from '../../support/endpoint-value.ts';
-import { fill, tmpfsDirectory } from '../../support/full-directory.ts';
+import { fill, tmpfsDirectory } from '../../support/lab/full-directory.ts';
+import { TASK } from '../../support/samples/endpoint-value.ts';
 
 const KEY = 'endpoint/blue/10.0.1.5';
 const GRACE = { restartGraceMs: 40_000, silenceGraceMs: 20_000, outageGraceMs: 100_000 };

@@ -18,7 +18,7 @@ import {
   type PlacedVtep,
   type VisibleEntry,
 } from '../../../src/node/gossip/endpoint-index.ts';
-import { TASK } from '../../support/endpoint-value.ts';
+import { TASK } from '../../support/samples/endpoint-value.ts';
 
 const KEY = endpointKey('blue', '10.0.1.5');
 

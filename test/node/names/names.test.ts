@@ -7,7 +7,7 @@ import { SYSTEM_CLOCK, systemSchedule } from '../../../src/io/system.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { Names, type NamesDeps } from '../../../src/node/names/names.ts';
 import { ZoneBuilder } from '../../../src/node/names/zone-builder.ts';
-import { TASK } from '../../support/endpoint-value.ts';
+import { TASK } from '../../support/samples/endpoint-value.ts';
 
 const GATEWAY = '127.83.0.1';
 const NETWORK = {

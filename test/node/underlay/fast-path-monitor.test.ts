@@ -4,7 +4,7 @@ import { parseIpv4 } from '../../../src/core/net/address.ts';
 import type { Ip } from '../../../src/core/net/ip.ts';
 import type { DataPlaneCommand } from '../../../src/dataplane/commands.ts';
 import { PathMonitor, type Vtep } from '../../../src/node/underlay/path-monitor.ts';
-import { seededRandom } from '../../support/gossip-sim.ts';
+import { seededRandom } from '../../support/sim/gossip-sim.ts';
 
 const PORT = 4790;
 const OUTER_IPV4_BYTES = 28;

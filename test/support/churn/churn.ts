@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../../src/core/capabilities.ts';
-import { eventually } from '../cluster.ts';
-import { BUSYBOX_IMAGE } from '../docker-images.ts';
-import { seededRandom } from '../gossip-sim.ts';
+import { BUSYBOX_IMAGE } from '../docker/docker-images.ts';
+import { eventually } from '../lab/cluster.ts';
+import { seededRandom } from '../sim/gossip-sim.ts';
 import { type Baseline, differences } from './checker.ts';
 import type { ContainerBody, EngineApi } from './engine-api.ts';
 import type { NamespaceFact } from './facts.ts';

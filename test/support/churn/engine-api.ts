@@ -1,5 +1,5 @@
 import { HttpClient } from '../../../src/io/http-client.ts';
-import type { DockerEngine } from '../docker-engine.ts';
+import type { DockerEngine } from '../docker/docker-engine.ts';
 import type { ContainerFact } from './facts.ts';
 
 /** Body of Docker's `POST /containers/create` request. */

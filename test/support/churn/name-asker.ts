@@ -1,6 +1,6 @@
 import type { ChildProcess } from 'node:child_process';
-import type { Lab, LabHost } from '../lab.ts';
-import { Lines } from '../lines.ts';
+import type { Lab, LabHost } from '../lab/lab.ts';
+import { Lines } from '../lab/lines.ts';
 
 /** DNS query for the A records of `name`, addressed to `server`. */
 export interface NameQuestion {

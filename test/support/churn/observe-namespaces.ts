@@ -1,5 +1,5 @@
 import { GSO_BYTES_MAX } from '../../../src/node/host-network/port-tap.ts';
-import type { Lab, LabHost } from '../lab.ts';
+import type { Lab, LabHost } from '../lab/lab.ts';
 import type { InterfaceFact, NamespaceFact } from './facts.ts';
 
 /** Pattern for routes through the agent's interfaces, on a host or in a container. */

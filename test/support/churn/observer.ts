@@ -1,6 +1,6 @@
 import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
-import type { EngineCluster, EngineHost } from '../engine-hosts.ts';
-import { readState } from '../manager-state.ts';
+import type { EngineCluster, EngineHost } from '../docker/engine-hosts.ts';
+import { readState } from '../lab/manager-state.ts';
 import type { Baseline } from './checker.ts';
 import { EngineApi } from './engine-api.ts';
 import type { ClusterFacts, ContainerFact, HostFact, LeaseFact, ServiceFact } from './facts.ts';

@@ -1,0 +1,67 @@
+import { test } from 'tap';
+import { FakeAgent } from '../../support/manager/manager-agent.ts';
+import { startRealManager } from '../real-manager.ts';
+
+/** Timeout after which a silent node is down. */
+const DOWN_MS = 40_000;
+
+test('a lost manager can be replaced under the same hostname, in any order of steps', async (t) => {
+  for (const order of [
+    'rm join promote',
+    'join rm promote',
+    'join promote rm',
+    'demote rm join promote',
+    'demote join rm promote',
+    'demote join promote rm',
+    'join demote demote rm promote',
+    'join demote promote rm',
+    'join promote promote demote rm',
+  ]) {
+    await t.test(order, async (t) => {
+      const { lab, must } = await startRealManager(t);
+      (await FakeAgent.join(lab, 'host', 'manager')).kill();
+      await lab.time.advance(DOWN_MS);
+      let id: string | undefined;
+      for (const step of order.split(' ')) {
+        if (step === 'join') id = (await FakeAgent.join(lab, 'host')).id;
+        else await must(`node ${step} host`);
+      }
+      t.has((await lab.get('/nodes/host')).body, { ID: id, Spec: { Role: 'manager' } });
+    });
+  }
+});
+
+test('`node rm` refuses a node that is not down and suggests the next command', async (t) => {
+  const { lab, run, must } = await startRealManager(t);
+  await FakeAgent.join(lab, 'host', 'manager');
+  t.match(await run('node rm host'), {
+    code: 1,
+    stderr: /node host: it is a manager .* "weft node demote host && weft node rm --force host"/,
+  });
+  await must('node demote host');
+  t.equal(
+    (await run('node rm host')).stderr,
+    'weft: Cannot remove node host: it is not down; if its host is lost, wait until "weft node ls" shows Down, or use "weft node rm --force host"\n',
+  );
+  await must('node rm --force host');
+});
+
+test('an ambiguous hostname is rejected with the IDs of the matching nodes', async (t) => {
+  const { lab, run } = await startRealManager(t);
+  const worker = await FakeAgent.join(lab, 'host');
+  const manager = await FakeAgent.join(lab, 'host', 'manager');
+  const isRefused = async (command: string, ofWorker: string, ofManager: string): Promise<void> => {
+    const ids = [`${worker.id} (worker, ${ofWorker})`, `${manager.id} (manager, ${ofManager})`];
+    t.equal(
+      (await run(`node ${command} host`)).stderr,
+      `weft: node host is ambiguous (2 matches found): use one of the IDs ${ids.sort().join(', ')}\n`,
+    );
+  };
+  await isRefused('rm --force', 'ready', 'ready');
+  worker.kill();
+  await lab.time.advance(DOWN_MS);
+  for (const command of ['demote', 'promote', 'inspect']) await isRefused(command, 'down', 'ready');
+  manager.kill();
+  await lab.time.advance(DOWN_MS);
+  await isRefused('rm', 'down', 'down');
+});

@@ -1,0 +1,70 @@
+import { execFile, execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { test } from 'tap';
+import { eventually, WEFT } from '../../support/lab/cluster.ts';
+import { canMakeLab } from '../../support/lab/lab.ts';
+import { Lines } from '../../support/lab/lines.ts';
+
+const env = { PATH: process.env.PATH };
+const cni = (...args: string[]) =>
+  promisify(execFile)(process.execPath, [WEFT, 'cni', ...args], { env });
+const PRIMARY = '{"cniVersion":"0.3.1","name":"pods","plugins":[{"type":"ptp"}]}';
+const NEEDS_ROOT = { skip: !canMakeLab() && 'needs root' };
+
+test('the watcher keeps a plugin in the chain that needs only a shell', NEEDS_ROOT, async (t) => {
+  const root = t.testdir({ bin: {} });
+  const [bin, directory] = [join(root, 'opt/cni/bin'), join(root, 'net.d')];
+  const places = ['--bin-dir', bin, '--chain', directory];
+  const watcher = spawn(process.execPath, [WEFT, 'cni', 'install', ...places, '--watch'], { env });
+  t.teardown(() => watcher.kill('SIGKILL'));
+  const lines = new Lines(watcher);
+  await lines.until(/configuration of another plugin; waiting/);
+  t.notOk(existsSync(directory), 'weft does not become the primary plugin');
+
+  mkdirSync(directory);
+  const path = join(directory, '10-pods.conflist');
+  const entry = async () => JSON.parse(readFileSync(path, 'utf8')).plugins[1];
+  for (const event of ['writes', 'rewrites']) {
+    writeFileSync(path, PRIMARY);
+    await eventually(`the entry exists after the primary plugin ${event} its file`, entry);
+  }
+  rmSync(join(bin, 'weft-cni'));
+  await lines.until(/^Installed/);
+  watcher.kill('SIGTERM');
+  t.strictSame(await once(watcher, 'exit'), [0, null]);
+
+  // The host has a static shell, and no C library, Node or agent.
+  execFileSync('sh', ['-c', 'cp "$(command -v busybox)" "$0/bin/sh"', root]);
+  const prevResult = { cniVersion: '0.3.1', ips: [{ version: '4', address: '10.244.0.2/24' }] };
+  const input = JSON.stringify({
+    cniVersion: '0.3.1',
+    name: 'pods',
+    ...(await entry()),
+    prevResult,
+  });
+  const add = { CNI_COMMAND: 'ADD', CNI_CONTAINERID: 'c', CNI_IFNAME: 'eth0', CNI_NETNS: '/pod' };
+  const options = { input, env: { ...env, ...add } };
+  const output = execFileSync('chroot', [root, '/opt/cni/bin/weft-cni'], options);
+  t.strictSame(JSON.parse(String(output)), prevResult);
+
+  await cni('uninstall', ...places, '--keep-plugin');
+  t.equal(readFileSync(path, 'utf8'), PRIMARY);
+  t.ok(existsSync(join(bin, 'weft-cni')));
+  await cni('uninstall', ...places);
+  t.strictSame(readdirSync(bin), []);
+});
+
+test('wrong flags and directories get a message', async (t) => {
+  const file = join(t.testdir({ file: '' }), 'file');
+  await t.rejects(
+    cni('install', '--bin-dir', file, '--watch'),
+    /Cannot use --watch alone: expected --chain/,
+  );
+  await t.rejects(
+    cni('install', '--bin-dir', file),
+    /\nweft: Cannot install weft-cni: ENOTDIR.*\n$/,
+  );
+});

@@ -1,0 +1,67 @@
+// Tests services whose image is in a registry that needs a password.
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { test } from 'tap';
+import { docker } from '../../support/docker/docker-command.ts';
+import { startEngineCluster, stopEngines } from '../../support/docker/engine-hosts.ts';
+import { startScript, WEFT } from '../../support/lab/cluster.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+
+const HELPER = `#!/bin/sh\necho '{"Username":"ann","Secret":"secret"}'\n`;
+
+test('the CLI pins a private image to its digest, and the node pulls the image', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 300_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const { manager, hosts } = await startEngineCluster(lab, 1, { images: [] });
+  t.teardown(() => stopEngines(hosts));
+  const registry = await startScript(lab, manager.host, 'registry-server.ts', []);
+  const address = await registry.next();
+  const image = `${address}/team/app:1`;
+  const first = await registry.next();
+
+  const config = `${lab.folder}/login`;
+  mkdirSync(config);
+  writeFileSync(`${config}/config.json`, JSON.stringify({ credHelpers: { [address]: 'test' } }));
+  writeFileSync(`${config}/docker-credential-test`, HELPER, { mode: 0o755 });
+  const env = { DOCKER_CONFIG: config, PATH: `${config}:${process.env.PATH}` };
+  const weft = (line: string) =>
+    lab.exec(manager.host, [
+      ...['env', ...Object.entries(env).map(([name, value]) => `${name}=${value}`)],
+      ...[process.execPath, WEFT, '-H', `unix://${manager.socket}`, ...line.split(' ')],
+    ]);
+  const imageOf = async (name: string) => {
+    const [{ Spec }] = JSON.parse((await weft(`service inspect ${name}`)).stdout);
+    return [Spec.TaskTemplate.ContainerSpec.Image, Spec.TaskTemplate.Placement?.Platforms];
+  };
+  const tasksOf = async (name: string) => (await weft(`service ps -q ${name}`)).stdout;
+
+  const created = await weft(`service create --name web --with-registry-auth ${image}`);
+  t.match(created, { stdout: 'verify: Service converged', stderr: /^$/ });
+  t.match(await imageOf('web'), [`${image}@${first}`, { length: 2 }]);
+  const theirs = `service create -d --name theirs --replicas 0 --with-registry-auth ${image}`;
+  await docker(manager.socket, theirs.split(' '), { env });
+  t.same(await imageOf('web'), await imageOf('theirs'), "Docker's CLI stores the same image");
+
+  const update = `service update --with-registry-auth --image ${image}`;
+  const tasks = await tasksOf('web');
+  await weft(`${update} web`);
+  t.equal(await tasksOf('web'), tasks, 'an unchanged image replaces no task');
+  await lab.exec(manager.host, ['curl', '-sf', '--noproxy', '*', '-d', '', `${address}/push`]);
+  await weft(`${update} -d theirs`);
+  t.equal((await imageOf('theirs'))[0], `${image}@${await registry.next()}`, 'a tag may move');
+
+  for (const [name, reference, reason] of [
+    ['anonymous', image, /.+/],
+    ['silent', `${address}/silent:1`, /no response within 10s/],
+  ] as const) {
+    const flags = name === 'silent' ? '--with-registry-auth -d' : '-d';
+    const { stderr } = await weft(
+      `service create ${flags} --name ${name} --replicas 0 ${reference}`,
+    );
+    t.match(stderr, `Warning: image ${reference} could not be accessed on a registry`);
+    t.match(stderr, reason);
+    t.same(await imageOf(name), [reference, undefined]);
+  }
+});

@@ -1,0 +1,76 @@
+// Tests canary updates of a service with one replica, and measures the share.
+import { test } from 'tap';
+import type { Task } from '../../../src/core/docker-api.ts';
+import { DEBIAN_DOCKER, docker } from '../../support/docker/docker-command.ts';
+import { eventually, startCluster } from '../../support/lab/cluster.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { runningTasks, TestClient, tasksOf } from '../../support/lab/services.ts';
+import { createVersionedService } from '../../support/traffic/load.ts';
+
+const REQUESTS = 500;
+
+test('a canary gets its share of the connections until it continues or rolls back', {
+  skip: !canMakeLab() && 'needs root',
+  timeout: 240_000,
+}, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const host = lab.addHost('client');
+  const cluster = await startCluster(lab, 1);
+  const { manager } = cluster;
+  const urls = await createVersionedService(cluster, host, { port: 8080, replicas: 1 });
+  const client = await TestClient.start(lab, host);
+  const taskIds = async (): Promise<string[]> =>
+    (await tasksOf(cluster, 'web')).map(({ id }) => id);
+  /** Sends requests, and returns the share that `version` has answered. */
+  const shareOf = async (version: string, count = REQUESTS): Promise<number> => {
+    const replies = await client.get(urls, count);
+    t.same(
+      replies.filter(({ ok }) => !ok),
+      [],
+      'no request fails',
+    );
+    return (
+      replies.filter((reply) => 'version' in reply && reply.version === version).length / count
+    );
+  };
+  const reaches = (version: string): Promise<unknown> =>
+    eventually(`${version} answers`, async () =>
+      (await client.get(urls, 20)).find((reply) => 'version' in reply && reply.version === version),
+    );
+  const oneTaskIsLeft = (): Promise<unknown> =>
+    eventually('the other task has stopped', async () => {
+      const tasks = (await manager.api.json('GET', '/tasks')) as readonly Task[];
+      return tasks.filter(({ Status }) => Status.State === 'running').length === 1 || undefined;
+    });
+  const old = await taskIds();
+
+  const flags = ['--canary', '20%', '--env-add', 'VERSION=v2'];
+  t.match((await manager.weft('service', 'update', ...flags, 'web')).stdout, /Canary is running/);
+  await reaches('v2');
+  const share = await shareOf('v2');
+  t.comment(`the canary answered ${share * 100}% of ${REQUESTS} requests`);
+  // The tolerance is more than five standard deviations.
+  t.ok(Math.abs(share - 0.2) < 0.1, 'the canary gets its share, and not half');
+
+  await docker(manager.socket, ['service', 'rollback', '--detach', 'web'], { cli: DEBIAN_DOCKER });
+  await oneTaskIsLeft();
+  t.equal(await shareOf('v1', 100), 1);
+  t.same(await taskIds(), old, 'the old task still runs');
+
+  const labeled = ['--label-add', 'weft.canary=20%', '--env-add', 'VERSION=v3', '--quiet'];
+  await t.rejects(
+    docker(manager.socket, ['service', 'update', ...labeled, 'web'], { cli: DEBIAN_DOCKER }),
+    /update paused: canary with 20% of the connections: 1 of 1 task running/,
+  );
+  const canary = (await taskIds()).filter((id) => !old.includes(id));
+  await reaches('v3');
+  await manager.weft('service', 'update', '--continue', '--detach', 'web');
+  await oneTaskIsLeft();
+  t.equal(await shareOf('v3', 100), 1);
+  t.same(
+    (await runningTasks(cluster, 'web', 1)).map(({ id }) => id),
+    canary,
+    'the canary stays',
+  );
+});

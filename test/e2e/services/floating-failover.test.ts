@@ -1,0 +1,154 @@
+import { type Test, test } from 'tap';
+import { rankNodes } from '../../../src/features/addresses/address-offers.ts';
+import { eventually, startCluster } from '../../support/lab/cluster.ts';
+import {
+  Download,
+  floatingAddresses,
+  holderAmong,
+  macOf,
+  ownersOf,
+  taskAt,
+  viewOf,
+} from '../../support/lab/floating-lab.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { ECHO_PORT, HTTP_PORT, SERVER_COMMAND, TestClient } from '../../support/lab/services.ts';
+
+const IPERF_PORT = 5201;
+
+test('floating addresses', { skip: !canMakeLab() && 'needs root' }, async (t) => {
+  const lab = new Lab();
+  t.teardown(() => lab.close());
+  const { manager, agents } = await startCluster(lab, 3);
+  const workers = agents.slice(1);
+  const outside = lab.addHost('client');
+  const [shared] = floatingAddresses(outside, 100);
+  const [ofMail, ofMail6] = floatingAddresses(outside, 101);
+  const create = (name: string, ...rest: readonly string[]) =>
+    manager.weft(
+      ...['service', 'create', '--detach', '--runtime', 'process', '--name', name],
+      ...['--constraint', 'node.role==manager', '--network', 'front', ...rest],
+    );
+  const onWorkers = ['--constraint', 'node.role==worker'];
+  await manager.weft('network', 'create', '--ipv6', 'front');
+  await manager.weft('address', 'add', shared, ...onWorkers);
+  await manager.weft('address', 'pool', 'add', 'edge6', `${ofMail6}/128`, ...onWorkers);
+  await create('web', '-p', `443:${HTTP_PORT}`, '-p', `7:${ECHO_PORT}`, ...SERVER_COMMAND);
+  await create('mail', '--address', `${ofMail},edge6`, '-p', `443:${HTTP_PORT}`, ...SERVER_COMMAND);
+  await create('iperf', '-p', `${IPERF_PORT}:${IPERF_PORT}`, 'iperf3', '--server');
+  const client = await TestClient.start(lab, outside);
+
+  await t.test('two services answer on port 443 at their addresses', async (t) => {
+    t.match(await taskAt(client, shared, 443), /^web\./);
+    t.match(await taskAt(client, ofMail, 443), /^mail\./);
+    t.match(await taskAt(client, ofMail6, 443), /^mail\./);
+    t.match(await taskAt(client, manager.host.address, 443), /^web\./);
+    const { stdout } = await lab.exec(manager.host, ['curl', '-sS', `http://${ofMail}:443/`]);
+    t.match(stdout, /"task":"mail\./);
+  });
+
+  await t.test("an address answers pings, and hides the host's own listeners", async (t) => {
+    for (const address of [shared, ofMail6]) await lab.exec(outside, ['ping', '-c', '1', address]);
+    const [gossip] = await client.get([`http://${shared}:7946/`], 1);
+    t.match(gossip?.error ?? '', /ECONNREFUSED/);
+  });
+
+  const holder = await holderAmong(workers, shared);
+  const hasOneOwner = async (t: Test, address: string, among: typeof agents): Promise<void> => {
+    const [owners, mac] = await eventually(`${address} has an owner`, async () => {
+      const { host } = await holderAmong(among, address);
+      const found = await ownersOf(lab, outside, address);
+      return found.length === 0 ? undefined : [found, await macOf(lab, host)];
+    });
+    t.strictSame(owners, [mac]);
+  };
+
+  await t.test('arping and ndisc6 see one owner', async (t) => {
+    await Promise.all([shared, ofMail6].map((address) => hasOneOwner(t, address, workers)));
+    await manager.shows(new RegExp(`${shared} .* ${holder.host.name}`), 'address', 'ls');
+  });
+
+  await t.test('connections survive the return of an address to its paused holder', async (t) => {
+    const nodes = await manager.list('node', 'ls');
+    const ids = nodes.map(({ ID = '' }) => ID);
+    const managerId = nodes.find(({ Hostname }) => Hostname === manager.host.name)?.ID;
+    const address = Array.from(
+      { length: 100 },
+      (_, at) => floatingAddresses(outside, 110 + at)[0],
+    ).find((one) => rankNodes(one, ids)[0] === managerId)!;
+    await manager.weft(
+      ...['service', 'create', '--runtime', 'process', '--name', 'echo', ...onWorkers],
+      ...['--address', address, '-p', `8:${ECHO_PORT}`, '-p', `81:${HTTP_PORT}`, ...SERVER_COMMAND],
+    );
+    await taskAt(client, address, 81);
+    t.equal(await holderAmong(agents, address), manager);
+    // A reset's sequence number decides whether conntrack accepts it, so one sample is too few.
+    const ending = Array.from({ length: 16 }, (_, index) => `ending${index}`);
+    for (const id of ['paused', ...ending]) await client.open(id, address, 8);
+    process.kill(manager.pid, 'SIGSTOP');
+    try {
+      await holderAmong(workers, address);
+      t.match(await client.say('paused', 'away'), / away$/);
+      for (const [index, id] of ending.entries()) {
+        t.match(await client.say(id, 'bye'), / bye$/);
+        await client.close(id, index < 4 ? 'fin' : 'reset');
+      }
+    } finally {
+      process.kill(manager.pid, 'SIGCONT');
+    }
+    const mac = await macOf(lab, manager.host);
+    await eventually('the client sends to the manager again', async () => {
+      const { stdout } = await lab.exec(outside, ['ip', 'neighbor', 'show', address]);
+      return stdout.includes(mac) || undefined;
+    });
+    t.match(await client.say('paused', 'back'), / back$/);
+    await eventually('the connections that ended elsewhere count no more', async () => {
+      const flows = await manager.list('flows', '--service', 'echo');
+      return flows.filter(({ state }) => state === 'established').length === 1 || undefined;
+    });
+    t.match(await client.say('paused', 'again'), / again$/);
+  });
+
+  await t.test('an address leaves a holder that cannot serve its second link', async (t) => {
+    const [named, routed] = ['198.51.100.9', 'fd60::100'];
+    // The client's host is the switch. The nodes have no address on that link.
+    lab.ip(['link add dmz up type bridge', 'address add 198.51.100.1/24 dev dmz'], outside);
+    for (const { host } of agents) {
+      lab.ip([`link add eth1 up type veth peer name ${host.name} netns ${outside.netns}`], host);
+      lab.ip([`link set ${host.name} master dmz up`], outside);
+      lab.ip(['route add 198.51.100.1 dev eth1', 'route add fd60::/64 dev eth1'], host);
+    }
+    await manager.weft('address', 'add', named, '--interface', 'eth1');
+    await manager.weft('address', 'add', routed);
+    t.equal((await viewOf(await holderAmong(agents, routed), routed))?.device, 'eth1');
+    const first = await holderAmong(agents, named);
+    const others = agents.filter((agent) => agent !== first);
+    t.match(await taskAt(client, named, 443), /^web\./);
+
+    lab.ip([`link set ${first.host.name} nomaster`], outside);
+    const second = await holderAmong(others, named);
+    t.match(await taskAt(client, named, 443), /^web\./);
+    await first.shows(/eth1 has carrier, but does not reach/, 'status');
+
+    await lab.exec(second.host, ['sysctl', '-w', 'net.ipv4.conf.eth1.forwarding=0']);
+    await holderAmong(
+      others.filter((agent) => agent !== second),
+      named,
+    );
+    t.match(await taskAt(client, named, 443), /^web\./);
+  });
+
+  await t.test('connections survive the failure of the holder', async (t) => {
+    await manager.shows(/Running/, 'service', 'ps', 'iperf');
+    const download = new Download(lab, outside, shared, IPERF_PORT);
+    await client.open('idle', shared, 7);
+    await download.flows();
+    lab.setLink(holder.host, false);
+    await holder.kill();
+    await download.flows();
+    t.match((await client.say('idle', 'still here')) ?? '', /^web\..* still here$/);
+    lab.setLink(holder.host, true);
+    const survivors = workers.filter((agent) => agent !== holder);
+    await Promise.all([shared, ofMail6].map((address) => hasOneOwner(t, address, survivors)));
+    t.match(await taskAt(client, ofMail6, 443), /^mail\./);
+  });
+});

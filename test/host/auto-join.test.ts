@@ -1,0 +1,91 @@
+// Tests the decisions of init and join by settings. test/e2e/cluster/auto-join.test.ts uses real agents.
+import { rmSync } from 'node:fs';
+import { type Test, test } from 'tap';
+import { AutoJoin, type AutoJoinSettings } from '../../src/host/auto-join.ts';
+import { systemLog } from '../../src/io/system.ts';
+import type { Identity } from '../../src/node/files/identity.ts';
+import { eventually } from '../support/lab/cluster.ts';
+
+const TOKEN = `SWMTKN-1-${'0'.repeat(50)}-${'a'.repeat(25)}`;
+
+/** Creates a host whose membership records each init and join. */
+function host(t: Test, token: string, settings: Partial<AutoJoinSettings> = {}) {
+  const stateDirectory = t.testdir({ token });
+  const calls: string[] = [];
+  const membership = {
+    identity: undefined as Identity | undefined,
+    obstacle: undefined as string | undefined,
+    failure: undefined as Error | undefined,
+    init: () => enter('init'),
+    join: async () => void (await enter('join')),
+  };
+  const enter = async (call: string): Promise<string> => {
+    calls.push(call);
+    if (membership.failure !== undefined) throw membership.failure;
+    membership.identity = { nodeId: 'id' } as Identity;
+    return 'id';
+  };
+  const start = (): AutoJoin =>
+    new AutoJoin(membership, systemLog('silent'), {
+      stateDirectory,
+      hostname: 'one.example',
+      init: false,
+      initNode: 'One.example',
+      addressPools: [],
+      managers: ['192.0.2.1'],
+      tokenPath: `${stateDirectory}/token`,
+      ...settings,
+    });
+  return { stateDirectory, calls, membership, start };
+}
+
+test('the named host initializes once, and again after the removal of the marker', async (t) => {
+  const { stateDirectory, calls, membership, start } = host(t, '\n');
+  await start().run();
+  membership.identity = undefined;
+  await start().run();
+  t.same(calls, ['init']);
+  rmSync(`${stateDirectory}/auto-join.json`);
+  await start().run();
+  t.same(calls, ['init', 'init']);
+});
+
+test('the named host joins if a token exists', async (t) => {
+  const { calls, start } = host(t, TOKEN);
+  await start().run();
+  t.same(calls, ['join']);
+});
+
+test('a host with the files of a cluster does nothing, even after they are deleted', async (t) => {
+  const { calls, membership, start } = host(t, '');
+  membership.obstacle = 'node.json is damaged';
+  await start().run();
+  membership.obstacle = undefined;
+  await start().run();
+  t.same(calls, []);
+});
+
+test('a malformed or unreadable token prevents init, and is not shown', async (t) => {
+  for (const [settings, expected] of [
+    [{}, /token: expected the output of "weft join-token/],
+    [{ tokenPath: '/' }, /Cannot read \/: it is a directory/],
+  ] as const) {
+    const { calls, start } = host(t, 'secret', settings);
+    const autoJoin = start();
+    const running = autoJoin.run();
+    await eventually('a reason', async () => expected.test(autoJoin.problem ?? '') || undefined);
+    autoJoin.close();
+    await running;
+    t.same(calls, []);
+    t.notMatch(autoJoin.problem, 'secret');
+  }
+});
+
+test('a host whose node cannot start does not join again', async (t) => {
+  const { calls, membership, start } = host(t, TOKEN);
+  membership.failure = new Error('Cannot use port 7946');
+  const autoJoin = start();
+  await autoJoin.run();
+  t.same(calls, ['join']);
+  t.match(autoJoin.problem, 'Cannot use port 7946. Restart the agent');
+});

@@ -1,0 +1,355 @@
+import { deepStrictEqual } from 'node:assert/strict';
+import fc from 'fast-check';
+import { test } from 'tap';
+import type { ServiceSpec } from '../../../src/core/service-spec.ts';
+import { MemoryStore } from '../../../src/io/store/memory.ts';
+import { initCluster } from '../../../src/manager/objects/init-cluster.ts';
+import { removeNode, setNodeState } from '../../../src/manager/objects/nodes.ts';
+import {
+  createService,
+  deleteService,
+  revertService,
+  type ServiceContext,
+  updateService,
+} from '../../../src/manager/objects/services.ts';
+import { ReconcilePass } from '../../../src/manager/orchestration/reconcile-pass.ts';
+import { reconcile } from '../../../src/manager/orchestration/reconciler.ts';
+import {
+  type ServiceInputs,
+  UnchangedServices,
+} from '../../../src/manager/orchestration/unchanged-services.ts';
+import { applyReport } from '../../../src/manager/session/status-reports.ts';
+import { serviceSpecSchema } from '../../../src/manager/spec/service-schema.ts';
+import { ClusterState } from '../../../src/manager/state/cluster-state.ts';
+import type { NodeRecord, ServiceRecord, TaskRecord } from '../../../src/manager/state/records.ts';
+import { Draft } from '../../../src/manager/state/state-writer.ts';
+import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
+import { parseBody } from '../../../src/protocol/http/request-body.ts';
+import { TASK_STATES } from '../../../src/protocol/session-protocol.ts';
+import { FAKE_CERTIFICATES } from '../../support/manager/fake-certificates.ts';
+import { FakeTime, seededRandom, serviceSpec, sha256 } from '../../support/manager/manager-lab.ts';
+
+const S = 1_000_000_000;
+const NODES = 4;
+const RUNS = 150;
+const HISTORY_LIMITS = [0, 1, 5];
+
+const ACTIONS = [
+  'report',
+  'report',
+  'report',
+  'create',
+  'update',
+  'revert',
+  'delete',
+  'availability',
+  'node-state',
+  'label',
+  'shrink',
+  'remove-node',
+  'history',
+  'history',
+] as const;
+
+/** One change of the cluster state, and the reconciliation passes that follow it. */
+interface Step {
+  readonly action: (typeof ACTIONS)[number];
+  readonly pick: number;
+  /** True if the first pass shares its transaction with the change. */
+  readonly isShared: boolean;
+  /** Delay before each pass. A refused pass is not committed, as after a transaction conflict. */
+  readonly passes: readonly { readonly afterMs: number; readonly isRefused: boolean }[];
+}
+
+const steps: fc.Arbitrary<Step[]> = fc.array(
+  fc.record({
+    action: fc.constantFrom(...ACTIONS),
+    pick: fc.nat({ max: 10_000 }),
+    isShared: fc.boolean(),
+    passes: fc.array(
+      fc.record({
+        afterMs: fc.constantFrom(0, 20, 1_000, 6_000, 90_000_000),
+        isRefused: fc.boolean(),
+      }),
+      { minLength: 1, maxLength: 4 },
+    ),
+  }),
+  { minLength: 5, maxLength: 40 },
+);
+
+function nodeRecord(index: number): NodeRecord {
+  return {
+    id: `node${index}`,
+    createdAtMs: 0,
+    updatedAtMs: 0,
+    role: 'worker',
+    availability: 'active',
+    labels: { zone: index % 2 === 0 ? 'a' : 'b' },
+    description: {
+      hostname: `host${index}`,
+      platform: { architecture: 'x86_64', os: 'linux' },
+      resources: { nanoCpus: 4e9, memoryBytes: 2 ** 32 },
+      agentVersion: '0.1.0',
+    },
+    advertiseAddress: `192.0.2.${index + 1}`,
+    dataPathPort: 4789,
+    gossipPort: 7946,
+    ingressAddress: `10.0.0.${index + 200}`,
+    state: 'ready',
+    message: '',
+    stateSinceMs: 0,
+    certifiedKey: 'x',
+    managerPort: 2377,
+    portConflicts: [],
+  };
+}
+
+/** Derives a service spec with an arbitrary mode and policies from the number `pick`. */
+function specOf(pick: number): ServiceSpec {
+  const replicas = pick % 5;
+  const of = <T>(values: readonly T[], salt: number): T =>
+    values[Math.floor(pick / salt) % values.length] as T;
+  const mode = of(['replicated', 'replicated', 'global', 'replicated-job', 'global-job'], 5);
+  const isJob = mode.endsWith('job');
+  const policy = {
+    Parallelism: of([0, 1, 2], 7),
+    Delay: of([0, 2 * S], 3),
+    Monitor: 5 * S,
+    Order: of(['stop-first', 'start-first'], 13),
+  };
+  const body = {
+    ...serviceSpec('', replicas, {
+      task: {
+        ContainerSpec: { Command: [`v${pick % 3}`] },
+        RestartPolicy: {
+          Condition: isJob ? 'on-failure' : of(['any', 'on-failure', 'none'], 17),
+          Delay: of([0, 3 * S], 19),
+          MaxAttempts: of([0, 1], 23),
+        },
+        Placement: { Constraints: of([[], [], ['node.labels.zone==a']], 29) },
+        Resources: { Reservations: { NanoCPUs: of([0, 1e9], 31) } },
+      },
+    }),
+    Name: `service${pick}`,
+    ...(isJob
+      ? {}
+      : {
+          UpdateConfig: { ...policy, FailureAction: of(['pause', 'continue', 'rollback'], 11) },
+          RollbackConfig: policy,
+        }),
+    Mode: {
+      replicated: { Replicated: { Replicas: replicas } },
+      global: { Global: {} },
+      'replicated-job': { ReplicatedJob: { MaxConcurrent: 2, TotalCompletions: replicas } },
+      'global-job': { GlobalJob: {} },
+    }[mode],
+  };
+  return parseBody(serviceSpecSchema, JSON.stringify(body));
+}
+
+/** A cache that counts how often a pass skipped a service. */
+class CountingCache extends UnchangedServices {
+  skipped = 0;
+
+  override untilMs(inputs: ServiceInputs, nowMs: number): number | undefined {
+    const untilMs = super.untilMs(inputs, nowMs);
+    if (untilMs !== undefined) this.skipped += 1;
+    return untilMs;
+  }
+}
+
+/**
+ * A cluster state on which every pass runs twice: with an empty cache and with a persistent cache.
+ */
+class World {
+  readonly store = new MemoryStore();
+  readonly state = new ClusterState(this.store);
+  readonly cache = new CountingCache();
+  historyLimit = 1;
+  nowMs = Date.UTC(2026, 0, 1);
+  passes = 0;
+
+  static async start(): Promise<World> {
+    const world = new World();
+    const machine = { clock: new FakeTime(), random: seededRandom(1), sha256 };
+    await initCluster(world.store, { ...machine, certificates: FAKE_CERTIFICATES });
+    await world.state.start();
+    const draft = new Draft(world.state);
+    for (let index = 0; index < NODES; index += 1) draft.save('nodes', nodeRecord(index));
+    for (const pick of [3, 14, 31]) createService(draft, specOf(pick), world.#context());
+    await world.commit(draft);
+    return world;
+  }
+
+  #context(): ServiceContext {
+    return {
+      random: seededRandom(this.nowMs + this.passes),
+      nowMs: this.nowMs,
+      heldPorts: new Set(),
+    };
+  }
+
+  async commit(draft: Draft): Promise<void> {
+    const { conditions, ops } = draft.transaction();
+    const outcome = await this.store.transact(conditions, ops);
+    if (!outcome.ok) throw new Error(`${outcome.conflict} changed without another writer`);
+  }
+
+  /** Applies a step's change to `draft`. A refused change leaves the draft unchanged. */
+  change(draft: Draft, step: Step): void {
+    const own = new Draft(draft);
+    try {
+      this.#change(own, step);
+    } catch (error) {
+      if (!(error instanceof ManagerError)) throw error;
+      return;
+    }
+    draft.absorb(own);
+  }
+
+  #change(draft: Draft, { action, pick }: Step): void {
+    const anyOf = <R>(records: Iterable<R>): R | undefined => {
+      const all = [...records];
+      return all[pick % Math.max(1, all.length)];
+    };
+    const node: NodeRecord | undefined = anyOf(draft.all('nodes'));
+    const service: ServiceRecord | undefined = anyOf(draft.all('services'));
+    if (action === 'create') createService(draft, specOf(pick), this.#context());
+    else if (action === 'history') {
+      this.historyLimit = HISTORY_LIMITS[pick % HISTORY_LIMITS.length] ?? 0;
+    } else if (action === 'report') this.#report(draft, pick);
+    else if (action === 'delete' && service !== undefined) {
+      deleteService(draft, service, this.nowMs);
+    } else if (action === 'update' && service !== undefined) {
+      // Keep the mode, because a mode change would be refused.
+      const { Name, Mode } = service.spec;
+      const { UpdateConfig, RollbackConfig, ...spec } = specOf(pick);
+      const isJob = service.job !== undefined;
+      const policies = isJob ? {} : { UpdateConfig, RollbackConfig };
+      const isScaled = spec.Mode?.Replicated !== undefined && Mode?.Replicated !== undefined;
+      const changed = { ...spec, ...policies, Name, Mode: isScaled ? spec.Mode : Mode };
+      const asked = parseBody(serviceSpecSchema, JSON.stringify(changed));
+      updateService(draft, service, asked, this.#context());
+    } else if (action === 'revert' && service !== undefined) {
+      const cause = { kind: 'manual', message: 'asked for' } as const;
+      revertService(draft, service, this.#context(), cause);
+    } else if (node !== undefined) this.#changeNode(draft, node, action, pick);
+  }
+
+  #changeNode(draft: Draft, node: NodeRecord, action: Step['action'], pick: number): void {
+    const updatedAtMs = this.nowMs;
+    if (action === 'availability') {
+      const availability = (['active', 'pause', 'drain'] as const)[pick % 3] ?? 'active';
+      draft.save('nodes', { ...node, availability, updatedAtMs });
+    } else if (action === 'node-state') {
+      setNodeState(draft, node, pick % 3 === 0 ? 'down' : 'ready', '', this.nowMs);
+    } else if (action === 'label') {
+      draft.save('nodes', { ...node, labels: { zone: pick % 2 === 0 ? 'a' : 'b' }, updatedAtMs });
+    } else if (action === 'shrink') {
+      const resources = { nanoCpus: (pick % 5) * 1e9, memoryBytes: 2 ** 32 };
+      draft.save('nodes', {
+        ...node,
+        description: { ...node.description, resources },
+        updatedAtMs,
+      });
+    } else if (action === 'remove-node' && pick % 5 === 0) {
+      removeNode(draft, node, { force: true, localNodeId: undefined, nowMs: this.nowMs });
+    }
+  }
+
+  /** Applies status reports for a random subset of tasks. Most tasks run, and some finish. */
+  #report(draft: Draft, pick: number): void {
+    const random = seededRandom(pick);
+    for (const task of [...draft.all('tasks')] as TaskRecord[]) {
+      if (task.nodeId === undefined || random.next() < 0.3) continue;
+      const stopping = task.desiredState === 'shutdown' || task.desiredState === 'remove';
+      const any = TASK_STATES[Math.floor(random.next() * TASK_STATES.length)] ?? 'running';
+      const state = stopping ? 'shutdown' : random.next() < 0.7 ? 'running' : any;
+      const status = { taskId: task.id, state, message: state, timestampMs: this.nowMs };
+      const report = { tasks: [status], portConflicts: [] };
+      applyReport(draft, task.nodeId, report, { nowMs: this.nowMs, claimed: new Set() });
+    }
+  }
+
+  /** Reconciles the same state with and without the cache, and returns both results. */
+  pass(base: ClusterState | Draft): { readonly draft: Draft; readonly made: readonly unknown[] } {
+    this.passes += 1;
+    const [all, some] = [new UnchangedServices(), this.cache].map((cache) => {
+      const { nowMs, historyLimit } = this;
+      const pass = new ReconcilePass({ nowMs, historyLimit, random: seededRandom(this.passes) });
+      const draft = new Draft(base);
+      reconcile(draft, pass, cache);
+      return { draft, made: { ops: draft.transaction().ops, nextAtMs: pass.nextAtMs } };
+    });
+    if (all === undefined || some === undefined) throw new Error('there are two');
+    return { draft: some.draft, made: [some.made, all.made] };
+  }
+}
+
+test('skipping unchanged services gives the same writes as reconciling every service', async (t) => {
+  let skipped = 0;
+  let writes = 0;
+  await fc.assert(
+    fc.asyncProperty(steps, async (all) => {
+      const world = await World.start();
+      for (const step of all) {
+        const change = new Draft(world.state);
+        world.change(change, step);
+        let base: Draft | undefined = step.isShared ? change : undefined;
+        if (base === undefined) await world.commit(change);
+        for (const { afterMs, isRefused } of step.passes) {
+          world.nowMs += afterMs;
+          const { draft, made } = world.pass(base ?? world.state);
+          deepStrictEqual(made[0], made[1]);
+          writes += draft.size;
+          if (isRefused) continue;
+          base?.absorb(draft);
+          await world.commit(base ?? draft);
+          base = undefined;
+        }
+        if (base !== undefined) await world.commit(base);
+      }
+      skipped += world.cache.skipped;
+      world.state.stop();
+    }),
+    { numRuns: RUNS },
+  );
+  t.ok(skipped > 100 && writes > 100, `${skipped} services skipped, ${writes} writes`);
+});
+
+test('the orchestrator skips reconciling a service until the service, its tasks or the nodes change, or a deadline passes', (t) => {
+  const cache = new UnchangedServices();
+  const nodes = new Map([['node0', nodeRecord(0)]]);
+  const service = { id: 'web' } as ServiceRecord;
+  const task = { id: 'task', serviceId: 'web' } as TaskRecord;
+  const inputs = { serviceId: 'web', service, tasks: [task] };
+  const until = (changed: object = {}, nowMs = 0): number | undefined => {
+    cache.begin(nodes, { historyLimit: 5, nowMs: 0 });
+    cache.remember(inputs, 100);
+    return cache.untilMs({ ...inputs, ...changed }, nowMs);
+  };
+  t.equal(until(), 100);
+  t.equal(until({ tasks: [task] }, 99), 100, 'a new array with the same tasks');
+  t.equal(until({}, 100), undefined, 'the deadline has passed');
+  t.equal(until({ service: { ...service } }), undefined);
+  t.equal(until({ service: undefined }), undefined);
+  t.equal(until({ tasks: [{ ...task }] }), undefined);
+  t.equal(until({ tasks: [] }), undefined);
+  t.equal(until({ tasks: [task, task] }), undefined);
+  until();
+  cache.begin(new Map(nodes), { historyLimit: 5, nowMs: 0 });
+  t.equal(cache.untilMs(inputs, 0), 100, 'the nodes are the same');
+  cache.begin(new Map([['node0', nodeRecord(0)]]), { historyLimit: 5, nowMs: 0 });
+  t.equal(cache.untilMs(inputs, 0), undefined, 'a node changed');
+  until();
+  cache.begin(nodes, { historyLimit: 4, nowMs: 0 });
+  t.equal(cache.untilMs(inputs, 0), undefined, 'the history limit changed');
+  cache.begin(nodes, { historyLimit: 4, nowMs: 50 });
+  cache.remember(inputs, 100);
+  cache.begin(nodes, { historyLimit: 4, nowMs: 49 });
+  t.equal(cache.untilMs(inputs, 49), undefined, 'the clock was set back');
+  until();
+  cache.end((id) => id !== 'web');
+  t.equal(cache.untilMs(inputs, 0), undefined, 'the service is gone');
+  t.end();
+});

@@ -1,0 +1,103 @@
+// Tests the admission and the drain of a task without published ports, with real sockets.
+import { type Test, test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { parseIpv4 } from '../../../src/core/net/address.ts';
+import type { DataPlaneStatus } from '../../../src/dataplane/commands.ts';
+import { writeEndpointRecord } from '../../../src/node/gossip/announcements.ts';
+import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
+import { TaskFlows } from '../../../src/node/tasks/task-flows.ts';
+import { shellTask } from '../../runtime/fixtures.ts';
+import { eventually } from '../../support/lab/cluster.ts';
+import { canMakeLab, Lab } from '../../support/lab/lab.ts';
+import { Lines } from '../../support/lab/lines.ts';
+
+const skip = !canMakeLab() && 'needs root';
+/** Program that runs each line of its input, and then prints `done`. */
+const PROGRAM = `
+  const net = require('node:net');
+  const done = () => console.log('done');
+  const listen = (port, host) => net.createServer((one) => one.resume()).listen(port, host, done);
+  let client;
+  require('node:readline').createInterface({ input: process.stdin }).on('line', (line) => eval(line));
+  done();`;
+
+/** Starts a task whose only sibling listens on `listens`. `steps` records the announcements. */
+async function start(t: Test, listens: readonly number[]) {
+  const lab = new Lab();
+  const stop = new AbortController();
+  t.teardown(async () => {
+    stop.abort();
+    await lab.close();
+  });
+  const child = lab.spawn(lab.addHost('task'), [process.execPath, '-e', PROGRAM]);
+  const lines = new Lines(child);
+  await lines.next();
+  const run = async (line: string): Promise<void> => {
+    child.stdin?.write(`${line}\n`);
+    await lines.next();
+  };
+  const attachments = [{ networkId: 'app', address: '10.0.1.3' }];
+  const task = shellTask('', { attachments, stopGraceMs: 600_000 });
+  const view = new EndpointIndex('self');
+  const value = writeEndpointRecord({
+    ...{ networkId: 'app', address: parseIpv4('10.0.1.4'), mac: 0x0242_0a00_0104, listens },
+    ...{ serviceId: task.serviceId, taskId: 'sibling', state: 'active', primary: true },
+  });
+  view.change({ node: 'self', added: [{ key: 'sibling', value }], changed: [], removed: [] });
+  const steps: string[] = [];
+  const directory = `/proc/${child.pid}`;
+  const service = { id: task.serviceId, name: task.serviceName, vips: [], ports: [] };
+  const flows = new TaskFlows({
+    log: SILENT_LOG,
+    view,
+    known: { task: () => task, service: () => service },
+    dataPlane: { status: async () => ({}) as DataPlaneStatus },
+    announceState: (_, state) => void steps.push(state),
+    settled: async () => [],
+    closePorts: () => {},
+    setListens: (_, ports) => void steps.push(`listens ${ports}`),
+    isLookedUp: () => false,
+    processDirectory: () => directory,
+    isRunning: () => true,
+    signal: stop.signal,
+  });
+  const seen = (step: string) => eventually(step, async () => steps.includes(step) || undefined);
+  return { child, flows, task, directory, steps, run, seen };
+}
+
+test('a task of a service without listeners is active at once', { skip }, async (t) => {
+  const { flows, task, directory, steps, run, seen } = await start(t, []);
+  t.equal(flows.untilListening(task, directory), undefined);
+  flows.begin(task.id);
+  t.same(steps, ['active']);
+  await run(`listen(9000, '127.0.0.1')`);
+  await run('listen(80)');
+  t.ok(await seen('listens 80'), 'a later port is announced, but no port on loopback');
+});
+
+test("a task waits for its sibling's ports, and for any ephemeral port", { skip }, async (t) => {
+  const { flows, task, directory, steps, run, seen } = await start(t, [80, 81, 40_000]);
+  const listening = flows.untilListening(task, directory);
+  await run('listen(80)');
+  await seen('listens 80');
+  await run('listen(81)');
+  await seen('listens 80,81');
+  t.notOk(steps.includes('active'));
+  await run('listen(50000)');
+  await listening;
+  t.same(steps.slice(-2), ['listens 80,81,50000', 'active']);
+});
+
+test('a drain waits for the clients of an unpublished port', { skip }, async (t) => {
+  const { child, flows, task, run } = await start(t, [80]);
+  await run('listen(80)');
+  await run(`client = net.connect(80, '127.0.0.1', done)`);
+  const steps: string[] = [];
+  const ended = flows.end(task).then(() => steps.push('drained'));
+  // The client outlasts the drain's minimum time.
+  await run('setTimeout(done, 1000)');
+  steps.push('closed');
+  child.stdin?.write('client.end(done)\n');
+  await ended;
+  t.same(steps, ['closed', 'drained']);
+});

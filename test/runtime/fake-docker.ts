@@ -1,0 +1,220 @@
+import { FakeEngine } from '../support/docker/fake-engine.ts';
+
+/** A container of a {@link FakeDocker}. */
+export interface FakeContainer {
+  readonly id: string;
+  readonly name: string;
+  /** Body of the request that created the container. */
+  readonly request: FakeContainerRequest;
+  status: string;
+  pid: number;
+  exitCode: number;
+  outOfMemory: boolean;
+  health: { Status: string; Log: { ExitCode: number; Output: string }[] } | undefined;
+  /** Network connect requests that the container received after its creation. */
+  readonly connected: unknown[];
+}
+
+/** Fields of a container create request that the fake engine reads. */
+export interface FakeContainerRequest {
+  readonly Image: string;
+  readonly Labels: Readonly<Record<string, string>>;
+  readonly Tty?: boolean;
+  readonly Healthcheck?: { readonly Test?: readonly string[] };
+}
+
+type Answer = readonly [status: number, body: unknown];
+const NO_CONTENT: Answer = [204, undefined];
+
+/** Fake Docker Engine that tracks container state without running any process. */
+export class FakeDocker extends FakeEngine {
+  /** Containers, by ID. */
+  readonly containers: Map<string, FakeContainer> = new Map();
+  readonly images: Set<string> = new Set();
+  /** Image pulls so far, each as `name tag`. */
+  readonly pulls: string[] = [];
+  readonly volumes: unknown[] = [];
+  /** Response body for log requests. */
+  logBytes: Uint8Array = new Uint8Array();
+  /** Timeout parameter `t` of each stop request. */
+  readonly stops: string[] = [];
+  /** Hook for injecting errors. A returned response replaces the normal handling of the request. */
+  refuse: (request: string) => Answer | undefined = () => undefined;
+  /** Exit code that a container gets from a stop request. */
+  exitCodeOfStop = 0;
+  #made = 0;
+
+  constructor(socketPath: string) {
+    super(socketPath);
+    this.route = ({ method, path, query, body }) => {
+      const request = `${method} ${path}`;
+      return this.refuse(request) ?? this.#serve(request, query, body);
+    };
+  }
+
+  /** Adds a container directly, without an API request. */
+  add(name: string, request: FakeContainerRequest, status = 'created'): FakeContainer {
+    this.#made += 1;
+    const container: FakeContainer = {
+      id: `container${this.#made}`,
+      name,
+      request,
+      status,
+      pid: status === 'running' ? 1_000 + this.#made : 0,
+      exitCode: 0,
+      outOfMemory: false,
+      health: undefined,
+      connected: [],
+    };
+    this.containers.set(container.id, container);
+    return container;
+  }
+
+  /** Returns the container with the given name or ID. @throws {Error} if no container matches */
+  named(name: string): FakeContainer {
+    const found = this.#find(name);
+    if (found === undefined) throw new Error(`There is no container ${name}`);
+    return found;
+  }
+
+  /** Simulates the exit of a container's process and emits a `die` event. */
+  end(container: FakeContainer, exitCode: number): void {
+    container.status = 'exited';
+    container.pid = 0;
+    container.exitCode = exitCode;
+    this.happened('die', container, { exitCode: String(exitCode) });
+  }
+
+  /** Removes a container as `docker rm -f` does. */
+  drop(container: FakeContainer): void {
+    const { status } = container;
+    this.containers.delete(container.id);
+    if (status === 'running') this.happened('die', container, { exitCode: '137' });
+    this.happened('destroy', container);
+  }
+
+  /** Emits a container event. */
+  happened(action: string, { id, name, request }: FakeContainer, more: object = {}): void {
+    this.tell('container', action, id, { ...request.Labels, name, ...more });
+  }
+
+  /** Sets a container's health status and emits the matching event. */
+  setHealth(container: FakeContainer, status: string, output = ''): void {
+    const exitCode = status === 'healthy' ? 0 : 1;
+    container.health = { Status: status, Log: [{ ExitCode: exitCode, Output: output }] };
+    this.happened(`health_status: ${status}`, container);
+  }
+
+  #find(reference: string): FakeContainer | undefined {
+    const byId = this.containers.get(reference);
+    return byId ?? [...this.containers.values()].find(({ name }) => name === reference);
+  }
+
+  #serve(request: string, query: URLSearchParams, body: unknown): Answer {
+    if (request === 'POST /containers/create') {
+      return this.#create(query.get('name') ?? '', body as FakeContainerRequest);
+    }
+    if (request === 'GET /containers/json') return [200, this.#list(query.get('filters') ?? '{}')];
+    if (request === 'POST /volumes/create') {
+      this.volumes.push(body);
+      return [201, {}];
+    }
+    if (request === 'POST /images/create') {
+      this.pulls.push(`${query.get('fromImage')} ${query.get('tag')}`);
+      return [200, { error: 'no route to the registry' }];
+    }
+    const [, image] = /^GET \/images\/(.+)\/json$/.exec(request) ?? [];
+    if (image !== undefined) {
+      return this.images.has(decodeURIComponent(image)) ? [200, { Id: image }] : notFound('image');
+    }
+    if (/^POST \/networks\/.+\/connect$/.test(request)) {
+      const { Container } = body as { readonly Container: string };
+      this.named(Container).connected.push({ request, body });
+      return [200, undefined];
+    }
+    return this.#serveContainer(request, query);
+  }
+
+  #serveContainer(request: string, query: URLSearchParams): Answer {
+    const [, method, reference = '', action] =
+      /^(\w+) \/containers\/([^/]+)\/?(\w*)$/.exec(request) ?? [];
+    const container = this.#find(decodeURIComponent(reference));
+    if (container === undefined) return notFound(`container: ${reference}`);
+    if (method === 'DELETE') {
+      this.drop(container);
+      return NO_CONTENT;
+    }
+    switch (action) {
+      case 'json':
+        return [200, inspection(container)];
+      case 'logs':
+        return [200, this.logBytes];
+      case 'start':
+        return this.#start(container);
+      case 'stop':
+        this.stops.push(query.get('t') ?? '');
+        if (container.status !== 'running') return [304, undefined];
+        this.end(container, this.exitCodeOfStop);
+        return NO_CONTENT;
+      case 'kill':
+        if (container.status !== 'running') return [409, { message: 'is not running' }];
+        this.end(container, 137);
+        return NO_CONTENT;
+      default:
+        return notFound('page');
+    }
+  }
+
+  #create(name: string, request: FakeContainerRequest): Answer {
+    if (!this.images.has(request.Image))
+      return [404, { message: `No such image: ${request.Image}` }];
+    if (this.#find(name) !== undefined) return [409, { message: `Conflict: ${name}` }];
+    return [201, { Id: this.add(name, request).id }];
+  }
+
+  #start(container: FakeContainer): Answer {
+    if (container.status === 'running') return [304, undefined];
+    container.status = 'running';
+    container.pid = 1_000 + this.#made;
+    const [kind = 'NONE'] = container.request.Healthcheck?.Test ?? [];
+    if (kind !== 'NONE') container.health = { Status: 'starting', Log: [] };
+    this.happened('start', container);
+    return NO_CONTENT;
+  }
+
+  #list(filters: string): object[] {
+    const { label = [] } = JSON.parse(filters) as { readonly label?: readonly string[] };
+    return [...this.containers.values()]
+      .filter(({ request }) =>
+        label.every((line) => {
+          const [key = '', value] = line.split('=');
+          return request.Labels[key] === value;
+        }),
+      )
+      .map(({ id, request }) => ({ Id: id, Labels: request.Labels }));
+  }
+}
+
+function inspection({ id, name, request, ...state }: FakeContainer): object {
+  return {
+    Id: id,
+    Name: `/${name}`,
+    State: {
+      Status: state.status,
+      Pid: state.pid,
+      ExitCode: state.exitCode,
+      OOMKilled: state.outOfMemory,
+      FinishedAt: state.status === 'exited' ? '2026-01-02T03:04:05.678Z' : '0001-01-01T00:00:00Z',
+      ...(state.health === undefined ? {} : { Health: state.health }),
+    },
+    Config: {
+      Labels: request.Labels,
+      Tty: request.Tty ?? false,
+      Healthcheck: request.Healthcheck ?? null,
+    },
+  };
+}
+
+function notFound(what: string): Answer {
+  return [404, { message: `No such ${what}` }];
+}
