@@ -32,16 +32,11 @@ export class BroadcastQueue {
     return this.#byName.size;
   }
 
-  /** Checks whether the broadcast `name` is still queued. */
   has(name: string): boolean {
     return this.#byName.has(name);
   }
 
-  /**
-   * Queues an encoded gossip broadcast, replacing any older broadcast of the same name.
-   *
-   * @param name - Subject of the broadcast, such as a member name.
-   */
+  /** Queues a broadcast. Replaces an older one with the same subject `name`, such as a member. */
   push(name: string, bytes: Uint8Array): void {
     const older = this.#byName.get(name);
     if (older !== undefined) this.#remove(older);
@@ -52,7 +47,6 @@ export class BroadcastQueue {
     }
   }
 
-  /** Discards all queued broadcasts. */
   clear(): void {
     this.#byName.clear();
     this.#tiers.length = 1;
@@ -109,10 +103,7 @@ export class BroadcastQueue {
   }
 }
 
-/**
- * Returns the index at which `broadcast` is, or belongs, in the sorted list of broadcasts with its
- * transmit count.
- */
+/** Returns the index at which a broadcast is, or belongs, in its sorted tier. */
 function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
   return firstThat(
     tier,
@@ -121,18 +112,12 @@ function placeOf(tier: readonly Broadcast[], { bytes, id }: Broadcast): number {
   );
 }
 
-/**
- * Returns the index of the first broadcast that fits in `bytes`, in a list sorted largest first.
- * Returns the list's length if none fits.
- */
+/** Returns the index of the first broadcast that fits in `bytes`, or the tier's length. */
 function firstOfAtMost(tier: readonly Broadcast[], bytes: number): number {
   return firstThat(tier, (other) => other.bytes.length <= bytes);
 }
 
-/**
- * Finds the first broadcast in a sorted list that satisfies a predicate, by binary search, and
- * returns its index. The predicate must be false for a prefix of the list and true for the rest.
- */
+/** Finds an index by binary search. `holds` must be false for a prefix and true for the rest. */
 function firstThat(tier: readonly Broadcast[], holds: (other: Broadcast) => boolean): number {
   let low = 0;
   let high = tier.length;

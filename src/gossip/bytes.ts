@@ -1,13 +1,9 @@
 const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/**
- * Maximum string length at which converting ASCII in a plain loop is faster than `TextEncoder` or
- * `TextDecoder`.
- */
+/** Maximum length at which a plain loop converts ASCII faster than the built-in codecs. */
 const SHORT_BYTES = 48;
 
-/** Encodes `text` as UTF-8. */
 export function utf8Bytes(text: string): Uint8Array {
   return shortAscii(text) ?? UTF8_ENCODER.encode(text);
 }
@@ -23,11 +19,7 @@ function shortAscii(text: string): Uint8Array | undefined {
   return bytes;
 }
 
-/**
- * Decodes UTF-8 text that is likely to recur, such as a name. Caches short results.
- *
- * @returns undefined if `bytes` is not valid UTF-8
- */
+/** Decodes UTF-8 that is likely to recur, with a cache. Returns undefined if it is invalid. */
 export function utf8Text(bytes: Uint8Array): string | undefined {
   if (bytes.length > SHORT_BYTES) return newUtf8Text(bytes);
   const place = hashOf(bytes) % RECENT_TEXTS;
@@ -46,10 +38,7 @@ export function utf8Text(bytes: Uint8Array): string | undefined {
 const RECENT_TEXTS = 16_384;
 const RECENT: (string | undefined)[] = new Array<string | undefined>(RECENT_TEXTS).fill(undefined);
 
-/**
- * Decodes UTF-8 without caching, for text that rarely recurs, such as endpoint table entries.
- * Returns undefined if `bytes` is not valid UTF-8.
- */
+/** Decodes UTF-8 that rarely recurs, without the cache. Returns undefined if it is invalid. */
 export function newUtf8Text(bytes: Uint8Array): string | undefined {
   try {
     return UTF8_DECODER.decode(bytes);
@@ -58,7 +47,6 @@ export function newUtf8Text(bytes: Uint8Array): string | undefined {
   }
 }
 
-/** Computes the FNV-1a hash of `bytes`. */
 function hashOf(bytes: Uint8Array): number {
   let hash = 0x811c_9dc5;
   for (let index = 0; index < bytes.length; index++) {
@@ -77,7 +65,6 @@ function isAsciiOf(text: string, bytes: Uint8Array): boolean {
   return true;
 }
 
-/** Checks whether two byte strings are equal. */
 export function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && a.every((byte, index) => byte === b[index]);
 }
@@ -130,10 +117,7 @@ export class ByteWriter {
     return this.#bytes.slice(0, this.#length);
   }
 
-  /**
-   * Reserves `size` bytes at the end of the output buffer and returns their offset. May reallocate
-   * the buffer, so call this method before reading `#bytes` or `#view`.
-   */
+  /** Returns the offset of `size` new bytes. May replace `#bytes` and `#view`, so call it first. */
   #reserve(size: number): number {
     const offset = this.#length;
     this.#length += size;

@@ -16,10 +16,8 @@ export function crc32(bytes: Uint8Array): number {
 }
 
 /**
- * Computes a non-cryptographic 32-bit hash of the UTF-16 code units of `text`. Uses FNV-1a plus
- * murmur3's finalizer, so that similar strings get very different hashes.
- *
- * @param seed - Different seeds give independent hashes of the same text.
+ * Hashes UTF-16 code units, not cryptographically. FNV-1a plus murmur3's finalizer gives similar
+ * strings very different hashes. Different seeds give independent hashes.
  */
 export function fnv1a(text: string, seed: number): number {
   let hash = 0x811c_9dc5 ^ seed;

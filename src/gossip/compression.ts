@@ -5,32 +5,18 @@ import { decodeMsgpack, writeMsgpack } from './msgpack.ts';
 
 /** ID of LZW, memberlist's only compression algorithm (net.go `lzwAlgo`). */
 const ALGORITHM_LZW = 0;
-/**
- * Minimum overhead of memberlist's `compress` message: type byte, map header, `Algo` field, and the
- * name and length of `Buf`.
- */
+/** Minimum overhead of `compress`: type byte, map header, `Algo`, and `Buf`'s name and length. */
 const ENVELOPE_BYTES_MIN = 13;
-/**
- * Maximum number of fields accepted in memberlist's `compress` struct. The struct has two fields
- * today and may gain more.
- */
+/** Maximum number of fields in the `compress` struct, which has two and may gain more. */
 const FIELDS_MAX = 4;
-/**
- * Maximum encoded size of a field in memberlist's `compress` struct, except for the compressed data
- * (`Buf`).
- */
+/** Maximum encoded size of a field of the `compress` struct, except for the data (`Buf`). */
 const FIELD_BYTES_MAX = 64;
 
-/** Reason for dropping a compressed message. */
 export type CompressionDrop = 'bad-compression' | 'unsupported-compression' | 'too-large';
 
 /**
- * Compresses a gossip message with LZW and wraps it in memberlist's `compress` message (util.go
- * `compressPayload`).
- *
- * @param onlySmaller - True for UDP packets, which are compressed only if they shrink. TCP streams
- *   are always compressed.
- * @returns undefined if `onlySmaller` is set and the result is not smaller
+ * Wraps a message in memberlist's `compress` message (util.go `compressPayload`). With
+ * `onlySmaller`, as for UDP, returns undefined unless it shrinks. TCP is always compressed.
  */
 export function compress(bytes: Uint8Array, onlySmaller: true): Uint8Array | undefined;
 export function compress(bytes: Uint8Array, onlySmaller: false): Uint8Array;
@@ -106,10 +92,7 @@ function readField(bytes: Uint8Array, offset: number) {
   return result.fault === 'truncated' && end === bytes.length ? 'truncated' : 'bad-compression';
 }
 
-/**
- * Returns the start and end offsets of a MessagePack byte string from its header, even if its
- * contents have not arrived.
- */
+/** Locates a MessagePack byte string by its header, even if its contents have not arrived. */
 function rawAt(
   bytes: Uint8Array,
   offset: number,

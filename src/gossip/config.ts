@@ -5,98 +5,53 @@ import { invariant } from '../core/invariant.ts';
  * (config.go) unless noted. All nodes of a cluster should use the same values.
  */
 export interface GossipTuning {
-  /**
-   * Interval between SWIM probes. A shorter interval detects failures sooner and costs more
-   * packets.
-   */
+  /** A shorter interval detects failures sooner and costs more packets. */
   readonly probeIntervalMs: number;
-  /**
-   * Timeout for the ack to a direct SWIM ping. After the timeout, other members are asked to ping
-   * indirectly.
-   */
+  /** Timeout of a direct ping, after which other members are asked to ping indirectly. */
   readonly probeTimeoutMs: number;
-  /** Number of members that are asked to send an indirect ping. */
   readonly indirectChecks: number;
-  /**
-   * Retransmit factor: each broadcast is sent `retransmitMult * ceil(log10(members + 1))` times.
-   */
+  /** Each broadcast is sent `retransmitMult * ceil(log10(members + 1))` times. */
   readonly retransmitMult: number;
-  /**
-   * Suspicion factor: the minimum suspicion timeout is `suspicionMult * log10(members) *
-   * probeIntervalMs`.
-   */
+  /** The minimum suspicion timeout is `suspicionMult * log10(members) * probeIntervalMs`. */
   readonly suspicionMult: number;
-  /**
-   * Ratio of the maximum suspicion timeout to the minimum. The maximum applies until another member
-   * confirms the suspicion (Lifeguard).
-   */
+  /** Ratio of the timeout of an unconfirmed suspicion to the minimum timeout (Lifeguard). */
   readonly suspicionMaxTimeoutMult: number;
-  /**
-   * True if a ping to a suspect carries the suspicion, so that the suspect can refute it
-   * (Lifeguard's buddy system). Only weft has this option.
-   */
+  /** True if a ping tells a suspect of the suspicion (Lifeguard). Only weft has this option. */
   readonly buddySystem: boolean;
-  /**
-   * Exclusive upper bound of Lifeguard's local health score. A higher score means worse health and
-   * longer probe timeouts.
-   */
+  /** Exclusive upper bound of Lifeguard's health score, which lengthens probe timeouts. */
   readonly awarenessMaxMultiplier: number;
   /** Interval between push/pulls with a random member. Grows with log2(members / 32). */
   readonly pushPullIntervalMs: number;
   /** Number of members that receive queued broadcasts in each gossip interval. */
   readonly gossipNodes: number;
   readonly gossipIntervalMs: number;
-  /**
-   * Period in which a dead member still receives gossip and can refute. The member is then reaped.
-   */
+  /** Period in which a dead member still receives gossip and can refute, before it is reaped. */
   readonly gossipToTheDeadMs: number;
   /** Delay before another address may take over a dead member's name. 0 means never. */
   readonly deadNodeReclaimMs: number;
   /** Maximum UDP payload size of an outgoing gossip packet (memberlist `UDPBufferSize`). */
   readonly packetBytesMax: number;
-  /**
-   * Timeout for a whole gossip exchange over TCP, such as a push/pull (memberlist `TCPTimeout`).
-   */
+  /** Timeout for a whole exchange over TCP, such as a push/pull (memberlist `TCPTimeout`). */
   readonly streamTimeoutMs: number;
   /** True if a failed UDP ping falls back to TCP (the inverse of `DisableTcpPings`). */
   readonly streamPings: boolean;
   /** Interval between attempts to reach a failed member or a lost seed. serf uses 30 s. */
   readonly reconnectIntervalMs: number;
-  /**
-   * Period for which a failed member is remembered for reconnect attempts (serf
-   * `ReconnectTimeout`).
-   */
+  /** Period for which a failed member is remembered for reconnects (serf `ReconnectTimeout`). */
   readonly reconnectTimeoutMs: number;
-  /**
-   * Interval between join attempts to all seeds while no other member is known. Specific to weft.
-   */
+  /** Interval between attempts to join all seeds while no member is known. Specific to weft. */
   readonly joinRetryMs: number;
   /** Timeout for broadcasting that this node leaves the cluster (serf `BroadcastTimeout`). */
   readonly leaveTimeoutMs: number;
-  /**
-   * Interval between anti-entropy rounds, which send the endpoint table's root hash to random
-   * members. Specific to weft.
-   */
+  /** Interval between anti-entropy rounds of the endpoint table. Specific to weft. */
   readonly summaryIntervalMs: number;
-  /**
-   * Retention time of a deleted endpoint's tombstone. A peer that lags further behind receives all
-   * endpoints of the affected node again.
-   */
+  /** Retention time of a tombstone. A peer that lags further receives the whole record again. */
   readonly tombstoneMs: number;
-  /**
-   * Retention time of the endpoints of a node that has left or was never a gossip member. Specific
-   * to weft.
-   */
+  /** Retention time of the endpoints of a node that left or never joined. Specific to weft. */
   readonly departedRecordMs: number;
-  /**
-   * Maximum number of known members. Alive messages about further members are dropped. Specific to
-   * weft.
-   */
+  /** Alive messages about further members are dropped. Specific to weft. */
   readonly membersMax: number;
-  /**
-   * Maximum number of queued gossip broadcasts (serf `MaxQueueDepth`). A full queue drops the
-   * broadcast with the most transmissions.
-   */
+  /** Maximum number of queued broadcasts (serf `MaxQueueDepth`). */
   readonly queueMax: number;
 }
 
@@ -129,12 +84,7 @@ export const LAN_TUNING: GossipTuning = {
   queueMax: 4_096,
 };
 
-/**
- * Checks that the gossip intervals, timeouts and size limits are in range and consistent with each
- * other.
- *
- * @throws {Error} if a setting violates a constraint
- */
+/** Throws unless the settings are in range and consistent with each other. */
 export function checkTuning(tuning: GossipTuning): void {
   const { probeIntervalMs, probeTimeoutMs, gossipIntervalMs } = tuning;
   for (const [name, value] of Object.entries(tuning)) {
@@ -159,11 +109,7 @@ export function checkTuning(tuning: GossipTuning): void {
   invariant(tuning.membersMax >= 2 && tuning.queueMax >= 1, 'a peer and a broadcast have room');
 }
 
-/**
- * Returns the number of times to send each broadcast (memberlist `retransmitLimit`).
- *
- * @param members - Number of known members, including this node.
- */
+/** Computes memberlist's `retransmitLimit`. `members` includes this node. */
 export function retransmitLimit(retransmitMult: number, members: number): number {
   return retransmitMult * Math.ceil(Math.log10(members + 1));
 }

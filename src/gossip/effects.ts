@@ -19,49 +19,31 @@ export type MemberChange =
   | 'left'
   | 'returned';
 
-/**
- * Key and value of one entry in gossip's replicated endpoint table. Gossip treats the value as
- * opaque JSON.
- */
+/** Entry of the replicated endpoint table. Gossip treats the value as opaque JSON. */
 export interface Endpoint {
   readonly key: string;
   readonly value: Json;
 }
 
-/**
- * Endpoints of one node that were added, changed or removed, as gossip reports them to the agent.
- */
 export interface EndpointChange {
   readonly node: string;
   readonly added: readonly Endpoint[];
   readonly changed: readonly Endpoint[];
   readonly removed: readonly string[];
-  /**
-   * True if the node may have further endpoints that have not arrived yet. A change without this
-   * flag follows, even if that change is empty.
-   */
+  /** True if more endpoints may follow. A change without this flag then comes, even if empty. */
   readonly isPartial?: true;
   /** True if the endpoints are removed only because gossip has declared the node dead. */
   readonly isSilent?: true;
 }
 
-/**
- * Event that gossip reports to the agent. 'conflict' means that a node at another address claims
- * the name of `member`.
- */
+/** Event for the agent. In a 'conflict', a node at another address claims a member's name. */
 export type GossipEvent =
   | { readonly kind: 'member'; readonly change: MemberChange; readonly member: MemberView }
   | { readonly kind: 'conflict'; readonly member: MemberView; readonly claimed: PeerAddress }
   | ({ readonly kind: 'endpoints' } & EndpointChange)
-  /**
-   * Event in which the peer `to` asks this node to confirm that it has applied endpoint changes.
-   * The agent confirms after applying all changes that gossip reported before this event.
-   */
+  /** Request of the peer `to`, which the agent confirms after applying all earlier events. */
   | { readonly kind: 'confirm'; readonly to: PeerAddress; readonly id: number }
-  /**
-   * Result of asking all members to confirm endpoint changes. All members except those in `missing`
-   * have applied the changes.
-   */
+  /** Result of a confirmation request: all members but `missing` have applied the changes. */
   | { readonly kind: 'settled'; readonly id: number; readonly missing: readonly string[] }
   /** Payload that a peer has sent with `Gossip.sendDirect`. */
   | { readonly kind: 'direct'; readonly from: PeerAddress; readonly payload: Uint8Array }
@@ -74,10 +56,7 @@ export type GossipEvent =
 export interface PushPullEffect {
   readonly kind: 'pushPull';
   readonly to: PeerAddress;
-  /**
-   * Encoded push/pull request. {@link Wire.sealStream} must still add compression, encryption and
-   * the label.
-   */
+  /** Request to which {@link Wire.sealStream} must add compression, encryption and the label. */
   readonly bytes: Uint8Array;
   /** Reason for the push/pull: 'join' contacts a seed or a lost member, and 'sync' is periodic. */
   readonly purpose: 'join' | 'sync';
@@ -88,9 +67,7 @@ export interface StreamPingEffect {
   readonly kind: 'streamPing';
   readonly to: PeerAddress;
   readonly bytes: Uint8Array;
-  /** Sequence number of the TCP ping, which the ack must echo. */
   readonly sequence: number;
-  /** Timeout for the ack to the TCP ping. */
   readonly timeoutMs: number;
 }
 
@@ -101,17 +78,11 @@ export interface StreamPingEffect {
 export interface AskEffect {
   readonly kind: 'ask';
   readonly to: PeerAddress;
-  /**
-   * Encoded request for endpoint records. {@link Wire.sealStream} must still add compression,
-   * encryption and the label.
-   */
+  /** Request to which {@link Wire.sealStream} must add compression, encryption and the label. */
   readonly bytes: Uint8Array;
 }
 
-/**
- * I/O action or event that the gossip state machine returns instead of performing I/O itself. The
- * caller must handle effects in order.
- */
+/** I/O action or event that the state machine returns. The caller must handle them in order. */
 export type Effect =
   | { readonly kind: 'send'; readonly to: PeerAddress; readonly bytes: Uint8Array }
   | PushPullEffect
@@ -119,17 +90,11 @@ export type Effect =
   | AskEffect
   | { readonly kind: 'event'; readonly event: GossipEvent };
 
-/**
- * Collector for one gossip state machine's output: pending I/O actions and events (effects), and
- * drop counters.
- */
+/** Collector of the state machine's output: pending effects and drop counters. */
 export class Outbox {
   #effects: Effect[] = [];
   #settled = 0;
-  /**
-   * Counters of dropped gossip messages by reason. The map is BOUNDED, because the set of reasons
-   * is fixed.
-   */
+  /** Dropped messages by reason. BOUNDED, because the set of reasons is fixed. */
   readonly #counters = new Map<string, number>();
 
   push(effect: Effect): void {
@@ -144,17 +109,13 @@ export class Outbox {
     this.#counters.set(name, (this.#counters.get(name) ?? 0) + 1);
   }
 
-  /**
-   * Returns the I/O actions and events queued since the last call or {@link drain}, without
-   * removing them.
-   */
+  /** Returns the effects queued since the last call or {@link drain}, without removing them. */
   unsettled(): Effect[] {
     const effects = this.#effects.slice(this.#settled);
     this.#settled = this.#effects.length;
     return effects;
   }
 
-  /** Removes and returns all queued I/O actions and events. */
   drain(): Effect[] {
     const effects = this.#effects;
     this.#effects = [];

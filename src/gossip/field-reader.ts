@@ -17,10 +17,7 @@ export class FieldReader {
     this.#fields = fields;
   }
 
-  /**
-   * Creates a field reader for a decoded MessagePack value. Returns undefined if the value is not a
-   * map.
-   */
+  /** Returns undefined if the value is not a map. */
   static of(value: MsgpackValue | undefined): FieldReader | undefined {
     return value instanceof Map ? new FieldReader(value) : undefined;
   }
@@ -31,7 +28,6 @@ export class FieldReader {
     return value !== 0 && !(value instanceof Uint8Array && value.length === 0);
   }
 
-  /** Reads a message field as an integer in [0, `max`]. */
   integer(name: string, max: number): number {
     const value = this.#fields.get(name) ?? 0;
     if (typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= max) {
@@ -44,10 +40,7 @@ export class FieldReader {
     return this.integer(name, 0xffff_ffff);
   }
 
-  /**
-   * Reads a message field as a port number. A missing or zero port reads as `defaultPort`. Without
-   * a default, such a port marks the message as malformed.
-   */
+  /** Reads a missing or zero port as `defaultPort`. Without a default, that is malformed. */
   port(name: string, defaultPort = 0): number {
     const port = this.integer(name, 0xffff) || defaultPort;
     return port === 0 ? this.#fail(0) : port;
@@ -64,12 +57,10 @@ export class FieldReader {
     return value.slice();
   }
 
-  /** Reads a message field as a UTF-8 string of at most `max` bytes. */
   text(name: string, max: number): string {
     return utf8Text(this.#raw(name, max)) ?? this.#fail('');
   }
 
-  /** Reads a message field as a non-empty node name. */
   nodeName(name: string): string {
     return this.text(name, NODE_NAME_BYTES_MAX) || this.#fail('');
   }

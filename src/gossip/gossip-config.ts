@@ -14,22 +14,14 @@ import type { GossipCipher } from './sealing.ts';
  */
 export const PROTOCOL_VERSIONS: Uint8Array = Uint8Array.of(1, 5, 2, 2, 5, 5);
 
-/** Identity and gossip settings of this node. */
 export interface GossipConfig extends PeerAddress {
   /** Node name of 1 to 255 bytes of UTF-8, unique in the cluster. */
   readonly name: string;
-  /**
-   * Number that increases with every restart of this node, such as its start time since the epoch.
-   */
+  /** Number that increases with every restart, such as the start time since the epoch. */
   readonly generation: number;
-  /**
-   * Serf tags that this node advertises to all members, in addition to `role=weft`. See
-   * {@link encodeTags}.
-   */
+  /** Serf tags to advertise in addition to `role=weft`. */
   readonly tags?: ReadonlyMap<string, string>;
-  /**
-   * Cluster label of at most 255 bytes, empty by default. Packets with another label are dropped.
-   */
+  /** Cluster label of at most 255 bytes, empty by default. Packets with another are dropped. */
   readonly label?: string;
   /** True if outgoing gossip messages are compressed. Defaults to true, as in memberlist. */
   readonly compression?: boolean;
@@ -41,21 +33,13 @@ export interface GossipConfig extends PeerAddress {
  * process. Saves memory in simulations, where thousands of nodes hold nearly the same state.
  */
 export interface Sharing {
-  /**
-   * Returns the given gossip member, or an equal object that other simulated nodes already share.
-   */
+  /** Returns the member, or an equal object that other nodes already share. */
   member(member: Member): Member;
-  /**
-   * Returns the given endpoint record, or an equal object that other simulated nodes already share.
-   * The result must not be modified.
-   */
+  /** Returns the record, or an equal shared object. The result must not be modified. */
   record(record: EndpointRecord): EndpointRecord;
 }
 
-/**
- * Snapshot of the gossip members and endpoint records that one node knows, used to initialize other
- * nodes.
- */
+/** Members and endpoint records that one node knows, to initialize other nodes. */
 export interface GossipSnapshot {
   readonly members: readonly Member[];
   readonly records: readonly EndpointRecord[];
@@ -66,10 +50,7 @@ export interface GossipDeps {
   readonly random: Random;
   /** Cipher for gossip encryption. Without a cipher, setting gossip keys fails. */
   readonly cipher?: GossipCipher;
-  /**
-   * Returns the time in milliseconds since the epoch, to measure the propagation delay of endpoint
-   * changes. Defaults to a constant 0.
-   */
+  /** Wall clock that measures the propagation delay of endpoint changes. Constant 0 by default. */
   readonly epochMs?: () => number;
   readonly sharing?: Sharing;
 }
@@ -96,10 +77,7 @@ export const WAN_TUNING: GossipTuning = {
   departedRecordMs: 120_000,
 };
 
-/**
- * Gossip timing for nodes on one host: memberlist's `DefaultLocalConfig` (config.go), which serf
- * uses with `-profile=local`.
- */
+/** Timing on one host: memberlist's `DefaultLocalConfig`, or serf's `-profile=local`. */
 export const LOCAL_TUNING: GossipTuning = {
   ...LAN_TUNING,
   streamTimeoutMs: 1_000,
@@ -117,18 +95,12 @@ export const LOCAL_TUNING: GossipTuning = {
 /** Name of a gossip timing profile, as in serf's `-profile` option. */
 export type ProfileName = 'lan' | 'wan' | 'local';
 
-/** Gossip parameters of the `lan`, `wan` and `local` profiles. */
 export const PROFILE_TUNINGS: Readonly<Record<ProfileName, GossipTuning>> = {
   lan: LAN_TUNING,
   wan: WAN_TUNING,
   local: LOCAL_TUNING,
 };
 
-/**
- * Validates the identity with which this node joins gossip.
- *
- * @throws {RangeError} if the name, the generation, the address or the port is invalid
- */
 export function checkConfig({ name, generation, ...peer }: GossipConfig): void {
   const nameBytes = utf8Bytes(name).length;
   if (nameBytes === 0 || nameBytes > NODE_NAME_BYTES_MAX) {
@@ -142,11 +114,6 @@ export function checkConfig({ name, generation, ...peer }: GossipConfig): void {
   checkAddress(peer);
 }
 
-/**
- * Validates the address and port of a peer.
- *
- * @throws {RangeError} if the address is not an IP address or the port is outside [1, 65535]
- */
 export function checkAddress({ address, port }: PeerAddress): void {
   addressBytes(address);
   if (!Number.isInteger(port) || port < 1 || port > 0xffff) {

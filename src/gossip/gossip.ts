@@ -27,10 +27,7 @@ import { decodeUserState } from './serf-messages.ts';
 import { Swim } from './swim.ts';
 import { type KeyUse, Wire } from './wire.ts';
 
-/**
- * Minimum payload space in a gossip packet after the label and encryption overhead. Fits an alive
- * message with 512 bytes of metadata.
- */
+/** Minimum payload space after label and encryption: an alive message with 512 bytes of tags. */
 const ROOM_BYTES_MIN = 900;
 /** First byte of a user message from {@link Gossip.sendDirect}. See also {@link ENDPOINT_MAGIC}. */
 const DIRECT_MAGIC = 0x58;
@@ -41,17 +38,11 @@ const DIRECT_MAGIC = 0x58;
  * comes from {@link Clock.nowMs}, and clock jumps are harmless.
  */
 export class Gossip {
-  /**
-   * Replicated table of the endpoints of all nodes. The next call of {@link tick} broadcasts this
-   * node's changes.
-   */
+  /** Endpoints of all nodes. The next {@link tick} broadcasts this node's changes. */
   readonly table: EndpointTable;
   readonly config: GossipConfig;
   readonly tuning: GossipTuning;
-  /**
-   * Codec that adds and removes gossip's cluster label, compression and encryption. The transport
-   * also uses this codec for TCP streams.
-   */
+  /** Codec for label, compression and encryption, which the transport also uses for TCP. */
   readonly wire: Wire;
   readonly #outbox = new Outbox();
   readonly #time: MachineTime;
@@ -61,10 +52,7 @@ export class Gossip {
   readonly #summaryTurn: Periodic;
   /** True if this node must broadcast a serf join intent once the first seed responds. */
   #joining = false;
-  /**
-   * Deadline for broadcasting this node's serf leave intent. Undefined when no leave intent is
-   * pending.
-   */
+  /** Deadline for broadcasting the serf leave intent, while one is pending. */
   #leaveDeadlineMs: number | undefined;
 
   /** @throws {RangeError} if the name, address, port, tags or label is invalid */
@@ -148,20 +136,16 @@ export class Gossip {
     return this.#outbox.counters();
   }
 
-  /** Returns statistics on the synchronization of the endpoint table. */
   syncStats(): SyncStats {
     return this.#sync.stats;
   }
 
-  /** Returns a snapshot of the live gossip members and their endpoint records. */
   snapshot(): GossipSnapshot {
     const members = [...this.#swim.stateToPush()].filter(isLive);
     return { members, records: [...this.table.records()] };
   }
 
-  /**
-   * Loads live gossip members and their endpoint records from a snapshot, without reporting events.
-   */
+  /** Loads a snapshot without reporting events. */
   restore({ members, records }: GossipSnapshot, nowMs: number): void {
     const now = this.#advance(nowMs);
     this.#swim.restore(members, now);
@@ -169,10 +153,7 @@ export class Gossip {
     this.#sync.restored();
   }
 
-  /**
-   * Copies all members and endpoint records from another gossip instance, including this node's
-   * own. Faster than {@link restore} for thousands of simulated nodes.
-   */
+  /** Copies all of `other`, even this node's record. Faster than {@link restore} at scale. */
   restoreLike(other: Gossip, nowMs: number): void {
     this.#swim.adopt(other.#swim, this.#advance(nowMs));
     this.table.adopt(other.table);
@@ -202,22 +183,13 @@ export class Gossip {
     return { effects: this.#finish(now), id };
   }
 
-  /**
-   * Confirms to a requesting peer that this node has applied the peer's endpoint changes. Call
-   * after the agent has applied all gossip events that preceded the 'confirm' event.
-   */
+  /** Answers a 'confirm' event. Call after the agent has applied all events before it. */
   confirm(asked: { readonly to: PeerAddress; readonly id: number }): Effect[] {
     this.#sync.confirmation.answer(asked.to, asked.id, this.config.name);
     return this.#outbox.drain();
   }
 
-  /**
-   * Replaces the gossip encryption keys at any time. {@link Wire.setKeys} describes key rotation in
-   * a running cluster.
-   *
-   * @param keys - Keys of 16, 24 or 32 bytes, primary key first. An empty list disables encryption.
-   * @throws {KeyringError} if a key is invalid; the current keys then stay in use
-   */
+  /** Replaces the encryption keys at any time. See {@link Wire.setKeys}. */
   setKeys(keys: readonly Uint8Array[], options: KeyUse): void {
     this.wire.setKeys(keys, options);
   }
@@ -255,10 +227,7 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /**
-   * Runs all gossip timers that are due. Call at {@link nextDeadlineMs}; earlier or later calls are
-   * harmless.
-   */
+  /** Runs the due timers. Call at {@link nextDeadlineMs}; earlier or later calls are harmless. */
   tick(nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.flush(now);
@@ -276,10 +245,7 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /**
-   * Returns the time at which the next gossip timer expires and {@link tick} must run, on the
-   * caller's clock.
-   */
+  /** Returns the time at which {@link tick} must run, on the caller's clock. */
   nextDeadlineMs(): number {
     return this.#time.toClockMs(this.#dueMs());
   }
@@ -292,18 +258,12 @@ export class Gossip {
     return this.#time.advance(nowMs, this.#swim.isAtRest ? this.#dueMs() : 0);
   }
 
-  /**
-   * Joins the gossip cluster by contacting seed addresses that no earlier call listed. Retries all
-   * seeds while no other member is known.
-   */
+  /** Contacts the seeds that no earlier call listed. Retries all while no member is known. */
   join(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     return this.#contact('join', seeds, nowMs);
   }
 
-  /**
-   * Starts a push/pull with each given seed that is not a live member, even if it did not respond
-   * before.
-   */
+  /** Starts a push/pull with each seed that is not a live member, even if it was silent before. */
   seek(seeds: readonly PeerAddress[], nowMs: number): Effect[] {
     return this.#contact('seek', seeds, nowMs);
   }
@@ -317,10 +277,7 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /**
-   * Announces that this node leaves the cluster. A 'leaveFinished' event signals that the node may
-   * stop.
-   */
+  /** Announces the leave. A 'leaveFinished' event signals that the node may stop. */
   leave(nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     if (this.#swim.leaving || this.#leaveDeadlineMs !== undefined) return this.#finish(now);
@@ -330,24 +287,18 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /**
-   * Handles a push/pull that another node started.
-   *
-   * @returns the I/O actions to perform, and the response to write to the TCP stream
-   */
+  /** Handles a push/pull that another node started. `reply` goes to the TCP stream. */
   pushPullRequest(
     request: PushPull,
     nowMs: number,
   ): { readonly effects: Effect[]; readonly reply: Uint8Array } {
     const now = this.#advance(nowMs);
-    // Unlike memberlist, merge the peer's push/pull state before responding. The response then
-    // includes any refutation.
+    // Unlike memberlist, merge before responding, so that the response includes any refutation.
     this.#merge(request, now);
     const effects = this.#finish(now);
     return { effects, reply: this.#encodePushPull(request.join) };
   }
 
-  /** Handles the response to a push/pull that this node started. */
   pushPullReply(started: PushPullEffect, reply: PushPull, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     const differs = this.#merge(reply, now);
@@ -361,11 +312,7 @@ export class Gossip {
     return this.#finish(now);
   }
 
-  /**
-   * Handles a memberlist user message that arrived over TCP.
-   *
-   * @returns the I/O actions to perform, and the response to write to the stream, if any
-   */
+  /** Handles a memberlist user message from TCP. A response, if any, goes to the stream. */
   streamUser(
     payload: Uint8Array,
     from: PeerAddress,
@@ -378,22 +325,17 @@ export class Gossip {
     return answer === undefined ? { effects } : { effects, reply: encodeUserStream(answer) };
   }
 
-  /** Handles a peer's response to this node's TCP request for endpoint records. */
   answered(asked: AskEffect, payload: Uint8Array, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#sync.answered(asked.to, payload, now);
     return this.#finish(now);
   }
 
-  /**
-   * Handles a failed TCP request for endpoint records, so that another transfer can start before
-   * the timeout.
-   */
+  /** Handles a failed TCP request, so that another transfer can start before the timeout. */
   unanswered(asked: AskEffect): void {
     this.#sync.unanswered(asked.to);
   }
 
-  /** Handles the ack to a ping that was sent over TCP. */
   streamAck(sequence: number, nowMs: number): Effect[] {
     const now = this.#advance(nowMs);
     this.#swim.receive({ kind: 'ack', sequence }, this.config, now);
@@ -442,10 +384,7 @@ export class Gossip {
     this.#swim.leave(now);
   }
 
-  /**
-   * Picks random weft members for anti-entropy. Picks one member while the endpoint table is in
-   * sync, and several otherwise.
-   */
+  /** Picks one weft member for anti-entropy while the table is in sync, and several otherwise. */
   #peersToCompare(): PeerAddress[] {
     // Endpoint tables are expected to differ while membership changes are still spreading.
     const isOneEnough = this.#sync.isInSync || this.#swim.hasMemberBroadcasts;
@@ -468,10 +407,7 @@ export class Gossip {
     return this.#outbox.drain();
   }
 
-  /**
-   * Shows the endpoints of members that have become live, and hides those of members that have
-   * failed or left.
-   */
+  /** Shows the endpoints of members that became live, and hides those of departed members. */
   #settleOwners(now: number): void {
     const effects = this.#outbox.unsettled();
     for (const effect of effects) {
@@ -486,9 +422,7 @@ export class Gossip {
   }
 }
 
-/**
- * Checks whether `member` is a live weft node. serf agents would log endpoint messages as unknown.
- */
+/** Checks for a live weft node. serf agents would log endpoint messages as unknown. */
 function hasTables(member: Member): boolean {
   return isLive(member) && isWeftMeta(member.meta);
 }

@@ -6,19 +6,14 @@ import { MESSAGE_TYPE } from './messages.ts';
 //
 //   | type 244, 1 byte | length n, 1 byte | n bytes of UTF-8 |
 
-/**
- * Maximum size of the cluster label that prefixes gossip packets, in UTF-8 bytes (memberlist
- * `LabelMaxSize`).
- */
+/** Maximum size of the cluster label in UTF-8 (memberlist `LabelMaxSize`). */
 export const LABEL_BYTES_MAX = 255;
 const TYPE_AND_LENGTH_BYTES = 2;
 
-/** Reason for rejecting the cluster label of a gossip packet or stream. */
 export type LabelDrop = 'bad-label' | 'wrong-label';
 
 /**
- * Encodes the header that carries the cluster label in gossip packets and streams. An empty label
- * needs no header.
+ * Encodes the label header. An empty label needs none.
  *
  * @throws {RangeError} if the label is longer than {@link LABEL_BYTES_MAX}
  */
@@ -33,20 +28,12 @@ export function labelHeader(label: string): Uint8Array {
   return withFront(Uint8Array.of(MESSAGE_TYPE.hasLabel, bytes.length), bytes);
 }
 
-/**
- * Extracts the cluster label from a gossip label header. Encryption authenticates the label as
- * associated data.
- */
+/** Extracts the label from its header. Encryption authenticates it as associated data. */
 export function labelBytes(header: Uint8Array): Uint8Array {
   return header.subarray(Math.min(header.length, TYPE_AND_LENGTH_BYTES));
 }
 
-/**
- * Checks that a gossip packet or stream starts with this node's cluster label.
- *
- * @returns the length of the label header, 'truncated' if more input is needed, or the reason for
- *   rejection
- */
+/** Checks for the expected label, and returns the header's length. 'truncated' needs more input. */
 export function checkLabel(
   bytes: Uint8Array,
   header: Uint8Array,
@@ -61,7 +48,6 @@ export function checkLabel(
   return bytesEqual(bytes.subarray(0, end), header) ? end : 'wrong-label';
 }
 
-/** Concatenates `front` and `rest`. */
 export function withFront(front: Uint8Array, rest: Uint8Array): Uint8Array {
   if (front.length === 0) return rest;
   const joined = new Uint8Array(front.length + rest.length);

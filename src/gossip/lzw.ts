@@ -7,10 +7,7 @@ const END = 257;
 const WIDTH_MIN = 9;
 const WIDTH_MAX = 12;
 const CODES = 1 << WIDTH_MAX;
-/**
- * Maximum LZW code. The encoder resets its dictionary on reaching this code (Go's writer.go
- * `maxCode`).
- */
+/** Code at which the encoder resets its dictionary (Go's writer.go `maxCode`). */
 const CODE_MAX = CODES - 1;
 const NONE = -1;
 
@@ -26,15 +23,10 @@ const SUFFIXES: Uint8Array = new Uint8Array(CODES);
 /** Decoded length of each LZW code in bytes, which is 1 for literals. */
 const LENGTHS: Uint16Array = new Uint16Array(CODES).fill(1);
 
-/**
- * Reason why decompression failed. 'too-large' means that the output exceeds the caller's limit.
- */
+/** Reason for a failure. 'too-large' means that the output exceeds the caller's limit. */
 export type LzwFault = 'truncated' | 'invalid-code' | 'too-large';
 
-/**
- * Packs variable-width LZW codes into a byte buffer. Bytes beyond the buffer's end are counted but
- * not stored.
- */
+/** Packer of variable-width codes. Bytes beyond the buffer's end are counted but not stored. */
 class CodeSink {
   readonly bytes: Uint8Array;
   length = 0;
@@ -60,12 +52,7 @@ class CodeSink {
   }
 }
 
-/**
- * Compresses `bytes` with LZW. The output is identical to the output of Go's encoder.
- *
- * @param bytesMax - Maximum useful output size. Compression stops as soon as the output exceeds it.
- * @returns undefined if the output would be larger than `bytesMax`
- */
+/** Compresses exactly as Go does. Returns undefined as soon as the output exceeds `bytesMax`. */
 export function lzwCompress(
   bytes: Uint8Array,
   bytesMax: number = Number.POSITIVE_INFINITY,
@@ -140,8 +127,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
       continue;
     }
     if (code > next) return 'invalid-code';
-    // An LZW code may refer to the dictionary entry still being built. That entry is the previous
-    // string plus its first byte.
+    // A code may refer to the entry still being built: the previous string plus its first byte.
     const own = code === next && last !== NONE;
     const base = own ? last : code;
     const end = length + (LENGTHS[base] ?? 0) + (own ? 1 : 0);
@@ -168,9 +154,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array |
   }
 }
 
-/**
- * Writes the bytes that an LZW code stands for to `output`, ending just before the offset `end`.
- */
+/** Writes the bytes that a code stands for to `output`, ending just before `end`. */
 function expand(output: Uint8Array, end: number, code: number): void {
   let at = end - 1;
   let rest = code;

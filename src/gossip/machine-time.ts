@@ -20,12 +20,8 @@ export class MachineTime {
   }
 
   /**
-   * Advances the gossip state machine's clock by the elapsed real time, but limits the step after a
-   * process stall.
-   *
-   * @param restUntilMs - End of a planned idle period, on the state machine's clock. Idle time does
-   *   not count as a stall.
-   * @returns the new time on the state machine's clock
+   * Advances by the elapsed real time, but limits the step after a stall. Planned idle time, until
+   * `restUntilMs` on this clock, does not count as a stall.
    */
   advance(nowMs: number, restUntilMs = 0): number {
     const restMs = Math.max(0, restUntilMs - this.#innerMs);
@@ -35,9 +31,7 @@ export class MachineTime {
     return this.#innerMs;
   }
 
-  /**
-   * Converts a time on the gossip state machine's stall-tolerant clock to a time on the real clock.
-   */
+  /** Converts a time on this clock to a time on the real clock. */
   toClockMs(innerMs: number): number {
     return this.#outerMs + Math.max(0, innerMs - this.#innerMs);
   }

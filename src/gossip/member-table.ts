@@ -3,10 +3,7 @@ import type { GossipTuning } from './config.ts';
 import { isLive, type Member } from './member.ts';
 import { NameIndex } from './name-index.ts';
 
-/**
- * Maximum number of random draws per member to pick, before scanning the whole member list instead
- * (memberlist `kRandomNodes`).
- */
+/** Maximum number of random draws per pick before a full scan (memberlist `kRandomNodes`). */
 const DRAWS_PER_PICK = 16;
 
 /**
@@ -20,10 +17,7 @@ export class MemberTable {
   #bySlot: (Member | undefined)[] = [];
   /** Members that are suspect, dead or left. Timers need to scan only these few members. */
   readonly #troubled = new Map<string, Member>();
-  /**
-   * Array indexes of all members in SWIM probe order, reshuffled after every member has been
-   * probed.
-   */
+  /** Indexes of all members in probe order, reshuffled after each round. */
   #ring = new Int32Array(16);
   #ringSize = 0;
   #ringNext = 0;
@@ -33,7 +27,6 @@ export class MemberTable {
     this.#random = random;
   }
 
-  /** Replaces the contents of this member table with a copy of another table. */
   adopt(other: MemberTable): void {
     this.#index = other.#index.clone();
     this.#bySlot = other.#bySlot.slice();
@@ -63,10 +56,7 @@ export class MemberTable {
     for (const member of this.#bySlot) if (member !== undefined) yield member;
   }
 
-  /**
-   * Returns the members that are suspect, dead or left. The caller may change the member table
-   * while iterating.
-   */
+  /** Returns the suspect, dead and left members. The table may change during the iteration. */
   troubled(): Iterable<Member> {
     return this.#troubled.values();
   }
@@ -98,10 +88,7 @@ export class MemberTable {
     if (place < this.#ringNext) this.#ringNext--;
   }
 
-  /**
-   * Returns the next member to probe. Round robin over a shuffled list probes each member once per
-   * round (SWIM section 4.3).
-   */
+  /** Returns the next member to probe, so that each gets one probe per round (SWIM section 4.3). */
   nextOnRing(accept: (member: Member) => boolean): Member | undefined {
     for (let looked = 0; looked <= this.#ringSize; looked++) {
       if (this.#ringNext >= this.#ringSize) {
@@ -117,8 +104,7 @@ export class MemberTable {
   /** Picks up to `count` distinct random members that satisfy `accept`. */
   pick(count: number, accept: (member: Member) => boolean): Member[] {
     const picked: Member[] = [];
-    // In a large cluster, pick members by random draws first. Scanning all members for each packet
-    // is too slow.
+    // In a large cluster, draw at random first. Scanning all members for each packet is too slow.
     const isLarge = this.#ringSize > count * DRAWS_PER_PICK * 2;
     for (let draw = 0; isLarge && draw < count * DRAWS_PER_PICK; draw++) {
       if (picked.length === count) return picked;
@@ -145,10 +131,7 @@ export class MemberTable {
     return candidates.slice(0, count);
   }
 
-  /**
-   * Inserts a new member at a random position in the probe order, so that it is not always probed
-   * last.
-   */
+  /** Inserts a new member at a random position, so that it is not always probed last. */
   #enterRing(slot: number): void {
     if (this.#ringSize === this.#ring.length) {
       const grown = new Int32Array(this.#ring.length * 2);
@@ -204,7 +187,6 @@ export class FailedMembers {
     if (isFull && oldest !== undefined) this.#members.delete(oldest);
   }
 
-  /** Removes a member from the list of failed members. Returns true if the member was listed. */
   delete(name: string): boolean {
     return this.#members.delete(name);
   }

@@ -2,27 +2,19 @@ import { ByteWriter, utf8Text } from './bytes.ts';
 import { META_BYTES_MAX } from './messages.ts';
 import { decodeMsgpack, type MsgpackValue, writeMsgpack } from './msgpack.ts';
 
-/**
- * Magic byte that marks a member's metadata as serf tags (serf.go `tagMagicByte`). Metadata without
- * this byte is just a role name.
- */
+/** First byte of serf tags (serf.go `tagMagicByte`). Metadata without it is just a role name. */
 const TAG_MAGIC = 0xff;
-/** Name of the serf tag that holds a member's role. */
 const ROLE_TAG = 'role';
 const WEFT_ROLE = 'weft';
-/**
- * Name of the serf tag that holds the time of a node's last address change, in epoch milliseconds.
- */
+/** Tag with the time of a node's last address change, in epoch milliseconds. */
 export const MOVED_TAG = 'moved';
 /** Name of the serf tag of a node that answers queries with TLS on its gossip port. */
 export const QUERIES_TAG = 'queries';
-/** MessagePack encoding of the tag `role=weft`. */
 const WEFT_ROLE_ENTRY: Uint8Array = roleEntry();
 
 /**
- * Encodes a weft node's metadata as serf tags (serf.go `encodeTags`), with the role `weft` first.
+ * Encodes metadata as serf tags (serf.go `encodeTags`), with the role `weft` first.
  *
- * @param tags - Additional tags to advertise.
  * @throws {RangeError} if `tags` includes a role, or the result exceeds {@link META_BYTES_MAX}
  */
 export function encodeTags(tags: ReadonlyMap<string, string>): Uint8Array {
@@ -42,10 +34,8 @@ export function encodeTags(tags: ReadonlyMap<string, string>): Uint8Array {
 }
 
 /**
- * Decodes the serf tags in a member's metadata. As in serf, metadata without the magic byte is the
- * value of the `role` tag. Never throws.
- *
- * @returns the tags with text values, by name; an empty map if the metadata is malformed
+ * Decodes the serf tags that have text values. As in serf, metadata without the magic byte is the
+ * `role`. Malformed metadata gives an empty map.
  */
 export function decodeTags(meta: Uint8Array): ReadonlyMap<string, string> {
   const tags = new Map<string, string>();
@@ -64,21 +54,15 @@ export function decodeTags(meta: Uint8Array): ReadonlyMap<string, string> {
   return tags;
 }
 
-/**
- * Returns the time at which a member took its present address; 0 if the address has never changed.
- */
+/** Returns the time at which a member took its present address, or 0 if it never moved. */
 export function movedAtMs(meta: Uint8Array): number {
   const text = decodeTags(meta).get(MOVED_TAG) ?? '';
   return /^\d{1,15}$/.test(text) ? Number(text) : 0;
 }
 
-/**
- * Checks whether a gossip member's metadata has the tag `role=weft`. Only weft nodes understand
- * endpoint table messages.
- */
+/** Checks for the tag `role=weft`. Only weft nodes understand endpoint table messages. */
 export function isWeftMeta(meta: Uint8Array): boolean {
-  // Try a byte comparison before decoding the tags, because this check runs for each packet sent.
-  // weft nodes encode the role tag first.
+  // This runs for each packet sent, so compare bytes first. weft nodes put the role tag first.
   const isFirst = WEFT_ROLE_ENTRY.every((byte, index) => meta[index + 2] === byte);
   if (isFirst && meta[0] === TAG_MAGIC) return true;
   return decodeTags(meta).get(ROLE_TAG) === WEFT_ROLE;

@@ -4,10 +4,7 @@ import type { Suspicion } from './suspicion.ts';
 
 /** Member states, indexed by their wire value (memberlist `NodeStateType`). */
 export const MEMBER_STATES = ['alive', 'suspect', 'dead', 'left'] as const;
-/**
- * State of a member. 'suspect' still counts as live, 'dead' means failed, and 'left' means a
- * graceful leave.
- */
+/** 'suspect' still counts as live, 'dead' means failed, and 'left' means a graceful leave. */
 export type MemberState = (typeof MEMBER_STATES)[number];
 
 /** Public view of a member, as reported to the agent. */
@@ -16,28 +13,18 @@ export interface MemberView extends PeerAddress {
   readonly state: MemberState;
   readonly incarnation: number;
   readonly meta: Uint8Array;
-  /**
-   * Minimum, maximum and current version of the member's memberlist protocol, then of its serf
-   * (delegate) protocol.
-   */
+  /** Minimum, maximum and current version of memberlist's protocol, then of serf's. */
   readonly versions: Uint8Array;
 }
 
-/**
- * Internal state of a gossip member. The object is immutable, so that the member tables of
- * simulated nodes can share it.
- */
+/** Internal state of a member. It is immutable, so that simulated nodes can share it. */
 export interface Member extends MemberView {
-  /**
-   * Time at which the member became suspect, dead or left. 0 for an alive member, which needs no
-   * timestamp.
-   */
+  /** Time at which the member became suspect, dead or left. 0 for an alive member. */
   readonly stateChangedMs: number;
   /** Suspicion timer, defined only while `state` is 'suspect'. */
   readonly suspicion: Suspicion | undefined;
 }
 
-/** Checks whether `member` is alive or suspect. */
 export function isLive(member: { readonly state: MemberState }): boolean {
   return member.state === 'alive' || member.state === 'suspect';
 }
@@ -48,7 +35,6 @@ export function viewMember(member: Member): MemberView {
   return { name, address, port, state, incarnation, meta, versions };
 }
 
-/** Creates a member from an alive message. */
 export function newMember(alive: Omit<Alive, 'kind'>): Member {
   const { node: name, address, port, incarnation, meta, versions } = alive;
   return {

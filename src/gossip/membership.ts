@@ -13,15 +13,9 @@ import type { PushPullNode } from './push-pull.ts';
 import { RateLimiter } from './rate-limiter.ts';
 import { Suspicion, suspicionMinMs } from './suspicion.ts';
 
-/**
- * Maximum SWIM incarnation number, which has 32 bits on the wire. A node at this value can no
- * longer refute.
- */
+/** Maximum incarnation, which has 32 bits on the wire. A node at this value cannot refute. */
 const INCARNATION_MAX = 0xffff_ffff;
-/**
- * Minimum interval between name conflict events about one member, and between unicast corrections
- * of membership state to one peer.
- */
+/** Minimum interval between conflict events about a member, or between corrections to a peer. */
 const RATE_LIMIT_MS = 1_000;
 
 /**
@@ -37,12 +31,8 @@ export interface MembershipParts {
   readonly queue: BroadcastQueue;
   readonly awareness: Awareness;
   readonly outbox: Outbox;
-  /** Sends one membership message directly to a peer. */
   readonly sendDirect: (to: PeerAddress, update: MemberUpdate) => void;
-  /**
-   * Returns one shared object for all equal copies of an alive member, to save memory in
-   * simulations. See {@link Sharing}.
-   */
+  /** See {@link Sharing}. */
   readonly share?: ((member: Member) => Member) | undefined;
 }
 
@@ -56,20 +46,13 @@ export interface MembershipParts {
 export class Membership {
   readonly #parts: MembershipParts;
   readonly #selfName: string;
-  /**
-   * Rate limiter for name conflict events and for unicast corrections of membership state, keyed by
-   * member name or peer address.
-   */
+  /** Limit on conflict events by member name, and on unicast corrections by peer address. */
   readonly #rateLimiter = new RateLimiter(RATE_LIMIT_MS);
   readonly #failed: FailedMembers;
   #leaving = false;
-  /**
-   * Cached time of the next suspicion timer, as returned by {@link nextDeadlineMs}. Undefined if
-   * the time must be recomputed.
-   */
+  /** Cached result of {@link nextDeadlineMs}. Undefined if it must be recomputed. */
   #deadlineMs: number | undefined;
 
-  /** @param self - This node's own member entry, which the constructor adds to the member table. */
   constructor(parts: MembershipParts, self: Member) {
     this.#parts = parts;
     this.#failed = new FailedMembers(parts.tuning);
@@ -78,7 +61,6 @@ export class Membership {
     this.#broadcast(aliveOf(self));
   }
 
-  /** This node's current entry in the member table. */
   get self(): Member {
     const self = this.#parts.table.get(this.#selfName);
     invariant(self !== undefined, 'a node is a member to itself');
@@ -89,26 +71,16 @@ export class Membership {
     return this.#leaving;
   }
 
-  /**
-   * Returns the failed members that were removed from the member table but are remembered for
-   * reconnects, oldest first.
-   */
   failed(): Iterable<Member> {
     return this.#failed.values();
   }
 
-  /**
-   * Finds a gossip member by name, including failed members that are remembered only for
-   * reconnects.
-   */
+  /** Finds a member, even a failed one that is remembered only for reconnects. */
   find(name: string): Member | undefined {
     return this.#parts.table.get(name) ?? this.#failed.get(name);
   }
 
-  /**
-   * Marks a failed member as left, which stops reconnect attempts. A serf leave intent triggers
-   * this.
-   */
+  /** Marks a failed member as left after a serf leave intent, which stops reconnect attempts. */
   declareLeft(name: string): void {
     const member = this.find(name);
     if (member?.state !== 'dead') return;
@@ -118,11 +90,7 @@ export class Membership {
     this.#report('left', left);
   }
 
-  /**
-   * Applies an alive, suspect or dead message to the member table.
-   *
-   * @param from - Source address, if the message arrived in a packet.
-   */
+  /** @param from - Source address, if the message arrived in a packet. */
   apply(update: MemberUpdate, nowMs: number, from?: PeerAddress): void {
     if (update.kind === 'alive') this.#alive(update, nowMs);
     else {
@@ -173,10 +141,7 @@ export class Membership {
     return { kind: 'suspect', incarnation, node: name, from: this.#selfName };
   }
 
-  /**
-   * Broadcasts that this node leaves the cluster. Afterwards the node no longer refutes suspect or
-   * dead messages about itself.
-   */
+  /** Broadcasts the leave. Afterwards this node no longer refutes suspect or dead messages. */
   leave(nowMs: number): void {
     if (this.#leaving) return;
     this.#leaving = true;
@@ -184,9 +149,7 @@ export class Membership {
     this.#dead({ kind: 'dead', incarnation, node: name, from: name }, nowMs);
   }
 
-  /**
-   * Declares timed-out suspects dead, notifies the remaining suspects, and reaps long-dead members.
-   */
+  /** Declares timed-out suspects dead, notifies the others, and reaps long-dead members. */
   expire(nowMs: number): void {
     const { tuning, table } = this.#parts;
     for (const member of table.troubled()) {
@@ -205,10 +168,7 @@ export class Membership {
     this.#rateLimiter.expire(nowMs);
   }
 
-  /**
-   * Returns the time at which the next suspicion times out or needs a reminder. Returns Infinity if
-   * no member is suspect.
-   */
+  /** Returns the time of the next timeout or reminder, or Infinity if no member is suspect. */
   nextDeadlineMs(): number {
     if (this.#deadlineMs !== undefined) return this.#deadlineMs;
     let deadlineMs = Number.POSITIVE_INFINITY;
@@ -246,8 +206,7 @@ export class Membership {
     } else if (update.incarnation > known.incarnation || reclaimed) {
       this.#update(known, update);
     } else if (known.state === 'dead' && this.#rateLimiter.allow(known.name, nowMs)) {
-      // This node considers the member dead, but another node sees it alive. Notify the member so
-      // that it can refute immediately.
+      // Another node sees this dead member alive. Notify it, so that it can refute at once.
       this.#notifySuspect({ ...known, address: update.address, port: update.port });
     }
   }
@@ -257,7 +216,6 @@ export class Membership {
     this.#parts.sendDirect({ address, port }, { kind: 'suspect', incarnation, node, from });
   }
 
-  /** Adds a newly seen member to the member table and rebroadcasts its alive message. */
   #addMember(update: Alive): void {
     const { table, tuning, outbox } = this.#parts;
     if (update.incarnation === 0) return; // Incarnations start at 1. memberlist also ignores 0.
@@ -284,10 +242,7 @@ export class Membership {
     if (updated && isLive({ state })) this.#report('updated', member);
   }
 
-  /**
-   * Handles an alive message about this node. Refutes a conflicting message, which may come from an
-   * earlier run with a higher incarnation.
-   */
+  /** Refutes a conflicting message, which may come from an earlier run of this node. */
   #aliveAboutSelf(update: Alive): void {
     const { self } = this;
     const same =
@@ -301,8 +256,7 @@ export class Membership {
     const member = this.#parts.table.get(update.node);
     if (member === undefined || update.incarnation < member.incarnation) return;
     if (member.suspicion !== undefined) {
-      // Independent confirmations of a suspicion shorten its timeout, so rebroadcast each
-      // confirmation.
+      // Independent confirmations shorten the timeout, so rebroadcast each one.
       if (member.suspicion.confirm(update.from)) {
         this.#broadcast(update);
         this.#deadlineMs = undefined;
@@ -361,10 +315,7 @@ export class Membership {
     return kept;
   }
 
-  /**
-   * Broadcasts an alive message for this node, with an incarnation higher than the refuted
-   * message's.
-   */
+  /** Broadcasts an alive message with an incarnation above `accused`. */
   #refute(accused: number): void {
     const { self } = this;
     const incarnation = Math.min(INCARNATION_MAX, Math.max(self.incarnation, accused) + 1);
@@ -390,10 +341,7 @@ export class Membership {
     });
   }
 
-  /**
-   * Frees space in the member table by removing the member that failed or left longest ago. Returns
-   * false if there is none.
-   */
+  /** Removes the member that failed or left longest ago. Returns false if there is none. */
   #makeRoom(): boolean {
     let oldest: Member | undefined;
     for (const member of this.#parts.table.troubled()) {
@@ -404,10 +352,7 @@ export class Membership {
     return oldest !== undefined;
   }
 
-  /**
-   * Removes a dead or left member from the member table, as memberlist does. Remembers a dead
-   * member separately for reconnects, as serf does.
-   */
+  /** Removes a member, as memberlist does. Remembers a dead one for reconnects, as serf does. */
   #reap(member: Member): void {
     if (member.name === this.#selfName) return;
     this.#parts.table.delete(member.name);

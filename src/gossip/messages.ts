@@ -3,10 +3,7 @@ import { FieldReader, NODE_NAME_BYTES_MAX } from './field-reader.ts';
 import { decodeMsgpack, type MsgpackInput, writeMsgpack } from './msgpack.ts';
 import { addressBytes, type PeerAddress } from './peer-address.ts';
 
-/**
- * Type codes of gossip messages. The code is the first byte of a message (memberlist net.go
- * `messageType`).
- */
+/** First byte of each message (memberlist net.go `messageType`). */
 export const MESSAGE_TYPE = {
   ping: 0,
   indirectPing: 1,
@@ -27,10 +24,7 @@ export const MESSAGE_TYPE = {
 
 /** Maximum size of a node's metadata (memberlist `MetaMaxSize`). */
 export const META_BYTES_MAX = 512;
-/**
- * Size of memberlist's `Vsn` field: minimum, maximum and current version of the memberlist
- * protocol, then of the serf (delegate) protocol.
- */
+/** Size of `Vsn`: minimum, maximum and current version of memberlist's protocol, then serf's. */
 export const VERSIONS_BYTES = 6;
 
 /** Sender of a ping. The ack goes to this address instead of the packet's source address. */
@@ -38,10 +32,7 @@ export interface PingSource extends PeerAddress {
   readonly node: string;
 }
 
-/**
- * Direct probe of a member. `node` names the intended receiver, and any other node ignores the
- * ping.
- */
+/** Direct probe. Any receiver other than `node` ignores it. */
 export interface Ping {
   readonly kind: 'ping';
   readonly sequence: number;
@@ -49,10 +40,7 @@ export interface Ping {
   readonly source?: PingSource;
 }
 
-/**
- * SWIM request to ping the member `node` at address `target` on the sender's behalf. The response
- * is an ack or a nack with the same sequence number.
- */
+/** Request to ping `node` at `target`. The ack or nack carries the same sequence number. */
 export interface IndirectPing {
   readonly kind: 'indirectPing';
   readonly sequence: number;
@@ -62,7 +50,6 @@ export interface IndirectPing {
   readonly source?: PingSource;
 }
 
-/** SWIM ack: the response to the ping with the same sequence number. */
 export interface Ack {
   readonly kind: 'ack';
   readonly sequence: number;
@@ -80,17 +67,11 @@ export interface Alive extends PeerAddress {
   readonly incarnation: number;
   readonly node: string;
   readonly meta: Uint8Array;
-  /**
-   * Memberlist and serf protocol versions of the member: {@link VERSIONS_BYTES} bytes, or fewer
-   * from old memberlist releases.
-   */
+  /** Protocol versions: {@link VERSIONS_BYTES} bytes, or fewer from old memberlist releases. */
   readonly versions: Uint8Array;
 }
 
-/**
- * SWIM message in which the member `from` declares the member `node` suspect or dead. A node that
- * declares itself dead has left.
- */
+/** Claim of `from` that `node` is suspect or dead. A node that declares itself dead has left. */
 export interface SuspectOrDead {
   readonly kind: 'suspect' | 'dead';
   readonly incarnation: number;
@@ -104,7 +85,6 @@ export interface UserMessage {
   readonly payload: Uint8Array;
 }
 
-/** Membership message that SWIM disseminates by gossip. */
 export type MemberUpdate = Alive | SuspectOrDead;
 /** Any memberlist message that a UDP packet can carry. */
 export type Message = Ping | IndirectPing | Ack | Nack | MemberUpdate | UserMessage;
@@ -184,10 +164,7 @@ export function decodeMessage(bytes: Uint8Array, defaultPort = 0): Message | Mes
   return message === undefined || fields?.failed === true ? 'malformed' : message;
 }
 
-/**
- * Memberlist message types that the decoder of single UDP messages rejects: TCP-only messages, and
- * wrappers such as compound.
- */
+/** Types that are invalid as a single UDP message: TCP-only ones, and wrappers such as compound. */
 const MISPLACED: ReadonlySet<number> = new Set([
   MESSAGE_TYPE.pushPull,
   MESSAGE_TYPE.error,
@@ -232,10 +209,7 @@ function readIndirectPing(fields: FieldReader, defaultPort: number): Message {
   };
 }
 
-/**
- * Reads the reply address from a ping. Old memberlist releases omit this address, and the ack then
- * goes to the packet's source address.
- */
+/** Reads a ping's reply address. Old memberlist releases omit it; the packet's source applies. */
 function readSource(fields: FieldReader): PingSource | undefined {
   if (!fields.present('SourceAddr') || !fields.present('SourcePort')) return undefined;
   return {

@@ -40,7 +40,6 @@ export type MsgpackFault =
   | 'unsafe-integer'
   | 'bad-map-key';
 
-/** Decoded MessagePack value with its end offset, or the reason why decoding failed. */
 export type MsgpackResult =
   | { readonly ok: true; readonly value: MsgpackValue; readonly end: number }
   | { readonly ok: false; readonly fault: MsgpackFault };
@@ -55,9 +54,7 @@ export const MSGPACK_DEPTH_MAX = 8;
  */
 export const MSGPACK_VALUES_MAX = 262_144;
 
-/**
- * Encodes `value` as MessagePack into `writer`, using the shortest form for integers and lengths.
- */
+/** Uses the shortest form for integers and lengths. */
 export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
   if (value === null) writer.uint8(0xc0);
   else if (typeof value === 'boolean') writer.uint8(value ? 0xc3 : 0xc2);
@@ -77,7 +74,6 @@ export function writeMsgpack(writer: ByteWriter, value: MsgpackInput): void {
   }
 }
 
-/** Encodes `value` as MessagePack. */
 export function encodeMsgpack(value: MsgpackInput): Uint8Array {
   const writer = new ByteWriter();
   writeMsgpack(writer, value);
@@ -137,9 +133,7 @@ export function decodeMsgpack(bytes: Uint8Array, offset = 0): MsgpackResult {
     : { ok: false, fault: reader.fault };
 }
 
-/**
- * MessagePack decoder that remembers its first error. After an error, every read returns null or 0.
- */
+/** Decoder that remembers its first error. After an error, every read returns null or 0. */
 class Reader {
   fault: MsgpackFault | undefined;
   offset: number;

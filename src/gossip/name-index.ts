@@ -1,11 +1,7 @@
 import { fnv1a } from './checksums.ts';
 
-/**
- * Seed for hashing node names in the name index. The seed keeps this hash independent of other
- * hashes of the same names.
- */
+/** Seed that keeps this hash independent of other hashes of the same names. */
 const HASH_SEED = 3;
-/** Marker for an empty bucket of the hash table. */
 const EMPTY = -1;
 const PLACES_MIN = 16;
 
@@ -17,18 +13,12 @@ const PLACES_MIN = 16;
  * is BOUNDED by `membersMax`, which the callers enforce.
  */
 export class NameIndex {
-  /**
-   * Hash table that holds the array index of each node name. Its size is a power of two and at
-   * least twice the number of names.
-   */
+  /** Hash table of indexes. Its size is a power of two and at least twice the number of names. */
   #places = new Int32Array(PLACES_MIN).fill(EMPTY);
   #names: (string | undefined)[] = [];
   #free: number[] = [];
   #size = 0;
-  /**
-   * True if this name index shares its arrays with a clone, so the arrays must be copied before the
-   * next write.
-   */
+  /** True if a clone shares the arrays, which must then be copied before the next write. */
   #isShared = false;
 
   /** Returns a copy-on-write clone in which each node name keeps its array index. */
@@ -43,7 +33,6 @@ export class NameIndex {
     return copy;
   }
 
-  /** Number of node names that have an array index. */
   get size(): number {
     return this.#size;
   }
@@ -53,14 +42,10 @@ export class NameIndex {
     return this.#names.length;
   }
 
-  /**
-   * Returns the node name that is assigned to an array index, or undefined if the index is free.
-   */
   nameOf(slot: number): string | undefined {
     return this.#names[slot];
   }
 
-  /** Returns the array index assigned to a node name, or undefined if the name has none. */
   get(name: string): number | undefined {
     const slot = this.#places[this.#placeOf(name)];
     return slot === EMPTY ? undefined : slot;
@@ -92,10 +77,7 @@ export class NameIndex {
     return slot;
   }
 
-  /**
-   * Shifts later hash table entries back into an emptied bucket, so that linear probing still finds
-   * them.
-   */
+  /** Shifts later entries back into an emptied bucket, so that linear probing still finds them. */
   #close(emptied: number): void {
     const mask = this.#places.length - 1;
     let hole = emptied;
@@ -103,8 +85,7 @@ export class NameIndex {
       const slot = this.#places[place] ?? EMPTY;
       if (slot === EMPTY) break;
       const home = this.#homeOf(this.#names[slot] ?? '');
-      // Move this hash table entry into the emptied bucket if that bucket lies on the entry's
-      // linear probing path.
+      // Move the entry into the emptied bucket if that lies on its probing path.
       if (((place - home) & mask) >= ((place - hole) & mask)) {
         this.#places[hole] = slot;
         hole = place;
@@ -125,10 +106,7 @@ export class NameIndex {
     return fnv1a(name, HASH_SEED) & (this.#places.length - 1);
   }
 
-  /**
-   * Returns the hash table bucket that holds a node name, or the empty bucket in which to insert
-   * the name.
-   */
+  /** Returns the bucket that holds a name, or the empty bucket in which to insert it. */
   #placeOf(name: string): number {
     const mask = this.#places.length - 1;
     for (let place = this.#homeOf(name); ; place = (place + 1) & mask) {

@@ -5,14 +5,10 @@ import type { LabelDrop } from './label.ts';
 import { decodeMessage, MESSAGE_TYPE, type Message, type MessageDrop } from './messages.ts';
 import type { SealDrop } from './sealing.ts';
 
-/**
- * Size of memberlist's checksum header (`hasCrc`): a type byte and the CRC-32 of the rest of the
- * packet.
- */
+/** Size of memberlist's `hasCrc` header: a type byte and the CRC-32 of the rest of the packet. */
 export const CRC_HEADER_BYTES = 5;
 /** Size of the header of memberlist's compound message, excluding the per-message length fields. */
 export const COMPOUND_HEADER_BYTES = 2;
-/** Size of each length field in the header of memberlist's compound message. */
 export const COMPOUND_ENTRY_BYTES = 2;
 /** Maximum number of messages in one memberlist compound message, whose count field is one byte. */
 export const COMPOUND_MESSAGES_MAX = 255;
@@ -21,10 +17,7 @@ export const COMPOUND_MESSAGES_MAX = 255;
  * largest UDP datagram. memberlist allows 40 MiB per compressed message.
  */
 export const PACKET_DECOMPRESSED_BYTES_MAX = 65_536;
-/**
- * Maximum nesting depth of compound and compressed messages, to limit recursion. memberlist sends
- * two levels.
- */
+/** Maximum nesting of compound and compressed messages. memberlist sends two levels. */
 const DEPTH_MAX = 4;
 
 /** Reason for dropping a gossip packet or a message in it. Each reason has its own counter. */
@@ -37,20 +30,15 @@ export type PacketDrop =
   | 'truncated-compound'
   | 'too-deep';
 
-/**
- * Contents of a gossip UDP packet: the decoded messages in order, and a reason for each dropped
- * message.
- */
+/** Messages of a UDP packet in order, and a reason for each dropped message. */
 export interface DecodedPacket {
   readonly messages: readonly Message[];
   readonly drops: readonly PacketDrop[];
 }
 
 /**
- * Splits a gossip packet into messages, after label removal and decryption. Never throws. The work
- * is bounded by the packet's length and {@link PACKET_DECOMPRESSED_BYTES_MAX}.
- *
- * @param defaultPort - See {@link decodeMessage}.
+ * Splits a packet into messages, after label removal and decryption. Never throws. The work is
+ * bounded by the packet's length and {@link PACKET_DECOMPRESSED_BYTES_MAX}.
  */
 export function decodePacket(bytes: Uint8Array, defaultPort = 0): DecodedPacket {
   let body = bytes;
@@ -90,8 +78,7 @@ class PacketDecoder implements DecodedPacket {
     const limits = { inMax: Number.POSITIVE_INFINITY, outMax: this.#decompressedLeft };
     const inner = decompress(bytes, limits);
     if (typeof inner === 'string') {
-      // After one message exceeds the decompression limit, drop the packet's other compressed
-      // messages too.
+      // After one message exceeds the limit, drop the packet's other compressed messages too.
       if (inner === 'too-large') this.#decompressedLeft = 0;
       this.drops.push(inner === 'truncated' ? 'bad-compression' : inner);
       return;
@@ -115,12 +102,7 @@ class PacketDecoder implements DecodedPacket {
   }
 }
 
-/**
- * Packs encoded messages into a memberlist compound message. A single message needs no wrapper and
- * is returned unchanged.
- *
- * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX} messages.
- */
+/** Packs 1 to {@link COMPOUND_MESSAGES_MAX} messages. A single one is returned unchanged. */
 export function encodeCompound(messages: readonly Uint8Array[]): Uint8Array {
   const [only] = messages;
   if (only !== undefined && messages.length === 1) return only;
@@ -130,9 +112,7 @@ export function encodeCompound(messages: readonly Uint8Array[]): Uint8Array {
   return writer.finish();
 }
 
-/**
- * Prepends a CRC header to a gossip packet. Receivers verify the CRC from memberlist protocol 5 on.
- */
+/** Prepends a CRC header, which receivers verify from memberlist protocol 5 on. */
 export function withChecksum(body: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(CRC_HEADER_BYTES + body.length);
   bytes[0] = MESSAGE_TYPE.hasCrc;
@@ -141,12 +121,7 @@ export function withChecksum(body: Uint8Array): Uint8Array {
   return bytes;
 }
 
-/**
- * Packs encoded messages into one UDP payload, without compression or encryption.
- *
- * @param messages - 1 to {@link COMPOUND_MESSAGES_MAX} messages.
- * @param checksum - True to prepend a CRC header.
- */
+/** Packs 1 to {@link COMPOUND_MESSAGES_MAX} messages, without compression or encryption. */
 export function encodePacket(messages: readonly Uint8Array[], checksum: boolean): Uint8Array {
   const body = encodeCompound(messages);
   return checksum ? withChecksum(body) : body;

@@ -13,21 +13,13 @@ import {
 import type { PeerAddress } from './peer-address.ts';
 import type { Wire } from './wire.ts';
 
-/**
- * First memberlist protocol version in which receivers check a packet's CRC (net.go
- * `rawSendMsgPacket`).
- */
+/** First memberlist protocol in which receivers check the CRC (net.go `rawSendMsgPacket`). */
 const CRC_VERSION = 5;
-/**
- * Minimum size at which a gossip packet is compressed. On smaller packets, LZW saves few bytes and
- * costs sender and receiver CPU time.
- */
+/** Minimum size for compression. On smaller packets, LZW costs CPU time and saves few bytes. */
 const COMPRESS_BYTES_MIN = 768;
 
-/** Queue of gossip broadcasts, with a flag that restricts them to weft nodes. */
 export interface BroadcastSource {
   readonly queue: BroadcastQueue;
-  /** True if only weft nodes understand the queued broadcasts. */
   readonly weftOnly: boolean;
 }
 
@@ -48,30 +40,20 @@ export class PacketSender {
     this.#parts = parts;
   }
 
-  /**
-   * Sends `messages` in one packet, followed by piggybacked broadcasts.
-   *
-   * @param node - Name of the receiver, or empty if unknown.
-   */
+  /** Sends one packet, filled up with broadcasts. `node` is the receiver, or empty if unknown. */
   send(to: PeerAddress, node: string, messages: readonly Message[]): void {
     const own = messages.map(encodeMessage);
     const usedBytes = own.reduce((sum, part) => sum + part.length + COMPOUND_ENTRY_BYTES, 0);
     this.#emit(to, node, [...own, ...this.#takeBroadcasts(node, usedBytes, own.length)]);
   }
 
-  /**
-   * Sends a member one packet of queued gossip broadcasts, if any are queued that the member
-   * understands.
-   */
+  /** Sends one packet of the queued broadcasts that the member understands, if there are any. */
   sendBroadcasts(to: PeerAddress, node: string): void {
     const broadcasts = this.#takeBroadcasts(node, 0, 0);
     if (broadcasts.length > 0) this.#emit(to, node, broadcasts);
   }
 
-  /**
-   * Sends each encoded memberlist user message in its own UDP packet. The receiver must support
-   * memberlist's CRC header.
-   */
+  /** Sends each user message in its own packet. The receiver must support the CRC header. */
   sendUser(to: PeerAddress, messages: readonly Uint8Array[]): void {
     for (const message of messages) this.#push(to, [message], true);
   }

@@ -18,23 +18,17 @@ export function formatPeer(peer: PeerAddress): string {
     : `${peer.address}:${peer.port}`;
 }
 
-/** Checks whether two peers have the same address and port. */
 export function samePeer(a: PeerAddress, b: PeerAddress): boolean {
   return a.port === b.port && a.address === b.address;
 }
 
-/**
- * Encodes `address` as 4 or 16 bytes in network order, as memberlist does (Go's `net.IP`).
- *
- * @throws {RangeError} if `address` is neither an IPv4 nor an IPv6 address
- */
+/** Encodes an address as 4 or 16 bytes (Go's `net.IP`). Throws a RangeError if it is invalid. */
 export function addressBytes(address: string): Uint8Array {
   if (!address.includes(':')) {
     const value = parseIpv4(address);
     return Uint8Array.of(value >>> 24, value >>> 16, value >>> 8, value);
   }
-  // Reject IPv6 zones ("%eth0") and prefix lengths. The address parser accepts them, but they are
-  // meaningless to other nodes.
+  // The parser accepts zones ("%eth0") and prefix lengths, which mean nothing to other nodes.
   const plain = address.length <= ADDRESS_TEXT_LENGTH_MAX && /^[\da-f:.]+$/i.test(address);
   if (!plain || !Address6.isValid(address)) {
     throw new RangeError(
@@ -48,10 +42,8 @@ export function addressBytes(address: string): Uint8Array {
 }
 
 /**
- * Formats an IP address of 4 or 16 bytes. An IPv4-mapped IPv6 address, which Go's `net.IP` may use
- * for IPv4, becomes a dotted quad.
- *
- * @returns undefined if `bytes` has another length
+ * Formats 4 or 16 bytes, and returns undefined for other lengths. An IPv4-mapped IPv6 address,
+ * which Go's `net.IP` may use for IPv4, becomes a dotted quad.
  */
 export function addressText(bytes: Uint8Array): string | undefined {
   if (bytes.length === 16) {

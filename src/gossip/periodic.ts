@@ -3,7 +3,6 @@ export class Periodic {
   #nextMs: number;
   #lastMs = Number.NEGATIVE_INFINITY;
 
-  /** @param firstMs - Time at which the periodic action first runs. */
   constructor(firstMs: number) {
     this.#nextMs = firstMs;
   }
@@ -12,11 +11,7 @@ export class Periodic {
     return this.#nextMs;
   }
 
-  /**
-   * Checks whether the periodic action is due, and if so schedules its next run.
-   *
-   * @param intervalMs - Interval until the next run.
-   */
+  /** Checks whether the action is due, and if so schedules its next run. */
   take(nowMs: number, intervalMs: number): boolean {
     if (nowMs < this.#nextMs) return false;
     this.#lastMs = nowMs;
@@ -25,10 +20,7 @@ export class Periodic {
     return true;
   }
 
-  /**
-   * Makes the periodic action run early: `pauseMs` after its previous run, or now if that time has
-   * passed.
-   */
+  /** Advances the next run to `pauseMs` after the previous one, or to now if that has passed. */
   hasten(nowMs: number, pauseMs: number): void {
     this.#nextMs = Math.min(this.#nextMs, Math.max(nowMs, this.#lastMs + pauseMs));
   }

@@ -5,19 +5,13 @@ import type { MemberTable } from './member-table.ts';
 import type { Ack, IndirectPing, Message, Nack, Ping, PingSource } from './messages.ts';
 import type { PeerAddress } from './peer-address.ts';
 
-/**
- * Maximum number of concurrent indirect SWIM pings that this node sends on behalf of other nodes.
- * Further requests are dropped. Specific to weft.
- */
+/** Maximum number of pending pings for other nodes. More are dropped. Specific to weft. */
 export const RELAYS_MAX = 1_024;
 /** First memberlist protocol versions that support nacks and TCP pings, respectively (net.go). */
 const NACK_VERSION = 4;
 const STREAM_PING_VERSION = 3;
 
-/**
- * Action that SWIM's failure detector asks its caller to perform: send a packet, ping over TCP, or
- * suspect a member. In a 'send', `node` is the receiver's name, or empty if unknown.
- */
+/** Action for the caller. In a 'send', `node` is the receiver's name, or empty if unknown. */
 export type ProbeAction =
   | {
       readonly kind: 'send';
@@ -33,22 +27,15 @@ export type ProbeAction =
     }
   | { readonly kind: 'suspect'; readonly node: string; readonly incarnation: number };
 
-/** State of the SWIM probe in progress. */
 interface Probe {
   readonly sequence: number;
   readonly target: PeerAddress & { readonly name: string; readonly incarnation: number };
   readonly streamPing: boolean;
-  /**
-   * Deadline for the ack to the direct ping, after which indirect pings are sent. Without any ack
-   * by `untilMs`, the probed member becomes a suspect.
-   */
+  /** Time at which indirect pings start. Without any ack by `untilMs`, the member is suspected. */
   readonly directUntilMs: number;
   readonly untilMs: number;
   phase: 'direct' | 'indirect';
-  /**
-   * Number of members that were asked to nack a failed indirect ping. Missing nacks indicate that
-   * this node itself is unhealthy (Lifeguard).
-   */
+  /** Number of members asked for a nack. Missing nacks show poor local health (Lifeguard). */
   nacksExpected: number;
   nacks: number;
 }
@@ -66,10 +53,7 @@ export interface ProberParts {
   readonly table: MemberTable;
   readonly awareness: Awareness;
   readonly self: PeerAddress & { readonly name: string };
-  /**
-   * Initial sequence number of this node's SWIM pings. Must be hard to guess, because only the
-   * sequence number matches an ack to its ping.
-   */
+  /** Must be hard to guess, because only the sequence number matches an ack to its ping. */
   readonly firstSequence: number;
 }
 
@@ -85,10 +69,7 @@ export class Prober {
   #sequence: number;
   #probe: Probe | undefined;
   #lossAtMs = Number.NEGATIVE_INFINITY;
-  /**
-   * Unanswered SWIM pings sent on behalf of other nodes, by local sequence number. Each entry
-   * expires after the ping timeout. The map is BOUNDED by {@link RELAYS_MAX}.
-   */
+  /** Unanswered pings for other nodes, by local sequence number. BOUNDED by {@link RELAYS_MAX}. */
   readonly #relays = new Map<number, Relay>();
 
   constructor(parts: ProberParts) {
@@ -103,7 +84,6 @@ export class Prober {
     return this.#probe !== undefined;
   }
 
-  /** Time at which a direct SWIM ping last went unanswered. */
   get lossAtMs(): number {
     return this.#lossAtMs;
   }
@@ -151,10 +131,7 @@ export class Prober {
     return actions;
   }
 
-  /**
-   * Handles a SWIM ack. The ack completes this node's probe, or is forwarded to the node that
-   * requested an indirect ping.
-   */
+  /** Completes this node's probe, or forwards the ack to the node that asked for the ping. */
   ack({ sequence }: Ack): ProbeAction[] {
     if (this.#probe?.sequence === sequence) {
       this.#probe = undefined;
@@ -171,10 +148,7 @@ export class Prober {
     if (probe?.sequence === sequence && probe.nacks < probe.nacksExpected) probe.nacks++;
   }
 
-  /**
-   * Pings a member on behalf of another node (SWIM's indirect ping). Returns undefined if too many
-   * such pings are pending.
-   */
+  /** Pings a member for another node. Returns undefined if too many such pings are pending. */
   relay(request: IndirectPing, from: PeerAddress, nowMs: number): ProbeAction[] | undefined {
     if (this.#relays.size >= RELAYS_MAX) return undefined;
     const sequence = this.#nextSequence();
@@ -189,10 +163,6 @@ export class Prober {
     return [{ kind: 'send', to: request.target, node, messages: [ping] }];
   }
 
-  /**
-   * Returns the time at which the next pending SWIM ping times out, or Infinity if no ping is
-   * pending.
-   */
   nextDeadlineMs(): number {
     // All pings sent for other nodes have the same timeout, so the oldest expires first.
     const [relay] = this.#relays.values();
@@ -236,8 +206,7 @@ export class Prober {
   #fail(probe: Probe): ProbeAction {
     this.#probe = undefined;
     const missing = probe.nacksExpected - probe.nacks;
-    // Worsen the local health score by one per missing nack. If no nacks were requested, count the
-    // failed probe as one.
+    // Each missing nack costs a point of health. If none was requested, the probe costs one.
     this.#parts.awareness.apply(probe.nacksExpected > 0 ? missing : 1);
     return { kind: 'suspect', node: probe.target.name, incarnation: probe.target.incarnation };
   }

@@ -1,13 +1,9 @@
 import type { MemberState } from './member.ts';
 import { VERSIONS_BYTES } from './messages.ts';
 
-/** State and protocol versions of a known member or of a node listed in a push/pull. */
 export interface Versioned {
   readonly state: MemberState;
-  /**
-   * Minimum, maximum and current version of the memberlist protocol, then of the serf (delegate)
-   * protocol. Old memberlist releases send fewer bytes or none.
-   */
+  /** Minimum, maximum and current version of memberlist, then serf. Old releases send fewer. */
   readonly versions: Uint8Array;
 }
 
@@ -17,22 +13,15 @@ const KINDS = [
   ['delegate', 3],
 ] as const;
 
-/**
- * Protocol layer, memberlist or its delegate (serf), in which the nodes' versions are incompatible.
- */
+/** Protocol layer in which the versions are incompatible: memberlist, or its delegate serf. */
 export type VersionConflict = (typeof KINDS)[number][0];
 
 /**
- * Checks that all alive nodes have compatible memberlist and serf protocol versions (memberlist
- * state.go `verifyProtocol`).
+ * Returns the layer in which the alive nodes of a push/pull (`remote`) and the known members,
+ * including this node, are incompatible (memberlist state.go `verifyProtocol`).
  *
- * A node that a push/pull lists without versions counts as version 0. Unlike memberlist, this
- * function skips already known members without versions, which would otherwise block every later
- * push/pull.
- *
- * @param remote - Nodes listed in a push/pull.
- * @param known - Known members, including this node.
- * @returns the protocol layer that conflicts, or undefined if all nodes are compatible
+ * A remote node without versions counts as version 0. Unlike in memberlist, known members without
+ * versions are skipped, because they would block every later push/pull.
  */
 export function versionConflict(
   remote: readonly Versioned[],

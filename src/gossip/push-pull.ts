@@ -12,16 +12,11 @@ import {
   type StreamOptions,
 } from './stream-envelope.ts';
 
-/**
- * Maximum size of the application state in a push/pull, or of a user message over TCP (memberlist
- * `maxPushStateBytes`, `maxUserMsgBytes`).
- */
+/** Maximum size of user data over TCP (memberlist `maxPushStateBytes`, `maxUserMsgBytes`). */
 export const STATE_BYTES_MAX: number = 20 * 1_024 * 1_024;
-/** Maximum number of members in one push/pull. */
 const NODES_MAX = 65_536;
 /**
- * Maximum size of one MessagePack struct on a gossip TCP stream. Fits a member's push/pull entry
- * with all fields at their limits.
+ * Maximum size of one struct on a stream. Fits a member's entry with all fields at their limits.
  */
 const STREAM_STRUCT_BYTES_MAX = 4_096;
 
@@ -50,19 +45,13 @@ export type StreamMessage =
 /** Reason for dropping a gossip TCP stream. Each reason has its own counter. */
 export type StreamDrop = EnvelopeDrop | 'malformed' | 'unknown-type';
 
-/**
- * Result of passing received TCP bytes to {@link StreamReader.push}. 'more' means that the gossip
- * message is still incomplete.
- */
+/** Result of {@link StreamReader.push}. 'more' means that the message is still incomplete. */
 export type StreamResult =
   | { readonly kind: 'more' }
   | { readonly kind: 'message'; readonly message: StreamMessage }
   | { readonly kind: 'drop'; readonly reason: StreamDrop };
 
-/**
- * Encodes this node's state for a memberlist push/pull: type byte, `pushPullHeader`, member states,
- * and application state.
- */
+/** Encodes the type byte, `pushPullHeader`, the member states and the application state. */
 export function encodePushPull(
   members: Iterable<Member>,
   userState: Uint8Array,
@@ -75,10 +64,7 @@ export function encodePushPull(
   return writer.bytes(userState).finish();
 }
 
-/**
- * Cache of each member's push/pull encoding. Member objects are immutable, so each is encoded only
- * once.
- */
+/** Members are immutable, so each is encoded only once. */
 const ENCODED_NODES = new WeakMap<Member, Uint8Array>();
 
 /** Encodes a member as memberlist's `pushNodeState`. */
@@ -105,10 +91,7 @@ export function encodeUserStream(payload: Uint8Array): Uint8Array {
   return writer.bytes(payload).finish();
 }
 
-/**
- * Settings for reading a gossip TCP stream. `defaultPort` applies to members listed without a port
- * (memberlist protocol 1).
- */
+/** Settings of a reader. `defaultPort` serves members without a port (memberlist protocol 1). */
 export interface StreamReaderOptions extends StreamOptions {
   readonly defaultPort?: number;
 }
@@ -122,37 +105,24 @@ export class StreamReader {
   readonly #terms: StreamReaderOptions;
   #bytes = new Uint8Array(4_096);
   #length = 0;
-  /**
-   * Offset of the next MessagePack struct in the receive buffer. 0 until the stream's label,
-   * encryption and compression have been removed.
-   */
+  /** Offset of the next struct. 0 until label, encryption and compression have been removed. */
   #offset = 0;
-  /**
-   * True if the buffer holds the complete gossip message, which is the case after decryption or
-   * decompression.
-   */
+  /** True if the buffer holds the whole message, as after decryption or decompression. */
   #whole = false;
   #type: number | undefined;
   #header: { join: boolean; nodesLeft: number; userBytes: number } | undefined;
   readonly #nodes: PushPullNode[] = [];
 
-  /**
-   * @param terms - Cluster label and encryption that the TCP stream must have. The default expects
-   *   neither.
-   */
+  /** @param terms - Label and encryption that the stream must have. By default neither. */
   constructor(terms: StreamReaderOptions = PLAIN_STREAM_OPTIONS) {
     this.#terms = terms;
   }
 
-  /** Number of bytes buffered from the TCP stream. */
   get size(): number {
     return this.#length;
   }
 
-  /**
-   * Consumes the next chunk of a gossip TCP stream. Do not call again once a message is complete or
-   * the stream is dropped.
-   */
+  /** Consumes a chunk. Do not call again once a message is complete or the stream is dropped. */
   push(chunk: Uint8Array): StreamResult {
     if (this.#length + chunk.length > STREAM_BYTES_MAX) return drop('too-large');
     this.#append(chunk);
@@ -235,10 +205,7 @@ export class StreamReader {
     return fields.failed ? drop('malformed') : message(result);
   }
 
-  /**
-   * Reads the next MessagePack struct from the TCP stream. Returns 'more' if the struct is
-   * incomplete, or 'drop' if it is malformed.
-   */
+  /** Reads the next struct. Returns 'more' if it is incomplete, or 'drop' if it is malformed. */
   #struct(): FieldReader | StreamResult {
     const end = Math.min(this.#length, this.#offset + STREAM_STRUCT_BYTES_MAX);
     const result: MsgpackResult = decodeMsgpack(this.#bytes.subarray(0, end), this.#offset);

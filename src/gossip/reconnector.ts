@@ -6,10 +6,7 @@ import type { MemberTable } from './member-table.ts';
 import { formatPeer, type PeerAddress } from './peer-address.ts';
 import { Periodic } from './periodic.ts';
 
-/**
- * Maximum number of seed addresses that gossip remembers for rejoining. A further seed evicts the
- * seed that was supplied longest ago.
- */
+/** Maximum number of remembered seeds. A further one evicts the one supplied longest ago. */
 export const SEEDS_MAX = 64;
 
 export interface ReconnectorParts {
@@ -17,10 +14,7 @@ export interface ReconnectorParts {
   readonly random: Random;
   readonly table: MemberTable;
   readonly outbox: Outbox;
-  /**
-   * Returns the failed members that were removed from the member table but are remembered for
-   * reconnects.
-   */
+  /** Returns the failed members that have left the member table and wait for a reconnect. */
   readonly failed: () => Iterable<Member>;
 }
 
@@ -30,15 +24,9 @@ export interface ReconnectorParts {
  */
 export class Reconnector {
   readonly #parts: ReconnectorParts;
-  /**
-   * Seed addresses for rejoining the gossip cluster, least recently supplied first. The map is
-   * BOUNDED by {@link SEEDS_MAX}.
-   */
+  /** Seeds, least recently supplied first. BOUNDED by {@link SEEDS_MAX}. */
   readonly #seeds = new Map<string, PeerAddress>();
-  /**
-   * Most recently supplied gossip seed addresses, kept to recognize new seeds. The set is BOUNDED
-   * by {@link SEEDS_MAX}.
-   */
+  /** Latest list of seeds, kept to recognize new ones. BOUNDED by {@link SEEDS_MAX}. */
   #listed: ReadonlySet<string> = new Set();
   #joinTurn: Periodic;
   readonly #reconnectTurn: Periodic;
@@ -50,19 +38,14 @@ export class Reconnector {
     this.#reconnectTurn = new Periodic(nowMs + random.next() * tuning.reconnectIntervalMs);
   }
 
-  /**
-   * Time of the next attempt to join the gossip cluster. Infinity while this node has live peers,
-   * because the SWIM probe timer then drives reconnects.
-   */
+  /** Time of the next join attempt. Infinity with live peers: the probe timer then reconnects. */
   get nextMs(): number {
     return this.#parts.table.liveCount <= 1 ? this.#joinTurn.nextMs : Number.POSITIVE_INFINITY;
   }
 
   /**
-   * Updates the list of gossip seeds. All members get the same list, so only a few random members
-   * contact each new seed.
-   *
-   * @returns the new seeds to start a push/pull with now
+   * Updates the seeds, and returns the new ones to contact now. All members get the same list, so
+   * only a few random members contact each new seed.
    */
   list(seeds: readonly PeerAddress[], nowMs: number): PeerAddress[] {
     const { tuning, table, random } = this.#parts;
@@ -72,14 +55,11 @@ export class Reconnector {
     const share = tuning.gossipNodes / table.liveCount;
     const chosen = before.size === 0 ? added : added.filter(() => random.next() < share);
     if (chosen.length > 0) this.#joinTurn = new Periodic(nowMs + tuning.joinRetryMs);
-    // Contact only a few seeds, because one response is enough to join. If this node stays alone,
-    // the retry contacts all seeds.
+    // One response is enough to join. If this node stays alone, the retry contacts all seeds.
     return chosen.slice(0, tuning.gossipNodes);
   }
 
-  /**
-   * Remembers gossip seed addresses, and returns the given addresses that belong to no live member.
-   */
+  /** Remembers the seeds, and returns those that belong to no live member. */
   add(seeds: readonly PeerAddress[]): PeerAddress[] {
     if (seeds.length > SEEDS_MAX) this.#parts.outbox.count('seeds_full');
     for (const seed of seeds.slice(0, SEEDS_MAX)) {

@@ -7,10 +7,7 @@ import { bytesEqual } from './bytes.ts';
 // Version 0 (protocol 1) pads the plaintext to 16-byte blocks with PKCS #7, always adding at least
 // one byte. Version 1 does not pad.
 
-/**
- * Size of an AES-GCM nonce. Random nonces are safe for 2^32 messages per key (NIST SP 800-38D,
- * 8.3).
- */
+/** Random nonces of this size are safe for 2^32 messages per key (NIST SP 800-38D, 8.3). */
 export const NONCE_BYTES = 12;
 const HEADER_BYTES = 1 + NONCE_BYTES;
 const TAG_BYTES = 16;
@@ -18,23 +15,14 @@ const BLOCK_BYTES = 16;
 
 /** Valid key sizes in bytes, for AES-128, AES-192 and AES-256. */
 const KEY_SIZES: readonly number[] = [16, 24, 32];
-/**
- * Maximum number of keys in the gossip keyring, because an undecryptable packet costs one
- * decryption attempt per key. memberlist has no limit.
- */
+/** Maximum number of keys. An undecryptable packet costs a try per key. memberlist has no limit. */
 export const KEYS_MAX = 32;
 
 /** AES-GCM implementation. The key size of 16, 24 or 32 bytes selects the AES variant. */
 export interface GossipCipher {
-  /**
-   * Encrypts `plaintext` with AES-GCM and returns the ciphertext followed by the authentication
-   * tag.
-   */
+  /** Returns the ciphertext, followed by the authentication tag. */
   seal(key: Uint8Array, nonce: Uint8Array, plaintext: Uint8Array, data: Uint8Array): Uint8Array;
-  /**
-   * Decrypts an AES-GCM ciphertext that ends with its authentication tag. Returns undefined if
-   * authentication fails.
-   */
+  /** Decrypts a ciphertext that ends with its tag. Returns undefined if authentication fails. */
   open(
     key: Uint8Array,
     nonce: Uint8Array,
@@ -43,13 +31,9 @@ export interface GossipCipher {
   ): Uint8Array | undefined;
 }
 
-/**
- * Version of memberlist's encryption format: 0 in memberlist protocol 1, otherwise 1 (net.go
- * `encryptionVersion`).
- */
+/** Format version: 0 in memberlist protocol 1, otherwise 1 (net.go `encryptionVersion`). */
 export type SealVersion = 0 | 1;
 
-/** Reason why decryption failed. */
 export type SealDrop = 'not-encrypted' | 'undecryptable';
 
 export interface SealOptions {
@@ -60,10 +44,7 @@ export interface SealOptions {
   readonly version?: SealVersion;
 }
 
-/**
- * Reason why a gossip encryption key was rejected. Sizes are in bytes. The detail never includes
- * key material.
- */
+/** Reason why a key was rejected. Sizes are in bytes. It never includes key material. */
 export type KeyringErrorDetail =
   | { readonly code: 'KEY_SIZE'; readonly bytes: number }
   | { readonly code: 'KEY_UNKNOWN' }
@@ -71,17 +52,12 @@ export type KeyringErrorDetail =
   | { readonly code: 'KEYRING_FULL'; readonly keysMax: number }
   | { readonly code: 'NO_CIPHER' };
 
-/** Returns the encrypted size of a plaintext of `plaintextBytes`. */
 export function sealedBytes(version: SealVersion, plaintextBytes: number): number {
   const padding = version === 0 ? BLOCK_BYTES - (plaintextBytes % BLOCK_BYTES) : 0;
   return HEADER_BYTES + plaintextBytes + padding + TAG_BYTES;
 }
 
-/**
- * Encrypts `plaintext` in memberlist's format.
- *
- * @param data - Associated data, which is authenticated but not included in the result.
- */
+/** Encrypts in memberlist's format. `data` is authenticated but not included in the result. */
 export function seal(plaintext: Uint8Array, data: Uint8Array, options: SealOptions): Uint8Array {
   const { cipher, key, nonce, version = 1 } = options;
   const sealed = cipher.seal(key, nonce, version === 0 ? padded(plaintext) : plaintext, data);
@@ -92,10 +68,7 @@ export function seal(plaintext: Uint8Array, data: Uint8Array, options: SealOptio
   return result;
 }
 
-/**
- * Decrypts a message in memberlist's encryption format, trying each key of the keyring. Returns
- * 'not-encrypted' if the format's version byte is invalid.
- */
+/** Decrypts with each key in turn. Returns 'not-encrypted' if the version byte is invalid. */
 export function open(
   sealed: Uint8Array,
   data: Uint8Array,
@@ -113,10 +86,7 @@ export function open(
   return 'undecryptable';
 }
 
-/**
- * Error for a rejected gossip encryption key, which callers should handle. Match on `detail.code`,
- * never on `message`.
- */
+/** Rejection of a key, which callers should handle. Match on `detail.code`, never on `message`. */
 export class KeyringError extends Error {
   override readonly name = 'KeyringError';
   readonly detail: KeyringErrorDetail;
@@ -138,17 +108,14 @@ export class Keyring {
   #keys: readonly Uint8Array[] = [];
 
   /**
-   * @param keys - Initial gossip encryption keys, primary key first. Duplicates are ignored.
+   * @param keys - Primary key first. Duplicates are ignored.
    * @throws {KeyringError} if a key has an invalid size, or there are too many keys
    */
   constructor(keys: readonly Uint8Array[] = []) {
     for (const key of keys) this.install(key);
   }
 
-  /**
-   * All gossip encryption keys, primary key first. An installed key is always returned as the same
-   * array object.
-   */
+  /** All keys, primary first. An installed key is always returned as the same array object. */
   get keys(): readonly Uint8Array[] {
     return this.#keys;
   }
@@ -181,11 +148,7 @@ export class Keyring {
     this.#keys = [...this.#keys, key.slice()];
   }
 
-  /**
-   * Makes an installed gossip key the primary key, which encrypts outgoing messages.
-   *
-   * @throws {KeyringError} if the key is not installed
-   */
+  /** Makes a key the primary key. Throws a {@link KeyringError} if it is not installed. */
   use(key: Uint8Array): void {
     const known = this.#find(key);
     if (known === undefined) {
@@ -197,11 +160,7 @@ export class Keyring {
     this.#keys = [known, ...this.#keys.filter((other) => other !== known)];
   }
 
-  /**
-   * Removes a key from the gossip keyring. Does nothing if the key is not installed.
-   *
-   * @throws {KeyringError} if the key is the primary key
-   */
+  /** Removes a key if it is installed. Throws a {@link KeyringError} for the primary key. */
   remove(key: Uint8Array): void {
     const known = this.#find(key);
     if (known !== undefined && known === this.primary) {
@@ -225,10 +184,7 @@ function padded(plaintext: Uint8Array): Uint8Array {
   return result;
 }
 
-/**
- * Removes PKCS #7 padding. Returns undefined for invalid padding, on which memberlist would crash
- * or truncate.
- */
+/** Removes PKCS #7 padding. Returns undefined if it is invalid, where memberlist may crash. */
 function unpadded(bytes: Uint8Array): Uint8Array | undefined {
   const padding = bytes.at(-1) ?? 0;
   const sane = padding >= 1 && padding <= BLOCK_BYTES && padding <= bytes.length;

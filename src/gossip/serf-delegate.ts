@@ -14,26 +14,14 @@ import {
   type SerfState,
 } from './serf-messages.ts';
 
-/**
- * Retention time of a serf join or leave intent about a node that is not a member (serf
- * `RecentIntentTimeout`).
- */
+/** Retention time of an intent about a node that is not a member (serf `RecentIntentTimeout`). */
 const INTENT_RETENTION_MS = 300_000;
-/**
- * Bytes reserved in a gossip packet for memberlist's CRC and compound headers. A serf broadcast
- * that does not fit beside them would stay queued forever.
- */
+/** Room for the CRC and compound headers. A broadcast that does not fit would stay queued. */
 const PACKET_OVERHEAD_BYTES = 16;
 
-/**
- * Number of recent Lamport times for which serf events and queries are remembered, to detect
- * duplicates (serf config.go `EventBuffer`, `QueryBuffer`).
- */
+/** Number of Lamport times kept to detect duplicates (serf `EventBuffer`, `QueryBuffer`). */
 export const RECENT_TIMES = 512;
-/**
- * Maximum number of serf events or queries remembered per Lamport time, far above normal load. serf
- * has no limit.
- */
+/** Maximum number of messages kept per Lamport time, far above normal load. serf has no limit. */
 export const RECENT_PER_TIME_MAX = 64;
 
 export interface SerfDelegateParts {
@@ -41,14 +29,8 @@ export interface SerfDelegateParts {
   readonly outbox: Pick<Outbox, 'count'>;
   /** Queue of broadcasts for all members, both weft nodes and serf agents. */
   readonly queue: Pick<BroadcastQueue, 'push' | 'has'>;
-  /** This node's name. */
   readonly self: string;
-  /**
-   * Lists all known gossip members, including failed members that are remembered only for
-   * reconnects.
-   */
   readonly members: () => Iterable<{ readonly name: string; readonly state: MemberState }>;
-  /** Returns the state of a member, or undefined if the member is unknown. */
   readonly stateOf: (name: string) => MemberState | undefined;
   /** Marks a failed member as left, for example after a force-leave. */
   readonly declareLeft: (name: string) => void;
@@ -56,7 +38,7 @@ export interface SerfDelegateParts {
 
 /** Latest serf join or leave intent of a member. */
 interface Status {
-  /** Lamport time of the member's latest serf join or leave intent. */
+  /** Lamport time of the intent. */
   time: number;
   /** True if the member has announced its leave, so that its departure is not a failure. */
   leaving: boolean;
@@ -78,15 +60,9 @@ export class SerfDelegate {
   readonly #clock = new LamportClock();
   readonly #events = new RecentMessages();
   readonly #queries = new RecentMessages();
-  /**
-   * Latest serf join or leave intent by member name. The map is BOUNDED by the number of members,
-   * because {@link collect} removes former members.
-   */
+  /** Latest intent by member. BOUNDED by the members: {@link collect} removes former ones. */
   readonly #statuses = new Map<string, Status>();
-  /**
-   * Latest serf join or leave intents about nodes that are not members. The map is BOUNDED by
-   * `membersMax`.
-   */
+  /** Latest intents about nodes that are not members. BOUNDED by `membersMax`. */
   readonly #intents = new Map<string, Intent & { readonly untilMs: number }>();
   #leaving = false;
 
@@ -94,10 +70,7 @@ export class SerfDelegate {
     this.#parts = parts;
   }
 
-  /**
-   * Handles a serf message, given as the payload of a memberlist `user` message. Rebroadcasts each
-   * new message once.
-   */
+  /** Handles the payload of a memberlist `user` message. Rebroadcasts each new message once. */
   receive(payload: Uint8Array, nowMs: number): void {
     const message = decodeSerfMessage(payload);
     if (typeof message === 'string') {
@@ -107,10 +80,7 @@ export class SerfDelegate {
     }
   }
 
-  /**
-   * Encodes the application state for a memberlist push/pull: serf's state, with weft's state as an
-   * extra field.
-   */
+  /** Encodes serf's state for a push/pull, with weft's state as an extra field. */
   wrapState(weft: Uint8Array): Uint8Array {
     const members = [...this.#parts.members()];
     const serf: SerfState = {
@@ -127,15 +97,13 @@ export class SerfDelegate {
 
   /** Merges serf's state from a push/pull. Call after merging the push/pull's members. */
   merge(state: SerfState, nowMs: number): void {
-    // serf sends the next unused time of each Lamport clock, so subtract one to get the last used
-    // time.
+    // serf sends the next unused time of each clock, so subtract one.
     this.#clock.witness(Math.max(0, state.time - 1));
     this.#events.clock.witness(Math.max(0, state.eventTime - 1));
     this.#queries.clock.witness(Math.max(0, state.queryTime - 1));
     const left = new Set(state.left);
     for (const node of left) {
-      // serf's push/pull state omits the Lamport time at which a member left. Assume the time of
-      // its last intent plus one.
+      // serf's state omits the time at which a member left. Assume its last intent's plus one.
       const time = Math.min((state.statusTimes.get(node) ?? 0) + 1, Number.MAX_SAFE_INTEGER);
       this.#applyIntent({ kind: 'leave', time, node }, nowMs);
     }
@@ -144,18 +112,14 @@ export class SerfDelegate {
     }
   }
 
-  /**
-   * Broadcasts a serf join intent that supersedes all known join and leave intents about this node.
-   */
+  /** Broadcasts a join intent that supersedes all known intents about this node. */
   announceJoin(): void {
     // Unlike serf, increment the Lamport clock before announcing a join. Peers may have recorded
     // this node's previous leave one Lamport tick late, and the join must be newer.
     this.#announce('join', this.#clock.increment());
   }
 
-  /**
-   * Broadcasts a serf leave intent. This node stops refuting leave intents about itself afterwards.
-   */
+  /** Broadcasts a leave intent. Afterwards this node no longer refutes its leave intents. */
   announceLeave(): void {
     this.#leaving = true;
     const { time } = this.#clock;
@@ -168,9 +132,7 @@ export class SerfDelegate {
     return !this.#parts.queue.has(intentKey(this.#parts.self));
   }
 
-  /**
-   * Applies a member's pending serf join or leave intent when the member joins, returns or fails.
-   */
+  /** Applies a member's pending intent when it joins, returns or fails. */
   memberChanged(change: MemberChange, name: string): void {
     if (change === 'joined' || change === 'returned') {
       const intent = this.#intents.get(name);
@@ -193,9 +155,7 @@ export class SerfDelegate {
     }
   }
 
-  /**
-   * Processes a serf intent, event or query, and returns true if the message must be rebroadcast.
-   */
+  /** Processes an intent, event or query, and returns true if it must be rebroadcast. */
   #shouldRebroadcast(message: SerfMessage, nowMs: number): boolean {
     if (message.kind !== 'event' && message.kind !== 'query')
       return this.#applyIntent(message, nowMs);
@@ -207,11 +167,7 @@ export class SerfDelegate {
     return admission === 'new' && (message.kind === 'event' || message.broadcast);
   }
 
-  /**
-   * Applies a join or leave intent (serf.go `handleNodeJoinIntent`, `handleNodeLeaveIntent`).
-   *
-   * @returns true if the intent is new and must be rebroadcast
-   */
+  /** Returns true for a new intent (serf.go `handleNodeJoinIntent`, `handleNodeLeaveIntent`). */
   #applyIntent(intent: Intent, nowMs: number): boolean {
     const { kind, time, node } = intent;
     const { self, stateOf, declareLeft } = this.#parts;
@@ -235,8 +191,7 @@ export class SerfDelegate {
     const known = this.#intents.get(node);
     if (known !== undefined && time <= known.time) return false;
     if (known === undefined && this.#intents.size >= this.#parts.tuning.membersMax) {
-      // The buffer of serf intents is full, so drop the new intent instead of evicting an old one.
-      // An evicted intent would look new again and be rebroadcast forever.
+      // Drop the new intent. An evicted old one would look new again and circulate forever.
       this.#parts.outbox.count('serf_intents_full');
       return false;
     }
@@ -281,10 +236,7 @@ export class RecentMessages {
   readonly clock: LamportClock = new LamportClock();
   readonly #slots: { time: number; keys: Set<string> }[] = [];
 
-  /**
-   * Advances the Lamport clock past the time of a serf event or query, and remembers the message if
-   * it is new.
-   */
+  /** Advances the clock past the time of an event or query, and remembers it if it is new. */
   admit(time: number, key: string): Admission {
     this.clock.witness(time);
     if (time + RECENT_TIMES < this.clock.time) return 'old';
@@ -305,10 +257,7 @@ function intentKey(node: string): string {
   return `intent ${node}`;
 }
 
-/**
- * Returns the string that identifies a serf message for duplicate detection and in the broadcast
- * queue.
- */
+/** Returns a message's identity for duplicate detection and in the broadcast queue. */
 function keyOf(message: SerfMessage): string {
   switch (message.kind) {
     case 'event': {

@@ -3,10 +3,7 @@ import { FieldReader, NODE_NAME_BYTES_MAX } from './field-reader.ts';
 import { decodeMsgpack, type MsgpackInput, type MsgpackValue, writeMsgpack } from './msgpack.ts';
 import { STATE_BYTES_MAX } from './push-pull.ts';
 
-/**
- * Type codes of serf's messages and push/pull state. The code is the payload's first byte (serf
- * messages.go `messageType`).
- */
+/** First byte of serf's messages and push/pull state (serf messages.go `messageType`). */
 const SERF_TYPE = {
   leave: 0,
   join: 1,
@@ -23,16 +20,10 @@ const SERF_TYPE = {
 /** Query flag that forbids rebroadcasting (serf `queryFlagNoBroadcast`). */
 const QUERY_NO_BROADCAST = 2;
 
-/**
- * Maximum Lamport time. serf's 64-bit clock wraps around. This clock saturates instead, so it stays
- * monotonic and exact for any input.
- */
+/** serf's 64-bit clock wraps. This one saturates, so it stays monotonic and exact for any input. */
 export const LAMPORT_TIME_MAX: number = Number.MAX_SAFE_INTEGER;
 
-/**
- * Serf announcement that `node` joins or leaves, ordered by a Lamport time. Another node may send a
- * leave on the node's behalf (force-leave).
- */
+/** Announcement that `node` joins or leaves. Another node may send the leave (force-leave). */
 export interface Intent {
   readonly kind: 'join' | 'leave';
   readonly time: number;
@@ -59,38 +50,24 @@ export interface Query {
 /** Serf messages that weft handles. weft sends no queries and has no event handlers. */
 export type SerfMessage = Intent | UserEvent | Query;
 
-/**
- * Reason for dropping a serf message. 'ignored' covers responses, key requests and relays, which
- * weft does not use.
- */
+/** Reason for a drop. 'ignored' covers responses, key requests and relays, unused by weft. */
 export type SerfDrop = 'malformed' | 'ignored' | 'unknown';
 
 /** Serf's state in a push/pull (`messagePushPull`), without the list of recent events. */
 export interface SerfState {
-  /**
-   * Next unused time of serf's Lamport clock for joins and leaves. `eventTime` and `queryTime` hold
-   * the same for the event and query clocks.
-   */
+  /** Next unused time of the clock for intents, like `eventTime` and `queryTime` for theirs. */
   readonly time: number;
-  /**
-   * Lamport time of the latest serf join or leave intent about each member, or 0 if there was none.
-   */
+  /** Lamport time of the latest intent about each member, or 0 if there was none. */
   readonly statusTimes: ReadonlyMap<string, number>;
   readonly left: readonly string[];
   readonly eventTime: number;
   readonly queryTime: number;
 }
 
-/**
- * Application state in a memberlist push/pull: serf's state, plus weft's state if the sender runs
- * weft.
- */
+/** Application state in a push/pull: serf's state, plus weft's if the sender runs weft. */
 export interface UserState {
   readonly serf: SerfState;
-  /**
-   * Encoded root hash of the sender's endpoint table. Undefined if the sender of the push/pull is
-   * not a weft node.
-   */
+  /** Encoded root hash of the sender's endpoint table. */
   readonly weft: Uint8Array | undefined;
 }
 
@@ -102,10 +79,7 @@ export function encodeIntent({ kind, time, node }: Intent): Uint8Array {
   return writer.finish();
 }
 
-/**
- * Decodes a serf message from the payload of a memberlist `user` message. The result shares no
- * memory with `payload`.
- */
+/** Decodes the payload of a memberlist `user` message. The result shares no memory with it. */
 export function decodeSerfMessage(payload: Uint8Array): SerfMessage | SerfDrop {
   const type = payload[0];
   switch (type) {
@@ -129,10 +103,7 @@ export function decodeSerfMessage(payload: Uint8Array): SerfMessage | SerfDrop {
   }
 }
 
-/**
- * Encodes the application state of a memberlist push/pull in serf's format. weft's state is an
- * extra field, which serf's decoder skips.
- */
+/** Encodes the state in serf's format. weft's state is an extra field, which serf skips. */
 export function encodeUserState({ serf, weft }: UserState): Uint8Array {
   const fields: [string, MsgpackInput][] = [
     ['EventLTime', serf.eventTime],
@@ -148,12 +119,7 @@ export function encodeUserState({ serf, weft }: UserState): Uint8Array {
   return writer.finish();
 }
 
-/**
- * Decodes the application state (user state) of a memberlist push/pull.
- *
- * @returns the state, or a drop reason: 'empty' from a plain memberlist node, 'foreign' from an
- *   application other than serf or weft
- */
+/** Returns 'empty' for a plain memberlist node, and 'foreign' for neither serf nor weft. */
 export function decodeUserState(
   userState: Uint8Array,
 ): UserState | 'empty' | 'foreign' | 'malformed' {
@@ -176,8 +142,7 @@ export function decodeUserState(
 
 /** Lamport clock that stays ahead of every time it has witnessed (serf lamport.go). */
 export class LamportClock {
-  // Current Lamport time. Starts at 1, because serf uses 0 for a member without any join or leave
-  // intent (serf.go `Create`).
+  // Starts at 1, because serf uses 0 for a member without any intent (serf.go `Create`).
   #time = 1;
 
   /** Lamport time for the next message. */
@@ -185,16 +150,12 @@ export class LamportClock {
     return this.#time;
   }
 
-  /** Increments the Lamport clock and returns the new time. */
   increment(): number {
     this.#time = Math.min(this.#time + 1, LAMPORT_TIME_MAX);
     return this.#time;
   }
 
-  /**
-   * Advances the Lamport clock past a received time, which is an integer in [0,
-   * {@link LAMPORT_TIME_MAX}].
-   */
+  /** Advances past a received time, which is an integer in [0, {@link LAMPORT_TIME_MAX}]. */
   witness(time: number): void {
     if (time >= this.#time) this.#time = Math.min(time + 1, LAMPORT_TIME_MAX);
   }
@@ -245,10 +206,7 @@ function readNames(values: readonly MsgpackValue[]): string[] | undefined {
   return names;
 }
 
-/**
- * Checks that a node name is neither empty nor too long. Counts characters instead of bytes, which
- * is harmless: a name with too many bytes matches no member.
- */
+/** Counts characters, not bytes, which is harmless: a name that is too long matches no member. */
 function isNodeName(name: string): boolean {
   return name !== '' && name.length <= NODE_NAME_BYTES_MAX;
 }

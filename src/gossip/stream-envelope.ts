@@ -10,44 +10,29 @@ import type { SealDrop } from './sealing.ts';
 // Each part in brackets is optional. The encryption authenticates its five header bytes and the
 // label.
 
-/**
- * Maximum size of an encrypted or compressed gossip message over TCP (memberlist
- * `maxPushStateBytes`).
- */
+/** Maximum size of an encrypted or compressed message (memberlist `maxPushStateBytes`). */
 const SEALED_BYTES_MAX: number = 20 * 1_024 * 1_024;
-/**
- * Maximum size of a plain or decompressed gossip message over TCP (memberlist
- * `maxDecompressedBytes`).
- */
+/** Maximum size of a plain or decompressed message (memberlist `maxDecompressedBytes`). */
 export const STREAM_BYTES_MAX: number = 2 * SEALED_BYTES_MAX;
-/**
- * Size of the header before an encrypted gossip message over TCP: a type byte and a 32-bit length.
- */
+/** Size of the header of an encrypted message: a type byte and a 32-bit length. */
 export const SEAL_HEADER_BYTES = 5;
 
 /** Cluster label and encryption that a node expects on a gossip TCP stream. */
 export interface StreamOptions {
-  /**
-   * Encoded cluster label with which the gossip TCP stream must start. Undefined for responses,
-   * which have no label.
-   */
+  /** Encoded label with which the stream must start. Undefined for responses, which have none. */
   readonly labelHeader: Uint8Array | undefined;
-  /**
-   * Decrypts a gossip message received over TCP. Undefined if gossip encryption is not configured.
-   */
+  /** Decrypts a message. Undefined if encryption is not configured. */
   readonly open: ((sealed: Uint8Array, header: Uint8Array) => Uint8Array | SealDrop) | undefined;
   /** True if unencrypted gossip TCP streams are refused. */
   readonly strict: boolean;
 }
 
-/** Settings for a gossip TCP stream without a cluster label or encryption. */
 export const PLAIN_STREAM_OPTIONS: StreamOptions = {
   labelHeader: undefined,
   open: undefined,
   strict: false,
 };
 
-/** Reason for dropping a gossip TCP stream because of its label, encryption or compression. */
 export type EnvelopeDrop =
   | LabelDrop
   | SealDrop
@@ -100,8 +85,7 @@ function openSealed(
   const end = SEAL_HEADER_BYTES + length;
   if (bytes.length < end) return 'more';
   const opened = open(bytes.subarray(SEAL_HEADER_BYTES, end), bytes.subarray(0, SEAL_HEADER_BYTES));
-  // The stream header marks the data as encrypted, so report an invalid encryption version as
-  // 'undecryptable' instead of 'not-encrypted'.
+  // The header says that the data is encrypted, so an invalid version is 'undecryptable'.
   return opened === 'not-encrypted' ? 'undecryptable' : opened;
 }
 

@@ -1,9 +1,5 @@
-/** Inputs for computing Lifeguard's suspicion timeout. See {@link suspicionTimeoutMs}. */
 export interface SuspicionWindow {
-  /**
-   * Number of other members that have independently confirmed the suspicion. With
-   * `confirmationsWanted` confirmations, the suspicion timeout falls to `minMs`.
-   */
+  /** Number of independent confirmations. At `confirmationsWanted`, the timeout is `minMs`. */
   readonly confirmations: number;
   readonly confirmationsWanted: number;
   readonly minMs: number;
@@ -22,22 +18,14 @@ export function suspicionTimeoutMs(window: SuspicionWindow): number {
   return Math.max(window.minMs, Math.floor(timeoutMs));
 }
 
-/**
- * Returns the minimum suspicion timeout for a cluster of `members` (memberlist `suspicionTimeout`).
- *
- * @param members - Number of known members, including this node.
- */
+/** Computes memberlist's `suspicionTimeout`. `members` includes this node. */
 export function suspicionMinMs(mult: number, members: number, probeIntervalMs: number): number {
   const nodeScale = Math.max(1, Math.log10(Math.max(1, members)));
   return Math.floor((mult * Math.floor(nodeScale * 1_000) * probeIntervalMs) / 1_000);
 }
 
-/** Timeouts and confirmation threshold for a new SWIM suspicion. */
 export interface SuspicionOptions extends Omit<SuspicionWindow, 'confirmations'> {
-  /**
-   * Interval between reminders to a suspect member that it must refute, while too few members have
-   * confirmed the suspicion.
-   */
+  /** Interval between reminders to the suspect, while too few members have confirmed. */
   readonly notifyIntervalMs: number;
 }
 
@@ -46,15 +34,10 @@ export class Suspicion {
   readonly #startMs: number;
   readonly #window: SuspicionOptions;
   #notifiedAtMs: number;
-  /**
-   * Members that have reported the SWIM suspicion. The set is BOUNDED by `confirmationsWanted` + 1.
-   */
+  /** Members that have reported the suspicion. BOUNDED by `confirmationsWanted` + 1. */
   readonly #accusers: Set<string>;
 
-  /**
-   * @param from - Member that raised the suspicion. Its repeated reports do not count as
-   *   confirmations.
-   */
+  /** @param from - First accuser. Its repeated reports do not count as confirmations. */
   constructor(from: string, startMs: number, window: SuspicionOptions) {
     this.#startMs = startMs;
     this.#window = window;
@@ -67,28 +50,19 @@ export class Suspicion {
     return this.#startMs + suspicionTimeoutMs({ ...this.#window, confirmations: this.#confirmed });
   }
 
-  /**
-   * Time at which the suspect member is next reminded of the suspicion, or declared dead if that
-   * comes first.
-   */
+  /** Time of the next reminder, or the deadline if that comes first. */
   get nextMs(): number {
     return Math.min(this.deadlineMs, this.#notifiedAtMs + this.#notifyIntervalMs);
   }
 
-  /**
-   * Checks whether the suspect member is due for a reminder of the suspicion, and if so records it
-   * as sent.
-   */
+  /** Checks whether a reminder is due, and if so records it as sent. */
   takeNotification(nowMs: number): boolean {
     if (nowMs < this.#notifiedAtMs + this.#notifyIntervalMs) return false;
     this.#notifiedAtMs = nowMs;
     return true;
   }
 
-  /**
-   * Interval between reminders to a suspect member. The interval is longer once the suspicion is
-   * confirmed, because every node then sends reminders.
-   */
+  /** The interval is longer once the suspicion is confirmed, because every node then reminds. */
   get #notifyIntervalMs(): number {
     const { confirmationsWanted, minMs, notifyIntervalMs } = this.#window;
     return this.#confirmed < confirmationsWanted
@@ -96,10 +70,7 @@ export class Suspicion {
       : Math.max(notifyIntervalMs, minMs / 2);
   }
 
-  /**
-   * Records that the member `from` also suspects this member. Returns true if the confirmation
-   * counts and must be rebroadcast.
-   */
+  /** Records a further accuser. Returns true if it counts and must be rebroadcast. */
   confirm(from: string): boolean {
     if (this.#confirmed >= this.#window.confirmationsWanted || this.#accusers.has(from))
       return false;

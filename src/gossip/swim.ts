@@ -16,13 +16,9 @@ import type { PushPullNode } from './push-pull.ts';
 import { Reconnector } from './reconnector.ts';
 import type { Wire } from './wire.ts';
 
-/**
- * Divisor of the gossip interval while a new broadcast is waiting, so that the broadcast leaves
- * sooner. Specific to weft.
- */
+/** Divisor of the gossip interval while a new broadcast is waiting. Specific to weft. */
 const EARLY_GOSSIP_FACTOR = 4;
 
-/** Identity that this node advertises to other members. */
 export interface SelfConfig extends PeerAddress {
   readonly name: string;
   readonly meta: Uint8Array;
@@ -34,17 +30,11 @@ export interface SwimParts {
   readonly random: Random;
   readonly outbox: Outbox;
   readonly wire: Wire;
-  /**
-   * Queues of serf and endpoint broadcasts, which fill the packet space left by membership
-   * broadcasts.
-   */
+  /** Serf and endpoint broadcasts, which fill the space that membership broadcasts leave. */
   readonly queues: readonly BroadcastSource[];
   /** Encodes this node's member list and application state for a memberlist push/pull. */
   readonly encodeState: (join: boolean) => Uint8Array;
-  /**
-   * Returns one shared object for all equal copies of a member, to save memory in simulations. See
-   * {@link Sharing}.
-   */
+  /** See {@link Sharing}. */
   readonly share?: ((member: Member) => Member) | undefined;
 }
 
@@ -53,10 +43,7 @@ export interface SwimParts {
  * caller supplies the current time, and outgoing packets and events are queued in the outbox.
  */
 export class Swim {
-  /**
-   * Sender of gossip packets. Public so that the endpoint table protocol can send messages to
-   * individual nodes.
-   */
+  /** Public, so that the endpoint table protocol can send messages to individual nodes. */
   readonly sender: PacketSender;
   readonly #parts: SwimParts;
   readonly #self: SelfConfig;
@@ -69,10 +56,7 @@ export class Swim {
   readonly #probeTurn: Periodic;
   readonly #gossipTurn: Periodic;
   #pushPullTurn: Periodic;
-  /**
-   * Deadline for broadcasting that this node leaves the cluster. Undefined when no leave is in
-   * progress.
-   */
+  /** Deadline for broadcasting the leave, while one is in progress. */
   #leaveDeadlineMs: number | undefined;
 
   constructor(parts: SwimParts, self: SelfConfig, nowMs: number) {
@@ -109,102 +93,73 @@ export class Swim {
     return this.#awareness.score;
   }
 
-  /** True once this node has started to leave the gossip cluster. */
   get leaving(): boolean {
     return this.#membership.leaving;
   }
 
-  /** Time of the next SWIM probe. */
   get nextProbeMs(): number {
     return this.#probeTurn.nextMs;
   }
 
-  /** Time at which a direct SWIM ping last went unanswered. */
   get lossAtMs(): number {
     return this.#prober.lossAtMs;
   }
 
-  /** True while membership broadcasts are queued. */
   get hasMemberBroadcasts(): boolean {
     return this.#queue.size > 0;
   }
 
-  /**
-   * True while no ping, suspicion or leave is pending and no broadcast can be sent. The gossip
-   * interval timer can then stay off.
-   */
+  /** True while no ping, suspicion, leave or sendable broadcast needs the gossip timer. */
   get isAtRest(): boolean {
     const timeoutMs = Math.min(this.#prober.nextDeadlineMs(), this.#membership.nextDeadlineMs());
     if (Number.isFinite(timeoutMs) || this.#leaveDeadlineMs !== undefined) return false;
     return this.#table.size <= 1 || !this.#hasBroadcasts();
   }
 
-  /**
-   * Returns the public fields of all gossip members, including failed members remembered for
-   * reconnects. This node comes first.
-   */
+  /** Returns the public fields of {@link allMembers}. This node comes first. */
   members(): MemberView[] {
     const { self } = this.#membership;
     return [self, ...this.allMembers().filter((member) => member !== self)].map(viewMember);
   }
 
-  /**
-   * Returns all gossip members, including failed members that are remembered only for reconnects.
-   */
+  /** Returns all members, even failed ones that are remembered only for reconnects. */
   allMembers(): readonly Member[] {
     return [...this.#table.values(), ...this.#membership.failed()];
   }
 
-  /**
-   * Finds a gossip member by name, including failed members that are remembered only for
-   * reconnects.
-   */
+  /** Finds a member, even a failed one that is remembered only for reconnects. */
   find(name: string): Member | undefined {
     return this.#membership.find(name);
   }
 
-  /** Marks a failed member as left. See {@link Membership.declareLeft}. */
   declareLeft(name: string): void {
     this.#membership.declareLeft(name);
   }
 
-  /**
-   * Counts the members in the alive state (excluding suspects), and all members in the member
-   * table.
-   */
+  /** Counts the alive members, without suspects, and all members in the table. */
   memberCounts(): { readonly alive: number; readonly known: number } {
     let suspects = 0;
     for (const { state } of this.#table.troubled()) if (state === 'suspect') suspects++;
     return { alive: this.#table.liveCount - suspects, known: this.#table.size };
   }
 
-  /** Returns the members to list in a push/pull. */
   stateToPush(): Iterable<Member> {
     return this.#table.values();
   }
 
-  /**
-   * Updates the list of seeds, and starts push/pulls with some of the new seeds that are not live
-   * members.
-   */
+  /** Updates the seeds, and starts push/pulls with some new ones that are not live members. */
   join(seeds: readonly PeerAddress[], nowMs: number): void {
     const others = seeds.filter((seed) => !samePeer(seed, this.#self));
     for (const seed of this.#reconnector.list(others, nowMs)) this.exchange(seed, 'join');
   }
 
-  /**
-   * Remembers additional gossip seed addresses, and starts a push/pull with each one that is not a
-   * live member.
-   */
+  /** Remembers further seeds, and starts a push/pull with each that is not a live member. */
   seek(seeds: readonly PeerAddress[]): void {
     const others = seeds.filter((seed) => !samePeer(seed, this.#self));
     for (const seed of this.#reconnector.add(others)) this.exchange(seed, 'join');
   }
 
-  /**
-   * Broadcasts that this node leaves the cluster. A 'leaveFinished' event follows when the
-   * broadcast completes or times out.
-   */
+  /** Broadcasts the leave. A 'leaveFinished' event follows when that completes or times out. */
   leave(nowMs: number): void {
     if (this.#membership.leaving) return;
     this.#membership.leave(nowMs);
@@ -212,7 +167,6 @@ export class Swim {
     this.#finishLeave(nowMs);
   }
 
-  /** Handles one received SWIM message: ping, indirect ping, ack, nack, alive, suspect or dead. */
   receive(message: Exclude<Message, { kind: 'user' }>, from: PeerAddress, nowMs: number): void {
     switch (message.kind) {
       case 'ping': {
@@ -253,10 +207,7 @@ export class Swim {
     this.#restored(nowMs);
   }
 
-  /**
-   * Clears the broadcast queue after members were loaded from a snapshot, and reschedules push/pull
-   * for the new cluster size.
-   */
+  /** Clears the broadcast queue, and reschedules push/pull for the new cluster size. */
   #restored(nowMs: number): void {
     this.#queue.clear();
     this.#pushPullTurn = new Periodic(nowMs + this.#parts.random.next() * this.#pushPullMs());
@@ -266,23 +217,17 @@ export class Swim {
     return scaledPushPullMs(this.#parts.tuning.pushPullIntervalMs, this.#table.size);
   }
 
-  /**
-   * Moves the next gossip transmission ahead of its regular interval. Call when a broadcast enters
-   * an empty queue.
-   */
+  /** Gossips ahead of the regular interval. Call when a broadcast enters an empty queue. */
   hasten(nowMs: number): void {
     this.#gossipTurn.hasten(nowMs, this.#parts.tuning.gossipIntervalMs / EARLY_GOSSIP_FACTOR);
   }
 
-  /** Sends this node's view of a member's SWIM state, such as alive or dead, to a peer. */
   sendMemberState(to: PeerAddress, node: string): void {
     const update = this.#membership.updateOf(node);
     if (update !== undefined) this.sender.send(to, '', [update]);
   }
 
-  /**
-   * Checks whether a live member has this IP address. Ignores the port, which NAT may have changed.
-   */
+  /** Checks whether a live member has this address. Ignores the port, which NAT may change. */
   isPeer({ address }: PeerAddress): boolean {
     for (const member of this.#table.values()) {
       if (member.address === address && isLive(member)) return true;
@@ -301,14 +246,11 @@ export class Swim {
     return conflict === undefined;
   }
 
-  /** Merges the member list from a peer's push/pull into the local member table. */
   merge(nodes: readonly PushPullNode[], nowMs: number): void {
     this.#membership.merge(nodes, nowMs);
   }
 
-  /**
-   * Runs the timeouts, probes, gossip rounds, push/pulls and reconnects that are due at `nowMs`.
-   */
+  /** Runs the timeouts, probes, gossip rounds, push/pulls and reconnects that are due. */
   tick(nowMs: number): void {
     const { tuning } = this.#parts;
     this.#changing(nowMs, () => this.#membership.expire(nowMs));
@@ -328,7 +270,6 @@ export class Swim {
     this.#finishLeave(nowMs);
   }
 
-  /** Returns the time at which the next SWIM timer expires and {@link tick} must run. */
   nextDeadlineMs(): number {
     return Math.min(
       this.#prober.busy ? Number.POSITIVE_INFINITY : this.#probeTurn.nextMs,
@@ -369,10 +310,7 @@ export class Swim {
     }
   }
 
-  /**
-   * Applies a membership change. If the change puts a broadcast into an empty queue, gossips ahead
-   * of the regular interval.
-   */
+  /** Applies a change, and gossips early if it puts a broadcast into an empty queue. */
   #changing(nowMs: number, change: () => void): void {
     const wasQuiet = this.#queue.size === 0;
     change();
@@ -396,8 +334,7 @@ export class Swim {
 
   #finishLeave(nowMs: number): void {
     if (this.#leaveDeadlineMs === undefined) return;
-    // This node is already marked as left. A live count of 0 therefore means that no member needs
-    // the leave broadcast.
+    // This node is already marked as left, so a live count of 0 means that nobody needs to know.
     const isAnnounced = !this.#queue.has(this.#self.name) || this.#table.liveCount === 0;
     if (!isAnnounced && nowMs < this.#leaveDeadlineMs) return;
     this.#leaveDeadlineMs = undefined;
@@ -405,7 +342,6 @@ export class Swim {
   }
 }
 
-/** Returns a copy of a gossip member or seed that has only the address and port. */
 function plainPeer({ address, port }: PeerAddress): PeerAddress {
   return { address, port };
 }

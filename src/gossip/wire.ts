@@ -25,11 +25,9 @@ import {
 } from './sealing.ts';
 import { REFUSALS, SEAL_HEADER_BYTES } from './stream-envelope.ts';
 
-/** Bytes that encryption adds to a gossip packet. */
 const SEAL_OVERHEAD_BYTES = sealedBytes(1, 0);
 
 export interface WireDeps {
-  /** Source of random nonces. */
   readonly random: Random;
   /** Cipher for gossip encryption. Without a cipher, setting gossip keys fails. */
   readonly cipher?: GossipCipher | undefined;
@@ -39,15 +37,9 @@ export interface WireDeps {
 export interface WireOptions {
   /** Cluster label that prefixes every gossip packet, empty by default. See label.ts. */
   readonly label?: string | undefined;
-  /**
-   * True (the default) if outgoing gossip messages are compressed. Compressed input is always
-   * accepted.
-   */
+  /** True (the default) to compress outgoing messages. Compressed input is always accepted. */
   readonly compression?: boolean | undefined;
-  /**
-   * Port to assume for members that are announced without one, as in memberlist protocol 1. Should
-   * be this node's own gossip port.
-   */
+  /** Port of members announced without one (memberlist protocol 1). Should be this node's port. */
   readonly defaultPort?: number;
 }
 
@@ -59,16 +51,10 @@ export interface KeyUse {
   readonly strict: boolean;
 }
 
-/**
- * Direction of a gossip message over TCP. Only the request, sent by the node that connects, carries
- * the cluster label.
- */
+/** Direction of a message over TCP. Only the request carries the cluster label. */
 export type StreamSide = 'request' | 'reply';
 
-/**
- * Maximum number of encryption nonces generated in one batch. Batching helps because one call for
- * random bytes costs as much as encrypting a packet.
- */
+/** Number of nonces per batch. One call for random bytes costs as much as encrypting a packet. */
 const NONCES_MAX = 64;
 
 /**
@@ -103,10 +89,7 @@ export class Wire {
     return this.#keyring;
   }
 
-  /**
-   * Bytes that the cluster label and, if enabled, encryption add to a gossip packet. Excludes the
-   * checksum.
-   */
+  /** Bytes that the label and, if enabled, encryption add to a packet. Excludes the checksum. */
   get packetOverheadBytes(): number {
     const sealing = this.#sealingKey() === undefined ? 0 : SEAL_OVERHEAD_BYTES;
     return this.#labelHeader.length + sealing;
@@ -156,8 +139,7 @@ export class Wire {
 
   /** Decodes a UDP payload into messages. Accepts every packet format that memberlist accepts. */
   openPacket(packet: Uint8Array): DecodedPacket {
-    // Convert a Node.js Buffer to a plain Uint8Array. The decoders expect `slice()` to copy, and a
-    // Buffer's `slice()` does not.
+    // The decoders expect `slice()` to copy, and a Buffer's `slice()` does not.
     const bytes = new Uint8Array(packet.buffer, packet.byteOffset, packet.length);
     const start = checkLabel(bytes, this.#labelHeader);
     if (start === 'truncated') return dropped(bytes.length === 0 ? 'empty' : 'bad-label');
@@ -171,10 +153,7 @@ export class Wire {
     return decodePacket(body, this.#defaultPort);
   }
 
-  /**
-   * Applies compression, encryption and the cluster label to a gossip message for TCP, as
-   * configured.
-   */
+  /** Applies compression, encryption and the label to a message for TCP, as configured. */
   sealStream(message: Uint8Array, side: StreamSide): Uint8Array {
     let bytes = this.#compression ? compress(message, false) : message;
     const key = this.#sealingKey();
@@ -187,11 +166,7 @@ export class Wire {
     return side === 'request' ? withFront(this.#labelHeader, bytes) : bytes;
   }
 
-  /**
-   * Creates a reader for one gossip message on a TCP stream.
-   *
-   * @param side - Direction of the message to read: request or reply.
-   */
+  /** Creates a reader for one message on a TCP stream. */
   streamReader(side: StreamSide): StreamReader {
     const encrypted = this.#keyring.primary !== undefined;
     return new StreamReader({
@@ -204,10 +179,7 @@ export class Wire {
     });
   }
 
-  /**
-   * Returns the error message to send to a peer whose gossip TCP stream was refused. Returns
-   * undefined for drop reasons that get no response.
-   */
+  /** Returns the error message for a peer whose stream was refused, if that reason gets one. */
   refusal(reason: string): Uint8Array | undefined {
     const text = REFUSALS.get(reason);
     if (text === undefined) return undefined;

@@ -14,20 +14,11 @@ import { encodeDeltas, packDigests, packWindows } from './endpoint-packing.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import { differingSums, leafOf, TREE_FANOUT } from './hash-tree.ts';
 
-/**
- * Maximum number of UDP packets of missing endpoint changes sent in response to one anti-entropy
- * digest. Larger repairs use TCP.
- */
+/** Maximum number of UDP packets in response to one digest. Larger repairs use TCP. */
 const REPAIR_PACKETS_MAX = 8;
-/**
- * Maximum number of messages with record versions ('digest'), and with leaf hashes ('leaves'), sent
- * in response to one anti-entropy message.
- */
+/** Maximum number of 'digest' messages, and of 'leaves' messages, in response to one message. */
 const DIGESTS_MAX = 4;
-/**
- * Maximum number of endpoint records whose versions anti-entropy lists directly. With more records,
- * the nodes first compare hash trees.
- */
+/** Maximum number of records that are listed directly. With more, hash trees are compared first. */
 const WHOLE_DIGEST_RECORDS_MAX = 64;
 /**
  * Maximum work per anti-entropy round, counted as requests handled plus response packets sent.
@@ -35,16 +26,10 @@ const WHOLE_DIGEST_RECORDS_MAX = 64;
  * so forged source addresses cannot bypass it.
  */
 const RESPONSES_MAX = 512;
-/**
- * Maximum number of SWIM member states that this node sends per anti-entropy round to settle
- * disagreements about liveness.
- */
+/** Maximum number of member states sent per round to settle disagreements about liveness. */
 const MEMBER_STATES_MAX = 64;
 
-/**
- * Minimum number of anti-entropy rounds without a difference before the endpoint table counts as in
- * sync with the peers.
- */
+/** Minimum number of rounds without a difference before the table counts as in sync. */
 const EQUAL_ROUNDS_MIN = 5;
 
 export interface AntiEntropyParts {
@@ -57,10 +42,7 @@ export interface AntiEntropyParts {
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
   /** Sends this node's view of a member's SWIM state, such as alive or dead, to a peer. */
   readonly sendMemberState: (to: PeerAddress, node: string) => void;
-  /**
-   * Checks whether a packet's source address belongs to a live gossip member. Any other source
-   * address may be forged.
-   */
+  /** Checks whether a source address belongs to a live member. Any other may be forged. */
   readonly isPeer: (peer: PeerAddress) => boolean;
   /** Fetches a peer's endpoint records for a range of hash tree leaves over TCP. */
   readonly pull: (from: PeerAddress, range: LeafRange, nowMs: number) => void;
@@ -94,33 +76,23 @@ export class AntiEntropy {
   #mismatches = 0;
   /** Number of anti-entropy rounds since this node's endpoint table last differed from a peer's. */
   #equalRounds = 0;
-  /**
-   * True if this node's endpoint table differs from its peers' tables repeatedly. The last two
-   * differences were fewer than {@link EQUAL_ROUNDS_MIN} anti-entropy rounds apart.
-   */
+  /** True if the last two differences were fewer than {@link EQUAL_ROUNDS_MIN} rounds apart. */
   #isRecurring = true;
 
   constructor(parts: AntiEntropyParts) {
     this.#parts = parts;
   }
 
-  /** Number of times that a peer's root hash of the endpoint table differed from this node's. */
   get mismatches(): number {
     return this.#mismatches;
   }
 
-  /**
-   * True unless the endpoint table has recently and repeatedly differed from the peers' tables. A
-   * single difference is normal while a change spreads.
-   */
+  /** True unless the tables differed recently and repeatedly. A single difference is normal. */
   get isInSync(): boolean {
     return !this.#isRecurring || this.#equalRounds >= EQUAL_ROUNDS_MIN;
   }
 
-  /**
-   * Starts an anti-entropy round: sends the endpoint table's root hash to `peers` and resets the
-   * rate limits.
-   */
+  /** Starts a round: sends the root hash to `peers` and resets the rate limits. */
   start(peers: readonly PeerAddress[]): void {
     this.#memberStatesSent = 0;
     this.#equalRounds++;
@@ -129,10 +101,6 @@ export class AntiEntropy {
     this.#responsesLeft = RESPONSES_MAX;
   }
 
-  /**
-   * Handles an anti-entropy message from a peer. Ignores a 'summary' message whose root hash equals
-   * the local root hash.
-   */
   receive(message: AntiEntropyMessage, from: PeerAddress, nowMs: number): void {
     if (message.kind === 'summary' && message.summary === this.#parts.table.summary()) return;
     if (this.#equalRounds > 0) this.#isRecurring = this.#equalRounds < EQUAL_ROUNDS_MIN;
@@ -153,10 +121,7 @@ export class AntiEntropy {
     }
   }
 
-  /**
-   * Requests missing endpoint changes by sending a peer the local record versions in the given hash
-   * tree leaves. Pulls the records over TCP if the versions need too many packets.
-   */
+  /** Asks for missing changes by listing the local versions, or over TCP if they are too many. */
   askFor(from: PeerAddress, leaves: readonly number[], nowMs: number): void {
     const wanted = new Set(leaves);
     const whole = { first: Math.min(...wanted), last: Math.max(...wanted) + 1 };
@@ -197,10 +162,7 @@ export class AntiEntropy {
     this.#send(from, { kind: 'branches', sums: table.tree.branches() });
   }
 
-  /**
-   * Compares a peer's hash tree branches with the local branches. For each differing branch, sends
-   * the versions of its endpoint records, or its leaf hashes if the versions are too many.
-   */
+  /** Sends the versions in each differing branch, or its leaf hashes if they are too many. */
   #compareBranches(sums: Uint8Array, from: PeerAddress): void {
     const { table } = this.#parts;
     const branches = this.#rotated(differingSums(table.tree.branches(), sums));
@@ -233,8 +195,7 @@ export class AntiEntropy {
       const packed = packWindows(range, inside, this.#parts.messageBytesMax, 1);
       windows.push(...packed.windows);
       if (packed.rest === undefined) continue;
-      // This hash tree leaf has more record versions than fit in one packet, so both nodes pull
-      // over TCP.
+      // This leaf has more versions than fit in one packet, so both nodes pull over TCP.
       this.#send(from, { kind: 'behind', ...range });
       this.#parts.pull(from, range, nowMs);
     }
@@ -261,10 +222,7 @@ export class AntiEntropy {
     if (!isAnswer && leaves.length > 0) this.askFor(from, leaves, nowMs);
   }
 
-  /**
-   * Yields the changes to each endpoint record that is missing or outdated in a peer's anti-entropy
-   * digest.
-   */
+  /** Yields the changes to each record that is missing or outdated in a peer's digest. */
   *#lackedBy(windows: readonly DigestWindow[]): Generator<Delta, void, undefined> {
     const { table } = this.#parts;
     for (const window of windows) {
@@ -276,12 +234,7 @@ export class AntiEntropy {
     }
   }
 
-  /**
-   * Sends the endpoint changes that a peer lacks, according to the record versions in its
-   * anti-entropy digest.
-   *
-   * @returns false, without sending, if the changes exceed {@link REPAIR_PACKETS_MAX} packets
-   */
+  /** Sends what a peer lacks. Returns false instead above {@link REPAIR_PACKETS_MAX} packets. */
   #sendRepairs(to: PeerAddress, windows: readonly DigestWindow[]): boolean {
     const messages: Uint8Array[] = [];
     for (const delta of this.#lackedBy(windows)) {
@@ -305,9 +258,7 @@ export class AntiEntropy {
     return mine === undefined || isNewer(theirs, mine);
   }
 
-  /**
-   * Sends a member's state to the peer if the two nodes disagree on whether that member is live.
-   */
+  /** Sends a member's state to the peer if the two disagree on whether it is live. */
   #reconcileLiveness({ node, isLive }: SeenVersion, from: PeerAddress): void {
     const { table, sendMemberState } = this.#parts;
     if (isLive === table.isLive(node) || this.#memberStatesSent >= MEMBER_STATES_MAX) return;
@@ -321,21 +272,13 @@ export class AntiEntropy {
     return versions.map((version) => ({ ...version, isLive: table.isLive(version.node) }));
   }
 
-  /**
-   * Rotates a list of hash tree indexes to a random start, so that truncation does not always drop
-   * the same indexes.
-   */
+  /** Rotates a list to a random start, so that truncation does not always drop the same indexes. */
   #rotated(indexes: readonly number[]): number[] {
     const start = Math.floor(this.#parts.random.next() * indexes.length);
     return [...indexes.slice(start), ...indexes.slice(0, start)];
   }
 
-  /**
-   * Sends a peer the versions of endpoint records, in at most {@link DIGESTS_MAX} anti-entropy
-   * digest messages.
-   *
-   * @returns false if some versions did not fit and were not sent
-   */
+  /** Sends at most {@link DIGESTS_MAX} digests. Returns false if some versions did not fit. */
   #sendDigests(to: PeerAddress, windows: readonly DigestWindow[], answer: boolean): boolean {
     const digests = packDigests(windows, this.#parts.messageBytesMax);
     for (const some of digests.slice(0, DIGESTS_MAX)) {

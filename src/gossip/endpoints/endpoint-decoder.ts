@@ -22,9 +22,6 @@ import {
 import { SUM_BYTES, TREE_FANOUT, TREE_LEAVES } from './hash-tree.ts';
 import { CONFIRM_RECORDS_MAX } from './record-confirmation.ts';
 
-/**
- * Reason for dropping a gossip message about the endpoint table. Each reason has its own counter.
- */
 export type EndpointDrop = 'foreign' | 'malformed';
 
 const VERSION_MAX = Number.MAX_SAFE_INTEGER;
@@ -93,8 +90,7 @@ function withDelta(kind: 'delta' | 'repair', fields: FieldReader): EndpointMessa
 function readDigest(fields: FieldReader): EndpointMessage | undefined {
   const list = fields.array('Windows');
   const windows = list.length <= TREE_LEAVES ? readAll(list, readWindow) : undefined;
-  // Reject an anti-entropy digest that lists more hash tree leaves than exist, because this node
-  // scans every listed leaf.
+  // Every listed leaf is scanned, so reject a digest that lists more leaves than exist.
   const leaves = windows?.reduce((sum, { first, last }) => sum + last - first, 0) ?? 0;
   if (leaves > TREE_LEAVES) return undefined;
   return windows && { kind: 'digest', windows, answer: fields.flag('Answer') };
@@ -209,10 +205,7 @@ class ReadEntry implements DeltaEntry {
   }
 }
 
-/**
- * Decodes and validates the JSON value of a received endpoint, so that later code can parse it
- * without checks. Returns the text and the parsed value.
- */
+/** Validates an endpoint's JSON, so that later code can parse it without checks. */
 function readContent(bytes: Uint8Array): { content: string; value: Json } | undefined {
   const content = newUtf8Text(bytes);
   if (content === undefined || isJsonTooDeep(content)) return undefined;
@@ -237,9 +230,7 @@ function readName(value: MsgpackValue): string | undefined {
   return utf8Text(value) || undefined;
 }
 
-/**
- * Decodes every item of a MessagePack array with `read`. Returns undefined if any item is invalid.
- */
+/** Returns undefined if any item is invalid. */
 function readAll<T>(
   values: readonly MsgpackValue[],
   read: (value: MsgpackValue) => T | undefined,

@@ -9,9 +9,7 @@ export interface DeltaEntry {
   /** Version that the node's endpoint record had when this endpoint last changed. */
   readonly version: number;
   readonly content: EntryContent;
-  /**
-   * Parsed JSON of the endpoint's `content`, if available. The endpoint table stores only the text.
-   */
+  /** Parsed `content`, if available. The table stores only the text. */
   readonly value?: Json;
 }
 
@@ -24,15 +22,9 @@ export interface Delta {
   readonly generation: number;
   readonly since: number;
   readonly version: number;
-  /**
-   * Time at which the originating node made the newest of these endpoint changes, in epoch
-   * milliseconds on its clock. 0 if unknown.
-   */
+  /** Time of the newest change, in epoch milliseconds on its node's clock. 0 if unknown. */
   readonly atMs: number;
-  /**
-   * True if this batch of endpoint changes may omit deletions. The receiver then deletes each
-   * stored endpoint that falls in the batch's version range but is not listed.
-   */
+  /** True if deletions may be omitted: unlisted endpoints in the version range count as deleted. */
   readonly full: boolean;
   /**
    * Newest version of the record that the sender knows of. All parts of a split delta carry the
@@ -51,25 +43,18 @@ export function deltaBytes(delta: Delta): number {
   );
 }
 
-/**
- * Version of one node's endpoint record. Versions are ordered by `generation`, which grows with
- * each restart, then by `version`.
- */
+/** Version of a record, ordered by `generation`, which grows with each restart, then `version`. */
 export interface RecordVersion {
   readonly node: string;
   readonly generation: number;
   readonly version: number;
 }
 
-/**
- * Checks whether endpoint record version `a` is newer than `b`. Both versions must belong to the
- * same node.
- */
+/** Checks whether `a` is newer than `b`. Both must belong to the same node. */
 export function isNewer(a: Omit<RecordVersion, 'node'>, b: Omit<RecordVersion, 'node'>): boolean {
   return a.generation > b.generation || (a.generation === b.generation && a.version > b.version);
 }
 
-/** Returns a copy of an endpoint record's node name, generation and version. */
 export function versionOf({ node, generation, version }: RecordVersion): RecordVersion {
   return { node, generation, version };
 }

@@ -11,19 +11,13 @@ import {
   type SeenVersion,
 } from './endpoint-messages.ts';
 
-/**
- * Encodes an endpoint table message as a memberlist `user` message, including memberlist's type
- * byte.
- */
+/** Encodes a message as a memberlist `user` message, including memberlist's type byte. */
 export function encodeEndpointMessage(message: EndpointMessage): Uint8Array {
   const writer = new ByteWriter().uint8(MESSAGE_TYPE.user);
   return writeEndpointMessage(writer, message).finish();
 }
 
-/**
- * Encodes an endpoint table message without memberlist's type byte. Inverse of
- * `decodeEndpointMessage`.
- */
+/** Encodes a message without memberlist's type byte. Inverse of `decodeEndpointMessage`. */
 export function encodeEndpointPayload(message: EndpointMessage): Uint8Array {
   return writeEndpointMessage(new ByteWriter(), message).finish();
 }

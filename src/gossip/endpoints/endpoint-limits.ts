@@ -12,19 +12,12 @@ export const ENDPOINT_VALUE_BYTES_MAX = 16_384;
  * docs/performance.md.
  */
 export const TABLE_BYTES_MAX: number = 256 * 1_024 * 1_024;
-/**
- * Maximum total size of this node's own endpoints: a quarter of the endpoint table's size limit.
- * Specific to weft.
- */
+/** Maximum total size of this node's own endpoints. Specific to weft. */
 export const RECORD_BYTES_MAX: number = TABLE_BYTES_MAX / 4;
 
-/**
- * Maximum nesting depth of an endpoint's JSON value. The limit protects recursive code that
- * processes the value.
- */
+/** Maximum nesting depth of an endpoint's value, which protects code that recurses into it. */
 export const JSON_DEPTH_MAX = 32;
 
-/** Character codes of JSON's structural characters. */
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const OPEN_ARRAY = 0x5b;
@@ -40,10 +33,7 @@ export type EndpointErrorDetail =
   | { readonly code: 'RECORD_FULL'; readonly entriesMax: number }
   | { readonly code: 'RECORD_TOO_LARGE'; readonly bytesMax: number };
 
-/**
- * Error for a rejected endpoint, which callers should handle. Match on `detail.code`, never on
- * `message`.
- */
+/** Rejection of an endpoint, for callers to handle. Match on `detail.code`, never on `message`. */
 export class EndpointError extends Error {
   override readonly name = 'EndpointError';
   readonly detail: EndpointErrorDetail;
@@ -54,12 +44,7 @@ export class EndpointError extends Error {
   }
 }
 
-/**
- * Checks the key size, value size and nesting depth of a local endpoint.
- *
- * @param text - The value as JSON.
- * @throws {EndpointError} if a limit is exceeded
- */
+/** Throws an {@link EndpointError} if the key or the JSON `text` is too large or too deep. */
 export function checkEndpoint(key: string, text: string): void {
   const keyBytes = utf8Bytes(key).length;
   const valueBytes = utf8Bytes(text).length;
@@ -85,13 +70,7 @@ export function checkEndpoint(key: string, text: string): void {
   }
 }
 
-/**
- * Checks that a new or changed endpoint stays within this node's limits on endpoint count and total
- * size.
- *
- * @param text - The endpoint's value as JSON.
- * @throws {EndpointError} if a limit would be exceeded
- */
+/** Throws an {@link EndpointError} if this node's endpoints would be too many or too large. */
 export function checkRoom(own: EndpointRecord, key: string, text: string): void {
   const known = own.get(key);
   if (known === undefined && own.entryCount >= RECORD_ENTRIES_MAX) {
@@ -100,8 +79,7 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
       { code: 'RECORD_FULL', entriesMax: RECORD_ENTRIES_MAX },
     );
   }
-  // Limit the size of this node's endpoints. A peer that cannot store them all would never converge
-  // with the other nodes.
+  // A peer that cannot store all of this node's endpoints would never converge with the others.
   const grownBytes = key.length + text.length - (known?.length ?? 0);
   if (grownBytes > 0 && own.bytes + grownBytes > RECORD_BYTES_MAX) {
     throw new EndpointError(
@@ -114,13 +92,11 @@ export function checkRoom(own: EndpointRecord, key: string, text: string): void 
 
 /** Checks whether `text` nests deeper than {@link JSON_DEPTH_MAX}. Assumes valid JSON. */
 export function isJsonTooDeep(text: string): boolean {
-  // Most JSON values have only one or two opening brackets, and counting brackets is faster than
-  // computing the depth.
+  // Most values have only one or two opening brackets, and counting is faster than the depth.
   const few = JSON_DEPTH_MAX - countOf(text, '{', JSON_DEPTH_MAX);
   return countOf(text, '[', few) > few && jsonDepth(text) > JSON_DEPTH_MAX;
 }
 
-/** Returns the nesting depth of the arrays and objects in `text`. Assumes valid JSON. */
 export function jsonDepth(text: string): number {
   let depth = 0;
   let deepest = 0;

@@ -1,10 +1,7 @@
 import type { Delta, RecordVersion } from './endpoint-delta.ts';
 import { TREE_LEAVES } from './hash-tree.ts';
 
-/**
- * First byte of weft's payloads in memberlist user messages and push/pull state. serf's payloads
- * begin with 0 to 9.
- */
+/** First byte of weft's user messages and push/pull state. serf's payloads begin with 0 to 9. */
 export const ENDPOINT_MAGIC = 0x57;
 /** Type codes of the endpoint table messages. The code is the second byte of such a message. */
 export const ENDPOINT_KIND = {
@@ -27,44 +24,28 @@ export interface LeafRange {
   readonly last: number;
 }
 
-/** Range that covers the whole hash tree. */
 export const ALL_LEAVES: LeafRange = { first: 0, last: TREE_LEAVES };
 
-/**
- * Version of a node's endpoint record as the sender holds it, and whether the sender considers that
- * node live.
- */
+/** Version of a record as the sender holds it, and whether it considers that node live. */
 export interface SeenVersion extends RecordVersion {
   readonly isLive: boolean;
 }
 
-/**
- * Part of an anti-entropy digest: the versions of the sender's endpoint records in a range of hash
- * tree leaves. The sender lacks any unlisted record in that range.
- */
+/** Part of a digest: the sender's versions in a range of leaves. It lacks unlisted records. */
 export interface DigestWindow extends LeafRange {
   readonly versions: readonly SeenVersion[];
 }
 
-/**
- * Position from which to resume the TCP transfer of an endpoint record that exceeds one response.
- * See {@link PullRequest}.
- */
+/** Position from which to resume the TCP transfer of a record that exceeds one response. */
 export interface Resume {
   readonly node: string;
   readonly until: number;
 }
 
-/**
- * Request over TCP for the endpoint changes that the sender lacks in a range of hash tree leaves.
- * The response is a {@link PullResponse}.
- */
+/** Request over TCP for the changes that the sender lacks in a range of leaves. */
 export interface PullRequest extends DigestWindow {
   readonly kind: 'pull';
-  /**
-   * Position at which to resume a partly transferred endpoint record, copied from the previous pull
-   * response.
-   */
+  /** Copied from the previous response. */
   readonly resume?: Resume;
 }
 
@@ -72,38 +53,20 @@ export interface PullRequest extends DigestWindow {
 export interface PullResponse {
   readonly kind: 'pulled';
   readonly deltas: readonly Delta[];
-  /**
-   * Hash tree leaf at which the next TCP request for endpoint changes starts. Equals the request's
-   * `last` when the transfer is complete.
-   */
+  /** Leaf at which the next request starts. The request's `last` if the transfer is complete. */
   readonly next: number;
-  /**
-   * Position at which the next TCP request resumes, if this response holds only part of a node's
-   * complete endpoint record.
-   */
+  /** Present if this response holds only part of a full copy of a record. */
   readonly resume?: Resume;
 }
 
-/**
- * Messages of the endpoint table protocol, carried in memberlist `user` messages. See
- * endpoint-sync.ts, anti-entropy.ts and record-confirmation.ts.
- */
+/** Message of the endpoint table protocol, carried in a memberlist `user` message. */
 export type EndpointMessage =
-  /**
-   * Changes to one node's endpoints. `isDirect` is set if that node sends the message to all
-   * members itself, so that no member forwards it.
-   */
+  /** `isDirect` is set if the node sends the message to all members, so that none forwards it. */
   | { readonly kind: 'delta' | 'repair'; readonly delta: Delta; readonly isDirect?: true }
   | { readonly kind: 'summary'; readonly summary: string }
-  /**
-   * Anti-entropy digest, which lists the versions of the sender's endpoint records. `answer` marks
-   * a response to a digest, which triggers no further digest.
-   */
+  /** The sender's versions. `answer` marks a response, which triggers no further digest. */
   | { readonly kind: 'digest'; readonly windows: readonly DigestWindow[]; readonly answer: boolean }
-  /**
-   * Hashes of the branches of the endpoint table's hash tree: `TREE_FANOUT` hashes of `SUM_BYTES`
-   * each.
-   */
+  /** Hashes of the tree's branches: `TREE_FANOUT` hashes of `SUM_BYTES` each. */
   | { readonly kind: 'branches'; readonly sums: Uint8Array }
   | { readonly kind: 'leaves'; readonly branch: number; readonly sums: Uint8Array }
   | ({ readonly kind: 'behind' } & LeafRange)
@@ -112,16 +75,10 @@ export type EndpointMessage =
   | ({ readonly kind: 'confirm' } & ConfirmRequest)
   | { readonly kind: 'confirmed'; readonly id: number; readonly by: string };
 
-/**
- * Request that the receiver confirm once it has applied the listed versions of endpoint records, or
- * newer versions.
- */
+/** Request that the receiver confirm once it has applied the listed versions, or newer ones. */
 export interface ConfirmRequest {
   /** ID of the confirmation request, chosen by the sender and echoed in the response. */
   readonly id: number;
-  /**
-   * Versions of the endpoint records that the receiver must apply before it confirms, at most
-   * {@link CONFIRM_RECORDS_MAX}.
-   */
+  /** At most {@link CONFIRM_RECORDS_MAX} versions. */
   readonly versions: readonly RecordVersion[];
 }

@@ -3,26 +3,17 @@ import type { Delta, DeltaEntry } from './endpoint-delta.ts';
 import { encodeEndpointMessage, entryFields, versionFields } from './endpoint-encoder.ts';
 import type { DigestWindow, LeafRange, SeenVersion } from './endpoint-messages.ts';
 
-/**
- * Bytes reserved for the fixed fields of a message with endpoint changes, excluding the endpoints
- * and the node name.
- */
+/** Room for the fixed fields of a delta, excluding the endpoints and the node name. */
 const DELTA_OVERHEAD_BYTES = 112;
-/**
- * Bytes reserved for the header of an anti-entropy digest, and for the header of each leaf range in
- * it.
- */
+/** Room for the header of a digest, and for the header of each leaf range in it. */
 const DIGEST_OVERHEAD_BYTES = 32;
 const WINDOW_OVERHEAD_BYTES = 12;
 /** Maximum encoded size of an endpoint table entry, excluding its key and value. */
 const ENTRY_OVERHEAD_BYTES = 16;
 
 /**
- * Splits a node's endpoint changes into memberlist `user` messages of at most `bytesMax` each. The
- * messages may arrive in any order.
- *
- * @param countMax - Maximum number of messages.
- * @returns the messages; `whole` is false if the remaining changes need a TCP transfer
+ * Splits a delta into at most `countMax` user messages of at most `bytesMax`, which may arrive in
+ * any order. `whole` is false if the remaining changes need a TCP transfer.
  */
 export function encodeDeltas(
   delta: Delta,
@@ -58,11 +49,7 @@ export function encodeDeltas(
   return { messages, whole: true };
 }
 
-/**
- * Truncates a batch of endpoint changes to about `bytesMax`, keeping at least one change.
- *
- * @returns the truncated batch and its estimated size
- */
+/** Truncates a delta to about `bytesMax`, keeping at least one change. The size is an estimate. */
 export function cutDelta(
   delta: Delta,
   bytesMax: number,
@@ -105,8 +92,7 @@ export function packWindows(
       usedBytes += encodeMsgpack(versionFields(version)).length;
       if (usedBytes > roomBytes) break;
     }
-    // Keep the record versions of one hash tree leaf together. A leaf that does not fit moves
-    // entirely to the next packet.
+    // Keep the versions of one leaf together. A leaf that does not fit moves to the next packet.
     const cut = versions[end]?.leaf;
     while (cut !== undefined && end > start && versions[end - 1]?.leaf === cut) end--;
     const last = cut ?? range.last;
@@ -124,10 +110,7 @@ function seen({ node, generation, version, isLive }: SeenVersion): SeenVersion {
   return { node, generation, version, isLive };
 }
 
-/**
- * Groups lists of endpoint record versions into anti-entropy digest messages of at most `bytesMax`
- * each.
- */
+/** Groups windows into digest messages of at most `bytesMax` each. */
 export function packDigests(windows: readonly DigestWindow[], bytesMax: number): DigestWindow[][] {
   const digests: DigestWindow[][] = [];
   let freeBytes = 0;

@@ -7,19 +7,11 @@ import { cutDelta } from './endpoint-packing.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 import { TREE_LEAVES } from './hash-tree.ts';
 
-/**
- * Maximum number of peers from which this node fetches endpoint records over TCP at the same time.
- */
+/** Maximum number of concurrent transfers. */
 const PULLS_MAX = 2;
-/**
- * Maximum number of endpoint record versions that one TCP request for missing endpoint changes
- * lists.
- */
+/** Maximum number of record versions that one request lists. */
 const REQUEST_VERSIONS_MAX = 2_000;
-/**
- * Maximum size of the endpoint changes in one TCP response. A response may exceed the limit by one
- * endpoint.
- */
+/** Maximum size of the changes in one response, which may exceed it by one endpoint. */
 const RESPONSE_BYTES_MAX = 256 * 1_024;
 /**
  * Maximum number of consecutive TCP responses without new endpoint changes before the transfer is
@@ -29,33 +21,19 @@ const IDLE_MAX = 1_024;
 
 export interface EndpointPullParts {
   readonly table: EndpointTable;
-  /**
-   * Timeout for the response to a TCP request for endpoint changes. After the timeout, another
-   * transfer may start.
-   */
+  /** Timeout for a response, after which another transfer may start. */
   readonly timeoutMs: number;
-  /**
-   * Sends a request for endpoint changes to a peer over TCP. The response goes to
-   * {@link EndpointPull.answered}.
-   */
+  /** Sends a request over TCP. The response goes to {@link EndpointPull.answered}. */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
-  /**
-   * Merges received endpoint changes into the endpoint table. Returns true if any change was new.
-   */
+  /** Merges received changes into the table. Returns true if any was new. */
   readonly apply: (delta: Delta, nowMs: number) => boolean;
 }
 
-/**
- * State of one TCP transfer (pull), which fetches a peer's endpoint records for a range of hash
- * tree leaves.
- */
+/** One transfer, which fetches a peer's records for a range of hash tree leaves. */
 interface Walk {
   /** First hash tree leaf that the latest TCP request for endpoint records covers. */
   first: number;
-  /**
-   * Exclusive end of the range of hash tree leaves to fetch. Decreases when a transfer from another
-   * peer takes over part of the range.
-   */
+  /** Exclusive end of the range. Decreases when another transfer takes over part of it. */
   last: number;
   untilMs: number;
   /** Number of consecutive TCP responses from the peer that brought no new endpoint changes. */
@@ -71,10 +49,7 @@ interface Walk {
  */
 export class EndpointPull {
   readonly #parts: EndpointPullParts;
-  /**
-   * Active TCP transfers of endpoint records, by peer address. The map is BOUNDED by
-   * {@link PULLS_MAX}.
-   */
+  /** Active transfers by peer address. BOUNDED by {@link PULLS_MAX}. */
   readonly #walks = new Map<string, Walk>();
 
   constructor(parts: EndpointPullParts) {
@@ -82,9 +57,8 @@ export class EndpointPull {
   }
 
   /**
-   * Starts to fetch a peer's endpoint records over TCP, unless too many transfers are active.
-   * Splits or skips hash tree leaves that another transfer covers, so that no record is fetched
-   * twice.
+   * Starts a transfer, unless too many are active. Splits or skips leaves that another transfer
+   * covers, so that no record is fetched twice.
    */
   start(to: PeerAddress, range: LeafRange, nowMs: number): void {
     for (const [peer, { untilMs }] of this.#walks) if (untilMs <= nowMs) this.#walks.delete(peer);
@@ -103,12 +77,7 @@ export class EndpointPull {
     this.#request(to, walk, undefined, nowMs);
   }
 
-  /**
-   * Applies the endpoint changes in a peer's TCP response, and requests the next part if there is
-   * more.
-   *
-   * @returns false if `payload` is not a valid {@link PullResponse}
-   */
+  /** Applies a response and requests the next part. Returns false if `payload` is invalid. */
   answered(to: PeerAddress, payload: Uint8Array, nowMs: number): boolean {
     const key = formatPeer(to);
     const walk = this.#walks.get(key);
@@ -122,8 +91,7 @@ export class EndpointPull {
       const stated = delta === maybeCut ? delta : { head: delta.version, ...delta };
       news = this.#parts.apply(stated, nowMs) || news;
     }
-    // Stop the transfer when all requested endpoint records have arrived, or when the peer's
-    // response makes no progress.
+    // Stop when all requested records have arrived, or when the response makes no progress.
     const hasProgress = news || answer.resume !== undefined || answer.next > (walk?.first ?? 0);
     if (walk === undefined || answer.next >= walk.last || !hasProgress) return true;
     walk.idle = news ? 0 : walk.idle + 1;
@@ -134,18 +102,12 @@ export class EndpointPull {
     return true;
   }
 
-  /**
-   * Abandons the transfer of endpoint records from a peer after a failed TCP request, so that
-   * another transfer may start.
-   */
+  /** Abandons a transfer after a failed request, so that another one may start. */
   unanswered(to: PeerAddress): void {
     this.#walks.delete(formatPeer(to));
   }
 
-  /**
-   * Returns the encoded response to a peer's TCP request, with the endpoint changes that the peer
-   * lacks.
-   */
+  /** Returns the encoded response, with the changes that the peer lacks. */
   serve({ first, last, versions, resume }: PullRequest): Uint8Array {
     const { table } = this.#parts;
     const known = new Map(versions.map((version) => [version.node, version]));

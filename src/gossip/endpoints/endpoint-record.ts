@@ -4,24 +4,15 @@ import { type Fingerprint, leafOf } from './hash-tree.ts';
 
 /** Maximum number of endpoint table entries per node, including tombstones. Specific to weft. */
 export const RECORD_ENTRIES_MAX = 16_384;
-/**
- * Maximum number of version ranges that an endpoint record remembers for changes received out of
- * order. Evicted ranges are fetched again.
- */
+/** Maximum number of version ranges received out of order. Evicted ranges are fetched again. */
 const AHEAD_MAX = 16;
-/**
- * Number of recent local endpoint changes that are indexed, so that broadcasting them needs no scan
- * of all endpoints.
- */
+/** Number of recent local changes that are indexed, so that a broadcast needs no full scan. */
 const RECENT_MAX = 256;
 /** Approximate memory use of an endpoint table entry, excluding its key and value. */
 const ENTRY_OVERHEAD_BYTES = 160;
 
 interface Entry extends Omit<DeltaEntry, 'value'> {
-  /**
-   * Time at which a deleted endpoint's tombstone was stored. Existing endpoints use 0, which V8
-   * stores without allocating.
-   */
+  /** Time at which a tombstone was stored. Live entries use 0, which V8 does not allocate. */
   readonly changedMs: number;
 }
 
@@ -46,10 +37,7 @@ export type ApplyResult = 'applied' | 'stale' | 'gap' | 'full';
  */
 export class EndpointRecord {
   readonly node: string;
-  /**
-   * True if the endpoint tables of several simulated nodes share this record, which must then stay
-   * unchanged.
-   */
+  /** True if several simulated nodes share this record, which must then stay unchanged. */
   isShared = false;
   #generation: number;
   #version = 0;
@@ -57,10 +45,7 @@ export class EndpointRecord {
   #fingerprint: Fingerprint | undefined;
   /** Highest version of this endpoint record whose tombstones may have been discarded. */
   #floor = 0;
-  /**
-   * Version ranges of endpoint changes that arrived while earlier changes were missing. The list is
-   * BOUNDED by {@link AHEAD_MAX}.
-   */
+  /** Version ranges that arrived while earlier ones were missing. BOUNDED by {@link AHEAD_MAX}. */
   #ahead: { readonly since: number; readonly version: number }[] = [];
   readonly #entries = new Map<string, Entry>();
   /** See {@link Delta.head}. */
@@ -70,10 +55,7 @@ export class EndpointRecord {
    * The map is BOUNDED by the table's size limit, because {@link bytes} includes the endpoints.
    */
   readonly #presumed = new Map<string, Entry>();
-  /**
-   * Keys of the endpoints that this node changed most recently, one key per change. The list is
-   * BOUNDED by twice {@link RECENT_MAX}.
-   */
+  /** Keys of the latest local changes, one per change. BOUNDED by twice {@link RECENT_MAX}. */
   #recent: string[] = [];
   #bytes = 0;
   /** Number of tombstones (deleted endpoints) in this endpoint record. */
@@ -113,10 +95,7 @@ export class EndpointRecord {
     this.#recent = [];
   }
 
-  /**
-   * Time of the latest known endpoint change, on the clock of the node that made it. See
-   * {@link Delta.atMs}.
-   */
+  /** See {@link Delta.atMs}. */
   get atMs(): number {
     return this.#atMs;
   }
@@ -151,16 +130,12 @@ export class EndpointRecord {
     }
   }
 
-  /**
-   * Hash of the endpoint record's node name, generation and version. These values identify the
-   * record's content, because only one node writes the record.
-   */
+  /** Hash of node name, generation and version, which identify the content: it has one writer. */
   get fingerprint(): Fingerprint {
     this.#fingerprint ??= fingerprintOf(this);
     return this.#fingerprint;
   }
 
-  /** Returns a mutable copy of the endpoint record. */
   clone(): EndpointRecord {
     const copy = new EndpointRecord(this.node, this.generation);
     copy.#version = this.#version;
@@ -200,12 +175,7 @@ export class EndpointRecord {
     }
   }
 
-  /**
-   * Sets or deletes an endpoint and increments the endpoint record's version. A node calls this
-   * method only on its own record.
-   *
-   * @param atMs - Time of the change, in milliseconds since the epoch.
-   */
+  /** Sets or deletes an endpoint of the own record. `atMs` is the time since the epoch. */
   write(key: string, content: EntryContent, nowMs: number, atMs = 0): void {
     this.#version++;
     this.#head = this.#version;
@@ -228,8 +198,7 @@ export class EndpointRecord {
     if (!this.#hasRoomFor(delta)) return 'full';
     for (const entry of delta.entries) {
       const held = this.#entries.get(entry.key);
-      // Skip endpoint changes that this record already covers. If such an endpoint is absent here,
-      // a later change deleted it.
+      // Skip changes that the record covers. If the endpoint is absent, a later one deleted it.
       if (entry.version <= Math.max(known, held?.version ?? 0)) continue;
       if (!touched.has(entry.key)) touched.set(entry.key, this.get(entry.key));
       this.#put(entry, nowMs);
@@ -264,10 +233,7 @@ export class EndpointRecord {
     return { node, generation, since, version, atMs, full, ...head, entries };
   }
 
-  /**
-   * Returns the endpoints changed after version `since`, using the index of recent writes. Returns
-   * undefined if the index does not reach back to `since`.
-   */
+  /** Looks up the changes after `since` in the index. Returns undefined if that is too short. */
   #recentSince(since: number): DeltaEntry[] | undefined {
     const first = this.#version - this.#recent.length;
     if (since < first) return undefined;
@@ -307,8 +273,7 @@ export class EndpointRecord {
   }
 
   #isOld({ version, content, changedMs }: Entry, beforeMs: number): boolean {
-    // Keep a tombstone while earlier changes are missing, because a late change could restore the
-    // deleted endpoint.
+    // Keep a tombstone while earlier changes are missing: a late one could restore the endpoint.
     return content === undefined && changedMs < beforeMs && version <= this.version;
   }
 
@@ -346,10 +311,7 @@ export class EndpointRecord {
     return kept <= RECORD_ENTRIES_MAX;
   }
 
-  /**
-   * Yields the stored endpoints that fall in a received update's version range but are not listed
-   * in the update. In an update without tombstones, these endpoints count as deleted.
-   */
+  /** Yields the stored endpoints in a delta's version range that it does not list. */
   *#unlisted({ since, version, entries }: Delta): Generator<Entry, void, undefined> {
     const listed = new Set(entries.map(({ key }) => key));
     for (const entry of this.#entries.values()) {

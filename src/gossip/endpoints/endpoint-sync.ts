@@ -16,30 +16,16 @@ import type { EndpointTable, TableApplied } from './endpoint-table.ts';
 import { leafOf } from './hash-tree.ts';
 import { RecordConfirmation } from './record-confirmation.ts';
 
-/**
- * Bytes reserved in a gossip packet for memberlist's CRC and compound headers around a user
- * message.
- */
+/** Room for memberlist's CRC and compound headers around a user message. */
 const PACKET_OVERHEAD_BYTES = 16;
-/**
- * Maximum number of packets for broadcasting one batch of this node's endpoint changes. Peers fetch
- * any further changes through anti-entropy.
- */
+/** Maximum number of packets for one broadcast. Peers fetch the rest through anti-entropy. */
 const BROADCAST_PACKETS_MAX = 8;
-/**
- * Maximum number of nodes whose missed endpoint changes this node requests per anti-entropy round.
- */
+/** Maximum number of nodes whose missed changes are requested per anti-entropy round. */
 const GAP_REQUESTS_MAX = 256;
 
-/**
- * Maximum number of peers to which a node sends its endpoint changes directly. Larger clusters use
- * epidemic gossip.
- */
+/** Maximum number of peers that get changes directly. Larger clusters use epidemic gossip. */
 const DIRECT_PEERS_MAX = 128;
-/**
- * Maximum number of endpoint updates that a node sends directly to all members per anti-entropy
- * round. Further updates use epidemic gossip, which batches them into fewer packets.
- */
+/** Maximum number of direct updates per anti-entropy round. Epidemic gossip batches the rest. */
 const DIRECT_BROADCASTS_MAX = 5;
 /**
  * Period after a lost SWIM ping during which this node sends its endpoint updates to each member
@@ -52,47 +38,30 @@ export interface EndpointSyncParts {
   readonly random: Random;
   readonly table: EndpointTable;
   readonly outbox: Outbox;
-  /** Returns the time in milliseconds since the epoch. */
   readonly epochMs: () => number;
   /** Queue of broadcasts that piggyback on the membership protocol's packets. */
   readonly queue: BroadcastQueue;
-  /**
-   * Moves the next gossip transmission ahead of its regular interval. Called when a broadcast
-   * enters an empty queue.
-   */
+  /** Gossips ahead of the regular interval. Called when a broadcast enters an empty queue. */
   readonly hasten: (nowMs: number) => void;
   /** Sends encoded memberlist user messages to a peer, one per UDP packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
   /** Sends this node's view of a member's SWIM state, such as alive or dead, to a peer. */
   readonly sendMemberState: (to: PeerAddress, node: string) => void;
-  /**
-   * Checks whether a packet's source address belongs to a live gossip member. Any other source
-   * address may be forged.
-   */
+  /** Checks whether a source address belongs to a live member. Any other may be forged. */
   readonly isPeer: (peer: PeerAddress) => boolean;
-  /**
-   * Lists the other live gossip members that run weft, and therefore replicate the endpoint table.
-   */
+  /** Lists the other live members that run weft. */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
-  /** Returns the time at which a direct SWIM ping last went unanswered. */
   readonly lossAtMs: () => number;
   /** Sends a memberlist user message to a peer over TCP, as a request that expects a response. */
   readonly ask: (to: PeerAddress, payload: Uint8Array) => void;
 }
 
-/** Statistics on the synchronization of the endpoint table with other nodes. */
 export interface SyncStats {
   /** Number of times that a peer's root hash of the endpoint table differed from this node's. */
   readonly mismatches: number;
-  /**
-   * Number of endpoint updates that this node missed as broadcasts and received through
-   * anti-entropy.
-   */
+  /** Number of updates that were missed as broadcasts and received through anti-entropy. */
   readonly repairs: number;
-  /**
-   * Propagation delay of each node's latest endpoint change to this node, in milliseconds. Includes
-   * the clock skew between the two nodes.
-   */
+  /** Propagation delay of each node's latest change to this node, including the clock skew. */
   readonly lagMs: ReadonlyMap<string, number>;
 }
 
@@ -100,19 +69,13 @@ interface DirectBroadcastParts {
   readonly tuning: GossipTuning;
   readonly table: Pick<EndpointTable, 'deltaFor'>;
   readonly messageBytesMax: number;
-  /**
-   * Lists the other live gossip members that run weft, and therefore replicate the endpoint table.
-   */
+  /** Lists the other live members that run weft. */
   readonly peers: () => Iterable<PeerAddress>;
-  /** Returns the time at which a direct SWIM ping last went unanswered. */
   readonly lossAtMs: () => number;
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
 }
 
-/**
- * Endpoint update that has been sent to all members once and will be sent again in case of packet
- * loss.
- */
+/** Update that has been sent to all members once and will be sent again in case of loss. */
 interface Repeat {
   readonly since: RecordVersion;
   readonly until: RecordVersion;
@@ -127,7 +90,6 @@ interface Repeat {
  * {@link EndpointPull}.
  */
 export class EndpointSync {
-  /** Tracker of which members have confirmed that they applied this node's endpoint changes. */
   readonly confirmation: RecordConfirmation;
   readonly #parts: EndpointSyncParts;
   readonly #direct: DirectBroadcast;
@@ -136,21 +98,12 @@ export class EndpointSync {
   readonly #messageBytesMax: number;
   /** Latest version of this node's endpoint record that has been broadcast. */
   #flushed: Omit<RecordVersion, 'node'>;
-  /**
-   * Nodes whose missed endpoint changes this node has requested in the current anti-entropy round.
-   * The set is BOUNDED by {@link GAP_REQUESTS_MAX}.
-   */
+  /** Nodes whose missed changes this round has requested. BOUNDED by {@link GAP_REQUESTS_MAX}. */
   readonly #requestedGaps = new Set<string>();
-  /**
-   * Payload of the last endpoint broadcast that was fully applied. Duplicates of this payload are
-   * dropped without decoding.
-   */
+  /** Last broadcast that was fully applied. Its duplicates are dropped without decoding. */
   #lastApplied: Uint8Array | undefined;
   #repairs = 0;
-  /**
-   * Propagation delay of the latest endpoint change, by originating node. The map is BOUNDED by
-   * `membersMax`.
-   */
+  /** Propagation delay of the latest change, by originating node. BOUNDED by `membersMax`. */
   readonly #lagMs = new Map<string, number>();
 
   constructor(parts: EndpointSyncParts) {
@@ -181,22 +134,16 @@ export class EndpointSync {
     return { mismatches, repairs: this.#repairs, lagMs: this.#lagMs };
   }
 
-  /**
-   * Time at which the next endpoint update or confirmation request is due for retransmission by
-   * {@link tick}.
-   */
+  /** Time at which {@link tick} must run. */
   get nextMs(): number {
     return Math.min(this.confirmation.nextMs, this.#direct.nextMs);
   }
 
-  /** True unless the endpoint table has recently and repeatedly differed from the peers' tables. */
   get isInSync(): boolean {
     return this.#antiEntropy.isInSync;
   }
 
-  /**
-   * Retransmits this node's endpoint updates and confirmation requests whose timers have expired.
-   */
+  /** Retransmits the updates and confirmation requests that are due. */
   tick(nowMs: number): void {
     this.#direct.tick(nowMs);
     this.confirmation.tick(nowMs);
@@ -219,16 +166,12 @@ export class EndpointSync {
     }
   }
 
-  /**
-   * Marks this node's endpoints as already broadcast, after the endpoint table was restored from a
-   * snapshot.
-   */
+  /** Marks this node's endpoints as already broadcast, after a restore from a snapshot. */
   restored(): void {
     this.#flushed = this.#parts.table.ownVersion;
     this.#parts.queue.clear();
   }
 
-  /** Starts an anti-entropy round by sending the endpoint table's root hash to `peers`. */
   sendSummaries(peers: readonly PeerAddress[]): void {
     this.#requestedGaps.clear();
     this.#lastApplied = undefined; // Accept a repeated broadcast, as its endpoints may be gone.
@@ -244,11 +187,7 @@ export class EndpointSync {
     else this.#handle(message, payload, from, nowMs);
   }
 
-  /**
-   * Handles a peer's TCP request for the endpoint changes that the peer lacks.
-   *
-   * @returns the response, or undefined if `payload` is not a {@link PullRequest}
-   */
+  /** Answers a TCP request. Returns undefined if `payload` is not a {@link PullRequest}. */
   serve(payload: Uint8Array): Uint8Array | undefined {
     const message = decodeEndpointMessage(payload);
     if (typeof message === 'string' || message.kind !== 'pull') return undefined;
@@ -256,28 +195,20 @@ export class EndpointSync {
     return this.#pull.serve(message);
   }
 
-  /** Handles a peer's response to this node's TCP request for endpoint changes. */
   answered(to: PeerAddress, payload: Uint8Array, nowMs: number): void {
     if (!this.#pull.answered(to, payload, nowMs)) this.#parts.outbox.count('pull_malformed');
   }
 
-  /** Handles the failure of this node's TCP request for a peer's endpoint changes. */
   unanswered(to: PeerAddress): void {
     this.#pull.unanswered(to);
   }
 
-  /**
-   * Returns the endpoint table's root hash, encoded as application state for a memberlist
-   * push/pull.
-   */
+  /** Returns the table's root hash, encoded as application state for a push/pull. */
   state(): Uint8Array {
     return encodeEndpointPayload({ kind: 'summary', summary: this.#parts.table.summary() });
   }
 
-  /**
-   * Checks whether the application state in a push/pull comes from a weft node whose endpoint table
-   * differs from this node's.
-   */
+  /** Checks whether a push/pull's state comes from a weft node with a different table. */
   differsFrom(userState: Uint8Array): boolean {
     if (userState.length === 0) return false;
     const state = decodeEndpointMessage(userState);
@@ -321,10 +252,7 @@ export class EndpointSync {
     }
   }
 
-  /**
-   * Applies a broadcast change of a node's endpoints. Forwards a new change, unless the originating
-   * node sent it to all members itself.
-   */
+  /** Applies a change, and forwards a new one unless its node sent it to all members itself. */
   #receiveBroadcast(
     { delta, isDirect }: Extract<EndpointMessage, { delta: Delta }>,
     payload: Uint8Array,
@@ -337,10 +265,7 @@ export class EndpointSync {
     if (result === 'gap') this.#requestGap(delta.node, from, nowMs);
   }
 
-  /**
-   * Starts to fetch endpoint records over TCP, but only from a live member. Unknown senders must
-   * not trigger connections or use up the limit on concurrent transfers.
-   */
+  /** Pulls only from a live member. Strangers must not trigger connections or use up transfers. */
   #pullRange(from: PeerAddress, range: LeafRange, nowMs: number): void {
     if (this.#parts.isPeer(from)) this.#pull.start(from, range, nowMs);
     else this.#parts.outbox.count('endpoint_stranger');
@@ -371,17 +296,13 @@ export class EndpointSync {
     if (this.#lagMs.size > tuning.membersMax && oldest !== undefined) this.#lagMs.delete(oldest);
   }
 
-  /**
-   * Rebroadcasts a received endpoint update as is. Call only for updates that are new to this node,
-   * or the broadcast would never end.
-   */
+  /** Rebroadcasts an update as is. Call only for new ones, or the broadcast would never end. */
   #rebroadcast(
     { node, generation, since, version }: Delta,
     payload: Uint8Array,
     nowMs: number,
   ): void {
-    // Do not forward an oversized endpoint update, which weft never creates. It would fit no packet
-    // and stay queued forever.
+    // An oversized update, which weft never creates, would fit no packet and stay queued forever.
     if (payload.length >= this.#messageBytesMax) return;
     const message = new Uint8Array(payload.length + 1);
     message[0] = MESSAGE_TYPE.user; // The decoder stripped memberlist's type byte.
@@ -391,15 +312,12 @@ export class EndpointSync {
 
   #broadcast(name: string, message: Uint8Array, nowMs: number): void {
     const { queue, hasten } = this.#parts;
-    // Gossip ahead of schedule only if the broadcast queue was empty. Further broadcasts wait for
-    // the gossip interval.
+    // Only the first broadcast goes early. Further ones wait for the gossip interval.
     if (queue.size === 0) hasten(nowMs);
     queue.push(name, message);
   }
 
-  /**
-   * Requests the missed changes of one node's endpoints from a peer that has a newer copy of them.
-   */
+  /** Requests the missed changes of one node from a peer that has a newer copy. */
   #requestGap(node: string, from: PeerAddress, nowMs: number): void {
     if (this.#requestedGaps.has(node) || this.#requestedGaps.size >= GAP_REQUESTS_MAX) return;
     this.#requestedGaps.add(node);
@@ -421,27 +339,18 @@ class DirectBroadcast {
     this.#parts = parts;
   }
 
-  /**
-   * Time at which {@link tick} must resend the last endpoint update, or Infinity if no
-   * retransmission is pending.
-   */
+  /** Time at which {@link tick} must resend the last update, or Infinity. */
   get nextMs(): number {
     return this.#repeat?.atMs ?? Number.POSITIVE_INFINITY;
   }
 
-  /**
-   * Sends this node's endpoint changes after version `since` directly to all members.
-   *
-   * @returns false if the changes must use epidemic gossip instead
-   */
+  /** Sends the changes after `since` to all members. Returns false if they must use gossip. */
   offer(since: RecordVersion, nowMs: number): boolean {
     const { table, tuning, messageBytesMax, peers, lossAtMs, send } = this.#parts;
     if (this.#left === 0) return false;
-    // Include the previous endpoint change in this message if that change still awaits its second
-    // transmission.
+    // Include the previous change if it still awaits its second transmission.
     const delta = table.deltaFor(since.node, this.#repeat?.since ?? since);
-    // A node's first endpoint announcement uses epidemic gossip, because the node does not know all
-    // members yet.
+    // A first announcement uses epidemic gossip, because the node does not know all members yet.
     if (delta === undefined || delta.since === 0) return false;
     const members = [...peers()];
     if (members.length === 0 || members.length > DIRECT_PEERS_MAX) return false;
@@ -462,18 +371,13 @@ class DirectBroadcast {
     for (const member of this.#parts.peers()) this.#parts.send(member, [repeat.message]);
   }
 
-  /**
-   * Cancels the second transmission of endpoint changes that all members have already confirmed.
-   */
+  /** Cancels the second transmission of changes that all members have confirmed. */
   confirmed(version: RecordVersion): void {
     if (this.#repeat !== undefined && !isNewer(this.#repeat.until, version))
       this.#repeat = undefined;
   }
 
-  /**
-   * Resets the limit on endpoint updates sent directly to all members. Called once per anti-entropy
-   * round.
-   */
+  /** Resets the limit on direct updates, once per anti-entropy round. */
   renew(): void {
     this.#left = DIRECT_BROADCASTS_MAX;
   }

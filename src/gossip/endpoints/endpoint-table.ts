@@ -14,43 +14,24 @@ import { type ApplyResult, EndpointRecord, RECORD_ENTRIES_MAX } from './endpoint
 import type { HashTree } from './hash-tree.ts';
 import { type OwnerState, RecordStore } from './record-store.ts';
 
-/**
- * Divisor that limits the endpoint table's share for nodes that are not yet known members. Such
- * nodes may hold `membersMax / UNKNOWN_SHARE` records.
- */
+/** Nodes that are not yet known members may hold `membersMax / UNKNOWN_SHARE` records. */
 const UNKNOWN_SHARE = 4;
-/**
- * Time after which a copy without a {@link Delta.head} counts as complete. The time covers several
- * anti-entropy rounds.
- */
+/** Time after which a copy without a head counts as complete: several anti-entropy rounds. */
 const HEADLESS_MS = 5_000;
 
-/**
- * Result of merging received endpoint changes into the endpoint table with
- * {@link EndpointTable.apply}.
- */
 export interface TableApplied {
   readonly result: ApplyResult;
-  /**
-   * True if the received endpoint changes were new to this node, so other nodes may also lack them.
-   */
+  /** True if the changes were new to this node, so other nodes may also lack them. */
   readonly news: boolean;
   /** True if the received changes advanced an already stored endpoint record to a newer version. */
   readonly isUpdate: boolean;
-  /**
-   * Endpoints that were added, changed or removed as a result. Absent if none changed or their node
-   * is not live.
-   */
+  /** Absent if no endpoint changed or their node is not live. */
   readonly change?: EndpointChange;
 }
 
 const NOTHING_NEW: TableApplied = { result: 'stale', news: false, isUpdate: false };
 const NO_ROOM: TableApplied = { ...NOTHING_NEW, result: 'full' };
 
-/**
- * Size limit of the endpoint table, and retention times of tombstones and of departed nodes'
- * endpoints.
- */
 export interface TableTuning {
   readonly tombstoneMs: number;
   readonly departedRecordMs: number;
@@ -61,14 +42,9 @@ export interface TableTuning {
 
 export interface TableParts {
   readonly tuning: TableTuning;
-  /**
-   * Returns the time in milliseconds since the epoch, to timestamp this node's endpoint changes.
-   */
+  /** Wall clock for the timestamps of this node's changes. */
   readonly epochMs?: () => number;
-  /**
-   * Returns one shared object for all equal copies of an endpoint record, to save memory in
-   * simulations. See {@link Sharing}.
-   */
+  /** See {@link Sharing}. */
   readonly share?: ((record: EndpointRecord) => EndpointRecord) | undefined;
 }
 
@@ -87,24 +63,19 @@ export class EndpointTable {
   readonly #headless = new Map<string, number>();
   #nowMs: number;
 
-  /**
-   * @param generation - Number that increases with every restart of this node, such as its start
-   *   time.
-   */
+  /** @param generation - Number that increases with every restart, such as the start time. */
   constructor(node: string, generation: number, parts: TableParts, nowMs: number) {
     this.#parts = parts;
     this.#node = node;
     this.#nowMs = nowMs;
     const own = new EndpointRecord(node, generation);
-    // Start this node's empty endpoint record at version 1, so that it replaces the peers' copies
-    // from before a restart.
+    // Start at version 1, so that the empty record replaces the copies from before a restart.
     own.version = 1;
     own.raiseHead(1, new Map());
     this.#store.setOwner(node, 'live', nowMs);
     this.#store.put(own, nowMs);
   }
 
-  /** Current version of this node's endpoint record. */
   get ownVersion(): RecordVersion {
     return versionOf(this.#own);
   }
@@ -114,15 +85,11 @@ export class EndpointTable {
     return this.#store.recordCount;
   }
 
-  /**
-   * Number of nodes that the endpoint table tracks: live members, plus other nodes whose endpoints
-   * are still stored.
-   */
+  /** Number of live members, plus other nodes whose endpoints are still stored. */
   get ownerCount(): number {
     return this.#store.nameCount;
   }
 
-  /** Approximate memory use of the endpoint table, in bytes. */
   get bytes(): number {
     return this.#store.bytes;
   }
@@ -139,8 +106,7 @@ export class EndpointTable {
    * @throws {EndpointError} if the key, the value or this node's endpoint record would be too large
    */
   setLocal(key: string, value: Json): boolean {
-    // Serialize the endpoint's value now, so that later changes to the caller's object do not reach
-    // other nodes.
+    // Serialize now, so that later changes to the caller's object do not reach other nodes.
     const text = JSON.stringify(value);
     checkEndpoint(key, text);
     if (this.#own.get(key) === text) return false;
@@ -165,12 +131,7 @@ export class EndpointTable {
     }
   }
 
-  /**
-   * Sets the membership state of `node`. The endpoint table shows a node's endpoints only while the
-   * node is live.
-   *
-   * @returns the endpoints that appeared or disappeared, or undefined if there are none
-   */
+  /** Sets a node's membership state. Returns the endpoints that appear or disappear, if any. */
   setOwner(node: string, state: OwnerState, nowMs: number): EndpointChange | undefined {
     const record = this.#store.setOwner(node, state, nowMs);
     return record && visibilityChange(record, state === 'live');
@@ -185,8 +146,7 @@ export class EndpointTable {
     const touched = new Map<string, EntryContent>();
     let record = known;
     if (known === undefined || delta.generation > known.generation) {
-      // The first changes accepted from a new or restarted node must start at version 0. Otherwise
-      // earlier endpoint changes are missing.
+      // The first delta of a new or restarted node must start at 0, or changes are missing.
       if (delta.since > 0) return { ...NOTHING_NEW, result: 'gap' };
       const full = known === undefined && !this.#hasRoomFor(delta.node);
       if (full || delta.entries.length > RECORD_ENTRIES_MAX) return NO_ROOM;
@@ -208,10 +168,8 @@ export class EndpointTable {
   }
 
   /**
-   * Completes the copies that came from older agents {@link HEADLESS_MS} ago. Those agents do not
-   * state where a record ends.
-   *
-   * @returns the resulting changes of live nodes
+   * Completes the copies that came {@link HEADLESS_MS} ago from older agents, which do not state
+   * where a record ends. Returns the resulting changes of live nodes.
    */
   completeHeadless(nowMs: number): EndpointChange[] {
     const changes: EndpointChange[] = [];
@@ -235,10 +193,7 @@ export class EndpointTable {
     return this.#store.visible();
   }
 
-  /**
-   * Loads endpoint records from a snapshot and marks their nodes as live. Keeps the records that
-   * are already stored.
-   */
+  /** Loads records from a snapshot and marks their nodes as live. Keeps stored records. */
   restore(records: Iterable<EndpointRecord>, nowMs: number): void {
     for (const record of records) {
       if (record.node === this.#node || this.#store.get(record.node) !== undefined) continue;
@@ -247,20 +202,14 @@ export class EndpointTable {
     }
   }
 
-  /**
-   * Replaces the contents of this endpoint table with a copy of another table, including this
-   * node's own endpoints.
-   */
+  /** Replaces the contents with a copy of `other`, including this node's own endpoints. */
   adopt(other: EndpointTable): void {
     this.#store.adopt(other.#store);
   }
 
   /**
-   * Makes this node's endpoint record supersede a peer's stale copy that has a higher version, by
-   * raising the record's generation number. Such a copy can remain if the agent restarted with its
-   * clock set back.
-   *
-   * @returns true if the generation was raised
+   * Raises the generation if a peer's stale copy of the own record has a higher version, and then
+   * returns true. Such a copy can remain if the agent restarted with its clock set back.
    */
   outbid(claimed: RecordVersion): boolean {
     const own = this.#own;
@@ -288,19 +237,13 @@ export class EndpointTable {
     return delta.version > delta.since ? delta : undefined;
   }
 
-  /**
-   * Returns the versions of all endpoint records, including those of non-live nodes, sorted by node
-   * name.
-   */
+  /** Returns the versions of all records, even of non-live nodes, sorted by node name. */
   digest(): RecordVersion[] {
     const versions = [...this.#store.all()].map(versionOf);
     return versions.sort((a, b) => (a.node < b.node ? -1 : 1));
   }
 
-  /**
-   * Returns the versions of the endpoint records in hash tree leaves [`first`, `last`), including
-   * those of non-live nodes. The result is sorted by leaf, then by node name.
-   */
+  /** Returns the versions in leaves [`first`, `last`), even non-live ones, by leaf, then name. */
   versionsIn(first: number, last: number): (RecordVersion & { readonly leaf: number })[] {
     const records = this.#store.inLeaves(first, last);
     const found = records.map((record) => ({
@@ -315,24 +258,16 @@ export class EndpointTable {
     return record && versionOf(record);
   }
 
-  /**
-   * Checks whether `node` is a live gossip member. Only the endpoints of live members are in use.
-   */
   isLive(node: string): boolean {
     return this.#store.isLive(node);
   }
 
-  /**
-   * Returns the root hash of the endpoint table. Nodes with the same live members and endpoint
-   * records have the same hash.
-   */
+  /** Returns the root hash. Nodes with the same live members and records have the same hash. */
   summary(): string {
     return this.#store.tree.root;
   }
 
-  /**
-   * Discards expired tombstones, and the expired endpoint records of failed, left or unknown nodes.
-   */
+  /** Discards expired tombstones, and the expired records of failed, left or unknown nodes. */
   collect(nowMs: number): void {
     const { tombstoneMs, departedRecordMs, reconnectTimeoutMs } = this.#parts.tuning;
     this.#nowMs = nowMs;
@@ -352,10 +287,7 @@ export class EndpointTable {
     }
   }
 
-  /**
-   * Checks whether the endpoint table has room for the record of one more node. Nodes that are not
-   * known members get only a share of the table, which leaves room for members.
-   */
+  /** Nodes that are not known members get only a share of the table, to leave room for members. */
   #hasRoomFor(node: string): boolean {
     const { membersMax } = this.#parts.tuning;
     if (this.#store.recordCount >= membersMax) return false;
@@ -382,9 +314,7 @@ export class EndpointTable {
     this.#keep(own, this.#nowMs);
   }
 
-  /**
-   * Stores an endpoint record. Simulations store an equal shared object instead, to save memory.
-   */
+  /** Stores a record. Simulations store an equal shared object instead, to save memory. */
   #keep(record: EndpointRecord, nowMs: number): void {
     const { share } = this.#parts;
     const isShareable = share !== undefined && record.isWhole && record.isComplete;
@@ -425,10 +355,7 @@ export function changeOf(
   return { node: record.node, added, changed, removed, ...partialFlag(record) };
 }
 
-/**
- * Lists all endpoints of a node as added when it becomes live, or as removed when it departs.
- * Returns undefined if the node has no endpoints.
- */
+/** Lists all endpoints of a node as added or removed. Returns undefined if it has none. */
 function visibilityChange(record: EndpointRecord, isVisible: boolean): EndpointChange | undefined {
   const { node } = record;
   const entries = [...record.live()];

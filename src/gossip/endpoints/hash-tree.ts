@@ -1,37 +1,22 @@
 import { fnv1a } from '../checksums.ts';
 
-/**
- * Number of branches in the endpoint table's hash tree, and of leaves per branch. 64 hashes of 64
- * bits fill half a packet.
- */
+/** Number of branches, and of leaves per branch. 64 hashes of 64 bits fill half a packet. */
 export const TREE_FANOUT = 64;
-/**
- * Number of leaves in the endpoint table's hash tree. Even with ten thousand nodes, each leaf
- * covers only a few nodes.
- */
+/** Even with ten thousand nodes, each leaf covers only a few. */
 export const TREE_LEAVES: number = TREE_FANOUT * TREE_FANOUT;
 /** Encoded size of the hash of one hash tree branch or leaf. */
 export const SUM_BYTES = 8;
-/**
- * Seed of the hash function that maps node names to hash tree leaves. All nodes must use the same
- * seed.
- */
+/** Seed of the hash that maps node names to leaves. All nodes must use the same seed. */
 const LEAF_SEED = 4;
 
-/**
- * 64-bit hash of a node's endpoint record, and the index of the hash tree leaf that covers the
- * record.
- */
+/** 64-bit hash of an endpoint record, and the index of the leaf that covers it. */
 export interface Fingerprint {
   readonly leaf: number;
   readonly high: number;
   readonly low: number;
 }
 
-/**
- * Returns the index of the hash tree leaf that covers a node's endpoint record, in [0,
- * {@link TREE_LEAVES}).
- */
+/** Returns the leaf that covers a node's record, in [0, {@link TREE_LEAVES}). */
 export function leafOf(node: string): number {
   return fnv1a(node, LEAF_SEED) % TREE_LEAVES;
 }
@@ -49,30 +34,23 @@ export class HashTree {
   readonly #branches = new Uint32Array(2 * TREE_FANOUT);
   readonly #leaves = new Uint32Array(2 * TREE_LEAVES);
 
-  /** Replaces the contents of this hash tree with a copy of another tree. */
   adopt(other: HashTree): void {
     this.#root.set(other.#root);
     this.#branches.set(other.#branches);
     this.#leaves.set(other.#leaves);
   }
 
-  /** Adds an endpoint record's hash to its leaf, its branch and the root of the hash tree. */
   add({ leaf, high, low }: Fingerprint): void {
     addAt(this.#root, 0, high, low);
     addAt(this.#branches, Math.floor(leaf / TREE_FANOUT), high, low);
     addAt(this.#leaves, leaf, high, low);
   }
 
-  /**
-   * Subtracts an endpoint record's hash from its leaf, its branch and the root of the hash tree.
-   */
   remove({ leaf, high, low }: Fingerprint): void {
     this.add({ leaf, high: -high, low: -low });
   }
 
-  /**
-   * Root of the hash tree: the sum of the hashes of all endpoint records, as 16 hexadecimal digits.
-   */
+  /** Sum of the hashes of all records, as 16 hexadecimal digits. */
   get root(): string {
     const digits = [...this.#root].map((word) => word.toString(16).padStart(8, '0'));
     return digits.join('');
@@ -83,20 +61,14 @@ export class HashTree {
     return encodeSums(this.#branches);
   }
 
-  /**
-   * Returns the hashes of the leaves below one hash tree branch, big-endian, {@link SUM_BYTES}
-   * each.
-   */
+  /** Returns the hashes of the leaves below a branch, big-endian, {@link SUM_BYTES} each. */
   leaves(branch: number): Uint8Array {
     const first = 2 * TREE_FANOUT * branch;
     return encodeSums(this.#leaves.subarray(first, first + 2 * TREE_FANOUT));
   }
 }
 
-/**
- * Returns the indexes at which two nodes' lists of hash tree branches, or of leaves, differ. Each
- * list holds {@link TREE_FANOUT} encoded hashes.
- */
+/** Returns the indexes at which two lists of {@link TREE_FANOUT} encoded hashes differ. */
 export function differingSums(mine: Uint8Array, theirs: Uint8Array): number[] {
   const [a, b] = [viewOf(mine), viewOf(theirs)];
   const differing: number[] = [];

@@ -5,57 +5,35 @@ import { encodeEndpointMessage } from './endpoint-encoder.ts';
 import type { ConfirmRequest } from './endpoint-messages.ts';
 import type { EndpointTable } from './endpoint-table.ts';
 
-/**
- * Timeout for members to confirm that they have applied an endpoint change. A healthy member
- * confirms within one or two gossip rounds.
- */
+/** Timeout for confirmations. A healthy member confirms within one or two gossip rounds. */
 export const CONFIRM_MS_MAX = 5_000;
-/**
- * Maximum number of endpoint record versions in one confirmation request, so that the request fits
- * one packet.
- */
+/** Maximum number of record versions in one request, so that it fits one packet. */
 export const CONFIRM_RECORDS_MAX = 8;
-/**
- * Interval between retransmissions of a confirmation request to members that have not yet confirmed
- * an endpoint change.
- */
 const RESEND_INTERVAL_MS = 100;
-/**
- * Maximum numbers of pending requests to confirm endpoint changes: sent by this node (`WAITS_MAX`),
- * and received from peers (`HELD_MAX`).
- */
+/** Maximum numbers of pending requests: sent (`WAITS_MAX`) and received (`HELD_MAX`). */
 const WAITS_MAX = 256;
 const HELD_MAX = 1_024;
 
 export interface RecordConfirmationParts {
   readonly table: Pick<EndpointTable, 'ownVersion' | 'versionOf'>;
   readonly outbox: Outbox;
-  /**
-   * Lists the other live gossip members that run weft, and therefore replicate the endpoint table.
-   */
+  /** Lists the other live members that run weft. */
   readonly peers: () => Iterable<PeerAddress & { readonly name: string }>;
   /** Sends encoded memberlist user messages to a peer, one per UDP packet. */
   readonly send: (to: PeerAddress, messages: readonly Uint8Array[]) => void;
   /** Fetches the missed changes of one node's endpoints from the peer `from`. */
   readonly fetch: (node: string, from: PeerAddress, nowMs: number) => void;
-  /**
-   * Called with a version of this node's endpoint record once all members have confirmed applying
-   * it.
-   */
+  /** Called with a version of the own record once all members have confirmed it. */
   readonly onConfirmed: (version: RecordVersion) => void;
 }
 
 interface Wait extends ConfirmRequest {
   readonly ownVersion: RecordVersion;
-  /** Names of the members that have not yet confirmed applying the endpoint changes. */
   readonly missing: Set<string>;
   readonly untilMs: number;
 }
 
-/**
- * Confirmation request from a peer, held until this node has received the endpoint changes that the
- * request names.
- */
+/** Request from a peer, held until the changes that it names have arrived. */
 interface Held extends ConfirmRequest {
   readonly to: PeerAddress;
 }
@@ -68,23 +46,14 @@ interface Held extends ConfirmRequest {
  */
 export class RecordConfirmation {
   readonly #parts: RecordConfirmationParts;
-  /**
-   * Outstanding requests for peers to confirm endpoint changes, by request ID, oldest first. The
-   * map is BOUNDED by {@link WAITS_MAX}.
-   */
+  /** Outstanding requests by ID, oldest first. BOUNDED by {@link WAITS_MAX}. */
   readonly #waits = new Map<number, Wait>();
-  /**
-   * Peers' confirmation requests that wait for endpoint changes to arrive, by sender and request
-   * ID. The map is BOUNDED by {@link HELD_MAX}. Peers resend evicted requests.
-   */
+  /** Requests by sender and ID. BOUNDED by {@link HELD_MAX}. Peers resend evicted ones. */
   readonly #held = new Map<string, Held>();
   #nextId: number;
   #askMs = Number.POSITIVE_INFINITY;
 
-  /**
-   * @param firstId - ID of this node's first confirmation request. Must differ from the IDs that
-   *   this node used before a restart.
-   */
+  /** @param firstId - ID of the first request. Must differ from the IDs before a restart. */
   constructor(parts: RecordConfirmationParts, firstId: number) {
     this.#parts = parts;
     this.#nextId = firstId;
@@ -120,10 +89,7 @@ export class RecordConfirmation {
     return id;
   }
 
-  /**
-   * Resends confirmation requests to members that have not responded. Reports the result of each
-   * request that is complete or has timed out.
-   */
+  /** Resends requests to silent members, and reports those that are complete or timed out. */
   tick(nowMs: number): void {
     if (nowMs < this.#askMs) return;
     this.#askMs = Number.POSITIVE_INFINITY;
@@ -135,10 +101,7 @@ export class RecordConfirmation {
     this.#ask([...this.#waits.values()], nowMs);
   }
 
-  /**
-   * Handles a peer's request to confirm endpoint changes. Fetches any changes that this node lacks
-   * from that peer.
-   */
+  /** Handles a peer's request. Fetches any missing changes from that peer. */
   requested(request: ConfirmRequest, from: PeerAddress, nowMs: number): void {
     const held = { to: from, id: request.id, versions: request.versions };
     const missing = this.#missing(request);
@@ -152,10 +115,7 @@ export class RecordConfirmation {
     for (const node of missing) this.#parts.fetch(node, from, nowMs);
   }
 
-  /**
-   * Rechecks the peers' pending confirmation requests after new endpoint changes of `node` have
-   * arrived.
-   */
+  /** Rechecks the held requests after new changes of `node` have arrived. */
   applied(node: string): void {
     for (const [key, held] of this.#held) {
       if (held.versions.every((version) => version.node !== node)) continue;
@@ -165,27 +125,18 @@ export class RecordConfirmation {
     }
   }
 
-  /**
-   * Confirms to a peer that this node has applied the endpoint changes in the peer's request `id`.
-   *
-   * @param by - This node's name.
-   */
+  /** Confirms a peer's request `id`. `by` is this node's name. */
   answer(to: PeerAddress, id: number, by: string): void {
     this.#parts.send(to, [encodeEndpointMessage({ kind: 'confirmed', id, by })]);
   }
 
-  /**
-   * Records that a member has confirmed applying the endpoint changes in this node's request `id`.
-   */
+  /** Records that the member `by` has confirmed the request `id`. */
   confirmed(id: number, by: string): void {
     const wait = this.#waits.get(id);
     if (wait?.missing.delete(by) === true && wait.missing.size === 0) this.#finish(wait);
   }
 
-  /**
-   * Returns the nodes whose endpoint records are missing here, or older than a confirmation request
-   * demands.
-   */
+  /** Returns the nodes whose records are missing here, or older than the request demands. */
   #missing({ versions }: ConfirmRequest): string[] {
     return versions.flatMap((version) => {
       const known = this.#parts.table.versionOf(version.node);

@@ -5,10 +5,7 @@ import { HashTree } from './hash-tree.ts';
 /** Gossip membership state of the node to which an endpoint record belongs. */
 export type OwnerState = 'live' | 'failed' | 'left';
 
-/**
- * Reason why a node's endpoints are hidden from the agent. 'unknown' means that the endpoints
- * arrived before the node's alive message.
- */
+/** Reason why endpoints are hidden. 'unknown' ones arrived before their node's alive message. */
 type AbsenceState = Exclude<OwnerState, 'live'> | 'unknown';
 
 interface Absence {
@@ -26,20 +23,13 @@ interface Absence {
 export class RecordStore {
   /** Array index of each node that is live or has a stored endpoint record. */
   #index = new NameIndex();
-  /** Endpoint record of each node, at the node's array index. */
   #records: (EndpointRecord | undefined)[] = [];
-  /**
-   * Hash tree leaf of each node's endpoint record, at the node's array index. A separate array
-   * makes range scans fast.
-   */
+  /** Leaf of each record, at its node's index. A separate array makes range scans fast. */
   #leaves: number[] = [];
-  /**
-   * State (failed, left or unknown) of each node that is not live, keyed by the node's array index.
-   */
+  /** State of each node that is not live, by its index. */
   readonly #absent = new Map<number, Absence>();
   /** Array indexes of the endpoint records that contain tombstones. */
   readonly #withDeletions = new Set<number>();
-  /** Hash tree over the endpoint records of the live members. */
   readonly #tree = new HashTree();
   #bytes = 0;
   #recordCount = 0;
@@ -60,12 +50,10 @@ export class RecordStore {
     return unknown;
   }
 
-  /** Approximate memory use of all endpoint records, in bytes. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Hash tree over the endpoint records of the live members. */
   get tree(): Pick<HashTree, 'root' | 'branches' | 'leaves'> {
     return this.#tree;
   }
@@ -80,10 +68,7 @@ export class RecordStore {
     for (const record of this.#records) if (record !== undefined) yield record;
   }
 
-  /**
-   * Returns the endpoint records in the hash tree leaves [`first`, `last`), including those of
-   * nodes that are not live.
-   */
+  /** Returns the records in the leaves [`first`, `last`), even those of non-live nodes. */
   inLeaves(first: number, last: number): EndpointRecord[] {
     const found: EndpointRecord[] = [];
     for (const [slot, leaf] of this.#leaves.entries()) {
@@ -106,24 +91,18 @@ export class RecordStore {
     return records.filter((record) => record !== undefined);
   }
 
-  /** Checks whether `node` is a live member. */
   isLive(node: string): boolean {
     const slot = this.#index.get(node);
     return slot !== undefined && !this.#absent.has(slot);
   }
 
-  /**
-   * Sets the gossip membership state of `node`.
-   *
-   * @returns the node's endpoint record if the node became live or stopped being live
-   */
+  /** Sets a node's state. Returns its record if the node became live or stopped being live. */
   setOwner(node: string, state: OwnerState, nowMs: number): EndpointRecord | undefined {
     const slot = this.#index.add(node);
     const record = this.#records[slot];
     const absence = this.#absent.get(slot);
     if (record === undefined && state !== 'live') {
-      // Forget a departed node that has no endpoint record. A record that arrives later counts as
-      // coming from an unknown node.
+      // Forget a departed node without a record. A later record counts as an unknown node's.
       this.#absent.delete(slot);
       this.#index.delete(node);
       return undefined;
@@ -137,10 +116,7 @@ export class RecordStore {
     return record;
   }
 
-  /**
-   * Stores an endpoint record for a node that has none. The endpoints of an unknown node stay
-   * hidden until that node is a live member.
-   */
+  /** Stores a record for a node that has none. It stays hidden until the node is a live member. */
   put(record: EndpointRecord, nowMs: number): void {
     const isKnown = this.#index.get(record.node) !== undefined;
     const slot = this.#index.add(record.node);
@@ -165,10 +141,7 @@ export class RecordStore {
     if (!this.#absent.has(slot)) this.#tree.remove(record.fingerprint);
   }
 
-  /**
-   * Removes nodes that have been failed, left or unknown for longer than `keepMs`, together with
-   * their endpoint records.
-   */
+  /** Removes nodes, with their records, that have been absent for longer than `keepMs`. */
   forgetAbsent(keepMs: Readonly<Record<AbsenceState, number>>, nowMs: number): void {
     for (const [slot, { state, sinceMs }] of this.#absent) {
       const name = this.#index.nameOf(slot);
