@@ -1,3 +1,4 @@
+import { errorText } from '../core/error-text.ts';
 import { CniError, invalidValue } from './cni-error.ts';
 import { isJsonObject, type JsonObject } from './json-fields.ts';
 
@@ -46,7 +47,7 @@ export function decodeConfig(text: string): JsonObject {
   try {
     config = JSON.parse(text);
   } catch (cause) {
-    const message = `Cannot decode the configuration: ${(cause as Error).message}`;
+    const message = `Cannot decode the configuration: ${errorText(cause)}`;
     throw new CniError(message, { code: 'undecodable', cause });
   }
   if (isJsonObject(config) && isShallow(config, DEPTH_MAX)) return config;

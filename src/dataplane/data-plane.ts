@@ -3,6 +3,7 @@ import { makeFlowEventMemory } from '../connections/flow-event-ring.ts';
 import type { Random } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
 import type { Ip } from '../core/net/ip.ts';
+import { Serial } from '../core/serial.ts';
 import { ENTRY_TABLE_BYTES, EntryTable } from '../fast-path/entry-table.ts';
 import type { SpareStore } from '../io/linux/fd-store.ts';
 import { addressOf, close } from '../io/linux/ffi.ts';
@@ -107,9 +108,7 @@ export class DataPlane {
   onMembership: (event: MembershipEvent) => void = () => {};
   /** Clients that wait for a backend. Only the first packet thread forwards released SYNs. */
   readonly waiting: SynHolder = new SynHolder((commands) => {
-    this.#applied = this.#applied.then(() =>
-      this.#threads[0]?.notify({ kind: 'notice', commands }),
-    );
+    void this.#updates.run(() => this.#threads[0]?.notify({ kind: 'notice', commands }));
   });
   readonly #entryMemory: Uint8Array | undefined;
   readonly #files: Readonly<Record<TableName, TableFile>>;
@@ -117,11 +116,8 @@ export class DataPlane {
   readonly #options: DataPlaneOptions;
   readonly #threads: readonly PacketThread[];
   #nextCapture = 1;
-  /**
-   * Promise chain that serializes forwarding table updates, so all packet threads apply them in the
-   * same order.
-   */
-  #applied: Promise<void> = Promise.resolve();
+  /** All packet threads must apply the updates in the same order. */
+  readonly #updates = new Serial();
   /**
    * True if {@link notify} has sent unacknowledged commands to the packet threads since the last
    * {@link apply}.
@@ -216,10 +212,9 @@ export class DataPlane {
    *   effect
    */
   apply(commands: readonly DataPlaneCommand[]): Promise<void> {
-    if (commands.length === 0 && !this.#hasNotices) return this.#applied;
+    if (commands.length === 0 && !this.#hasNotices) return this.#updates.idle;
     this.#hasNotices = false;
-    const applied = this.#applied.then(() => this.#applyToAll(commands));
-    this.#applied = applied.catch(() => {});
+    const applied = this.#updates.run(() => this.#applyToAll(commands));
     this.waiting.follow(commands);
     return applied;
   }
@@ -231,7 +226,7 @@ export class DataPlane {
    */
   notify(commands: readonly DataPlaneCommand[]): void {
     this.#hasNotices = true;
-    this.#applied = this.#applied.then(() => {
+    void this.#updates.run(() => {
       for (const thread of this.#threads) thread.notify({ kind: 'notice', commands });
     });
     this.waiting.follow(commands);
@@ -285,7 +280,7 @@ export class DataPlane {
     this.#closed = true;
     this.flows.close();
     this.waiting.close();
-    await this.#applied;
+    await this.#updates.idle;
     await Promise.all(this.#threads.map((thread) => thread.stop()));
     this.#closeSockets();
     for (const file of Object.values(this.#files)) file.close();

@@ -2,6 +2,7 @@ import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
 import { CONNECTION_CAPACITY, ConnectionTable } from '../connections/connection-table.ts';
 import { FlowEventRing } from '../connections/flow-event-ring.ts';
 import type { Clock } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import { loadChecksumKernel } from '../core/net/checksum.ts';
 import { isIpv6 } from '../core/net/ip.ts';
 import { aeadProviders, chooseAead } from '../io/aead/choose.ts';
@@ -585,7 +586,7 @@ export class PacketLoop {
           this.#asBatch(() => this.#apply(request.commands));
           this.#post({ kind: 'done', sequence });
         } catch (error) {
-          const message = error instanceof Error ? error.message : String(error);
+          const message = errorText(error);
           this.#post({ kind: 'refused', sequence, message });
         }
         return;

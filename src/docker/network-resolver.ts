@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import type { EngineNetwork } from '../io/docker/engine-objects.ts';
 import type { NetworkAssignment } from '../protocol/session-protocol.ts';
 import { NETWORK_OPTION } from './address-pools.ts';
@@ -94,7 +95,7 @@ export class NetworkResolver {
       this.#refused.delete(id);
       return network;
     } catch (error) {
-      const refusal = error instanceof Error ? error.message : String(error);
+      const refusal = errorText(error);
       if (this.#refused.get(id) !== refusal) {
         this.#refused.set(id, refusal);
         const network = this.#deps.record(id)?.name ?? id;

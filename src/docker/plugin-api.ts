@@ -1,5 +1,6 @@
 import type { ZodType } from 'zod';
 import type { Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import { DriverError } from './driver-deps.ts';
 import {
   type CreateEndpointRequest,
@@ -271,7 +272,7 @@ function on<Body>(schema: ZodType<Body>, handle: (body: Body) => Promise<object>
  */
 function errorMessage(error: unknown, body: string): string {
   if (error instanceof DriverError && body === '') return `${REPEATED} (${error.message})`;
-  return error instanceof Error ? error.message : String(error);
+  return errorText(error);
 }
 
 /**

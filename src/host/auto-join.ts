@@ -1,7 +1,9 @@
 import { existsSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { z } from 'zod';
+import { type Backoff, backoffMs } from '../core/backoff.ts';
 import type { Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import { formatIp, isIpAddress, parseIp } from '../core/net/ip.ts';
 import { readBoundedFile } from '../io/bounded-file.ts';
 import { findUnderlay } from '../io/host-facts.ts';
@@ -14,10 +16,7 @@ import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import type { HostOptions } from './host-options.ts';
 
-/** Delay after the first failed attempt. The delay doubles with each further attempt. */
-const RETRY_MS_MIN = 500;
-/** Maximum delay between attempts. */
-const RETRY_MS_MAX = 10_000;
+const RETRY: Backoff = [500, 10_000];
 /** Maximum size of the token file. A join token has 85 characters. */
 const TOKEN_BYTES_MAX = 4_096;
 
@@ -77,23 +76,23 @@ export class AutoJoin {
     if (this.#isDone && this.problem !== undefined) {
       this.#log.warn({ problem: this.problem }, 'settings for init and join are ignored');
     }
-    let delayMs = RETRY_MS_MIN;
+    let failures = 0;
     try {
       while (!this.#isDone && !signal.aborted) {
         const reason = await this.#attempt();
         if (reason !== undefined) {
           if (reason !== this.#reason) this.#log.warn({ reason }, 'waiting to enter a cluster');
           this.#reason = reason;
+          failures += 1;
           // The jitter spreads the requests of hosts that started together.
-          const waitMs = (delayMs * (1 + SYSTEM_RANDOM.next())) / 2;
+          const waitMs = (backoffMs(RETRY, failures) * (1 + SYSTEM_RANDOM.next())) / 2;
           await delay(waitMs, undefined, { signal }).catch(() => {});
-          delayMs = Math.min(2 * delayMs, RETRY_MS_MAX);
         }
         await this.noteMembership();
       }
     } catch (error) {
       // The node cannot start on this host. Each further join would add a dead node to the cluster.
-      this.#reason = `${messageOf(error)}. Restart the agent to try again`;
+      this.#reason = `${errorText(error)}. Restart the agent to try again`;
       this.#log.error({ error: String(error) }, 'cannot enter a cluster');
     }
   }
@@ -127,7 +126,7 @@ export class AutoJoin {
       token = tokenPath === undefined ? '' : await readToken(tokenPath);
       isFirst = await this.#isFirstNode();
     } catch (error) {
-      return messageOf(error);
+      return errorText(error);
     }
     if (token === '') {
       if (!isFirst) return `waiting for a join token in ${tokenPath}`;
@@ -192,8 +191,4 @@ export class AutoJoin {
 /** Reads the token file. Returns an empty string if the file is missing or blank. */
 async function readToken(path: string): Promise<string> {
   return new TextDecoder().decode(await readBoundedFile(path, TOKEN_BYTES_MAX)).trim();
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -1,4 +1,5 @@
 import { formatHostPort } from '../core/net/ip.ts';
+import { Serial } from '../core/serial.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { FileError } from '../io/file-error.ts';
 import { hostRoutes, type Underlay } from '../io/host-facts.ts';
@@ -85,7 +86,7 @@ export class ClusterLifecycle {
    * Running node and manager components of this host. Undefined while the host is not in a cluster.
    */
   #member: ClusterMember | undefined;
-  #changes: Promise<unknown> = Promise.resolve();
+  readonly #changes = new Serial();
   /**
    * True while `join` or `init` writes private key files on a host that is not in a cluster yet.
    */
@@ -209,7 +210,7 @@ export class ClusterLifecycle {
     this.#threads = threads;
     // A concurrent `weft init` must not create a new cluster while the agent resumes its saved
     // membership.
-    await this.#exclusively(async () => {
+    await this.#changes.run(async () => {
       const recalled = await this.#recalled.catch((error: unknown) => {
         if (!(error instanceof FileError)) throw error;
       });
@@ -290,7 +291,7 @@ export class ClusterLifecycle {
       locate: (missingMs) => finder.locate(missingMs),
       onMissing: (isMissing) => member.node?.addressMissing(isMissing),
       onMoved: (found) => {
-        this.#exclusively(() => this.#move(member, found)).catch(this.#deps.onFailure);
+        this.#changes.run(() => this.#move(member, found)).catch(this.#deps.onFailure);
       },
     });
   }
@@ -431,7 +432,7 @@ export class ClusterLifecycle {
    */
   async leave(force: boolean): Promise<void> {
     if (force) this.#member?.stopWaiting();
-    await this.#exclusively(async () => {
+    await this.#changes.run(async () => {
       if (this.#member === undefined && (await (await this.#orphan()).eraseOnPurpose(force))) {
         this.#obstacle = undefined;
         return;
@@ -449,7 +450,7 @@ export class ClusterLifecycle {
    * @throws {LocalApiError} if this host is not a manager
    */
   async moveState(state: InitState): Promise<void> {
-    await this.#exclusively(() => this.#requireManager().moveState(stateSettings(state)));
+    await this.#changes.run(() => this.#requireManager().moveState(stateSettings(state)));
   }
 
   /**
@@ -491,15 +492,9 @@ export class ClusterLifecycle {
   async close(): Promise<void> {
     this.#addressWatch?.close();
     this.#member?.stopWaiting();
-    await this.#changes;
+    await this.#changes.idle;
     await this.#member?.close();
     this.#files.close();
-  }
-
-  #exclusively<Result>(change: () => Promise<Result>): Promise<Result> {
-    const done = this.#changes.then(change);
-    this.#changes = done.catch(() => {});
-    return done;
   }
 
   /**
@@ -507,7 +502,7 @@ export class ClusterLifecycle {
    * the host ends up outside a cluster.
    */
   #entering<Result>(change: () => Promise<Result>): Promise<Result> {
-    return this.#exclusively(async () => {
+    return this.#changes.run(async () => {
       try {
         return await change();
       } finally {
@@ -612,9 +607,9 @@ export class ClusterLifecycle {
       {
         ...this.#deps,
         files: this.#files,
-        exclusively: (change) => this.#exclusively(change),
+        exclusively: (change) => this.#changes.run(change),
         onRemoved: () => {
-          this.#exclusively(() => this.#forget()).catch(this.#deps.onFailure);
+          this.#changes.run(() => this.#forget()).catch(this.#deps.onFailure);
         },
       },
       this.#options,

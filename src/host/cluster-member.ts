@@ -1,4 +1,5 @@
 import type { Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
@@ -230,7 +231,7 @@ export class ClusterMember {
       );
       this.#promotionFailure = undefined;
     } catch (error) {
-      this.#promotionFailure = error instanceof Error ? error.message : String(error);
+      this.#promotionFailure = errorText(error);
       throw error;
     }
     this.#node?.session.managerChanged();

@@ -2,6 +2,7 @@ import { createSocket, type RemoteInfo, type Socket as UdpSocket } from 'node:dg
 import { once } from 'node:events';
 import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import { swarmPortAdvice } from '../core/options/swarm-migration.ts';
 import type {
   AskEffect,
@@ -152,7 +153,7 @@ export class GossipTransport {
       await once(server, 'listening');
     } catch (error) {
       await this.close();
-      const cause = error instanceof Error ? error.message : String(error);
+      const cause = errorText(error);
       const isTaken = (error as NodeJS.ErrnoException).code === 'EADDRINUSE';
       const advice = isTaken ? swarmPortAdvice(port) : '';
       throw new Error(`Cannot listen for gossip on ${host} port ${port}: ${cause}${advice}`, {

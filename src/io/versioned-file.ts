@@ -1,10 +1,12 @@
 import type { z } from 'zod';
+import { errorText } from '../core/error-text.ts';
 import {
   latestVersion,
   type Migration,
   migrate,
   NewerFormatError,
 } from '../core/options/migration.ts';
+import { Serial } from '../core/serial.ts';
 import { FileError } from './file-error.ts';
 import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';
 import type { PendingWrites } from './pending-writes.ts';
@@ -33,8 +35,7 @@ export class VersionedFile<Value extends object> {
   readonly path: string;
   readonly #format: FileFormat<Value>;
   readonly #pending: PendingWrites | undefined;
-  /** Promise that settles when the file's last queued write or removal has finished. */
-  #work: Promise<unknown> = Promise.resolve();
+  readonly #serial = new Serial();
   /**
    * Number of successful writes and removals of the file. The retry of a failed write is skipped if
    * this number has changed since the failure.
@@ -85,7 +86,7 @@ export class VersionedFile<Value extends object> {
    * @throws {FileError} DISK_REFUSES if the disk is full or read-only. The old file then remains.
    */
   async write(value: Value): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#serial.run(async () => {
       await this.#put(value);
       this.#changes += 1;
       this.#pending?.settle(this.path);
@@ -100,7 +101,7 @@ export class VersionedFile<Value extends object> {
       if (this.#pending === undefined) throw error;
       const changes = this.#changes;
       this.#pending.add(this.path, error, () =>
-        this.#inTurn(async () => {
+        this.#serial.run(async () => {
           if (changes === this.#changes) await this.#put(value);
         }),
       );
@@ -109,7 +110,7 @@ export class VersionedFile<Value extends object> {
 
   /** Removes the file if the file exists. */
   async remove(): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#serial.run(async () => {
       this.#pending?.settle(this.path);
       await removeFile(this.path);
       this.#changes += 1;
@@ -118,12 +119,6 @@ export class VersionedFile<Value extends object> {
 
   async #put(value: Value): Promise<void> {
     await writeJsonFile(this.path, withVersion(value, this.#format.migrations));
-  }
-
-  async #inTurn(step: () => Promise<void>): Promise<void> {
-    const done = this.#work.then(step);
-    this.#work = done.catch(() => {});
-    await done;
   }
 }
 
@@ -146,7 +141,7 @@ export function migrateFile(
       const { found, supported } = error;
       throw new FileError({ code: 'FILE_NEWER', path, found, supported }, { cause: error });
     }
-    const reason = `it cannot be migrated: ${error instanceof Error ? error.message : error}`;
+    const reason = `it cannot be migrated: ${errorText(error)}`;
     throw new FileError({ code: 'FILE_DAMAGED', path, reason }, { cause: error });
   }
 }
@@ -168,7 +163,7 @@ export function withVersion(value: object, migrations: readonly Migration[] = []
  */
 export class SavedValue<Value> {
   readonly #path: string;
-  #writing: Promise<void> = Promise.resolve();
+  readonly #writes = new Serial();
   #next: Promise<void> | undefined;
   readonly #value: () => Value;
 
@@ -196,19 +191,16 @@ export class SavedValue<Value> {
    * @throws {Error} if the file cannot be written
    */
   save(): Promise<void> {
-    this.#next ??= this.#writing
-      .catch(() => {}) // Ignore a failure of the previous write, which was already reported.
-      .then(async () => {
-        this.#next = undefined;
-        await writeJsonFile(this.#path, versioned(this.#value()));
-      });
-    this.#writing = this.#next;
+    this.#next ??= this.#writes.run(async () => {
+      this.#next = undefined;
+      await writeJsonFile(this.#path, versioned(this.#value()));
+    });
     return this.#next;
   }
 
   /** Removes the file after any pending write has finished. */
   async remove(): Promise<void> {
-    await this.#writing.catch(() => {});
+    await this.#writes.idle;
     await removeFile(this.#path);
   }
 }

@@ -1,3 +1,4 @@
+import { backoffMs } from '../core/backoff.ts';
 import type { Random } from '../core/capabilities.ts';
 
 const MINUTE_MS = 60_000;
@@ -101,7 +102,7 @@ export function latestRenewalAtMs(validity: Validity): number {
  */
 export function renewalRetryMs(failures: number, validity: Validity, random: Random): number {
   const longestMs = Math.min(RETRY_MS_MAX, RETRY_SHARE_MAX * lifeMs(validity));
-  const waitMs = Math.min(RETRY_BASE_MS * 2 ** (failures - 1), longestMs);
+  const waitMs = backoffMs([RETRY_BASE_MS, longestMs], failures);
   return Math.max(RETRY_BASE_MS / 2, waitMs * (1 - random.next() / 2));
 }
 

@@ -1,6 +1,7 @@
 import { chmod, chown, mkdir, readdir, rm, rmdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../core/capabilities.ts';
+import { Serial } from '../core/serial.ts';
 import { pathInEngine } from '../io/docker/engine-process.ts';
 import { isInMemory, isMountPoint } from '../io/linux/file-system.ts';
 import type { RunCommand } from '../io/process.ts';
@@ -28,7 +29,7 @@ export interface DockerFilesDeps {
 export class DockerFiles {
   readonly #deps: DockerFilesDeps;
   readonly #directory: string;
-  #work: Promise<unknown> = Promise.resolve();
+  readonly #serial = new Serial();
 
   /**
    * @param directory - Directory for the tasks' secret and config files, as the Docker Engine sees
@@ -49,7 +50,7 @@ export class DockerFiles {
    */
   async write({ id, files = [] }: TaskAssignment): Promise<readonly string[]> {
     if (files.length === 0) return [];
-    return await this.#serially(async () => {
+    return await this.#serial.run(async () => {
       const contents = files.map((file) => this.#contentOf(file));
       const root = this.#root();
       await this.#makeRoot(root);
@@ -63,7 +64,7 @@ export class DockerFiles {
 
   /** Removes the secret and config files of a task, if there are any. */
   async remove(taskId: string): Promise<void> {
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       const root = this.#root();
       await rm(join(root, taskId), { recursive: true, force: true });
       await this.#removeRootIfEmpty(root);
@@ -72,18 +73,12 @@ export class DockerFiles {
 
   /** Removes the secret and config files of all tasks that are not in `taskIds`. */
   async sweep(taskIds: ReadonlySet<string>): Promise<void> {
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       const root = this.#root();
       const left = (await readdir(root).catch(() => [])).filter((id) => !taskIds.has(id));
       for (const id of left) await rm(join(root, id), { recursive: true, force: true });
       await this.#removeRootIfEmpty(root);
     });
-  }
-
-  #serially<Result>(step: () => Promise<Result>): Promise<Result> {
-    const done = this.#work.then(step);
-    this.#work = done.catch(() => {}); // A failed file operation must not block the operations queued after it.
-    return done;
   }
 
   #root(): string {

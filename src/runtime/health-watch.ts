@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import type { CommandRun } from '../io/bounded-command.ts';
 import type { HealthCheckAssignment } from '../protocol/session-protocol.ts';
 import type { TaskHealth, UnhealthyTask } from './task-runtime.ts';
@@ -101,7 +102,7 @@ export class HealthWatch implements TaskHealth {
       if (!timedOut) return { exitCode, output, startedAtMs };
       return { exitCode: undefined, output: this.#timeoutOutput(output), startedAtMs };
     } catch (error) {
-      const output = error instanceof Error ? error.message : String(error);
+      const output = errorText(error);
       return { exitCode: undefined, output, startedAtMs };
     }
   }

@@ -3,6 +3,7 @@ import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
 import { invariant } from '../core/invariant.ts';
 import { createNetns, deleteNetns, NETNS_PREFIX, netnsPath } from '../io/linux/netns.ts';
 import {
@@ -192,7 +193,7 @@ export class ProcessRuntime implements TaskRuntime {
       return identity.pid;
     } catch (error) {
       if (error instanceof RuntimeError) throw error;
-      const reason = error instanceof Error ? error.message : String(error);
+      const reason = errorText(error);
       throw new RuntimeError({ code: 'START_FAILED', reason }, { cause: error });
     } finally {
       releaseConfinement(handle);

@@ -1,6 +1,7 @@
 import { type FileHandle, open, readdir, readFile, rm, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { Serial } from '../core/serial.ts';
 import type { RunCommand } from '../io/process.ts';
 import { OutputFile, type OutputLine } from './output-file.ts';
 import { DROPPED_LINE } from './supervisor.ts';
@@ -75,11 +76,8 @@ export class TaskLog {
   #segmentBytes = 0;
   #file: FileHandle | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /**
-   * Promise of the last queued write or close of the task's log. Chaining onto this promise runs
-   * those operations one at a time.
-   */
-  #tail: Promise<void> = Promise.resolve();
+  /** Writes, and the close. */
+  readonly #serial = new Serial();
   /** True if the task's log gets no more lines, so that `logs --follow` can end. */
   #isOver = false;
   #isClosed = false;
@@ -176,7 +174,7 @@ export class TaskLog {
    * retry if the disk write fails.
    */
   pump(): Promise<void> {
-    return this.#serially(() => this.#pumpOrRetry());
+    return this.#serial.run(() => this.#pumpOrRetry());
   }
 
   /**
@@ -184,7 +182,7 @@ export class TaskLog {
    * all `logs --follow` streams.
    */
   finish(): Promise<void> {
-    return this.#serially(async () => {
+    return this.#serial.run(async () => {
       this.#isFinal = true;
       await this.#pumpOrRetry();
       this.#isOver = true;
@@ -198,7 +196,7 @@ export class TaskLog {
    */
   close(): Promise<void> {
     clearTimeout(this.#timer);
-    return this.#serially(async () => {
+    return this.#serial.run(async () => {
       this.#isClosed = true;
       this.#isOver = true;
       this.#wakeFollowers();
@@ -230,12 +228,6 @@ export class TaskLog {
     } finally {
       options.signal?.removeEventListener('abort', wake);
     }
-  }
-
-  #serially(step: () => Promise<void>): Promise<void> {
-    const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // A failed operation on the task's log must not block the operations queued after it.
-    return done;
   }
 
   async #pumpOrRetry(): Promise<void> {

@@ -1,5 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Clock, Log } from '../core/capabilities.ts';
+import { errorText } from '../core/error-text.ts';
+import { Serial } from '../core/serial.ts';
 import type { TaskAssignment, TaskStatusReport } from '../protocol/session-protocol.ts';
 import { TaskEvents } from './task-events.ts';
 import type {
@@ -70,7 +72,7 @@ export class TaskWorker {
   #isClosed = false;
   #isRemoved = false;
   #wake: () => void = () => {};
-  #saved: Promise<void> = Promise.resolve();
+  readonly #saves = new Serial();
   /**
    * Source of the task's exit, health and interface-loss events. Undefined until the task has
    * started.
@@ -340,7 +342,7 @@ export class TaskWorker {
   async #fail(state: 'failed' | 'rejected', error: unknown): Promise<void> {
     this.#log.warn({ error }, 'a task cannot run');
     await this.#release();
-    await this.#become({ state, error: error instanceof Error ? error.message : String(error) });
+    await this.#become({ state, error: errorText(error) });
   }
 
   async #release(): Promise<void> {
@@ -359,7 +361,7 @@ export class TaskWorker {
     const { id } = this.#record.assignment;
     const remove = async () => {
       await this.#deps.runtime?.remove(id);
-      await this.#saved;
+      await this.#saves.idle;
       await this.#deps.store.remove(id);
     };
     while (!(await this.#attempt('remove', remove))) {
@@ -405,9 +407,8 @@ export class TaskWorker {
    */
   #save(): Promise<void> {
     const save = () => this.#deps.store.save(this.#record);
-    this.#saved = this.#saved.then(async () => {
+    return this.#saves.run(async () => {
       await this.#attempt('save', save);
     });
-    return this.#saved;
   }
 }

@@ -1,3 +1,4 @@
+import { errorText } from '../core/error-text.ts';
 import { DotenvError, type DotenvOptions, readDotenv } from './dotenv.ts';
 import { shownPath } from './file-path.ts';
 import type { Lookup } from './interpolation.ts';
@@ -92,7 +93,7 @@ export class SourceFiles {
     try {
       return await this.#readFile(path);
     } catch (error) {
-      const message = error instanceof Error ? error.message : String(error);
+      const message = errorText(error);
       throw stackError(referrer.place, referrer.path, message, { cause: error });
     }
   }

@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
 import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { refused } from '../common/cli-error.ts';
 import {
   type Cli,
@@ -19,7 +20,6 @@ import {
   age,
   type Column,
   capitalize,
-  compareNames,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,

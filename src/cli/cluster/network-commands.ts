@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/net/cidr.ts';
 import { parseIp } from '../../core/net/ip.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
@@ -20,7 +21,6 @@ import {
   addInspectOptions,
   addListOptions,
   type Column,
-  compareNames,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,

@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { NodeAvailability, NodeRole, TlsInfo } from '../../core/docker-api.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
@@ -19,7 +20,6 @@ import {
   addPrettyInspectOptions,
   type Column,
   capitalize,
-  compareNames,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,

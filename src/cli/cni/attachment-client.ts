@@ -1,11 +1,9 @@
 import { CniError, type CniFailure } from '../../cni/cni-error.ts';
 import { valueAt } from '../../cni/json-fields.ts';
+import { type Backoff, backoffMs } from '../../core/backoff.ts';
 import { jsonHeaders, sendRequest } from '../../io/http-request.ts';
 
-/** Interval before the first retry. Each further retry waits twice as long. */
-const RETRY_FIRST_MS = 25;
-/** Maximum interval between two attempts. */
-const RETRY_MAX_MS = 400;
+const RETRY: Backoff = [25, 400];
 /** Errors of a socket path that no restart of the agent can end. */
 const LASTING_ERRORS: readonly unknown[] = ['EACCES', 'EPERM', 'ENOTDIR', 'ELOOP', 'EINVAL'];
 
@@ -45,7 +43,7 @@ export class AttachmentClient {
    */
   async send<Response>(path: string, body?: object): Promise<Response> {
     let previous: CniError | undefined;
-    for (let waitMs = RETRY_FIRST_MS; ; waitMs = Math.min(2 * waitMs, RETRY_MAX_MS)) {
+    for (let failures = 1; ; failures += 1) {
       try {
         return (await this.#attempt(path, body)) as Response;
       } catch (error) {
@@ -55,7 +53,7 @@ export class AttachmentClient {
         if (!this.#options.shouldRetry) throw error;
         previous = error;
       }
-      await new Promise((resolve) => setTimeout(resolve, waitMs));
+      await new Promise((resolve) => setTimeout(resolve, backoffMs(RETRY, failures)));
     }
   }
 

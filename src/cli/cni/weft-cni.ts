@@ -10,6 +10,7 @@ import {
 } from '../../cni/cni-call.ts';
 import { CNI_CODES, CniError } from '../../cni/cni-error.ts';
 import type { JsonObject } from '../../cni/json-fields.ts';
+import { errorText } from '../../core/error-text.ts';
 import { runNetavarkPlugin } from './netavark-plugin.ts';
 import { PLUGIN_COMMANDS, type Warn } from './plugin-commands.ts';
 
@@ -74,7 +75,7 @@ function readInput(): string {
   try {
     return readFileSync(STDIN, 'utf8');
   } catch (cause) {
-    const message = `Cannot read the configuration: ${(cause as Error).message}`;
+    const message = `Cannot read the configuration: ${errorText(cause)}`;
     throw new CniError(message, { code: 'ioFailure', cause });
   }
 }

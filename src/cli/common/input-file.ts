@@ -1,3 +1,4 @@
+import { errorText } from '../../core/error-text.ts';
 import { refused } from './cli-error.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -23,7 +24,7 @@ export async function readInputFile(
   try {
     data = await terminal.readFile(file === '-' ? file : absolutePath(terminal, file), bytesMax);
   } catch (error) {
-    throw refused(error instanceof Error ? error.message : String(error), { cause: error });
+    throw refused(errorText(error), { cause: error });
   }
   if (data === undefined) throw refused(`Cannot read ${file}: there is no such file`);
   return data;

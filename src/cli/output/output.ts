@@ -191,9 +191,3 @@ export function shortId(id: string): string {
 export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
-
-/** Compares names in natural order, so `web.2` sorts before `web.10`. */
-export function compareNames(a: string, b: string): number {
-  return NAME_ORDER.compare(a, b);
-}
-const NAME_ORDER = new Intl.Collator('en', { numeric: true });

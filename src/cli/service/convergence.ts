@@ -1,6 +1,6 @@
+import { compareNames } from '../../core/natural-order.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { isSameSpec } from '../common/same-spec.ts';
-import { compareNames } from '../output/output.ts';
 import { isGlobal, isJob, replicasOf } from '../spec/service-mode.ts';
 
 /** Convergence progress of one slot of a replicated service, or of one node of a global service. */

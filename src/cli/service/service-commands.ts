@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { withGoType } from '../../core/go-template/go-types.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { percentOf } from '../../core/phrases.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
@@ -9,7 +10,6 @@ import {
   addListOptions,
   addPrettyInspectOptions,
   type Column,
-  compareNames,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { compareNames } from '../../core/natural-order.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
@@ -12,7 +13,6 @@ import {
   age,
   type Column,
   capitalize,
-  compareNames,
   type FilteredListOptions,
   printList,
   type Row,

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { compareNames } from '../../core/natural-order.ts';
 import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
@@ -7,7 +8,6 @@ import type { Pair, Parse } from '../common/values.ts';
 import {
   addListOptions,
   type Column,
-  compareNames,
   type FilteredListOptions,
   type ListOptions,
   listFormat,

@@ -1,9 +1,9 @@
+import { compareNames } from '../../core/natural-order.ts';
 import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
 import type { Terminal } from '../common/terminal.ts';
-import { compareNames } from '../output/output.ts';
 
 /** Interval between polls while waiting for a stack's tasks to exit. */
 const POLL_MS = 250;

@@ -3,10 +3,6 @@
 import { shortDuration } from '../../core/durations.ts';
 
 const PREFIXES = ['', 'k', 'M', 'G', 'T', 'P'];
-const NAME_ORDER = new Intl.Collator('en', { numeric: true });
-
-/** Compares names in natural order, so `web.2` sorts before `web.10`. */
-export const byName: (a: string, b: string) => number = NAME_ORDER.compare;
 
 function round(value: number): string {
   if (value > 0 && value < 0.01) return '<0.01';

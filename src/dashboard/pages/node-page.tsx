@@ -1,7 +1,8 @@
 import type { VNode } from 'preact';
 import type { DashboardState, NodeDetails, NodeRow, PathRow } from '../../core/dashboard-types.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
-import { byName, formatBytes, formatCount, formatMs } from '../data/figures.ts';
+import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
@@ -100,7 +101,7 @@ function KnownNode({
   const { id, name, load } = node;
   const { body, error } = useAnswer<NodeDetails>(`node?${new URLSearchParams({ id })}`, REFRESH_MS);
   const isAbout = (item: { readonly node?: string }): boolean => item.node === name;
-  const paths = body?.paths.toSorted((a, b) => byName(a.peer, b.peer)) ?? [];
+  const paths = body?.paths.toSorted((a, b) => compareNames(a.peer, b.peer)) ?? [];
   const drops = Object.entries(body?.drops ?? {}).filter(([, count]) => count > 0);
   const empty = (text: string) => <Empty>{body ? text : 'No report from this node.'}</Empty>;
   return (

@@ -3,8 +3,9 @@ import type { Signal } from '@preact/signals';
 import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
 import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
-import { byName, formatBytes, formatPercent } from '../data/figures.ts';
+import { formatBytes, formatPercent } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';
 import { Empty, NodeLink, Panel, partyHref, Scroller } from '../widgets/elements.tsx';
@@ -42,7 +43,7 @@ export function NodesPanel(props: {
 }): VNode {
   const { nodes, tasks } = props;
   const tasksOf = useMemo(() => {
-    const sorted = tasks.toSorted((a, b) => byName(a.name, b.name));
+    const sorted = tasks.toSorted((a, b) => compareNames(a.name, b.name));
     return Map.groupBy(sorted, ({ nodeId }) => nodeId);
   }, [tasks]);
   const unplaced = tasks.filter(({ nodeId }) => !nodes.some(({ id }) => id === nodeId));
@@ -98,7 +99,7 @@ export function NodesPanel(props: {
               </tr>
             )}
             {nodes
-              .toSorted((a, b) => +isLost(b) - +isLost(a) || byName(a.name, b.name))
+              .toSorted((a, b) => +isLost(b) - +isLost(a) || compareNames(a.name, b.name))
               .map((node) => (
                 <tr key={node.id} data-node={node.name} data-state={node.state}>
                   <NodeCells node={node} />

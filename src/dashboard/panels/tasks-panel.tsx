@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
-import { byName } from '../data/figures.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { isLost, phaseOf } from '../data/task-phases.ts';
 import { type Column, DataTable } from '../widgets/data-table.tsx';
 import { Ago, Empty, NodeLink, Panel, ServiceLink } from '../widgets/elements.tsx';
@@ -76,7 +76,7 @@ export function TasksPanel({ tasks, nodes, without }: TasksProps): VNode {
           columns={columns.filter(
             ({ title }) => title !== without && (hasErrors || title !== 'Error'),
           )}
-          rows={tasks.toSorted((a, b) => byName(a.name, b.name))}
+          rows={tasks.toSorted((a, b) => compareNames(a.name, b.name))}
           keyOf={({ id }) => id}
           attributesOf={({ name, state }) => ({ 'data-task': name, 'data-state': state })}
         />

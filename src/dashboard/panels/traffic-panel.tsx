@@ -2,8 +2,8 @@
 import type { VNode } from 'preact';
 import { useCallback, useState } from 'preact/hooks';
 import type { DashboardState, ServiceRow } from '../../core/dashboard-types.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
-import { byName } from '../data/figures.ts';
 import { readSetting, writeSetting } from '../data/stored-settings.ts';
 import { ServiceMap } from '../map/service-map.tsx';
 import { Command, Empty, Panel, ServiceLink } from '../widgets/elements.tsx';
@@ -65,7 +65,9 @@ function NoTraffic({ hasServices }: { readonly hasServices: boolean }): VNode {
 function quietServices({ edges, refusals, services }: Traffic): ServiceRow[] {
   const parties = [...edges, ...refusals].flatMap(({ from, to }) => [from, to]);
   const active = new Set(parties.filter(({ kind }) => kind === 'service').map(({ name }) => name));
-  return services.filter(({ name }) => !active.has(name)).sort((a, b) => byName(a.name, b.name));
+  return services
+    .filter(({ name }) => !active.has(name))
+    .sort((a, b) => compareNames(a.name, b.name));
 }
 
 function QuietServices({ services }: { readonly services: readonly ServiceRow[] }): VNode | null {

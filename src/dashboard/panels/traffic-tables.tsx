@@ -2,7 +2,8 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { Edge, Refusal } from '../../core/dashboard-types.ts';
-import { byName, formatBytes, formatCount, formatMs } from '../data/figures.ts';
+import { compareNames } from '../../core/natural-order.ts';
+import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { withKeys } from '../data/list-keys.ts';
 import { describeOpen, describeReason, refusalHref } from '../data/traffic-text.ts';
 import { partyId } from '../map/map-links.ts';
@@ -67,7 +68,7 @@ const EDGE_COLUMNS: readonly Column<Edge>[] = [
 ];
 
 const byParties = (a: Edge | Refusal, b: Edge | Refusal): number =>
-  byName(a.from.name, b.from.name) || byName(a.to.name, b.to.name);
+  compareNames(a.from.name, b.from.name) || compareNames(a.to.name, b.to.name);
 
 /** Lists edges, those with failures first. `without` names a column to omit. */
 export function EdgeTable(props: {

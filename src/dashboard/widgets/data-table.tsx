@@ -1,6 +1,6 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { byName } from '../data/figures.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import { Scroller } from './elements.tsx';
 
 /** Number of rows that a table shows at first, and that each request for more adds. */
@@ -35,7 +35,9 @@ function sortRows<Row>({ rows, columns }: TableProps<Row>, order?: Order): reado
   const sign = order?.direction === 'ascending' ? 1 : -1;
   return rows.toSorted((first, second) => {
     const [a = -1, b = -1] = [column.value(first), column.value(second)];
-    return sign * (typeof a === 'number' && typeof b === 'number' ? a - b : byName(`${a}`, `${b}`));
+    return (
+      sign * (typeof a === 'number' && typeof b === 'number' ? a - b : compareNames(`${a}`, `${b}`))
+    );
   });
 }
 

@@ -7,6 +7,7 @@ import type {
   PruneRequest,
 } from '../../cni/attachment-protocol.ts';
 import type { Log, Random } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import { netnsIdOf, type OpenNetns, openNetns } from '../../io/linux/foreign-netns.ts';
 import { canHaveIpv6 } from '../../io/linux/netns.ts';
 import { OWN_NETNS } from '../../io/linux/tap-opener.ts';
@@ -78,7 +79,7 @@ export class CniAttachments {
   /** Networks that have had an attachment. The set is BOUNDED by the cluster's networks. */
   readonly #networkIds = new Set<string>();
   /** Last queued operation of each container. The map is BOUNDED by the pending requests. */
-  readonly #turns = new Map<string, Promise<unknown>>();
+  readonly #turns = new Map<string, Serial>();
   readonly #closed = new AbortController();
   #watching: Promise<void> | undefined;
 
@@ -438,11 +439,12 @@ export class CniAttachments {
   /** Runs an operation after all earlier operations of the same container. */
   async #inTurn<Result>(containerId: string, work: () => Promise<Result>): Promise<Result> {
     if (this.isClosed) throw new LocalApiError(503, 'The weft agent is stopping');
-    const done = (this.#turns.get(containerId) ?? Promise.resolve()).then(work);
-    const turn = done.catch(() => {});
-    this.#turns.set(containerId, turn);
+    const serial = this.#turns.get(containerId) ?? new Serial();
+    this.#turns.set(containerId, serial);
+    const done = serial.run(work);
+    const turn = serial.idle;
     await turn;
-    if (this.#turns.get(containerId) === turn) this.#turns.delete(containerId);
+    if (serial.idle === turn) this.#turns.delete(containerId);
     return await done;
   }
 

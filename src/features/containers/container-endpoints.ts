@@ -1,6 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
 import { parseIpv4, parseMac } from '../../core/net/address.ts';
 import { type Ip, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { Serial } from '../../core/serial.ts';
 import { type EndpointDevices, isEndpointDevice } from '../../docker/driver-deps.ts';
 import type { EngineEndpointRecord } from '../../docker/driver-records.ts';
 import type { EngineUpstreams } from '../../io/docker/name-servers.ts';
@@ -52,7 +53,7 @@ interface Endpoint {
   /** Id of the task or container that owns the endpoint. */
   ownerId: string;
   /** Queue that serializes the operations in the endpoint's network namespace. */
-  work: Promise<void>;
+  readonly work: Serial;
   /** Name of the interface in its container. Undefined until the container is set up. */
   name: string | undefined;
   /** Name servers configured for the container. Undefined if the container specifies none. */
@@ -158,7 +159,7 @@ export class ContainerEndpoints implements EndpointDevices {
     const refresh = async (): Promise<void> => {
       if (endpoint.closed.signal.aborted) return;
       this.#setUp(endpoint);
-      await endpoint.work;
+      await endpoint.work.idle;
     };
     if ((await getLink(record.device)) !== undefined) void this.#whenMoved(endpoint);
     else ports.refreshLater(refresh);
@@ -251,7 +252,7 @@ export class ContainerEndpoints implements EndpointDevices {
       sandboxKey: record.sandboxKey ?? '',
       ownerId: ownerOf(record).named.id,
       servers: undefined,
-      work: Promise.resolve(),
+      work: new Serial(),
       name: undefined,
       closed: new AbortController(),
       redirected: undefined,
@@ -386,8 +387,8 @@ export class ContainerEndpoints implements EndpointDevices {
     const finding = endpoint.port
       .find(() => this.#deps.enginePath(endpoint.sandboxKey))
       .catch(() => undefined);
-    endpoint.work = endpoint.work
-      .then(async () => {
+    endpoint.work
+      .run(async () => {
         const found = await finding;
         if (found === undefined) return;
         const { netnsFd, name } = found;

@@ -1,4 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import {
   type LabelPlacement,
   type LabelSurroundings,
@@ -315,7 +316,7 @@ export class DiscoveredEndpoints {
         }
         entry.failure = undefined;
       } catch (error) {
-        entry.failure = error instanceof Error ? error.message : String(error);
+        entry.failure = errorText(error);
         this.#logProblems(id, entry);
         if (wanted.map(placeOf).join() === desiredInterfacesOf(entry).map(placeOf).join()) {
           entry.retry = setTimeout(() => this.#reconcile(id, entry), RETRY_DELAY_MS);

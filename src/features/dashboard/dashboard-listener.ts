@@ -1,6 +1,8 @@
 import { randomBytes, timingSafeEqual } from 'node:crypto';
 import { z } from 'zod';
+import { errorText } from '../../core/error-text.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
+import { Serial } from '../../core/serial.ts';
 import { isForThisHost, isLoopbackHost } from '../../io/host-header.ts';
 import { type FetchHandler, type HttpServer, serveHttp } from '../../io/http-server.ts';
 import { sha256 } from '../../io/system.ts';
@@ -51,8 +53,8 @@ export class DashboardListener {
   #app: Promise<FetchHandler> | undefined;
   /** Controller that ends the streams of the current token. */
   #revoked = new AbortController();
-  /** Promise of the last queued operation. Two first requests must not create two tokens. */
-  #work: Promise<unknown> = Promise.resolve();
+  /** Two first requests must not create two tokens. */
+  readonly #serial = new Serial();
   #isClosed = false;
 
   constructor(host: DashboardHost, { dashboardAddress, stateDirectory }: DashboardOptions) {
@@ -70,7 +72,7 @@ export class DashboardListener {
 
   /** Listens on the dashboard's address. A failure only appears in the log and in {@link status}. */
   async start(): Promise<void> {
-    await this.#inTurn(() => this.#listen());
+    await this.#serial.run(() => this.#listen());
     const problem = this.#problem;
     if (problem !== undefined) this.#host.log.warn({ problem }, 'cannot serve the dashboard');
   }
@@ -89,7 +91,7 @@ export class DashboardListener {
         'The dashboard is off: the agent runs with --dashboard-addr none',
       );
     }
-    return await this.#inTurn(async () => {
+    return await this.#serial.run(async () => {
       await this.#listen();
       if (this.#server === undefined) {
         const advice = 'Free the port and try again, or set another --dashboard-addr';
@@ -106,7 +108,7 @@ export class DashboardListener {
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#revoked.abort();
-    await this.#inTurn(async () => {
+    await this.#serial.run(async () => {
       await this.#server?.close();
       this.#server = undefined;
     });
@@ -133,7 +135,7 @@ export class DashboardListener {
       this.#server = await serveHttp((request) => this.#answer(request, address.host), port);
       this.#problem = undefined;
     } catch (error) {
-      this.#problem = error instanceof Error ? error.message : String(error);
+      this.#problem = errorText(error);
     }
   }
 
@@ -171,11 +173,5 @@ export class DashboardListener {
     if (saved === undefined) return undefined;
     const digest = (token: string): Uint8Array => sha256(Buffer.from(token));
     return timingSafeEqual(digest(given), digest(saved.token)) ? signal : undefined;
-  }
-
-  async #inTurn<Result>(step: () => Promise<Result>): Promise<Result> {
-    const done = this.#work.then(step);
-    this.#work = done.catch(() => {});
-    return await done;
   }
 }

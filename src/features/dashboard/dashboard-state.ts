@@ -6,6 +6,7 @@ import type {
   TaskRow,
   Viewer,
 } from '../../core/dashboard-types.ts';
+import { compareNames } from '../../core/natural-order.ts';
 import type { ListedRule } from '../../core/rule-reports.ts';
 import { isFinished } from '../../manager/state/task-states.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
@@ -23,8 +24,6 @@ const FAILURE_SHOWN_MS = 300_000;
 const FAILURES_SHOWN_MAX = 5;
 /** Maximum time between the observations of one event by this node and by the leader. */
 const SAME_EVENT_MS = 30_000;
-
-const ORDER = new Intl.Collator('en', { numeric: true });
 
 /** Everything that one node knows about its cluster. */
 export interface Knowledge {
@@ -120,7 +119,7 @@ function nodeRows(
       }),
     };
   });
-  return rows.sort((a, b) => ORDER.compare(a.name, b.name));
+  return rows.sort((a, b) => compareNames(a.name, b.name));
 }
 
 /** Lists the tasks of all reports, with times by this host's clock. A node's own report wins. */
@@ -172,7 +171,7 @@ function taskRows(
     ),
     ...announced.filter(({ id }) => !known.has(id)),
   ];
-  return rows.sort((a, b) => ORDER.compare(a.name, b.name));
+  return rows.sort((a, b) => compareNames(a.name, b.name));
 }
 
 function hasFailed({ state }: TaskRow): boolean {
@@ -222,7 +221,7 @@ function serviceRows(
         .map((rule) => (rule.mode === 'trial' ? `${rule.name} (trial)` : rule.name)),
     };
   });
-  return rows.sort((a, b) => ORDER.compare(a.name, b.name));
+  return rows.sort((a, b) => compareNames(a.name, b.name));
 }
 
 /** Merges the changes of tasks, the leader's events and this node's journal. */

@@ -1,4 +1,5 @@
 import type { Clock } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import type { NodeQueries, QueriedNode } from '../../node/queries/node-queries.ts';
 import { QUERY_PREFIX } from './report-routes.ts';
 import { type NodeReport, reportSchema } from './report-schemas.ts';
@@ -103,7 +104,7 @@ export class ReportCollector {
       poll.last = { report, atMs, offsetMs };
       poll.failure = undefined;
     } catch (error) {
-      poll.failure = error instanceof Error ? error.message : String(error);
+      poll.failure = errorText(error);
     }
   }
 }

@@ -1,4 +1,5 @@
 import type { DashboardState, LogMessage, TaskRow } from '../../core/dashboard-types.ts';
+import { errorText } from '../../core/error-text.ts';
 import { stateOrder } from '../../manager/state/task-states.ts';
 import { logRecords } from '../../runtime/docker-log.ts';
 import type { LogRecord } from '../../runtime/task-runtime.ts';
@@ -75,7 +76,7 @@ async function followTasks(
         await send({ kind: 'line', atMs, task, stream, text });
       }
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error);
+      const reason = errorText(error);
       if (!signal.aborted)
         await send({ kind: 'notice', text: `The log of ${task} has ended: ${reason}` });
     } finally {

@@ -1,3 +1,4 @@
+import { compareNames } from '../../core/natural-order.ts';
 import { formatMac } from '../../core/net/address.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import { formatPortRange } from '../../core/net/port-ranges.ts';
@@ -97,7 +98,9 @@ export function endpointReports(
     )
     .sort(
       (a, b) =>
-        compare(a.network, b.network) || compare(a.address, b.address) || compare(a.node, b.node),
+        compareNames(a.network, b.network) ||
+        compareNames(a.address, b.address) ||
+        compareNames(a.node, b.node),
     );
 }
 
@@ -115,7 +118,7 @@ export function digestReports(
     const network = nameOf(networkId);
     return [{ network, networkId, endpoints: group.length, digest: endpointDigest(group) }];
   });
-  lines.sort((a, b) => compare(a.network ?? '', b.network ?? ''));
+  lines.sort((a, b) => compareNames(a.network ?? '', b.network ?? ''));
   const endpoints = lines.reduce((sum, line) => sum + line.endpoints, 0);
   return [...lines, { endpoints, digest: endpointDigest(entries) }];
 }
@@ -152,10 +155,4 @@ function endpointReport(
 function nameFinder(named: readonly Named[]): (id: string) => string {
   const names = new Map(named.map(({ id, name }) => [id, name]));
   return (id) => names.get(id) ?? id;
-}
-
-const ORDER = new Intl.Collator('en', { numeric: true });
-
-function compare(a: string, b: string): number {
-  return ORDER.compare(a, b);
 }

@@ -1,5 +1,6 @@
 import { escapeControls } from '../../core/control-characters.ts';
 import type { DoctorFinding } from '../../core/doctor-report.ts';
+import { compareNames } from '../../core/natural-order.ts';
 
 /** Maximum number of items that a sentence lists. */
 const LISTED_MAX = 5;
@@ -66,7 +67,5 @@ export function finish(drafts: readonly Draft[]): DoctorFinding[] {
 }
 
 function namesOf(nodes: readonly NamedNode[]): string[] {
-  return [...new Set(nodes.map(({ name }) => name))].sort((a, b) =>
-    a.localeCompare(b, 'en', { numeric: true }),
-  );
+  return [...new Set(nodes.map(({ name }) => name))].sort(compareNames);
 }

@@ -1,5 +1,6 @@
 // Findings about addresses, names and versions, which follow from a comparison of the nodes.
 
+import { compareNames } from '../../core/natural-order.ts';
 import { shellCommand } from '../../core/shell-words.ts';
 import type { Survey, SurveyedNode } from './doctor-facts.ts';
 import { type Draft, groupsOf, listNames, listWords } from './finding-words.ts';
@@ -128,8 +129,7 @@ function versionFindings(nodes: readonly SurveyedNode[]): NodeDraft[] {
     versionOf,
   ).sort(
     ([a], [b]) =>
-      Number(a.isTooOld) - Number(b.isTooOld) ||
-      versionOf(b).localeCompare(versionOf(a), 'en', { numeric: true }),
+      Number(a.isTooOld) - Number(b.isTooOld) || compareNames(versionOf(b), versionOf(a)),
   );
   if (newest === undefined || older.length === 0) return [];
   const listed = [...older, newest].map((same) => `${versionOf(same[0])} on ${listNames(same)}`);

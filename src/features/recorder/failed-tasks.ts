@@ -1,6 +1,7 @@
 import { readdir, rm } from 'node:fs/promises';
 import { z } from 'zod';
 import type { Clock, Log } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { type FileFormat, VersionedFile } from '../../io/versioned-file.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
@@ -68,8 +69,8 @@ export class FailedTasks {
   readonly #directory: string;
   /** Files by task ID. The map is BOUNDED by {@link FAILED_TASKS_MAX}. */
   readonly #kept = new Map<string, Kept>();
-  /** Tail of the queue of all file operations. */
-  #work: Promise<unknown> = Promise.resolve();
+  /** All file operations. */
+  readonly #serial = new Serial();
   /** Number of queued calls of {@link keep}. */
   #waiting = 0;
   #cancelExpiry: (() => void) | undefined;
@@ -147,7 +148,7 @@ export class FailedTasks {
   /** Finishes the queued writes. The files stay for the next agent. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.#work;
+    await this.#serial.idle;
     this.#cancelExpiry?.();
   }
 
@@ -183,9 +184,7 @@ export class FailedTasks {
 
   #inTurn<Result>(step: () => Promise<Result>): Promise<Result> {
     if (this.#isClosed) return Promise.reject(new LocalApiError(503, 'its agent is stopping'));
-    const done = this.#work.then(step);
-    this.#work = done.catch(() => {});
-    return done;
+    return this.#serial.run(step);
   }
 }
 

@@ -1,4 +1,5 @@
 import { abortable } from '../../core/abortable.ts';
+import { errorText } from '../../core/error-text.ts';
 import type { NodeQueries, QueriedNode, QueryOptions } from '../../node/queries/node-queries.ts';
 import { requireLive } from '../../node/queries/node-queries.ts';
 import {
@@ -117,7 +118,7 @@ export class NodeStream {
     try {
       this.packet = await this.#reader.next(packetSchema);
     } catch (error) {
-      this.fail(error instanceof Error ? error.message : String(error));
+      this.fail(errorText(error));
     }
   }
 

@@ -1,4 +1,5 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type { LeadershipState } from '../../io/etcd/leadership.ts';
@@ -346,11 +347,7 @@ async function announceRecovery(
   trust: () => ManagerTrust,
   term: AbortSignal,
 ): Promise<void> {
-  for (
-    let waitMs = ANNOUNCE_MS_MIN;
-    !term.aborted;
-    waitMs = Math.min(2 * waitMs, ANNOUNCE_MS_MAX)
-  ) {
+  for (let round = 1; !term.aborted; round += 1) {
     const { recovery, certificateLifeMs } = clusterOf(state);
     if (recovery === undefined || SYSTEM_CLOCK.epochMs() > recovery.atMs + certificateLifeMs)
       return;
@@ -365,6 +362,6 @@ async function announceRecovery(
         );
       await Promise.allSettled(sent); // Ignore failed recovery notices: most recipients are down or are not managers.
     }
-    await pause(waitMs, term);
+    await pause(backoffMs([ANNOUNCE_MS_MIN, ANNOUNCE_MS_MAX], round), term);
   }
 }

@@ -1,5 +1,6 @@
 import type { Log } from '../../core/capabilities.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
+import { errorText } from '../../core/error-text.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { hostRoutes } from '../../io/host-facts.ts';
 import { packageVersion } from '../../io/package-version.ts';
@@ -339,7 +340,7 @@ export class ManagerLifecycle {
   }
 
   #reportFailure(error: unknown, advice: string | undefined): void {
-    const message = error instanceof Error ? error.message : String(error);
+    const message = errorText(error);
     const unavailableReason = advice === undefined ? message : `${message}. ${advice}`;
     const { log } = this.#options;
     this.#unavailableReason = unavailableReason;

@@ -1,4 +1,5 @@
 import { connect } from 'node:net';
+import { errorText } from '../../core/error-text.ts';
 import { formatIp, formatIpPort, type Ip } from '../../core/net/ip.ts';
 import { type Message, type Question, readMessage } from '../../dns/message-reader.ts';
 import { MessageWriter } from '../../dns/message-writer.ts';
@@ -32,8 +33,7 @@ export async function queryServer(
   writer.question(name, type);
   const where = formatIpPort(server.address, server.port);
   const bytes = await exchange(server, writer.finish()).catch((error: unknown) => {
-    const reason = error instanceof Error ? error.message : String(error);
-    throw new Error(`Cannot query ${where}: ${reason}`, { cause: error });
+    throw new Error(`Cannot query ${where}: ${errorText(error)}`, { cause: error });
   });
   const message = readMessage(bytes);
   if (message?.header.id === 1 && message.questions[0]?.type === type) return { message, bytes };

@@ -1,4 +1,5 @@
 import type { Log } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import { formatIp, formatIpPort, type Ip, isIpv6 } from '../../core/net/ip.ts';
 import type { Scope } from '../../dns/zones.ts';
 import {
@@ -187,7 +188,7 @@ export class ListenSet {
       const { id } = listen;
       this.#send({ kind: 'listen', id, address: formatIp(address), port, scope, udpFd, tcpFd });
     } catch (error) {
-      const failure = error instanceof Error ? error.message : String(error);
+      const failure = errorText(error);
       if (listen.failure === undefined) {
         this.#log.warn({ address: where, reason: failure }, 'DNS address is taken');
       }

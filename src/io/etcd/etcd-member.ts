@@ -2,6 +2,7 @@ import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { text as textOf } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
+import { backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
 import { sendRequest } from '../http-request.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
@@ -234,18 +235,19 @@ export class EtcdMember {
   async #supervise(): Promise<void> {
     const { log, onLost } = this.#options;
     const { signal } = this.#release;
-    let pauseMs = RESTART_MS_MIN;
+    let restarts = 0;
     for (;;) {
       const startedAtMs = SYSTEM_CLOCK.nowMs();
       await this.#ended();
       if (signal.aborted) return;
       const reason = new MemberError(classifyExit(await this.#process.readLog()));
       if (isLost(reason)) return onLost(reason);
+      if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) restarts = 0;
+      restarts += 1;
+      const pauseMs = backoffMs([RESTART_MS_MIN, RESTART_MS_MAX], restarts);
       log.warn({ error: reason, pauseMs }, 'etcd has exited: restarting it');
-      if (SYSTEM_CLOCK.nowMs() - startedAtMs > RESTART_MS_MAX) pauseMs = RESTART_MS_MIN;
       await delay(pauseMs, undefined, { signal }).catch(() => {}); // Ignore an aborted delay.
       if (signal.aborted) return;
-      pauseMs = Math.min(2 * pauseMs, RESTART_MS_MAX);
       try {
         await this.#launch({ kind: 'resume' });
       } catch (error) {

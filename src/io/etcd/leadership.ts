@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { SYSTEM_CLOCK, systemSchedule } from '../system.ts';
@@ -93,7 +94,7 @@ export class Leadership {
    * managers can win first.
    */
   #standsBackUntilMs = 0;
-  #lastAttempt: Promise<void> = Promise.resolve();
+  readonly #attempts = new Serial();
   #cancelCampaign: () => void = () => {};
   #endWatch: () => void = () => {};
   #isClosed = false;
@@ -256,9 +257,7 @@ export class Leadership {
    * @throws {StoreError} STORE_CLOSED if the etcd client is closed
    */
   #take(revision: number): Promise<void> {
-    const attempt = this.#lastAttempt.then(() => this.#tryToTake(revision));
-    this.#lastAttempt = attempt.catch(() => {});
-    return attempt;
+    return this.#attempts.run(() => this.#tryToTake(revision));
   }
 
   async #tryToTake(revision: number): Promise<void> {

@@ -3,6 +3,7 @@ import { connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { type Duplex, pipeline } from 'node:stream';
 import type { Log } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import { SYSTEM_CLOCK } from '../system.ts';
 import {
   CLIENT_SOCKET,
@@ -104,7 +105,7 @@ export class PeerTunnels {
    * See {@link PeerTunnels.noteHealth}.
    */
   #unhealthySinceMs: number | undefined;
-  #change: Promise<void> = Promise.resolve();
+  readonly #changes = new Serial();
   /** Names of the etcd members, from the last call of {@link PeerTunnels.setPeers}. */
   #peers: readonly string[] = [];
   readonly #timer: NodeJS.Timeout;
@@ -124,9 +125,7 @@ export class PeerTunnels {
    */
   setPeers(names: readonly string[]): Promise<void> {
     this.#peers = names;
-    const done = this.#change.then(() => this.#setPeers(names));
-    this.#change = done.catch(() => {}); // The caller of setPeers() still receives the error.
-    return done;
+    return this.#changes.run(() => this.#setPeers(names));
   }
 
   /** Accepts a tunnel from another manager and connects the tunnel to the local etcd member. */
@@ -176,7 +175,7 @@ export class PeerTunnels {
   async #restore(): Promise<void> {
     const { socketDirectory: directory, name: own, log } = this.#options;
     const peers = this.#peers.filter((name) => name !== own);
-    await this.#change;
+    await this.#changes.idle;
     if (this.#isClosed || (await hasSockets(directory, peers.map(peerSocket)))) return;
     log.warn({ directory }, 'etcd tunnel sockets are missing: recreating them');
     await this.setPeers(this.#peers).catch((error: unknown) => {

@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
+import { errorText } from '../../core/error-text.ts';
 import { createSecretMounts, SecretMountError, type SecretMounts } from './secret-mounts.ts';
 
 /**
@@ -31,6 +32,6 @@ function answer({ scratch, view }: SecretMountsRequest): SecretMountsResponse {
     return { namespace: createSecretMounts(scratch, view) };
   } catch (error) {
     if (error instanceof SecretMountError) return { message: error.reason, path: error.path };
-    return { message: error instanceof Error ? error.message : String(error) };
+    return { message: errorText(error) };
   }
 }

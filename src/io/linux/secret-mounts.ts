@@ -16,6 +16,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
+import { errorText } from '../../core/error-text.ts';
 import { chdir, check, chroot, close, open, SyscallError, setns, unshare } from './ffi.ts';
 import {
   bindMount,
@@ -215,7 +216,7 @@ function named<T>(path: string, action: () => T): T {
     if (error instanceof SecretMountError) throw error;
     const { code } = error as { readonly code?: string };
     if (error instanceof SyscallError || code === undefined) {
-      throw new SecretMountError({ path, reason: (error as Error).message }, { cause: error });
+      throw new SecretMountError({ path, reason: errorText(error) }, { cause: error });
     }
     throw new SecretMountError({ path, reason: reasonOf(code) }, { cause: error });
   }

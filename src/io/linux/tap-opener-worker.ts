@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
+import { errorText } from '../../core/error-text.ts';
 import { SyscallError } from './ffi.ts';
 import { openTapIn, type TapQueues } from './tap.ts';
 
@@ -30,7 +31,7 @@ function answer({ id, netnsPath, device, queues }: TapRequest): TapAnswer {
   try {
     return { id, tap: openTapIn(netnsPath, device, queues) };
   } catch (error) {
-    const message = error instanceof Error ? error.message : String(error);
+    const message = errorText(error);
     return { id, message, ...(error instanceof SyscallError ? { code: error.code } : {}) };
   }
 }

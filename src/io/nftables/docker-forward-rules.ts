@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
+import { Serial } from '../../core/serial.ts';
 import { close, getsockopt, socket } from '../linux/ffi.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { BRIDGE_REPLIES_TABLE, renderBridgeReplies } from './bridge-client-rules.ts';
@@ -51,8 +52,8 @@ export class DockerForwardRules {
   readonly #outdated: readonly string[];
   readonly #run: RunCommand;
   readonly #replies: NftTable;
-  /** Last queued change. Two changes at once would delete each other's rules. */
-  #tail: Promise<unknown> = Promise.resolve();
+  /** Two changes at once would delete each other's rules. */
+  readonly #changes = new Serial();
 
   /**
    * @param device - Name of the network interface whose forwarded packets the rules accept.
@@ -80,9 +81,7 @@ export class DockerForwardRules {
    * @returns the chains whose policy no longer drops the packets, such as `ip filter FORWARD`
    */
   allowInterface(): Promise<readonly string[]> {
-    const done = this.#tail.then(() => this.#allow());
-    this.#tail = done.catch(() => {});
-    return done;
+    return this.#changes.run(() => this.#allow());
   }
 
   async #allow(): Promise<readonly string[]> {
@@ -129,7 +128,7 @@ export class DockerForwardRules {
 
   /** Deletes the interface's accept rules. */
   async remove(): Promise<void> {
-    await this.#tail;
+    await this.#changes.idle;
     await this.#replies.remove();
     for (const { program } of TOOLS) {
       const known = (await this.#list(program)) ?? [];

@@ -5,6 +5,7 @@ import { parseCidr } from '../../core/net/address.ts';
 import { type IpCidr, ipCidrContains, isSameFamily } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { formatRestriction } from '../../core/options/port-restrictions.ts';
+import { Serial } from '../../core/serial.ts';
 import { readOwnSysctl, type Sysctls, writeSysctls } from '../linux/netns.ts';
 import { type RunCommand, runCommand } from '../process.ts';
 import { type FlowEnds, forgetUdpFlows, type TrackedFlow } from '../routing/conntrack.ts';
@@ -115,8 +116,7 @@ export class PublishedPortTable {
    * restricted ports.
    */
   #earlierRefusals: ReadonlyMap<string, number> = new Map();
-  /** Last queued nftables operation. Operations run one at a time, so the latest change wins. */
-  #tail: Promise<void> = Promise.resolve();
+  readonly #serial = new Serial();
 
   constructor(
     { log, run = runCommand }: PublishedPortTableDeps,
@@ -170,7 +170,7 @@ export class PublishedPortTable {
    */
   async tableDifferences(): Promise<readonly string[]> {
     const found: string[] = [];
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       const tables = [
         { table: this.#rules, elements: this.#published?.elements },
         { table: this.#timeouts, elements: [] },
@@ -189,7 +189,7 @@ export class PublishedPortTable {
    * the kernel lacks timeout policies, only logs a warning.
    */
   async extendTimeouts(): Promise<void> {
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       await this.#timeouts.load(renderTcpTimeouts(this.#uplink.device)).catch((error: unknown) => {
         const message =
           'cannot extend conntrack timeouts: half-closed connections expire after a minute';
@@ -204,7 +204,7 @@ export class PublishedPortTable {
    * @throws {CommandError} if `nft` fails; the table is then unchanged
    */
   async markRoutes(ruleset: string): Promise<void> {
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       if (ruleset !== this.#marksRuleset) await this.#marks.load(ruleset);
       this.#marksRuleset = ruleset;
     });
@@ -228,7 +228,7 @@ export class PublishedPortTable {
     floating: readonly string[] = [],
   ): Promise<void> {
     const elements = elementSets(this.#uplink.address6 !== undefined, ports, gateways);
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       const before = this.#published;
       const restricted = restrictedGroups(ports);
       const wanted = { ports, gateways, fastPath, floating, elements, restricted };
@@ -242,7 +242,7 @@ export class PublishedPortTable {
   async refusals(): Promise<readonly PortRefusals[]> {
     let refusals: readonly PortRefusals[] = [];
     if (!this.hasRestrictions) return refusals;
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       const counts = await this.#countRefusals();
       // A restriction has one group for the host's addresses and one for the floating addresses.
       const sums = new Map<string, PortRefusals>();
@@ -294,7 +294,7 @@ export class PublishedPortTable {
    * @throws {CommandError} if `nft` fails
    */
   async restore(): Promise<void> {
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       const areMarksLost = (await this.#marks.difference([])) !== undefined;
       if (areMarksLost && this.#marksRuleset !== undefined)
         await this.#marks.load(this.#marksRuleset);
@@ -343,7 +343,7 @@ export class PublishedPortTable {
    * @throws {CommandError} if `nft` fails
    */
   async remove(): Promise<void> {
-    await this.#serially(async () => {
+    await this.#serial.run(async () => {
       this.#published = undefined;
       await this.#rules.remove();
       await this.#timeouts.remove();
@@ -365,12 +365,6 @@ export class PublishedPortTable {
     } catch (error) {
       this.#log.warn({ error: String(error) }, 'UDP clients may keep an old destination');
     }
-  }
-
-  #serially(change: () => Promise<void>): Promise<void> {
-    const done = this.#tail.then(change);
-    this.#tail = done.catch(() => {}); // A failed nftables change must not block later changes.
-    return done;
   }
 }
 

@@ -1,5 +1,6 @@
 import { flushCompileCache } from 'node:module';
 import { parentPort } from 'node:worker_threads';
+import { errorText } from '../../core/error-text.ts';
 import type { CertificateOrder, RootAuthority } from '../../pki/authority.ts';
 import { crossSign, issue, newRoot } from './certificate-signing.ts';
 
@@ -42,7 +43,7 @@ async function answer({ id, task }: NumberedTask): Promise<CertificateAnswer> {
   try {
     return { id, made: await perform(task) };
   } catch (error) {
-    return { id, message: (error as Error).message };
+    return { id, message: errorText(error) };
   }
 }
 

@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto';
+import { Serial } from '../../core/serial.ts';
 import type { StoreCondition, StoreOp, StoreResult } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
 import type {
@@ -79,7 +80,7 @@ export class EtcdWriter {
   readonly #deps: WriterDeps;
   /** Revision in etcd of the last store transaction that this manager knows. */
   #head = 0;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #writes = new Serial();
   #fence: Term | undefined;
   #isFenced = false;
 
@@ -106,8 +107,8 @@ export class EtcdWriter {
     const write = this.#prepare(conditions, ops);
     const { follower, offset } = this.#deps;
     follower.expect();
-    const outcome = this.#last.then(() => this.#write(write));
-    this.#last = outcome.then(
+    const outcome = this.#writes.run(() => this.#write(write));
+    void outcome.then(
       ({ atRevision }) => follower.settle(atRevision),
       () => follower.settle(0),
     );

@@ -1,6 +1,7 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import { z } from 'zod';
+import { Serial } from '../../core/serial.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { removeUnfinished, replaceFile } from '../replace-file.ts';
 import { XAES_KEY_BYTES } from '../xaes-gcm.ts';
@@ -45,8 +46,7 @@ export class StateKeyFile {
    * previous unlock key.
    */
   #key: Uint8Array | undefined;
-  /** Promise that settles when the last queued write of the key file has finished. */
-  #writing: Promise<void> = Promise.resolve();
+  readonly #writes = new Serial();
 
   constructor(path: string) {
     this.#path = path;
@@ -82,7 +82,7 @@ export class StateKeyFile {
    * @throws {StoreError} STORE_VERSION if a newer weft version wrote the file
    */
   async read(): Promise<StateKey | undefined> {
-    await this.#writing;
+    await this.#writes.idle;
     // A crash while disabling autolock may have left the store's encryption key in plaintext in a
     // temporary file.
     await removeUnfinished(this.#path);
@@ -140,7 +140,7 @@ export class StateKeyFile {
 
   /** Deletes the encryption key file, which makes the manager's cluster store unreadable. */
   async remove(): Promise<void> {
-    await this.#writing;
+    await this.#writes.idle;
     await removeUnfinished(this.#path);
     await rm(this.#path, { force: true });
     this.#key = undefined;
@@ -156,16 +156,11 @@ export class StateKeyFile {
    */
   async #write(key: Uint8Array, unlockKey?: string): Promise<void> {
     if (unlockKey !== undefined) parseUnlockKey(unlockKey); // Reject a malformed unlock key.
-    const before = this.#writing;
-    const write = async (): Promise<void> => {
-      await before;
+    await this.#writes.run(async () => {
       const stateKey = await wrapKey(key, unlockKey);
       const text = JSON.stringify({ stateKey, sha256: digestOf(stateKey) });
       await replaceFile(this.#path, `${text}\n`);
-    };
-    const written = write();
-    this.#writing = written.catch(() => {}); // A failed write must not block later writes.
-    await written;
+    });
   }
 
   async #readFile(): Promise<WrappedKey | undefined> {

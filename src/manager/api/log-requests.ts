@@ -1,4 +1,5 @@
 import type { Context } from 'hono';
+import { errorText } from '../../core/error-text.ts';
 import { invalid, isLogUnavailable, logUnavailable } from '../../protocol/http/manager-error.ts';
 import type { LogRecord } from '../../protocol/session-protocol.ts';
 import { type LogRequest, multiplexLogs, type TaskLogOptions } from '../session/log-stream.ts';
@@ -68,7 +69,7 @@ async function requireOne(
     const failures: readonly unknown[] = error instanceof AggregateError ? error.errors : [error];
     const bug = failures.find((failure) => !isLogUnavailable(failure));
     if (bug !== undefined) throw bug;
-    const reasons = [...new Set(failures.map((failure) => (failure as Error).message))];
+    const reasons = [...new Set(failures.map((failure) => errorText(failure)))];
     const more = reasons.length - REASONS_MAX;
     const shown = reasons.slice(0, REASONS_MAX).join('; ') + (more > 0 ? `; and ${more} more` : '');
     const what = logs.map(({ task }) => taskName(task));

@@ -1,4 +1,5 @@
 import type { NodeAvailability, NodeRole, NodeState } from '../../core/docker-api.ts';
+import { errorText } from '../../core/error-text.ts';
 import { isSameFamily } from '../../core/net/cidr.ts';
 import { formatIp, type Ip, isIpv6, isLoopback, parseIp } from '../../core/net/ip.ts';
 import {
@@ -132,11 +133,7 @@ function parseAdvertiseAddress(text: string): Ip {
   try {
     return parseIp(text);
   } catch (error) {
-    throw invalid(
-      `Invalid advertiseAddress: ${(error as Error).message}`,
-      'advertiseAddress',
-      error,
-    );
+    throw invalid(`Invalid advertiseAddress: ${errorText(error)}`, 'advertiseAddress', error);
   }
 }
 

@@ -1,5 +1,6 @@
 import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
+import { errorText } from '../../core/error-text.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { validityFrom } from '../../pki/certificate-life.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
@@ -227,8 +228,7 @@ export class Admission {
       const issued = await certify(authorityOf(state), certificates, grant);
       return { ...issued, certifiedKey: certificates.read(issued.certificate).publicKey };
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error);
-      throw invalid(`Invalid certificateRequest: ${reason}`, 'certificateRequest', error);
+      throw invalid(`Invalid certificateRequest: ${errorText(error)}`, 'certificateRequest', error);
     }
   }
 }

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import type { CancelSchedule, Clock, Random, Schedule } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import { readLines } from '../../core/json-lines.ts';
 import { logUnavailable, type ManagerError, notFound } from '../../protocol/http/manager-error.ts';
 import {
@@ -242,7 +243,7 @@ class RelayedLog {
       // uploading.
       this.#isEnded ||= !this.#isClosed;
     } catch (error) {
-      this.close(logUnavailable(`${this.#name} broke off its answer: ${(error as Error).message}`));
+      this.close(logUnavailable(`${this.#name} broke off its answer: ${errorText(error)}`));
     } finally {
       this.close();
     }

@@ -2,6 +2,7 @@ import { type Context, Hono } from 'hono';
 import { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
 import type { TaskState } from '../../core/docker-api.ts';
+import { errorText } from '../../core/error-text.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
 import { HOST_SUBNETS_MAX } from '../../core/net/host-subnet.ts';
 import { isIpAddress } from '../../core/net/ip.ts';
@@ -366,6 +367,7 @@ function refusalOfRelay(peer: Peer, cause: unknown): unknown {
   const identity = peer.kind === 'none' ? undefined : peer.identity;
   const isMember = cause instanceof ManagerError && cause.detail.code === 'FORBIDDEN';
   if (identity === undefined || (identity.role === 'worker' && isMember)) return cause;
-  const reason = cause instanceof Error ? cause.message : String(cause);
-  return new ManagerError({ code: 'UNAVAILABLE' }, `ask another manager: ${reason}`, { cause });
+  return new ManagerError({ code: 'UNAVAILABLE' }, `ask another manager: ${errorText(cause)}`, {
+    cause,
+  });
 }

@@ -1,3 +1,4 @@
+import { errorText } from '../../core/error-text.ts';
 import type { CertificateMaker } from '../../pki/authority.ts';
 import { ROOT_LIFE_MIN_MS } from '../../pki/certificate-life.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
@@ -57,7 +58,7 @@ function readRoot({ config, nowMs }: RootCaRequest, certificates: CertificateMak
   try {
     certificates.check({ certificate, key });
   } catch (error) {
-    throw refused(reasonOf(error), error);
+    throw refused(errorText(error), error);
   }
   if (certificates.read(certificate).notAfterMs < nowMs + ROOT_LIFE_MIN_MS) {
     throw refused('CA certificate expires too soon');
@@ -73,7 +74,7 @@ async function changeTo(
   try {
     return { root: present.root, rotation: await rotationTo(next, present, certificates) };
   } catch (error) {
-    throw preconditionFailed(reasonOf(error));
+    throw preconditionFailed(errorText(error));
   }
 }
 
@@ -83,8 +84,4 @@ async function changeTo(
  */
 function refused(reason: string, cause?: unknown): Error {
   return invalid(reason, 'CAConfig.SigningCACert', cause);
-}
-
-function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

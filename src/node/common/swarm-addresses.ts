@@ -1,3 +1,4 @@
+import { errorText } from '../../core/error-text.ts';
 import { formatHostPort, isIpAddress } from '../../core/net/ip.ts';
 import { findUnderlay, type Underlay } from '../../io/host-facts.ts';
 import { splitHostPort } from '../../io/manager-client.ts';
@@ -96,7 +97,6 @@ function splitAddress(
   try {
     return splitHostPort(text, defaultPort);
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error);
-    throw malformed(`Invalid ${field}: ${reason}`, field, error);
+    throw malformed(`Invalid ${field}: ${errorText(error)}`, field, error);
   }
 }

@@ -1,4 +1,5 @@
 import type { Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import { issuerOf, newCertificateRequest } from '../../io/pki/node-key.ts';
 import { readCertificates } from '../../io/pki/pem.ts';
 import type { TlsIdentity, TlsIdentityFile } from '../../io/pki/tls-identity.ts';
@@ -43,11 +44,7 @@ export class NodeCertificate {
   #requestedAtMs = -Infinity;
   #failures = 0;
   #isClosed = false;
-  /**
-   * Promise of the last queued certificate change. Chaining onto this promise runs the changes one
-   * at a time.
-   */
-  #work: Promise<void> = Promise.resolve();
+  readonly #changes = new Serial();
 
   constructor(deps: NodeCertificateDeps, identity: TlsIdentity) {
     this.#deps = deps;
@@ -107,20 +104,18 @@ export class NodeCertificate {
 
   /** Installs a certificate that was obtained elsewhere, for example by rejoining the cluster. */
   async replace(identity: TlsIdentity): Promise<void> {
-    const done = this.#work.then(async () => {
+    await this.#changes.run(async () => {
       await this.#keep(identity);
       this.#failures = 0;
       this.#planRenewal();
     });
-    this.#work = done.catch(() => {});
-    await done;
   }
 
   /** Cancels the scheduled certificate renewal and waits for any certificate change in progress. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancel();
-    await this.#work;
+    await this.#changes.idle;
   }
 
   async #renew(): Promise<void> {
@@ -160,7 +155,7 @@ export class NodeCertificate {
   }
 
   #enqueue(step: () => Promise<void>): void {
-    this.#work = this.#work.then(step).catch((error: unknown) => {
+    this.#changes.run(step).catch((error: unknown) => {
       this.#deps.log.error({ error: String(error) }, 'cannot update the certificate');
     });
   }

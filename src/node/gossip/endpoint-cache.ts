@@ -1,6 +1,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { z } from 'zod';
 import { type GraceTimes, graceTimesOf } from '../../core/grace-times.ts';
+import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import type { MemberState } from '../../gossip/member.ts';
@@ -231,7 +232,7 @@ class EndpointLog {
   readonly #snapshot: () => Iterable<VisibleEntry>;
   #pending: Line[] = [];
   #timer: NodeJS.Timeout | undefined;
-  #writing: Promise<void> = Promise.resolve();
+  readonly #writes = new Serial();
   /**
    * Size of the snapshot at the start of the cache file, in characters. Undefined if the next write
    * must start a new snapshot.
@@ -281,7 +282,7 @@ class EndpointLog {
   /** Flushes pending changes to the cache file. */
   async close(): Promise<void> {
     this.#flush();
-    await this.#writing;
+    await this.#writes.idle;
   }
 
   #add(line: Line): void {
@@ -292,7 +293,7 @@ class EndpointLog {
   #flush(): void {
     clearTimeout(this.#timer);
     this.#timer = undefined;
-    this.#writing = this.#writing.then(() => this.#write());
+    void this.#writes.run(() => this.#write());
   }
 
   async #write(): Promise<void> {

@@ -2,6 +2,7 @@ import type { Log } from '../../core/capabilities.ts';
 import { macOfIpv4, parseCidr, parseIpv4 } from '../../core/net/address.ts';
 import { parseIpv6Cidr } from '../../core/net/cidr.ts';
 import { formatIp, parseIp, parseIpv6 } from '../../core/net/ip.ts';
+import { Serial } from '../../core/serial.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { canHaveIpv6, configureInterface } from '../../io/linux/netns.ts';
 import { closeTap, releaseTap } from '../../io/linux/tap.ts';
@@ -100,8 +101,8 @@ export class HostInterface {
   #attachment: Attachment;
   #isSetUp = false;
   #floating: readonly string[] = [];
-  /** Tail of the promise queue that serializes changes and checks of `weft0` and its routes. */
-  #tail: Promise<unknown> = Promise.resolve();
+  /** Changes and checks of `weft0` and its routes. */
+  readonly #serial = new Serial();
 
   private constructor(
     deps: HostInterfaceDeps,
@@ -182,7 +183,7 @@ export class HostInterface {
       forwarding: this.#forwarding,
       dockerRules: this.#dockerRules,
       recreate: () => this.#recreate(),
-      exclusively: (step) => this.#exclusively(step),
+      exclusively: (step) => this.#serial.run(step),
     });
   }
 
@@ -198,7 +199,7 @@ export class HostInterface {
     networks: readonly NetworkAssignment[],
     needed: readonly NeededAddress[],
   ): Promise<boolean> {
-    return await this.#exclusively(async () => {
+    return await this.#serial.run(async () => {
       if (this.#isSetUp) return false;
       await this.#routes.expect(networks, needed);
       await this.#markRoutes();
@@ -245,12 +246,6 @@ export class HostInterface {
     await this.#configure();
   }
 
-  #exclusively<Result>(step: () => Promise<Result>): Promise<Result> {
-    const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // A failed operation on the host interface must not block the queued operations.
-    return done;
-  }
-
   /**
    * Allows forwarded overlay traffic through Docker's firewall, which the engine may have just
    * created.
@@ -271,7 +266,7 @@ export class HostInterface {
     networks: readonly NetworkAssignment[],
     needed: readonly NeededAddress[],
   ): Promise<void> {
-    await this.#exclusively(() => this.#routes.follow(networks, needed));
+    await this.#serial.run(() => this.#routes.follow(networks, needed));
   }
 
   /** Checks whether a change of the host calls for another {@link HostInterface.reach}. */
@@ -279,7 +274,7 @@ export class HostInterface {
     networks: readonly NetworkAssignment[],
     needed: readonly NeededAddress[],
   ): Promise<boolean> {
-    return await this.#exclusively(() => this.#routes.isOutdated(networks, needed));
+    return await this.#serial.run(() => this.#routes.isOutdated(networks, needed));
   }
 
   /**

@@ -1,6 +1,7 @@
 import type { Log } from '../../core/capabilities.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { isEngineProcess } from '../../core/options/swarm-migration.ts';
+import { Serial } from '../../core/serial.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import type { DockerForwardRules } from '../../io/nftables/docker-forward-rules.ts';
 import type { FastPathVtep } from '../../io/nftables/nftables.ts';
@@ -214,8 +215,7 @@ export class PortRules {
   #takenOver: ReadonlySet<PortName> = new Set();
   /** Published ports and gateway addresses of the last successful nftables update, as JSON. */
   #applied: string | undefined;
-  /** Tail of the promise queue that serializes nftables updates, so that the latest update wins. */
-  #applying: Promise<void> = Promise.resolve();
+  readonly #updates = new Serial();
 
   constructor(deps: PortRulesDeps) {
     this.#deps = deps;
@@ -233,9 +233,7 @@ export class PortRules {
    * @throws {Error} if `nft` rejects the ruleset. The old rules then stay in place.
    */
   apply(wanted: WantedPorts): Promise<void> {
-    const done = this.#applying.then(() => this.#apply(wanted));
-    this.#applying = done.catch(() => {}); // A failed update must not block the next update.
-    return done;
+    return this.#updates.run(() => this.#apply(wanted));
   }
 
   async #apply(ports: WantedPorts): Promise<void> {

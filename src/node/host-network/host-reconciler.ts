@@ -1,3 +1,4 @@
+import { backoffMs } from '../../core/backoff.ts';
 import type { Clock, Log } from '../../core/capabilities.ts';
 import type { KernelSubsystem } from '../../io/routing/kernel-changes.ts';
 
@@ -249,7 +250,7 @@ export class HostReconciler {
     const { clock, log } = this.#deps;
     const { part, failure } = watched;
     const attempts = (failure?.attempts ?? 0) + 1;
-    const pauseMs = Math.min(RETRY_DELAY_MS_MAX, POLL_INTERVAL_MS * 2 ** (attempts - 1));
+    const pauseMs = backoffMs([POLL_INTERVAL_MS, RETRY_DELAY_MS_MAX], attempts);
     watched.failure = { part: part.name, error: String(error), attempts };
     watched.dueMs = 0;
     watched.pausedUntilMs = clock.nowMs() + pauseMs;

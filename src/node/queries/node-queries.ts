@@ -1,5 +1,6 @@
 import type { Hono } from 'hono';
 import type { z } from 'zod';
+import { errorText } from '../../core/error-text.ts';
 import type { MemberState } from '../../gossip/member.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
 
@@ -131,5 +132,5 @@ export function requireLive({ state }: QueriedNode): void {
 /** Describes a node whose query has failed with `error`. */
 export function missingNode({ id, name }: QueriedNode, error: unknown): MissingNode {
   const code = error instanceof QueryError ? error.detail.code : 'bad-reply';
-  return { id, name, code, reason: error instanceof Error ? error.message : String(error) };
+  return { id, name, code, reason: errorText(error) };
 }

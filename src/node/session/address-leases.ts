@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import type { Log, Random } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import { DriverError, type LeasedAddress, type Leases } from '../../docker/driver-deps.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
@@ -152,11 +153,7 @@ export class AddressLeases implements Leases {
    * number of Docker networks.
    */
   #used: ReadonlySet<string> = new Set();
-  /**
-   * Promise of the last queued lease request. Chaining onto this promise sends the requests one at
-   * a time.
-   */
-  #tail: Promise<unknown> = Promise.resolve();
+  readonly #requests = new Serial();
   /**
    * ID of the last cluster recovery that this node has handled. A newer recovery makes the node
    * request its leased addresses again.
@@ -302,7 +299,7 @@ export class AddressLeases implements Leases {
   /** Stops sending lease requests to the managers, and waits for the last request to finish. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.#tail;
+    await this.#requests.idle;
   }
 
   /** Deletes the file of IP address leases, because this node has left the cluster. */
@@ -436,9 +433,7 @@ export class AddressLeases implements Leases {
    * @returns the reason for each refused request, by lease ID
    */
   #request(claims: readonly Claim[]): Promise<ReadonlyMap<string, string>> {
-    const done = this.#tail.then(() => this.#send(claims));
-    this.#tail = done.catch(() => undefined);
-    return done;
+    return this.#requests.run(() => this.#send(claims));
   }
 
   async #send(newClaims: readonly Claim[]): Promise<ReadonlyMap<string, string>> {

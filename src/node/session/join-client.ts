@@ -1,3 +1,4 @@
+import { errorText } from '../../core/error-text.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { MANAGER_PORT, ManagerClient, splitHostPort } from '../../io/manager-client.ts';
 import { remoteAuthority } from '../../io/pki/remote-authority.ts';
@@ -29,7 +30,7 @@ export async function requestJoin(
       const trust = await remoteAuthority(splitHostPort(manager, MANAGER_PORT), digest);
       return await new ManagerClient(manager, () => ({ ...before, trust })).join(request);
     } catch (error) {
-      const message = error instanceof Error ? error.message : String(error);
+      const message = errorText(error);
       last = new Error((await clockFault(error, manager)) ?? message, { cause: error });
       if (!(error instanceof HttpError) || error.detail.code !== 'STATUS') continue;
       if (error.detail.status === UNAUTHORIZED) throw invalid(error.message, 'JoinToken', error);

@@ -1,4 +1,6 @@
+import { backoffMs } from '../../core/backoff.ts';
 import type { Log } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import { HttpError, UNAUTHORIZED } from '../../io/http-client.ts';
 import { ManagerClient, type ManagerTrust } from '../../io/manager-client.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
@@ -305,7 +307,7 @@ export class SessionClient {
   }
 
   async #run(): Promise<void> {
-    let backoffMs = BACKOFF_MS_MIN;
+    let pauses = 0;
     let failures = 0;
     for (let turn = 0; !this.#stop.signal.aborted; turn += 1) {
       const managers = this.#candidates(failures);
@@ -322,16 +324,16 @@ export class SessionClient {
         this.#disconnected();
       }
       // A long-lived connection to a manager resets the reconnection backoff.
-      if (performance.now() - startedAt > BACKOFF_MS_MAX) backoffMs = BACKOFF_MS_MIN;
-      await this.#backOff(backoffMs);
-      backoffMs =
-        this.#sought.length > 0 ? BACKOFF_MS_MIN : Math.min(BACKOFF_MS_MAX, backoffMs * 2);
+      if (performance.now() - startedAt > BACKOFF_MS_MAX) pauses = 0;
+      pauses += 1;
+      await this.#backOff(backoffMs([BACKOFF_MS_MIN, BACKOFF_MS_MAX], pauses));
+      if (this.#sought.length > 0) pauses = 0;
     }
   }
 
   async #failed(error: unknown, manager: string): Promise<void> {
     const clock = await clockFault(error, manager);
-    this.#failure = clock ?? (error instanceof Error ? error.message : String(error));
+    this.#failure = clock ?? errorText(error);
     this.#deps.log.warn({ manager, error: clock ?? String(error) }, 'session ended');
   }
 

@@ -1,6 +1,7 @@
 import { formatIpv4, type Ipv4, type Mac } from '../../core/net/address.ts';
 import type { Ipv6 } from '../../core/net/ip.ts';
 import type { PortRange } from '../../core/net/port-ranges.ts';
+import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { JOINING_SERVICE } from '../../vxlan/fdb.ts';
@@ -134,8 +135,7 @@ export class EndpointPorts {
    */
   readonly #memberships = new Map<string, Membership>();
   readonly #started = Promise.withResolvers<void>();
-  /** Tail of the queue of {@link refreshLater}. */
-  #refreshed: Promise<void> = this.#started.promise;
+  readonly #refreshes = new Serial();
 
   constructor(deps: EndpointPortsDeps) {
     this.#deps = deps;
@@ -207,8 +207,11 @@ export class EndpointPorts {
    * @param step - Must not reject, and must allow for an endpoint that has closed meanwhile.
    */
   refreshLater(step: () => Promise<void>): void {
-    // No entry is left once the node has stopped.
-    this.#refreshed = this.#refreshed.then(() => (this.#entries.size > 0 ? step() : undefined));
+    void this.#refreshes.run(async () => {
+      await this.#started.promise;
+      // No entry is left once the node has stopped.
+      if (this.#entries.size > 0) await step();
+    });
   }
 
   startRefreshes(): void {

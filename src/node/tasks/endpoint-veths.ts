@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import { Serial } from '../../core/serial.ts';
 import { keptNameOf, OWN_NETNS, type TapOpener } from '../../io/linux/tap-opener.ts';
 import { watchInterfaces } from '../../io/routing/interface-watch.ts';
 import { deleteLinks, type Link, listLinks } from '../../io/routing/links.ts';
@@ -50,8 +51,8 @@ export class EndpointVeths implements HostPart {
   /** Deletions in progress, keyed by the name of the host's end. */
   readonly #deleting = new Map<string, Promise<void>>();
   #batch: Batch | undefined;
-  /** Queue that serializes repairs and deletions. Never rejects. */
-  #work: Promise<unknown> = Promise.resolve();
+  /** Repairs and deletions. */
+  readonly #serial = new Serial();
   #unwatch: (() => void) | undefined;
 
   constructor(deps: EndpointVethsDeps) {
@@ -86,7 +87,7 @@ export class EndpointVeths implements HostPart {
   remove(pair: VethPair, withVeth: boolean): void {
     this.#pairs.delete(pair);
     this.#faulty.delete(pair);
-    this.#batch ??= { pairs: [], indexes: [], done: this.#inTurn(() => this.#deleteBatch()) };
+    this.#batch ??= { pairs: [], indexes: [], done: this.#serial.run(() => this.#deleteBatch()) };
     this.#batch.pairs.push(pair);
     if (withVeth) this.#batch.indexes.push(pair.index);
     this.#deleting.set(pair.names.veth, this.#batch.done);
@@ -149,7 +150,7 @@ export class EndpointVeths implements HostPart {
 
   async restore(): Promise<void> {
     const repairs = [...this.#faulty].map((pair) =>
-      this.#inTurn(async () => {
+      this.#serial.run(async () => {
         const events = this.#pairs.get(pair);
         if (events !== undefined) await pair.restore(() => events.onNewTap(pair.index));
       }),
@@ -162,12 +163,6 @@ export class EndpointVeths implements HostPart {
     this.#unwatch?.();
     this.#unwatch = undefined;
     this.#pairs.clear();
-    await this.#work;
-  }
-
-  #inTurn(step: () => Promise<void>): Promise<void> {
-    const done = this.#work.then(step);
-    this.#work = done.catch(() => {});
-    return done;
+    await this.#serial.idle;
   }
 }

@@ -1,6 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Log } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import { type Ip, parseIp } from '../../core/net/ip.ts';
+import { Serial } from '../../core/serial.ts';
 import type { PortName } from '../../core/service-spec.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import { FastPathPrograms } from '../../dataplane/fast-path/fast-path-programs.ts';
@@ -95,8 +97,8 @@ export class FastPath {
   #isAdopted = false;
   /** Index of the host interface, once that interface has its filter. */
   #hostIfindex: number | undefined;
-  /** Tail of the promise queue that serializes changes and checks of the kernel's state. */
-  #tail: Promise<unknown> = Promise.resolve();
+  /** Changes and checks of the kernel's state. */
+  readonly #serial = new Serial();
 
   private constructor(deps: FastPathDeps, options: FastPathOptions) {
     this.#deps = deps;
@@ -114,7 +116,7 @@ export class FastPath {
     if (options.fastPath === 'off') {
       await fastPath.#loadForVeths();
       await fastPath.#deactivate('turned off with --fast-path off');
-    } else await fastPath.#activate().catch((error) => fastPath.#deactivate(messageOf(error)));
+    } else await fastPath.#activate().catch((error) => fastPath.#deactivate(errorText(error)));
     return fastPath;
   }
 
@@ -170,7 +172,7 @@ export class FastPath {
    */
   async attachHost(device: string): Promise<number | undefined> {
     if (this.#tunnel === undefined) return undefined;
-    return await this.#exclusively(async () => {
+    return await this.#serial.run(async () => {
       try {
         this.#hostIfindex = (await getLink(device))?.index;
         await this.#attachHost();
@@ -186,7 +188,7 @@ export class FastPath {
   async yieldTo(published: readonly PortName[]): Promise<void> {
     const isPublished = published.includes(`udp/${this.#wantedPort}`);
     // Always queue, so that the caller continues only after earlier changes of the port.
-    await this.#exclusively(async () => {
+    await this.#serial.run(async () => {
       const wasPublished = this.#isPortPublished;
       this.#isPortPublished = isPublished;
       if (!isPublished || wasPublished === true) return;
@@ -197,7 +199,7 @@ export class FastPath {
 
   /** Takes the port back if it is not published. Call this method after the DNAT rule is gone. */
   async reclaim(): Promise<void> {
-    await this.#exclusively(async () => {
+    await this.#serial.run(async () => {
       if (!this.#isPortYielded || this.#isPortPublished === true) return;
       this.#isPortYielded = false;
       await this.#updateTunnel();
@@ -206,7 +208,7 @@ export class FastPath {
 
   /** Follows changes of the host's IPsec policies, and lists the damage that {@link restore} repairs. */
   differences(): Promise<readonly FastPathDifference[]> {
-    return this.#exclusively(async () => {
+    return this.#serial.run(async () => {
       if (this.#tunnel === undefined) return [];
       if ((await this.#findObstacle()) !== this.#obstacle) await this.#updateTunnel();
       const found = await this.#tunnel.differences();
@@ -221,7 +223,7 @@ export class FastPath {
    * @throws {Error} if the kernel refuses
    */
   async restore(): Promise<void> {
-    await this.#exclusively(async () => {
+    await this.#serial.run(async () => {
       await this.#tunnel?.openMissTap();
       await this.#updateTunnel();
       if (await this.#lacksHostFilter()) await this.#attachHost();
@@ -230,7 +232,7 @@ export class FastPath {
 
   /** Removes the devices and filters, when this host leaves its cluster. */
   async remove(): Promise<void> {
-    await this.#exclusively(async () => {
+    await this.#serial.run(async () => {
       await this.#discardTunnel();
       await removeFastPath();
     });
@@ -247,7 +249,7 @@ export class FastPath {
 
   /** Closes this process's descriptors once no packet thread runs. Established flows continue. */
   async close(): Promise<void> {
-    await this.#exclusively(async () => {
+    await this.#serial.run(async () => {
       this.#tunnel?.detach();
       this.#tunnel = undefined;
       this.#programs?.close();
@@ -323,7 +325,7 @@ export class FastPath {
       (await tunnel.open(port).then(
         () => undefined,
         (error: unknown) =>
-          isPortInUse(error) ? `UDP port ${port} is in use: ${ADVICE}` : messageOf(error),
+          isPortInUse(error) ? `UDP port ${port} is in use: ${ADVICE}` : errorText(error),
       ));
     this.#setReport(portReason === undefined ? { port } : { portReason });
     if (portReason === undefined) return;
@@ -354,7 +356,7 @@ export class FastPath {
     // The programs send below the kernel's IPsec layer, and would bypass its encryption.
     return await hasIpsecPolicy(this.#address, dataPathPort).then(
       (isCovered) => (isCovered ? `an IPsec policy covers UDP port ${dataPathPort}` : undefined),
-      messageOf,
+      errorText,
     );
   }
 
@@ -368,12 +370,6 @@ export class FastPath {
     const index = this.#hostIfindex;
     if (index === undefined || (await hasFilter(index, 'egress'))) return false;
     return (await getLink(index)) !== undefined; // A recreated interface gets its filter anyway.
-  }
-
-  #exclusively<Result>(step: () => Promise<Result>): Promise<Result> {
-    const done = this.#tail.then(step);
-    this.#tail = done.catch(() => {}); // A failed step must not block the queued steps.
-    return done;
   }
 }
 
@@ -415,8 +411,4 @@ async function tryVeth(): Promise<void> {
 /** Checks for the errors of a port that a socket (EADDRINUSE) or a VXLAN device (EEXIST) holds. */
 function isPortInUse(error: unknown): boolean {
   return error instanceof SyscallError && ['EADDRINUSE', 'EEXIST'].includes(error.code);
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -1,3 +1,4 @@
+import { errorText } from '../../core/error-text.ts';
 import { malformed } from './manager-error.ts';
 
 /**
@@ -30,7 +31,7 @@ function parseObject(text: string): Record<string, unknown> {
   try {
     value = JSON.parse(text) ?? {};
   } catch (cause) {
-    throw malformed(`invalid filters: ${(cause as Error).message}`, 'filters', cause);
+    throw malformed(`invalid filters: ${errorText(cause)}`, 'filters', cause);
   }
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
     throw malformed('invalid filters: expected an object of lists', 'filters');

@@ -1,5 +1,6 @@
 import type { z } from 'zod';
 import type { Log } from '../../core/capabilities.ts';
+import { errorText } from '../../core/error-text.ts';
 import { isLargeInteger, parseExactJson } from '../../core/int64.ts';
 import { isZeroValue } from '../common-spec.ts';
 import { isUnknownKey, isUnsupportedField } from './closed-object.ts';
@@ -90,7 +91,7 @@ function readJson(text: string, isSecret: boolean): unknown {
     // The JSON parser's error quotes the request body. If the body holds a secret, do not return
     // that error.
     if (isSecret) throw malformed('Cannot read the request body as JSON');
-    throw malformed(`Cannot read the request body as JSON: ${(cause as Error).message}`);
+    throw malformed(`Cannot read the request body as JSON: ${errorText(cause)}`);
   }
   return withoutNulls(body, []);
 }

@@ -1,4 +1,6 @@
 // Resolves the names of a trace to the endpoint that sends, the address and the nodes on the path.
+
+import { compareNames } from '../../../core/natural-order.ts';
 import { formatIpv4 } from '../../../core/net/address.ts';
 import { formatIp, isIpAddress, parseIp } from '../../../core/net/ip.ts';
 import type { TraceRequest } from '../../../core/trace-types.ts';
@@ -82,9 +84,7 @@ function canonical(reference: string): string {
 
 /** Lists the services, then the tasks and containers. Their addresses are among their aliases. */
 function partiesOf({ services, endpoints }: TraceNames): Party[] {
-  const sorted = endpoints.toSorted((a, b) =>
-    taskOf(a).name.localeCompare(taskOf(b).name, 'en', { numeric: true }),
-  );
+  const sorted = endpoints.toSorted((a, b) => compareNames(taskOf(a).name, taskOf(b).name));
   const ofService = Map.groupBy(sorted, ({ record }) => record.serviceId);
   const serviceParties = services.map((service) => ({
     id: service.id,

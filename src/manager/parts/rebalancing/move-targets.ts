@@ -1,3 +1,4 @@
+import { backoffMs } from '../../../core/backoff.ts';
 import { isPresent } from '../../objects/node-absence.ts';
 import { hasFeature } from '../../objects/node-features.ts';
 import type { NodeRecord } from '../../state/records.ts';
@@ -87,5 +88,5 @@ function withFailure(before: Failures | undefined, nowMs: number): Failures {
 }
 
 function waitMs(firstMs: number, failures: number): number {
-  return Math.min(firstMs * 2 ** (failures - 1), WAIT_MS_MAX);
+  return backoffMs([firstMs, WAIT_MS_MAX], failures);
 }
