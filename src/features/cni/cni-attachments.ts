@@ -350,7 +350,7 @@ export class CniAttachments {
   async close(): Promise<void> {
     this.#closed.abort();
     await this.#watching;
-    await Promise.all(this.#turns.values());
+    await Promise.all([...this.#turns.values()].map(({ idle }) => idle));
     await this.members.whenClosed();
   }
 
