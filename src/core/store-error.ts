@@ -1,4 +1,4 @@
-import { newerFormat } from './options/migration.ts';
+import { newerFormat } from './migration.ts';
 
 /** Reason why the cluster store cannot be opened or used. */
 export type StoreErrorDetail =

@@ -1,4 +1,4 @@
-import { newerFormat } from '../core/options/migration.ts';
+import { newerFormat } from '../core/migration.ts';
 
 /** Reason why one of weft's own files cannot be read or written. */
 export type FileErrorDetail =

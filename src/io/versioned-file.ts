@@ -1,11 +1,6 @@
 import type { z } from 'zod';
 import { errorText } from '../core/error-text.ts';
-import {
-  latestVersion,
-  type Migration,
-  migrate,
-  NewerFormatError,
-} from '../core/options/migration.ts';
+import { latestVersion, type Migration, migrate, NewerFormatError } from '../core/migration.ts';
 import { Serial } from '../core/serial.ts';
 import { FileError } from './file-error.ts';
 import { readJsonFile, removeFile, writeJsonFile } from './json-file.ts';

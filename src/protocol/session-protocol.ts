@@ -44,8 +44,8 @@
 
 import type { HealthConfig, Mount, Privileges } from '../core/container-spec.ts';
 import type { TaskState } from '../core/docker-api.ts';
-import type { GraceTimes } from '../core/grace-times.ts';
 import type { HostSubnet } from '../core/net/host-subnet.ts';
+import type { GraceTimes } from '../core/options/grace-times.ts';
 import type { HostConfig } from '../core/options/host-config-labels.ts';
 import type { MulticastSettings } from '../core/options/network-options.ts';
 import type { PortRestriction } from '../core/options/port-restrictions.ts';

@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { Labels, SwarmSpec } from '../../core/docker-api.ts';
-import { GRACE_SETTINGS, type GraceSetting, parseGraceMs } from '../../core/grace-times.ts';
+import { GRACE_SETTINGS, type GraceSetting, parseGraceMs } from '../../core/options/grace-times.ts';
 import { unsupported } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import { duration, integer } from '../common/values.ts';

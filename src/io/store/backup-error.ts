@@ -1,4 +1,4 @@
-import { newerFormat } from '../../core/options/migration.ts';
+import { newerFormat } from '../../core/migration.ts';
 
 /** Reason why a backup cannot be restored. */
 export type BackupErrorDetail =

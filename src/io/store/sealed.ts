@@ -1,5 +1,5 @@
 import { parseExactJson } from '../../core/int64.ts';
-import { NewerFormatError } from '../../core/options/migration.ts';
+import { NewerFormatError } from '../../core/migration.ts';
 import type {
   Json,
   Store,

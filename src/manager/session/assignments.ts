@@ -1,7 +1,7 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
-import { graceTimesOf } from '../../core/grace-times.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
+import { graceTimesOf } from '../../core/options/grace-times.ts';
 import { multicastOf } from '../../core/options/network-options.ts';
 import { readPolicies } from '../../core/options/service-policies.ts';
 import { migrationOf } from '../../core/options/swarm-migration.ts';

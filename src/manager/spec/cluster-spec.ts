@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { GRACE_SETTINGS, parseGraceMs } from '../../core/grace-times.ts';
+import { GRACE_SETTINGS, parseGraceMs } from '../../core/options/grace-times.ts';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/host-config-labels.ts';
 import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';

@@ -1,5 +1,4 @@
 import type { Labels } from '../../core/docker-api.ts';
-import { GRACE_SETTINGS } from '../../core/grace-times.ts';
 import { nearestName } from '../../core/nearest-name.ts';
 import {
   ACCESS_LABELS,
@@ -8,6 +7,7 @@ import {
   protectiveNameOf,
 } from '../../core/options/access-labels.ts';
 import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
+import { GRACE_SETTINGS } from '../../core/options/grace-times.ts';
 import {
   HOST_CONFIG_LABELS,
   PRIVILEGED_SERVICES_LABEL,

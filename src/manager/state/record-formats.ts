@@ -1,4 +1,4 @@
-import { latestVersion, type Migration, migrate } from '../../core/options/migration.ts';
+import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
 import { withHiddenPorts, withRevealedPorts } from './floating-records.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';

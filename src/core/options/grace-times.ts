@@ -1,8 +1,8 @@
 // Times for which a node keeps its tasks while the leader does not hear its agent. The cluster's
 // labels store them, so Docker's client and older managers preserve them.
 
-import { NANOSECONDS_PER_MS } from './durations.ts';
-import { parseDurationNs } from './units.ts';
+import { NANOSECONDS_PER_MS } from '../durations.ts';
+import { parseDurationNs } from '../units.ts';
 
 /** Grace times of a cluster. */
 export interface GraceTimes {
