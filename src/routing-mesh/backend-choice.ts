@@ -8,10 +8,7 @@ import { ticksBetween } from './ticks.ts';
 /** Result of a choice among no backends. */
 export const NO_BACKEND = -1;
 
-/**
- * Maximum number of backends that least-connections compares in full. Among so few, two random
- * choices would often be two slow backends.
- */
+/** Maximum number of backends compared in full. Among so few, two random ones may both be slow. */
 const COMPARED_MAX = 16;
 /** Maximum number of Maglev lookups that look for a backend which admits the flow. */
 const LOOKUPS_MAX = 32;
@@ -24,7 +21,6 @@ const CANARY_SEED = -1;
 const RAMP_SEED = -2;
 const SECOND_CHOICE_SEED = -3;
 
-/** Properties of a backend that decide which flows it gets. */
 export interface BackendTraits {
   /** Task ID of the backend: unique within the service, and the same on every node. */
   readonly id: string;
@@ -32,10 +28,7 @@ export interface BackendTraits {
   readonly weight: number;
   /** State of the backend. A draining backend keeps its flows and gets no new flows. */
   readonly state: 'active' | 'draining';
-  /**
-   * TCP ports on which the backend does not listen. New flows to these ports prefer backends that
-   * listen.
-   */
+  /** TCP ports on which it does not listen. New flows to them prefer backends that listen. */
   readonly closedPorts?: readonly PortRange[];
   /** True for a new task of a canary update. */
   readonly canary?: true;
@@ -143,7 +136,6 @@ export class BackendChoice {
     return this.#search(hash, tried, tcpPort, loads);
   }
 
-  /** Checks whether a flow's hash is within the canary's share. */
   isCanary(hash: number): boolean {
     return this.#canaryLimit > 0 && rehash(hash, CANARY_SEED) >>> 8 < this.#canaryLimit;
   }

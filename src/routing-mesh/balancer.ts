@@ -19,18 +19,12 @@ import {
 } from './tcp-tracking.ts';
 import { HOST_SCOPE } from './verdict.ts';
 
-/**
- * Error codes that {@link Balancer.open} returns instead of a flow table index. Valid indexes are
- * never negative.
- */
+/** Negative codes that {@link Balancer.open} returns instead of a slot. */
 export const OPEN_NO_BACKEND = -1;
 export const OPEN_NO_PORT = -2;
 export const OPEN_OVERTAKEN = -3;
 
-/**
- * Maximum number of source ports to try for a flow. Most ports are free, so more tries would only
- * cost time.
- */
+/** Maximum number of source ports to try. Most are free, so more tries would only cost time. */
 const PORT_TRIES = 16;
 /** Lowest port for replacing a client's source port. Excludes the system ports (RFC 6335). */
 const FIRST_PORT = 1024;
@@ -44,10 +38,7 @@ export interface DirectFlows {
   hasDirect(key: FlowKey): boolean;
 }
 
-/**
- * Load balancer for new flows: picks a backend and adds a flow table entry for each direction.
- * Allocates nothing.
- */
+/** Picks a backend for a new flow and adds an entry for each direction. Allocates nothing. */
 export class Balancer {
   directFlows: DirectFlows | undefined = undefined;
   readonly #flows: FlowTable;
@@ -223,10 +214,7 @@ export class Balancer {
     return forward;
   }
 
-  /**
-   * Returns an unused source port for a client's flow, or 0 if none is found. Leaves the new flow
-   * key of the reply direction in `#key`.
-   */
+  /** Returns an unused source port, or 0. Leaves the new key of the replies in `#key`. */
   #freePort(replies: FlowKey): number {
     for (let attempt = 1; attempt <= PORT_TRIES; attempt++) {
       if (this.#findOtherPort(replies, attempt) === NO_SLOT) return this.#key.ports & 0xffff;
@@ -259,10 +247,7 @@ export class Balancer {
     return this.#flows.find(this.#key);
   }
 
-  /**
-   * Inserts the flow table entries for both directions of a flow. `#key` must hold the reply
-   * direction's flow key, and `#rewrite` the NAT toward the backend.
-   */
+  /** Inserts both directions. Needs the replies' key in `#key`, and the NAT in `#rewrite`. */
   #insert(client: FlowKey, tcpFlags: number, scope: number): number {
     const { source, destination } = client;
     const rewrite = this.#rewrite;
@@ -281,10 +266,7 @@ export class Balancer {
     return forward;
   }
 
-  /**
-   * Finds a source port for a new flow whose replies would match no other flow. Leaves the port in
-   * `#rewrite` and the reply direction's flow key in `#key`.
-   */
+  /** Finds a source port whose replies match no other flow. Sets `#rewrite` and `#key` to it. */
   #claimSourcePort(client: FlowKey, tcpFlags: number, scope: number, first: number): boolean {
     const protocol = protocolOf(client.owner);
     const owner = packOwner(scope, protocol);
@@ -320,10 +302,7 @@ export class Balancer {
   }
 }
 
-/**
- * Returns the source port to try in a NAT port search. `attempt` counts from 1, and `start` is any
- * non-negative number.
- */
+/** Returns the next source port to try. `attempt` counts from 1, and `start` is non-negative. */
 function portAfter(start: number, attempt: number): number {
   return FIRST_PORT + ((start + attempt * PORT_STEP) % PORTS);
 }

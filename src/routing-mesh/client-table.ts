@@ -16,7 +16,6 @@ export function clientTableBytes(capacity: number): number {
   return HEADER_WORDS * 4 + capacity * ADDRESS_ENTRY_BYTES;
 }
 
-/** Size of a node's client table. */
 export const CLIENT_TABLE_BYTES: number = clientTableBytes(65_536);
 
 /**

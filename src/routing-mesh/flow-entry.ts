@@ -13,18 +13,14 @@ import { Rewrite } from './nat.ts';
 export const FLOW_ENTRY_BYTES = 128;
 
 // Offsets of a flow table entry's key fields, which match the packets of one direction.
-/**
- * Offset of the word with the flow's VNI or HOST_SCOPE (low 24 bits) and IP protocol (high 8 bits).
- */
+/** Word with the VNI or HOST_SCOPE (low 24 bits) and the IP protocol (high 8 bits). */
 const OWNER = 0;
 const SOURCE = 4;
 const DESTINATION = 8;
 /** Source port in the high 16 bits, destination port in the low 16 bits. */
 const PORTS = 12;
 // Offsets of a flow table entry's value fields, such as its state and NAT addresses.
-/**
- * Offset of the flow's status: connection state in the low byte, `MARK_` flags in the high byte.
- */
+/** Connection state in the low byte, `MARK_` flags in the high byte. */
 const STATUS = 16;
 const ACTION = 18;
 const ATTEMPT = 19;
@@ -38,10 +34,7 @@ const VTEP_PORT = 40;
 const FAMILY = 42;
 /** Flow table index of the entry for the flow's opposite direction, or {@link NO_SLOT}. */
 const PAIR = 44;
-/**
- * Times of the flow's last packet and of its creation. They are wall-clock times, so they stay
- * valid across an agent restart.
- */
+/** Times of the last packet and of the creation. Wall-clock times stay valid across a restart. */
 const LAST_SEEN = 48;
 const MADE = 52;
 // Offsets of the `ClientSegment` in the forward entry of a TCP flow. Such an entry has no VTEP.
@@ -54,8 +47,7 @@ const TRIED = 56;
 /** Offset of the time at which the client of a UDP flow began or resumed sending through a node. */
 const CLAIMED = 60;
 const FIRST_LINE_BYTES = 64;
-// Offsets of the upper 96 bits of each IP address in a flow table entry. An IPv4 flow uses them
-// only for a stored VTEP address.
+// Offsets of the upper 96 bits of each address. An IPv4 flow uses them only for a VTEP.
 const SOURCE_UPPER = 64;
 const DESTINATION_UPPER = 76;
 const NEW_SOURCE_UPPER = 88;
@@ -65,25 +57,15 @@ const VTEP_UPPER = 112;
 const SEGMENT_ACK_STAMP = VTEP_UPPER;
 const SEGMENT_ACK_ECHO = VTEP_UPPER + 4;
 
-/**
- * Flow table index that means "no entry": a lookup failed, or a flow has no entry for the opposite
- * direction.
- */
+/** Slot that means "no entry": a lookup failed, or a flow has no opposite direction. */
 export const NO_SLOT = -1;
 
-// Actions for a packet that matches a flow table entry. The table stores these numbers: never
-// renumber them.
+// Actions for a matching packet. The table stores these numbers: never renumber them.
 /** Action for packets from a client to a VIP: DNAT to the backend. */
 export const ACTION_FORWARD = 1;
-/**
- * Action for replies from the backend: undo the DNAT. The flow table entry is paired with the
- * client-to-VIP entry.
- */
+/** Action for replies from the backend: undo the DNAT. Paired with a forward entry. */
 export const ACTION_REVERSE = 2;
-/**
- * Action for replies to a client outside the overlay: send to the node where the client entered.
- * Such a return flow has only one flow table entry.
- */
+/** Action for replies to an outside client: send to the node where it entered. Has no pair. */
 export const ACTION_RETURN = 3;
 
 /** Names of the actions of flow table entries, indexed by `ACTION_` constant. */
@@ -94,30 +76,18 @@ export type FlowActionName = (typeof FLOW_ACTION_NAMES)[number];
 export class Flow {
   /** Index of the entry in the flow table. If {@link NO_SLOT}, the other fields are invalid. */
   slot: number = NO_SLOT;
-  /** Action for the flow's packets, as one of the `ACTION_` constants. */
   action = 0;
-  /**
-   * Status of the flow: connection state in the low byte, `MARK_` flags (FIN seen, backend removed)
-   * in the high byte.
-   */
+  /** Connection state in the low byte, `MARK_` flags in the high byte. */
   status = 0;
   /** Number of backends that the load balancer tried for this flow before the current backend. */
   attempt = 0;
   /** Time at which the flow's backend was picked, in 10 ms ticks. */
   made = 0;
-  /**
-   * VNI on which the flow's packets are forwarded after NAT, or HOST_SCOPE for the host interface.
-   */
+  /** VNI on which packets are forwarded after NAT, or HOST_SCOPE for the host interface. */
   outScope = 0;
-  /**
-   * Addresses and ports of the flow's packets after NAT. Unused for `ACTION_RETURN`, which does no
-   * NAT.
-   */
+  /** Addresses and ports after NAT. Unused for `ACTION_RETURN`, which does no NAT. */
   readonly rewrite: Rewrite = new Rewrite();
-  /**
-   * VTEP through which an external client entered, and to which replies are sent. Used only for
-   * `ACTION_RETURN`.
-   */
+  /** VTEP through which an outside client entered. Used only for `ACTION_RETURN`. */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
 
@@ -156,10 +126,7 @@ export class FlowEntries {
     this.#start = start;
   }
 
-  /**
-   * Initializes a flow table entry for one direction with its 5-tuple, action and timestamps.
-   * Clears the other fields.
-   */
+  /** Initializes an entry with its key, action and timestamps. Clears the other fields. */
   write(slot: number, key: FlowKey, action: number, now: number): void {
     const view = this.#view;
     const at = this.#at(slot);
@@ -247,27 +214,18 @@ export class FlowEntries {
     if (pair !== NO_SLOT) this.#view.setUint16(this.#at(pair) + STATUS, status, true);
   }
 
-  /**
-   * Returns the flow table index of the entry for the flow's opposite direction, or
-   * {@link NO_SLOT}.
-   */
+  /** Returns the slot of the opposite direction, or {@link NO_SLOT}. */
   pair(slot: number): number {
     return this.#view.getInt32(this.#at(slot) + PAIR, true);
   }
 
-  /**
-   * Pairs two flow table entries as the directions of one flow. Paired entries expire and are
-   * removed together.
-   */
+  /** Pairs the two directions of a flow, which then expire and are removed together. */
   link(slot: number, other: number): void {
     this.#view.setInt32(this.#at(slot) + PAIR, other, true);
     this.#view.setInt32(this.#at(other) + PAIR, slot, true);
   }
 
-  /**
-   * Unlinks the flow table entries of a flow's two directions, so that each can be removed
-   * separately.
-   */
+  /** Unlinks the two directions of a flow, so that each can be removed separately. */
   unlink(slot: number): void {
     const pair = this.pair(slot);
     this.#view.setInt32(this.#at(slot) + PAIR, NO_SLOT, true);
@@ -327,9 +285,7 @@ export class FlowEntries {
     this.#view.setInt32(this.#at(slot) + CLAIMED, time, true);
   }
 
-  /**
-   * Sets the VTEP to which a flow's replies are sent: the node where the external client entered.
-   */
+  /** Sets the VTEP for replies: the node where the outside client entered. */
   setVtep(slot: number, vtep: AddressWords, vtepPort: number): void {
     const at = this.#at(slot);
     this.#view.setInt32(at + VTEP, vtep.w3, true);
@@ -337,10 +293,7 @@ export class FlowEntries {
     this.#writeUpper(at + VTEP_UPPER, vtep);
   }
 
-  /**
-   * Sets a flow table entry's addresses and ports after NAT, and the VNI (or HOST_SCOPE) to forward
-   * its packets on.
-   */
+  /** Sets the addresses and ports after NAT, and the VNI (or HOST_SCOPE) to forward on. */
   setRewrite(slot: number, rewrite: Rewrite, outScope: number): void {
     const at = this.#at(slot);
     this.#view.setInt32(at + NEW_SOURCE, rewrite.source.w3, true);

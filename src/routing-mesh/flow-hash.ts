@@ -22,8 +22,7 @@ export function keyedFlowHash(
   let v1 = high;
   let v2 = 0x6c796765 ^ low;
   let v3 = 0x74656462 ^ high;
-  // The eight HalfSipHash rounds cover four message words, the length word and three finalization
-  // rounds.
+  // The eight rounds cover four message words, the length word and three finalization rounds.
   for (let round = 0; round < 8; round++) {
     let message = 0;
     if (round === 0) message = word0;
@@ -48,7 +47,6 @@ export function keyedFlowHash(
   return v1 ^ v3;
 }
 
-/** Secret key of the flow table's hash function, as two signed 32-bit integers. */
 export interface FlowHashKey {
   readonly low: number;
   readonly high: number;
@@ -96,11 +94,8 @@ export function rehash(hash: number, seed: number): number {
 }
 
 /**
- * Hashes a string with FNV-1a over its UTF-16 code units, followed by MurmurHash3's finalizer. FNV
- * alone mixes the high bits of short strings poorly.
- *
- * @param seed - Selector of an independent hash function.
- * @returns an unsigned 32-bit integer
+ * Hashes UTF-16 code units to an unsigned 32-bit integer, independently for each `seed`.
+ * MurmurHash3's finalizer follows FNV-1a, which mixes the high bits of short strings poorly.
  */
 export function hashString(text: string, seed: number): number {
   let hash = 0x811c9dc5 ^ seed;

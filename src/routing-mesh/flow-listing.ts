@@ -11,10 +11,7 @@ import {
 } from './tcp-tracking.ts';
 import { TICK_MS, ticksBetween } from './ticks.ts';
 
-/**
- * Copy of a flow table entry, for listings and tests. A load-balanced flow has a `forward` and a
- * `reverse` entry.
- */
+/** Copy of an entry, for listings. A load-balanced flow has a `forward` and a `reverse` entry. */
 export interface FlowRecord {
   readonly kind: FlowActionName;
   readonly state: FlowStateName;
@@ -27,10 +24,7 @@ export interface FlowRecord {
   readonly destination: Ip;
   readonly sourcePort: number;
   readonly destinationPort: number;
-  /**
-   * VNI (or HOST_SCOPE), addresses and ports of the flow's packets after NAT. Unused for kind
-   * `return`, which does no NAT.
-   */
+  /** VNI (or HOST_SCOPE), addresses and ports after NAT. Unused for the kind `return`. */
   readonly outScope: number;
   readonly newSource: Ip;
   readonly newDestination: Ip;
@@ -47,10 +41,7 @@ export interface FlowRecord {
   readonly idleMs: number;
 }
 
-/**
- * Yields newly allocated copies of all flow table entries, in index order. May miss entries that
- * are added or removed concurrently.
- */
+/** Yields copies of all entries in slot order. May miss entries that change concurrently. */
 export function* listFlows(table: FlowTable): Generator<FlowRecord> {
   for (let slot = 0; slot < table.capacity; slot++) {
     const flow = readFlow(table, slot);

@@ -1,20 +1,13 @@
 import { fenceBeforeWrites, loadAfterReads } from '../core/memory-order.ts';
 
-/**
- * Maximum number of hash buckets (sets) that a writer changes while it holds the flow table's lock.
- * Covers a new flow and the flows that it evicts or replaces.
- */
+/** Maximum number of buckets changed under one lock: for a new flow and those it displaces. */
 const OPEN_SETS_MAX = 64;
 
 /** Location of a {@link FlowLock}'s state in shared memory, as indexes of 32-bit words. */
 export interface FlowLockLayout {
   readonly words: Int32Array;
-  /** Index of the flow table's spinlock among the 32-bit words of shared memory. */
   readonly lock: number;
-  /**
-   * Position of the first hash bucket's seqlock counter in shared memory, and the distance between
-   * counters, in 32-bit words.
-   */
+  /** Position of the first bucket's seqlock counter, and the distance between counters. */
   readonly versions: number;
   readonly stride: number;
   /** True if other threads share the flow table. If false, locking is a no-op. */
@@ -33,10 +26,7 @@ export class FlowLock {
   readonly #lock: number;
   readonly #versions: number;
   readonly #stride: number;
-  /**
-   * Flow table hash buckets that this thread is currently changing, identified by the positions of
-   * their seqlock counters.
-   */
+  /** Buckets that this thread is changing, as positions of their seqlock counters. */
   readonly #open = new Int32Array(OPEN_SETS_MAX);
   #openCount = 0;
 
@@ -48,7 +38,6 @@ export class FlowLock {
     this.isShared = isShared;
   }
 
-  /** Acquires the flow table's writer lock, spinning until it is free. */
   acquire(): void {
     if (!this.isShared) return;
     while (Atomics.compareExchange(this.#words, this.#lock, 0, 1) !== 0) {
@@ -56,10 +45,7 @@ export class FlowLock {
     }
   }
 
-  /**
-   * Marks a hash bucket as being changed, so that seqlock readers retry. The caller must hold the
-   * flow table's lock.
-   */
+  /** Marks a bucket as being changed, so that readers retry. The caller must hold the lock. */
   open(set: number): void {
     if (!this.isShared) return;
     const word = this.#versions + set * this.#stride;
@@ -70,9 +56,7 @@ export class FlowLock {
     this.#openCount += 1;
   }
 
-  /**
-   * Ends the seqlock write of every changed hash bucket, and releases the flow table's writer lock.
-   */
+  /** Ends the seqlock write of every changed bucket, and releases the lock. */
   release(): void {
     if (!this.isShared) return;
     for (let index = 0; index < this.#openCount; index++) {
@@ -82,10 +66,7 @@ export class FlowLock {
     Atomics.store(this.#words, this.#lock, 0);
   }
 
-  /**
-   * Returns the seqlock version of a flow table hash bucket, spinning while a writer changes the
-   * bucket.
-   */
+  /** Returns a bucket's seqlock version, spinning while a writer changes the bucket. */
   version(set: number): number {
     if (!this.isShared) return 0;
     const word = this.#versions + set * this.#stride;
@@ -94,19 +75,13 @@ export class FlowLock {
     return version;
   }
 
-  /**
-   * Checks whether a hash bucket is unchanged since {@link FlowLock.version} returned its seqlock
-   * version.
-   */
+  /** Checks whether a bucket is unchanged since {@link FlowLock.version} returned `version`. */
   isAt(set: number, version: number): boolean {
     if (!this.isShared) return true;
     return loadAfterReads(this.#words, this.#versions + set * this.#stride) === version;
   }
 
-  /**
-   * Resets the flow table's writer lock and all seqlock versions, even if the lock is held. Call
-   * only before other threads start.
-   */
+  /** Resets the lock, even if it is held, and all versions. Call before other threads start. */
   reset(sets: number): void {
     this.#words[this.#lock] = 0;
     for (let set = 0; set < sets; set++) this.#words[this.#versions + set * this.#stride] = 0;

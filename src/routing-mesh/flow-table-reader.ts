@@ -17,23 +17,14 @@ export class FlowTableReader {
   readonly capacity: number;
   readonly #table: FlowTable;
 
-  /**
-   * @param memory - Memory of the live flow table.
-   * @param capacity - Number of slots in the table.
-   * @throws {Error} if the memory holds no flow table of that capacity
-   */
+  /** @throws {Error} if `memory` holds no flow table with `capacity` slots */
   constructor(memory: Uint8Array, capacity: number) {
     this.capacity = capacity;
     const hashKey = new Uint8Array(FLOW_HASH_KEY_BYTES); // Ignored: the table has a hash key.
     this.#table = new FlowTable({ memory, capacity, hashKey, sharing: 'further' });
   }
 
-  /**
-   * Returns the flow table entry in `slot`, or undefined if the slot is free or changes too fast to
-   * read.
-   *
-   * @param nowMs - Wall-clock milliseconds since the Unix epoch.
-   */
+  /** Returns undefined if the slot is free or changes too fast. `nowMs` is wall-clock time. */
   read(slot: number, nowMs: number): FlowRecord | undefined {
     this.#table.now = toTicks(nowMs);
     for (let turn = 0; turn < TRIES; turn++) {
@@ -68,10 +59,7 @@ export class FlowTableReader {
   }
 }
 
-/**
- * Checks whether two copies of a flow table entry are equal. Ignores the idle time, which any
- * packet changes.
- */
+/** Compares two copies of an entry, except for the idle time, which any packet changes. */
 function areAlike(first: FlowRecord, second: FlowRecord): boolean {
   const names = Object.keys(first) as (keyof FlowRecord)[];
   return names.every((name) => name === 'idleMs' || first[name] === second[name]);

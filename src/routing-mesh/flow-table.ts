@@ -24,10 +24,7 @@ import { ticksBetween, toTicks } from './ticks.ts';
 // 3. The entries. Tags are separate from entries, so a lookup miss costs one cache line instead of
 //    eight.
 const MAGIC = 0x77_65_66_74; // The magic number is "weft" in ASCII.
-/**
- * Version of the flow table's memory format. Increment it when the layout or the numbers stored in
- * entries change.
- */
+/** Increment when the memory layout or the numbers stored in entries change. */
 const FLOW_TABLE_VERSION = 2;
 const HEADER_BYTES = 2048;
 const HEADER_MAGIC = 0;
@@ -41,16 +38,12 @@ const HEADER_LOCK = 64;
 const HEADER_COUNTS = 128;
 const PROTOCOLS = 256;
 
-/**
- * Number of slots per hash bucket (set) of the flow table. A flow can occupy any slot of its
- * bucket.
- */
+/** Number of slots per hash bucket (set). A flow can occupy any slot of its bucket. */
 export const FLOW_WAYS = 8;
 const SET_BYTES = 16;
 const SET_TAGS = 8;
 /** Maximum number of flow table slots. A table of this size takes a gigabyte. */
 const CAPACITY_MAX = 0x80_0000;
-/** Length of the secret key of the flow table's hash function, in bytes. */
 export const FLOW_HASH_KEY_BYTES = 8;
 
 /**
@@ -59,15 +52,11 @@ export const FLOW_HASH_KEY_BYTES = 8;
  */
 const CLAIM_TICKS = toTicks(2_000);
 
-/** Returns the memory size in bytes of a flow table with `capacity` slots. */
 export function flowTableBytes(capacity: number): number {
   return flowHeaderBytes(capacity) + capacity * FLOW_ENTRY_BYTES;
 }
 
-/**
- * Returns the size of a flow table's header plus its hash bucket headers. These bytes must be
- * allocated up front; entries take memory on demand.
- */
+/** Returns the size of all headers, which must be allocated up front, unlike the entries. */
 export function flowHeaderBytes(capacity: number): number {
   return HEADER_BYTES + (capacity / FLOW_WAYS) * SET_BYTES;
 }
@@ -82,20 +71,11 @@ export function flowHeaderBytes(capacity: number): number {
 export type FlowSharing = 'alone' | 'first' | 'further';
 
 export interface FlowTableOptions extends PagedMemory {
-  /**
-   * Memory of at least {@link flowTableBytes} bytes, 4-byte aligned. A flow table that is already
-   * in this memory is reused.
-   */
+  /** At least {@link flowTableBytes} bytes, 4-byte aligned. A table already in it is reused. */
   readonly memory: Uint8Array;
-  /**
-   * Number of flow table slots: a power of two in [8, 2^23]. A load-balanced flow takes two slots.
-   * A flow that only routes replies back to another node takes one.
-   */
+  /** Power of two in [8, 2^23]. A load-balanced flow takes two slots, a return flow one. */
   readonly capacity: number;
-  /**
-   * Hash key of 8 random bytes for a new flow table. A table from an earlier run keeps its stored
-   * key.
-   */
+  /** 8 random bytes for a new table. A table from an earlier run keeps its stored key. */
   readonly hashKey: Uint8Array;
   /** Role of this thread in sharing the flow table. Default 'alone': the only thread. */
   readonly sharing?: FlowSharing;
@@ -122,22 +102,13 @@ export interface FlowTableOptions extends PagedMemory {
  */
 export class FlowTable {
   readonly capacity: number;
-  /**
-   * Accessors for the flow table entries, by slot. Writing any field except a timestamp requires
-   * the table's lock.
-   */
+  /** Accessors by slot. Writing any field except a timestamp requires the lock. */
   readonly entries: FlowEntries;
-  /**
-   * True if the memory already held a flow table of the same version and capacity, whose flows were
-   * kept.
-   */
+  /** True if the memory held a table of the same version and capacity, whose flows were kept. */
   readonly attached: boolean;
   /** Current wall-clock time in 10 ms ticks. Callers set it before they use the flow table. */
   now = 0;
-  /**
-   * Called with the key of each entry that is added, changed, marked or removed. The call happens
-   * under the table's lock.
-   */
+  /** Called under the lock with the key of each entry that is added, changed, marked or removed. */
   onChange: ((key: FlowKey) => void) | undefined = undefined;
   readonly openFlows: OpenFlows | undefined;
   readonly clients: ClientTable | undefined;
@@ -145,15 +116,9 @@ export class FlowTable {
   readonly #countedKey = new FlowKey();
   readonly #countedFlow = new Flow();
   #evictions = 0;
-  /**
-   * Byte view of the flow table's hash bucket headers, for accessing the 8-bit hash tag of one
-   * slot.
-   */
+  /** Bucket headers as bytes, for the hash tag of one slot. */
   readonly #tags: Uint8Array;
-  /**
-   * 32-bit view of the flow table's hash bucket headers, for checking the hash tags of four slots
-   * at once.
-   */
+  /** Bucket headers as words, for checking the tags of four slots at once. */
   readonly #tagWords: Int32Array;
   readonly #setMask: number;
   readonly #hashKey: FlowHashKey;
@@ -164,9 +129,8 @@ export class FlowTable {
   #sweepCursor = 0;
 
   /**
-   * @throws {RangeError} if the flow table's capacity, memory size, alignment or hash key length is
-   *   invalid
-   * @throws {Error} if this thread joins a shared table that the first thread has not initialized
+   * @throws {RangeError} if the capacity, memory size, alignment or hash key length is invalid
+   * @throws {Error} if this thread joins a table that the first thread has not initialized
    */
   constructor(options: FlowTableOptions) {
     checkOptions(options);
@@ -207,10 +171,7 @@ export class FlowTable {
     this.#freePages = release && new FreePages(this, entriesAt, FLOW_ENTRY_BYTES, options);
   }
 
-  /**
-   * Number of unexpired flows that this thread has evicted from full hash buckets of the flow
-   * table.
-   */
+  /** Number of unexpired flows that this thread has evicted from full buckets. */
   get evictions(): number {
     return this.#evictions;
   }
@@ -229,15 +190,11 @@ export class FlowTable {
     return this.#counts[protocol] ?? 0;
   }
 
-  /** True if the flow table holds no flows from any thread. */
   get isEmpty(): boolean {
     return this.#counts.every((count) => count === 0);
   }
 
-  /**
-   * Acquires the flow table's writer lock. All changes until {@link FlowTable.unlock} form one
-   * update.
-   */
+  /** Acquires the writer lock. All changes until {@link FlowTable.unlock} form one update. */
   lock(): void {
     this.#lock.acquire();
   }
@@ -247,10 +204,8 @@ export class FlowTable {
   }
 
   /**
-   * Copies a consistent snapshot of the flow with `key` into `flow`. Removes the flow instead if it
-   * has expired. May take the lock, so the caller must not hold it.
-   *
-   * @returns true if the flow exists
+   * Copies a consistent snapshot of the flow with `key`, and returns true if it exists. Removes an
+   * expired flow instead. May take the lock, so the caller must not hold it.
    */
   read(key: FlowKey, flow: Flow): boolean {
     const hash = this.hash(key);
@@ -270,12 +225,7 @@ export class FlowTable {
     return false;
   }
 
-  /**
-   * Copies a consistent snapshot of the flow table entry in `slot`. The caller must not hold the
-   * table's lock.
-   *
-   * @returns true if the slot is in use
-   */
+  /** Copies a consistent snapshot, or returns false for a free slot. Call without the lock. */
   readSlot(slot: number, key: FlowKey, flow: Flow): boolean {
     const set = (slot / FLOW_WAYS) | 0;
     let version: number;
@@ -323,9 +273,7 @@ export class FlowTable {
     return slot;
   }
 
-  /**
-   * Removes both directions of a flow from the flow table. The caller must hold the table's lock.
-   */
+  /** Removes both directions of a flow. The caller must hold the lock. */
   remove(slot: number): void {
     const pair = this.entries.pair(slot);
     this.#free(slot);
@@ -351,12 +299,7 @@ export class FlowTable {
     this.entries.setLastSeen(slot, this.now);
   }
 
-  /**
-   * Refreshes the timestamp of the flow with `key`, even if the flow has expired. The caller must
-   * hold the table's lock.
-   *
-   * @returns true if the flow exists
-   */
+  /** Refreshes even an expired flow. Returns false if there is none. Needs the lock. */
   refresh(key: FlowKey): boolean {
     const slot = this.#search(key, this.hash(key));
     if (slot !== NO_SLOT) this.touch(slot);
@@ -407,10 +350,7 @@ export class FlowTable {
     return this.entries.action(slot) === ACTION_REVERSE ? this.entries.pair(slot) : slot;
   }
 
-  /**
-   * Advances the TCP state of the flow with `key`, if the flow is still in `slot`. The caller must
-   * hold the flow table's lock.
-   */
+  /** Advances the TCP state of the flow with `key`, if it is still in `slot`. Needs the lock. */
   follow(key: FlowKey, slot: number, packet: Packet, fromClient: boolean): void {
     const { entries } = this;
     if (!this.isUsed(slot) || !entries.hasKey(slot, key)) return;
@@ -431,10 +371,7 @@ export class FlowTable {
     entries.setStatus(slot, status);
   }
 
-  /**
-   * Sets or clears `MARK_` flags on the flow with `key`, if the flow is still in `slot`. Takes the
-   * flow table's lock, so the caller must not hold it.
-   */
+  /** Sets or clears `MARK_` flags, if the flow is still in `slot`. Call without the lock. */
   mark(key: FlowKey, slot: number, marks: number, isSet: boolean): void {
     const { entries } = this;
     this.lock();
@@ -446,15 +383,11 @@ export class FlowTable {
     this.unlock();
   }
 
-  /**
-   * Returns the time since a flow's last packet in either direction, in 10 ms ticks. Negative if
-   * the clock was set back.
-   */
+  /** Returns the ticks since a packet in either direction. Negative if the clock was set back. */
   idleTicks(slot: number): number {
     const pair = this.entries.pair(slot);
     const own = ticksBetween(this.entries.lastSeen(slot), this.now);
-    // Ignore an invalid link to the flow's opposite direction. The flow may have only one
-    // direction, or a lock-free read may be torn.
+    // The flow may have only one direction, or a lock-free read may be torn.
     if (pair < 0 || pair >= this.capacity) return own;
     return Math.min(own, ticksBetween(this.entries.lastSeen(pair), this.now));
   }
@@ -464,10 +397,7 @@ export class FlowTable {
     return this.#tags[tagAt(slot)] !== 0;
   }
 
-  /**
-   * Returns the first used flow table slot at or after `slot`, or the table's capacity if there is
-   * none. Skips an empty hash bucket in one step.
-   */
+  /** Returns the first used slot from `slot` on, or the capacity. Skips empty buckets at once. */
   nextUsed(slot: number): number {
     const words = this.#tagWords;
     let next = slot;
@@ -480,7 +410,6 @@ export class FlowTable {
     return this.capacity;
   }
 
-  /** Checks whether all `count` flow table slots starting at `first` are free. */
   areFree(first: number, count: number): boolean {
     for (let slot = first; slot < first + count; slot++) {
       if (this.isUsed(slot)) return false;
@@ -489,11 +418,9 @@ export class FlowTable {
   }
 
   /**
-   * Removes expired flows from the next `budget` flow table slots and releases empty memory pages.
-   * Repeated calls cycle through the table. Only one thread needs to call this. The caller must not
-   * hold the table's lock.
-   *
-   * @returns the number of entries removed
+   * Removes expired flows from the next `budget` slots, releases empty pages, and returns the
+   * number of removed entries. Repeated calls cycle through the table. One thread suffices. The
+   * caller must not hold the lock.
    */
   sweep(budget: number): number {
     const first = this.#sweepCursor;
@@ -508,8 +435,7 @@ export class FlowTable {
       const slot = this.#sweepCursor;
       this.#sweepCursor = (slot + 1) & (this.capacity - 1);
       if (!this.isUsed(slot)) continue;
-      // Reset future timestamps, which would keep dead flows alive after the wall clock was set
-      // back.
+      // After the clock was set back, future timestamps would keep dead flows alive.
       if (ticksBetween(this.entries.lastSeen(slot), this.now) < 0) this.touch(slot);
       if (this.#hasExpired(slot)) removed += this.#removeExpired(slot);
     }
@@ -532,10 +458,7 @@ export class FlowTable {
     return keyedTupleHash(this.#hashKey, owner, source, destination, ports);
   }
 
-  /**
-   * Returns the flow table slot of the flow with `key`, expired or not, or {@link NO_SLOT}. `hash`
-   * is the hash of `key`.
-   */
+  /** Returns the slot of the flow with `key`, expired or not, or {@link NO_SLOT}. */
   #search(key: FlowKey, hash: number): number {
     const tag = tagOf(hash);
     const set = hash & this.#setMask;
@@ -550,15 +473,12 @@ export class FlowTable {
 
   #hasExpired(slot: number): boolean {
     const limit = flowIdleLimit(this.entries.status(slot));
-    // Check the flow's opposite direction only if this direction has expired. That check reads
-    // another cache line.
+    // The opposite direction is in another cache line, so check it only if this one has expired.
     if (ticksBetween(this.entries.lastSeen(slot), this.now) <= limit) return false;
     return this.idleTicks(slot) > limit;
   }
 
-  /**
-   * Returns a free slot in a hash bucket of the flow table. Evicts a flow if the bucket is full.
-   */
+  /** Returns a free slot in a bucket. Evicts a flow if the bucket is full. */
   #vacate(first: number, keep: number): number {
     let victim = NO_SLOT;
     let shortest = Number.POSITIVE_INFINITY;
@@ -597,10 +517,7 @@ export class FlowTable {
     this.openFlows.add(flow.outScope, flow.rewrite.destination, change, this.now);
   }
 
-  /**
-   * Recovers the flow table from a previous process: resets locks, frees incomplete or corrupt
-   * entries, and recounts the flows.
-   */
+  /** Recovers a previous process's table: resets locks, frees damaged entries, and recounts. */
   #takeOver(): void {
     this.#lock.reset(this.#setMask + 1);
     this.#counts.fill(0);
@@ -645,10 +562,7 @@ function tagAt(slot: number): number {
   return ((slot - way) / FLOW_WAYS) * SET_BYTES + SET_TAGS + way;
 }
 
-/**
- * Returns a flow's 8-bit lookup tag: hash bits that do not select the bucket. Never returns 0,
- * which marks a free slot.
- */
+/** Returns 8 hash bits that do not select the bucket. Never 0, which marks a free slot. */
 function tagOf(hash: number): number {
   return hash >>> 24 || 1;
 }

@@ -25,20 +25,14 @@ export class FragmentTable {
   readonly #table: FlowTable;
   readonly #key = new FlowKey();
 
-  /**
-   * @param options - Options of a {@link FlowTable}, with {@link FRAGMENT_TABLE_BYTES} of memory.
-   */
+  /** @param options - Options with {@link FRAGMENT_TABLE_BYTES} of memory. */
   constructor(options: Omit<FlowTableOptions, 'capacity'>) {
     this.#table = new FlowTable({ ...options, capacity: DATAGRAMS_MAX });
   }
 
   /**
-   * Looks up the decision that was saved for the first fragment of a datagram, and copies it into
-   * `flow`.
-   *
-   * @param key - Flow key of the non-first fragment.
-   * @param now - Current time in ticks.
-   * @returns true if the datagram's first fragment was seen
+   * Copies the decision for a datagram's first fragment into `flow`. Returns false if that fragment
+   * was not seen. `key` is that of the later fragment, and `now` is in ticks.
    */
   read(packet: Packet, key: FlowKey, now: number, flow: Flow): boolean {
     this.#table.now = now;

@@ -1,26 +1,15 @@
-/**
- * Assumed size of a memory page in bytes. On a kernel with larger pages, unused flow table memory
- * stays allocated.
- */
+/** Assumed page size. On a kernel with larger pages, unused memory stays allocated. */
 const PAGE_BYTES = 4096;
-/**
- * Maximum number of flow table pages released to the kernel in one call. The call holds the table's
- * lock for about 50 us.
- */
+/** Maximum number of pages released in one call, which holds the lock for about 50 us. */
 const RUN_PAGES_MAX = 256;
 
-// States of a flow table memory page: in use, empty at one scan, empty at two consecutive scans, or
-// released.
+// States of a page: in use, empty at one scan, empty at two consecutive scans, or released.
 const IN_USE = 0;
 const FREE = 1;
 const FREE_AGAIN = 2;
 const RELEASED = 3;
 
-/**
- * Releases memory to the kernel, discarding its contents.
- *
- * @param offset - Byte offset in the table's memory. Like `bytes`, a multiple of 4096.
- */
+/** Returns memory to the kernel, discarding its contents. Both numbers are multiples of 4096. */
 export type ReleaseMemory = (offset: number, bytes: number) => void;
 
 /** Owner of a table's memory. Without `reserve`, all memory is safe to touch. */
@@ -34,7 +23,6 @@ export interface PagedMemory {
 /** Flow table whose empty memory pages {@link FreePages} releases to the kernel. */
 export interface PagedSlots {
   readonly capacity: number;
-  /** Checks whether all `count` flow table slots starting at `first` are free. */
   areFree(first: number, count: number): boolean;
   lock(): void;
   unlock(): void;
@@ -49,10 +37,7 @@ export interface PagedSlots {
 export class FreePages {
   readonly #slots: PagedSlots;
   readonly #memory: PagedMemory;
-  /**
-   * Byte offset and first slot of the first memory page that holds only flow table entries and no
-   * headers.
-   */
+  /** Byte offset and first slot of the first page that holds only entries and no headers. */
   readonly #firstByte: number;
   readonly #firstSlot: number;
   readonly #slotsPerPage: number;
@@ -83,10 +68,7 @@ export class FreePages {
     this.#memory.reserve(this.#firstByte + page * PAGE_BYTES, PAGE_BYTES);
   }
 
-  /**
-   * Scans the memory pages that start within a range of flow table slots, and releases the pages
-   * that stayed empty. The caller must not hold the table's lock.
-   */
+  /** Releases the pages that start in these slots and have stayed empty. Call without the lock. */
   scan(first: number, count: number): void {
     const start = this.#pageFrom(first);
     const end = Math.min(this.#pageFrom(first + count), this.#states.length);
@@ -106,10 +88,7 @@ export class FreePages {
     else if (state === FREE) this.#states[page] = FREE_AGAIN;
   }
 
-  /**
-   * Returns the end (exclusive) of the run of releasable memory pages that starts at `page`. The
-   * result is at most `end`.
-   */
+  /** Returns the exclusive end, at most `end`, of the run of releasable pages from `page` on. */
   #endOfRun(page: number, end: number): number {
     let next = page;
     while (next < end && this.#states[next] === FREE_AGAIN) next++;
@@ -118,8 +97,7 @@ export class FreePages {
 
   #releaseRun(page: number, end: number): void {
     this.#slots.lock();
-    // Check under the lock that the pages are still empty, because another thread may have added a
-    // flow since the scan.
+    // Check again under the lock, because another thread may have added a flow since the scan.
     if (this.#areFree(page, end - page)) {
       this.#memory.release?.(this.#firstByte + page * PAGE_BYTES, (end - page) * PAGE_BYTES);
       this.#states.fill(RELEASED, page, end);

@@ -32,16 +32,10 @@ const ICMP_PARAMETER_PROBLEM = 12;
 const ICMPV6_DESTINATION_UNREACHABLE = 1;
 const ICMPV6_PARAMETER_PROBLEM = 4;
 const ICMP_CHECKSUM_OFFSET = 2;
-/**
- * Minimum number of transport header bytes that an ICMP error quotes, which includes the ports (RFC
- * 792).
- */
+/** Minimum number of quoted transport header bytes, which include the ports (RFC 792). */
 const QUOTED_L4_BYTES_MIN = 8;
 
-/**
- * Checks whether `packet` is an ICMP error that quotes the offending packet (RFC 1812 section
- * 4.3.1, RFC 4443 section 3).
- */
+/** Checks for an ICMP error that quotes a packet (RFC 1812 section 4.3.1, RFC 4443 section 3). */
 export function isIcmpError({ icmpType, family }: Packet): boolean {
   if (family === 6) {
     return icmpType >= ICMPV6_DESTINATION_UNREACHABLE && icmpType <= ICMPV6_PARAMETER_PROBLEM;
@@ -142,10 +136,7 @@ export function rewriteIcmpError(
   view.setUint16(at, applyDelta(view.getUint16(at), delta));
 }
 
-/**
- * Applies NAT to the packet quoted in an ICMP error, and returns the change in the quote's one's
- * complement sum.
- */
+/** Applies NAT to the quoted packet, and returns the change in its one's complement sum. */
 function rewriteQuote(view: DataView, quoted: QuotedPacket, reply: Rewrite): number {
   const { family, ipStart, l4Start, protocol } = quoted;
   const from = ipStart + (family === 6 ? IPV6_SOURCE_OFFSET : 12);
@@ -175,10 +166,7 @@ function rewriteQuote(view: DataView, quoted: QuotedPacket, reply: Rewrite): num
   return header + ports + delta16(before, after);
 }
 
-/**
- * Updates the checksum field at `at` by `delta`. Returns the field's change, for updating the
- * enclosing ICMP checksum.
- */
+/** Updates a checksum by `delta`. Returns the field's change, for the enclosing ICMP checksum. */
 function updateAt(view: DataView, at: number, delta: number): number {
   const before = view.getUint16(at);
   const after = applyDelta(before, delta);

@@ -11,24 +11,14 @@ const OFFSET_UNIT_BYTES = 8;
 
 const OPTION_END = 0;
 const OPTION_NONE = 1;
-/**
- * The "copied" flag of an IPv4 option type: every fragment must carry the option (RFC 791 section
- * 3.1).
- */
+/** Flag of an option that every fragment must carry ("copied", RFC 791 section 3.1). */
 const OPTION_COPIED = 0x80;
 
-/** Checks whether an IPv4 packet has the DF (don't fragment) flag set. */
 export function mustNotFragment(view: DataView, packet: Packet): boolean {
   return (view.getUint16(packet.ipStart + 6) & DO_NOT_FRAGMENT) !== 0;
 }
 
-/**
- * Returns the payload length of every fragment except the last: the largest multiple of 8 that
- * fits.
- *
- * @param mtuBytes - Maximum IP packet size.
- * @returns 0 if fewer than 8 bytes fit after the header
- */
+/** Returns the payload of each fragment but the last: the largest multiple of 8 that fits, or 0. */
 export function fragmentPayloadBytes(packet: Packet, mtuBytes: number): number {
   return Math.max(0, (mtuBytes - packet.ipHeaderBytes) & ~(OFFSET_UNIT_BYTES - 1));
 }
@@ -69,9 +59,7 @@ export function writeIpv4FragmentHeaders(
   return headerBytes;
 }
 
-/**
- * Replaces the IPv4 options in [start, end) that lack the "copied" flag with NOPs, as Linux does.
- */
+/** Replaces the options in [start, end) that lack the "copied" flag with NOPs, as Linux does. */
 function padOptions(view: DataView, start: number, end: number): void {
   let at = start;
   while (at < end) {

@@ -11,47 +11,29 @@ export const MAGLEV_SLOTS = 16_381;
 /** Value of every Maglev table slot when all backends have weight 0. */
 export const MAGLEV_NONE = 0xffff;
 
-/** Backend as input to {@link buildMaglevTable}. */
 export interface MaglevBackend {
   /** Backend ID: unique within the Maglev table, and the same on every node. */
   readonly id: string;
-  /**
-   * Weight of the backend: its relative share of the Maglev table. 0 means no new flows. Must be
-   * finite and non-negative.
-   */
+  /** Relative share of the table, finite and non-negative. 0 means no new flows. */
   readonly weight: number;
 }
 
-/**
- * Seeds of the Maglev paper's hash functions h1 and h2. They are part of the protocol: all nodes
- * must use the same seeds.
- */
+/** Seeds of the paper's hash functions h1 and h2. All nodes must use the same seeds. */
 const OFFSET_SEED = 0;
 const SKIP_SEED = 0x9e37_79b9;
 
-/**
- * Position of one backend in its permutation of the Maglev table's slots, while the table is built.
- */
+/** Position of one backend in its permutation of the slots, while the table is built. */
 interface Walk {
   readonly index: number;
   readonly skip: number;
-  /**
-   * Maglev table slots that the backend may claim per round of filling: its weight divided by the
-   * highest weight.
-   */
+  /** Slots that the backend may claim per round: its weight divided by the highest weight. */
   readonly share: number;
   slot: number;
-  /**
-   * Credit that the backend has accumulated while the Maglev table is filled. Claiming a table slot
-   * costs 1.
-   */
+  /** Accumulated credit. Claiming a slot costs 1. */
   credit: number;
 }
 
-/**
- * Maglev table for a set of backends. The first lookup builds the table, because most nodes never
- * send a flow to most services.
- */
+/** Table that its first lookup builds, because most nodes never send a flow to most services. */
 export class MaglevTable {
   readonly #backends: readonly MaglevBackend[];
   #slots: Uint16Array | undefined;
@@ -70,10 +52,7 @@ export class MaglevTable {
     );
   }
 
-  /**
-   * Looks up a flow's 32-bit hash in the Maglev table and returns the backend's index. Only the
-   * first call allocates.
-   */
+  /** Returns the backend's index for a flow's 32-bit hash. Only the first call allocates. */
   lookUp(hash: number): number {
     if (this.#slots === undefined) {
       this.#slots = new Uint16Array(MAGLEV_SLOTS);
@@ -113,8 +92,7 @@ export function buildMaglevTable(backends: readonly MaglevBackend[], table: Uint
       walk.credit += walk.share;
       if (walk.credit < 1) continue;
       walk.credit -= 1;
-      // This loop dominates the cost of building a Maglev table: a backend skips about ten occupied
-      // slots per free slot.
+      // This loop dominates the cost: a backend skips about ten occupied slots per free slot.
       const { skip } = walk;
       let { slot } = walk;
       while (table[slot] !== MAGLEV_NONE) {

@@ -30,10 +30,7 @@ import {
 type BackendAddresses = ReadonlyMap<number, AddressMap<true>>;
 
 export interface MeshOptions extends FlowTableOptions {
-  /**
-   * Zeroed memory of {@link FRAGMENT_TABLE_BYTES} for the fragment table, shared by the threads
-   * that share the flow table. If absent, the mesh allocates private memory.
-   */
+  /** Zeroed {@link FRAGMENT_TABLE_BYTES}, shared like the flow table. Private memory if absent. */
   readonly fragments?: Uint8Array;
 }
 
@@ -87,16 +84,12 @@ export class Mesh {
     if (before === undefined || !service.hasSameAddresses(before)) this.#changed(scope, vip);
   }
 
-  /**
-   * Removes a service and treats its flows as if all backends were removed. Scans the flow table.
-   */
+  /** Removes a service, as if all its backends were removed. Scans the flow table. */
   removeService(scope: number, vip: Ip): void {
     if (this.#services.delete(scope, vip)) this.#changed(scope, vip);
   }
 
-  /**
-   * Runs `change` as one batch of service updates, and scans the flow table only once at the end.
-   */
+  /** Runs `change` as one batch of updates, and scans the flow table only once at the end. */
   together(change: () => void): void {
     this.#isBatch = true;
     try {
@@ -107,10 +100,7 @@ export class Mesh {
     }
   }
 
-  /**
-   * Checks whether `address` is a VIP on the network `scope` (a VNI or HOST_SCOPE). Allocates
-   * nothing.
-   */
+  /** Checks whether `address` is a VIP in `scope`, a VNI or HOST_SCOPE. Allocates nothing. */
   isVip(scope: number, address: AddressWords): boolean {
     return this.#services.find(scope, address) !== undefined;
   }
@@ -125,12 +115,10 @@ export class Mesh {
     return this.#services.get(scope, vip)?.status() ?? [];
   }
 
-  /** Number of VIPs that the routing mesh load-balances. */
   get size(): number {
     return this.#services.size;
   }
 
-  /** Yields the current definition of every service. */
   *services(): Generator<MeshService> {
     for (const { scope, vip, gateway, backends, balancing } of this.#services.values()) {
       yield { scope, vip, gateway, backends, ...(balancing && { balancing }) };
@@ -142,10 +130,7 @@ export class Mesh {
     return this.#flows.attached;
   }
 
-  /**
-   * Number of unexpired flows that this packet thread has evicted from the flow table to make room
-   * for new flows.
-   */
+  /** See {@link FlowTable.evictions}. */
   get evictions(): number {
     return this.#flows.evictions;
   }
@@ -159,10 +144,7 @@ export class Mesh {
     this.#flows.served = time;
   }
 
-  /**
-   * Returns the number of flows of an IP protocol, across all threads. The two directions of a flow
-   * count once.
-   */
+  /** Counts the flows of an IP protocol in all threads. The two directions count once. */
   activeFlows(protocol: number): number {
     return this.#flows.activeFlows(protocol);
   }
@@ -173,13 +155,7 @@ export class Mesh {
     return listFlows(this.#flows);
   }
 
-  /**
-   * Removes expired flows from the next `budget` slots. Repeated calls cycle through the flow
-   * table.
-   *
-   * @param nowMs - Wall-clock milliseconds since the epoch.
-   * @returns the number of entries removed
-   */
+  /** See {@link FlowTable.sweep}. `nowMs` is wall-clock time. */
   sweep(budget: number, nowMs: number): number {
     this.#flows.now = toTicks(nowMs);
     return this.#flows.sweep(budget);
@@ -329,18 +305,12 @@ export class Mesh {
     return this.#path.isSettled();
   }
 
-  /**
-   * Calls `onChange`, under the lock, for each key whose verdict this thread changes by adding,
-   * changing or removing a flow.
-   */
+  /** Calls `onChange`, under the lock, for each key whose verdict this thread changes. */
   watchFlows(onChange: (key: FlowKey) => void): void {
     this.#flows.onChange = onChange;
   }
 
-  /**
-   * Keeps a flow from expiring whose packets with `key` bypass the mesh. The caller must hold the
-   * lock.
-   */
+  /** Keeps a flow whose packets bypass the mesh from expiring. The caller must hold the lock. */
   refresh(key: FlowKey, nowMs: number): void {
     this.#flows.now = toTicks(nowMs);
     if (this.#flows.refresh(key)) return;
@@ -379,10 +349,7 @@ export class Mesh {
     if (!this.#isBatch) this.#markFlows();
   }
 
-  /**
-   * Marks the flows whose backend was removed from its service, and unmarks the flows whose backend
-   * has returned.
-   */
+  /** Marks the flows whose backend was removed, and unmarks those whose backend has returned. */
   #markFlows(): void {
     const changed = this.#unmarked;
     if (changed.size === 0) return;
@@ -402,10 +369,7 @@ export class Mesh {
   }
 }
 
-/**
- * Returns the backend addresses of a flow's VIP, or undefined if the VIP is not among the `changed`
- * VIPs.
- */
+/** Returns the backend addresses of a flow's VIP, if that is among the `changed` VIPs. */
 function backendsOf(
   changed: ReadonlyMap<number, AddressMap<BackendAddresses>>,
   { owner, destination }: FlowKey,

@@ -2,9 +2,7 @@ import { AddressWords } from '../core/net/address-words.ts';
 import { applyDelta, delta16, fold16 } from '../core/net/checksum.ts';
 import { type Packet, PROTO_TCP, PROTO_UDP } from '../core/net/packet.ts';
 
-/**
- * Addresses and ports of a packet after NAT, in the packet's address family. The object is reused.
- */
+/** Addresses and ports after NAT, in the packet's address family. The object is reused. */
 export class Rewrite {
   readonly source: AddressWords = new AddressWords();
   readonly destination: AddressWords = new AddressWords();
@@ -18,10 +16,8 @@ export const UDP_CHECKSUM_OFFSET = 6;
 export const IPV4_CHECKSUM_OFFSET = 10;
 
 /**
- * Rewrites a packet's addresses, both in `view` and in `packet`, and updates the IPv4 header
- * checksum.
- *
- * @returns the change in the pseudo-header sum
+ * Rewrites the addresses in `view` and `packet`, and updates the IPv4 header checksum. Returns the
+ * change in the pseudo-header sum.
  */
 export function rewriteAddresses(view: DataView, packet: Packet, to: Rewrite): number {
   const { family, ipStart } = packet;

@@ -73,10 +73,7 @@ export class PacketPath {
   #packet: Packet = new Packet();
   #view: DataView = new DataView(new ArrayBuffer(0));
   #scope = 0;
-  /**
-   * VNI (or HOST_SCOPE) of the packet's destination network. It differs from the source network
-   * only for packets from the host to an overlay.
-   */
+  /** Scope of the destination. It differs from the source's only from the host to an overlay. */
   #reachedScope = 0;
   /** True if the host addressed the packet directly to an endpoint rather than a VIP. */
   #isDirect = false;
@@ -101,7 +98,7 @@ export class PacketPath {
     this.#balancer.directFlows = directFlows;
   }
 
-  /** Applies load balancing and NAT to a packet from a local switch port. See `Mesh.fromLocal`. */
+  /** See `Mesh.fromLocal`. */
   fromLocal(
     packet: Packet,
     view: DataView,
@@ -116,10 +113,7 @@ export class PacketPath {
     this.#decideLocal(scope);
   }
 
-  /**
-   * Applies load balancing and NAT to a packet from the host to an overlay address. See
-   * `Mesh.fromHost`.
-   */
+  /** See `Mesh.fromHost`. */
   fromHost(
     packet: Packet,
     view: DataView,
@@ -200,7 +194,7 @@ export class PacketPath {
     return true;
   }
 
-  /** Applies connection tracking and NAT to a packet from a peer. See `Mesh.fromVtep`. */
+  /** See `Mesh.fromVtep`. */
   fromVtep(
     packet: Packet,
     view: DataView,
@@ -224,10 +218,7 @@ export class PacketPath {
     if (packet.isFragment) this.#rememberFragment();
   }
 
-  /**
-   * Assigns another source port to a packet that a peer sent back because of a 4-tuple conflict. See
-   * `Mesh.changePort`.
-   */
+  /** See `Mesh.changePort`. */
   changePort(): boolean {
     if (!mayOpenFlow(this.#packet)) return false;
     this.#repliesKey.setReplyTo(this.#key);
@@ -237,15 +228,13 @@ export class PacketPath {
     if (slot >= 0) this.#flows.entries.read(slot, flow);
     this.#flows.unlock();
     if (slot < 0) return false;
-    // Stop trying other source ports once the client is due to retransmit its SYN. The
-    // retransmission goes to another backend.
+    // Stop trying ports once the client is due to retransmit. That SYN goes to another backend.
     const isLate = ticksBetween(flow.made, this.#flows.now) >= this.synRetryTicks;
     if (isLate && this.#packet.protocol === PROTO_TCP) return false;
     rewritePacket(this.#view, this.#packet, flow.rewrite, this.#partialChecksum);
     return true;
   }
 
-  /** Removes both directions of the flow that has the current packet's key. */
   removeFlow(): void {
     this.#lockAndRemoveFlow();
     this.#flows.unlock();
@@ -319,10 +308,7 @@ export class PacketPath {
     key.ports = packPorts(sourcePort, destinationPort);
   }
 
-  /**
-   * Handles the packet according to its entry in the flow table or fragment table. Returns false if
-   * no entry matches.
-   */
+  /** Applies the packet's entry in the flow or fragment table. Returns false if none matches. */
   #follow(): boolean {
     if (this.#packet.isLaterFragment) return this.#followFragment();
     if (isIcmpError(this.#packet)) return this.#followIcmpError();
@@ -466,10 +452,7 @@ export class PacketPath {
     }
   }
 
-  /**
-   * Returns the service whose VIP is the packet's destination. For a packet from the host, searches
-   * the host interface's VIPs first, then the destination network's VIPs.
-   */
+  /** Returns the destination's service. For the host, its own VIPs precede the network's. */
   #targetService(): Service | undefined {
     const { destination } = this.#key;
     const own = this.#services.find(this.#scope, destination);
@@ -477,11 +460,7 @@ export class PacketPath {
     return this.#services.find(this.#reachedScope, destination);
   }
 
-  /**
-   * Decides whether the packet's flow needs a new backend.
-   *
-   * @returns the number of backends already tried if a new backend is needed, else KEEP_BACKEND
-   */
+  /** Returns the number of backends tried if the flow needs a new one, else KEEP_BACKEND. */
   #nextAttempt(): number {
     const { status, slot, made, attempt } = this.#flow;
     const isGone = ((status >>> 8) & MARK_GONE) !== 0;
@@ -511,10 +490,7 @@ export class PacketPath {
     }
   }
 
-  /**
-   * Handles a packet that the host addressed directly to an endpoint and that matches no existing
-   * flow.
-   */
+  /** Handles a packet from the host directly to an endpoint that matches no flow. */
   #handleEndpoint(): void {
     const { protocol, isLaterFragment } = this.#packet;
     if (isLaterFragment) this.#drop('fragment-without-first');
@@ -627,19 +603,14 @@ export class PacketPath {
     client.isRefused = isRefused;
   }
 
-  /**
-   * Creates a flow from the host to the packet's destination endpoint, replacing any existing flow.
-   */
+  /** Creates a flow from the host to the destination endpoint, replacing any existing flow. */
   #openDirect(): void {
     this.#lockAndRemoveFlow();
     const { tcpFlags } = this.#packet;
     this.#opened(this.#balancer.openDirect(this.#key, tcpFlags, this.#reachedScope));
   }
 
-  /**
-   * Takes the flow table's lock and removes the packet's existing flow. The caller must release the
-   * lock, as {@link PacketPath.#opened} does.
-   */
+  /** Takes the lock and removes the packet's flow. The caller must release the lock. */
   #lockAndRemoveFlow(): void {
     const flows = this.#flows;
     flows.lock();
@@ -647,10 +618,7 @@ export class PacketPath {
     if (known !== NO_SLOT) flows.remove(known);
   }
 
-  /**
-   * Releases the flow table's lock and applies the new flow's NAT to the packet. A negative `slot`
-   * is an error code and rejects the packet.
-   */
+  /** Releases the lock and applies the new flow. A negative `slot` is a code for a rejection. */
   #opened(slot: number): void {
     const flows = this.#flows;
     if (slot >= 0) flows.entries.read(slot, this.#flow);
@@ -666,10 +634,7 @@ export class PacketPath {
     return true;
   }
 
-  /**
-   * Translates or routes an ICMP error according to the flow of the packet that it quotes. The
-   * error matches that flow's opposite direction.
-   */
+  /** Treats an ICMP error like a reply in the flow of the packet that it quotes. */
   #followIcmpError(): boolean {
     const quoted = this.#quoted;
     if (!readQuotedPacket(this.#view, this.#packet, quoted)) return false;
@@ -687,10 +652,7 @@ export class PacketPath {
     return true;
   }
 
-  /**
-   * Applies the matching flow to the packet: performs NAT, or directs a reply to the VTEP where the
-   * client entered.
-   */
+  /** Performs the flow's NAT, or directs a reply to the VTEP where the client entered. */
   #applyFlow(): void {
     const flow = this.#flow;
     if (flow.action !== ACTION_RETURN) {

@@ -22,10 +22,7 @@ import {
 import type { FlowKey } from './flow-key.ts';
 import { IPV4_CHECKSUM_OFFSET, TCP_CHECKSUM_OFFSET } from './nat.ts';
 
-/**
- * Maximum size of a frame from {@link writeTcpReset}: Ethernet, IPv6 and TCP headers without
- * options.
- */
+/** Maximum size of a frame from {@link writeTcpReset}: Ethernet, IPv6 and bare TCP headers. */
 export const TCP_RESET_FRAME_BYTES_MAX: number =
   ETHERNET_HEADER_BYTES + IPV6_HEADER_BYTES + TCP_HEADER_BYTES_MIN;
 
@@ -140,8 +137,7 @@ export function finishSegment(
     view.setUint16(ip + IPV4_CHECKSUM_OFFSET, ~ipSum & 0xffff);
   }
   view.setUint32(tcp + TCP_CHECKSUM_OFFSET, 0); // Zero the checksum and the urgent pointer.
-  // The pseudo-header's addresses directly precede the TCP header. Protocol and length are added
-  // separately.
+  // The pseudo-header's addresses precede the TCP header. Protocol and length are added.
   const addressBytes = family === 6 ? 32 : 8;
   const sum = sum16BigEndian(view, tcp - addressBytes, addressBytes + tcpBytes);
   const tcpSum = fold16(sum + PROTO_TCP + tcpBytes);
@@ -149,7 +145,6 @@ export function finishSegment(
   return tcp + tcpBytes - offset;
 }
 
-/** Writes the sequence number, acknowledgment number, header length and flags of a TCP reset. */
 function writeResetNumbers(view: DataView, tcp: number, packet: Packet): void {
   const segment = packet.l4Start;
   if ((packet.tcpFlags & TCP_ACK) !== 0) {
@@ -189,8 +184,7 @@ export function writeEchoReply(view: DataView, packet: Packet): void {
   const reply = packet.family === 6 ? ICMPV6_ECHO_REPLY : ICMP_ECHO_REPLY;
   const change = delta16(request << 8, reply << 8);
   view.setUint8(icmp, reply);
-  // An all-zero ICMP echo reply needs the checksum 0xffff. For any other reply, 0 and 0xffff are
-  // equivalent.
+  // An all-zero echo reply needs the checksum 0xffff. For any other, 0 is equivalent.
   view.setUint16(icmp + 2, applyDelta(view.getUint16(icmp + 2), change) || 0xffff);
 }
 

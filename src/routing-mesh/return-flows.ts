@@ -49,10 +49,7 @@ export class ReturnFlows {
     return isRecorded;
   }
 
-  /**
-   * Checks whether an established return flow leads the replies to `client` back to `origin`. The
-   * caller must hold the table's lock.
-   */
+  /** Checks whether an established return flow leads replies back to `origin`. Needs the lock. */
   isSettled(client: FlowKey, origin: VtepOrigin): boolean {
     this.#key.setReplyTo(client);
     const slot = this.#flows.find(this.#key);
@@ -67,10 +64,7 @@ export class ReturnFlows {
     return action === ACTION_RETURN && vtepPort === origin.vtepPort && vtep.equals(origin.vtep);
   }
 
-  /**
-   * Checks whether the flow's entry already records this packet's source VTEP and TCP state, and so
-   * needs no update.
-   */
+  /** Checks whether the entry already has this packet's source VTEP and TCP state. */
   #isUpToDate(packet: Packet, origin: VtepOrigin): boolean {
     const { status } = this.#flow;
     // The client's packets may now enter the cluster through another node.
@@ -81,10 +75,7 @@ export class ReturnFlows {
     );
   }
 
-  /**
-   * Creates or updates the flow table entry that sends replies back to the packet's VTEP. The
-   * caller must hold the table's lock. Returns false on a 4-tuple conflict.
-   */
+  /** Creates or updates the return flow. Returns false on a 4-tuple conflict. Needs the lock. */
   #upsert(packet: Packet, origin: VtepOrigin): boolean {
     const flows = this.#flows;
     const key = this.#key;

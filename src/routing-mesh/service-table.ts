@@ -26,20 +26,14 @@ export interface MeshBalancing {
   readonly canaryShare?: number;
 }
 
-/**
- * VIP with its backends. All addresses are of one IP family, so a dual-stack service has one such
- * object per family.
- */
+/** VIP with its backends, all of one IP family. A dual-stack service has one per family. */
 export interface MeshService {
   /** ID of the service. Present only with `balancing`. */
   readonly serviceId?: string;
   /** VNI of the VIP's network, or HOST_SCOPE for the ingress VIP of published ports. */
   readonly scope: number;
   readonly vip: Ip;
-  /**
-   * Gateway of the backends' network. Serves as source address of hairpin flows, where a task is
-   * its own backend.
-   */
+  /** Gateway of the backends' network: the source address if a task is its own backend. */
   readonly gateway: Ip;
   readonly backends: readonly MeshBackend[];
   readonly balancing?: MeshBalancing;
@@ -47,7 +41,6 @@ export interface MeshService {
   readonly slots?: readonly MeshSlot[];
 }
 
-/** Backend picked for a flow. */
 export interface BackendTarget {
   readonly id: string;
   readonly scope: number;
@@ -56,17 +49,11 @@ export interface BackendTarget {
 
 /** Backend with its flow counter, for status output and metrics. */
 export interface BackendStatus extends MeshBackend {
-  /**
-   * Number of flows that this packet thread has assigned to the backend since the backend joined
-   * the service.
-   */
+  /** Number of flows that this packet thread has assigned to the backend since it joined. */
   readonly newFlows: number;
 }
 
-/**
- * Maximum number of backends per service. Maglev table entries have 16 bits, and one value means
- * "no backend".
- */
+/** Maglev table entries have 16 bits, and one value means "no backend". */
 const BACKENDS_MAX = MAGLEV_NONE;
 
 /** Default timeout of the policy `client`, as for `sessionAffinity` in Kubernetes. */
@@ -152,8 +139,7 @@ export class Service {
   /** Checks whether both services have the same backend addresses, including draining backends. */
   hasSameAddresses(other: Service): boolean {
     if (this.backends.length !== other.backends.length) return false;
-    // Compare the backends in ID order. Reordered addresses count as a change, which only causes an
-    // unnecessary flow table scan.
+    // Reordered addresses count as a change, which only causes an unnecessary flow table scan.
     return this.backends.every(({ scope, address }, index) => {
       const before = other.backends[index];
       return before?.scope === scope && before.address === address;
@@ -171,7 +157,6 @@ export class Service {
     return byScope;
   }
 
-  /** Returns the backends with their flow counters. */
   status(): BackendStatus[] {
     return this.backends.map((backend, index) => ({
       ...backend,
@@ -187,13 +172,9 @@ export class Service {
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
   #size = 0;
-  /**
-   * Most recently added or replaced service. Its Maglev table can often be reused, because the VIPs
-   * of one service are updated consecutively.
-   */
+  /** Service set last. A service's VIPs are set in a row, so its Maglev table is often reusable. */
   #latest: Service | undefined;
 
-  /** Number of load-balanced services, counting each VIP separately. */
   get size(): number {
     return this.#size;
   }
@@ -203,18 +184,15 @@ export class ServiceTable {
     return this.#byScope.get(scope)?.find(address);
   }
 
-  /**
-   * Returns the service whose VIP is `vip`. Per-packet code uses `find` instead, which allocates
-   * nothing.
-   */
+  /** Per-packet code uses `find` instead, which allocates nothing. */
   get(scope: number, vip: Ip): Service | undefined {
     return this.#byScope.get(scope)?.get(vip);
   }
 
   /**
-   * Adds a load-balanced service, replacing any service with the same VIP on the same network.
+   * Adds or replaces a service.
    *
-   * @throws {RangeError} if a backend or the gateway is invalid; the service table stays unchanged
+   * @throws {RangeError} if a backend or the gateway is invalid; the table stays unchanged
    */
   set(spec: MeshService): Service {
     const previous = this.get(spec.scope, spec.vip);
@@ -227,7 +205,6 @@ export class ServiceTable {
     return service;
   }
 
-  /** Deletes a service. Returns true if the service existed. */
   delete(scope: number, vip: Ip): boolean {
     const services = this.#byScope.get(scope);
     const existed = services?.delete(vip) === true;
@@ -246,10 +223,7 @@ function nameOf(spec: MeshService): string {
   return `service ${formatIp(spec.vip)} of scope ${spec.scope}`;
 }
 
-/**
- * Throws unless the gateway and all backends have the VIP's address family. NAT cannot change a
- * packet's family.
- */
+/** Throws unless the gateway and all backends have the VIP's family, which NAT cannot change. */
 function checkFamilies(spec: MeshService): void {
   const family = isIpv6(spec.vip) ? 'IPv6' : 'IPv4';
   const ends = spec.backends.map(({ id, address }) => ({ what: `backend ${id}`, address }));
@@ -261,10 +235,7 @@ function checkFamilies(spec: MeshService): void {
   }
 }
 
-/**
- * Validates the backends and sorts them by ID. Compares UTF-16 code units, so the order is
- * independent of a node's locale.
- */
+/** Validates the backends and sorts them by ID, in an order that no node's locale affects. */
 function sortedById(spec: MeshService): MeshBackend[] {
   const name = nameOf(spec);
   if (spec.backends.length > BACKENDS_MAX) {

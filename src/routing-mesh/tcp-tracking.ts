@@ -8,10 +8,7 @@ export const FLOW_CLOSING = 3;
 /** Connection tracking state for UDP and every other protocol except TCP and ICMP. */
 export const FLOW_DATAGRAM = 4;
 export const FLOW_ICMP = 5;
-/**
- * Connection tracking state of a fragmented IP datagram. Used only in the table that tracks
- * fragments.
- */
+/** State of a fragmented IP datagram. Used only in the fragment table. */
 export const FLOW_FRAGMENTS = 6;
 
 /** Names of the connection tracking states, indexed by `FLOW_` constant. */
@@ -114,11 +111,7 @@ export function mayOpenFlow({ protocol, tcpFlags, isLaterFragment }: Packet): bo
   return protocol === PROTO_UDP ? !isLaterFragment : opensConnection(tcpFlags);
 }
 
-/**
- * Checks whether ordinary packets leave a flow's status and backend as they are.
- *
- * @param status - Flow state in the low byte, `MARK_` bits in the high byte.
- */
+/** Checks whether ordinary packets leave a flow's status and backend as they are. */
 export function isSettledStatus(status: number): boolean {
   return (
     !isUnconfirmed(status) &&
@@ -127,10 +120,7 @@ export function isSettledStatus(status: number): boolean {
   );
 }
 
-/**
- * Returns the initial state of a TCP flow. The first segment need not be a SYN, because flows can
- * be picked up mid-stream.
- */
+/** The first segment need not be a SYN, because flows can be picked up mid-stream. */
 export function firstTcpState(tcpFlags: number): number {
   if (opensConnection(tcpFlags)) return FLOW_SYN_SENT;
   return (tcpFlags & TCP_RST) === 0 ? FLOW_ESTABLISHED : FLOW_CLOSING;

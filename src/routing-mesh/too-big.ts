@@ -22,30 +22,21 @@ import { IPV4_CHECKSUM_OFFSET } from './nat.ts';
 
 /** Minimum MTU of an IPv6 link (RFC 8200 section 5). "Packet too big" errors never report less. */
 export const IPV6_MTU_BYTES_MIN = 1280;
-/**
- * Maximum size of an ICMP error over IPv4 (RFC 1812 section 4.3.2.3) and over IPv6 (RFC 4443
- * section 3.2).
- */
+/** Maximum sizes of an ICMP error (RFC 1812 section 4.3.2.3, RFC 4443 section 3.2). */
 const ICMPV4_ERROR_BYTES_MAX = 576;
 const ICMPV6_ERROR_BYTES_MAX = IPV6_MTU_BYTES_MIN;
 /** Maximum size of a frame from {@link writeTooBig} or {@link writePortUnreachable}. */
 export const TOO_BIG_FRAME_BYTES_MAX: number = ETHERNET_HEADER_BYTES + ICMPV6_ERROR_BYTES_MAX;
 
 const DEFAULT_TTL = 64;
-/**
- * ICMP type and code for "destination unreachable, fragmentation needed and DF set" (RFC 792, RFC
- * 1191).
- */
+/** ICMP type and code for "fragmentation needed and DF set" (RFC 792, RFC 1191). */
 const FRAGMENTATION_NEEDED = 0x0304;
 /** ICMPv6 type and code for "packet too big" (RFC 4443 section 3.2). */
 const PACKET_TOO_BIG = 0x0200;
 /** ICMP and ICMPv6 type and code for "port unreachable" (RFC 792, RFC 4443 section 3.1). */
 export const PORT_UNREACHABLE = 0x0303;
 export const PORT_UNREACHABLE_6 = 0x0104;
-/**
- * ICMPv4 query types, which may trigger an ICMP error. All other types count as errors and must not
- * (RFC 1122 section 3.2.2).
- */
+/** ICMPv4 query types. No other type may trigger an ICMP error (RFC 1122 section 3.2.2). */
 const ICMP_QUERIES: readonly number[] = [0, 8, 9, 10, 13, 14, 15, 16, 17, 18];
 /** Minimum type of an informational ICMPv6 message (RFC 4443 section 2.1). */
 const ICMPV6_INFORMATIONAL_MIN = 128;
@@ -150,17 +141,13 @@ function finishIpv6Error(view: DataView, ip: number, packet: Packet, from: Addre
 
   view.setUint16(icmp + 2, 0);
   copy(view, packet.ipStart, icmp + ICMP_HEADER_BYTES, quoted);
-  // The pseudo-header's addresses directly precede the ICMPv6 header. Length and next header are
-  // added separately.
+  // The pseudo-header's addresses precede the ICMPv6 header. Length and next header are added.
   const sum = sum16BigEndian(view, ip + IPV6_SOURCE_OFFSET, 32 + icmpBytes);
   view.setUint16(icmp + 2, ~fold16(sum + icmpBytes + PROTO_ICMPV6) & 0xffff);
   return ETHERNET_HEADER_BYTES + headerBytes + quoted;
 }
 
-/**
- * Copies bytes within `view` word by word, because a typed-array copy would allocate a view per
- * call.
- */
+/** Copies word by word, because a typed-array copy would allocate a view per call. */
 function copy(view: DataView, from: number, to: number, bytes: number): void {
   const words = bytes & ~3;
   for (let at = 0; at < words; at += 4) view.setInt32(to + at, view.getInt32(from + at));

@@ -2,10 +2,7 @@ import { AddressWords } from '../core/net/address-words.ts';
 import { ClientSegment } from './client-segment.ts';
 import { FlowKey } from './flow-key.ts';
 
-/**
- * Pseudo-VNI of the host interface, used for published ports and the host's own traffic. Every
- * other `scope` value is a real VNI.
- */
+/** Pseudo-VNI of the host interface, for published ports and the host's own traffic. */
 export const HOST_SCOPE = 0;
 
 /**
@@ -78,14 +75,9 @@ export class FollowedClient {
 export class Verdict {
   kind: VerdictKind = 'pass';
   dropReason: MeshDrop = 'none';
-  /**
-   * VNI on which the packet is forwarded after NAT, or {@link HOST_SCOPE} for the host interface.
-   */
+  /** VNI on which the packet is forwarded after NAT, or {@link HOST_SCOPE}. */
   outScope = 0;
-  /**
-   * Address and UDP port of the VTEP to send a reply through (verdict `viaVtep`). Its address
-   * family may differ from the packet's.
-   */
+  /** VTEP for the verdict `viaVtep`. Its address family may differ from the packet's. */
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
   /** True if NAT rewrote the frame's bytes and its parsed headers. */
@@ -109,10 +101,7 @@ export class VtepOrigin {
   scope = 0;
   readonly vtep: AddressWords = new AddressWords();
   vtepPort = 0;
-  /**
-   * True if the peer routed the frame (source MAC is GATEWAY_MAC), so the client is outside the
-   * overlay.
-   */
+  /** True if the peer routed the frame (from GATEWAY_MAC): the client is outside the overlay. */
   routed = false;
   /** True if the frame is routed, but not to a local task. Such a frame starts no return flow. */
   isStray = false;
