@@ -12,10 +12,7 @@ const REPLY = 2;
 /** Size of an ARP frame without padding, in bytes. */
 export const ARP_FRAME_BYTES: number = ETHERNET_HEADER_BYTES + ARP_BYTES;
 
-/**
- * Checks whether the ARP frame in [start, start + length) is a well-formed request for an IPv4
- * address.
- */
+/** Checks whether a frame is a well-formed ARP request for an IPv4 address. */
 export function isArpRequest(view: DataView, start: number, length: number): boolean {
   if (length < ARP_FRAME_BYTES) return false;
   const arp = start + ETHERNET_HEADER_BYTES;
@@ -31,18 +28,12 @@ export function arpTargetAt(start: number): number {
   return start + ETHERNET_HEADER_BYTES + 24;
 }
 
-/**
- * Returns the offset of the sender IP address in an ARP frame. The address is 0 in an ARP probe
- * (RFC 5227).
- */
+/** Returns the offset of the sender IP address, which is 0 in an ARP probe (RFC 5227). */
 export function arpSenderAt(start: number): number {
   return start + ETHERNET_HEADER_BYTES + 14;
 }
 
-/**
- * Turns the ARP request at `start` into a reply in place, resolving the target address to the MAC
- * `owner`.
- */
+/** Turns an ARP request into a reply in place, which resolves the target to `owner`. */
 export function answerArp(view: DataView, start: number, owner: MacWords): void {
   const arp = start + ETHERNET_HEADER_BYTES;
   const senderAddress = view.getInt32(arp + 14);

@@ -10,10 +10,7 @@ import { AddressWords, isLinkLocalOf, linkLocalOf } from '../core/net/address-wo
 import type { IpCidr, Ipv6Cidr } from '../core/net/cidr.ts';
 import type { Ipv6 } from '../core/net/ip.ts';
 
-/**
- * Universal/local bit within a MAC's upper 16 bits. Modified EUI-64 addresses invert it (RFC 4291
- * appendix A).
- */
+/** Universal/local bit in a MAC's upper 16 bits, which EUI-64 inverts (RFC 4291 appendix A). */
 const UNIVERSAL_BIT = 0x0200;
 
 /** Service id of a container that may still join a service. No service has this id. */
@@ -27,9 +24,7 @@ export interface EndpointNames {
   readonly mac: Mac;
 }
 
-/**
- * FDB entry: an endpoint's addresses and its location, either a local switch port or a peer's VTEP.
- */
+/** FDB entry: an endpoint's addresses and its location, a local switch port or a peer's VTEP. */
 export class Endpoint<Port, Peer> implements EndpointNames, MacWords {
   readonly address: Ipv4;
   readonly address6?: Ipv6;
@@ -56,33 +51,24 @@ export class Endpoint<Port, Peer> implements EndpointNames, MacWords {
     this.peer = 'peer' in where ? where.peer : undefined;
   }
 
-  /**
-   * MAC address as one number, not for per-packet code. It is computed on demand, because storing
-   * 48 bits costs a heap object per endpoint.
-   */
+  /** Computed on demand, because stored 48 bits cost a heap object. Not for per-packet code. */
   get mac(): Mac {
     return this.macHigh * 0x1_0000_0000 + (this.macLow >>> 0);
   }
 
-  /**
-   * IPv6 link-local address derived from the MAC. Allocates, so per-packet code must not use it.
-   */
+  /** Address derived from the MAC. Allocates, so per-packet code must not use it. */
   get linkLocal(): AddressWords {
     return linkLocalOf(this.mac);
   }
 }
 
-/** Subnets, gateways and flags of a network. */
 export interface NetworkAddresses {
   readonly subnet: Ipv4Cidr;
   readonly gateway: Ipv4;
   /** IPv6 subnet and gateway. Both are set only on a dual-stack network. */
   readonly subnet6?: Ipv6Cidr;
   readonly gateway6?: Ipv6;
-  /**
-   * True for the ingress network. Hosts have addresses on it that are not in the FDB and are
-   * reached through the gateway.
-   */
+  /** True for the ingress network. Its hosts are not in the FDB, but behind the gateway. */
   readonly ingress?: boolean;
   /** True if hosts can reach the network's endpoints and VIPs by address. */
   readonly hostReach?: boolean;
@@ -107,15 +93,9 @@ export class Network<Port, Peer> {
   readonly subnets: readonly IpCidr[];
   readonly gateways: readonly AddressWords[];
   readonly #byAddress = new AddressMap<Endpoint<Port, Peer>>();
-  /**
-   * Endpoints by the low 32 bits of their MAC. These bits are unique for MACs derived from IP
-   * addresses.
-   */
+  /** Endpoints by the low 32 bits of their MAC, which are unique if derived from an address. */
   readonly #byMac = new Map<number, Endpoint<Port, Peer>>();
-  /**
-   * Overflow list of the MAC index: endpoints whose low 32 MAC bits collide with those of another
-   * endpoint. Such collisions are rare.
-   */
+  /** Endpoints whose low 32 MAC bits collide with those of another, which is rare. */
   #sameLow: readonly Endpoint<Port, Peer>[] = [];
 
   constructor(vni: number, addresses: NetworkAddresses) {
@@ -131,7 +111,6 @@ export class Network<Port, Peer> {
     this.gateways = gateways.map((address) => AddressWords.of(address));
   }
 
-  /** Number of endpoints in the network's FDB. */
   get size(): number {
     return this.#byMac.size + this.#sameLow.length;
   }
@@ -155,17 +134,12 @@ export class Network<Port, Peer> {
     return this.#byAddress.get(address);
   }
 
-  /**
-   * Returns the endpoint with `address`, which may be its link-local address. Allocates nothing.
-   */
+  /** Finds an endpoint, also by its link-local address. Allocates nothing. */
   find(address: AddressWords): Endpoint<Port, Peer> | undefined {
     return this.#byAddress.find(address) ?? this.#byLinkLocal(address);
   }
 
-  /**
-   * Returns the endpoint whose MAC is at `offset` in `view`. Allocates nothing, whereas passing a
-   * 48-bit MAC as a number could allocate on every call.
-   */
+  /** Finds an endpoint by the MAC at `offset`. Passing 48 bits as a number could allocate. */
   byMacAt(view: DataView, offset: number): Endpoint<Port, Peer> | undefined {
     return this.#withMac(view.getUint16(offset), view.getInt32(offset + 2));
   }
@@ -180,10 +154,7 @@ export class Network<Port, Peer> {
     return undefined;
   }
 
-  /**
-   * Returns the existing endpoints that have the same IP address or MAC as a new endpoint. Adding
-   * the new endpoint would remove them.
-   */
+  /** Returns the endpoints that a new one would replace, as they share an address or the MAC. */
   conflicts({ address, address6, mac }: EndpointNames): Set<Endpoint<Port, Peer>> {
     const { macHigh, macLow } = macWords(mac);
     const conflicts = [
@@ -203,9 +174,7 @@ export class Network<Port, Peer> {
     else this.#byMac.set(endpoint.macLow, endpoint);
   }
 
-  /**
-   * Removes the endpoint that has the given IPv4 address from the FDB's address and MAC indexes.
-   */
+  /** Removes the endpoint with this IPv4 address from all indexes. */
   delete(address: Ipv4): void {
     const known = this.#byAddress.get(address);
     if (known === undefined) return;
@@ -226,10 +195,7 @@ export class Network<Port, Peer> {
     this.#sameLow = this.#sameLow.filter((one) => one !== next);
   }
 
-  /**
-   * Finds an endpoint by its EUI-64 link-local address, which embeds the MAC around `fffe` (RFC
-   * 4291 appendix A).
-   */
+  /** An EUI-64 link-local address embeds the MAC around `fffe` (RFC 4291 appendix A). */
   #byLinkLocal(address: AddressWords): Endpoint<Port, Peer> | undefined {
     const low = ((address.w2 << 16) & 0xff00_0000) | (address.w3 & 0x00ff_ffff);
     const high = (address.w2 >>> 16) ^ UNIVERSAL_BIT;

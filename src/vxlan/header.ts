@@ -1,6 +1,5 @@
 // VXLAN header (RFC 7348 section 5), big-endian: | flags 8 | reserved 24 | VNI 24 | reserved 8 |
 
-/** Size of the VXLAN header. */
 export const VXLAN_HEADER_BYTES = 8;
 /** UDP port that IANA assigned to VXLAN. */
 export const VXLAN_PORT = 4789;
@@ -10,14 +9,7 @@ const FLAGS_VNI_VALID = 0x0800_0000;
 /** Result of {@link readVxlanVni} for a datagram that is not VXLAN. */
 export const NOT_VXLAN = -1;
 
-/**
- * Writes a VXLAN header. Zeroes the reserved bits, so a reused buffer cannot leak its previous
- * packet.
- *
- * @param target - View over the caller's buffer, at least `offset + VXLAN_HEADER_BYTES` bytes.
- * @param offset - Byte offset of the header.
- * @param vni - Network identifier, below 2^24.
- */
+/** Writes a header. Zeroes the reserved bits, so a reused buffer cannot leak an earlier packet. */
 export function writeVxlanHeader(target: DataView, offset: number, vni: number): void {
   target.setUint32(offset, FLAGS_VNI_VALID);
   target.setUint32(offset + 4, vni << 8);
@@ -40,17 +32,10 @@ declare const vniBrand: unique symbol;
 /** Maximum VXLAN network identifier: 24 bits (RFC 7348 section 4). */
 export const VNI_MAX = 0xff_ffff;
 
-/**
- * A VXLAN network identifier in `[1, VNI_MAX]`. weft reserves 0 for "none". Only {@link toVni}
- * creates this type.
- */
+/** VNI in `[1, VNI_MAX]`; weft reserves 0 for "none". Only {@link toVni} creates this type. */
 export type Vni = number & { readonly [vniBrand]: true };
 
-/**
- * Validates a number as a VNI.
- *
- * @throws {RangeError} if `value` is not an integer in `[1, VNI_MAX]`
- */
+/** @throws {RangeError} if `value` is not an integer in `[1, VNI_MAX]` */
 export function toVni(value: number): Vni {
   if (!Number.isInteger(value) || value < 1 || value > VNI_MAX) {
     throw new RangeError(`Cannot use ${value} as a VNI: expected an integer in [1, ${VNI_MAX}]`);

@@ -52,10 +52,7 @@ export function isNeighborDiscovery({ family, icmpType }: Packet): boolean {
   return family === 6 && icmpType >= ROUTER_ADVERTISEMENT && icmpType <= REDIRECT;
 }
 
-/**
- * Checks whether `packet` is a valid Neighbor Solicitation according to RFC 4861 section 7.1.1 and
- * RFC 6980.
- */
+/** Validates a Neighbor Solicitation according to RFC 4861 section 7.1.1 and RFC 6980. */
 export function isNeighborSolicitation(view: DataView, packet: Packet): boolean {
   const { icmpType, isFragment, ipStart, ipHeaderBytes, ipTotalBytes, l4Start } = packet;
   const bytes = ipTotalBytes - ipHeaderBytes;
@@ -72,15 +69,11 @@ export function isNeighborSolicitation(view: DataView, packet: Packet): boolean 
   );
 }
 
-/**
- * Checks whether a solicitation is for duplicate address detection: its source is unspecified (RFC
- * 4862 section 5.4).
- */
+/** Checks for duplicate address detection, whose source is unspecified (RFC 4862 section 5.4). */
 export function isAddressProbe(view: DataView, packet: Packet): boolean {
   return isUnspecified(view, packet.sourceStart);
 }
 
-/** Reads the target address of a Neighbor Solicitation into `target`. */
 export function readSolicitedTarget(view: DataView, packet: Packet, target: AddressWords): void {
   target.read(view, packet.l4Start + TARGET, 6);
 }

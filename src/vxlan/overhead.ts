@@ -4,15 +4,11 @@ import { VXLAN_HEADER_BYTES } from './header.ts';
 /** Sizes of the outer IP header, without options or extension headers. */
 const OUTER_IPV4_HEADER_BYTES = 20;
 const OUTER_IPV6_HEADER_BYTES = 40;
-/**
- * Bytes that encryption adds to a datagram: type and receiver index (8), counter (8),
- * authentication tag (16).
- */
+/** Overhead per datagram: type and receiver index (8), counter (8), authentication tag (16). */
 const ENCRYPTION_OVERHEAD_BYTES = 32;
 
 /** Properties of a VXLAN tunnel that determine its overhead: outer IP version and encryption. */
 export interface TunnelKind {
-  /** True if the outer packet is IPv6. */
   readonly ipv6: boolean;
   /** True if the frame's network is encrypted. */
   readonly encrypted: boolean;
@@ -32,11 +28,7 @@ export function tunnelOverheadBytes({ ipv6, encrypted }: TunnelKind): number {
   return encrypted ? plain + ENCRYPTION_OVERHEAD_BYTES : plain;
 }
 
-/**
- * Returns the size of the largest inner IP packet that fits into one outer packet.
- *
- * @param pathMtuBytes - PMTU of the underlay.
- */
+/** Returns the size of the largest inner IP packet that fits the underlay's PMTU. */
 export function innerMtuBytes(pathMtuBytes: number, kind: TunnelKind): number {
   return pathMtuBytes - tunnelOverheadBytes(kind);
 }

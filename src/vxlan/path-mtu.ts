@@ -3,52 +3,28 @@ import { outerHeaderBytes } from './overhead.ts';
 import { PROBE_HEADER_BYTES } from './path-probe.ts';
 import { PathQuality } from './path-quality.ts';
 
-// Datagram packetization layer path MTU discovery (RFC 8899). All sizes are outer IP packet sizes
-// in bytes.
+// Datagram packetization layer PMTU discovery (RFC 8899). All sizes are of outer IP packets.
 
-/**
- * Base PMTU, used after a black hole is detected (BASE_PLPMTU of RFC 8899). Every IPv6 path and
- * nearly every IPv4 path carries this size.
- */
+/** Size after a black hole (BASE_PLPMTU). Every IPv6 path and nearly every IPv4 path carries it. */
 const BASE_MTU_BYTES = 1280;
-/**
- * Minimum PMTU over IPv4 (RFC 1122), used when even 1280-byte probes are lost. The IPv6 PMTU never
- * goes below 1280.
- */
+/** Minimum PMTU over IPv4 (RFC 1122), used when even 1280-byte probes are lost. */
 const FLOOR_MTU_IPV4_BYTES = 576;
 /** Maximum size of a PMTU probe's IP packet. */
 const IP_PACKET_BYTES_MAX = 65_535;
-/**
- * Maximum consecutive lost PMTU probes before a packet size counts as too large, or a peer as
- * unresponsive.
- */
+/** Number of consecutive lost probes at which a size is too large, or a peer unresponsive. */
 const MAX_PROBES = 3;
 /** Delay before sizes above the current PMTU are probed again (PMTU_RAISE_TIMER of RFC 8899). */
 const RAISE_MS = 600_000;
-/**
- * Interval between probes during a PMTU search, and between the first probes to an unresponsive
- * peer.
- */
+/** Interval between probes during a search, and between the first probes to a silent peer. */
 const SEARCH_INTERVAL_MS = 1_000;
-/**
- * Intervals between confirmations of the current PMTU, and between probes to an unresponsive peer.
- */
+/** Intervals between confirmations of the PMTU, and between probes to a silent peer. */
 const CONFIRM_INTERVAL_MS = 7_500;
 const SILENT_INTERVAL_MS = 10_000;
-/**
- * Relative jitter of all PMTU probe intervals, so that a thousand peers are not probed
- * simultaneously.
- */
+/** Relative jitter of all intervals, so that a thousand peers are not probed at once. */
 const JITTER = 1 / 3;
-/**
- * Maximum number of minimum-size PMTU probes remembered for matching late replies. Covers a minute
- * without replies.
- */
+/** Maximum number of minimum-size probes kept to match late replies. Covers a minute. */
 const PULSES_KEPT = 12;
-/**
- * Maximum number of unanswered minimum-size PMTU probes to a new peer that do not count as packet
- * loss. This grace period lasts about 20 s.
- */
+/** Maximum number of lost minimum-size probes that a new peer is forgiven: about 20 s. */
 const GRACE_PULSES = 4;
 
 /**
@@ -62,7 +38,6 @@ const GRACE_PULSES = 4;
  */
 export type PathState = 'unanswered' | 'confirming' | 'searching' | 'complete' | 'error';
 
-/** PMTU probe that the caller must send. */
 export interface ProbeOrder {
   readonly sequence: number;
   readonly nonce: bigint;
@@ -73,7 +48,6 @@ export interface ProbeOrder {
 export interface PathMtuOptions {
   /** MTU of the route to the peer, in bytes. */
   readonly linkMtuBytes: number;
-  /** True if the underlay is IPv6. */
   readonly ipv6: boolean;
 }
 
@@ -82,10 +56,7 @@ interface Sent {
   readonly nonce: bigint;
   readonly sizeBytes: number;
   isAnswered: boolean;
-  /**
-   * Serial number of this probe's entry in the loss history of {@link PathQuality}. Set only for
-   * minimum-size probes.
-   */
+  /** Serial number in the loss history of {@link PathQuality}. Only for minimum-size probes. */
   outcome?: number;
 }
 
@@ -120,10 +91,7 @@ export class PathMtu {
   #failsBytes: number;
   /** Packet size that the PMTU search is currently probing. */
   #candidateBytes = 0;
-  /**
-   * Number of failed PMTU probes at the current size, and number of consecutive probing attempts
-   * without any reply.
-   */
+  /** Numbers of failed probes at the current size, and of consecutive attempts without a reply. */
   #failures = 0;
   #silences = 0;
   #attempt: Attempt | undefined;
@@ -133,10 +101,7 @@ export class PathMtu {
   /** Recent minimum-size PMTU probes, newest first. The list is BOUNDED by {@link PULSES_KEPT}. */
   #pulses: readonly Sent[] = [];
 
-  /**
-   * @param nowMs - Current time, on the same clock as the `nowMs` of all methods. The first PMTU
-   *   probe is due immediately.
-   */
+  /** @param nowMs - Time on the clock of all methods. The first probe is due at once. */
   constructor(random: Random, options: PathMtuOptions, nowMs: number) {
     this.#random = random;
     this.#maxBytes = Math.min(options.linkMtuBytes, IP_PACKET_BYTES_MAX);
@@ -169,9 +134,7 @@ export class PathMtu {
     return this.#state === 'complete' && this.#attempt === undefined && this.#silences === 0;
   }
 
-  /**
-   * Evaluates PMTU probes that have timed out, and returns the next probes to send if they are due.
-   */
+  /** Evaluates the probes that have timed out, and returns those that are due. */
   tick(nowMs: number): ProbeOrder[] {
     if (this.#attempt !== undefined && nowMs >= this.#attempt.deadlineMs) this.#evaluate(nowMs);
     if (this.#attempt !== undefined || nowMs < this.#nextMs) return [];
@@ -194,11 +157,7 @@ export class PathMtu {
       this.#evaluate(nowMs);
   }
 
-  /**
-   * Processes a "packet too big" signal from the kernel or from ICMP (RFC 8899 section 4.6.2).
-   *
-   * @param limitBytes - Reported MTU, if any.
-   */
+  /** Handles "packet too big" from the kernel or ICMP, with its MTU (RFC 8899 section 4.6.2). */
   tooBig(limitBytes: number | undefined, nowMs: number): void {
     const isLower = limitBytes !== undefined && limitBytes < this.#mtuBytes;
     if (isLower) {
@@ -238,8 +197,7 @@ export class PathMtu {
     if (pulse.outcome !== undefined) this.quality.arrivedLate(pulse.outcome);
     const attempt = this.#attempt;
     if (attempt?.pulse === pulse) {
-      // Shorten the wait for the large PMTU probe's reply. The small probe that was sent after it
-      // has already been answered.
+      // The later, small probe has been answered, so shorten the wait for the large one.
       const soon = attempt.startedMs + this.quality.timeoutMs;
       attempt.deadlineMs = Math.max(nowMs, Math.min(attempt.deadlineMs, soon));
     } else if (this.#state === 'unanswered') {
@@ -247,10 +205,7 @@ export class PathMtu {
     }
   }
 
-  /**
-   * Evaluates the current PMTU probing attempt after all replies have arrived or its deadline has
-   * passed.
-   */
+  /** Evaluates the attempt after all replies have arrived or its deadline has passed. */
   #evaluate(nowMs: number): void {
     const attempt = this.#attempt;
     if (attempt === undefined) return;
@@ -288,10 +243,7 @@ export class PathMtu {
     this.#nextMs = startedMs + this.#jittered(CONFIRM_INTERVAL_MS);
   }
 
-  /**
-   * Handles a PMTU probing attempt in which the peer answered the minimum-size probe but not the
-   * large probe.
-   */
+  /** Handles an attempt in which the peer answered the small probe but not the large one. */
   #failed(nowMs: number, startedMs: number): void {
     this.#silences = 0;
     this.#failures += 1;
@@ -310,9 +262,7 @@ export class PathMtu {
     this.#shrink(startedMs);
   }
 
-  /**
-   * Lowers the PMTU after the current size stopped passing: a black hole (RFC 8899 section 4.3).
-   */
+  /** Lowers the PMTU after a black hole (RFC 8899 section 4.3). */
   #shrink(startedMs: number): void {
     this.#failsBytes = this.#mtuBytes;
     if (this.#mtuBytes > this.#baseBytes) {
@@ -326,10 +276,7 @@ export class PathMtu {
     this.#state = 'error';
   }
 
-  /**
-   * Handles a probing attempt in which even the minimum-size probe got no reply, which proves
-   * nothing about the PMTU.
-   */
+  /** Handles an attempt in which even the small probe was lost, which proves nothing. */
   #noReply(nowMs: number, startedMs: number): void {
     this.#silences += 1;
     const isSilent = this.#silences >= MAX_PROBES;
@@ -364,36 +311,23 @@ export class PathMtu {
   }
 }
 
-/**
- * Common link MTUs in ascending order, from RFC 1191 section 7.1 and from current tunnels and
- * clouds.
- */
+/** Common link MTUs, ascending: from RFC 1191 section 7.1 and current tunnels and clouds. */
 const COMMON_MTUS: readonly number[] = [
   576, 1006, 1200, 1280, 1320, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1472, 1480, 1492, 1500,
   2002, 4352, 8166, 8500, 8896, 8950, 9000, 9216, 16_384, 32_000, 65_535,
 ];
-/**
- * Resolution of the PMTU search. It ends when the passing and failing sizes differ by at most this
- * many bytes.
- */
+/** The search ends when the passing and failing sizes differ by at most this much. */
 const GAP_BYTES = 8;
 
-/**
- * Known bounds of a PMTU. Size `passes` reaches the peer. Size `fails` does not, or exceeds the
- * link MTU.
- */
+/** Bounds of a PMTU: `passes` reaches the peer, and `fails` does not or exceeds the link MTU. */
 export interface MtuBracket {
   readonly passes: number;
   readonly fails: number;
 }
 
 /**
- * Returns the next packet size for the PMTU search; RFC 8899 section 5.3.1 leaves the algorithm
- * open. Tries the link MTU first, then bisects the common MTUs, then bisects the remaining range.
- *
- * @param bracket - Known bounds, as outer IP packet sizes in bytes.
- * @param maxBytes - Link MTU.
- * @returns undefined if the search is complete
+ * Returns the next size to probe, or undefined at the end. RFC 8899 section 5.3.1 leaves the
+ * algorithm open. Tries the link MTU `maxBytes`, then bisects the common MTUs, then the rest.
  */
 export function nextProbeBytes(bracket: MtuBracket, maxBytes: number): number | undefined {
   const { passes, fails } = bracket;

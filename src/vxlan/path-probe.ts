@@ -17,7 +17,6 @@ export const PROBE_BYTES_MAX = 65_507;
 /** Sequence number of the probes of `weft doctor`, whose arrival the receiver counts. */
 export const COUNTED_SEQUENCE = 0xffff_ffff;
 
-/** Fields of a PMTU probe or its reply. */
 export interface PathProbe {
   /** UDP payload length of the probe. A reply echoes the length that the peer received. */
   readonly sizeBytes: number;
@@ -30,9 +29,8 @@ export interface PathProbe {
 }
 
 /**
- * Writes a probe, padded to `probe.sizeBytes` bytes.
+ * Writes a probe as a UDP payload at `offset`, padded to `probe.sizeBytes`.
  *
- * @param offset - Byte offset of the UDP payload.
  * @throws {RangeError} if the size is not in [PROBE_HEADER_BYTES, PROBE_BYTES_MAX]
  */
 export function writeProbe(target: DataView, offset: number, probe: PathProbe): void {
@@ -75,11 +73,7 @@ export function answerProbe(view: DataView, offset: number, length: number): num
   return PROBE_HEADER_BYTES;
 }
 
-/**
- * Parses the probe reply in [offset, offset + length).
- *
- * @returns undefined if the datagram is not a valid reply
- */
+/** Returns undefined if [offset, offset + length) is not a valid reply. */
 export function readProbeReply(
   view: DataView,
   offset: number,

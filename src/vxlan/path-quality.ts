@@ -1,22 +1,15 @@
-/** Round-trip times to a peer, in microseconds. */
 export interface RoundTrips {
   /** Smoothed round-trip time (SRTT of RFC 6298 section 2). */
   readonly smoothedUs: number;
-  /** Minimum round-trip time observed. */
   readonly minUs: number;
   readonly lastUs: number;
 }
 
-/**
- * Number of recent probes from which the loss ratio is computed. Each takes one bit of an integer.
- */
+/** Number of recent probes that give the loss ratio. Each takes one bit of an integer. */
 export const LOSS_WINDOW_PROBES = 32;
 /** Timeout of a probe before the first round trip is measured (RFC 6298 section 2.1). */
 const FIRST_TIMEOUT_MS = 1_000;
-/**
- * Bounds of the probe timeout. A shorter timeout would misjudge a busy peer; a longer one would
- * delay black hole detection.
- */
+/** A shorter timeout would misjudge a busy peer; a longer one would find black holes late. */
 const TIMEOUT_MIN_MS = 200;
 const TIMEOUT_MAX_MS = 3_000;
 /** Smoothing gains alpha and beta of RFC 6298 section 2.3. */
@@ -41,10 +34,7 @@ export class PathQuality {
     return { smoothedUs: this.#smoothedUs, minUs: this.#minUs, lastUs: this.#lastUs };
   }
 
-  /**
-   * Fraction of the last {@link LOSS_WINDOW_PROBES} probes that were lost. Undefined until a probe
-   * is recorded as answered or lost.
-   */
+  /** Lost share of the last {@link LOSS_WINDOW_PROBES} probes. Undefined before any outcome. */
   get lossRatio(): number | undefined {
     if (this.#decided === 0) return undefined;
     let lost = 0;
@@ -78,11 +68,7 @@ export class PathQuality {
     this.#lastUs = rttUs;
   }
 
-  /**
-   * Records whether a probe was lost.
-   *
-   * @returns the outcome's serial number, for {@link PathQuality.arrivedLate}
-   */
+  /** Records an outcome, and returns its serial number for {@link PathQuality.arrivedLate}. */
   decided(isLost: boolean): number {
     this.#outcomes = (this.#outcomes << 1) | (isLost ? 1 : 0);
     this.#decided = Math.min(LOSS_WINDOW_PROBES, this.#decided + 1);
