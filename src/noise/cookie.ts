@@ -33,9 +33,7 @@ export interface CookieDeps {
   readonly random: Random;
 }
 
-/**
- * Verifies the MACs of incoming handshake messages and issues cookies. Keeps no per-sender state.
- */
+/** Verifies the MACs of handshake messages and issues cookies. Keeps no per-sender state. */
 export class CookieChecker {
   readonly #deps: CookieDeps;
   readonly #mac1Key: Uint8Array;
@@ -50,20 +48,14 @@ export class CookieChecker {
     this.#cookieKey = cookieKeyOf(deps.crypto, publicKey);
   }
 
-  /**
-   * Checks whether a handshake message has a valid WireGuard mac1, which proves that its sender
-   * knows this node's public key.
-   */
+  /** Checks mac1, which proves that the sender knows this node's public key. */
   hasMac1(message: Uint8Array): boolean {
     const body = message.subarray(0, -2 * MAC_BYTES);
     const mac1 = message.subarray(-2 * MAC_BYTES, -MAC_BYTES);
     return equalBytes(truncatedMac(this.#deps.crypto, this.#mac1Key, body), mac1);
   }
 
-  /**
-   * Checks whether a handshake message has a valid WireGuard mac2, which proves that its sender can
-   * receive at its source address.
-   */
+  /** Checks mac2, which proves that the sender can receive at its source address. */
   hasMac2(message: Uint8Array, source: Uint8Array): boolean {
     if (this.#deps.clock.nowMs() >= this.#secretUntilMs) return false;
     const body = message.subarray(0, -MAC_BYTES);
@@ -114,10 +106,7 @@ export class CookieJar {
     this.#cookieKey = cookieKeyOf(deps.crypto, publicKey);
   }
 
-  /**
-   * Writes WireGuard's mac1 and mac2 fields into a handshake message. mac2 stays zero unless this
-   * node holds a valid cookie from the peer.
-   */
+  /** Writes mac1 and mac2 into a message. mac2 stays zero without a valid cookie from the peer. */
   addMacs(message: Uint8Array): void {
     const { crypto, clock } = this.#deps;
     const mac1 = truncatedMac(crypto, this.#mac1Key, message.subarray(0, -2 * MAC_BYTES));
@@ -128,10 +117,7 @@ export class CookieJar {
     message.set(mac2, message.length - MAC_BYTES);
   }
 
-  /**
-   * Decrypts and stores the anti-DoS cookie from a peer's cookie reply. Returns false if the reply
-   * does not match the last handshake message sent.
-   */
+  /** Stores the cookie of a reply. Returns false if it does not match the last message sent. */
   accept(nonce: Uint8Array, sealedCookie: Uint8Array): boolean {
     if (this.#lastMac1 === undefined) return false;
     try {

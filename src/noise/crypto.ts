@@ -19,10 +19,7 @@ export interface NoiseCrypto {
   generateKeyPair(): KeyPair;
   /** Derives the X25519 public key from a private key, and returns both keys. */
   keyPair(privateKey: Uint8Array): KeyPair;
-  /**
-   * Computes the X25519 shared secret. Returns undefined if the result is all zeros (RFC 7748
-   * section 6.1).
-   */
+  /** Computes the X25519 shared secret, or undefined if it is all zeros (RFC 7748 section 6.1). */
   dh(privateKey: Uint8Array, publicKey: Uint8Array): Uint8Array | undefined;
   sha256(data: Uint8Array): Uint8Array;
   hmacSha256(key: Uint8Array, data: Uint8Array): Uint8Array;
@@ -47,7 +44,6 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return difference === 0;
 }
 
-/** Concatenates `parts` into a new array. */
 export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
   const joined = new Uint8Array(parts.reduce((length, part) => length + part.length, 0));
   let offset = 0;

@@ -9,13 +9,9 @@ import { INITIATION_OVERHEAD_BYTES, RESPONSE_OVERHEAD_BYTES } from './handshake.
 //   3 cookie      | receiver | nonce 24 | encrypted cookie 32 |                          64 bytes
 //   4 data        | receiver | counter u64 big-endian | ciphertext | tag |        32 bytes and more
 
-/** Size of a TAI64N timestamp. */
 export const TAI64N_BYTES = 12;
 
-/**
- * Type codes of the WireGuard-style messages. The data plane uses this first byte to distinguish
- * them from VXLAN packets, whose first byte is 8.
- */
+/** First byte of each message, which distinguishes it from VXLAN, whose first byte is 8. */
 export const MESSAGE_INITIATION = 1;
 export const MESSAGE_RESPONSE = 2;
 export const MESSAGE_COOKIE_REPLY = 3;
@@ -39,23 +35,16 @@ export const RESPONSE_BYTES: number = RESPONSE_NOISE + RESPONSE_OVERHEAD_BYTES +
 
 const COOKIE_NONCE = 8;
 const COOKIE_SEALED = COOKIE_NONCE + COOKIE_NONCE_BYTES;
-/**
- * Size of a WireGuard-style cookie reply, which a node under load sends instead of processing a
- * handshake.
- */
+/** Size of a cookie reply, which a node under load sends instead of processing a handshake. */
 export const COOKIE_REPLY_BYTES: number = COOKIE_SEALED + MAC_BYTES + TAG_BYTES;
 
 /** Size of an encrypted data message's header, including the nonce counter. */
 export const DATA_HEADER_BYTES = 16;
-/** Offset of the nonce counter in an encrypted data message. */
 export const DATA_COUNTER_OFFSET = 8;
 /** Overhead of an encrypted data message: header plus authentication tag. */
 export const DATA_OVERHEAD_BYTES: number = DATA_HEADER_BYTES + TAG_BYTES;
 
-/**
- * TAI64 timestamp of the Unix epoch, as two 32-bit words: 2^62, plus TAI's lead of 10 s over UTC in
- * 1970.
- */
+/** TAI64 of the Unix epoch in two words: 2^62, plus TAI's lead of 10 s over UTC in 1970. */
 const EPOCH_HIGH = 0x4000_0000;
 const EPOCH_LOW = 10;
 
@@ -79,9 +68,7 @@ export type HandshakeMessage =
       readonly sealedCookie: Uint8Array;
     };
 
-/**
- * Decodes a handshake message. Returns undefined if the type is unknown or the size is not exact.
- */
+/** Returns undefined if the type is unknown or the size is not exact. */
 export function decodeHandshake(bytes: Uint8Array): HandshakeMessage | undefined {
   const [type] = bytes;
   if (type === MESSAGE_INITIATION && bytes.length === INITIATION_BYTES) {
@@ -105,20 +92,14 @@ export function decodeHandshake(bytes: Uint8Array): HandshakeMessage | undefined
   return undefined;
 }
 
-/**
- * Encodes a Noise handshake initiation. The caller fills in WireGuard's mac1 and mac2 fields
- * afterwards.
- */
+/** Encodes an initiation. The caller fills in mac1 and mac2 afterwards. */
 export function encodeInitiation(sender: number, noise: Uint8Array): Uint8Array {
   const bytes = startMessage(MESSAGE_INITIATION, INITIATION_BYTES, sender);
   bytes.set(noise, INITIATION_NOISE);
   return bytes;
 }
 
-/**
- * Encodes a Noise handshake response. The caller fills in WireGuard's mac1 and mac2 fields
- * afterwards.
- */
+/** Encodes a response. The caller fills in mac1 and mac2 afterwards. */
 export function encodeResponse(sender: number, receiver: number, noise: Uint8Array): Uint8Array {
   const bytes = startMessage(MESSAGE_RESPONSE, RESPONSE_BYTES, sender);
   writeIndex(bytes, RESPONSE_RECEIVER, receiver);
@@ -126,10 +107,7 @@ export function encodeResponse(sender: number, receiver: number, noise: Uint8Arr
   return bytes;
 }
 
-/**
- * Encodes a WireGuard-style cookie reply. `receiver` is the session index that the peer put in the
- * rejected handshake message.
- */
+/** Encodes a cookie reply. `receiver` is the peer's index in the rejected message. */
 export function encodeCookieReply(
   receiver: number,
   nonce: Uint8Array,
@@ -141,10 +119,7 @@ export function encodeCookieReply(
   return bytes;
 }
 
-/**
- * Returns the fixed first eight bytes of a session's encrypted data messages: the type and the
- * peer's session index.
- */
+/** Returns the first eight bytes of a session's data messages: type and the peer's index. */
 export function dataHeader(receiver: number): Uint8Array {
   return startMessage(MESSAGE_DATA, DATA_COUNTER_OFFSET, receiver);
 }

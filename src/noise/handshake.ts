@@ -7,15 +7,9 @@ import {
   TAG_BYTES,
 } from './crypto.ts';
 
-/**
- * Noise protocol name (Noise specification, section 8), which is hashed into every handshake
- * transcript.
- */
+/** Protocol name (Noise specification, section 8), which is hashed into every transcript. */
 const NOISE_PROTOCOL = 'Noise_IK_25519_AESGCM_SHA256';
-/**
- * Overhead of the first Noise IK message (initiation): ephemeral key, static key and two
- * authentication tags.
- */
+/** Overhead of the first IK message: ephemeral key, static key and two authentication tags. */
 export const INITIATION_OVERHEAD_BYTES: number = KEY_BYTES + KEY_BYTES + 2 * TAG_BYTES;
 /** Overhead of the second Noise IK message (response): ephemeral key and one authentication tag. */
 export const RESPONSE_OVERHEAD_BYTES: number = KEY_BYTES + TAG_BYTES;
@@ -33,7 +27,6 @@ export interface HandshakeIdentity {
   readonly prologue: Uint8Array;
 }
 
-/** Transport keys derived from a completed handshake. */
 export interface TransportKeys {
   readonly sendKey: Uint8Array;
   readonly receiveKey: Uint8Array;
@@ -45,7 +38,6 @@ export interface TransportKeys {
  * initiator knows the responder's static key in advance, and sends its own static key encrypted.
  */
 export class InitiatorHandshake {
-  /** First Noise handshake message (initiation), to be sent to the responder. */
   readonly message: Uint8Array;
   readonly #identity: HandshakeIdentity;
   readonly #ephemeral: KeyPair;
@@ -117,10 +109,7 @@ export class InitiatorHandshake {
  * that unknown initiators are rejected early.
  */
 export class ResponderHandshake {
-  /**
-   * Static public key of the handshake's initiator. The key is authenticated only once
-   * {@link ResponderHandshake.openPayload} succeeds.
-   */
+  /** The initiator's static key. It is authenticated only once `openPayload` succeeds. */
   readonly remoteKey: Uint8Array;
   readonly #identity: HandshakeIdentity;
   readonly #remoteEphemeral: Uint8Array;
@@ -140,11 +129,7 @@ export class ResponderHandshake {
     this.#state = state;
   }
 
-  /**
-   * Decrypts the initiator's static key from the first Noise handshake message.
-   *
-   * @returns undefined if the message was not created for this node's static key and prologue
-   */
+  /** Decrypts the initiator's key. Returns undefined for another responder's key or prologue. */
   static read(identity: HandshakeIdentity, message: Uint8Array): ResponderHandshake | undefined {
     if (message.length < INITIATION_OVERHEAD_BYTES) return undefined;
     const { crypto, staticKeys } = identity;
@@ -158,22 +143,14 @@ export class ResponderHandshake {
     return new ResponderHandshake(identity, message, remoteKey, state);
   }
 
-  /**
-   * Decrypts the payload of the handshake initiation, which authenticates the initiator's static
-   * key. Returns undefined if authentication fails.
-   */
+  /** Decrypts the payload, which authenticates the initiator. Returns undefined on failure. */
   openPayload(): Uint8Array | undefined {
     const { crypto, staticKeys } = this.#identity;
     if (!mixDh(this.#state, crypto, staticKeys.privateKey, this.remoteKey)) return undefined;
     return this.#state.decryptAndHash(this.#encryptedPayload);
   }
 
-  /**
-   * Creates the Noise handshake response and the transport keys. Call after
-   * {@link ResponderHandshake.openPayload}.
-   *
-   * @returns undefined if one of the initiator's keys is a low-order point
-   */
+  /** Creates the response and the keys, after `openPayload`. Undefined for a low-order point. */
   respond(
     ephemeral: KeyPair,
     payload: Uint8Array,
@@ -201,8 +178,7 @@ class SymmetricState {
   #nonce = 0;
 
   /**
-   * @param protocolName - Noise protocol name of at most 32 ASCII characters, such as
-   *   `Noise_IK_25519_AESGCM_SHA256`.
+   * @param protocolName - At most 32 ASCII characters.
    * @param prologue - Data on which both peers must agree in advance.
    */
   constructor(crypto: NoiseCrypto, protocolName: string, prologue: Uint8Array) {
@@ -239,10 +215,7 @@ class SymmetricState {
     return ciphertext;
   }
 
-  /**
-   * Decrypts part of a Noise handshake message and mixes the ciphertext into the transcript hash.
-   * If authentication fails, returns undefined and changes nothing.
-   */
+  /** Decrypts, and hashes the ciphertext. A forgery returns undefined and changes nothing. */
   decryptAndHash(ciphertext: Uint8Array): Uint8Array | undefined {
     if (this.#key === undefined) {
       this.mixHash(ciphertext);
@@ -261,10 +234,7 @@ class SymmetricState {
     return hkdf(this.#crypto, this.#chainingKey, EMPTY);
   }
 
-  /**
-   * Returns an independent copy of the Noise handshake state, so that reading a forged message
-   * cannot corrupt the original.
-   */
+  /** Returns an independent copy, so that reading a forged message cannot corrupt the original. */
   clone(): SymmetricState {
     const copy = new SymmetricState(this.#crypto, '', EMPTY);
     copy.#chainingKey = this.#chainingKey;
@@ -281,10 +251,7 @@ function begin(identity: HandshakeIdentity, responderKey: Uint8Array): Symmetric
   return state;
 }
 
-/**
- * Mixes a Diffie-Hellman shared secret into the Noise chaining key. Returns false if the peer's
- * public key is a low-order point.
- */
+/** Mixes a shared secret into the chaining key. Returns false for a low-order public key. */
 function mixDh(
   state: SymmetricState,
   crypto: NoiseCrypto,

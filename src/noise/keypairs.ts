@@ -5,20 +5,11 @@
  */
 export const SESSION_LANES_MAX = 8;
 
-/**
- * Keys of one Noise session. Holds only plain values, because the object is copied to the data
- * plane's worker threads.
- */
+/** Keys of one session. Holds only plain values, because it is copied to the packet threads. */
 export interface Keypair {
-  /**
-   * Index by which this node recognizes the Noise session in the peer's encrypted messages.
-   * Nonzero, at most 31 bits, and unique on this node.
-   */
+  /** Index of the session in the peer's messages. Nonzero, at most 31 bits, and unique here. */
   readonly localIndex: number;
-  /**
-   * Index by which the peer recognizes the Noise session in this node's encrypted messages. An
-   * unsigned 32-bit number.
-   */
+  /** Index of the session in this node's messages. An unsigned 32-bit number. */
   readonly remoteIndex: number;
   /** AES-256 keys of the Noise session, one for each direction. */
   readonly sendKey: Uint8Array;
@@ -56,17 +47,13 @@ export class Keypairs {
     return this.all().find((pair) => pair.localIndex === localIndex);
   }
 
-  /**
-   * Adds the Noise session from a handshake that this node initiated. Returns the older sessions
-   * that are discarded to make room.
-   */
+  /** Adds a session that this node initiated. Returns the sessions that it displaces. */
   addInitiated(pair: Keypair): Keypair[] {
     const ended = [this.#previous];
     if (this.#next === undefined) {
       this.#previous = this.#current;
     } else {
-      // The peer is about to send with the unconfirmed Noise session (`next`), so keep that session
-      // and discard the current one.
+      // The peer is about to send with the unconfirmed session, so keep that instead of this one.
       ended.push(this.#current);
       this.#previous = this.#next;
       this.#next = undefined;
@@ -75,10 +62,7 @@ export class Keypairs {
     return ended.filter((each) => each !== undefined);
   }
 
-  /**
-   * Adds the Noise session from a handshake that the peer initiated. Returns the older sessions
-   * that are discarded to make room.
-   */
+  /** Adds a session that the peer initiated. Returns the sessions that it displaces. */
   addAnswered(pair: Keypair): Keypair[] {
     const ended = [this.#previous, this.#next];
     this.#previous = undefined;
@@ -86,10 +70,7 @@ export class Keypairs {
     return ended.filter((each) => each !== undefined);
   }
 
-  /**
-   * Makes the unconfirmed Noise session (`next`) current after the peer has sent data with it.
-   * Returns the older session that is discarded, if any.
-   */
+  /** Makes `next` current after the peer has sent data with it. Returns any displaced session. */
   confirmNext(): Keypair[] {
     if (this.#next === undefined) return [];
     const ended = [this.#previous];
@@ -99,10 +80,7 @@ export class Keypairs {
     return ended.filter((each) => each !== undefined);
   }
 
-  /**
-   * Removes and returns the peer's Noise sessions for which `isOver` returns true, such as expired
-   * sessions.
-   */
+  /** Removes and returns the sessions that `isOver` selects. */
   end(isOver: (pair: Keypair) => boolean): Keypair[] {
     const ended = this.all().filter(isOver);
     const keep = (pair: Keypair | undefined): Keypair | undefined =>

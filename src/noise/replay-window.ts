@@ -1,19 +1,10 @@
-/**
- * Number of bits in the anti-replay window's ring bitmap, as in Linux's WireGuard
- * (drivers/net/wireguard/noise.h).
- */
+/** Size of the ring bitmap, as in Linux's WireGuard (drivers/net/wireguard/noise.h). */
 const RING_BITS = 8_192;
 const RING_WORDS = RING_BITS / 32;
 const WORD_MASK = RING_WORDS - 1;
-/**
- * Maximum distance by which an accepted message's counter may lag the newest counter. Equals the
- * anti-replay bitmap's size minus one 32-bit word.
- */
+/** Maximum distance by which an accepted counter may lag the newest one. */
 export const REPLAY_WINDOW: number = RING_BITS - 32;
-/**
- * Size of an anti-replay window in 32-bit words: a lock, the newest message counter (two words),
- * and the ring bitmap.
- */
+/** Size of a window in 32-bit words: a lock, the newest counter (two words), and the bitmap. */
 export const REPLAY_WINDOW_WORDS: number = 3 + RING_WORDS;
 
 const LOCK = 0;
@@ -32,11 +23,7 @@ export class ReplayWindow {
   readonly #words: Int32Array;
   readonly #start: number;
 
-  /**
-   * @param words - Memory for the anti-replay window: a view of an ArrayBuffer, or of a
-   *   SharedArrayBuffer used by several threads.
-   * @param start - Index of the first of this window's {@link REPLAY_WINDOW_WORDS} words.
-   */
+  /** Uses {@link REPLAY_WINDOW_WORDS} words from `start` on, which threads may share. */
   constructor(words: Int32Array, start: number) {
     this.#words = words;
     this.#start = start;
@@ -65,8 +52,7 @@ export class ReplayWindow {
     const start = this.#start;
     const newestHigh = words[start + NEWEST_HIGH] ?? 0;
     const newestLow = words[start + NEWEST_LOW] ?? 0;
-    // The difference between two 64-bit message counters loses precision above 2^53. That is
-    // harmless, because such a difference far exceeds the replay window.
+    // The difference loses precision above 2^53, which is harmless so far outside the window.
     const ahead = ((high >>> 0) - (newestHigh >>> 0)) * 2 ** 32 + ((low >>> 0) - (newestLow >>> 0));
     if (ahead > 0) {
       this.#clearBetween(newestLow >>> 5, low >>> 5, ahead > REPLAY_WINDOW);
@@ -82,10 +68,7 @@ export class ReplayWindow {
     return (seen & bit) === 0;
   }
 
-  /**
-   * Clears the bitmap words that the anti-replay window reuses as it advances. Word indexes wrap
-   * around the ring bitmap.
-   */
+  /** Clears the words that the window reuses as it advances. Indexes wrap around the ring. */
   #clearBetween(from: number, to: number, isAll: boolean): void {
     const words = this.#words;
     const first = this.#start + RING;

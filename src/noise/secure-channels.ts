@@ -25,10 +25,7 @@ import {
 } from './secure-effects.ts';
 import { type PeerDeps, type PeerSpec, SecurePeer, type SessionActivity } from './secure-peer.ts';
 
-/**
- * Minimum increment between handshake timestamps (1 microsecond), used when the clock has not
- * advanced.
- */
+/** Minimum increment between handshake timestamps, used when the clock has not advanced. */
 const TIMESTAMP_STEP_MS = 0.001;
 
 const SECOND_MS = 1_000;
@@ -68,16 +65,10 @@ export class SecureChannels {
   readonly #peerDeps: PeerDeps;
   readonly #checker: CookieChecker;
   readonly #load: HandshakeLoad;
-  /**
-   * Encrypted channel state of each peer, by node ID. The map is BOUNDED by the number of nodes
-   * that the manager authorizes.
-   */
+  /** Peers by node ID. BOUNDED by the number of nodes that the manager authorizes. */
   readonly #peers = new Map<string, SecurePeer>();
   readonly #byKey = new Map<string, SecurePeer>();
-  /**
-   * Map from the local index of each Noise session or pending handshake to its peer. The map is
-   * BOUNDED to four entries per peer.
-   */
+  /** Peers by the local index of each session or pending handshake. BOUNDED to four per peer. */
   readonly #byIndex = new Map<number, SecurePeer>();
   #lastTimestampMs: number;
 
@@ -98,10 +89,7 @@ export class SecureChannels {
     };
   }
 
-  /**
-   * Time at which the next handshake or session timer expires and {@link SecureChannels.tick} must
-   * run, on the monotonic clock.
-   */
+  /** Time at which {@link SecureChannels.tick} must run, on the monotonic clock. */
   get deadlineMs(): number {
     let deadlineMs = Number.POSITIVE_INFINITY;
     for (const peer of this.#peers.values()) deadlineMs = Math.min(deadlineMs, peer.deadlineMs);
@@ -163,10 +151,7 @@ export class SecureChannels {
     return peer.receiveResponse(message.receiver, message.sender, message.noise, from);
   }
 
-  /**
-   * Confirms a Noise session that the peer initiated, after the session's first authenticated data
-   * message has arrived.
-   */
+  /** Confirms a session that the peer initiated, after its first authenticated data message. */
   confirmed(localIndex: number): SecureEffect[] {
     return this.#byIndex.get(localIndex)?.confirmed(localIndex) ?? [];
   }
@@ -180,10 +165,7 @@ export class SecureChannels {
     return peer?.moved({ address, port: peer.endpoint.port }) ?? [];
   }
 
-  /**
-   * Updates the keepalive and rekey timers from each Noise session's message counts since the last
-   * call. Call about once a second.
-   */
+  /** Updates the timers from the message counts since the last call. Call about once a second. */
   active(activities: readonly SessionActivity[]): SecureEffect[] {
     return activities.flatMap(
       (activity) => this.#byIndex.get(activity.localIndex)?.active(activity) ?? [],
@@ -198,7 +180,6 @@ export class SecureChannels {
     );
   }
 
-  /** Returns the status of the encrypted channel to each peer. */
   status(): SecureChannelStatus[] {
     const nowMs = this.#deps.clock.nowMs();
     return Array.from(this.#peers.values(), (peer) => {
@@ -212,10 +193,7 @@ export class SecureChannels {
     });
   }
 
-  /**
-   * Handles a Noise handshake initiation. Rejects unknown peers before spending a second
-   * Diffie-Hellman operation on the payload.
-   */
+  /** Rejects unknown peers before spending a second Diffie-Hellman operation on the payload. */
   #receiveInitiation(
     message: HandshakeMessage & { readonly type: typeof MESSAGE_INITIATION },
     from: Endpoint,
@@ -245,10 +223,7 @@ export class SecureChannels {
     return tai64n(this.#lastTimestampMs);
   }
 
-  /**
-   * Reserves a random index that identifies a Noise session in messages. The index has 31 bits, so
-   * that V8 stores it as a small integer during packet forwarding.
-   */
+  /** Reserves a random session index. It has 31 bits, so that V8 keeps it a small integer. */
   #newIndex(peer: SecurePeer): number {
     for (;;) {
       const bytes = this.#deps.random.bytes(4);
@@ -260,29 +235,20 @@ export class SecureChannels {
   }
 }
 
-/**
- * Detects when handshake messages arrive too fast. Under load, rate-limits each source address that
- * has presented a valid cookie.
- */
+/** Detector of handshake floods, which then rate-limits each address with a valid cookie. */
 class HandshakeLoad {
   readonly #clock: Clock;
   #second = Number.NEGATIVE_INFINITY;
   #messages = 0;
   #underLoadUntilMs = Number.NEGATIVE_INFINITY;
-  /**
-   * Token buckets that rate-limit handshakes, by source address, least recently used first. The map
-   * is BOUNDED by {@link LIMITED_ADDRESSES_MAX}.
-   */
+  /** Buckets by address, least recently used first. BOUNDED by {@link LIMITED_ADDRESSES_MAX}. */
   readonly #buckets = new Map<string, Bucket>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /**
-   * Counts one received handshake message. Returns true if the recent handshake rate is so high
-   * that senders must present a cookie.
-   */
+  /** Counts a message. Returns true if the rate is so high that senders must present a cookie. */
   count(): boolean {
     const nowMs = this.#clock.nowMs();
     const second = Math.floor(nowMs / SECOND_MS);
@@ -294,10 +260,7 @@ class HandshakeLoad {
     return nowMs < this.#underLoadUntilMs;
   }
 
-  /**
-   * Charges one handshake message to the token bucket of a source address. Returns false if the
-   * address is rate-limited.
-   */
+  /** Charges a message to the bucket of its address. Returns false if that is rate-limited. */
   allows(address: Ip): boolean {
     const nowMs = this.#clock.nowMs();
     const key = formatIp(address);
@@ -314,10 +277,7 @@ class HandshakeLoad {
     return true;
   }
 
-  /**
-   * Deletes the rate limiter's token buckets that have refilled completely, because a full bucket
-   * equals a new bucket.
-   */
+  /** Deletes the buckets that have refilled completely, because they equal new buckets. */
   #forgetFull(nowMs: number): void {
     const fullAfterMs = (LOADED_BURST / LOADED_MESSAGES_PER_SECOND) * SECOND_MS;
     for (const [key, bucket] of this.#buckets) {

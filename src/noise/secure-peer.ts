@@ -33,7 +33,6 @@ const EMPTY = new Uint8Array();
 
 /** Node that the manager has authorized for an encrypted channel with this node. */
 export interface PeerSpec {
-  /** Node ID of the peer. */
   readonly id: string;
   /** Static X25519 public key of the peer, 32 bytes. */
   readonly publicKey: Uint8Array;
@@ -41,10 +40,7 @@ export interface PeerSpec {
   readonly endpoint: Endpoint;
 }
 
-/**
- * Numbers of messages sent and received on one Noise session since the data plane's previous
- * report.
- */
+/** Numbers of messages on one session since the data plane's previous report. */
 export interface SessionActivity {
   readonly localIndex: number;
   /** Numbers of encrypted data messages sent and received, excluding keepalives. */
@@ -55,20 +51,13 @@ export interface SessionActivity {
   readonly keepalivesReceived: number;
 }
 
-/** Dependencies that a node's encrypted channels to all peers share. */
 export interface PeerDeps {
   readonly identity: HandshakeIdentity;
   readonly clock: Clock;
   readonly random: Random;
-  /**
-   * Returns a TAI64N timestamp for a handshake initiation, later than all timestamps returned
-   * before.
-   */
+  /** Returns a TAI64N timestamp for an initiation, later than all earlier ones. */
   readonly timestamp: () => Uint8Array;
-  /**
-   * Reserves a local index that identifies a Noise handshake or session with `peer` in incoming
-   * messages.
-   */
+  /** Reserves the local index by which incoming messages name a handshake or session. */
   readonly newIndex: (peer: SecurePeer) => number;
   readonly releaseIndex: (index: number) => void;
 }
@@ -91,35 +80,21 @@ export class SecurePeer {
   readonly #deps: PeerDeps;
   readonly #keypairs = new Keypairs();
   readonly #cookies: CookieJar;
-  /**
-   * True if this node has the smaller public key, so that its handshake wins when both peers
-   * initiate simultaneously.
-   */
+  /** True if this node has the smaller public key, which wins if both peers initiate at once. */
   readonly #winsTie: boolean;
   #endpoint: Endpoint;
-  /**
-   * Source address of the peer's latest handshake initiation. Becomes the peer's address once a
-   * data message confirms the new session.
-   */
+  /** Source of the latest initiation. Becomes the peer's address once data confirms the session. */
   #nextEndpoint: Endpoint | undefined;
   #attempt: Attempt | undefined;
   #lastHandshakeSentMs = DISTANT_PAST;
   #lastTimestamp: Uint8Array = new Uint8Array(TAI64N_BYTES);
   #lastInitiationMs = DISTANT_PAST;
-  /**
-   * Total number of messages sent on the Noise session `#countedIndex`. A high total triggers a
-   * rekey.
-   */
+  /** Number of messages sent on the session `#countedIndex`. A high total triggers a rekey. */
   #sentTotal = 0;
   #countedIndex = 0;
-  /**
-   * Time at which a keepalive is due, because data was received and nothing has been sent since.
-   */
+  /** Time of a keepalive, because data was received and nothing has been sent since. */
   #keepaliveAtMs = NEVER;
-  /**
-   * Time at which a new handshake starts, because data was sent and nothing has been received
-   * since.
-   */
+  /** Time of a new handshake, because data was sent and nothing has been received since. */
   #newHandshakeAtMs = NEVER;
 
   constructor(deps: PeerDeps, spec: PeerSpec) {
@@ -145,10 +120,7 @@ export class SecurePeer {
     return this.#attempt !== undefined;
   }
 
-  /**
-   * Time at which this peer's next handshake or session timer expires, on the monotonic clock.
-   * {@link SecurePeer.tick} must run then.
-   */
+  /** Time at which {@link SecurePeer.tick} must run, on the monotonic clock. */
   get deadlineMs(): number {
     const oldest = Math.min(...this.#keypairs.all().map((pair) => pair.createdAtMs));
     const retryAtMs = this.#attempt?.retryAtMs ?? NEVER;
@@ -160,9 +132,7 @@ export class SecurePeer {
     );
   }
 
-  /**
-   * Starts a Noise handshake because the data plane has packets for the peer but no session keys.
-   */
+  /** Starts a handshake because the data plane has packets for the peer but no keys. */
   wantSession(): SecureEffect[] {
     return this.#initiate();
   }
@@ -186,10 +156,7 @@ export class SecurePeer {
     return effects;
   }
 
-  /**
-   * Updates the keepalive and rekey timers from the numbers of messages that a Noise session sent
-   * and received.
-   */
+  /** Updates the keepalive and rekey timers from a session's message counts. */
   active(activity: SessionActivity): SecureEffect[] {
     const pair = this.#keypairs.find(activity.localIndex);
     if (pair === undefined) return [];
@@ -212,10 +179,7 @@ export class SecurePeer {
     return isOld || isUsedUp ? this.#initiate() : [];
   }
 
-  /**
-   * Starts to use a Noise session that the peer initiated, after the session's first authenticated
-   * data message has arrived.
-   */
+  /** Starts to use a session that the peer initiated, after its first authenticated data. */
   confirmed(localIndex: number): SecureEffect[] {
     if (this.#keypairs.next?.localIndex !== localIndex) return [];
     const effects = this.#ended(this.#keypairs.confirmNext());
@@ -224,19 +188,14 @@ export class SecurePeer {
     return effects;
   }
 
-  /**
-   * Updates the peer's address after an authenticated message has arrived from a new address
-   * (roaming).
-   */
+  /** Follows the peer after an authenticated message from a new address (roaming). */
   moved(endpoint: Endpoint): SecureEffect[] {
     if (isSameEndpoint(this.#endpoint, endpoint)) return [];
     this.#endpoint = endpoint;
     return [{ kind: 'move', peerId: this.spec.id, to: endpoint }];
   }
 
-  /**
-   * Handles an authenticated Noise handshake initiation from this peer and creates the response.
-   */
+  /** Handles an authenticated initiation and creates the response. */
   receiveInitiation(
     handshake: ResponderHandshake,
     sender: number,
@@ -262,17 +221,13 @@ export class SecurePeer {
     this.#cookies.addMacs(bytes);
     this.#lastHandshakeSentMs = nowMs;
     this.#nextEndpoint = from;
-    // Install the session keys before sending the handshake response, because the initiator may
-    // send data as soon as the response arrives.
+    // Install the keys first, because the initiator may send data as soon as it has the response.
     effects.push(this.#install(keypair, false));
     effects.push({ kind: 'send', to: from, bytes });
     return effects;
   }
 
-  /**
-   * Handles the peer's response to this node's Noise handshake initiation, and installs the new
-   * session.
-   */
+  /** Handles the response to this node's initiation, and installs the new session. */
   receiveResponse(
     receiver: number,
     sender: number,
@@ -290,16 +245,12 @@ export class SecurePeer {
     const effects = this.#ended(this.#keypairs.addInitiated(keypair));
     this.#endpoint = from;
     effects.push(this.#install(keypair, true));
-    // Send a keepalive, because the responder cannot use the new session keys until it has received
-    // a message with them.
+    // The responder cannot use the new keys until it has received a message with them.
     effects.push({ kind: 'keepalive', peerId: this.spec.id });
     return effects;
   }
 
-  /**
-   * Stores the anti-DoS cookie from a peer's cookie reply. The next scheduled retry of the
-   * handshake initiation will use the cookie.
-   */
+  /** Stores the cookie of a reply. The next scheduled retry of the initiation uses it. */
   receiveCookie(nonce: Uint8Array, sealedCookie: Uint8Array): SecureEffect[] {
     return this.#cookies.accept(nonce, sealedCookie) ? [] : dropped('not-authentic');
   }
@@ -311,8 +262,7 @@ export class SecurePeer {
   }
 
   /**
-   * Adds newly reported messages to a Noise session's total of sent messages, and returns the
-   * total. Tracks only one session, because only one session sends at a time.
+   * Adds to a session's total of sent messages and returns it. Only one session sends at a time.
    */
   #countSent({ localIndex, sent, keepalivesSent }: SessionActivity): number {
     if (localIndex !== this.#countedIndex) this.#sentTotal = 0;
@@ -322,8 +272,7 @@ export class SecurePeer {
   }
 
   #isOld(pair: Keypair, nowMs: number, hasSent: boolean, hasReceived: boolean): boolean {
-    // Only the handshake's initiator rekeys an aging session. Otherwise both peers would rekey
-    // simultaneously.
+    // Only the initiator rekeys an aging session. Otherwise both peers would rekey at once.
     if (pair !== this.#keypairs.current || !pair.isInitiator) return false;
     const ageMs = nowMs - pair.createdAtMs;
     const lastMomentMs = REJECT_AFTER_MS - KEEPALIVE_MS - REKEY_TIMEOUT_MS;
