@@ -1,37 +1,22 @@
 import type { UpstreamAnswer } from './upstream-answer.ts';
 
-/**
- * Maximum number of cached DNS responses, and their maximum total size. No RFC sets these limits.
- */
+/** Maximum number and total size of cached responses. No RFC sets these limits. */
 const ENTRIES_MAX = 4_096;
 const BYTES_MAX = 2 * 1024 * 1024;
-/**
- * Estimated memory overhead in bytes of a cached DNS response, and of each resource record in the
- * response.
- */
+/** Estimated memory overhead of a cached response, and of each record in it. */
 const ENTRY_BYTES = 300;
 const RECORD_BYTES = 150;
-/**
- * Maximum time after expiry during which a stale DNS response is served (RFC 8767 section 5: 1 to 3
- * days).
- */
+/** Maximum time after expiry for serving a stale response (RFC 8767 section 5: 1 to 3 days). */
 const STALE_MS_MAX = 86_400_000;
 
-/** Cached response of an upstream DNS resolver. */
 export interface CachedAnswer {
   readonly answer: UpstreamAnswer;
   readonly storedAtMs: number;
-  /**
-   * Expiry time of the cached DNS response. An expired response is served only if no upstream
-   * resolver responds.
-   */
+  /** An expired response is served only if no upstream resolver responds. */
   readonly expiresAtMs: number;
 }
 
-/**
- * LRU cache of upstream DNS responses, keyed by query name and type. The cache is BOUNDED by
- * {@link ENTRIES_MAX} entries and {@link BYTES_MAX} bytes.
- */
+/** LRU cache by query name and type. BOUNDED by {@link ENTRIES_MAX} and {@link BYTES_MAX}. */
 export class AnswerCache {
   /** Cached DNS responses, least recently used first. */
   readonly #entries = new Map<string, CachedAnswer>();
@@ -41,15 +26,11 @@ export class AnswerCache {
     return this.#entries.size;
   }
 
-  /** Estimated memory use of all cached DNS responses, in bytes. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /**
-   * Returns the cached DNS response for a query name and type. The response may be stale by up to
-   * {@link STALE_MS_MAX}.
-   */
+  /** Returns a response, which may be stale by up to {@link STALE_MS_MAX}. */
   get(key: string, nowMs: number): CachedAnswer | undefined {
     const entry = this.#entries.get(key);
     if (entry === undefined) return undefined;
@@ -62,10 +43,7 @@ export class AnswerCache {
     return entry;
   }
 
-  /**
-   * Caches a response unless its TTL is 0. Evicts the least recently used entries if the cache is
-   * full.
-   */
+  /** Caches a response unless its TTL is 0. A full cache evicts the least recently used entries. */
   put(key: string, answer: UpstreamAnswer, nowMs: number): void {
     if (answer.ttlSeconds <= 0) return;
     this.#remove(key);

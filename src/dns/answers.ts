@@ -9,14 +9,9 @@ import type { Match, Scope, Zones } from './zones.ts';
 
 /** TTL of the DNS responses for weft's own names, both positive and negative. */
 export const LOCAL_TTL_SECONDS = 5;
-/**
- * Maximum number of addresses in a response. 2,000 AAAA records with compressed names take 56 KB.
- */
+/** Maximum number of addresses in a response. 2,000 compressed AAAA records take 56 KB. */
 export const ADDRESSES_MAX = 2_000;
-/**
- * Maximum number of SRV records in a DNS response. With 100-byte target names and two addresses per
- * target, 256 records take 48 KB.
- */
+/** Maximum number of SRV records. With 100-byte targets and two addresses each, 256 take 48 KB. */
 export const SERVICES_MAX = 256;
 
 /** Authoritative response from this node, split into the sections of a DNS message. */
@@ -29,7 +24,6 @@ export interface LocalAnswer {
   readonly tasksOf?: readonly string[];
 }
 
-/** Client that sent a DNS query. */
 export interface Client {
   readonly scope: Scope;
   /** IP address of the client, in canonical text form. */
@@ -37,11 +31,8 @@ export interface Client {
 }
 
 /**
- * Answers a question of class IN from this node's zones.
- *
- * @param random - Source of randomness for shuffling records. Shuffling spreads the load of clients
- *   that use the first address.
- * @returns undefined if the name is not in weft's zones
+ * Answers a question of class IN, or returns undefined for a name outside weft's zones. Shuffles
+ * the records, which spreads the load of clients that use the first address.
  */
 export function answerLocally(
   zones: Zones,
@@ -101,16 +92,12 @@ function found(question: Question, matches: readonly Match[], random: Random): L
   return addresses(question, ofEach(matches, addressesOf), random);
 }
 
-/**
- * Returns the IP addresses for a queried DNS name. A service resolves to its VIPs or, without VIPs,
- * to the backends that may get new connections.
- */
+/** A service resolves to its VIPs or, without any, to the backends that take new connections. */
 function addressesOf({ named }: Match): readonly AddressData[] {
   if (named.kind === 'ports') return [];
   if (named.kind === 'endpoints') {
     const serving = named.endpoints.filter(({ endpoint }) => endpoint.serves);
-    // A task's own DNS name still resolves while the task is excluded from its service's load
-    // balancing.
+    // A task's own name still resolves while it is excluded from its service's load balancing.
     const list = serving.length > 0 ? serving : named.endpoints;
     return ofEach(list, (entry) => entry.addresses);
   }
@@ -140,9 +127,7 @@ function addresses(question: Question, all: readonly AddressData[], random: Rand
   return records(question, type, contents);
 }
 
-/**
- * Data for one SRV record: a port of a service's backend, and the backend's DNS name as the target.
- */
+/** Data for one SRV record: a backend's port, and its name as the target. */
 interface ServingPort {
   readonly port: number;
   readonly target: string;
@@ -186,10 +171,7 @@ function serviceRecords(
   return { ...records(question, TYPE.srv, contents), additionals };
 }
 
-/**
- * Returns the fully qualified name of an endpoint or service, `NAME.NETWORK.weft`, if that name is
- * valid.
- */
+/** Returns `NAME.NETWORK.weft` for an endpoint or service, if that name is valid. */
 function nameIn(
   owner: ServiceEntry | EndpointEntry,
   network: { readonly domain: string | undefined },
@@ -214,18 +196,12 @@ function answer(answers: readonly NewRecord[]): LocalAnswer {
   return { rcode: RCODE.noError, answers, authorities: [], additionals: [] };
 }
 
-/**
- * Builds a negative response (NXDOMAIN or NODATA). Its SOA record limits how long resolvers cache
- * the response.
- */
+/** Builds an NXDOMAIN or NODATA response. Its SOA record limits how long it is cached. */
 function negativeAnswer(question: Question, rcode: number): LocalAnswer {
   return { rcode, answers: [], authorities: [zoneRecord(zoneOf(question.name))], additionals: [] };
 }
 
-/**
- * Returns the owner name for the SOA record of a negative DNS response (RFC 2308 section 3). The
- * owner name is `weft` for queries under `.weft`, and otherwise the queried name.
- */
+/** Returns the owner of a negative response's SOA (RFC 2308 section 3): `weft`, or the name. */
 function zoneOf(name: string): string {
   return nameKey(name).endsWith(`.${WEFT_DOMAIN}`) ? WEFT_DOMAIN : name;
 }
@@ -251,9 +227,7 @@ export function answerAny(question: Question): LocalAnswer {
   return answer([record(question.name, TYPE.hinfo, { kind: 'bytes', bytes })]);
 }
 
-/**
- * Returns a uniform random sample of at most `count` items, in random order (Fisher-Yates shuffle).
- */
+/** Returns a uniform sample of at most `count` items, in random order (Fisher-Yates). */
 export function randomSample<Item>(
   items: readonly Item[],
   count: number,

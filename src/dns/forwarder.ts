@@ -6,59 +6,35 @@ import { type Query, upstreamQuery } from './query.ts';
 import { answerFor, readUpstreamAnswer, type UpstreamAnswer } from './upstream-answer.ts';
 import { type Upstream, type UpstreamAddress, Upstreams } from './upstreams.ts';
 
-/**
- * Maximum number of concurrent upstream DNS lookups, in total and per client. No RFC sets these
- * limits.
- */
+/** Maximum number of concurrent lookups, in total and per client. No RFC sets these limits. */
 export const QUESTIONS_MAX = 2_048;
 export const QUESTIONS_PER_CLIENT_MAX = 1_024;
 /** Maximum number of client queries that wait for the same upstream DNS lookup. */
 const WAITING_MAX = 256;
-/**
- * Timeout of an upstream DNS lookup, including retries. Shorter than the timeouts of Docker's
- * resolver (4 s) and libc (5 s).
- */
+/** Timeout of a lookup with retries. Shorter than that of Docker's resolver (4 s) or libc (5 s). */
 const QUESTION_TIMEOUT_MS = 3_500;
-/**
- * Delay before clients of a slow upstream lookup get a stale DNS response from the cache (RFC 8767
- * section 5).
- */
+/** Delay before the clients of a slow lookup get a stale response (RFC 8767 section 5). */
 const STALE_AFTER_MS = 1_800;
-/**
- * TTL of a stale DNS response, and the delay before its failed upstream lookup is retried (RFC 8767
- * section 5).
- */
+/** TTL of a stale response, and delay before its lookup is retried (RFC 8767 section 5). */
 const STALE_TTL_SECONDS = 30;
 const STALE_RECHECK_MS = 30_000;
-/**
- * Delay before a failed DNS lookup may be sent upstream again (RFC 9520 section 3.2: at least 1 s).
- */
+/** Delay before a failed lookup may go upstream again (RFC 9520 section 3.2: at least 1 s). */
 const FAILURE_MS = 1_000;
 /** Maximum number of failed DNS lookups that the forwarder remembers. */
 const FAILURES_MAX = 4_096;
 /** Maximum number of attempts per upstream DNS lookup, including retries of the same resolver. */
 const ATTEMPTS_MAX = 5;
-/**
- * Maximum number of unanswered upstream queries per DNS lookup. A further query cancels the oldest
- * query.
- */
+/** Maximum number of unanswered queries per lookup. A further one cancels the oldest. */
 const EXCHANGES_MAX = 3;
 
-/**
- * Client's DNS query that waits for a response. The forwarder returns the opaque `token` with the
- * response, to identify the client.
- */
+/** Query that waits for a response. The opaque `token` returns with it, to identify the client. */
 export interface WaitingQuery<Token> {
   readonly query: Query;
-  /** IP address of the client. */
   readonly client: string;
   readonly token: Token;
 }
 
-/**
- * Action that the DNS forwarder returns for its caller to perform, such as sending a message. The
- * caller must perform the actions in order.
- */
+/** Action that the forwarder returns. The caller must perform the actions in order. */
 export type ForwardEffect<Token> =
   /** Sends a DNS response to the client that `token` identifies. */
   | {
@@ -90,7 +66,6 @@ export interface ForwarderDeps {
   readonly count: (name: ForwardCounter, by?: number) => void;
 }
 
-/** Names of the DNS forwarder's metric counters. */
 export type ForwardCounter =
   | 'forwarded'
   | 'forward_shared'
@@ -112,15 +87,9 @@ interface PendingQuestion<Token> {
   readonly query: Query;
   readonly client: string;
   readonly startMs: number;
-  /**
-   * Client queries that wait for this upstream DNS lookup. The list is BOUNDED by
-   * {@link WAITING_MAX}.
-   */
+  /** Client queries that wait for this lookup. BOUNDED by {@link WAITING_MAX}. */
   readonly waiting: WaitingQuery<Token>[];
-  /**
-   * Unanswered upstream queries of this DNS lookup, oldest first. The list is BOUNDED by
-   * {@link EXCHANGES_MAX}.
-   */
+  /** Unanswered upstream queries, oldest first. BOUNDED by {@link EXCHANGES_MAX}. */
   readonly exchanges: Exchange<Token>[];
   readonly upstreams: readonly Upstream[];
   attempts: number;
@@ -152,15 +121,9 @@ export class Forwarder<Token> {
   readonly #cache = new AnswerCache();
   readonly #pending = new Map<string, PendingQuestion<Token>>();
   readonly #exchanges = new Map<number, Exchange<Token>>();
-  /**
-   * Number of pending upstream DNS lookups per client address. A shared lookup counts only for the
-   * client that started it.
-   */
+  /** Pending lookups per client address. A shared one counts only for the client that began it. */
   readonly #clients = new Map<string, number>();
-  /**
-   * Time of the last failed upstream lookup for each DNS name and type, oldest first. The map is
-   * BOUNDED by {@link FAILURES_MAX}.
-   */
+  /** Time of the last failure by name and type, oldest first. BOUNDED by {@link FAILURES_MAX}. */
   readonly #failures = new Map<string, number>();
   #effects: ForwardEffect<Token>[] = [];
   #lastExchange = 0;
@@ -169,20 +132,14 @@ export class Forwarder<Token> {
     this.#deps = deps;
   }
 
-  /**
-   * Replaces the upstream resolvers. A change clears the caches, because other resolvers may return
-   * other records.
-   */
+  /** Replaces the resolvers. A change clears the caches, because others may answer differently. */
   setUpstreams(upstreams: readonly UpstreamAddress[]): void {
     if (!this.#upstreams.set(upstreams)) return;
     this.#cache.clear();
     this.#failures.clear();
   }
 
-  /**
-   * Number of pending upstream DNS lookups. The caller must call {@link Forwarder.tick} while the
-   * number is above 0.
-   */
+  /** Number of pending lookups. While it is above 0, {@link Forwarder.tick} must be called. */
   get questions(): number {
     return this.#pending.size;
   }
@@ -217,8 +174,7 @@ export class Forwarder<Token> {
     const { pending, upstream } = exchange;
     const answer = readUpstreamAnswer(bytes, exchange.queryId, pending.query.question);
     if (answer === undefined) {
-      // The DNS message from upstream is forged, late or malformed. Keep waiting for the real
-      // response.
+      // The message is forged, late or malformed. Keep waiting for the real response.
       this.#deps.count('upstream_mismatched');
       return [];
     }
@@ -251,10 +207,7 @@ export class Forwarder<Token> {
     return this.#take();
   }
 
-  /**
-   * Runs the due retries and timeouts of upstream DNS lookups. Must be called about every 50 ms
-   * while lookups are pending.
-   */
+  /** Runs the due retries and timeouts. Call about every 50 ms while lookups are pending. */
   tick(nowMs: number): readonly ForwardEffect<Token>[] {
     for (const pending of [...this.#pending.values()]) {
       if (nowMs >= pending.startMs + QUESTION_TIMEOUT_MS) this.#giveUp(pending, nowMs);
@@ -327,10 +280,7 @@ export class Forwarder<Token> {
     this.#send(pending, upstream, 'udp', nowMs);
   }
 
-  /**
-   * Tries the next upstream resolver after an error. Fails the lookup once all resolvers were tried
-   * and no query awaits a response.
-   */
+  /** Tries the next resolver after an error. Fails once all were tried and none may respond. */
   #advance(pending: PendingQuestion<Token>, nowMs: number): void {
     if (!this.#pending.has(pending.key)) return;
     if (pending.attempts < pending.upstreams.length) this.#attempt(pending, nowMs);
@@ -380,10 +330,7 @@ export class Forwarder<Token> {
     for (const waiting of pending.waiting) this.#reply(waiting, answer, (seconds) => seconds);
   }
 
-  /**
-   * Ends a failed DNS lookup and caches the failure. Sends each waiting client a stale response, if
-   * cached, or an error.
-   */
+  /** Ends a lookup and caches its failure. Clients get a stale response, if any, or an error. */
   #giveUp(pending: PendingQuestion<Token>, nowMs: number): void {
     this.#forget(pending);
     this.#failures.delete(pending.key);
@@ -397,9 +344,7 @@ export class Forwarder<Token> {
     for (const waiting of pending.waiting) this.#fail(waiting, refusal?.rcode);
   }
 
-  /**
-   * Sends the stale cached DNS response, if any, to all clients that wait for an upstream lookup.
-   */
+  /** Sends the stale response, if there is one, to all waiting clients. */
   #releaseStale(pending: PendingQuestion<Token>, nowMs: number): void {
     if (pending.waiting.length === 0) return;
     const cached = this.#cache.get(pending.key, nowMs);
@@ -430,8 +375,7 @@ export class Forwarder<Token> {
   }
 
   #fail({ query, token }: WaitingQuery<Token>, upstreamRcode?: number): void {
-    // Forward REFUSED to the client: the upstream resolver does not serve the name, so the client
-    // need not retry.
+    // Pass REFUSED on: the resolver does not serve the name, so the client need not retry.
     const rcode = upstreamRcode === RCODE.refused ? RCODE.refused : RCODE.servFail;
     this.#effects.push({ kind: 'reply', token, bytes: this.#deps.failure(query, rcode), rcode });
   }

@@ -3,7 +3,6 @@ import { nameKey, nameOf, splitName } from './name.ts';
 import { TYPE } from './protocol.ts';
 import type { NumberedEndpoint, ServiceHead, ZoneEndpoint } from './zone.ts';
 
-/** Type and RDATA of an A or AAAA record. */
 export interface AddressData {
   readonly type: typeof TYPE.a | typeof TYPE.aaaa;
   readonly bytes: Uint8Array;
@@ -33,19 +32,13 @@ export class EndpointEntry {
     this.service = service;
   }
 
-  /**
-   * RDATA of the endpoint's A and AAAA records. Built on first use, because most endpoints are
-   * never queried.
-   */
+  /** RDATA of the A and AAAA records. Built on first use: most endpoints are never queried. */
   get addresses(): readonly AddressData[] {
     this.#addresses ??= this.endpoint.addresses.map(addressData);
     return this.#addresses;
   }
 
-  /**
-   * First valid DNS name of the endpoint, used in PTR and SRV records. Undefined if no name is
-   * valid.
-   */
+  /** First valid name, if any, for PTR and SRV records. */
   get mainName(): string | undefined {
     for (const name of this.endpoint.names) {
       const main = nameOf(name);
@@ -106,18 +99,12 @@ export class ServiceEntry {
     return this.#serving;
   }
 
-  /**
-   * DNS name of the service, used in PTR records. Undefined if the service's name is not a valid
-   * DNS name.
-   */
+  /** Name for PTR records. Undefined if the service's name is not valid in DNS. */
   get mainName(): string | undefined {
     return nameOf(this.#head.name);
   }
 
-  /**
-   * Invalidates the cached list of backends that may get new connections. Must be called after the
-   * service's endpoints change.
-   */
+  /** Invalidates {@link serving}. Must be called after the endpoints change. */
   changed(): void {
     this.#serving = undefined;
   }

@@ -26,22 +26,15 @@ export interface RecordView {
   readonly name: string;
   readonly type: number;
   readonly class: number;
-  /**
-   * TTL in seconds. An OPT record stores its extended RCODE, version and flags here (RFC 6891
-   * section 6.1.3).
-   */
+  /** Seconds. In an OPT record: extended RCODE, version and flags (RFC 6891 section 6.1.3). */
   readonly ttl: number;
-  /**
-   * Offsets in the DNS message: the resource record's start, its TTL, its RDATA, and the first byte
-   * after the record.
-   */
+  /** Offsets of the record's start, its TTL, its RDATA, and the first byte after it. */
   readonly start: number;
   readonly ttlAt: number;
   readonly dataAt: number;
   readonly end: number;
 }
 
-/** Parsed DNS message. */
 export interface Message {
   readonly header: Header;
   readonly questions: readonly Question[];
@@ -73,10 +66,7 @@ export function readHeader(bytes: Uint8Array): Header | undefined {
   };
 }
 
-/**
- * Reads the DNS question at `offset` and returns it with its end offset. Returns undefined if the
- * question is malformed.
- */
+/** Returns the question at `offset` and its end, or undefined if it is malformed. */
 export function readQuestion(
   bytes: Uint8Array,
   offset: number,
@@ -148,11 +138,7 @@ function readRecords(bytes: Uint8Array, offset: number, count: number): RecordVi
   return records;
 }
 
-/**
- * Decodes the RDATA of a record.
- *
- * @returns undefined if the RDATA is malformed for the record's type
- */
+/** Returns undefined if the RDATA is malformed for the record's type. */
 export function readRecordData(bytes: Uint8Array, record: RecordView): RecordData | undefined {
   const { type, dataAt, end } = record;
   switch (type) {

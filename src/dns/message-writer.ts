@@ -14,15 +14,10 @@ export type RecordContent =
       readonly numbers: readonly [number, number, number, number, number];
     };
 
-/** Resource record for an outgoing DNS message. */
 export interface NewRecord {
-  /**
-   * Owner name of the resource record: the root (an empty string), or a valid DNS name (see
-   * {@link isName}).
-   */
+  /** Owner name: the root (an empty string), or a name that {@link isName} accepts. */
   readonly name: string;
   readonly type: number;
-  /** TTL in seconds. */
   readonly ttl: number;
   readonly content: RecordContent;
 }
@@ -43,10 +38,7 @@ const POINTER = 0xc000;
 export class MessageWriter {
   readonly #bytes = new Uint8Array(MESSAGE_BYTES_MAX);
   readonly #view = new DataView(this.#bytes.buffer);
-  /**
-   * DNS name compression table: the offset of each name suffix written so far. The table is BOUNDED
-   * by the number of labels in one message.
-   */
+  /** Offset of each name suffix written so far. BOUNDED by the labels of one message. */
   readonly #names = new Map<string, number>();
   /**
    * Name and offset of the DNS question that was copied from the query, kept for name compression.
@@ -58,11 +50,7 @@ export class MessageWriter {
   #at = 0;
   #isOver = false;
 
-  /**
-   * Starts a new DNS message and discards the previous message.
-   *
-   * @param limitBytes - Maximum size of the message.
-   */
+  /** Starts a message of at most `limitBytes`, and discards the previous one. */
   begin(id: number, flags: number, limitBytes: number): void {
     this.#names.clear();
     this.#questionName = '';
@@ -74,23 +62,16 @@ export class MessageWriter {
     this.#isOver = false;
   }
 
-  /** Sets flag bits, such as TC, in the header of the DNS message. */
   flag(flags: number): void {
     this.#view.setUint16(2, this.#view.getUint16(2) | flags);
   }
 
-  /**
-   * Reserves room within the DNS message's size limit for a last record, such as OPT. Reserving 0
-   * bytes releases the room.
-   */
+  /** Reserves room within the size limit for a last record, such as OPT. 0 bytes release it. */
   reserve(limitBytes: number, reservedBytes: number): void {
     this.#limit = Math.min(limitBytes, MESSAGE_BYTES_MAX) - reservedBytes;
   }
 
-  /**
-   * Writes a DNS question of class IN. Returns false if the question exceeds the message's size
-   * limit.
-   */
+  /** Writes a question of class IN. Returns false if it does not fit. */
   question(name: string, type: number): boolean {
     const start = this.#at;
     this.#name(name, true);
@@ -116,10 +97,7 @@ export class MessageWriter {
     return isDone;
   }
 
-  /**
-   * Writes a DNS resource record of class IN. Sections must be written in wire order. Returns false
-   * if the record exceeds the message's size limit.
-   */
+  /** Writes a record of class IN, or returns false if it does not fit. Sections go in order. */
   record(section: Section, record: NewRecord): boolean {
     const start = this.#at;
     this.#name(record.name, true);
@@ -144,23 +122,16 @@ export class MessageWriter {
     return this.#done(start, SECTION_AT.additional);
   }
 
-  /**
-   * Returns the written DNS message without copying. The bytes are valid until the next message is
-   * started.
-   */
+  /** Returns the message without copying. The bytes are valid until the next message starts. */
   message(): Uint8Array {
     return new Uint8Array(this.#bytes.buffer, 0, this.#at);
   }
 
-  /** Returns a copy of the written DNS message. */
   finish(): Uint8Array {
     return this.#bytes.slice(0, this.#at);
   }
 
-  /**
-   * Increments the DNS header's count for the question or record just written. Discards that
-   * question or record instead if it exceeded the size limit.
-   */
+  /** Counts the question or record just written, or discards it if it exceeds the size limit. */
   #done(start: number, countAt: number): boolean {
     if (!this.#isOver) {
       this.#view.setUint16(countAt, this.#view.getUint16(countAt) + 1);
@@ -187,8 +158,7 @@ export class MessageWriter {
 
   #name(name: string, isCompressed: boolean): void {
     if (this.#questionName !== '') {
-      // Fast path: most DNS records repeat the query's name, so write a compression pointer without
-      // splitting the name into labels.
+      // Most records repeat the query's name, so write a pointer without splitting the name.
       if (isCompressed && name === this.#questionName) {
         this.#word(POINTER | this.#questionAt);
         return;

@@ -9,17 +9,11 @@ import { HEADER_BYTES } from './protocol.ts';
  * `\DDD` (RFC 1035 section 5.1). Equal names therefore have equal ASCII text, ignoring case.
  */
 
-/**
- * Maximum size of a DNS label, and of a whole DNS name including its length bytes (RFC 1035 section
- * 2.3.4).
- */
+/** Maximum size of a label, and of a name with its length bytes (RFC 1035 section 2.3.4). */
 export const LABEL_BYTES_MAX = 63;
 export const NAME_BYTES_MAX = 255;
 
-/**
- * Maximum number of compression pointers in a name. A name has at most 127 labels, so more pointers
- * only waste CPU time.
- */
+/** A name has at most 127 labels, so more compression pointers only waste CPU time. */
 const POINTERS_MAX = 127;
 
 const DOT = 0x2e;
@@ -73,9 +67,7 @@ export function readName(bytes: Uint8Array, offset: number): ReadName | undefine
   }
 }
 
-/**
- * Converts the wire bytes of a DNS label to text, escaping dots, backslashes and unprintable bytes.
- */
+/** Converts a label to text, escaping dots, backslashes and unprintable bytes. */
 function labelText(bytes: Uint8Array, start: number, end: number): string {
   let text = '';
   for (let at = start; at < end; at += 1) {
@@ -92,10 +84,7 @@ export function nameKey(name: string): string {
   return name.toLowerCase();
 }
 
-/**
- * Splits a DNS name into its labels, without decoding escape sequences. The root name has no
- * labels.
- */
+/** Splits a name into its labels, without decoding escape sequences. The root has none. */
 export function splitName(name: string): string[] {
   if (name === '') return [];
   if (!name.includes('\\')) return name.split('.');
@@ -109,11 +98,7 @@ export function parentsOf(name: string): string[] {
   return labels.slice(1).map((_, index) => labels.slice(index + 1).join('.'));
 }
 
-/**
- * Converts a user-chosen name to an escaped DNS name. Every dot separates two labels.
- *
- * @returns undefined if a label is empty or too long, or the whole name is too long
- */
+/** Escapes a user-chosen name. Returns undefined for an empty label or excessive length. */
 export function nameOf(words: string): string | undefined {
   const name = words
     .split('.')
@@ -154,12 +139,7 @@ export function labelBytes(label: string): Uint8Array {
 const IPV4_DOMAIN = '.in-addr.arpa';
 const IPV6_DOMAIN = '.ip6.arpa';
 
-/**
- * Returns the address that a name in `in-addr.arpa` or `ip6.arpa` encodes.
- *
- * @param key - Name in lower case.
- * @returns undefined if the name does not encode a complete address
- */
+/** Returns the address in a lowercase `in-addr.arpa` or `ip6.arpa` name, if it is complete. */
 export function reverseAddress(key: string): Ip | undefined {
   if (key.endsWith(IPV4_DOMAIN)) return ipv4Of(key.slice(0, -IPV4_DOMAIN.length).split('.'));
   if (key.endsWith(IPV6_DOMAIN)) return ipv6Of(key.slice(0, -IPV6_DOMAIN.length).split('.'));

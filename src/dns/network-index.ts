@@ -18,22 +18,15 @@ export type Named =
   | {
       readonly kind: 'ports';
       readonly services: readonly ServiceEntry[];
-      /**
-       * Port name or number from an SRV name such as `_http._tcp.web`. Undefined for a name such as
-       * `_tcp.web`.
-       */
+      /** Port name or number, as in `_http._tcp.web`. Undefined for a name such as `_tcp.web`. */
       readonly port: string | undefined;
       readonly protocol: string;
     }
   | { readonly kind: 'endpoints'; readonly endpoints: readonly EndpointEntry[] };
 
-/**
- * Prefix of the DNS name `tasks.SERVICE`, which resolves to the service's tasks instead of its VIP.
- */
+/** Prefix of `tasks.SERVICE`, which resolves to the service's tasks instead of its VIP. */
 const TASKS = 'tasks.';
-/**
- * Pattern of an SRV owner name, `_port._protocol.service` (RFC 2782). The port label is optional.
- */
+/** SRV owner name, `_port._protocol.service` (RFC 2782). The port label is optional. */
 const PORT_NAME = /^(?:_([^.]+)\.)?_(tcp|udp)\.(.+)$/;
 
 /** Service or endpoint that has a given IP address, for reverse DNS lookups. */
@@ -59,9 +52,7 @@ export class NetworkIndex {
   readonly #byAlias = new Map<string, ServiceEntry[]>();
   readonly #byEndpoint = new Map<string, EndpointEntry[]>();
   readonly #byAddress = new Map<Ip, Owner[]>();
-  /**
-   * Number of indexed DNS names below each ancestor domain, used to recognize empty non-terminals.
-   */
+  /** Number of names below each ancestor domain, to recognize empty non-terminals. */
   readonly #parents = new Map<string, number>();
 
   constructor(head: {
@@ -89,9 +80,7 @@ export class NetworkIndex {
     return index;
   }
 
-  /**
-   * Adds or updates a service in the network's DNS index. An update keeps the service's endpoints.
-   */
+  /** Adds or updates a service. An update keeps its endpoints. */
   setService(head: ServiceHead): void {
     const known = this.#services.get(head.name);
     if (known !== undefined) this.#unlistService(known);
@@ -110,10 +99,7 @@ export class NetworkIndex {
     for (const entry of service.endpoints.values()) this.#unlistEndpoint(entry);
   }
 
-  /**
-   * Removes and adds endpoints of a service in the DNS index. Without `serviceName`, changes the
-   * endpoints that belong to no service. Ignores an unknown service.
-   */
+  /** Changes the endpoints of a service, or those without one. Ignores an unknown service. */
   change(
     serviceName: string | undefined,
     gone: readonly number[],
@@ -135,10 +121,7 @@ export class NetworkIndex {
     service?.changed();
   }
 
-  /**
-   * Looks up a lowercase DNS name on one network. Returns undefined if the network has no such
-   * name.
-   */
+  /** Looks up a lowercase name. */
   find(key: string): Named | undefined {
     const services = this.#servicesOf(key);
     if (services !== undefined) return { kind: 'services', services };
@@ -151,9 +134,7 @@ export class NetworkIndex {
     return key.startsWith('_') ? this.#findPort(key) : undefined;
   }
 
-  /**
-   * Checks whether a DNS name contains a dot and is a service's alias, but not a service's name.
-   */
+  /** Checks whether a name contains a dot and is a service's alias, but not a service's name. */
   hasDottedAlias(key: string): boolean {
     return key.includes('.') && !this.#byName.has(key) && this.#byAlias.has(key);
   }
@@ -174,16 +155,12 @@ export class NetworkIndex {
     return this.#parents.has(key);
   }
 
-  /** Checks whether an address is in one of the network's subnets. */
   contains(address: Ip): boolean {
     if (!isIpv6(address)) return cidrContains(this.#subnet, address);
     return this.#subnet6 !== undefined && ipCidrContains(this.#subnet6, address);
   }
 
-  /**
-   * Returns the service or endpoint that has an IP address. A service's VIP takes precedence over
-   * an endpoint's address.
-   */
+  /** Returns the owner of an address. A service's VIP takes precedence over an endpoint. */
   owner(address: Ip): Owner | undefined {
     const owners = this.#byAddress.get(address);
     return owners?.find((owner) => owner instanceof ServiceEntry) ?? owners?.[0];

@@ -1,7 +1,4 @@
-/**
- * DNS protocol constants from RFC 1035 sections 3.2 and 4.1, RFCs 3596, 2782 and 6891, and the IANA
- * registry.
- */
+/** Constants from RFC 1035 sections 3.2 and 4.1, RFCs 3596, 2782 and 6891, and IANA. */
 
 /** Record types that this server uses. Other types are forwarded as opaque data (RFC 3597). */
 export const TYPE = {
@@ -23,7 +20,6 @@ export const TYPE = {
 /** Class IN (Internet), the only class that this server supports. */
 export const CLASS_IN = 1;
 
-/** DNS response codes (RCODE). */
 export const RCODE = {
   noError: 0,
   formErr: 1,
@@ -31,10 +27,7 @@ export const RCODE = {
   nxDomain: 3,
   notImp: 4,
   refused: 5,
-  /**
-   * BADVERS, the extended RCODE for an unsupported EDNS version. The OPT record holds its upper
-   * eight bits (RFC 6891 section 6.1.3).
-   */
+  /** Unsupported EDNS version. OPT holds the upper eight bits (RFC 6891 section 6.1.3). */
   badVers: 16,
 } as const;
 
@@ -52,7 +45,6 @@ export const FLAG = {
 /** OPCODE of a standard query, the only operation that this server supports. */
 export const OPCODE_QUERY = 0;
 
-/** Size of the header of a DNS message. */
 export const HEADER_BYTES = 12;
 /** Maximum size of a UDP message for a client without EDNS (RFC 1035 section 4.2.1). */
 export const UDP_BYTES_DEFAULT = 512;
@@ -77,7 +69,6 @@ export type NamingData =
       readonly target: string;
     };
 
-/** Extracts the OPCODE from the header's flags word. */
 export function opcodeOf(flags: number): number {
   return (flags >>> 11) & 0xf;
 }

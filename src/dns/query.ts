@@ -7,13 +7,9 @@ export interface Query {
   /** Flags word of the header, including RD (recursion desired) and CD (checking disabled). */
   readonly flags: number;
   readonly question: Question;
-  /**
-   * Question section of the DNS query, in wire format. The response copies these bytes to preserve
-   * the letter case.
-   */
+  /** Question section in wire format. The response copies it, to preserve the letter case. */
   readonly questionBytes: Uint8Array;
   readonly hasEdns: boolean;
-  /** Maximum size of the DNS response to this query, in bytes. */
   readonly answerBytesMax: number;
 }
 
@@ -27,10 +23,8 @@ export function answerFlags(queryFlags: number): number {
 }
 
 /**
- * Writes an OPT record of {@link EDNS_BYTES} bytes (RFC 6891 section 6.1.2) and increments ARCOUNT.
- *
- * @param view - View of the whole message.
- * @param rcode - Full 12-bit RCODE. The OPT record stores the upper eight bits.
+ * Writes an OPT record (RFC 6891 section 6.1.2) into a whole message, and increments ARCOUNT. The
+ * record stores the upper eight bits of the 12-bit `rcode`.
  */
 export function writeEdns(view: DataView, offset: number, rcode: number): void {
   view.setUint8(offset, 0);
@@ -41,10 +35,7 @@ export function writeEdns(view: DataView, offset: number, rcode: number): void {
   view.setUint16(10, view.getUint16(10) + 1);
 }
 
-/**
- * Builds a recursive query for an upstream resolver. With `hasEdns`, the query advertises a larger
- * UDP payload size.
- */
+/** Builds a recursive query. With `hasEdns`, it advertises a larger UDP payload size. */
 export function upstreamQuery(id: number, questionBytes: Uint8Array, hasEdns: boolean): Uint8Array {
   const end = HEADER_BYTES + questionBytes.length;
   const bytes = new Uint8Array(end + (hasEdns ? EDNS_BYTES : 0));

@@ -1,7 +1,4 @@
-/**
- * Addresses of systemd-resolved's stub listeners. They serve the host's own processes and may
- * forward queries to weft.
- */
+/** systemd-resolved's stub listeners. They serve the host and may forward queries to weft. */
 const STUBS: ReadonlySet<string> = new Set(['127.0.0.53', '127.0.0.54']);
 
 /** Settings from a `resolv.conf` file (resolv.conf(5)). */
@@ -26,10 +23,7 @@ export function parseResolvConf(text: string): ResolvConf {
   return { nameservers, search };
 }
 
-/**
- * Checks whether all name servers are systemd-resolved stubs. In that case another file lists the
- * real upstream resolvers.
- */
+/** Checks for only systemd-resolved stubs. Another file then lists the real resolvers. */
 export function hasOnlyStubs({ nameservers }: ResolvConf): boolean {
   return nameservers.length > 0 && nameservers.every((address) => STUBS.has(address));
 }

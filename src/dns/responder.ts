@@ -17,18 +17,13 @@ import {
 import { answerFlags, EDNS_BYTES, type Query } from './query.ts';
 import type { Zones } from './zones.ts';
 
-/** Client that sent a DNS query, with the transport (UDP or TCP) and the source port. */
 export interface Sender extends Client {
   readonly transport: 'udp' | 'tcp';
   readonly port: number;
-  /**
-   * Returns true for DNS names that must be forwarded even if weft's own zones contain them. By
-   * default, weft's zones take precedence.
-   */
+  /** Selects names to forward even if weft's zones, which otherwise come first, contain them. */
   readonly isForeign?: (name: string) => boolean;
 }
 
-/** Reason for dropping a received DNS message without a response. */
 export type DropReason = 'short' | 'response' | 'reflection';
 
 /**
@@ -60,10 +55,7 @@ interface Edns {
   readonly version: number;
 }
 
-/**
- * Authoritative DNS responder for this node's zones. The responder never throws, even for a
- * malformed message.
- */
+/** Authoritative responder for this node's zones. Never throws, even for a malformed message. */
 export class Responder {
   /** True if unknown single-label names are forwarded upstream, as Docker's resolver does. */
   forwardsSingleLabels = true;
@@ -103,7 +95,6 @@ export class Responder {
     });
   }
 
-  /** Builds a DNS error response for a query that failed or was refused. */
   failure(query: Query, rcode: number): Uint8Array {
     return this.#write(query, emptyAnswer(rcode), 0).slice();
   }
@@ -170,10 +161,7 @@ function emptyAnswer(rcode: number): LocalAnswer {
   return { rcode, answers: [], authorities: [], additionals: [] };
 }
 
-/**
- * Reads the OPT record of a query, or returns undefined if there is none. Ignores other additional
- * records, such as signatures.
- */
+/** Reads a query's OPT record, if any. Ignores other additional records, such as signatures. */
 function readEdns(
   bytes: Uint8Array,
   offset: number,

@@ -1,8 +1,5 @@
 const LENGTH_BYTES = 2;
-/**
- * Initial size of the buffer for a DNS message over TCP. The buffer grows as bytes arrive, so a
- * large length prefix alone costs no memory.
- */
+/** Initial buffer size. It grows as bytes arrive, so a large length prefix costs no memory. */
 const FIRST_BYTES = 512;
 const NOTHING = new Uint8Array();
 
@@ -12,30 +9,19 @@ const NOTHING = new Uint8Array();
  */
 export class StreamFrames {
   #input: Uint8Array = NOTHING;
-  /**
-   * First byte of a DNS message's two-byte TCP length prefix, while the second byte has not
-   * arrived.
-   */
+  /** First byte of the length prefix, while the second has not arrived. */
   #high: number | undefined;
-  /**
-   * Length of the DNS message that is being read from the TCP stream. Undefined between messages.
-   */
+  /** Length of the message being read. Undefined between messages. */
   #length: number | undefined;
   #message: Uint8Array = NOTHING;
   #filled = 0;
 
-  /**
-   * Passes bytes from the TCP stream to the decoder. The caller must first consume all earlier
-   * bytes by calling {@link StreamFrames.next} until it returns undefined.
-   */
+  /** Adds bytes. Call only after {@link StreamFrames.next} has returned undefined. */
   push(chunk: Uint8Array): void {
     this.#input = chunk;
   }
 
-  /**
-   * Returns the next complete DNS message of the TCP stream, or undefined if more bytes are needed.
-   * Each message has its own buffer.
-   */
+  /** Returns the next message in a buffer of its own, or undefined if more bytes are needed. */
   next(): Uint8Array | undefined {
     while (this.#length === undefined) {
       const byte = this.#input[0];

@@ -21,14 +21,10 @@ export interface UpstreamAnswer {
   readonly bytes: Uint8Array;
   readonly rcode: number;
   readonly isTruncated: boolean;
-  /** Time for which the DNS response may be cached, in seconds. */
   readonly ttlSeconds: number;
   readonly records: readonly RecordView[];
   readonly questionsEnd: number;
-  /**
-   * Number of records in the DNS response's answer section and in its authority section. Both
-   * sections precede the additional records in `records`.
-   */
+  /** Sizes of the answer and authority sections, which precede the additionals in `records`. */
   readonly answers: number;
   readonly authorities: number;
 }
@@ -68,8 +64,7 @@ function toAnswer(bytes: Uint8Array, message: Message, question: Question): Upst
   const { header, answers, authorities, additionals, questionsEnd } = message;
   const opt = additionals.findIndex(({ type }) => type === TYPE.opt);
   const optRecord = additionals[opt];
-  // Drop the OPT record and all records after it. Removing OPT would shift their offsets, and
-  // clients do not need them.
+  // Also drop the records after OPT. Their offsets would shift, and clients do not need them.
   const kept = optRecord === undefined ? additionals : additionals.slice(0, opt);
   const extended = optRecord === undefined ? 0 : (optRecord.ttl >>> 24) << 4;
   const records = [...answers, ...authorities, ...kept];

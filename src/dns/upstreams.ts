@@ -1,38 +1,22 @@
-/** Address and port of an upstream resolver. */
 export interface UpstreamAddress {
   /** IPv4 or IPv6 address. A link-local address includes its zone ID. */
   readonly address: string;
   readonly port: number;
 }
 
-/**
- * Maximum number of upstream resolvers. glibc uses three (resolv.conf(5)), but a configuration may
- * list more.
- */
+/** Maximum number of resolvers. glibc uses three, but a configuration may list more. */
 export const UPSTREAMS_MAX = 8;
 /** Weight of the newest sample in the smoothed round-trip time (RFC 6298 section 2). */
 const SMOOTHING = 1 / 8;
-/**
- * Maximum number of consecutive failed queries. At this limit, an upstream resolver counts as dead
- * and is tried last.
- */
+/** Number of consecutive failures at which a resolver counts as dead and is tried last. */
 const FAILURES_MAX = 2;
-/**
- * Interval between probes of an unused upstream resolver. A probe is a duplicate query that
- * measures the round-trip time.
- */
+/** Interval between duplicate queries that measure the round trip to an unused resolver. */
 const PROBE_MS = 10_000;
-/**
- * Maximum number of consecutive forwarded queries that an upstream resolver may send back to weft.
- * At this limit, weft assumes a forwarding loop.
- */
+/** Number of consecutive queries that return to weft, at which it assumes a forwarding loop. */
 const RETURNS_MAX = 3;
 /** Delay before an upstream resolver is used again after a forwarding loop. */
 const LOOP_MS = 60_000;
-/**
- * Minimum and maximum timeout of one query to an upstream resolver. Within these limits, the
- * timeout is four round-trip times.
- */
+/** Bounds of a query's timeout, which is otherwise four round-trip times. */
 const ATTEMPT_MS_MIN = 300;
 const ATTEMPT_MS_MAX = 800;
 const ROUND_TRIPS = 4;
@@ -54,10 +38,7 @@ export class Upstream implements UpstreamAddress {
     this.port = port;
   }
 
-  /**
-   * Records a successful response from an upstream resolver, and updates the resolver's smoothed
-   * round-trip time.
-   */
+  /** Records a successful response, and updates the smoothed round-trip time. */
   answered(roundTripMs: number): void {
     this.#failures = 0;
     this.#returns = 0;
@@ -65,16 +46,11 @@ export class Upstream implements UpstreamAddress {
     this.#roundTripMs = mean + SMOOTHING * (roundTripMs - mean);
   }
 
-  /** Counts a timeout or a transport failure of a query to this upstream resolver. */
   failed(): void {
     this.#failures += 1;
   }
 
-  /**
-   * Records that this resolver sent a forwarded query back to weft.
-   *
-   * @returns true if the repetitions now indicate a forwarding loop
-   */
+  /** Records that a forwarded query came back to weft. Returns true once that indicates a loop. */
   returned(nowMs: number): boolean {
     this.#returns += 1;
     if (this.#returns < RETURNS_MAX) return false;
@@ -97,10 +73,7 @@ export class Upstream implements UpstreamAddress {
     return Math.min(ATTEMPT_MS_MAX, Math.max(ATTEMPT_MS_MIN, expectedMs));
   }
 
-  /**
-   * Smoothed round-trip time, by which upstream resolvers are ranked. Infinity for an unmeasured
-   * resolver, which therefore ranks last.
-   */
+  /** Smoothed round-trip time, which ranks the resolvers. Infinity until it is measured. */
   get expectedMs(): number {
     return this.#roundTripMs ?? Number.POSITIVE_INFINITY;
   }
