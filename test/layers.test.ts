@@ -13,7 +13,7 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   'routing-mesh': { may: 'core', node: false },
   'fast-path': { may: 'core vxlan routing-mesh', node: false },
   connections: { may: 'core routing-mesh', node: false },
-  rules: { may: 'core vxlan connections', node: false },
+  rules: { may: 'core vxlan connections protocol', node: false },
   multicast: { may: 'core', node: false },
   ipam: { may: 'core', node: false },
   gossip: { may: 'core', node: false },
@@ -22,8 +22,8 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   'swarm-import': { may: 'core stack', node: false },
   dns: { may: 'core', node: false },
   pki: { may: 'core', node: false },
-  cni: { may: 'core', node: false },
-  dashboard: { may: 'core', node: false },
+  cni: { may: 'core protocol', node: false },
+  dashboard: { may: 'core protocol', node: false },
   protocol: { may: 'core', node: false },
   io: { may: 'core vxlan routing-mesh ipam gossip noise dns pki protocol', node: true },
   dataplane: {
@@ -53,6 +53,9 @@ const FOLDER_ORDER: Readonly<Record<string, string>> = {
 
 /** Pairs of layers that share types, such as the session protocol, but no code. */
 const TYPES_ONLY: readonly string[] = [
+  'rules -> protocol',
+  'cni -> protocol',
+  'dashboard -> protocol',
   'io -> protocol',
   'runtime -> protocol',
   'docker -> protocol',

@@ -1,7 +1,7 @@
 // Selects the page for a route, and reports the state of the connection.
 import type { VNode } from 'preact';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
-import type { DashboardState } from '../core/dashboard-types.ts';
+import type { DashboardState } from '../protocol/dashboard-types.ts';
 import { useCluster } from './data/live-cluster.ts';
 import { hrefOf, type Route } from './data/page-routes.ts';
 import { findNode, NodePage } from './pages/node-page.tsx';

@@ -1,7 +1,6 @@
 import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
 import { formatIpPort } from '../core/net/ip.ts';
 import { formatPortRange } from '../core/net/port-ranges.ts';
-import type { StatusFacts } from '../core/status-findings.ts';
 import { namesAddresses } from '../features/diagnostics/name-lookup.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
 import {
@@ -15,6 +14,7 @@ import { isFinished } from '../manager/state/task-states.ts';
 import type { Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { Node } from '../node/node.ts';
+import type { StatusFacts } from '../protocol/status-findings.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 
 /** Parts of this host's cluster membership that `weft status` reads. */

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { isStatusCommand, statusFindings } from '../../src/core/status-findings.ts';
+import { isStatusCommand, statusFindings } from '../../src/protocol/status-findings.ts';
 
 const NOW = '2030-01-01T00:00:00.000Z';
 

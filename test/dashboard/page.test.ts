@@ -1,8 +1,8 @@
 // Tests the page in chromium against an agent with a simulated cluster.
 import type { Browser, Locator, Page } from 'playwright-core';
 import tap, { type Test } from 'tap';
-import type { DashboardState } from '../../src/core/dashboard-types.ts';
 import { hrefOf } from '../../src/dashboard/data/page-routes.ts';
+import type { DashboardState } from '../../src/protocol/dashboard-types.ts';
 import {
   findAccessibilityProblems,
   hasBrowser,

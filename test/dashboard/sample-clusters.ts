@@ -7,7 +7,7 @@ import type {
   Party,
   Refusal,
   TaskRow,
-} from '../../src/core/dashboard-types.ts';
+} from '../../src/protocol/dashboard-types.ts';
 
 /** Callees of each party of the small cluster. */
 const SMALL = {

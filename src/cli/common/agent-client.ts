@@ -5,7 +5,6 @@ import type {
   SwarmJoinRequest,
   SwarmSpec,
 } from '../../core/docker-api.ts';
-import type { DoctorReport } from '../../core/doctor-report.ts';
 import type { DryRunChange, DryRunRefusal } from '../../core/dry-run-types.ts';
 import type { AddressPoolRequest, AddressRequest } from '../../core/options/floating-addresses.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
@@ -15,6 +14,7 @@ import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
 import type { HttpRequestOptions } from '../../io/http-client.ts';
 import { HttpClient, HttpError } from '../../io/http-client.ts';
 import type { HttpAddress } from '../../io/http-request.ts';
+import type { DoctorReport } from '../../protocol/doctor-report.ts';
 import { SOCKET_DEFAULT } from './agent-paths.ts';
 import type {
   AgentStatus,

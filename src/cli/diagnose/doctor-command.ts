@@ -1,8 +1,8 @@
 import { hostname } from 'node:os';
 import { CommanderError } from 'commander';
-import type { DoctorFinding, DoctorReport } from '../../core/doctor-report.ts';
 import { countOf } from '../../core/phrases.ts';
 import { HttpError } from '../../io/http-client.ts';
+import type { DoctorFinding, DoctorReport } from '../../protocol/doctor-report.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import { nonEmpty } from '../common/values.ts';

@@ -1,5 +1,5 @@
-import { BLOCKED_ADVICE } from '../../core/status-findings.ts';
 import { packageVersion } from '../../io/package-version.ts';
+import { BLOCKED_ADVICE } from '../../protocol/status-findings.ts';
 import { isUnavailable } from '../common/agent-client.ts';
 import type { AgentStatus, ManagerCondition } from '../common/api-types.ts';
 import { isExpected } from '../common/cli-error.ts';

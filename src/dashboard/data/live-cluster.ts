@@ -2,7 +2,7 @@
 import { batch, type Signal, signal } from '@preact/signals';
 import { type Context, createContext } from 'preact';
 import { useContext, useEffect, useState } from 'preact/hooks';
-import type { DashboardState, StateUpdate } from '../../core/dashboard-types.ts';
+import type { DashboardState, StateUpdate } from '../../protocol/dashboard-types.ts';
 import { AgentError, DashboardClient, describeError } from './dashboard-client.ts';
 
 /** Timeout of the state's stream, which sends an update about once a second. */

@@ -1,4 +1,4 @@
-import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
+import type { NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
 
 /** Groups of task states that look different, in the order of a legend. */
 export const TASK_PHASES = ['running', 'starting', 'failed', 'unknown', 'stopped'] as const;

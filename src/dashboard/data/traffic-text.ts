@@ -1,5 +1,5 @@
 // Describes traffic in words, for the map and for the tables.
-import type { Edge, Refusal } from '../../core/dashboard-types.ts';
+import type { Edge, Refusal } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatCount, formatMs } from './figures.ts';
 import { hrefOf } from './page-routes.ts';
 

@@ -1,7 +1,7 @@
 // Arranges the service map from callers on the left to callees on the right. All lengths are
 // pixels at the page's default font size.
 import { type EdgeLabel, Graph, type GraphLabel, layout, type NodeLabel } from '@dagrejs/dagre';
-import type { Party } from '../../core/dashboard-types.ts';
+import type { Party } from '../../protocol/dashboard-types.ts';
 import { type Link, partyId } from './map-links.ts';
 
 export interface Point {

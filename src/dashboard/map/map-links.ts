@@ -1,5 +1,5 @@
 // Turns accepted and refused traffic into the arrows of the service map.
-import type { Edge, Party, Refusal } from '../../core/dashboard-types.ts';
+import type { Edge, Party, Refusal } from '../../protocol/dashboard-types.ts';
 
 /** Time for which a silent link keeps its place, so that periodic traffic does not move the map. */
 const MEMORY_MS = 10 * 60_000;

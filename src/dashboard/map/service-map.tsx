@@ -1,7 +1,7 @@
 // Draws who talks to whom. Lines are SVG. Parties and labels are HTML, which cuts long names.
 import type { CSSProperties, VNode } from 'preact';
 import { useMemo, useRef } from 'preact/hooks';
-import type { Edge, Refusal, ServiceRow } from '../../core/dashboard-types.ts';
+import type { Edge, Refusal, ServiceRow } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatCount } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import {

@@ -1,7 +1,12 @@
 import type { VNode } from 'preact';
-import type { DashboardState, NodeDetails, NodeRow, PathRow } from '../../core/dashboard-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
+import type {
+  DashboardState,
+  NodeDetails,
+  NodeRow,
+  PathRow,
+} from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { hrefOf } from '../data/page-routes.ts';

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
-import type { DashboardState } from '../../core/dashboard-types.ts';
+import type { DashboardState } from '../../protocol/dashboard-types.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
 import { HealthPanel } from '../panels/health-panel.tsx';
 import { NodesPanel } from '../panels/nodes-panel.tsx';

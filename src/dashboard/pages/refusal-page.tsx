@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { DashboardState, RefusalExplanation } from '../../core/dashboard-types.ts';
+import type { DashboardState, RefusalExplanation } from '../../protocol/dashboard-types.ts';
 import { formatCount } from '../data/figures.ts';
 import { useAnswer } from '../data/live-cluster.ts';
 import { describeReason } from '../data/traffic-text.ts';

@@ -1,8 +1,8 @@
 // Searches flows, services and nodes by the terms of `weft flows`.
 import type { VNode } from 'preact';
 import { useEffect, useId, useRef, useState } from 'preact/hooks';
-import type { DashboardState } from '../../core/dashboard-types.ts';
 import { type FlowTerms, parseFlowTerms } from '../../core/flow-terms.ts';
+import type { DashboardState } from '../../protocol/dashboard-types.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { FlowsPanel } from '../panels/flows-panel.tsx';
 import { NodeLink, Notice, PageTitle, ServiceLink } from '../widgets/elements.tsx';

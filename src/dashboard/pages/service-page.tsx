@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { DashboardState, Party, ServiceRow } from '../../core/dashboard-types.ts';
+import type { DashboardState, Party, ServiceRow } from '../../protocol/dashboard-types.ts';
 import { hrefOf } from '../data/page-routes.ts';
 import { EventsPanel } from '../panels/events-panel.tsx';
 import { OwnFindings } from '../panels/health-panel.tsx';

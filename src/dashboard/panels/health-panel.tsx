@@ -1,7 +1,7 @@
 // Answers whether everything is all right.
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { Health, HealthFinding } from '../../core/dashboard-types.ts';
+import type { Health, HealthFinding } from '../../protocol/dashboard-types.ts';
 import { withKeys } from '../data/list-keys.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { Command } from '../widgets/elements.tsx';

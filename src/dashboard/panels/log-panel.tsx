@@ -1,7 +1,7 @@
 // Follows the output of a service's tasks.
 import type { VNode } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import type { LogMessage } from '../../core/dashboard-types.ts';
+import type { LogMessage } from '../../protocol/dashboard-types.ts';
 import { describeError } from '../data/dashboard-client.ts';
 import { formatTime } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';

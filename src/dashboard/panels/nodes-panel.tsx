@@ -2,9 +2,9 @@
 import type { Signal } from '@preact/signals';
 import type { VNode } from 'preact';
 import { useMemo } from 'preact/hooks';
-import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
+import type { NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatPercent } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';
 import { isLost, phaseOf, TASK_PHASES } from '../data/task-phases.ts';

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
-import type { NodeRow, TaskRow } from '../../core/dashboard-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
+import type { NodeRow, TaskRow } from '../../protocol/dashboard-types.ts';
 import { isLost, phaseOf } from '../data/task-phases.ts';
 import { type Column, DataTable } from '../widgets/data-table.tsx';
 import { Ago, Empty, NodeLink, Panel, ServiceLink } from '../widgets/elements.tsx';

@@ -1,9 +1,9 @@
 // Answers what talks to what.
 import type { VNode } from 'preact';
 import { useCallback, useState } from 'preact/hooks';
-import type { DashboardState, ServiceRow } from '../../core/dashboard-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { countOf } from '../../core/phrases.ts';
+import type { DashboardState, ServiceRow } from '../../protocol/dashboard-types.ts';
 import { readSetting, writeSetting } from '../data/stored-settings.ts';
 import { ServiceMap } from '../map/service-map.tsx';
 import { Command, Empty, Panel, ServiceLink } from '../widgets/elements.tsx';

@@ -1,8 +1,8 @@
 // Lists accepted and refused traffic.
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { Edge, Refusal } from '../../core/dashboard-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
+import type { Edge, Refusal } from '../../protocol/dashboard-types.ts';
 import { formatBytes, formatCount, formatMs } from '../data/figures.ts';
 import { withKeys } from '../data/list-keys.ts';
 import { describeOpen, describeReason, refusalHref } from '../data/traffic-text.ts';

@@ -1,7 +1,7 @@
 // Small elements that all pages use.
 import type { ComponentChildren, VNode } from 'preact';
 import { useId, useRef, useState } from 'preact/hooks';
-import type { Party } from '../../core/dashboard-types.ts';
+import type { Party } from '../../protocol/dashboard-types.ts';
 
 import { formatAge, formatTime } from '../data/figures.ts';
 import { useCluster } from '../data/live-cluster.ts';

@@ -1,18 +1,18 @@
+import type { FlowTerms } from '../../core/flow-terms.ts';
+import { formatIp } from '../../core/net/ip.ts';
+import { loadDashboardPage } from '../../io/dashboard-page.ts';
+import type { FetchHandler } from '../../io/http-server.ts';
+import { namedTask } from '../../node/common/find-named.ts';
+import { LocalApiError, outsideCluster } from '../../node/common/local-api-error.ts';
+import { QueryError } from '../../node/queries/node-queries.ts';
 import type {
   DashboardState,
   FlowSearch,
   NodeDetails,
   TaskRow,
   Viewer,
-} from '../../core/dashboard-types.ts';
-import type { FlowTerms } from '../../core/flow-terms.ts';
-import { formatIp } from '../../core/net/ip.ts';
-import { statusFindings } from '../../core/status-findings.ts';
-import { loadDashboardPage } from '../../io/dashboard-page.ts';
-import type { FetchHandler } from '../../io/http-server.ts';
-import { namedTask } from '../../node/common/find-named.ts';
-import { LocalApiError, outsideCluster } from '../../node/common/local-api-error.ts';
-import { QueryError } from '../../node/queries/node-queries.ts';
+} from '../../protocol/dashboard-types.ts';
+import { statusFindings } from '../../protocol/status-findings.ts';
 import { type DashboardAppDeps, dashboardApp } from './dashboard-app.ts';
 import type { DashboardHost, DashboardNode } from './dashboard-host.ts';
 import { dashboardState } from './dashboard-state.ts';

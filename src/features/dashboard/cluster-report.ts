@@ -1,4 +1,3 @@
-import type { DashboardEvent } from '../../core/dashboard-types.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
 import { formatRestriction } from '../../core/options/port-restrictions.ts';
 import type { ClusterEvent } from '../../manager/events/cluster-events.ts';
@@ -8,6 +7,7 @@ import { absenceCauseOf } from '../../manager/objects/node-absence.ts';
 import type { TaskRecord } from '../../manager/state/records.ts';
 import { isLive, slotKeyOf, wasDispatched } from '../../manager/state/task-states.ts';
 import type { QueriedNode } from '../../node/queries/node-queries.ts';
+import type { DashboardEvent } from '../../protocol/dashboard-types.ts';
 import type { AddressAssignment, PortAssignment } from '../../protocol/session-protocol.ts';
 import { type Change, EVENTS_MAX, nodeChange, serviceChange } from './node-journal.ts';
 import type { ClusterReport, ReportedTask } from './report-schemas.ts';

@@ -1,17 +1,17 @@
 import { type Context, Hono } from 'hono';
 import { z } from 'zod';
 import type { Clock, Log } from '../../core/capabilities.ts';
+import { type FlowTerms, parseFlowTerms } from '../../core/flow-terms.ts';
+import type { PageFile } from '../../io/dashboard-page.ts';
+import { LocalApiError } from '../../node/common/local-api-error.ts';
+import { readQuery } from '../../node/common/read-query.ts';
 import type {
   DashboardState,
   FlowSearch,
   LogMessage,
   NodeDetails,
   RefusalExplanation,
-} from '../../core/dashboard-types.ts';
-import { type FlowTerms, parseFlowTerms } from '../../core/flow-terms.ts';
-import type { PageFile } from '../../io/dashboard-page.ts';
-import { LocalApiError } from '../../node/common/local-api-error.ts';
-import { readQuery } from '../../node/common/read-query.ts';
+} from '../../protocol/dashboard-types.ts';
 import { boundedMessage } from '../../protocol/http/http-errors.ts';
 
 /** Maximum number of open streams. A page needs one stream, and another for a service's logs. */

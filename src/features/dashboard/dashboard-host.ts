@@ -1,5 +1,4 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
-import type { StatusFacts } from '../../core/status-findings.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { ManagerHost } from '../../host/manager/manager-host.ts';
 import type { Identity } from '../../node/files/identity.ts';
@@ -8,6 +7,7 @@ import type { NodeQueries } from '../../node/queries/node-queries.ts';
 import type { FastPath } from '../../node/underlay/fast-path.ts';
 import type { PathMonitor } from '../../node/underlay/path-monitor.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
+import type { StatusFacts } from '../../protocol/status-findings.ts';
 import type { TaskExecutor } from '../../runtime/task-executor.ts';
 import type { LogOptions, LogRecord } from '../../runtime/task-runtime.ts';
 import type { Diagnostics } from '../diagnostics/diagnostics.ts';

@@ -1,3 +1,6 @@
+import { compareNames } from '../../core/natural-order.ts';
+import type { ListedRule } from '../../core/rule-reports.ts';
+import { isFinished } from '../../manager/state/task-states.ts';
 import type {
   DashboardEvent,
   DashboardState,
@@ -5,10 +8,7 @@ import type {
   ServiceRow,
   TaskRow,
   Viewer,
-} from '../../core/dashboard-types.ts';
-import { compareNames } from '../../core/natural-order.ts';
-import type { ListedRule } from '../../core/rule-reports.ts';
-import { isFinished } from '../../manager/state/task-states.ts';
+} from '../../protocol/dashboard-types.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
 import type { NetworkAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { addressesOf, portText } from './cluster-report.ts';

@@ -1,3 +1,6 @@
+import { countOf } from '../../core/phrases.ts';
+import { shellCommand } from '../../core/shell-words.ts';
+import { stateOrder } from '../../manager/state/task-states.ts';
 import type {
   DashboardState,
   Health,
@@ -5,11 +8,8 @@ import type {
   Refusal,
   ServiceRow,
   TaskRow,
-} from '../../core/dashboard-types.ts';
-import type { Finding } from '../../core/finding.ts';
-import { countOf } from '../../core/phrases.ts';
-import { shellCommand } from '../../core/shell-words.ts';
-import { stateOrder } from '../../manager/state/task-states.ts';
+} from '../../protocol/dashboard-types.ts';
+import type { Finding } from '../../protocol/finding.ts';
 import type { Observation } from './report-collector.ts';
 import type { ClusterReport } from './report-schemas.ts';
 

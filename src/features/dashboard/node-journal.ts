@@ -1,10 +1,10 @@
 import type { Clock } from '../../core/capabilities.ts';
-import type { DashboardEvent } from '../../core/dashboard-types.ts';
 import { describeFault, type EjectedBackend } from '../../core/ejection.ts';
 import type { MemberChange } from '../../gossip/effects.ts';
 import type { MemberView } from '../../gossip/member.ts';
 import { decodeTags, isWeftMeta } from '../../gossip/member-tags.ts';
 import type { Named } from '../../node/common/find-named.ts';
+import type { DashboardEvent } from '../../protocol/dashboard-types.ts';
 
 /** Maximum number of events that the dashboard shows, and that each of its sources keeps. */
 export const EVENTS_MAX = 20;

@@ -1,9 +1,9 @@
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os';
-import type { NodeDetails } from '../../core/dashboard-types.ts';
 import type { PairStatistics } from '../../core/pair-statistics.ts';
-import { statusFindings } from '../../core/status-findings.ts';
 import { namedTask } from '../../node/common/find-named.ts';
 import type { NodeIdentity } from '../../pki/node-identity.ts';
+import type { NodeDetails } from '../../protocol/dashboard-types.ts';
+import { statusFindings } from '../../protocol/status-findings.ts';
 import { addressesOf, clusterReport, portText } from './cluster-report.ts';
 import type { DashboardHost, DashboardNode } from './dashboard-host.ts';
 import { type NodeReport, PAIRS_MAX, type ReportedTask } from './report-schemas.ts';

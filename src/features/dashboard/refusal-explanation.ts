@@ -1,4 +1,4 @@
-import type { RefusalExplanation } from '../../core/dashboard-types.ts';
+import type { RefusalExplanation } from '../../protocol/dashboard-types.ts';
 import type { RefusalQuery } from './dashboard-app.ts';
 import type { DashboardNode } from './dashboard-host.ts';
 

@@ -4,13 +4,18 @@
  */
 
 import { z } from 'zod';
-import type { DashboardEvent, NodeDetails, NodeLoad, TaskRow } from '../../core/dashboard-types.ts';
 import type { NodeAvailability, NodeRole } from '../../core/docker-api.ts';
-import type { Finding } from '../../core/finding.ts';
 import type { PairStatistics } from '../../core/pair-statistics.ts';
 import { PARTY_KINDS } from '../../core/recorded-flow.ts';
-import { isStatusCommand } from '../../core/status-findings.ts';
+import type {
+  DashboardEvent,
+  NodeDetails,
+  NodeLoad,
+  TaskRow,
+} from '../../protocol/dashboard-types.ts';
+import type { Finding } from '../../protocol/finding.ts';
 import { TASK_STATES } from '../../protocol/session-protocol.ts';
+import { isStatusCommand } from '../../protocol/status-findings.ts';
 
 /** Maximum number of pairs of services in the report of one node. */
 export const PAIRS_MAX = 200;

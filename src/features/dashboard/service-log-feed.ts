@@ -1,6 +1,6 @@
-import type { DashboardState, LogMessage, TaskRow } from '../../core/dashboard-types.ts';
 import { errorText } from '../../core/error-text.ts';
 import { stateOrder } from '../../manager/state/task-states.ts';
+import type { DashboardState, LogMessage, TaskRow } from '../../protocol/dashboard-types.ts';
 import { logRecords } from '../../runtime/docker-log.ts';
 import type { LogRecord } from '../../runtime/task-runtime.ts';
 import type { DashboardHost } from './dashboard-host.ts';

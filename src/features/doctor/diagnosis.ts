@@ -1,6 +1,6 @@
 // Derives the findings of `weft doctor` from facts, without I/O. One fault gives one finding.
 
-import type { DoctorReport } from '../../core/doctor-report.ts';
+import type { DoctorReport } from '../../protocol/doctor-report.ts';
 import { clockFindings } from './clock-findings.ts';
 import type { InspectedHost, JoinFacts, Survey, SurveyedNode } from './doctor-facts.ts';
 import { type Draft, finish, type HostProblem, mergeProblems } from './finding-words.ts';

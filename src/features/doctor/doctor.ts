@@ -1,9 +1,9 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
-import type { DoctorReport } from '../../core/doctor-report.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import { readQuery } from '../../node/common/read-query.ts';
 import type { QueryRoutes } from '../../node/queries/node-queries.ts';
+import type { DoctorReport } from '../../protocol/doctor-report.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
 import type { DoctorDeps, DoctorOptions } from './doctor-deps.ts';
 import type { Echo, Examination } from './doctor-facts.ts';

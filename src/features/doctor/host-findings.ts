@@ -2,8 +2,8 @@
 
 import { humanDuration } from '../../core/durations.ts';
 import { shellCommand } from '../../core/shell-words.ts';
-import { type StatusFacts, statusFindings } from '../../core/status-findings.ts';
 import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
+import { type StatusFacts, statusFindings } from '../../protocol/status-findings.ts';
 import type { InspectedHost, MemberFacts } from './doctor-facts.ts';
 import {
   type Draft,

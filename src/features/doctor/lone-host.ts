@@ -1,5 +1,4 @@
 import { lookup } from 'node:dns/promises';
-import type { DoctorReport } from '../../core/doctor-report.ts';
 import { formatIp, parseIp } from '../../core/net/ip.ts';
 import { findUnderlay } from '../../io/host-facts.ts';
 import { portHolders } from '../../io/linux/listeners.ts';
@@ -10,6 +9,7 @@ import { checkTcpPort } from '../../io/tcp-checks.ts';
 import { findNamed } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import type { HostReconciler } from '../../node/host-network/host-reconciler.ts';
+import type { DoctorReport } from '../../protocol/doctor-report.ts';
 import { diagnoseLoneHost } from './diagnosis.ts';
 import type { JoinFacts } from './doctor-facts.ts';
 import { type Exchange, lookupExchanges } from './firewall-drops.ts';

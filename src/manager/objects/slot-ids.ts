@@ -2,7 +2,7 @@
 // Older agents hash clients by task ID, so they agree with newer agents until a task is replaced.
 
 import type { SlotAssignment } from '../../protocol/balancing-protocol.ts';
-import { meetsPlacement } from '../spec/constraints.ts';
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { isFinished, isLive, isNodeBound, newestFirst, slotKeyOf } from '../state/task-states.ts';

@@ -4,9 +4,9 @@ import {
   isGpuKind,
   neededDevices,
 } from '../../core/options/host-config-devices.ts';
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import { devicesOf, hostConfigOf } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
-import { meetsPlacement } from '../spec/constraints.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 

@@ -1,6 +1,6 @@
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isProtected } from '../objects/access-limits.ts';
 import { hasFeature } from '../objects/node-features.ts';
-import { meetsPlacement } from '../spec/constraints.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isLive, newestFirst, stateOrder } from '../state/task-states.ts';

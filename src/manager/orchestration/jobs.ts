@@ -1,6 +1,6 @@
 import { isGlobal } from '../../core/service-spec.ts';
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
-import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { DeviceNodes } from './device-placement.ts';
 import type { Planning } from './reconcile-pass.ts';

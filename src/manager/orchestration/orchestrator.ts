@@ -1,4 +1,5 @@
 import { isGlobal, isJob, replicasOf } from '../../core/service-spec.ts';
+import { meetsPlacement } from '../../protocol/constraints.ts';
 import {
   canaryTasksOf,
   hasCanary,
@@ -6,7 +7,6 @@ import {
   stableServiceOf,
 } from '../objects/canary-updates.ts';
 import { createTask, retireTask } from '../objects/task-lifecycle.ts';
-import { meetsPlacement } from '../spec/constraints.ts';
 import type { ServiceRecord, TaskRecord } from '../state/records.ts';
 import { canarySlotsOf, listCanaries, planCanaries } from './canary-tasks.ts';
 import { DeviceNodes } from './device-placement.ts';

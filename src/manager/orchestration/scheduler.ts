@@ -1,5 +1,5 @@
+import { attributeOf } from '../../protocol/constraints.ts';
 import { isPresent } from '../objects/node-absence.ts';
-import { attributeOf } from '../spec/constraints.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 import { isLive, withStatus } from '../state/task-states.ts';

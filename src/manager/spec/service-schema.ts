@@ -12,9 +12,9 @@ import {
   nanosecondsSchema,
   uint64Schema,
 } from '../../protocol/common-spec.ts';
+import { constraintProblem } from '../../protocol/constraints.ts';
 import { unsupportedField } from '../../protocol/http/closed-object.ts';
 import { oneOf, refusedAs } from '../../protocol/http/engine-messages.ts';
-import { constraintProblem } from './constraints.ts';
 import { containerSpecSchema } from './container-schema.ts';
 
 /**

@@ -1,6 +1,5 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
-import type { DashboardState } from '../../../src/core/dashboard-types.ts';
 import { readLines } from '../../../src/core/json-lines.ts';
 import {
   type DashboardSource,
@@ -11,6 +10,7 @@ import { StateFeed } from '../../../src/features/dashboard/state-feed.ts';
 import { isForThisHost } from '../../../src/io/host-header.ts';
 import { SYSTEM_CLOCK } from '../../../src/io/system.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
+import type { DashboardState } from '../../../src/protocol/dashboard-types.ts';
 import { readAll } from './sample-reports.ts';
 
 const PATHS = ['state', 'logs?service=web', 'node?id=a', 'flows', 'refusal?from=a&to=b&port=icmp'];

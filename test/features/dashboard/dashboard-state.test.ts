@@ -1,6 +1,4 @@
 import { test } from 'tap';
-import type { DashboardState } from '../../../src/core/dashboard-types.ts';
-import { statusFindings } from '../../../src/core/status-findings.ts';
 import { dashboardEvents } from '../../../src/features/dashboard/cluster-report.ts';
 import { dashboardState, type Knowledge } from '../../../src/features/dashboard/dashboard-state.ts';
 import { NodeJournal } from '../../../src/features/dashboard/node-journal.ts';
@@ -9,6 +7,8 @@ import type { Observation } from '../../../src/features/dashboard/report-collect
 import type { ClusterReport, NodeReport } from '../../../src/features/dashboard/report-schemas.ts';
 import { encodeTags } from '../../../src/gossip/member-tags.ts';
 import type { ClusterEvent } from '../../../src/manager/events/cluster-events.ts';
+import type { DashboardState } from '../../../src/protocol/dashboard-types.ts';
+import { statusFindings } from '../../../src/protocol/status-findings.ts';
 import { statusOfExit, statusOfUnhealthy } from '../../../src/runtime/task-steps.ts';
 import { NOW_MS, sampleNode, samplePair, sampleReport, sampleTask } from './sample-reports.ts';
 

@@ -1,11 +1,11 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { test } from 'tap';
-import type { TaskRow } from '../../../src/core/dashboard-types.ts';
 import {
   FOLLOWED_MAX,
   type LogSource,
   serviceLogs,
 } from '../../../src/features/dashboard/service-log-feed.ts';
+import type { TaskRow } from '../../../src/protocol/dashboard-types.ts';
 import { readAll, sampleTask } from './sample-reports.ts';
 
 /** Follows `web` on the node `a`, while the cluster goes through the given lists of tasks. */

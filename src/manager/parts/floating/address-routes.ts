@@ -9,6 +9,7 @@ import { isInterfaceName } from '../../../core/options/port-restrictions.ts';
 import { isIngressPort } from '../../../core/service-spec.ts';
 import { compareRanges, parseRange } from '../../../ipam/address-range.ts';
 import { type AddressHolder, VACANCY_REASONS } from '../../../protocol/address-holders.ts';
+import { constraintProblem } from '../../../protocol/constraints.ts';
 import { closedObject } from '../../../protocol/http/closed-object.ts';
 import { parseBody } from '../../../protocol/http/request-body.ts';
 import type { ApiContext } from '../../api/api-context.ts';
@@ -19,7 +20,6 @@ import {
   type OwnedAddress,
   poolAround,
 } from '../../objects/floating-index.ts';
-import { constraintProblem } from '../../spec/constraints.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { FloatingPoolRecord } from '../../state/floating-records.ts';
 import { candidatesOf } from './floating-assignments.ts';

@@ -1,7 +1,7 @@
+import { meetsPlacement } from '../../../protocol/constraints.ts';
 import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts';
 import { constraintsOf, deviceOf, floatingAddressesOf } from '../../objects/floating-index.ts';
 import { hasFeature } from '../../objects/node-features.ts';
-import { meetsPlacement } from '../../spec/constraints.ts';
 import type { ClusterState, StateView } from '../../state/cluster-state.ts';
 import type { FloatingEntry } from '../../state/floating-records.ts';
 import type { NodeRecord } from '../../state/records.ts';

@@ -1,12 +1,12 @@
 import { readPolicies } from '../../../core/options/service-policies.ts';
 import { replicasOf } from '../../../core/service-spec.ts';
+import { attributeOf } from '../../../protocol/constraints.ts';
 import { isPresent } from '../../objects/node-absence.ts';
 import { type Candidate, candidateOf } from '../../orchestration/candidates.ts';
 import { Refusals } from '../../orchestration/node-filters.ts';
 import { spreadLabelsOf } from '../../orchestration/scheduler.ts';
 import { isOutdated } from '../../orchestration/slots.ts';
 import { isUpdating } from '../../orchestration/task-moves.ts';
-import { attributeOf } from '../../spec/constraints.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import type { ServiceRecord, TaskRecord } from '../../state/records.ts';
 import { isLive, newestFirst, occupiesNode } from '../../state/task-states.ts';

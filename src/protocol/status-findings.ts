@@ -1,6 +1,6 @@
+import { RULE_HOLDER } from '../core/net/host-subnet.ts';
+import { shellCommand } from '../core/shell-words.ts';
 import type { Finding } from './finding.ts';
-import { RULE_HOLDER } from './net/host-subnet.ts';
-import { shellCommand } from './shell-words.ts';
 
 /** Object whose fields may be missing, because an agent of another version wrote it. */
 type Loose<Fields> = { readonly [Field in keyof Fields]?: Fields[Field] | undefined };

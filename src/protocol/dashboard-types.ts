@@ -13,9 +13,9 @@
  * Every text may come from a user.
  */
 
-import type { TaskState } from './docker-api.ts';
+import type { TaskState } from '../core/docker-api.ts';
+import type { RecordedFlow } from '../core/recorded-flow.ts';
 import type { Finding } from './finding.ts';
-import type { RecordedFlow } from './recorded-flow.ts';
 
 /** Everything that the first screen and the pages of services and nodes show. */
 export interface DashboardState {
