@@ -78,15 +78,11 @@ export class Upstream implements UpstreamAddress {
     return this.#roundTripMs ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Records the time of the latest query to this resolver. */
   queried(nowMs: number): void {
     this.#queriedAtMs = nowMs;
   }
 
-  /**
-   * Checks whether an upstream resolver has been unused long enough to need a new round-trip
-   * measurement.
-   */
+  /** Checks whether the resolver has been unused long enough to need a new measurement. */
   isProbeDue(nowMs: number): boolean {
     return nowMs >= this.#queriedAtMs + PROBE_MS;
   }
@@ -96,11 +92,7 @@ export class Upstream implements UpstreamAddress {
 export class Upstreams {
   #all: readonly Upstream[] = [];
 
-  /**
-   * Replaces the list of resolvers. Resolvers that stay in the list keep their statistics.
-   *
-   * @returns true if the list changed
-   */
+  /** Replaces the list, and returns true if it changed. Remaining resolvers keep statistics. */
   set(addresses: readonly UpstreamAddress[]): boolean {
     const before = new Map(this.#all.map((upstream) => [keyOf(upstream), upstream]));
     const desired = new Map(addresses.map((address) => [keyOf(address), address]));
@@ -113,10 +105,7 @@ export class Upstreams {
     return !isSame;
   }
 
-  /**
-   * Returns the resolvers in query order: live before dead, then fastest first. Omits resolvers in
-   * a forwarding loop.
-   */
+  /** Returns the query order: live before dead, then fastest first. Omits looping resolvers. */
   order(nowMs: number): readonly Upstream[] {
     return this.#all
       .filter((upstream) => !upstream.isLooping(nowMs))
@@ -125,10 +114,7 @@ export class Upstreams {
       );
   }
 
-  /**
-   * Returns an upstream resolver that is due for a round-trip measurement, other than the resolver
-   * just queried.
-   */
+  /** Returns a resolver other than `queried` that is due for a round-trip measurement. */
   toProbe(queried: Upstream, nowMs: number): Upstream | undefined {
     return this.#all.find(
       (one) => one !== queried && !one.isLooping(nowMs) && one.isProbeDue(nowMs),
@@ -136,9 +122,7 @@ export class Upstreams {
   }
 }
 
-/**
- * Compares two numbers for sorting. Avoids subtraction, which gives NaN for two infinite values.
- */
+/** Avoids subtraction, which gives NaN for two infinite values. */
 function compare(a: number, b: number): number {
   return a === b ? 0 : a < b ? -1 : 1;
 }

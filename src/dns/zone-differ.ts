@@ -6,17 +6,13 @@ import type {
   ZoneService,
 } from './zone.ts';
 
-/**
- * Last known endpoints of one service, or a network's standalone endpoints. Each endpoint has a
- * numeric ID, by which DNS zone changes refer to the endpoint.
- */
+/** Last known endpoints of a service or network, with the IDs by which zone changes name them. */
 class EndpointNumbers {
   #list: readonly ZoneEndpoint[] = [];
   #ids = new Map<ZoneEndpoint, number>();
 
   /**
-   * Replaces the list of endpoints. Returns the IDs of the removed endpoints and the added
-   * endpoints, or undefined if nothing changed.
+   * Replaces the list. Returns the removed IDs and added endpoints, or undefined if it is equal.
    */
   update(
     list: readonly ZoneEndpoint[],
@@ -51,8 +47,7 @@ class EndpointNumbers {
     ids: Map<ZoneEndpoint, number>,
     newId: () => number,
   ): NumberedEndpoint[] {
-    // Group the previous endpoints' IDs by names, addresses and eligibility. Several endpoints may
-    // be equal in all three.
+    // Group the previous IDs by names, addresses and eligibility, in which several may be equal.
     const known = new Map<string, number[]>();
     for (const [endpoint, id] of fresh.length > 0 ? left : []) {
       const content = contentOf(endpoint);
@@ -80,10 +75,7 @@ interface KnownService {
 
 interface KnownNetwork {
   network: ZoneNetwork;
-  /**
-   * Services in the previous snapshot of a network's DNS data, by name. The map is BOUNDED by the
-   * number of services on the network.
-   */
+  /** Services of the previous snapshot, by name. BOUNDED by the services on the network. */
   readonly services: Map<string, KnownService>;
   readonly others: EndpointNumbers;
 }
@@ -98,10 +90,7 @@ export class ZoneDiffer {
   readonly #networks = new Map<string, KnownNetwork>();
   #lastId = 0;
 
-  /**
-   * Stores a snapshot of a network's services and endpoints. Returns the DNS zone changes since the
-   * previous snapshot, in the order to apply them.
-   */
+  /** Stores a snapshot. Returns the changes since the previous one, in the order to apply them. */
   set(network: ZoneNetwork): ZoneChange[] {
     const changes: ZoneChange[] = [];
     let known = this.#networks.get(network.id);

@@ -2,34 +2,22 @@ import type { Ipv4Cidr } from '../core/net/address.ts';
 import type { Ipv6Cidr } from '../core/net/cidr.ts';
 import type { Ip } from '../core/net/ip.ts';
 
-/**
- * Top-level domain of all weft names, such as `web.backend.weft`, `tasks.web.backend.weft` and
- * `node1.weft`.
- */
+/** Top-level domain, as in `web.backend.weft`, `tasks.web.backend.weft` and `node1.weft`. */
 export const WEFT_DOMAIN = 'weft';
 
 /** Task or container on one network, with the data that its DNS records need. */
 export interface ZoneEndpoint {
-  /**
-   * DNS names of the endpoint: the task's name, or the container's name and aliases. Lookups ignore
-   * case.
-   */
+  /** The task's name, or the container's name and aliases. Lookups ignore case. */
   readonly names: readonly string[];
   /** Addresses of the endpoint: IPv4, IPv6, or both. */
   readonly addresses: readonly Ip[];
-  /**
-   * True if the endpoint may get new connections of its service. DNS lookups of a service return
-   * only such endpoints.
-   */
+  /** True if it may get new connections. Lookups of a service return only such endpoints. */
   readonly serves: boolean;
 }
 
 /** Port of a service, published in SRV records (RFC 2782). */
 export interface ZonePort {
-  /**
-   * Port name in the SRV name `_<name>._<protocol>.<service>`. Clients may also query by port
-   * number.
-   */
+  /** Name in `_<name>._<protocol>.<service>`. Clients may also query by port number. */
   readonly name?: string;
   readonly protocol: 'tcp' | 'udp';
   /** Port on which the service's tasks listen. */
@@ -40,10 +28,7 @@ export interface ZonePort {
 export interface ZoneService {
   readonly name: string;
   readonly aliases: readonly string[];
-  /**
-   * VIPs, one per address family. Empty in endpoint mode `dnsrr`, where clients choose among the
-   * tasks.
-   */
+  /** One VIP per family. Empty in endpoint mode `dnsrr`, where clients choose among the tasks. */
   readonly vips: readonly Ip[];
   readonly endpoints: readonly ZoneEndpoint[];
   readonly ports: readonly ZonePort[];
@@ -81,10 +66,7 @@ export interface ServiceHead {
   readonly ports: readonly ZonePort[];
 }
 
-/**
- * Incremental zone update for the DNS server's thread. Its cost depends on the size of the change,
- * not of the zone.
- */
+/** Update for the DNS server's thread. Its cost follows the size of the change, not the zone's. */
 export type ZoneChange =
   | {
       readonly kind: 'network';
@@ -99,17 +81,11 @@ export type ZoneChange =
   | {
       readonly kind: 'endpoints';
       readonly networkId: string;
-      /**
-       * Name of the service whose endpoints changed. Undefined for endpoints that belong to no
-       * service.
-       */
+      /** Undefined for endpoints that belong to no service. */
       readonly service: string | undefined;
       readonly gone: readonly number[];
       readonly added: readonly NumberedEndpoint[];
     }
   | { readonly kind: 'nodes'; readonly nodes: readonly ZoneNode[] }
-  /**
-   * Additional networks whose DNS names the client at `address` may resolve. An empty list leaves
-   * only the network that the query arrives on.
-   */
+  /** Networks whose names the client may resolve, besides the one that its query arrives on. */
   | { readonly kind: 'asker'; readonly address: Ip; readonly networkIds: readonly string[] };

@@ -48,20 +48,13 @@ const SUFFIX = `.${WEFT_DOMAIN}`;
  */
 export class Zones {
   readonly #networks = new Map<string, NetworkIndex>();
-  /**
-   * Networks by lowercase name. Two networks can briefly have the same name while this node catches
-   * up with the cluster state.
-   */
+  /** Networks by lowercase name. Two can briefly share one while this node catches up. */
   readonly #byName = new Map<string, NetworkIndex[]>();
   #nodes = new Map<string, AddressData[]>();
   #nodeParents = new Set<string>();
-  /**
-   * IDs of the networks whose names each DNS client may resolve, by client address. The map is
-   * BOUNDED by the number of registered clients.
-   */
+  /** IDs of each client's networks, by its address. BOUNDED by the registered clients. */
   readonly #clientNetworks = new Map<string, readonly string[]>();
 
-  /** Applies one incremental change to this node's DNS zones. */
   apply(change: ZoneChange): void {
     if (change.kind === 'network') this.#setNetwork(change);
     else if (change.kind === 'networkGone') this.#removeNetwork(change.id);
@@ -75,12 +68,7 @@ export class Zones {
     }
   }
 
-  /**
-   * Returns the networks that a client may see, with the query's network first. The host sees all
-   * networks.
-   *
-   * @param client - IP address of the client, as text.
-   */
+  /** Returns the networks that a client address may see, the query's first. The host sees all. */
   visible(scope: Scope, client: string): readonly NetworkIndex[] {
     if (scope.kind === 'host') return [...this.#networks.values()];
     const others = this.#clientNetworks.get(client);
@@ -203,10 +191,7 @@ function isDottedAlias(key: string, found: Resolved): boolean {
   );
 }
 
-/**
- * Yields each way to read a DNS name as `NAME.NETWORK` with an existing network, longest network
- * name first.
- */
+/** Yields each way to read a name as `NAME.NETWORK`, longest existing network name first. */
 function* splits(
   key: string,
   networks: ReadonlyMap<string, readonly NetworkIndex[]>,
@@ -217,10 +202,7 @@ function* splits(
   }
 }
 
-/**
- * Resolves a DNS name without a network suffix on the given networks. The network that the query
- * arrived on must come first.
- */
+/** Resolves a name without a network suffix. The network of the query must come first. */
 function plain(key: string, scope: Scope, networks: readonly NetworkIndex[]): Resolved | undefined {
   return scope.kind === 'host' ? onHost(key, networks) : onNetworks(key, networks);
 }
