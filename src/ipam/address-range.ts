@@ -49,7 +49,6 @@ export function parseRange(text: string): AddressRange {
   return { text: `${formatIp(start)}-${formatIp(end)}`, start, first, last };
 }
 
-/** Checks whether two ranges share an address. */
 export function rangesOverlap(a: AddressRange, b: AddressRange): boolean {
   return isSameFamily(a.start, b.start) && a.first <= b.last && b.first <= a.last;
 }

@@ -24,17 +24,12 @@ const REQUESTED_VNI_MIN = 1;
 /** Maximum VNI. The field has 24 bits (RFC 7348 section 5). */
 export const VNI_MAX = 0xff_ff_ff;
 
-/**
- * Maximum prefix length of the subnets of an IPv4 pool, as in Swarm (moby
- * `validateDefaultAddrPool`).
- */
+/** Maximum prefix length in an IPv4 pool, as in Swarm (moby `validateDefaultAddrPool`). */
 const POOL_SUBNET_PREFIX_MAX = 29;
 /** Prefix length of the subnets of an IPv6 pool. Interface identifiers have 64 bits (RFC 4291). */
 export const POOL_SUBNET_PREFIX_IPV6 = 64;
 
-/**
- * Address block that supplies subnets to networks created without a subnet (`--default-addr-pool`).
- */
+/** Block that supplies subnets to networks created without one (`--default-addr-pool`). */
 export interface AddressPool {
   /** IPv4 or IPv6 block in CIDR notation. */
   readonly base: string;
@@ -55,38 +50,23 @@ export const DEFAULT_ADDRESS_POOLS: readonly AddressPool[] = [
  */
 export const DEFAULT_POOL_START = '10.79.0.0';
 
-/**
- * Existing route on a host, not created by weft. An overlay network that overlaps the route would
- * shadow it.
- */
+/** Route on a host that weft did not create. An overlapping overlay network would shadow it. */
 export interface HostRoute {
-  /**
-   * IPv4 or IPv6 destination in CIDR notation. Default routes never conflict, because every subnet
-   * is more specific.
-   */
+  /** CIDR notation. Default routes never conflict, because every subnet is more specific. */
   readonly destination: string;
   /** Host and interface that have the route, for error messages, such as `node alpha (eth0)`. */
   readonly holder: string;
 }
 
-/**
- * Subnets and VNIs allocated to networks, stored as one immutable document per cluster. Declared as
- * a type alias to be assignable to `Json`.
- */
+/** Allocated subnets and VNIs: one immutable document per cluster. An alias, to fit `Json`. */
 export type AddressSpaceState = {
-  /**
-   * Allocated subnets without overlaps, sorted by address with IPv4 first. The list is BOUNDED by
-   * two subnets per network, one for each address family.
-   */
+  /** Disjoint subnets by address, IPv4 first. BOUNDED by one per network and address family. */
   readonly subnets: readonly (readonly [subnet: string, networkId: string])[];
   /** Allocated VNIs, sorted and unique. The list is BOUNDED by the number of networks. */
   readonly vnis: readonly (readonly [vni: number, networkId: string])[];
   /** Start of the next VNI search. A released VNI is reused only after the search wraps around. */
   readonly vniCursor: number;
-  /**
-   * Position in each address pool where the search for a free subnet starts, as a fraction from 0
-   * to 1. Defaults to 0.
-   */
+  /** Fraction of each address pool at which the search for a subnet starts. Defaults to 0. */
   readonly subnetShare?: number;
 };
 
@@ -102,14 +82,12 @@ export function isDefaultRoute({ address, prefix }: IpCidr): boolean {
   return prefix <= DEFAULT_ROUTE_PREFIX_MAX[widthOf(address) === 32 ? 4 : 6];
 }
 
-/** Address space of a cluster without networks. */
 export const EMPTY_ADDRESS_SPACE: AddressSpaceState = {
   subnets: [],
   vnis: [],
   vniCursor: VNI_MIN,
 };
 
-/** Request to allocate a subnet to a network. */
 export interface SubnetRequest {
   readonly networkId: string;
   /** Specific subnet to allocate. Defaults to the first free subnet in `pools`. */
@@ -124,11 +102,7 @@ interface Occupied {
   readonly holder: string;
 }
 
-/**
- * Validates the default address pools that an operator has configured.
- *
- * @throws {IpamError} ADDRESS_POOL_INVALID for the first pool with an invalid base or subnet size
- */
+/** @throws {IpamError} ADDRESS_POOL_INVALID for a pool with an invalid base or subnet size */
 export function checkAddressPools(pools: readonly AddressPool[]): void {
   for (const pool of pools) parsePool(pool);
 }
@@ -159,11 +133,7 @@ export function allocateSubnet(
   return { space: { ...space, subnets }, subnet };
 }
 
-/**
- * Moves the points where the searches for a free subnet and a free VNI start.
- *
- * @param share - Fraction of the address pools and of the VNI range to skip, from 0 to 1.
- */
+/** Makes the searches for a subnet and a VNI skip a `share`, from 0 to 1, of their ranges. */
 export function skipSpace(space: AddressSpaceState, share: number): AddressSpaceState {
   const size = VNI_MAX - VNI_MIN + 1;
   const skipped = space.vniCursor - VNI_MIN + Math.floor(size * share);
@@ -274,8 +244,7 @@ function firstFreeSubnet(
   let first = ipBits(base.address) + skipped * size;
   for (const { cidr } of occupied) {
     if (!isSameFamily(cidr.address, base.address)) continue;
-    // The occupied CIDR blocks are sorted. A candidate subnet that ends before this block overlaps
-    // no later block.
+    // The blocks are sorted, so a candidate that ends before this one overlaps no later one.
     if (first + size <= ipBits(cidr.address)) break;
     const last = lastBitsOf(cidr);
     if (last >= first) first = ((last >> hostBits) + 1n) << hostBits;

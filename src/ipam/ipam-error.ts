@@ -3,17 +3,12 @@ export type IpamErrorDetail =
   /** The IP range has no free address. `capacity` is the number of allocatable addresses. */
   | { readonly code: 'POOL_EXHAUSTED'; readonly subnet: string; readonly capacity: number }
   | { readonly code: 'ADDRESS_IN_USE'; readonly address: string; readonly holder: string }
-  /**
-   * The requested address is outside the subnet, or is the subnet's network or broadcast address.
-   */
+  /** The address is outside the subnet, or is its network or broadcast address. */
   | { readonly code: 'ADDRESS_OUT_OF_RANGE'; readonly address: string; readonly subnet: string }
   | { readonly code: 'ADDRESS_NOT_ALLOCATED'; readonly address: string; readonly subnet: string }
   | { readonly code: 'ADDRESS_INVALID'; readonly address: string; readonly reason: string }
   | { readonly code: 'SUBNET_INVALID'; readonly subnet: string; readonly reason: string }
-  /**
-   * The requested subnet overlaps the CIDR block in the field `with`. `holder` names the network or
-   * host that uses that block.
-   */
+  /** The requested subnet overlaps the block `with`, which the network or host `holder` uses. */
   | {
       readonly code: 'SUBNET_OVERLAP';
       readonly subnet: string;
@@ -39,10 +34,7 @@ export type IpamErrorDetail =
       readonly max: number;
     };
 
-/**
- * Error for a refused IPAM request, which callers should handle. Match on `detail.code`, never on
- * `message`.
- */
+/** Refused request, which callers should handle. Match on `detail.code`, never on `message`. */
 export class IpamError extends Error {
   override readonly name = 'IpamError';
   readonly detail: IpamErrorDetail;

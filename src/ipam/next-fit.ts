@@ -1,26 +1,17 @@
-/**
- * Allocated addresses or VNIs, each with the object that uses it. Sorted by number, without
- * duplicates.
- */
+/** Allocated addresses or VNIs with their holders, sorted by number, without duplicates. */
 export type Allocations = readonly (readonly [number, ...(readonly string[])])[];
 
 /** Range of addresses or VNIs to search for a free number. Both bounds are inclusive. */
 export interface SearchRange {
   readonly first: number;
   readonly last: number;
-  /**
-   * Number at which the search for a free number starts. If out of range, the search starts at
-   * `first`.
-   */
+  /** Start of the search. If it is out of range, the search starts at `first`. */
   readonly from: number;
   /** Addresses or VNIs that are free but must not be allocated by this search. */
   readonly except?: ReadonlySet<number>;
 }
 
-/**
- * Returns the index of the first allocated address or VNI at or above `value`. Returns
- * `allocations.length` if there is none.
- */
+/** Returns the index of the first allocation at or above `value`, or `allocations.length`. */
 export function lowerBound(allocations: Allocations, value: number): number {
   let low = 0;
   let high = allocations.length;
@@ -34,10 +25,8 @@ export function lowerBound(allocations: Allocations, value: number): number {
 }
 
 /**
- * Finds the first free address or VNI at or after `range.from`, wrapping at the end (next-fit).
- * Costs a binary search plus a scan of consecutive allocations.
- *
- * @returns undefined if every number of the range is allocated or listed in `range.except`
+ * Finds the first free number from `range.from` on, if any, wrapping at the end (next-fit). Costs a
+ * binary search plus a scan of consecutive allocations.
  */
 export function nextFree(allocations: Allocations, range: SearchRange): number | undefined {
   const { first, last } = range;

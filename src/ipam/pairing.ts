@@ -29,10 +29,7 @@ export type Ipv6Pairing = {
   /** IPv6 subnet, such as `fd00:1::/64`. */
   readonly subnet: string;
   readonly gateway: string;
-  /**
-   * Part of the IPv6 subnet that supplies endpoint addresses. Has at least as many addresses as the
-   * network's IPv4 subnet.
-   */
+  /** Part of the subnet that supplies endpoint addresses. At least as large as the IPv4 subnet. */
   readonly ipRange: string;
 };
 
@@ -81,19 +78,13 @@ export function createPairing(
   };
 }
 
-/**
- * Returns the IPv6 address that a dual-stack network assigns together with the IPv4 address
- * `address`.
- */
+/** Returns the IPv6 address that a dual-stack network assigns together with `address`. */
 export function pairedAddress(pairing: Ipv6Pairing, subnet: Ipv4Cidr, address: Ipv4): Ipv6 {
   const { address: first } = parseIpv6Cidr(pairing.ipRange);
   return ipOfBits(ipBits(first) + BigInt(address - subnet.address), first);
 }
 
-/**
- * Returns the IPv4 address that a dual-stack network assigns together with the IPv6 address
- * `address`, if any.
- */
+/** Returns the IPv4 address, if any, that a dual-stack network assigns together with `address`. */
 export function pairedIpv4(
   pairing: Ipv6Pairing,
   subnet: Ipv4Cidr,
@@ -105,11 +96,9 @@ export function pairedIpv4(
 }
 
 /**
- * Parses a requested IPv6 address and returns the IPv4 address that the dual-stack network assigns
- * with it.
+ * Parses a requested IPv6 address and returns its paired IPv4 address.
  *
- * @throws {IpamError} ADDRESS_INVALID if the network has no IPv6, or `text` maps to no IPv4 host
- *   address
+ * @throws {IpamError} ADDRESS_INVALID without IPv6, or if `text` maps to no IPv4 host address
  */
 export function pairedWith(pairing: Ipv6Pairing | undefined, subnet: Ipv4Cidr, text: string): Ipv4 {
   const refuse: Refuse = (reason, options) =>
@@ -152,10 +141,7 @@ function parseGateway(text: string | undefined, subnet: Ipv6Cidr): Ipv6 {
   );
 }
 
-/**
- * Parses an IPv6 host address in `subnet`. Rejects the first address, which is the Subnet-Router
- * anycast address (RFC 4291).
- */
+/** Parses a host address in `subnet`. Rejects the Subnet-Router anycast address (RFC 4291). */
 function parseHost(text: string, subnet: Ipv6Cidr, refuse: Refuse): Ipv6 {
   const address = parseOrRefuse(parseIpv6, text, refuse);
   if (!ipCidrContains(subnet, address) || address === subnet.address) {

@@ -33,28 +33,16 @@ import {
  */
 export const RECENTLY_RELEASED_MAX = 128;
 
-/**
- * Kind of object that can hold an IP address: a service's VIP, a task, a node, or an address lease.
- * Nodes lease addresses for containers that weft did not start.
- */
+/** Holder of an address. A node takes a lease for each container that weft did not start. */
 export type HolderKind = 'vip' | 'task' | 'node' | 'lease';
 
-/**
- * Purpose of an allocated address. `gateway` and `aux` addresses are reserved with the subnet and
- * never released.
- */
+/** Purpose of an address. `gateway` and `aux` are reserved with the subnet and never released. */
 export type AddressKind = HolderKind | 'gateway' | 'aux';
 
-/**
- * Allocated IP address with its purpose and its user. `holder` is an object ID, the name of an
- * auxiliary address, or empty for the gateway.
- */
+/** `holder` is an object ID, the name of an auxiliary address, or empty for the gateway. */
 export type AddressAllocation = readonly [address: Ipv4, kind: AddressKind, holder: string];
 
-/**
- * Address allocations of one network, stored as an immutable document. Declared as a type alias to
- * be assignable to `Json`.
- */
+/** Allocations of one network, stored as an immutable document. An alias, to fit `Json`. */
 export type PoolState = {
   /** IPv4 subnet in CIDR notation. */
   readonly subnet: string;
@@ -63,23 +51,15 @@ export type PoolState = {
   readonly ipRange: string;
   /** Start of the next search for a free address. */
   readonly cursor: Ipv4;
-  /**
-   * Recently released addresses, oldest first. The list is BOUNDED by
-   * {@link RECENTLY_RELEASED_MAX}.
-   */
+  /** Oldest first. BOUNDED by {@link RECENTLY_RELEASED_MAX}. */
   readonly recentlyReleased: readonly Ipv4[];
   /** Allocated addresses, sorted and unique. The list is BOUNDED by the size of the subnet. */
   readonly allocations: readonly AddressAllocation[];
-  /**
-   * Mapping from the network's IPv4 addresses to its IPv6 addresses. Absent on a network without
-   * IPv6.
-   */
+  /** Absent on a network without IPv6. */
   readonly ipv6?: Ipv6Pairing;
 };
 
-/**
- * IPAM configuration of a network, as set by Docker's `--subnet`, `--gateway` and related flags.
- */
+/** Configuration of a network, as set by Docker's `--subnet`, `--gateway` and related flags. */
 export interface PoolConfig {
   readonly subnet: string;
   /** Gateway address. Defaults to the first host address of the IP range (libnetwork `ipam`). */
@@ -88,27 +68,18 @@ export interface PoolConfig {
   readonly ipRange?: string;
   /** Addresses reserved for other devices on the network, by name. */
   readonly auxAddresses?: Readonly<Record<string, string>>;
-  /** IPv6 configuration of a dual-stack network. */
   readonly ipv6?: Ipv6Config;
 }
 
-/** Request to allocate an IP address to a service, task, node or lease. */
 export interface AddressRequest {
   readonly holder: string;
   readonly kind: HolderKind;
-  /**
-   * Specific IPv4 address to allocate, which may lie outside `--ip-range`. Defaults to any free
-   * address in that range.
-   */
+  /** Specific address, which may lie outside `--ip-range`. By default any free one in it. */
   readonly address?: string;
-  /**
-   * Specific IPv6 address to allocate. If `address` is also set, both must have the same host
-   * number.
-   */
+  /** Specific IPv6 address. If `address` is also set, both must have the same host number. */
   readonly address6?: string;
 }
 
-/** Addresses allocated to an endpoint. */
 export interface AddressPair {
   /** IPv4 address as a dotted quad. */
   readonly address: string;
@@ -116,10 +87,7 @@ export interface AddressPair {
   readonly address6?: string;
 }
 
-/**
- * Utilization of a pool's IP range. Explicitly requested addresses outside the range are not
- * counted.
- */
+/** Utilization of a pool's IP range. Requested addresses outside the range do not count. */
 export interface PoolUsage {
   /** Number of allocatable addresses in the network's IP range. */
   readonly capacity: number;
@@ -160,10 +128,7 @@ export function createPool(config: PoolConfig): PoolState {
   };
 }
 
-/**
- * Creates a network's mapping from IPv4 to IPv6 addresses. Adds the IPv4 counterparts of reserved
- * IPv6 addresses to `taken`.
- */
+/** Creates the pairing, and adds the IPv4 counterparts of reserved IPv6 addresses to `taken`. */
 function pairWith(
   config: Ipv6Config,
   subnet: Ipv4Cidr,
@@ -211,12 +176,10 @@ export function allocateAddress(
 }
 
 /**
- * Releases `address`.
+ * Releases an address that {@link allocateAddress} returned.
  *
- * @param address - A dotted quad that {@link allocateAddress} returned.
- * @throws {IpamError} ADDRESS_NOT_ALLOCATED if the address is free, the gateway or an auxiliary
- *   address
- * @throws {RangeError} if `address` is not a dotted quad
+ * @throws {IpamError} ADDRESS_NOT_ALLOCATED if it is free, the gateway or an auxiliary address
+ * @throws {RangeError} if it is not a dotted quad
  */
 export function releaseAddress(pool: PoolState, address: string): PoolState {
   const value = parseIpv4(address);
@@ -227,19 +190,12 @@ export function releaseAddress(pool: PoolState, address: string): PoolState {
   return release(pool, (candidate) => candidate === allocation);
 }
 
-/**
- * Releases all addresses of the service, task, node or lease with the ID `holder`. Returns `pool`
- * unchanged if there are none.
- */
+/** Releases all addresses of a holder. Returns `pool` unchanged if there are none. */
 export function releaseHolder(pool: PoolState, holder: string): PoolState {
   return release(pool, (candidate) => isReleasable(candidate) && candidate[2] === holder);
 }
 
-/**
- * Advances the starting point of the next search for a free address.
- *
- * @param share - Fraction of the IP range to skip, from 0 to 1.
- */
+/** Advances the start of the next search by a `share`, from 0 to 1, of the IP range. */
 export function skipAddresses(pool: PoolState, share: number): PoolState {
   const { first, last } = dynamicRange(pool);
   const size = last - first + 1;
@@ -247,7 +203,6 @@ export function skipAddresses(pool: PoolState, share: number): PoolState {
   return { ...pool, cursor: first + ((from - first + Math.floor(size * share)) % size) };
 }
 
-/** Returns the capacity and utilization of the pool's IP range. */
 export function usage(pool: PoolState): PoolUsage {
   const { first, last } = dynamicRange(pool);
   let used = 0;
@@ -260,10 +215,7 @@ export function usage(pool: PoolState): PoolUsage {
   return { capacity: last - first + 1 - reserved, used };
 }
 
-/**
- * Returns the first and last address that IPAM may allocate automatically from a network's IP
- * range.
- */
+/** Returns the first and last address that may be allocated automatically. */
 function dynamicRange(pool: PoolState): { readonly first: Ipv4; readonly last: Ipv4 } {
   const subnet = parseCidr(pool.subnet);
   const ipRange = parseCidr(pool.ipRange);

@@ -39,20 +39,12 @@ export function parseSubnet(text: string): IpCidr {
   return parseUsable(parseIpCidr, text);
 }
 
-/**
- * Parses and validates the IPv4 subnet of a network.
- *
- * @throws {IpamError} SUBNET_INVALID if the subnet is malformed, too small or not unicast
- */
+/** @throws {IpamError} SUBNET_INVALID if the subnet is malformed, too small or not unicast */
 export function parseIpv4Subnet(text: string): Ipv4Cidr {
   return parseUsable(parseCidr, text);
 }
 
-/**
- * Parses and validates the IPv6 subnet of a network.
- *
- * @throws {IpamError} SUBNET_INVALID if the subnet is malformed, too small or not unicast
- */
+/** @throws {IpamError} SUBNET_INVALID if the subnet is malformed, too small or not unicast */
 export function parseIpv6Subnet(text: string): Ipv6Cidr {
   return parseUsable(parseIpv6Cidr, text);
 }
@@ -89,11 +81,7 @@ export function isHostAddress(subnet: Ipv4Cidr, address: Ipv4): boolean {
 /** Function that creates an IPAM error from the reason why an address or subnet is invalid. */
 export type Refuse = (reason: string, options?: ErrorOptions) => IpamError;
 
-/**
- * Parses a user-supplied IP address or subnet with the function `parse`.
- *
- * @throws {IpamError} if `text` is malformed. The callback `refuse` creates the error.
- */
+/** Parses a user's address or subnet. Throws the error from `refuse` if it is malformed. */
 export function parseOrRefuse<T>(parse: (text: string) => T, text: string, refuse: Refuse): T {
   try {
     return parse(text);

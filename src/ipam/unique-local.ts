@@ -3,18 +3,13 @@ import { type Ipv6, parseIpv6 } from '../core/net/ip.ts';
 
 /** Size of the Global ID in an IPv6 unique local address (RFC 4193 section 3.1). */
 export const GLOBAL_ID_BYTES = 5;
-/**
- * First byte of a locally assigned IPv6 unique local address: fc00::/7 with the L bit set (RFC 4193
- * section 3.1).
- */
+/** First byte of a locally assigned address: fc00::/7 with the L bit (RFC 4193 section 3.1). */
 const LOCAL_PREFIX = 0xfdn;
 const ANY: Ipv6 = parseIpv6('::');
 
 /**
- * Returns the /48 of unique local addresses from which a cluster allocates its IPv6 subnets. Two
+ * Returns a cluster's /48 of unique local addresses for {@link GLOBAL_ID_BYTES} random bytes. Two
  * clusters are unlikely to share a prefix.
- *
- * @param globalId - {@link GLOBAL_ID_BYTES} random bytes.
  */
 export function uniqueLocalPrefix(globalId: Uint8Array): string {
   let bits = LOCAL_PREFIX;
