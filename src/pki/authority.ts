@@ -25,9 +25,7 @@ export interface CertificateFacts {
   readonly digest: Uint8Array;
   /** DER of the subject's name, in base64 (Docker `TLSInfo.CertIssuerSubject`). */
   readonly subject: string;
-  /**
-   * DER of the public key (SubjectPublicKeyInfo), in base64 (Docker `TLSInfo.CertIssuerPublicKey`).
-   */
+  /** DER of the SubjectPublicKeyInfo, in base64 (Docker `TLSInfo.CertIssuerPublicKey`). */
   readonly publicKey: string;
 }
 
@@ -35,28 +33,12 @@ export interface CertificateFacts {
 export interface CertificateMaker {
   /** Creates a root CA: ECDSA P-256, 20 years, CN `swarm-ca` (swarmkit `ca/certificates.go`). */
   newRoot(nowMs: number): Promise<RootAuthority>;
-  /**
-   * Issues a certificate, signed by `issuer`.
-   *
-   * @returns the certificate in PEM
-   * @throws {Error} if the request is malformed, or not signed by its own key
-   */
+  /** Returns a certificate in PEM. Throws if the request is malformed or not signed by its key. */
   issue(order: CertificateOrder, issuer: RootAuthority): Promise<string>;
-  /**
-   * Cross-signs a new root CA's subject and key with the CA in the parameter `by`. Nodes that trust
-   * the signing CA then accept certificates issued by the new root.
-   */
+  /** Signs a new root's subject and key, so that nodes that trust `by` accept what it issues. */
   crossSign(root: RootAuthority, by: RootAuthority): Promise<string>;
-  /**
-   * Parses a certificate.
-   *
-   * @throws {Error} if `certificate` is not a PEM certificate
-   */
+  /** @throws {Error} if `certificate` is not a PEM certificate */
   read(certificate: string): CertificateFacts;
-  /**
-   * Validates a root CA.
-   *
-   * @throws {Error} if `root` cannot sign certificates, or its key does not match its certificate
-   */
+  /** @throws {Error} if `root` cannot sign certificates, or its key does not match */
   check(root: RootAuthority): void;
 }

@@ -8,10 +8,7 @@ const HOUR_MS = 60 * MINUTE_MS;
 export const CERTIFICATE_LIFE_MS: number = 90 * 24 * HOUR_MS;
 /** Minimum configurable lifetime of a node certificate (swarmkit `ca/certificates.go`). */
 export const CERTIFICATE_LIFE_MIN_MS: number = HOUR_MS;
-/**
- * Minimum remaining lifetime of a root CA that the operator supplies (swarmkit
- * `manager/controlapi/ca_rotation.go`).
- */
+/** Minimum life left in an operator's root CA (swarmkit `manager/controlapi/ca_rotation.go`). */
 export const ROOT_LIFE_MIN_MS: number = 365 * 24 * HOUR_MS;
 /** Maximum time by which a certificate is backdated, for hosts whose clocks are behind. */
 export const BACKDATE_MS: number = 48 * HOUR_MS;
@@ -26,22 +23,13 @@ const LIFE_PER_BACKDATE = 10;
 /** Earliest and latest renewal time, as fractions of the certificate's lifetime. */
 const RENEWAL_FROM = 0.5;
 const RENEWAL_TO = 0.8;
-/**
- * Minimum interval between certificate renewals, even if the host's clock makes every new
- * certificate look old.
- */
+/** Minimum interval between renewals, even if the host's clock makes new certificates look old. */
 const RENEWAL_PAUSE_MS = 5 * MINUTE_MS;
 
-/**
- * Delay after the first failed certificate renewal. Each further failure doubles the delay
- * (swarmkit `ca/renewer.go`).
- */
+/** Delay after the first failed renewal. Each further one doubles it (swarmkit `ca/renewer.go`). */
 const RETRY_BASE_MS = 5_000;
 const RETRY_MS_MAX = HOUR_MS;
-/**
- * Maximum delay before retrying a failed certificate renewal, as a fraction of the certificate's
- * lifetime.
- */
+/** Maximum delay after a failed renewal, as a fraction of the certificate's lifetime. */
 const RETRY_SHARE_MAX = 0.05;
 
 /** Validity period of a certificate, in milliseconds since the Unix epoch. */
@@ -50,19 +38,12 @@ export interface Validity {
   readonly notAfterMs: number;
 }
 
-/**
- * Returns the certificate lifetime for the cluster's setting `configuredMs`. A setting below the
- * minimum selects the default.
- */
+/** Returns the lifetime for a cluster's setting. One below the minimum selects the default. */
 export function certificateLifeMs(configuredMs: number = CERTIFICATE_LIFE_MS): number {
   return configuredMs >= CERTIFICATE_LIFE_MIN_MS ? configuredMs : CERTIFICATE_LIFE_MS;
 }
 
-/**
- * Returns the backdated validity period of a certificate that is issued at `nowMs`.
- *
- * @param lifeMs - Lifetime of the certificate, counted from `nowMs`.
- */
+/** Returns the backdated validity of a certificate that lives for `lifeMs` from `nowMs` on. */
 export function validityFrom(nowMs: number, lifeMs: number): Validity {
   return {
     notBeforeMs: nowMs - boundedBackdateMs(lifeMs / LIFE_PER_BACKDATE),

@@ -2,10 +2,7 @@
 export interface NodeIdentity {
   /** Node ID, stored as the certificate's common name (CN). */
   readonly nodeId: string;
-  /**
-   * Role of the node, stored as the certificate's organizational unit (OU): `swarm-manager` or
-   * `swarm-worker`.
-   */
+  /** Stored as the organizational unit (OU): `swarm-manager` or `swarm-worker`. */
   readonly role: 'manager' | 'worker';
   /** Cluster ID, stored as the certificate's organization (O). */
   readonly clusterId: string;
@@ -20,10 +17,7 @@ export const ROLE_UNITS: Readonly<Record<NodeIdentity['role'], string>> = {
   worker: 'swarm-worker',
 };
 
-/**
- * Common name of the root CA, and a DNS name in every manager's certificate (swarmkit
- * `ca/config.go`).
- */
+/** CN of the root CA, and a DNS name in every manager's certificate (swarmkit `ca/config.go`). */
 export const AUTHORITY_NAME = 'swarm-ca';
 
 /** The attributes of a certificate's subject; an attribute that occurs more than once is a list. */
@@ -38,22 +32,15 @@ export type Peer =
   /** The peer presented no certificate. */
   | { readonly kind: 'none' }
   | { readonly kind: 'node'; readonly identity: NodeIdentity }
-  /**
-   * The peer presented an invalid certificate. `identity` is set if the cluster's CA signed that
-   * certificate.
-   */
+  /** The certificate is invalid. `identity` is set if the cluster's CA signed it. */
   | { readonly kind: 'refused'; readonly reason: string; readonly identity?: NodeIdentity };
 
-/** Returns the DNS names for a node's certificate. */
 export function dnsNamesOf({ nodeId, role }: NodeIdentity): readonly string[] {
   const names = [ROLE_UNITS[role], nodeId];
   return role === 'manager' ? [...names, AUTHORITY_NAME] : names;
 }
 
-/**
- * Returns the node identity in a certificate's subject, or undefined if the subject is not a
- * cluster node.
- */
+/** Returns the identity in a certificate's subject, or undefined if that is no cluster node. */
 export function identityOf({ O, OU, CN }: SubjectAttributes): NodeIdentity | undefined {
   const role = OU === ROLE_UNITS.manager ? 'manager' : OU === ROLE_UNITS.worker ? 'worker' : '';
   if (role === '' || !isName(O) || !isName(CN)) return undefined;
