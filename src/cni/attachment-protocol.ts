@@ -86,7 +86,6 @@ export interface AttachRequest extends AttachmentKey {
   readonly isChained?: boolean;
 }
 
-/** Address of an attachment's interface. */
 export interface AttachedAddress {
   /** Address with its prefix length, such as `10.0.1.5/24`. */
   readonly address: string;

@@ -105,8 +105,8 @@ function readVariable(env: Environment, name: string, pattern: RegExp, expected:
 }
 
 /**
- * Parses `CNI_ARGS`. All plugins of a chain get the same arguments, so the function accepts any
- * text. An argument without "=" has an undefined value.
+ * Parses `CNI_ARGS`, which all plugins of a chain share, so it accepts any text. An argument
+ * without "=" has an undefined value.
  */
 export function cniArguments(env: Environment): ReadonlyMap<string, string | undefined> {
   return new Map(

@@ -34,7 +34,6 @@ export class CniError extends Error {
   }
 }
 
-/** Creates the error for an invalid value of a field. */
 export function invalidValue(
   field: string,
   value: unknown,

@@ -17,11 +17,7 @@ export function passThrough(config: JsonObject): JsonObject {
   return { cniVersion: responseVersion(config), ...readObject('prevResult', config.prevResult) };
 }
 
-/**
- * Reads `prevResult`. The first plugin of an ADD gets an empty result.
- *
- * @throws {CniError} if the result is malformed
- */
+/** Reads `prevResult`, which is empty for the first plugin. Throws if it is malformed. */
 export function readPreviousResult(config: JsonObject): CniResult {
   const result = readObject('prevResult', config.prevResult);
   const dns = readObject('prevResult.dns', result.dns);
@@ -98,11 +94,7 @@ function mergeDns(previous: CniResult['dns'], attachments: readonly Attachment[]
   };
 }
 
-/**
- * Compares an attachment with the addresses that the runtime recorded for its interface.
- *
- * @throws {CniError} if the interface lacks a recorded address
- */
+/** @throws {CniError} if the interface lacks an address that the runtime recorded for it */
 export function checkAgainstResult(result: CniResult, { ifName, addresses }: Attachment): void {
   const index = result.interfaces.findIndex(({ name, sandbox }) => name === ifName && sandbox);
   const actual = addresses.map(({ address }) => address);

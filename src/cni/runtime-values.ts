@@ -69,7 +69,6 @@ export function readAddresses({ env, config }: CniCall, isFirst: boolean): strin
   return readList(field, list, readString).map((address) => address.trim().replace(/\/\d+$/, ''));
 }
 
-/** Reads the capability `portMappings`. */
 export function readPortMappings({ config }: CniCall): PortMapping[] {
   const list = valueAt(config, 'runtimeConfig', 'portMappings');
   return readList('runtimeConfig.portMappings', list, readPortMapping);
