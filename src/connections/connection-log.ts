@@ -85,7 +85,6 @@ export class ConnectionLog {
     this.#sayAtOrigin(slot, WOULD_REFUSE);
   }
 
-  /** Reports a refusal. */
   refused(slot: number, reason: FlowRefusal): void {
     const code = REFUSAL | (FLOW_REFUSALS.indexOf(reason) << 8);
     this.#events.write(this.#table.entries, slot, code, this);

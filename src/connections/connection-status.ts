@@ -90,15 +90,13 @@ export function mayRepeatSyn(status: number): boolean {
   return isLive(status) && (status & (IS_PICKED_UP | BOTH_FINS)) === 0;
 }
 
-/** Returns `status` with another state. */
 export function withState(status: number, state: number): number {
   return (status & ~STATE_MASK) | state;
 }
 
 /**
- * Advances a live connection by one packet. Sequence numbers are not checked, as in the flow table.
- *
- * @param tcpFlags - 0 for other protocols.
+ * Advances a live connection by one packet, without checking sequence numbers. `tcpFlags` is 0 for
+ * other protocols.
  */
 export function nextStatus(status: number, tcpFlags: number, isFromClient: boolean): number {
   if ((tcpFlags & TCP_RST) !== 0) return withState(status, CLOSED);

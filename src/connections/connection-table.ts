@@ -49,7 +49,6 @@ export function connectionFixedBytes(capacity: number): number {
   return connectionHeaderBytes(capacity) + PAGE_BYTES;
 }
 
-/** Returns the memory size of a connection table with `capacity` slots. */
 export function connectionTableBytes(capacity: number): number {
   return connectionHeaderBytes(capacity) + capacity * CONNECTION_BYTES;
 }
@@ -151,10 +150,8 @@ export class ConnectionTable {
   }
 
   /**
-   * Adds an entry for a key that is not in the table. The caller must hold the lock.
-   *
-   * @param key - Key of the client's packets.
-   * @returns the slot, or {@link NO_CONNECTION} if the table is full
+   * Adds the key of a client's packets, which must be new. Returns the slot, or {@link
+   * NO_CONNECTION} if the table is full. The caller must hold the lock.
    */
   insert(key: FlowKey, status: number, time: Moment): number {
     const slot = this.#firstFree();

@@ -23,7 +23,6 @@ const HEADER_BYTES = 128;
 const ID = NEXT;
 const KIND_AND_REASON = JUDGED;
 
-/** Allocates the shared memory of a ring. */
 export function makeFlowEventMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(HEADER_BYTES + FLOW_EVENTS_MAX * (8 + CONNECTION_BYTES));
 }

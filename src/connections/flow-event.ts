@@ -12,7 +12,6 @@ import { FlowParties, NO_RULE } from './flow-judge.ts';
 export const FLOW_EVENT_KINDS = ['open', 'unanswered', 'refused', 'would-refuse', 'end'] as const;
 export type FlowEventKind = (typeof FLOW_EVENT_KINDS)[number];
 
-/** Reasons for refusing a flow. */
 export const FLOW_REFUSALS = [
   'none',
   'rule',
