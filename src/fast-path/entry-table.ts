@@ -9,7 +9,6 @@ import { LAYOUT } from './bytecode.ts';
 
 /** Number of sets in the entry table. The hash of a flow selects a set. */
 export const ENTRY_SETS: number = 1 << LAYOUT.setBits;
-/** Size of the entry table's memory. */
 export const ENTRY_TABLE_BYTES: number = ENTRY_SETS * LAYOUT.setBytes;
 /** Size of the destination MAC and the source MAC at the start of a frame. */
 const MACS_BYTES = 12;
@@ -160,11 +159,7 @@ export class EntryTable {
     return true;
   }
 
-  /**
-   * Stores an entry with zeroed counters, and replaces the slot's previous entry.
-   *
-   * @param slot - Result of {@link slotFor}.
-   */
+  /** Stores an entry with zeroed counters in the slot from {@link slotFor}, replacing any other. */
   add(slot: number, entry: Entry, now: number): void {
     this.remove(slot);
     fenceBeforeWrites();
@@ -235,10 +230,8 @@ export class EntryTable {
   }
 
   /**
-   * Returns copies of all entries, in the order of their slots. Needs no lock, and omits an entry
-   * that changes during the copy.
-   *
-   * @param nowMs - Wall-clock milliseconds.
+   * Returns copies of all entries in slot order. Needs no lock, and omits an entry that changes
+   * during the copy. `nowMs` is wall-clock time.
    */
   list(nowMs: number): EntryRecord[] {
     const records: EntryRecord[] = [];

@@ -25,12 +25,7 @@ export class FlowCandidates {
   readonly #packets = new Int32Array(CANDIDATES);
   readonly #firstSeen = new Int32Array(CANDIDATES);
 
-  /**
-   * Counts a packet of one direction of a flow.
-   *
-   * @param now - Time in ticks of the flow table.
-   * @returns true if the flow deserves an entry. The count then starts again.
-   */
+  /** Counts a packet at the tick `now`. Returns true, and restarts, if it earns an entry. */
   count(key: FlowKey, now: number): boolean {
     const hash = hashOf(key);
     const slot = this.#find(hash) ?? this.#claim(hash, now);
@@ -43,7 +38,6 @@ export class FlowCandidates {
     return isDue;
   }
 
-  /** Restarts the count of a flow. */
   forget(key: FlowKey): void {
     const slot = this.#find(hashOf(key));
     if (slot !== undefined) this.#packets[slot] = 0;

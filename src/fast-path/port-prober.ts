@@ -123,11 +123,7 @@ export class PortProber {
     return nowMs < this.#dueMs ? [] : this.#begin(nowMs, timeoutMs);
   }
 
-  /**
-   * Processes a probe reply.
-   *
-   * @returns false if the current round does not wait for this reply
-   */
+  /** Processes a reply. Returns false if the current round does not wait for it. */
   answered(nonce: bigint, nowMs: number): boolean {
     const round = this.#round;
     if (!round?.pending.delete(nonce)) return false;

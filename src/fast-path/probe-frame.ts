@@ -59,10 +59,7 @@ export function writeProbeFrame(view: DataView, start: number, probeBytes: numbe
   view.setUint16(udp + 4, UDP_HEADER_BYTES + probeBytes);
 }
 
-/**
- * Returns an entry that sends probe frames to a VTEP. The caller sets the interface, the VTEP and
- * its port.
- */
+/** Returns an entry that sends probe frames. The caller sets the interface, VTEP and port. */
 export function probeEntry(): Entry {
   const entry = new Entry();
   for (const { key, macs } of [entry.from, entry.to]) {
