@@ -45,17 +45,14 @@ export class Memberships {
     return this.#groups === 0;
   }
 
-  /** Returns the groups that have members on a network. */
   groupsOf(vni: number): Ip[] {
     return [...(this.#byNetwork.get(vni)?.keys() ?? [])];
   }
 
-  /** Returns the port IDs of a group's members. */
   membersOf(vni: number, group: Ip): number[] {
     return [...(this.#byNetwork.get(vni)?.get(group) ?? [])];
   }
 
-  /** Applies the records of a report. */
   report(port: MemberPort, records: readonly GroupRecord[], nowMs: number): ChangedGroup[] {
     const changed: ChangedGroup[] = [];
     for (const record of records) {
