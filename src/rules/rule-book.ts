@@ -135,7 +135,6 @@ export function listsOf(
   return { allowFrom: trialAllowFrom ?? allowFrom, denyFrom: trialDenyFrom ?? denyFrom };
 }
 
-/** Checks whether a service has a list on trial. */
 export function hasTrial({ rules }: RuledService): boolean {
   return (rules?.trialAllowFrom ?? rules?.trialDenyFrom) !== undefined;
 }

@@ -110,7 +110,6 @@ export class RuleCompiler {
     return { ...rule, number: this.#names.numberOf(name) };
   }
 
-  /** Returns the numbers of all current rules. */
   #numbers(): Set<number> {
     const entries = [...this.#sent.values()].map(({ entry }) => entry);
     const rules = [...entries, ...this.#networks].flatMap(({ enforced = [], trial = [] }) =>

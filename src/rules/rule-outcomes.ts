@@ -112,7 +112,6 @@ function matchesClient(
   }
 }
 
-/** Checks whether `outer` contains every address of `inner`. */
 export function isWithin(inner: IpCidr, outer: IpCidr): boolean {
   return inner.prefix >= outer.prefix && ipCidrContains(outer, inner.address);
 }

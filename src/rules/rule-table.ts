@@ -27,7 +27,6 @@ export interface ServiceEntry {
   readonly trial?: readonly NumberedRule[];
 }
 
-/** Network in a {@link RuleChange}. */
 export interface NetworkEntry {
   readonly vni: number;
   readonly name: string;
@@ -38,7 +37,6 @@ export interface NetworkEntry {
   readonly trial?: NumberedRule;
 }
 
-/** Change of a {@link RuleTable}. */
 export interface RuleChange {
   readonly services: readonly ServiceEntry[];
   readonly removedServices: readonly string[];
@@ -129,7 +127,6 @@ export class CompiledRule {
   }
 }
 
-/** Service in a {@link RuleTable}. */
 export class CompiledService {
   readonly name: string;
   readonly networks: ReadonlySet<string>;
@@ -153,7 +150,6 @@ export class CompiledService {
   }
 }
 
-/** Network in a {@link RuleTable}. */
 export class CompiledNetwork {
   readonly name: string;
   readonly enforced: CompiledRule | undefined;
