@@ -20,8 +20,7 @@ class Entry<Value> extends AddressWords {
  * attacker must not be able to choose the addresses.
  */
 export class AddressMap<Value> {
-  // Hash collision chains, keyed by the hash of the IP address. Hashes are signed 32-bit integers,
-  // which V8 looks up without allocating.
+  // Collision chains by hash: a signed 32-bit integer, which V8 looks up without allocating.
   readonly #chains = new Map<number, Entry<Value>>();
   #size = 0;
 
@@ -34,15 +33,11 @@ export class AddressMap<Value> {
     return this.#entry(address)?.value;
   }
 
-  /**
-   * Looks up an IP address in the map. Allocates memory, so the packet path uses {@link find}
-   * instead.
-   */
+  /** Allocates memory, so the packet path uses {@link find} instead. */
   get(ip: Ip): Value | undefined {
     return this.find(AddressWords.of(ip));
   }
 
-  /** Adds an IP address to the map, or replaces the value stored for that address. */
   set(ip: Ip, value: Value): void {
     const address = AddressWords.of(ip);
     const known = this.#entry(address);
@@ -55,7 +50,6 @@ export class AddressMap<Value> {
     this.#size += 1;
   }
 
-  /** Removes an IP address from the map. Returns true if the map contained the address. */
   delete(ip: Ip): boolean {
     const address = AddressWords.of(ip);
     const hash = hashOf(address);
@@ -74,7 +68,6 @@ export class AddressMap<Value> {
     return false;
   }
 
-  /** Yields all values of the address map, in no particular order. */
   *values(): Generator<Value> {
     for (const first of this.#chains.values()) {
       for (let entry: Entry<Value> | undefined = first; entry !== undefined; entry = entry.next) {
@@ -90,10 +83,7 @@ export class AddressMap<Value> {
   }
 }
 
-/**
- * Hashes an address. No two IPv4 addresses collide, nor IPv6 addresses that differ only in the last
- * word.
- */
+/** No two IPv4 addresses collide, nor IPv6 addresses that differ only in the last word. */
 function hashOf({ w0, w1, w2, w3 }: AddressWords): number {
   const upper =
     Math.imul(w0, 0x9e37_79b1) ^ Math.imul(w1, 0x85eb_ca77) ^ Math.imul(w2, 0xc2b2_ae3d);

@@ -13,10 +13,7 @@ export class AddressWords {
   /** Least significant 32 bits of the address. An IPv4 address fits entirely in this word. */
   w3 = 0;
 
-  /**
-   * Converts an IP address to four 32-bit words. Allocates memory, so the packet path must not call
-   * this method.
-   */
+  /** Allocates memory, so the packet path must not call it. */
   static of(ip: Ip): AddressWords {
     const words = new AddressWords();
     words.set(...ipWords(ip));
@@ -39,12 +36,7 @@ export class AddressWords {
     this.w3 = w3;
   }
 
-  /**
-   * Stores an IPv4 address.
-   *
-   * @param address - IPv4 address as a signed 32-bit integer. Passing a large unsigned number would
-   *   make V8 allocate memory.
-   */
+  /** Takes a signed 32-bit integer, because passing a large unsigned number would allocate. */
   setIpv4(address: number): void {
     this.set(0, 0, IPV4_MAPPED_WORD, address);
   }

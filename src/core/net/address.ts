@@ -1,11 +1,7 @@
 /** An IPv4 address as an unsigned 32-bit number, first octet highest (network byte order). */
 export type Ipv4 = number;
 
-/**
- * Parses an IPv4 address strictly: four decimal octets without leading zeros.
- *
- * @throws {RangeError} if `text` is not an IPv4 address
- */
+/** Parses exactly four decimal octets without leading zeros, or throws a RangeError. */
 export function parseIpv4(text: string): Ipv4 {
   const octets = text.split('.');
   let value = 0;
@@ -23,7 +19,6 @@ export function parseIpv4(text: string): Ipv4 {
   return value;
 }
 
-/** Formats an IPv4 address as `a.b.c.d`. */
 export function formatIpv4(address: Ipv4): string {
   return `${address >>> 24}.${(address >>> 16) & 255}.${(address >>> 8) & 255}.${address & 255}`;
 }
@@ -40,11 +35,7 @@ export function netmask(prefix: number): number {
   return prefix === 0 ? 0 : (0xffff_ffff << (32 - prefix)) >>> 0;
 }
 
-/**
- * Parses an IPv4 subnet such as `10.0.0.0/24`.
- *
- * @throws {RangeError} if `text` is malformed or has host bits set
- */
+/** Parses `10.0.0.0/24`. Throws a RangeError if `text` is malformed or has host bits set. */
 export function parseCidr(text: string): Ipv4Cidr {
   const [addressText = '', prefixText = '', ...rest] = text.split('/');
   const prefix = /^\d{1,2}$/.test(prefixText) && rest.length === 0 ? Number(prefixText) : -1;
@@ -63,17 +54,14 @@ export function parseCidr(text: string): Ipv4Cidr {
   return { address, prefix };
 }
 
-/** Formats an IPv4 subnet as `a.b.c.d/n`. */
 export function formatCidr(cidr: Ipv4Cidr): string {
   return `${formatIpv4(cidr.address)}/${cidr.prefix}`;
 }
 
-/** Checks whether the subnet `cidr` contains `address`. */
 export function cidrContains(cidr: Ipv4Cidr, address: Ipv4): boolean {
   return (address & netmask(cidr.prefix)) >>> 0 === cidr.address;
 }
 
-/** Checks whether two IPv4 subnets share an address. */
 export function cidrsOverlap(a: Ipv4Cidr, b: Ipv4Cidr): boolean {
   return a.prefix <= b.prefix ? cidrContains(a, b.address) : cidrContains(b, a.address);
 }
@@ -81,9 +69,7 @@ export function cidrsOverlap(a: Ipv4Cidr, b: Ipv4Cidr): boolean {
 /** A MAC address as a number below 2^48, first octet highest. */
 export type Mac = number;
 
-/**
- * MAC of weft's router on all networks and nodes. Gateways, VIPs and routed packets use this MAC.
- */
+/** MAC of weft's router on all networks and nodes: of gateways, VIPs and routed packets. */
 export const GATEWAY_MAC: Mac = 0x02_57_45_46_54_01;
 
 /** Gateway MAC as two integers, for the packet path. */
@@ -111,7 +97,6 @@ export interface MacWords {
   readonly macLow: number;
 }
 
-/** Splits `mac` into its upper 16 and lower 32 bits. */
 export function macWords(mac: Mac): MacWords {
   return { macHigh: Math.floor(mac / 0x1_0000_0000), macLow: mac | 0 };
 }
@@ -121,11 +106,7 @@ export function formatMac(mac: Mac): string {
   return (mac.toString(16).padStart(12, '0').match(/../g) ?? []).join(':');
 }
 
-/**
- * Parses a MAC of the form `aa:bb:cc:dd:ee:ff`.
- *
- * @throws {RangeError} if `text` is not a MAC address
- */
+/** Parses `aa:bb:cc:dd:ee:ff`, or throws a RangeError. */
 export function parseMac(text: string): Mac {
   if (!/^([0-9a-f]{2}:){5}[0-9a-f]{2}$/i.test(text)) {
     throw new RangeError(

@@ -1,9 +1,6 @@
 import { CHECKSUM_WASM_BASE64 } from './checksum-wasm.ts';
 
-/**
- * SIMD routines that sum, copy and compare the bytes of packets in a WebAssembly memory. Created by
- * {@link loadChecksumKernel}.
- */
+/** SIMD routines that sum, copy and compare the bytes of packets in a WebAssembly memory. */
 export interface ChecksumKernel {
   /**
    * Returns the one's complement sum (RFC 1071) of the little-endian words in [start, start +
@@ -41,17 +38,13 @@ export function fold16(sum: number): number {
   return (once & 0xffff) + (once >>> 16);
 }
 
-/** Exchanges the two bytes of a 16-bit value. */
 export function swap16(value: number): number {
   return ((value & 0xff) << 8) | (value >>> 8);
 }
 
 /**
- * Returns the big-endian one's complement sum of a few bytes, without SIMD. Serves headers outside
- * the WebAssembly memory, and tests of the SIMD routine.
- *
- * @param start - Offset of the first byte in `view`.
- * @param length - Number of bytes. An odd last byte is the high byte of a word.
+ * Returns the big-endian one's complement sum of a few bytes, without SIMD, for headers outside the
+ * WebAssembly memory. An odd last byte is the high byte of a word.
  */
 export function sum16BigEndian(view: DataView, start: number, length: number): number {
   let sum = 0;

@@ -12,12 +12,10 @@ export interface Ipv6Cidr {
 /** IPv4 or IPv6 subnet. Its arithmetic uses bigints, which are too slow for the packet path. */
 export type IpCidr = Ipv4Cidr | Ipv6Cidr;
 
-/** Checks whether `cidr` is an IPv6 subnet. */
 export function isIpv6Cidr(cidr: IpCidr): cidr is Ipv6Cidr {
   return isIpv6(cidr.address);
 }
 
-/** Checks whether two addresses belong to the same address family. */
 export function isSameFamily(a: Ip, b: Ip): boolean {
   return isIpv6(a) === isIpv6(b);
 }
@@ -32,11 +30,7 @@ export function ipBits(ip: Ip): bigint {
   return isIpv6(ip) ? new Address6(ip).bigInt() : BigInt(ip);
 }
 
-/**
- * Converts an integer to an IP address, in the address family of the parameter `like`.
- *
- * @throws {RangeError} if `bits` is out of range for that family
- */
+/** Converts an integer to an address in the family of `like`, or throws a RangeError. */
 export function ipOfBits<Family extends Ip>(bits: bigint, like: Family): Family;
 export function ipOfBits(bits: bigint, like: Ip): Ip {
   if (bits < 0n || bits >> BigInt(widthOf(like)) !== 0n) {
@@ -45,10 +39,7 @@ export function ipOfBits(bits: bigint, like: Ip): Ip {
   return isIpv6(like) ? parseIpv6(Address6.fromBigInt(bits).correctForm()) : Number(bits);
 }
 
-/**
- * Builds a subnet from an integer base address and a prefix length. The parameter `like` selects
- * IPv4 or IPv6.
- */
+/** Builds a subnet from an integer base address, in the family of `like`. */
 export function cidrOfBits(bits: bigint, prefix: number, like: IpCidr): IpCidr {
   return isIpv6Cidr(like)
     ? { address: ipOfBits(bits, like.address), prefix }
@@ -62,7 +53,6 @@ export function cidrAround(ip: Ip, prefix: number): IpCidr {
   return cidrOfBits((ipBits(ip) >> hostBits) << hostBits, prefix, like);
 }
 
-/** Returns the number of host bits of `cidr`. */
 export function hostBitsOf(cidr: IpCidr): number {
   return widthOf(cidr.address) - cidr.prefix;
 }
@@ -72,11 +62,7 @@ export function lastBitsOf(cidr: IpCidr): bigint {
   return ipBits(cidr.address) + (1n << BigInt(hostBitsOf(cidr))) - 1n;
 }
 
-/**
- * Parses an IPv6 subnet such as `fd00:1::/64`.
- *
- * @throws {RangeError} if `text` is malformed or has host bits set
- */
+/** Parses `fd00:1::/64`. Throws a RangeError if `text` is malformed or has host bits set. */
 export function parseIpv6Cidr(text: string): Ipv6Cidr {
   const [addressText = '', prefixText = '', ...rest] = text.split('/');
   const prefix = /^\d{1,3}$/.test(prefixText) && rest.length === 0 ? Number(prefixText) : -1;
@@ -96,11 +82,7 @@ export function parseIpv6Cidr(text: string): Ipv6Cidr {
   return { address, prefix };
 }
 
-/**
- * Parses an IPv4 or IPv6 subnet.
- *
- * @throws {RangeError} if `text` is malformed or has host bits set
- */
+/** @throws {RangeError} if `text` is malformed or has host bits set */
 export function parseIpCidr(text: string): IpCidr {
   return text.includes(':') ? parseIpv6Cidr(text) : parseCidr(text);
 }

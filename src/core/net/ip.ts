@@ -9,21 +9,15 @@ export type Ipv6 = string & { readonly [ipv6Brand]: true };
 /** IP address outside the packet path: a number for IPv4, a string for IPv6. */
 export type Ip = Ipv4 | Ipv6;
 
-/** Size of an IPv6 address in bytes. */
 export const IPV6_BYTES = 16;
 /** Third 32-bit word of an IPv4-mapped address, `::ffff:0:0/96` (RFC 4291 section 2.5.5.2). */
 export const IPV4_MAPPED_WORD = 0xffff;
 
-/** Checks whether `ip` is an IPv6 address. */
 export function isIpv6(ip: Ip): ip is Ipv6 {
   return typeof ip === 'string';
 }
 
-/**
- * Parses an IPv6 address. Rejects zones and prefix lengths.
- *
- * @throws {RangeError} if `text` is not an IPv6 address
- */
+/** @throws {RangeError} if `text` is not an IPv6 address, or has a zone or a prefix length */
 export function parseIpv6(text: string): Ipv6 {
   try {
     if (!/[%/]/.test(text)) return new Address6(text).correctForm() as Ipv6;
@@ -35,16 +29,11 @@ export function parseIpv6(text: string): Ipv6 {
   );
 }
 
-/**
- * Parses an IPv4 or IPv6 address.
- *
- * @throws {RangeError} if `text` is not an IP address
- */
+/** @throws {RangeError} if `text` is not an IP address */
 export function parseIp(text: string): Ip {
   return text.includes(':') ? parseIpv6(text) : parseIpv4(text);
 }
 
-/** Checks whether a text is an IPv4 or IPv6 address. */
 export function isIpAddress(text: string): boolean {
   try {
     parseIp(text);

@@ -18,24 +18,16 @@ export const PROTO_IPV6_FRAGMENT = 44;
 const AUTHENTICATION = 51;
 const DESTINATION_OPTIONS = 60;
 
-/**
- * Maximum number of extension headers per packet. RFC 8200 defines six, so longer chains only waste
- * time.
- */
+/** RFC 8200 defines six extension headers, so longer chains only waste time. */
 const EXTENSION_HEADERS_MAX = 8;
 
 /** Upper-layer protocol and fragment state of an IPv6 packet, filled by {@link walkIpv6Headers}. */
 export interface Ipv6Upper {
-  /**
-   * Upper-layer protocol number of the IPv6 packet. The number is 43 if the packet has a routing
-   * header with segments left.
-   */
+  /** Upper-layer protocol, or 43 if the packet has a routing header with segments left. */
   protocol: number;
   /** Offset of the upper-layer header. For a non-first fragment, offset of the fragment's data. */
   l4Start: number;
-  /**
-   * Identification field of the fragment header, signed. 0 if the packet has no fragment header.
-   */
+  /** Identification in the fragment header, signed. 0 without that header. */
   identification: number;
   isFragment: boolean;
   isLaterFragment: boolean;

@@ -49,10 +49,7 @@ export class Packet implements Ipv6Upper {
   start = 0;
   length = 0;
   etherType = 0;
-  /**
-   * IP version of the packet. 0 marks a non-IP frame, whose IP and transport fields are
-   * meaningless.
-   */
+  /** IP version. 0 marks a non-IP frame, whose IP and transport fields are meaningless. */
   family: 0 | 4 | 6 = 0;
   ipStart = 0;
   /** Size of the IP header, including IPv4 options and IPv6 extension headers. */
@@ -61,10 +58,7 @@ export class Packet implements Ipv6Upper {
   ipTotalBytes = 0;
   /** IP protocol number. For IPv6, the protocol after the extension headers. */
   protocol = 0;
-  /**
-   * Source and destination IP addresses of the packet. For IPv6, the fields hold only the last four
-   * bytes.
-   */
+  /** Source and destination addresses. For IPv6, only their last four bytes. */
   source: Ipv4 = 0;
   destination: Ipv4 = 0;
   /** Buffer offsets of the packet's source and destination IP addresses. */
@@ -84,10 +78,7 @@ export class Packet implements Ipv6Upper {
   sourcePort = 0;
   destinationPort = 0;
   tcpFlags = 0;
-  /**
-   * True if the packet is ICMP (IPv4) or ICMPv6 (IPv6). Also true for non-first fragments, although
-   * they have no `icmpType`.
-   */
+  /** True for ICMP or ICMPv6, even for later fragments, which have no `icmpType`. */
   isIcmp = false;
   /** ICMP or ICMPv6 type, -1 for other protocols. */
   icmpType = -1;
@@ -103,7 +94,6 @@ export function isEchoReply(packet: Packet): boolean {
   return packet.icmpType === (packet.family === 6 ? ICMPV6_ECHO_REPLY : ICMP_ECHO_REPLY);
 }
 
-/** Writes a MAC address into a buffer at `offset`. */
 export function writeMacWords(view: DataView, offset: number, mac: MacWords): void {
   view.setUint16(offset, mac.macHigh);
   view.setInt32(offset + 2, mac.macLow);
@@ -114,7 +104,6 @@ export function hasMacAt(view: DataView, offset: number, mac: MacWords): boolean
   return view.getInt32(offset + 2) === mac.macLow && view.getUint16(offset) === mac.macHigh;
 }
 
-/** Copies a MAC from offset `from` to offset `to`. */
 export function copyMac(view: DataView, from: number, to: number): void {
   view.setUint16(to, view.getUint16(from));
   view.setInt32(to + 2, view.getInt32(from + 2));

@@ -12,7 +12,6 @@ export function portRanges(ports: Iterable<number>): readonly PortRange[] {
   return ranges;
 }
 
-/** Checks whether a port lies in any of the given port ranges. */
 export function isInRanges(ranges: readonly PortRange[], port: number): boolean {
   for (let index = 0; index < ranges.length; index += 1) {
     const range = ranges[index]; // Loop by index: an iterator would allocate memory for every packet.

@@ -17,12 +17,7 @@ class Length<Value> {
     this.#mask = maskOf(bits);
   }
 
-  /**
-   * Looks up the subnet that contains an address, among the subnets of one prefix length. Returns
-   * the value stored for that subnet.
-   *
-   * @param key - Scratch object for the masked address.
-   */
+  /** Returns the value of the subnet that contains an address. `key` is a scratch object. */
   find({ w0, w1, w2, w3 }: AddressWords, key: AddressWords): Value | undefined {
     const mask = this.#mask;
     key.set(w0 & mask.w0, w1 & mask.w1, w2 & mask.w2, w3 & mask.w3);
@@ -35,10 +30,7 @@ class Length<Value> {
  * lookup per distinct prefix length. The caller must keep the map's size BOUNDED.
  */
 export class SubnetMap<Value> {
-  /**
-   * Hash tables of subnets, one per prefix length, longest prefix first. The list is BOUNDED by the
-   * number of possible prefix lengths.
-   */
+  /** One table per prefix length, longest first. BOUNDED by the number of possible lengths. */
   #lengths: readonly Length<Value>[] = [];
   readonly #key = new AddressWords();
 
@@ -52,16 +44,12 @@ export class SubnetMap<Value> {
     return undefined;
   }
 
-  /**
-   * Looks up a subnet in the map by exact match. Allocates memory, so the packet path must not call
-   * this method.
-   */
+  /** Looks up a subnet by exact match. Allocates memory, so the packet path must not call it. */
   get(subnet: IpCidr): Value | undefined {
     const bits = bitsOf(subnet);
     return this.#lengths.find((one) => one.bits === bits)?.subnets.get(subnet.address);
   }
 
-  /** Adds a subnet to the map, or replaces the value stored for that subnet. */
   set(subnet: IpCidr, value: Value): void {
     const bits = bitsOf(subnet);
     let length = this.#lengths.find((one) => one.bits === bits);
@@ -72,7 +60,6 @@ export class SubnetMap<Value> {
     length.subnets.set(subnet.address, value);
   }
 
-  /** Removes a subnet from the map. Returns true if the map contained the subnet. */
   delete(subnet: IpCidr): boolean {
     const bits = bitsOf(subnet);
     const length = this.#lengths.find((one) => one.bits === bits);
