@@ -15,16 +15,11 @@ export class TemplateBudget {
     this.#stepsMax = stepsMax;
   }
 
-  /** Number of steps spent so far. */
   get steps(): number {
     return this.#steps;
   }
 
-  /**
-   * Spends one step, and more steps for the size of `value`.
-   *
-   * @throws {TemplateError} if the budget is exhausted
-   */
+  /** Spends one step, and more for the size of `value`. Throws if the budget is exhausted. */
   spend(value?: unknown): void {
     this.#steps += 1 + (typeof value === 'string' ? value.length / CHARACTERS_PER_STEP : 0);
     if (this.#steps > this.#stepsMax) {

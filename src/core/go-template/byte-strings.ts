@@ -8,11 +8,7 @@ const SEQUENCE =
   /[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f]|[\xe1-\xec\xee\xef][\x80-\xbf])[\x80-\xbf]|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}|[\x80-\xff]/g;
 const NOT_ASCII = /[^\0-\x7f]/gu;
 
-/**
- * Decodes bytes as UTF-8 without loss.
- *
- * @param bytes - One character for each byte, as `atob` returns them.
- */
+/** Decodes UTF-8 without loss. `bytes` has one character per byte, as from `atob`. */
 export function fromBytes(bytes: string): string {
   return bytes.replace(SEQUENCE, (sequence) => {
     const first = sequence.charCodeAt(0);

@@ -13,19 +13,12 @@ const WIDTH_MAX = 1_000_000;
 /** Maximum length of a text that a function builds from repeated arguments, in characters. */
 const TEXT_MAX = 2 * 1024 * 1024;
 
-/**
- * Checks the length of a text that a template is about to build.
- *
- * @throws {TemplateError} if the text would be too long
- */
+/** @throws {TemplateError} if a text that a template is about to build would be too long */
 export function checkLength(length: number, max: number = TEXT_MAX): void {
   if (length > max) throw new TemplateError(`the result has more than ${max} characters`);
 }
 
-/**
- * Formats a value as Go's `fmt.Print` does: `[a b]`, `map[a:1 b:2]`. Undefined becomes an empty
- * string.
- */
+/** Formats as Go's `fmt.Print` does: `[a b]`, `map[a:1 b:2]`. Undefined becomes empty. */
 export function toText(value: unknown): string {
   if (value === undefined) return '';
   if (value === null) return '<nil>';
@@ -37,17 +30,12 @@ export function toText(value: unknown): string {
   return `map[${fields.join(' ')}]`;
 }
 
-/**
- * Returns an object's entries sorted by key, the order in which Go templates iterate over a map.
- */
+/** Returns the entries sorted by key, the order in which Go templates iterate over a map. */
 export function sortedEntries(value: object): [string, unknown][] {
   return Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-/**
- * Formats a number like Go's `%v`. Very large and very small numbers get an exponent of at least
- * two digits.
- */
+/** Formats like Go's `%v`. Extreme numbers get an exponent of at least two digits. */
 function numberText(value: number): string {
   if (Number.isInteger(value))
     return Math.abs(value) < 1e21 ? value.toFixed(0) : exponent(`${value}`);

@@ -6,7 +6,6 @@ import { TemplateError } from './syntax.ts';
 
 /** Function that a template can call. The function may throw {@link TemplateError}. */
 export type TemplateFunction = (...values: readonly unknown[]) => unknown;
-/** Template functions by name. */
 export type TemplateFunctions = Readonly<Record<string, TemplateFunction>>;
 
 /**
@@ -132,10 +131,7 @@ function printed(values: readonly unknown[]): string {
     .join('');
 }
 
-/**
- * Compares two operands of a template function such as `eq` or `lt`. An absent field equals the
- * zero value of any type.
- */
+/** Compares the operands of `eq`, `lt` and the like. An absent field equals any zero value. */
 function compare(a: unknown, b: unknown): number {
   if (a === undefined) return isTrue(b) ? -1 : 0;
   if (b === undefined) return isTrue(a) ? 1 : 0;

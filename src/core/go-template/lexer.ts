@@ -5,7 +5,6 @@ import { TemplateError } from './syntax.ts';
 /** Part of a template: literal text, or the tokens of one `{{…}}` action. */
 export type Part = { readonly kind: 'text'; readonly text: string } | ActionPart;
 
-/** One `{{…}}` action of a template. */
 export interface ActionPart {
   readonly kind: 'action';
   readonly tokens: readonly Token[];
@@ -14,13 +13,9 @@ export interface ActionPart {
   readonly offset: number;
 }
 
-/** Token inside a template's `{{…}}` action. */
 export interface Token {
   readonly kind: 'field' | 'variable' | 'word' | 'string' | 'number' | 'symbol';
-  /**
-   * Text of the template token. A field name loses its leading dot, and a string literal is
-   * unquoted.
-   */
+  /** A field name loses its leading dot, and a string literal is unquoted. */
   readonly text: string;
   /** True if white space precedes the template token. `a .B` is two operands, but `a.B` is one. */
   readonly isSpaced: boolean;
@@ -47,9 +42,7 @@ const TOKENS: readonly (readonly [Token['kind'], RegExp])[] = [
   ['symbol', /(:=|=|\||\(|\)|,|\.)/y],
 ];
 
-/**
- * Splits a template into text and actions. Applies trim markers (`{{-`, `-}}`) and drops comments.
- */
+/** Splits a template into text and actions. Applies `{{-` and `-}}`, and drops comments. */
 export function splitTemplate(text: string, budget?: TemplateBudget): Part[] {
   const parts: Part[] = []; // The list of parts is BOUNDED by the template's length.
   let at = 0;
@@ -179,12 +172,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
 const ESCAPE =
   /\\(?:([abfnrtv\\'"])|x([\da-fA-F]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|([0-7]{3})|(.?))/gs;
 
-/**
- * Returns the value of a quoted Go string or character literal. In a string, `\xff` and `\377` are
- * bytes.
- *
- * @param offset - Offset of the literal in the template's text.
- */
+/** Returns the value of a Go literal at `offset`. In a string, `\xff` and `\377` are bytes. */
 export function unquote(quoted: string, offset: number): string {
   const inner = quoted.slice(1, -1);
   if (quoted.startsWith('`')) return inner.replaceAll('\r', '');

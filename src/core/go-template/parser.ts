@@ -41,8 +41,7 @@ class Parser {
   readonly #parts: readonly Part[];
   readonly #functions: ReadonlySet<string>;
   readonly #textLength: number;
-  // Sub-templates from `{{define}}` and `{{block}}`, by name. Their number is BOUNDED by the
-  // template's length.
+  // Templates from `{{define}}` and `{{block}}`, by name. BOUNDED by the template's length.
   readonly #definitions = new Map<string, readonly Node[]>();
   #at = 0;
   #depth = 0;
@@ -62,10 +61,7 @@ class Parser {
     return { nodes, definitions: this.#definitions };
   }
 
-  /**
-   * Parses template text and actions up to the next `{{else}}`, the next `{{end}}`, or the end of
-   * the template.
-   */
+  /** Parses up to the next `{{else}}`, the next `{{end}}`, or the end of the template. */
   #list(): { readonly nodes: Node[]; readonly end: Action | undefined } {
     const nodes: Node[] = []; // The syntax node list is BOUNDED by the template's length.
     for (let part = this.#parts[this.#at]; part !== undefined; part = this.#parts[this.#at]) {
@@ -118,8 +114,7 @@ class Parser {
   }
 
   /**
-   * Parses the `{{else}}` or `{{else if …}}` part of a template block. Returns an empty list if
-   * that part is absent.
+   * Parses the `{{else}}` or `{{else if …}}` part of a block. Returns an empty list without one.
    */
   #otherwise(kind: Branch['kind'], start: Action, end: Action | undefined): readonly Node[] {
     if (end === undefined) throw this.#unended(kind, start);
@@ -236,8 +231,7 @@ class Parser {
 
   #value(action: Action): Value {
     const token = action.peek;
-    // `.Name` reads a field of the template's current value (Go's "dot"). Leave the `.Name` token
-    // for the caller to parse.
+    // `.Name` reads a field of the current value (Go's "dot"). The caller parses that token.
     if (token?.kind === 'field') return { kind: 'dot' };
     action.next();
     if (token?.kind === 'string') return { kind: 'literal', value: token.text };
@@ -308,10 +302,7 @@ class Action {
     return { offset: this.peek?.offset ?? this.offset, source: this.source };
   }
 
-  /**
-   * Next template token if that token is a bare word such as `if` or `range`. Otherwise an empty
-   * string.
-   */
+  /** Next token if it is a bare word such as `if` or `range`. Otherwise an empty string. */
   get keyword(): string {
     return this.peek?.kind === 'word' ? this.peek.text : '';
   }

@@ -12,7 +12,6 @@ export interface TemplateErrorOptions extends ErrorOptions {
   readonly place?: Place | undefined;
 }
 
-/** Error in parsing or executing a Go template. */
 export class TemplateError extends Error {
   override readonly name = 'TemplateError';
   readonly detail = { code: 'TEMPLATE' } as const;
@@ -27,7 +26,6 @@ export class TemplateError extends Error {
   }
 }
 
-/** Element of a Go template's syntax tree. */
 export type Node =
   | { readonly kind: 'text'; readonly text: string }
   | { readonly kind: 'print'; readonly pipe: Pipe }
@@ -52,22 +50,13 @@ export interface Branch {
   readonly otherwise: readonly Node[];
 }
 
-/**
- * Go template pipeline: commands joined by `|`. Each command's result is the last argument of the
- * next command.
- */
+/** Commands joined by `|`. Each command's result is the last argument of the next. */
 export interface Pipe {
   /** Template variables that receive the pipeline's result, such as `$x` in `{{$x := .Name}}`. */
   readonly variables: readonly string[];
-  /**
-   * True if the pipeline assigns to existing template variables (`=`) instead of declaring new
-   * variables (`:=`).
-   */
+  /** True if the pipeline assigns to variables (`=`) instead of declaring them (`:=`). */
   readonly isAssignment: boolean;
-  /**
-   * Commands of the template pipeline. Each command is a value or function, followed by any
-   * arguments.
-   */
+  /** Each command is a value or function, followed by any arguments. */
   readonly commands: readonly (readonly Operand[])[];
   /** Source text of the `{{…}}` template action, for error messages. */
   readonly source: string;
@@ -79,10 +68,7 @@ export interface Operand extends Required<Place> {
   readonly fields: readonly string[];
 }
 
-/**
- * Start of a template operand, before any field access: `.`, a literal, a variable, a function or a
- * nested pipeline.
- */
+/** Start of an operand: `.`, a literal, a variable, a function or a nested pipeline. */
 export type Value =
   | { readonly kind: 'dot' }
   | { readonly kind: 'literal'; readonly value: string | number | boolean | null }

@@ -18,10 +18,7 @@ import {
   TemplateError,
 } from './syntax.ts';
 
-/**
- * Maximum number of evaluation steps for rendering a template once. The limit stops runaway
- * recursion and huge `range` loops.
- */
+/** Maximum number of steps of one rendering, which stops runaway recursion and huge loops. */
 const STEPS_MAX = 1_000_000;
 /** Maximum depth of nested template calls. */
 const CALLS_MAX = 100;
@@ -53,11 +50,7 @@ export class GoTemplate {
   readonly #parsed: ParsedTemplate;
   readonly #options: TemplateOptions;
 
-  /**
-   * Parses the text of a Go template.
-   *
-   * @throws {TemplateError} if `text` is not a valid template
-   */
+  /** @throws {TemplateError} if `text` is not a valid template */
   constructor(text: string, options: TemplateOptions = {}) {
     const functions = { ...GO_FUNCTIONS, ...options.functions };
     this.#options = { ...options, functions };
@@ -65,11 +58,7 @@ export class GoTemplate {
     this.#parsed = withinLimits(() => parseTemplate(text, names, options.budget));
   }
 
-  /**
-   * Renders the template with `data`.
-   *
-   * @throws {TemplateError} if the data does not fit the template
-   */
+  /** @throws {TemplateError} if the data does not fit the template */
   execute(data: unknown): string {
     return withinLimits(() => new Execution(this.#parsed, this.#options).start(data));
   }
@@ -228,8 +217,7 @@ class Execution {
       this.#step();
       isEmpty = false;
       const scope = this.#variables.length;
-      // In `{{range}}`, a single loop variable receives the item. Two variables receive the key and
-      // the item.
+      // A single loop variable receives the item. Two receive the key and the item.
       const values = pipe.variables.length === 2 ? [key, item] : [item];
       this.#set(pipe, values);
       const ending = this.#list(body, item);
@@ -274,10 +262,7 @@ class Execution {
     }
   }
 
-  /**
-   * Runs a callback, and appends the source text of the current `{{…}}` action to any template
-   * error.
-   */
+  /** Runs `act`, and appends the source text of the current action to any template error. */
   #named<T>({ source }: Pipe, act: () => T): T {
     try {
       return act();
@@ -303,10 +288,7 @@ class Execution {
     });
   }
 
-  /**
-   * Evaluates the template function `and` or `or`. Stops at the first operand that decides the
-   * result.
-   */
+  /** Evaluates `and` or `or`. Stops at the first operand that decides the result. */
   #logic(
     name: 'and' | 'or',
     operands: readonly Operand[],
@@ -322,10 +304,7 @@ class Execution {
     return piped.length === 0 ? value : piped[0];
   }
 
-  /**
-   * Evaluates an argument of a template function. If the argument is itself a function, calls that
-   * function without arguments.
-   */
+  /** Evaluates an argument. If it is itself a function, calls that without arguments. */
   #called(operand: Operand, dot: unknown): unknown {
     const value = this.#operand(operand, dot);
     const result =
