@@ -54,10 +54,7 @@ interface Masks {
  * Checksums are verified before coalescing, because the superframe gets new checksums.
  */
 export class Coalescer {
-  /**
-   * Number of datagrams that the last {@link Coalescer.join} merged into one frame; 1 if it merged
-   * nothing.
-   */
+  /** Number of datagrams in the frame of the last {@link Coalescer.join}; 1 if none were merged. */
   segments = 1;
   /** Header length and payload length of the coalesced frame. */
   headerBytes = 0;
@@ -80,10 +77,7 @@ export class Coalescer {
   readonly #checksum: ChecksumKernel;
   #isIpv4 = false;
   #isTcp = false;
-  /**
-   * Sum of the TCP or UDP pseudo-header without its length field. All coalesced segments share this
-   * sum.
-   */
+  /** Sum of the pseudo-header without its length field, which all segments share. */
   #pseudo = 0;
   readonly #ipv4Masks: Masks;
   readonly #ipv6Masks: Masks;
@@ -116,8 +110,7 @@ export class Coalescer {
     if (datagram + stride >= end || !this.#canStartSuperframe(datagram, length)) return;
     const { view } = this.#arena;
     const l4 = VXLAN_HEADER_BYTES + this.checksumStart;
-    // Keep the TCP sequence number signed, because V8 stores signed 32-bit integers without
-    // allocating memory.
+    // Keep the sequence number signed, because V8 stores such integers without allocating.
     let sequence = (view.getInt32(datagram + l4 + 4) + this.gsoBytes) | 0;
     let flags = this.#isTcp ? view.getUint8(datagram + l4 + 13) : 0;
     let next = datagram + stride;
@@ -153,10 +146,7 @@ export class Coalescer {
     offload.checksumOffset = this.checksumOffset;
   }
 
-  /**
-   * Checks whether a datagram can be the first segment of a GRO superframe, and records its header
-   * layout.
-   */
+  /** Checks whether a datagram can start a superframe, and records its header layout. */
   #canStartSuperframe(datagram: number, length: number): boolean {
     const { view } = this.#arena;
     const frame = datagram + VXLAN_HEADER_BYTES;
@@ -206,9 +196,7 @@ export class Coalescer {
     return view.getUint8(ip) >>> 4 === 6 && (this.#isTcp || protocol === PROTO_UDP);
   }
 
-  /**
-   * Returns the length of the transport header at `l4`, or 0 if the segment cannot be coalesced.
-   */
+  /** Returns the length of the header at `l4`, or 0 if the segment cannot be coalesced. */
   #transportHeaderBytes(l4: number, end: number): number {
     const { view } = this.#arena;
     if (!this.#isTcp) {
@@ -254,8 +242,7 @@ export class Coalescer {
     } else if (view.getUint16(ip + 4) !== l4Bytes) return false;
     if (!this.#isTcp && view.getUint16(l4 + 4) !== l4Bytes) return false;
     const pseudo = fold16(this.#pseudo + swap16(l4Bytes));
-    // Accept a partial (offloaded) checksum. Linux sends such checksums over virtual links, and
-    // weft sends them in encrypted segments.
+    // Linux sends partial checksums over virtual links, and weft sends them when it encrypts.
     if (view.getUint16(l4 + this.checksumOffset, true) === pseudo) return true;
     return fold16(pseudo + this.#checksum.sum16(l4, l4Bytes)) === VALID_SUM;
   }

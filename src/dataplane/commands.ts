@@ -15,10 +15,7 @@ import type { HoldEvent } from './held-syns.ts';
 import type { OffloadFacts, OffloadReport } from './offload-report.ts';
 import type { TableName } from './table-files.ts';
 
-/**
- * Command from the control thread to every packet thread. Commands are plain values, because they
- * are sent by structured clone.
- */
+/** Command to every packet thread: a plain value, because it is sent by structured clone. */
 export type DataPlaneCommand =
   /** Creates or updates an overlay network in the forwarding tables, keeping its endpoints. */
   | {
@@ -31,10 +28,7 @@ export type DataPlaneCommand =
       readonly gateway6?: Ipv6;
       /** True if all underlay traffic of this network must be encrypted. */
       readonly encrypted?: boolean;
-      /**
-       * True for the ingress network. Hosts also have addresses on this network, but those
-       * addresses are not in the FDB.
-       */
+      /** True for the ingress network, where hosts have addresses that are not in the FDB. */
       readonly ingress?: boolean;
       /** True if the host can reach the network's endpoints and VIPs by address. */
       readonly hostReach?: boolean;
@@ -102,10 +96,7 @@ export type DataPlaneCommand =
       readonly kind: 'setVtep';
       readonly address: Ip;
       readonly port: number;
-      /**
-       * Index of the peer's traffic counters in `PeerCounters`. Default: the counters shared by all
-       * peers without an index.
-       */
+      /** Index in `PeerCounters`. Default: the counters shared by all peers without one. */
       readonly slot?: number;
       /** Set if the peer resends a returned datagram with another source port. */
       readonly changesUdpPorts?: true;
@@ -143,9 +134,7 @@ export type DataPlaneCommand =
   | { readonly kind: 'changeRules'; readonly change: RuleChange }
   | { readonly kind: 'setService'; readonly service: MeshService }
   | { readonly kind: 'removeService'; readonly scope: number; readonly vip: Ip }
-  /**
-   * Starts a packet capture. Each packet thread copies matching frames into its own ring buffer.
-   */
+  /** Starts a capture. Each packet thread copies matching frames into its own ring. */
   | {
       readonly kind: 'setCapture';
       readonly id: number;
@@ -178,10 +167,7 @@ export interface MissTap {
   readonly ifindex: number;
 }
 
-/**
- * Command from the Noise handshake protocol (src/noise) to the data plane, such as installing
- * session keys.
- */
+/** Command from the Noise handshake (src/noise), such as installing session keys. */
 export type SecureCommand =
   /**
    * Installs the keys of an encryption session. A confirmed session is used for sending at once. An
@@ -194,24 +180,14 @@ export type SecureCommand =
       readonly address: Ip;
       readonly port: number;
       readonly keypair: Keypair;
-      /**
-       * Zeroed shared memory that holds the SESSION_LANES_MAX anti-replay windows of an encryption
-       * session.
-       */
+      /** Zeroed shared memory for the session's SESSION_LANES_MAX replay windows. */
       readonly replayWords: Int32Array;
       readonly isConfirmed: boolean;
     }
-  /**
-   * Starts sending with an encryption session, after another packet thread authenticated a message
-   * of that session.
-   */
+  /** Starts sending with a session, after another packet thread authenticated a message of it. */
   | { readonly kind: 'confirmSession'; readonly localIndex: number }
-  /** Removes an encryption session. */
   | { readonly kind: 'removeSession'; readonly localIndex: number }
-  /**
-   * Sends an empty encrypted message to a VTEP as a keepalive. Ignored if the VTEP has no
-   * encryption session.
-   */
+  /** Sends an empty encrypted message. Ignored if the VTEP has no session. */
   | { readonly kind: 'sendKeepalive'; readonly vtep: Ip }
   /** Changes the destination address of a VTEP's encrypted messages. */
   | {
@@ -228,9 +204,7 @@ export type SecureCommand =
       readonly bytes: Uint8Array;
     };
 
-/**
- * Request to a packet thread. The commands of one request are applied together, between packets.
- */
+/** Request to a packet thread. Its commands are applied together, between packets. */
 export type DataPlaneRequest =
   | {
       readonly sequence: number;
@@ -238,17 +212,11 @@ export type DataPlaneRequest =
       readonly commands: readonly DataPlaneCommand[];
     }
   | { readonly sequence: number; readonly kind: 'status' }
-  /**
-   * Makes a packet thread that was started paused begin to read its underlay socket and switch
-   * ports.
-   */
+  /** Makes a paused packet thread begin to read its underlay socket and switch ports. */
   | { readonly sequence: number; readonly kind: 'serve' }
   | { readonly sequence: number; readonly kind: 'stop' };
 
-/**
- * Batch of commands that a packet thread applies without a response. A rejected command does not
- * affect the other commands.
- */
+/** Commands that get no response. A rejected one does not affect the others. */
 export interface DataPlaneNotice {
   readonly kind: 'notice';
   readonly commands: readonly DataPlaneCommand[];
@@ -276,10 +244,7 @@ export interface ThreadStatus extends Omit<DataPlaneStatus, 'offloads'> {
 export type DataPlaneEvent =
   | { readonly kind: 'done'; readonly sequence: number; readonly status?: ThreadStatus }
   | { readonly kind: 'refused'; readonly sequence: number; readonly message: string }
-  /**
-   * Event: the packet thread rejected a command that was sent without awaiting a response
-   * ({@link DataPlaneNotice}).
-   */
+  /** The thread rejected a command of a {@link DataPlaneNotice}. */
   | { readonly kind: 'noticeRefused'; readonly message: string }
   /** The TAP of a switch port is gone, for example because its network namespace was deleted. */
   | { readonly kind: 'portGone'; readonly id: number }
@@ -321,33 +286,25 @@ export type SecureEvent =
     }
   /** Event: traffic to or from a VTEP needs an encryption session, but no such session exists. */
   | { readonly kind: 'needSession'; readonly vtep: Ip }
-  /**
-   * Event: an encryption session received its first authenticated message, which confirms the
-   * session.
-   */
+  /** A session received its first authenticated message. */
   | { readonly kind: 'sessionConfirmed'; readonly localIndex: number }
   /** Event: authenticated messages of an encryption session arrive from a new source address. */
   | { readonly kind: 'peerMoved'; readonly localIndex: number; readonly address: Ip }
   /** Message counts of the last second, per encryption session. Idle sessions are omitted. */
   | { readonly kind: 'sessionActivity'; readonly sessions: readonly SessionActivity[] };
 
-/** Index of a packet thread, and the total number of packet threads. */
 export interface ThreadPlace {
   /** Zero-based index of the thread. */
   readonly index: number;
   readonly count: number;
 }
 
-/** Startup parameters of a packet thread. */
 export interface DataPlaneWorkerData {
   readonly place: ThreadPlace;
   readonly vtepAddress: Ip;
   /** Bound UDP socket that receives this thread's share of the VXLAN traffic. */
   readonly socket: number;
-  /**
-   * True if the packet thread starts paused and reads no packets until it receives the `serve`
-   * request.
-   */
+  /** True if the thread reads no packets until it receives the `serve` request. */
   readonly held: boolean;
   /** MTU of the route to the other nodes, in bytes. */
   readonly linkMtuBytes: number;

@@ -1,7 +1,4 @@
-/**
- * Reasons for dropping a frame or datagram, with one counter each. The order defines the counters'
- * layout in shared memory.
- */
+/** Reasons for a drop, with one counter each. The order defines the layout in shared memory. */
 export const DROP_REASONS = [
   // Reasons for dropping a frame from a switch port or a VTEP.
   'runt',
@@ -99,20 +96,15 @@ const COUNTERS = TRAFFIC_COUNTERS.length + DROP_REASONS.length;
 /** Number of counters per thread, rounded up to whole cache lines to avoid false sharing. */
 const STRIDE = Math.ceil(COUNTERS / 8) * 8;
 
-/** Allocates shared memory for the counters of `threads` packet threads. */
 export function makeCounterMemory(threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(threads * STRIDE * 8);
 }
 
-/**
- * Returns the counter index of a packet drop reason, so that the packet loop handles only small
- * integers.
- */
+/** Returns a reason's counter index, so that the packet loop handles only small integers. */
 export function dropIndex(reason: DropReason): number {
   return DROP_REASONS.indexOf(reason);
 }
 
-/** Returns the index of a traffic counter. */
 export function trafficIndex(counter: TrafficCounter): number {
   return TRAFFIC_COUNTERS.indexOf(counter);
 }
@@ -128,10 +120,7 @@ export class Counters {
   /** Traffic and drop counters of all packet threads. */
   readonly #all: Float64Array;
 
-  /**
-   * @param memory - Shared memory from {@link makeCounterMemory}.
-   * @param thread - Index of the thread whose counters this object updates.
-   */
+  /** Updates the counters of `thread`, in memory from {@link makeCounterMemory}. */
   constructor(memory: SharedArrayBuffer = makeCounterMemory(1), thread = 0) {
     this.#all = new Float64Array(memory);
     this.#own = this.#all.subarray(thread * STRIDE, (thread + 1) * STRIDE);
@@ -152,7 +141,6 @@ export class Counters {
     this.add(TRAFFIC_COUNTERS.length + index, 1);
   }
 
-  /** Counts several packets that were dropped for the same reason. */
   dropMany(index: number, drops: number): void {
     this.add(TRAFFIC_COUNTERS.length + index, drops);
   }

@@ -33,14 +33,9 @@ import { SynHolder } from './syn-holder.ts';
 import { FLOW_CAPACITY, openTableFiles, type TableName } from './table-files.ts';
 
 export interface DataPlaneOptions {
-  /**
-   * VTEP address of this node: the source of outgoing VXLAN and the destination of incoming VXLAN.
-   */
+  /** This node's underlay address: the source and destination of its VXLAN traffic. */
   readonly vtepAddress: Ip;
-  /**
-   * VXLAN receive sockets from `openSharedPort`, one per packet thread, in the VTEP's address
-   * family. The data plane takes ownership and closes them.
-   */
+  /** Sockets from `openSharedPort`, one per thread, in the VTEP's family. Takes ownership. */
   readonly sockets: readonly number[];
   /**
    * True to leave packets queued in the kernel until {@link DataPlane.serve}. Otherwise a restarted
@@ -51,10 +46,7 @@ export interface DataPlaneOptions {
   readonly linkMtuBytes: number;
   /** False to disable UDP segmentation offload (GSO). Default true. */
   readonly udpSegmentation?: boolean;
-  /**
-   * Path of the flow table file. Use a tmpfs, so that flows survive an agent restart but not a
-   * reboot.
-   */
+  /** Use a tmpfs, so that flows survive an agent restart but not a reboot. */
   readonly flowFile: string;
   /** Store that keeps the tables for the next agent if their file system is full. */
   readonly fdStore?: SpareStore;
@@ -64,36 +56,24 @@ export interface DataPlaneOptions {
   readonly recorder?: RecorderPlace | undefined;
   /** Called when the TAP of a switch port has disappeared. */
   readonly onPortGone: (portId: number) => void;
-  /** Called with each event for path MTU discovery. */
   readonly onPath: (event: PathEvent) => void;
-  /** Called with each event about encryption sessions. */
   readonly onSecureEvent: (event: SecureEvent) => void;
-  /**
-   * Called when a packet thread rejects a forwarding table update sent with
-   * {@link DataPlane.notify}.
-   */
+  /** Called when a packet thread rejects a command from {@link DataPlane.notify}. */
   readonly onNoticeRefused?: (message: string) => void;
-  /**
-   * Called when a packet thread has died. The cause is a bug, and the data plane is then unusable.
-   */
+  /** Called when a bug has killed a packet thread. The data plane is then unusable. */
   readonly onFailure: (error: Error) => void;
 }
 
 /** Startup parameters common to all packet threads. */
 type SharedData = Omit<DataPlaneWorkerData, 'place' | 'socket' | 'wakeFd'>;
 
-/** Handle of a running packet capture. */
 export interface RunningCapture {
-  /** Reader of the captured frames. */
   readonly ring: CaptureRecords;
   /** Stops the packet capture. Frames already in its ring buffer remain readable. */
   readonly stop: () => Promise<void>;
 }
 
-/**
- * The control thread's handle for the packet threads. All packet threads have identical forwarding
- * tables.
- */
+/** The control thread's handle for the packet threads, which have identical forwarding tables. */
 export class DataPlane {
   /** Numbers of the open flows that this node has led to each backend. */
   readonly openFlows: OpenFlows;
@@ -102,7 +82,6 @@ export class DataPlane {
   readonly peerCounters: PeerCounters;
   /** Entries of the fast path, for reading only. Undefined without a fast path. */
   readonly fastPathEntries: Pick<EntryTable, 'size' | 'capacity' | 'list'> | undefined;
-  /** Flow events and open flows. */
   readonly flows: ConnectionReader;
   /** Called with each event about the multicast groups of a switch port. */
   onMembership: (event: MembershipEvent) => void = () => {};
@@ -118,10 +97,7 @@ export class DataPlane {
   #nextCapture = 1;
   /** All packet threads must apply the updates in the same order. */
   readonly #updates = new Serial();
-  /**
-   * True if {@link notify} has sent unacknowledged commands to the packet threads since the last
-   * {@link apply}.
-   */
+  /** True if {@link notify} has sent commands since the last {@link apply}. */
   #hasNotices = false;
   #started = false;
   #isServing: boolean;
@@ -196,7 +172,6 @@ export class DataPlane {
     return this.#flowTable;
   }
 
-  /** Number of packet threads. */
   get threads(): number {
     return this.#threads.length;
   }
@@ -249,19 +224,14 @@ export class DataPlane {
       this.#threads.map((thread) => thread.request({ kind: 'status' })),
     );
     const threads = answers.filter((status) => status !== undefined);
-    // One packet thread's table sizes suffice: all threads have identical forwarding tables and
-    // share the flow table.
+    // One thread's sizes suffice: all have identical forwarding tables and share the flow table.
     const [first] = threads;
     if (first === undefined) throw new Error('The packet threads returned no status');
     const facts = threads.map(({ offloads }) => offloads);
     return { ...first, offloads: reportOffloads(facts, release()) };
   }
 
-  /**
-   * Starts a packet capture.
-   *
-   * @throws {Error} if `CAPTURES_MAX` other captures are running
-   */
+  /** @throws {Error} if `CAPTURES_MAX` other captures are running */
   async capture(filter: CaptureFilter): Promise<RunningCapture> {
     const id = this.#nextCapture++;
     const rings = this.#threads.map(() => makeCaptureRing(ringBytesFor(filter)));
@@ -287,10 +257,7 @@ export class DataPlane {
     if (this.#entryMemory !== undefined) releaseMapping(this.#entryMemory);
   }
 
-  /**
-   * Starts all packet threads. Waits for the first thread, which initializes the shared tables,
-   * before starting the rest.
-   */
+  /** Starts the first thread, which initializes the shared tables, and then the others. */
   async #begin(shared: SharedData): Promise<void> {
     const {
       sockets,

@@ -21,10 +21,7 @@ export type Action = 'port' | 'vtep' | 'group' | 'back' | 'drop' | 'keep';
  */
 export type Answer = 'arp' | 'nd' | 'echo' | 'reset' | 'too-big' | 'unreachable' | 'port-taken';
 
-/**
- * Forwarding decision for one frame. The object is reused: each decision overwrites the previous
- * one.
- */
+/** Forwarding decision for one frame. The object is reused. */
 export class Decision {
   action: Action = 'drop';
   port: Port | undefined = undefined;
@@ -32,15 +29,9 @@ export class Decision {
   peer: Peer | undefined = undefined;
   /** Drop reason, as an index for {@link Counters.drop}. */
   drop = 0;
-  /**
-   * Kind of reply that the data plane generated. Valid only if the action is `back` (reply to the
-   * sender).
-   */
+  /** Kind of the generated reply. Valid only for the action `back`. */
   answer: Answer = 'arp';
-  /**
-   * Memory offset and length of the generated reply frame, which may be in a different buffer than
-   * the received frame.
-   */
+  /** Offset and length of the reply, which may be in another buffer than the received frame. */
   answerStart = 0;
   answerBytes = 0;
   /** True if the routing mesh has seen the frame, so that its `key` is the frame's flow key. */

@@ -33,10 +33,7 @@ import type { Peer, PeerAddress, SendingSession } from './peers.ts';
 import type { SecureSessions } from './secure/secure-sessions.ts';
 import { fitsHeaderSlot, isSuperframe, SegmentHeaders } from './segment-headers.ts';
 
-/**
- * Maximum bytes of segments, fragments and encrypted messages in the send queue. The limit exceeds
- * the size of one segmented GSO superframe.
- */
+/** Maximum size of the queued segments, fragments and encrypted messages. Fits a superframe. */
 const BUILT_BYTES_MAX = 128 * 1024;
 /** Maximum plaintext that fits into one UDP datagram after encryption. */
 const PLAINTEXT_BYTES_MAX = UDP_PAYLOAD_BYTES_MAX - DATA_OVERHEAD_BYTES;
@@ -96,14 +93,10 @@ export class Egress {
   /** Arena offset of the buffer in which datagrams are built, and the number of bytes in use. */
   readonly #built: number;
   #builtBytes = 0;
-  /**
-   * Parsed headers and buffer for sending a frame that was queued until its peer had an encryption
-   * session.
-   */
+  /** Headers and buffer for sending a frame that has waited for an encryption session. */
   readonly #resumed = new Packet();
   readonly #resumedFrame: number;
-  // Encryption session and MTU of the frame being sent. Keeping them in fields avoids per-packet
-  // allocations and arguments.
+  // Session and MTU of the frame being sent. Fields avoid allocations and arguments per packet.
   #session: SendingSession | undefined;
   #mtuBytes = 0;
   readonly #headers: SegmentHeaders;
@@ -197,17 +190,13 @@ export class Egress {
       bytes.set(frame.bytes, this.#resumedFrame);
       parseFrame(view, this.#resumedFrame, frame.bytes.length, this.#resumed);
       const mtuBytes = this.send(this.#resumed, frame.offload, frame.vni, peer);
-      // Send no ICMP error for a queued frame that exceeds the PMTU. The sender's next oversized
-      // packet triggers that error.
+      // Send no ICMP error for a queued frame. The sender's next oversized packet triggers it.
       if (mtuBytes !== 0) this.#counters.drop(TOO_BIG);
       this.flush();
     }
   }
 
-  /**
-   * Sends an empty encrypted message to `peer` as a keepalive. Does nothing if the peer has no
-   * encryption session.
-   */
+  /** Sends an empty encrypted message. Does nothing if the peer has no session. */
   sendKeepalive(peer: Peer): void {
     this.#session = peer.session;
     if (this.#session === undefined) return;
@@ -241,10 +230,7 @@ export class Egress {
     this.#add(packet, peer, queue);
   }
 
-  /**
-   * Adds a VXLAN-encapsulated frame to the send queue. The frame is copied only if it must be
-   * encrypted.
-   */
+  /** Queues an encapsulated frame, which is copied only if it must be encrypted. */
   #add(packet: Packet, peer: Peer, queue: DatagramQueue): void {
     const start = packet.start - VXLAN_HEADER_BYTES;
     const bytes = VXLAN_HEADER_BYTES + packet.length;
@@ -261,10 +247,7 @@ export class Egress {
     this.#addBuilt(peer, queue, datagram, bytes);
   }
 
-  /**
-   * Queues a VXLAN packet that was built in space from {@link Egress.#reserve}. On an encrypted
-   * network, first encrypts the packet in place.
-   */
+  /** Queues a packet built in {@link Egress.#reserve}'s space. Encrypts it in place if needed. */
   #addBuilt(peer: Peer, queue: DatagramQueue, datagram: number, bytes: number): void {
     if (this.#session === undefined) {
       queue.add(peer, datagram, bytes);
@@ -275,11 +258,7 @@ export class Egress {
     queue.add(peer.encryptedDestination ?? peer, message, bytes + DATA_OVERHEAD_BYTES);
   }
 
-  /**
-   * Segments or fragments a packet that exceeds the PMTU.
-   *
-   * @returns 0 on success, or the MTU for an ICMP "too big" error if the packet must not be split
-   */
+  /** Segments or fragments a packet. Returns 0, or the MTU to report if it must not be split. */
   #sendTooLong(packet: Packet, offload: Offload, peer: Peer, queue: DatagramQueue): number {
     const mtuBytes = this.#mtuBytes;
     if (maySegment(packet)) {
@@ -377,9 +356,7 @@ export class Egress {
     return true;
   }
 
-  /**
-   * Segments a TCP or UDP superframe into datagrams with `gsoBytes` of payload each (software GSO).
-   */
+  /** Segments a superframe into datagrams with `gsoBytes` of payload each (software GSO). */
   #sendSegments(packet: Packet, gsoBytes: number, peer: Peer, queue: DatagramQueue): void {
     const headerBytes = packet.l4Start + packet.l4HeaderBytes - packet.start;
     const payload = packet.start + headerBytes;
@@ -411,10 +388,7 @@ export class Egress {
     return start + (isEncrypted ? DATA_HEADER_BYTES : 0);
   }
 
-  /**
-   * Returns a hash that is equal for all packets of a flow. Ignores the ports of fragments, so all
-   * fragments of a datagram hash alike.
-   */
+  /** Hashes a flow. Ignores the ports of fragments, so that all of a datagram hash alike. */
   #flowEntropy(packet: Packet): number {
     const { view } = this.#arena;
     const { ipStart } = packet;

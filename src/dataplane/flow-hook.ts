@@ -195,11 +195,7 @@ export class FlowHook {
     this.#tracker.follow(this.#otherKey, 0, false, packet.length);
   }
 
-  /**
-   * Has the flow of a packet without a connection judged.
-   *
-   * @param needsEntry - False for a packet that cannot belong to a lasting flow.
-   */
+  /** Has a new flow judged. `needsEntry` is false for a packet that starts no lasting flow. */
   #admit(key: FlowKey, needsEntry: boolean): void {
     const { judge, refuser } = this.#deps;
     const tracker = this.#tracker;

@@ -24,19 +24,14 @@ export class HostNetworks {
   readonly #byGateway = new AddressMap<HostNetwork>();
   readonly #bySubnet = new SubnetMap<HostNetwork>();
 
-  /**
-   * Adds a network. To replace a network, call {@link HostNetworks.delete} on the old one first.
-   */
+  /** Adds a network. To replace one, call {@link HostNetworks.delete} on the old one first. */
   add(network: HostNetwork): void {
     for (const gateway of network.gateways) this.#byGateway.set(gateway.toIp(), network);
     if (!network.hostReach) return;
     for (const subnet of network.subnets) this.#bySubnet.set(subnet, network);
   }
 
-  /**
-   * Removes a network from the index. A gateway address or subnet that now belongs to another
-   * network stays indexed.
-   */
+  /** Removes a network. A gateway or subnet that now belongs to another one stays indexed. */
   delete(network: HostNetwork): void {
     for (const gateway of network.gateways) {
       if (this.#byGateway.find(gateway) === network) this.#byGateway.delete(gateway.toIp());
@@ -57,10 +52,7 @@ export class HostNetworks {
   }
 }
 
-/**
- * Checks whether a packet to a gateway address is a DNS query. Fragmented queries are not
- * supported.
- */
+/** Checks whether a packet to a gateway is a DNS query. Fragmented queries are not supported. */
 export function isDnsQuery({ protocol, destinationPort, isFragment }: Packet): boolean {
   return destinationPort === DNS_PORT && hasPorts(protocol) && !isFragment;
 }

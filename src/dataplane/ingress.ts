@@ -66,20 +66,14 @@ export interface IngressDeps {
   readonly secure: SecureSessions;
 }
 
-/**
- * Receive path of the underlay: validates and decrypts datagrams, coalesces segments, and writes
- * frames to switch ports.
- */
+/** Receive path of the underlay: validates, decrypts, coalesces, and writes to switch ports. */
 export class Ingress {
   /** Observer of the switch's decisions. Undefined without a fast path. */
   fastPath: Pick<FastPathFlows, 'removeIfClosing'> | undefined = undefined;
   readonly #deps: IngressDeps;
   readonly #offload = new Offload();
   readonly #coalescer: Coalescer;
-  /**
-   * Number of forged messages found while decrypting the last batch. At most 1, because
-   * decryption stops at such a message.
-   */
+  /** Number of forged messages in the last batch: at most 1, because decryption stops there. */
   #refused = 0;
 
   constructor(deps: IngressDeps) {
@@ -87,12 +81,7 @@ export class Ingress {
     this.#coalescer = new Coalescer(deps.arena, deps.checksum);
   }
 
-  /**
-   * Receives one GRO batch from the underlay socket and processes all its datagrams.
-   *
-   * @param nowMs - Wall-clock milliseconds.
-   * @returns false if no datagram was waiting
-   */
+  /** Processes one GRO batch. Returns false if none was waiting. `nowMs` is wall-clock time. */
   receive(nowMs: number): boolean {
     const { receiver, counters } = this.#deps;
     const received = receiver.receive();
@@ -110,10 +99,7 @@ export class Ingress {
     return true;
   }
 
-  /**
-   * Dispatches a received datagram as plain VXLAN, encrypted data or handshake. Returns the number
-   * of datagrams consumed.
-   */
+  /** Dispatches plain VXLAN, encrypted data or a handshake. Returns the datagrams consumed. */
   #take(at: number, stride: number, end: number, nowMs: number): number {
     const { arena } = this.#deps;
     const length = Math.min(stride, end - at);
@@ -126,10 +112,7 @@ export class Ingress {
     return this.#takePlain(at, stride, end, nowMs);
   }
 
-  /**
-   * Processes unencrypted VXLAN. Drops datagrams from non-members and datagrams for encrypted
-   * networks.
-   */
+  /** Processes unencrypted VXLAN. Drops it from non-members and for encrypted networks. */
   #takePlain(at: number, stride: number, end: number, nowMs: number): number {
     const { arena, counters, secure } = this.#deps;
     const peer = this.#sender();
@@ -238,10 +221,7 @@ export class Ingress {
     );
   }
 
-  /**
-   * Marks an encryption session as confirmed after an authenticated message, and reports any new
-   * source address of the peer.
-   */
+  /** Confirms a session after an authenticated message, and reports a new source address. */
   #authenticated(session: SecureSession): void {
     const { egress, receiver, secure } = this.#deps;
     if (!session.isConfirmed) {
@@ -251,10 +231,7 @@ export class Ingress {
     secure.reportNewSource(session, receiver);
   }
 
-  /**
-   * Processes a batch of VXLAN packets that were decrypted in place. Skips the AEAD tag and
-   * encryption header between consecutive packets.
-   */
+  /** Processes packets that were decrypted in place, skipping the tags and headers between them. */
   #handleOpened(peer: Peer, start: number, stride: number, runEnd: number, nowMs: number): void {
     const end = runEnd - (DATA_OVERHEAD_BYTES - DATA_HEADER_BYTES);
     const size = stride - DATA_OVERHEAD_BYTES;
@@ -318,8 +295,7 @@ export class Ingress {
       this.answer(network.vni, peer, this.#offload);
     } else if (decision.action === 'group') this.#writeToMembers(partialStart, nowMs);
     else if (decision.port !== undefined) {
-      // Clamp the MSS of an incoming SYN, because it sets the size of segments sent back to the
-      // peer.
+      // The MSS of an incoming SYN sets the size of the segments sent back to the peer.
       const { packet } = decide;
       if ((packet.tcpFlags & TCP_SYN) !== 0) {
         const isEncrypted = secure.encryptedVnis.has(vni);

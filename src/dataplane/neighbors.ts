@@ -63,8 +63,7 @@ export class Neighbors {
     if (!hasMacAt(view, arpSenderAt(start) - 6, port)) return decision.toNowhere(SPOOFED);
     const mayBe = port.scope === HOST_SCOPE || sender.w3 === 0 || port.has(sender);
     if (!mayBe) return decision.toNowhere(SPOOFED);
-    // An ARP request for the sender's own address is a duplicate address probe (RFC 5227). No reply
-    // means that the address is free.
+    // A request for the sender's own address is a probe (RFC 5227). Silence means that it is free.
     if (target.equals(sender) || port.has(target)) return decision.toNowhere(ARP_UNKNOWN);
     const owner = this.#ownerFor(port.scope, sender.w3 === 0);
     if (owner === undefined) return decision.toNowhere(ARP_UNKNOWN);
@@ -72,10 +71,7 @@ export class Neighbors {
     return this.#answerArp(packet, owner, decision);
   }
 
-  /**
-   * Handles an ARP request that a Linux kernel VXLAN device sent over the underlay. Replies only
-   * for local endpoints.
-   */
+  /** Handles an ARP request from a kernel VTEP. Replies only for local endpoints. */
   arpFromVtep(network: Network<Port, Peer>, packet: Packet, decision: Decision): Decision {
     const { view } = this.#deps;
     const { start, length } = packet;
@@ -86,10 +82,7 @@ export class Neighbors {
     return this.#answerArp(packet, endpoint, decision);
   }
 
-  /**
-   * Handles a Neighbor Discovery message from a switch port. The caller has verified the source
-   * MAC.
-   */
+  /** Handles Neighbor Discovery from a switch port. The caller has verified the source MAC. */
   ndFromPort(port: Port, packet: Packet, nowMs: number, decision: Decision): Decision {
     const { view } = this.#deps;
     if (!isNeighborSolicitation(view, packet)) return decision.toNowhere(ND_MALFORMED);

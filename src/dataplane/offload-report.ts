@@ -26,10 +26,7 @@ export interface OffloadReport {
   readonly device: 'underlay' | 'interfaces';
   /** True if this GSO or GRO offload is in use for every peer or interface to which it applies. */
   readonly enabled: boolean;
-  /**
-   * Reason that this GSO or GRO offload is disabled, such as an old kernel. Absent if the offload
-   * is enabled.
-   */
+  /** Reason why the offload is disabled, such as an old kernel. */
   readonly reason?: string;
 }
 

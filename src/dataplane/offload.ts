@@ -9,10 +9,7 @@ export const GSO_TCPV4 = 1;
 export const GSO_TCPV6 = 4;
 export const GSO_UDP_L4 = 5;
 
-/**
- * Parsed virtio-net header of a frame from a TAP. The object is reused: {@link readOffload}
- * overwrites it.
- */
+/** Parsed virtio-net header of a frame from a TAP. {@link readOffload} reuses the object. */
 export class Offload {
   /** True if the transport checksum is partial: its field holds only the pseudo-header sum. */
   needsChecksum = false;
@@ -32,7 +29,6 @@ export class Offload {
   }
 }
 
-/** Reads the virtio-net header at `offset`. */
 export function readOffload(view: DataView, offset: number, offload: Offload): void {
   offload.needsChecksum = (view.getUint8(offset) & NEEDS_CSUM) !== 0;
   offload.gsoType = view.getUint8(offset + 1) & ~GSO_ECN;
@@ -56,9 +52,7 @@ export function moveHeaderForward(view: DataView, offset: number, bytes: number)
   view.setUint16(moved + 8, view.getUint16(offset + 8));
 }
 
-/**
- * Writes a virtio-net header without offloads. The receiving kernel verifies the frame's checksums.
- */
+/** Writes a header without offloads. The receiving kernel verifies the frame's checksums. */
 export function writePlain(view: DataView, offset: number): void {
   view.setUint32(offset, 0);
   view.setUint32(offset + 4, 0);
@@ -78,10 +72,7 @@ export function writeNeedsChecksum(
   view.setUint16(offset + 8, checksumOffset, true);
 }
 
-/**
- * Fields of a superframe's virtio-net header. A superframe is a GSO packet that holds several
- * segments.
- */
+/** Fields of the virtio-net header of a superframe: a GSO packet with several segments. */
 export interface Superframe {
   /** GSO type: {@link GSO_TCPV4}, {@link GSO_TCPV6} or {@link GSO_UDP_L4}. */
   readonly gsoType: number;
@@ -94,9 +85,7 @@ export interface Superframe {
   readonly checksumOffset: number;
 }
 
-/**
- * Writes the virtio-net header of a superframe whose checksum field holds the pseudo-header sum.
- */
+/** Writes the header of a superframe whose checksum field holds the pseudo-header sum. */
 export function writeSuperframe(view: DataView, offset: number, superframe: Superframe): void {
   view.setUint8(offset, NEEDS_CSUM);
   view.setUint8(offset + 1, superframe.gsoType);

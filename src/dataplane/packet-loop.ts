@@ -53,33 +53,21 @@ import { ThreadMulticast } from './thread-multicast.ts';
 import { RETRY_QUEUE_BYTES, ThreadRetries } from './thread-retries.ts';
 import { ThreadTracking } from './thread-tracking.ts';
 
-/**
- * Size of the preallocated memory (arena) that holds all buffers of a packet thread, with room to
- * spare.
- */
+/** Size of the preallocated memory for all buffers of a packet thread, with room to spare. */
 const ARENA_BYTES = 1792 * 1024;
 /** Maximum size of a frame: an Ethernet header with a VLAN tag, and 64 KiB of IP. */
 const FRAME_BYTES_MAX = 18 + 65_535;
 /** Maximum size of a TAP read. */
 const READ_BYTES = VNET_HEADER_BYTES + FRAME_BYTES_MAX;
-/**
- * Maximum bytes of frames in the underlay send queue before it is flushed. A single GSO superframe
- * can reach the limit.
- */
+/** Size at which the underlay's send queue is flushed. A single superframe can reach it. */
 const WAITING_BYTES = 32 * 1024;
-/**
- * Headroom before each frame for encapsulation headers, or for the headers of a fast path miss.
- * Includes 2 bytes that align the IP header.
- */
+/** Room for encapsulation or for the headers of a fast path miss, plus 2 bytes to align IP. */
 const HEADROOM_BYTES = 34;
 /** Alignment of consecutive frames in the read buffer, in bytes. */
 const FRAME_ALIGNMENT = 64;
 /** Timeout of `epoll_wait`, and interval between sweeps for expired flows. */
 const IDLE_MS = 1_000;
-/**
- * Maximum epoll events per second at which the packet loop counts as idle. PMTU probes and commands
- * cause a few events even without traffic.
- */
+/** Maximum epoll events per second of an idle loop. Probes and commands cause a few. */
 const IDLE_EVENTS_MAX = 20;
 /** Interval between retries of a refused `UDP_SEGMENT`. Routes and devices can change. */
 const SEGMENT_RETRY_MS = 600_000;
@@ -87,9 +75,7 @@ const SEGMENT_RETRY_MS = 600_000;
 const SWEEP_ENTRIES = 32_768;
 /** Maximum consecutive reads from one file descriptor before the loop serves the others. */
 const BURST_MAX = 64;
-/**
- * Maximum bytes read from one TAP per turn, so that superframes cannot starve other descriptors.
- */
+/** Maximum bytes read from one TAP per turn, so that superframes cannot starve other sources. */
 const BURST_BYTES_MAX = 256 * 1024;
 
 /** Monotonic clock and wall clock of a packet thread. */
@@ -145,10 +131,7 @@ export class PacketLoop {
   readonly #lag = new QueueLag(1.5 * IDLE_MS);
   /** Time at which the previous agent has last served packets. */
   readonly #servedBefore: number;
-  /**
-   * Start of the buffer for frames read from TAPs, and the position for the next frame. Frames
-   * before that position are waiting to be sent.
-   */
+  /** Start of the buffer for TAP reads, and its next position. Earlier frames wait to be sent. */
   readonly #frames: number;
   #frame: number;
   readonly #scratch: number;
@@ -411,8 +394,7 @@ export class PacketLoop {
   }
 
   #serveUnderlay(nowMs: number): void {
-    // Process all datagrams that were already read from the socket, because epoll will not report
-    // them again.
+    // Process all datagrams that were already read, because epoll will not report them again.
     for (let turn = 0; turn < this.#underlayBurst || this.#receiver.hasMore; turn += 1) {
       if (this.#ingress.receive(nowMs)) continue;
       this.#underlayBurst = Math.max(1, this.#underlayBurst >> 1);
@@ -445,9 +427,7 @@ export class PacketLoop {
     this.#frame = this.#frames;
   }
 
-  /**
-   * Keeps the frame just read from a TAP from being overwritten until the send queue is flushed.
-   */
+  /** Keeps the frame just read from being overwritten until the send queue is flushed. */
   #keepFrame(length: number): void {
     const used = HEADROOM_BYTES + length + FRAME_ALIGNMENT - 1;
     this.#frame += used - (used % FRAME_ALIGNMENT);
@@ -508,10 +488,7 @@ export class PacketLoop {
     }
   }
 
-  /**
-   * Writes a generated reply (such as ARP or ICMP) to the sender's switch port. Counts a drop if
-   * the switch generated no reply.
-   */
+  /** Writes a generated reply to the sender's port. Counts a drop if there is no reply. */
   #answer(port: Port, decision: Decision): void {
     if (decision.action !== 'back') {
       this.#counters.drop(decision.drop);
@@ -522,13 +499,10 @@ export class PacketLoop {
     this.#ports.write(port, decision.answerStart, decision.answerBytes);
   }
 
-  /**
-   * Stops polling a switch port whose TAP has disappeared. Further reads would fail in a busy loop.
-   */
+  /** Stops polling a port whose TAP has disappeared. Further reads would fail in a busy loop. */
   #portGone(port: Port): void {
     this.#epoll.remove(port.fd);
-    // Only one packet thread reports the deleted TAP, although every thread that reads the TAP gets
-    // an error.
+    // Every thread that reads the TAP gets an error, but only one reports it.
     const isReporter = port.id % this.#place.count === this.#place.index;
     if (isReporter) this.#post({ kind: 'portGone', id: port.id });
   }
@@ -636,8 +610,7 @@ export class PacketLoop {
       this.#nextSegmentRetryMs = nowMs + SEGMENT_RETRY_MS;
       this.#peers.retrySegmentation();
     }
-    // Collect garbage while idle. Forwarding allocates nothing, but commands from the control
-    // thread do.
+    // Forwarding allocates nothing, but commands do, so collect garbage while idle.
     if (this.#events <= IDLE_EVENTS_MAX) collectIfDue(this.#heap, 0);
     this.#events = 0;
   }

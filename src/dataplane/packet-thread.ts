@@ -27,7 +27,6 @@ export type DataPlaneRequestBody = DataPlaneRequest extends infer Each
     : never
   : never;
 
-/** Callbacks for the events of a {@link PacketThread}. */
 export interface PacketThreadEvents {
   readonly onPortGone: (portId: number) => void;
   readonly onHold: (event: HoldEvent) => void;
@@ -35,9 +34,7 @@ export interface PacketThreadEvents {
   readonly onSecureEvent: (event: SecureEvent) => void;
   readonly onMembership: (event: MembershipEvent) => void;
   readonly onNoticeRefused: (message: string) => void;
-  /**
-   * Called when the packet thread has died because of a bug. The thread forwards nothing afterward.
-   */
+  /** Called when a bug has killed the thread, which then forwards nothing. */
   readonly onFailure: (error: Error) => void;
 }
 
@@ -49,10 +46,7 @@ export class PacketThread {
   readonly #worker = new Worker(workerUrl(import.meta.url, './worker'));
   readonly #channel = new MessageChannel();
   readonly #wakeUp = new WakeUp();
-  /**
-   * Requests that await the packet thread's response, by sequence number. The map is BOUNDED,
-   * because callers await each response.
-   */
+  /** Unanswered requests by sequence number. BOUNDED, because callers await each response. */
   readonly #waiting = new Map<number, Waiting>();
   #events: PacketThreadEvents | undefined;
   #nextSequence = 1;
@@ -60,10 +54,7 @@ export class PacketThread {
   /** Error that killed the packet thread. Once set, all requests to the thread are rejected. */
   #failure: Error | undefined;
 
-  /**
-   * Sends the packet thread its startup parameters. The thread is ready when it responds to its
-   * first request. Call only once.
-   */
+  /** Sends the startup parameters, once. The thread is ready when it first answers a request. */
   start(events: PacketThreadEvents, data: Omit<DataPlaneWorkerData, 'wakeFd'>): void {
     this.#events = events;
     const { port1, port2 } = this.#channel;
@@ -105,9 +96,7 @@ export class PacketThread {
     this.#wakeUp.signal();
   }
 
-  /**
-   * Stops the packet thread if it was created but never started. Does nothing to a started thread.
-   */
+  /** Stops a thread that was never started. Does nothing to a started thread. */
   async close(): Promise<void> {
     if (this.#events === undefined) await this.stop();
   }
@@ -118,8 +107,7 @@ export class PacketThread {
     this.#hasEnded = true;
     if (this.#failure === undefined) {
       const ended = new Promise((resolve) => this.#worker.once('exit', resolve));
-      // Ask the worker thread to exit once it has loaded. Terminating a thread that is loading
-      // native code crashes the process.
+      // Ask the worker to exit: terminating it while it loads native code crashes the process.
       if (this.#events === undefined) this.#worker.postMessage(null);
       else this.#send({ kind: 'stop' }).catch(() => {});
       await ended;

@@ -22,10 +22,7 @@ const VALID_SUM = 0xffff;
 export const TCP_CHECKSUM_OFFSET = 16;
 export const UDP_CHECKSUM_OFFSET = 6;
 
-/**
- * Transport segment of the current frame, with the fields that checksums need. Reused for every
- * frame.
- */
+/** Transport segment of the current frame. Reused for every frame. */
 const segment = {
   protocol: 0,
   l4Start: 0,
@@ -61,16 +58,12 @@ export function partialChecksumStart(
   const addressSum = checksum.sum16(addresses, addressBytes);
   const pseudo = fold16(addressSum + swap16(protocol) + swap16(l4Bytes));
   if (view.getUint16(l4Start + offset, true) !== pseudo) return 0;
-  // A fully computed checksum can equal the pseudo-header sum by chance, and would then look like a
-  // partial checksum.
+  // A complete checksum can equal the pseudo-header sum by chance, and so look partial.
   const isComplete = fold16(pseudo + checksum.sum16(l4Start, l4Bytes)) === VALID_SUM;
   return isComplete ? 0 : l4Start - frame;
 }
 
-/**
- * Locates the transport segment and stores it in {@link segment}. Returns false unless the frame is
- * an unfragmented IP packet.
- */
+/** Fills {@link segment}. Returns false unless the frame is an unfragmented IP packet. */
 function findSegment(view: DataView, frame: number, length: number): boolean {
   const ip = frame + ETHERNET_HEADER_BYTES;
   if (length < ETHERNET_HEADER_BYTES + IPV4_HEADER_BYTES_MIN + UDP_HEADER_BYTES) return false;

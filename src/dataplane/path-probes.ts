@@ -20,10 +20,7 @@ import {
 import type { DataPlaneCommand, PathEvent } from './commands.ts';
 import type { Peer, Peers } from './peers.ts';
 
-/**
- * Rate limit for replies to PMTU probes. Allows for more than a thousand peers that search their
- * PMTU at once.
- */
+/** Rate limit for replies. Allows for more than a thousand peers that search at once. */
 const ANSWERS_PER_SECOND = 4_000;
 const ANSWERS_BURST = 400;
 /** Minimum interval between "packet too big" reports to the control thread, per peer. */
@@ -38,12 +35,8 @@ type ProbeCommand = Extract<DataPlaneCommand, { readonly kind: 'probe' }>;
 export interface PathProbesDeps {
   readonly arena: Arena;
   readonly peers: Peers;
-  /**
-   * VTEP address of this node and source of its PMTU probes. Peers ignore probes from other
-   * addresses.
-   */
+  /** This node's VTEP address. Peers ignore probes from other addresses. */
   readonly address: Ip;
-  /** Sends an event to the control thread. */
   readonly post: (event: PathEvent) => void;
 }
 
@@ -67,8 +60,7 @@ export class PathProbes {
   constructor(deps: PathProbesDeps) {
     this.#deps = deps;
     const { arena, address } = deps;
-    // Send failures are ignored. A PMTU probe that the interface refuses counts as lost, which is a
-    // valid result.
+    // Send failures are ignored: a refused probe counts as lost, which is a valid result.
     const fd = openUdp(address, 0, { oversize: 'tried' });
     this.#queue = new DatagramQueue(arena, fd, isIpv6(address), { onFailure: () => {} });
     this.#buffer = arena.allocate(HEADROOM_BYTES + PROBE_BYTES_MAX) + HEADROOM_BYTES;
@@ -114,11 +106,7 @@ export class PathProbes {
     this.#queue.flush();
   }
 
-  /**
-   * Processes a non-VXLAN datagram from a peer.
-   *
-   * @returns true if the datagram is a probe or a probe reply
-   */
+  /** Processes a non-VXLAN datagram. Returns true if it is a probe or a probe reply. */
   receive(peer: Peer, offset: number, length: number, nowMs: number): boolean {
     if (length < PROBE_HEADER_BYTES) return false;
     switch (this.#deps.arena.view.getUint8(offset)) {
@@ -131,10 +119,7 @@ export class PathProbes {
     }
   }
 
-  /**
-   * Reports the kernel's PMTU for `destination` to the control thread, after a send failed with
-   * EMSGSIZE.
-   */
+  /** Reports the kernel's PMTU to the control thread, after a send failed with EMSGSIZE. */
   refused(destination: Destination, nowMs: number): void {
     const peer = this.#deps.peers.find(destination.words);
     if (peer === undefined || nowMs - peer.refusedMs < REFUSAL_INTERVAL_MS) return;

@@ -1,7 +1,4 @@
-/**
- * Names of the per-peer counters. Datagrams are counted as on the wire; bytes exclude the outer
- * headers.
- */
+/** Per-peer counters. Datagrams count as on the wire; bytes exclude the outer headers. */
 export const PEER_COUNTERS = [
   'datagrams-in',
   'bytes-in',
@@ -14,17 +11,13 @@ export const PEER_COUNTERS = [
 ] as const;
 export type PeerCounter = (typeof PEER_COUNTERS)[number];
 
-/**
- * Number of per-peer sets of traffic counters. Peers that have no set of their own share the set
- * {@link SLOT_OF_OTHERS}.
- */
+/** Number of sets of counters. Peers without a set of their own share {@link SLOT_OF_OTHERS}. */
 export const PEER_SLOTS = 4_096;
 export const SLOT_OF_OTHERS = 0;
 
 /** Number of counters per thread. They fill whole cache lines, which avoids false sharing. */
 const STRIDE = PEER_SLOTS * PEER_COUNTERS.length;
 
-/** Allocates shared memory for the per-peer counters of `threads` packet threads. */
 export function makePeerCounterMemory(threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(threads * STRIDE * 8);
 }
@@ -45,19 +38,13 @@ export class PeerCounters {
   /** Per-peer traffic counters of all packet threads. */
   readonly #all: Float64Array;
 
-  /**
-   * @param memory - Shared memory from {@link makePeerCounterMemory}.
-   * @param thread - Index of the thread whose counters this object updates.
-   */
+  /** Updates the counters of `thread`, in memory from {@link makePeerCounterMemory}. */
   constructor(memory: SharedArrayBuffer = makePeerCounterMemory(1), thread = 0) {
     this.#all = new Float64Array(memory);
     this.#own = this.#all.subarray(thread * STRIDE, (thread + 1) * STRIDE);
   }
 
-  /**
-   * Adds `amount` to a traffic counter of the peer with the index `slot`. `index` comes from
-   * {@link peerCounterIndex}.
-   */
+  /** Adds to a counter of the peer in `slot`. `index` comes from {@link peerCounterIndex}. */
   add(slot: number, index: number, amount: number): void {
     const at = slot * PEER_COUNTERS.length + index;
     this.#own[at] = (this.#own[at] ?? 0) + amount;
@@ -82,10 +69,7 @@ export class PeerCounters {
     return sum;
   }
 
-  /**
-   * Zeroes the per-peer counters at index `slot`. Only the control thread may call this, and only
-   * while no peer has that index.
-   */
+  /** Zeroes a slot. Only the control thread may call this, and only while no peer has the slot. */
   clear(slot: number): void {
     for (const at of this.#indexesOf(slot)) this.#all.fill(0, at, at + PEER_COUNTERS.length);
   }

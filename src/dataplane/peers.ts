@@ -14,15 +14,11 @@ const PATH_MTU_BYTES_MIN = 576;
 /** Sending half of a `SecureSession`: encrypts the data messages for one peer. */
 export interface SendingSession {
   readonly localIndex: number;
-  /**
-   * Encrypts `length` bytes of plaintext in place, as the data message at arena offset `message`.
-   */
+  /** Encrypts `length` bytes in place, as the data message at the arena offset `message`. */
   seal(message: number, length: number): void;
 }
 
-/**
- * VTEP of another node. Each address has one object, which exists as long as anything refers to it.
- */
+/** VTEP of another node. Each address has one object, as long as anything refers to it. */
 export class Peer implements Destination {
   readonly address: Ip;
   readonly words: AddressWords;
@@ -32,18 +28,13 @@ export class Peer implements Destination {
   fastPathPort = 0;
   /** True if the peer resends a returned datagram with another source port. */
   changesUdpPorts = false;
-  /**
-   * Errno with which the kernel refused UDP GSO to the peer. See {@link Destination.segmentError}.
-   */
+  /** See {@link Destination.segmentError}. */
   segmentError = 0;
   /** True if the peer is a cluster member. VXLAN is sent to and accepted from members only. */
   isKnown = false;
   /** Maximum size of an inner IP packet in one unencrypted datagram to the peer. */
   innerMtuBytes = 0;
-  /**
-   * Time of the last "packet too big" report about this peer to the control thread, in
-   * milliseconds.
-   */
+  /** Time of the last "packet too big" report about this peer to the control thread. */
   refusedMs = 0;
   /** Index of the peer's traffic counters in {@link PeerCounters}. */
   slot: number = SLOT_OF_OTHERS;
@@ -52,25 +43,16 @@ export class Peer implements Destination {
   /** Number of encryption sessions with the peer, and the session used for sending. */
   sessions = 0;
   session: SendingSession | undefined = undefined;
-  /**
-   * Destination of encrypted messages. Differs from the VTEP address if the peer sends from another
-   * address.
-   */
+  /** Differs from the VTEP address if the peer sends from another address. */
   encryptedDestination: PeerAddress | undefined = undefined;
   /** Frames queued until the peer has an encryption session. */
   waiting: WaitingFrames | undefined = undefined;
-  /**
-   * Rate limits for this peer: the earliest times of the next encryption session request and the
-   * next address change report.
-   */
+  /** Earliest times of the next session request and of the next report of an address change. */
   nextSessionRequestMs = 0;
   nextMoveReportMs = 0;
   readonly #counters: PeerCounters;
 
-  /**
-   * @param address - VTEP address, in the underlay's address family.
-   * @param pathMtuBytes - Initial PMTU; see {@link Peer.setPathMtu}.
-   */
+  /** @param pathMtuBytes - Initial PMTU; see {@link Peer.setPathMtu}. */
   constructor(address: Ip, pathMtuBytes: number, counters: PeerCounters) {
     this.address = address;
     this.words = AddressWords.of(address);
@@ -90,10 +72,7 @@ export class Peer implements Destination {
   }
 }
 
-/**
- * Current underlay address of a peer, which may differ from its VTEP address. Each address change
- * creates a new object.
- */
+/** Current underlay address of a peer, which may not be its VTEP's. A change makes a new object. */
 export class PeerAddress implements Destination {
   readonly peer: Peer;
   readonly words: AddressWords;
@@ -124,10 +103,7 @@ export class Peers {
   readonly #linkMtuBytes: number;
   #known = 0;
 
-  /**
-   * @param linkMtuBytes - Initial PMTU of every peer.
-   * @param counters - Storage for the per-peer counters.
-   */
+  /** @param linkMtuBytes - Initial PMTU of every peer. */
   constructor(
     linkMtuBytes: number = IP_PACKET_BYTES_MAX,
     counters: PeerCounters = new PeerCounters(),
@@ -151,9 +127,7 @@ export class Peers {
     return this.#byAddress.values();
   }
 
-  /**
-   * Returns the peer at `address`, creating it if necessary. A new peer is not a cluster member.
-   */
+  /** Returns the peer at `address`, creating it if necessary. A new peer is no cluster member. */
   at(address: Ip): Peer {
     const found = this.#byAddress.get(address);
     if (found !== undefined) return found;
@@ -162,11 +136,7 @@ export class Peers {
     return peer;
   }
 
-  /**
-   * Marks the peer at `address` as a cluster member that receives VXLAN on `port`.
-   *
-   * @param slot - Slot of the peer in {@link PeerCounters}.
-   */
+  /** Makes a peer a cluster member, with its VXLAN port and its slot in {@link PeerCounters}. */
   add(address: Ip, port: number, slot: number = SLOT_OF_OTHERS): Peer {
     const peer = this.at(address);
     if (!peer.isKnown) this.#known += 1;
@@ -184,10 +154,7 @@ export class Peers {
     }
   }
 
-  /**
-   * Marks the peer at `address` as no longer a cluster member. The peer object remains while
-   * endpoints or encryption sessions refer to it.
-   */
+  /** Ends a peer's membership. The object remains while endpoints or sessions refer to it. */
   remove(address: Ip): void {
     const peer = this.#byAddress.get(address);
     if (peer?.isKnown !== true) return;
@@ -197,10 +164,7 @@ export class Peers {
     this.forgetUnused(peer);
   }
 
-  /**
-   * Deletes `peer` from the peer table unless it is a cluster member, has endpoints or has an
-   * encryption session.
-   */
+  /** Deletes a peer unless it is a cluster member, or has endpoints or an encryption session. */
   forgetUnused(peer: Peer): void {
     if (peer.isKnown || peer.endpoints > 0 || peer.sessions > 0) return;
     if (this.#byAddress.get(peer.address) === peer) this.#byAddress.delete(peer.address);

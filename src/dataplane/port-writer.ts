@@ -26,9 +26,7 @@ const ANSWERS: Readonly<Record<Answer, number>> = {
   'port-taken': trafficIndex('taken-ports'),
 };
 
-/**
- * System calls that write to a TAP. Tests replace them to simulate kernels that refuse superframes.
- */
+/** System calls that write to a TAP. Tests simulate kernels that refuse superframes with them. */
 export interface TapCalls {
   readonly write: (fd: number, address: number, length: number) => number;
   readonly writev: (fd: number, vectors: number, count: number) => number;
@@ -72,19 +70,13 @@ export class PortWriter {
     this.#iovecs = arena.allocate(2 * IOVEC_BYTES);
   }
 
-  /**
-   * Writes the frame at offset `frame` to a switch port. The virtio-net header must precede the
-   * frame.
-   */
+  /** Writes the frame at the offset `frame`, which its virtio-net header must precede. */
   write(port: Port, frame: number, frameBytes: number): void {
     this.#capture(port, frame, frameBytes);
     this.#count(this.#writeWhole(port, frame, frameBytes), frameBytes);
   }
 
-  /**
-   * Forwards a frame from another TAP with its original virtio-net header, which `offload`
-   * describes.
-   */
+  /** Forwards a frame from another TAP with its virtio-net header, which `offload` describes. */
   forward(port: Port, packet: Packet, offload: Offload): void {
     const { start, length } = packet;
     if (offload.gsoType === GSO_NONE || !isSuperframe(packet, offload)) {
@@ -105,11 +97,7 @@ export class PortWriter {
     this.#writeSegments(port, packet, gsoBytes, payloadBytes, gsoBytes);
   }
 
-  /**
-   * Writes a GRO superframe, coalesced from a peer's datagrams, to a switch port.
-   *
-   * @param packet - Parsed headers of the superframe.
-   */
+  /** Writes a superframe that was coalesced from a peer's datagrams. `packet` has its headers. */
   writeJoined(port: Port, packet: Packet, joined: Coalescer): void {
     const { iovecs, segments, headerBytes, payloadBytes, gsoBytes } = joined;
     const header = packet.start - VNET_HEADER_BYTES;

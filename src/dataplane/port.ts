@@ -11,17 +11,12 @@ import type { ThreadPlace } from './commands.ts';
 const ERRORS_PER_SECOND = 100;
 const ERRORS_BURST = 50;
 
-/**
- * Rate limit for ARP and ND replies to one switch port. Senders retry after a second, and refresh
- * each neighbor every 30 seconds.
- */
+/** Rate limit for ARP and ND replies. Senders retry after 1 s, and refresh every 30 s. */
 const NEIGHBOR_ANSWERS_PER_SECOND = 100;
 const NEIGHBOR_ANSWERS_BURST = 200;
 
 export interface PortFields {
-  /**
-   * Switch port ID, assigned by the control thread. IDs are never reused while the data plane runs.
-   */
+  /** Assigned by the control thread, and never reused while the data plane runs. */
   readonly id: number;
   /** File descriptor of the TAP queue that this thread writes to. */
   readonly fd: number;
@@ -48,10 +43,7 @@ export class Port implements PortFields, MacWords {
   readonly scope: number;
   readonly address: Ipv4;
   readonly address6?: Ipv6;
-  /**
-   * MAC address as one 48-bit number. Per-packet code uses the halves `macHigh` and `macLow`
-   * instead.
-   */
+  /** Per-packet code uses the halves `macHigh` and `macLow` instead. */
   readonly mac: Mac;
   readonly macHigh: number;
   readonly macLow: number;
@@ -102,10 +94,7 @@ export class Port implements PortFields, MacWords {
     else this.#takesUdp = false;
   }
 
-  /**
-   * Checks whether `address` belongs to this port, including the link-local address derived from
-   * its MAC.
-   */
+  /** Checks whether `address` is the port's, including the link-local address of its MAC. */
   has(address: AddressWords): boolean {
     if (address.isIpv4) return this.#address.equals(address);
     return this.#address6?.equals(address) === true || this.#linkLocal.equals(address);

@@ -41,11 +41,7 @@ export class QueueLag {
     this.#turns = 0;
   }
 
-  /**
-   * Notes a turn of the packet loop, and returns the lag in ticks. Allocates nothing.
-   *
-   * @param now - Current time in ticks.
-   */
+  /** Notes a turn of the packet loop at the tick `now`, and returns the lag. Allocates nothing. */
   turn(now: number, hasPackets: boolean): number {
     const last = this.#lastTurn ?? now;
     this.#lastTurn = now;

@@ -13,10 +13,7 @@ import { VXLAN_HEADER_BYTES } from '../vxlan/header.ts';
 import { GSO_TCPV4, GSO_TCPV6, GSO_UDP_L4, type Offload } from './offload.ts';
 import { TCP_CHECKSUM_OFFSET, UDP_CHECKSUM_OFFSET } from './partial-checksum.ts';
 
-/**
- * Maximum size of one segment's headers: VXLAN (8), Ethernet (14), IP with options or extension
- * headers, and TCP (60).
- */
+/** Maximum size of a segment's headers: VXLAN, Ethernet, IP with any options, and TCP. */
 export const HEADER_SLOT_BYTES = 256;
 /** TCP flags that only the last segment of a superframe carries. */
 const LAST_SEGMENT_FLAGS = TCP_FIN | TCP_PSH;
@@ -32,9 +29,7 @@ const IPV6_HEADER_BYTES = 40;
  * the IP fields common to all segments only once.
  */
 export class SegmentHeaders {
-  /**
-   * Header length of each GSO segment, including any VXLAN header before the frame (`leadBytes`).
-   */
+  /** Header length of each segment, including any VXLAN header before the frame (`leadBytes`). */
   bytes = 0;
   readonly #view: DataView;
   readonly #checksum: ChecksumKernel;
@@ -122,9 +117,7 @@ export class SegmentHeaders {
     else this.#view.setUint16(l4 + UDP_CHECKSUM_OFFSET, checksum || 0xffff, true);
   }
 
-  /**
-   * Writes the per-segment IP header fields: the length and, for IPv4, identification and checksum.
-   */
+  /** Writes a segment's IP length and, for IPv4, its identification and checksum. */
   #writeIpLength(packet: Packet, ip: number, index: number, ipBytes: number): void {
     const view = this.#view;
     if (packet.etherType !== ETHERTYPE_IPV4) {

@@ -34,10 +34,7 @@ import { Neighbors } from './neighbors.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Port } from './port.ts';
 
-/**
- * Bit in a MAC's first octet that marks broadcast and multicast addresses (IEEE 802-2014 section
- * 8.2.2).
- */
+/** Bit of a MAC's first octet for broadcast and multicast (IEEE 802-2014 section 8.2.2). */
 const GROUP_BIT = 1;
 
 const FAULT_DROPS: Readonly<Record<Exclude<ParseFault, 'none'>, number>> = {
@@ -90,9 +87,7 @@ export interface SwitchDeps {
   readonly view: DataView;
   readonly mesh: Mesh;
   readonly peers: Peers;
-  /**
-   * Arena offset of an ANSWER_BYTES_MAX buffer for generated replies. Needs 16 bytes of headroom.
-   */
+  /** Arena offset of ANSWER_BYTES_MAX for generated replies. Needs 16 bytes of headroom. */
   readonly scratch: number;
 }
 
@@ -101,10 +96,7 @@ export interface SwitchDeps {
  * headers in the arena and returns a decision, but performs no I/O.
  */
 export class Switch {
-  /**
-   * Overlay networks by VNI. The map is BOUNDED by the number of networks that the manager assigns
-   * to this node.
-   */
+  /** Networks by VNI. BOUNDED by the number that the manager assigns to this node. */
   readonly #networks = new Map<number, Network<Port, Peer>>();
   readonly #hostNetworks = new HostNetworks();
   /** Switch port of the host interface, `weft0`. */
@@ -144,7 +136,6 @@ export class Switch {
     this.#neighbors = new Neighbors({ ...deps, networks: this.#networks });
   }
 
-  /** Networks by VNI. */
   get networks(): ReadonlyMap<number, Network<Port, Peer>> {
     return this.#networks;
   }
@@ -335,10 +326,7 @@ export class Switch {
     return true;
   }
 
-  /**
-   * Decides how to forward a packet from the host interface. The packet can be a DNS response to a
-   * task, or target a host-reachable network or a published port.
-   */
+  /** Decides about the host's DNS responses, and its packets to networks and published ports. */
   #fromHost(needsChecksum: boolean, nowMs: number): Decision {
     const { packet } = this;
     const { view, mesh } = this.#deps;
@@ -361,10 +349,7 @@ export class Switch {
     return verdict.kind === 'pass' ? this.decision.toNowhere(NO_ROUTE) : this.#balanced(HOST_SCOPE);
   }
 
-  /**
-   * Forwards a DNS response that the host sent from the gateway address of `network`. `#address`
-   * must hold the destination.
-   */
+  /** Forwards the host's DNS response from a gateway. `#address` must hold the destination. */
   #dnsResponseFromHost(network: Network<Port, Peer>): Decision {
     const endpoint = network.find(this.#address);
     // Each node serves DNS only to its own tasks.
@@ -374,10 +359,7 @@ export class Switch {
     return this.#toEndpoint(network.vni, endpoint, true);
   }
 
-  /**
-   * Forwards a packet that matches no VIP and no flow. Looks up the destination MAC, and falls back
-   * to the destination IP.
-   */
+  /** Forwards a packet that matches no VIP and no flow: by its MAC, or else by its IP address. */
   #switchFromPort(port: Port): Decision {
     const { packet } = this;
     const network = this.networks.get(port.scope);
@@ -404,10 +386,7 @@ export class Switch {
     return this.#toEndpoint(network.vni, endpoint, endpoint.port !== undefined);
   }
 
-  /**
-   * Turns the load balancer's verdict (forward, echo reply, TCP reset or drop) into a forwarding
-   * decision. `scope` is the packet's source VNI, or HOST_SCOPE.
-   */
+  /** Turns the mesh's verdict into a decision. `scope` is the source VNI, or HOST_SCOPE. */
   #balanced(scope: number): Decision {
     const { packet } = this;
     const verdict = this.verdict;
@@ -455,10 +434,7 @@ export class Switch {
     return this.#sendBack();
   }
 
-  /**
-   * Drops a frame that would be forwarded from one peer to another. A peer's frame may only be
-   * delivered locally or answered.
-   */
+  /** Drops a frame that would go from one peer to another, which is never allowed. */
   #localOnly(decision: Decision): Decision {
     return decision.action === 'vtep' ? decision.toNowhere(NOT_LOCAL) : decision;
   }
@@ -475,11 +451,7 @@ export class Switch {
     return this.decision.toSender('reset', scratch, bytes);
   }
 
-  /**
-   * Addresses the frame to a local or remote endpoint.
-   *
-   * @param routed - True to replace the source MAC with the gateway's MAC.
-   */
+  /** Addresses the frame to an endpoint. If `routed`, the source becomes the gateway's MAC. */
   #toEndpoint(vni: number, endpoint: Endpoint<Port, Peer>, routed: boolean): Decision {
     const { packet, decision } = this;
     writeMacWords(this.#deps.view, packet.start, endpoint);
@@ -488,10 +460,7 @@ export class Switch {
     return decision.toPeer(vni, endpoint.peer);
   }
 
-  /**
-   * Forwards a task's reply to the node through which the client connected. The source and
-   * destination MAC both become the gateway's MAC.
-   */
+  /** Sends a reply to the node where its client entered. Both MACs become the gateway's. */
   #viaVtep(vni: number): Decision {
     const { packet, decision } = this;
     const peer = this.#deps.peers.find(this.verdict.vtep);

@@ -36,7 +36,6 @@ export class SynHolder implements WaitingClients {
     return () => this.#watchers.delete(onWaiting);
   }
 
-  /** Handles an event of a packet thread. */
   receive(event: HoldEvent): void {
     if (this.#isClosed) return;
     const nowMs = performance.now();

@@ -8,10 +8,7 @@ import { TableFile } from '../io/linux/table-file.ts';
 import { CLIENT_TABLE_BYTES, clientTableBytes } from '../routing-mesh/client-table.ts';
 import { flowHeaderBytes, flowTableBytes } from '../routing-mesh/flow-table.ts';
 
-/**
- * Maximum number of flow table entries on a node, 128 bytes each. A full hash bucket evicts the
- * flow closest to expiry.
- */
+/** Maximum number of flow table entries on a node, 128 bytes each. */
 export const FLOW_CAPACITY = 262_144;
 
 export type TableName = 'flows' | 'connections' | 'clients';

@@ -17,21 +17,16 @@ import { Port, shareOfPort } from './port.ts';
 import type { SecureSessions } from './secure/secure-sessions.ts';
 import type { Switch } from './switch.ts';
 
-/** Callbacks for added and removed switch ports. */
 export interface PortListener {
   readonly added: (port: Port) => void;
   readonly removed: (port: Port) => void;
 }
 
-/** Sender of PMTU probes. */
 export interface ProbeSender {
   readonly send: (command: Command<'probe'>) => void;
 }
 
-/**
- * Commands that update the forwarding tables: all data plane commands except those about encryption
- * sessions, multicast and the TAP of the fast path.
- */
+/** Commands for the forwarding tables: all but those for sessions, multicast and the miss TAP. */
 export type TableCommand = Exclude<
   DataPlaneCommand,
   SecureCommand | MulticastCommand | { kind: 'setMissTap' | 'inject' | 'deliver' | 'endHostFlows' }
@@ -50,7 +45,6 @@ export interface TablesDeps {
   readonly listener: PortListener;
   readonly probes: ProbeSender;
   readonly hooks: CaptureHooks;
-  /** Index of this packet thread. */
   readonly place: ThreadPlace;
   /** Offloads available on the underlay sockets. */
   readonly underlay: Pick<OffloadFacts, 'segmentation' | 'gro'>;
@@ -70,10 +64,7 @@ export class Tables {
   readonly #listener: PortListener;
   readonly #place: ThreadPlace;
   readonly #underlay: TablesDeps['underlay'];
-  /**
-   * Switch ports by ID. The map is BOUNDED by the number of network attachments of this node's
-   * tasks.
-   */
+  /** Switch ports by ID. BOUNDED by the network attachments of this node's tasks. */
   readonly #ports = new Map<number, Port>();
 
   constructor(deps: TablesDeps) {
@@ -89,22 +80,15 @@ export class Tables {
     this.#underlay = deps.underlay;
   }
 
-  /** Returns the switch port with `id`, if it exists. */
   port(id: number): Port | undefined {
     return this.#ports.get(id);
   }
 
-  /** Returns all switch ports. */
   ports(): Iterable<Port> {
     return this.#ports.values();
   }
 
-  /**
-   * Applies one command from the control thread to the forwarding tables.
-   *
-   * @throws {Error} if the command refers to an unknown network, reuses a port ID or has an invalid
-   *   port MAC
-   */
+  /** @throws {Error} for an unknown network, a reused port ID or an invalid port MAC */
   apply(command: TableCommand): void {
     switch (command.kind) {
       case 'setNetwork':
@@ -165,10 +149,6 @@ export class Tables {
     }
   }
 
-  /**
-   * Returns the sizes of this packet thread's forwarding tables, the flow counts and the offload
-   * status.
-   */
   status(): ThreadStatus {
     const networks = [...this.#switch.networks.values()];
     return {
@@ -351,10 +331,7 @@ export class Tables {
     for (const scope of filter.scopes) this.changes.scope(scope);
   }
 
-  /**
-   * Records the removal of an endpoint. Decrements the endpoint count of its VTEP, and deletes that
-   * peer if nothing else uses it.
-   */
+  /** Notes an endpoint's removal at its VTEP, and deletes that peer if nothing else uses it. */
   #released(endpoint: Endpoint<Port, Peer>): void {
     const { peer } = endpoint;
     this.changes.endpoint(endpoint);

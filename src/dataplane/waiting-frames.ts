@@ -1,15 +1,10 @@
 import type { Arena } from '../io/linux/arena.ts';
 import { Offload } from './offload.ts';
 
-/**
- * Maximum number and total size of the frames that wait for an encryption session with one peer.
- */
+/** Maximum number and total size of the frames that wait for a session with one peer. */
 export const WAITING_FRAMES_MAX = 64;
 export const WAITING_BYTES_MAX: number = 256 * 1024;
-/**
- * Maximum time that a frame waits for an encryption session. A TCP client retransmits its SYN after
- * this time.
- */
+/** Maximum time that a frame waits. A TCP client retransmits its SYN after this time. */
 export const WAITING_MS_MAX = 1_000;
 
 interface WaitingFrame {

@@ -6,14 +6,12 @@ import { PacketLoop } from './packet-loop.ts';
 
 type Start = DataPlaneWorkerData & { readonly channel: MessagePort };
 
-// The first message to a packet thread holds its startup parameters, or null to exit without
-// starting.
+// The first message holds the startup parameters, or null to exit without starting.
 parentPort?.once('message', (start: Start | null) => {
   parentPort?.close(); // The packet loop has its own channel and never yields to the event loop.
   if (start !== null) new PacketLoop(start, start.channel).run();
 });
 
-// Collect the garbage from module loading now. The packet loop allocates nothing, so it would never
-// trigger a collection.
+// Collect the garbage from loading now. The packet loop would never trigger a collection.
 flushCompileCache();
 collectGarbage();

@@ -18,10 +18,7 @@ export const CROSSING_PEER_OUT = 6;
 const PEER_BIT = 4;
 const DIRECTION_BITS = 3;
 
-/**
- * Checks whether a frame was captured going to or from a peer node, rather than a local switch
- * port.
- */
+/** Checks whether a frame was captured to or from a peer, rather than a local switch port. */
 export function isPeerCrossing(crossing: number): boolean {
   return (crossing & PEER_BIT) !== 0;
 }
@@ -34,7 +31,6 @@ export function directionOf(crossing: number): number {
 /** Maximum number of concurrent captures. Each capture needs megabytes of ring buffer. */
 export const CAPTURES_MAX = 4;
 
-/** Filter that selects the frames of a capture. */
 export interface CaptureFilter {
   /** VNIs to capture. HOST_SCOPE selects the frames of the host interface. */
   readonly scopes: readonly number[];
@@ -64,20 +60,14 @@ export function ringBytesFor({ clientPort }: CaptureFilter): number | undefined 
 interface Tap {
   readonly id: number;
   readonly scopes: Int32Array;
-  /**
-   * Frames to capture: {@link PEER_BIT} for traffic with peer nodes, 0 for traffic of local switch
-   * ports, or ANY for both.
-   */
+  /** {@link PEER_BIT} for traffic with peers, 0 for that of local switch ports, or ANY. */
   readonly kind: number;
   readonly point: number;
   /** {@link CaptureFilter.clientPort}, or ANY. */
   readonly clientPort: number;
   readonly snaplen: number;
   readonly ring: CaptureRingWriter;
-  /**
-   * Wall clock minus monotonic clock, read once per capture so that clock steps do not affect frame
-   * timestamps.
-   */
+  /** Wall clock minus monotonic clock, read once so that clock steps do not affect timestamps. */
   readonly clockOffsetMs: number;
 }
 
@@ -91,10 +81,7 @@ const QUOTE_BYTES_MIN = 28;
  * the switch to the recorder. No method blocks.
  */
 export class CaptureHooks {
-  /**
-   * True if any packet capture is running. The packet loop checks this flag before it passes a
-   * frame to the captures.
-   */
+  /** True if any capture is running. The packet loop checks this before it passes a frame. */
   active = false;
   readonly #arena: Arena;
   readonly #clock: Clock;

@@ -11,10 +11,7 @@ export class MergedCapture implements CaptureRecords {
   readonly #waiting = new Set<CaptureRingReader>();
   #current: CaptureRingReader;
 
-  /**
-   * @param rings - Capture ring buffers to merge, at least one. This object must be their only
-   *   reader.
-   */
+  /** @param rings - At least one ring. This object must be their only reader. */
   constructor(rings: readonly CaptureRingReader[]) {
     const [first] = rings;
     invariant(first !== undefined, 'a capture has a ring per packet thread');

@@ -31,17 +31,10 @@ const RECORD_HEADER_BYTES = 32;
 const SKIP = -1;
 const ALIGNMENT = 8;
 
-/**
- * Default size of a capture ring buffer: about 250 GSO superframes or 160,000 small frames. Must be
- * a power of two.
- */
+/** Default size of a ring, a power of two: about 250 superframes or 160,000 small frames. */
 const CAPACITY_BYTES = 16 * 1024 * 1024;
 
-/**
- * Allocates the shared memory of a capture ring.
- *
- * @param capacityBytes - A power of two of at least 64.
- */
+/** Allocates the shared memory of a ring. The capacity is a power of two of at least 64. */
 export function makeCaptureRing(capacityBytes: number = CAPACITY_BYTES): SharedArrayBuffer {
   return new SharedArrayBuffer(HEADER_BYTES + capacityBytes);
 }
@@ -110,10 +103,7 @@ export class CaptureRingWriter {
     return true;
   }
 
-  /**
-   * Appends bytes from `source` to the frame being captured. Copies by words, because `set()` would
-   * allocate a typed array view.
-   */
+  /** Appends to the open record. Copies by words, because `set()` would allocate a view. */
   append(source: DataView, start: number, bytes: number): void {
     const view = this.#view;
     const target = this.#next;
@@ -144,9 +134,7 @@ export class CaptureRingWriter {
 
 /** Cursor over captured frames. */
 export interface CaptureRecords {
-  /**
-   * ID of the switch port, or `PeerCounters` index of the peer node, where the frame was captured.
-   */
+  /** ID of the switch port, or `PeerCounters` index of the peer, where it was captured. */
   readonly point: number;
   readonly crossing: number;
   /** Length of the frame before truncation, in bytes. */
@@ -165,16 +153,11 @@ export interface CaptureRecords {
   readonly lost: number;
   /** Advances to the next captured frame. Returns false if no frame is available. */
   next(): boolean;
-  /**
-   * Frees the ring buffer space of all captured frames read so far, including the current frame.
-   */
+  /** Frees the space of all frames read so far, including the current one. */
   release(): void;
 }
 
-/**
- * Reader of a packet capture's ring buffer. {@link next} advances to a frame, which stays valid
- * until {@link release}.
- */
+/** Reader of a ring. {@link next} advances to a frame, which stays valid until {@link release}. */
 export class CaptureRingReader implements CaptureRecords {
   point = 0;
   crossing = 0;
@@ -237,10 +220,7 @@ export class CaptureRingReader implements CaptureRecords {
     Atomics.store(this.#header, READ, this.#read);
   }
 
-  /**
-   * Frees the ring buffer space of all captured frames before the current frame, which must exist
-   * and stays valid.
-   */
+  /** Frees the space of all frames before the current one, which must exist and stays valid. */
   releasePast(): void {
     Atomics.store(this.#header, READ, this.#current);
   }

@@ -119,10 +119,7 @@ export class FastPathEntries {
     mesh.unlock();
   }
 
-  /**
-   * Removes the entries for packets with `key` and for the replies to such packets. The caller must
-   * hold the flow table's lock.
-   */
+  /** Removes the entries for `key` and for its replies. Needs the flow table's lock. */
   removeFlow(key: FlowKey): void {
     const { table } = this.#deps;
     this.#replyKey.setReplyTo(key);

@@ -54,10 +54,7 @@ export class FastPathFlows {
     this.#entry.from.readMacs(this.#deps.view, start);
   }
 
-  /**
-   * Observes the switch's decision for a frame from a switch port that has a BPF program. Needs
-   * {@link arriving}.
-   */
+  /** Observes the decision for a frame from a port with a BPF program. Needs {@link arriving}. */
   fromPort(port: Port, nowMs: number): void {
     if (this.removeIfClosing() || !this.#mayHaveEntry()) return;
     if (!this.#candidates.count(this.#deps.mesh.key, toTicks(nowMs))) return;
@@ -76,11 +73,7 @@ export class FastPathFlows {
     this.#add(nowMs);
   }
 
-  /**
-   * Removes the entries of both directions if the switch has just forwarded a FIN or a reset.
-   *
-   * @returns true for such a segment
-   */
+  /** Removes both entries, and returns true, if the switch has just forwarded a FIN or reset. */
   removeIfClosing(): boolean {
     const { decide, mesh, entries, tracker } = this.#deps;
     if ((decide.packet.tcpFlags & TCP_CLOSING) === 0 || !this.#isForwarded()) return false;

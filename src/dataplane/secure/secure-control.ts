@@ -6,10 +6,7 @@ import type { Egress } from '../egress.ts';
 import type { Peers } from '../peers.ts';
 import type { SecureSessions } from './secure-sessions.ts';
 
-/**
- * Maximum size of a handshake datagram that the control thread sends through a packet thread. The
- * largest handshake message fits.
- */
+/** Maximum size of a datagram from the control thread. The largest handshake message fits. */
 const DATAGRAM_BYTES_MAX = 1_500;
 
 export interface SecureControlDeps {
@@ -17,16 +14,12 @@ export interface SecureControlDeps {
   readonly peers: Peers;
   readonly sessions: SecureSessions;
   readonly egress: Egress;
-  /**
-   * Send queue for handshake messages. It uses the VXLAN UDP port as source port, because peers
-   * respond to the source port.
-   */
+  /** Queue for handshake messages. It sends from the VXLAN port, because peers respond there. */
   readonly queue: DatagramQueue;
   /** Index of this packet thread. Only the first thread sends keepalives and handshake messages. */
   readonly place: ThreadPlace;
 }
 
-/** Executor of the control thread's commands about encryption sessions. */
 export class SecureControl {
   readonly #deps: SecureControlDeps;
   readonly #datagram: number;
@@ -36,11 +29,7 @@ export class SecureControl {
     this.#datagram = deps.arena.allocate(DATAGRAM_BYTES_MAX);
   }
 
-  /**
-   * Applies one command from the control thread about encryption sessions.
-   *
-   * @throws {RangeError} if the datagram of a `sendDatagram` command is too long
-   */
+  /** @throws {RangeError} if the datagram of a `sendDatagram` command is too long */
   apply(command: SecureCommand): void {
     const { egress, peers, place, sessions } = this.#deps;
     switch (command.kind) {
@@ -86,10 +75,6 @@ export class SecureControl {
   }
 }
 
-/**
- * Checks whether a data plane command concerns encryption sessions, so that {@link SecureControl}
- * handles it.
- */
 export function isSecureCommand(command: { readonly kind: string }): command is SecureCommand {
   return SECURE_KINDS.has(command.kind);
 }

@@ -15,29 +15,19 @@ import type { Peer, SendingSession } from '../peers.ts';
 export interface SecureSessionDeps {
   readonly arena: Arena;
   readonly aead: AeadProvider;
-  /**
-   * Index of the packet thread. Threads that share an encryption session use separate nonce counter
-   * ranges, called lanes.
-   */
+  /** Index of the packet thread. Each thread has its own range of nonce counters, its lane. */
   readonly lane: number;
 }
 
-/**
- * Encryption session with a peer on one packet thread. Encrypts and decrypts data messages in the
- * arena.
- */
+/** Session with a peer on one packet thread. Encrypts and decrypts messages in the arena. */
 export class SecureSession implements SendingSession {
   readonly peer: Peer;
   readonly localIndex: number;
-  /**
-   * True if the peer is known to have the session keys. Only such a confirmed session is used for
-   * sending.
-   */
+  /** True if the peer is known to have the keys. Only such a session is used for sending. */
   isConfirmed: boolean;
   /** Time at which this packet thread installed the encryption session, on the monotonic clock. */
   readonly installedAtMs: number;
-  // Numbers of encrypted data messages and keepalives since the session's last report to the
-  // control thread.
+  // Numbers of data messages and keepalives since the last report to the control thread.
   sent = 0;
   received = 0;
   keepalivesSent = 0;

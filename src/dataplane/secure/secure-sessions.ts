@@ -14,10 +14,7 @@ import { SecureSession, type SecureSessionDeps } from './secure-session.ts';
  * applies to reports of a peer's new address. The control thread paces the handshakes.
  */
 const EVENT_INTERVAL_MS = 500;
-/**
- * Maximum handshake messages per second passed to the control thread. Each costs that thread up to
- * a millisecond.
- */
+/** Maximum rate of handshake messages to the control thread. Each costs it up to a millisecond. */
 const HANDSHAKES_PER_SECOND_MAX = 500;
 
 const NO_SESSION = dropIndex('no-session');
@@ -27,13 +24,11 @@ const HANDSHAKE_FLOOD = dropIndex('handshake-flood');
 export interface SecureSessionsDeps extends SecureSessionDeps {
   readonly counters: Counters;
   readonly peers: Peers;
-  /** Sends an event to the control thread. */
   readonly post: (event: SecureEvent) => void;
   /** A monotonic clock, in milliseconds. */
   readonly nowMs: () => number;
 }
 
-/** Source address and port of a received datagram. */
 export interface DatagramSource {
   readonly source: AddressWords;
   readonly sourcePort: number;
@@ -46,15 +41,10 @@ type Installation = Extract<SecureCommand, { readonly kind: 'installSession' }>;
  * session, and reports events. The control thread performs the handshakes.
  */
 export class SecureSessions {
-  /**
-   * VNIs whose underlay traffic must be encrypted. The set is BOUNDED by the number of networks.
-   */
+  /** VNIs whose underlay traffic must be encrypted. BOUNDED by the number of networks. */
   readonly encryptedVnis: Set<number> = new Set();
   readonly #deps: SecureSessionsDeps;
-  /**
-   * Encryption sessions by the receiver index that peers put in their messages. The map is BOUNDED:
-   * the control thread keeps at most three sessions per peer.
-   */
+  /** Sessions by receiver index. BOUNDED: the control thread keeps at most three per peer. */
   readonly #sessions = new Map<number, SecureSession>();
   /** Peers whose frames are queued until an encryption session exists. */
   readonly #waitedFor = new Set<Peer>();
@@ -74,10 +64,7 @@ export class SecureSessions {
     return this.#sessions.get(localIndex);
   }
 
-  /**
-   * Installs an encryption session for receiving, and for sending too if the peer is known to have
-   * the keys. Returns the session's peer.
-   */
+  /** Installs a session for receiving, and for sending if it is confirmed. Returns its peer. */
   install({ vtep, address, port, keypair, replayWords, isConfirmed }: Installation): Peer {
     const { peers, nowMs } = this.#deps;
     this.remove(keypair.localIndex);
@@ -90,7 +77,6 @@ export class SecureSessions {
     return peer;
   }
 
-  /** Removes an encryption session and releases its keys. */
   remove(localIndex: number): void {
     const session = this.#sessions.get(localIndex);
     if (session === undefined) return;
@@ -101,10 +87,7 @@ export class SecureSessions {
     this.#deps.peers.forgetUnused(session.peer);
   }
 
-  /**
-   * Marks an encryption session as confirmed after this thread authenticated a message with it, and
-   * notifies the control thread. The session is then used for sending.
-   */
+  /** Confirms a session whose message this thread has authenticated, and reports that. */
   confirmAndReport(session: SecureSession): void {
     session.isConfirmed = true;
     session.peer.session = session;
@@ -112,10 +95,7 @@ export class SecureSessions {
   }
 
   /**
-   * Marks an encryption session as confirmed after another packet thread authenticated a message
-   * with it.
-   *
-   * @returns the session's peer, or undefined if the session is unknown or already confirmed
+   * Confirms a session for another thread. Returns its peer, unless unknown or confirmed before.
    */
   confirm(localIndex: number): Peer | undefined {
     const session = this.#sessions.get(localIndex);
@@ -131,9 +111,7 @@ export class SecureSessions {
     if (peer !== undefined) peer.encryptedDestination = new PeerAddress(peer, address, port);
   }
 
-  /**
-   * Notifies the control thread if an authenticated message came from a new address of the peer.
-   */
+  /** Notifies the control thread if an authenticated message came from a new address. */
   reportNewSource(session: SecureSession, source: DatagramSource): void {
     const { peer, destination, localIndex } = session;
     if (destination.words.equals(source.source)) return;
@@ -143,10 +121,7 @@ export class SecureSessions {
     this.#deps.post({ kind: 'peerMoved', localIndex, address: source.source.toIp() });
   }
 
-  /**
-   * Queues a frame until the peer has an encryption session, and requests a session. Drops the
-   * frame if the queue is full.
-   */
+  /** Queues a frame until the peer has a session, and requests one. A full queue drops it. */
   hold(peer: Peer, start: number, length: number, offload: Offload, vni: number): void {
     const { arena, counters, nowMs } = this.#deps;
     peer.waiting ??= new WaitingFrames();
@@ -156,10 +131,7 @@ export class SecureSessions {
     this.requestSession(peer);
   }
 
-  /**
-   * Asks the control thread to establish an encryption session with `peer`. Requests are
-   * rate-limited per peer.
-   */
+  /** Asks the control thread for a session with `peer`. Requests are rate-limited per peer. */
   requestSession(peer: Peer): void {
     const nowMs = this.#deps.nowMs();
     if (peer.session !== undefined || nowMs < peer.nextSessionRequestMs) return;
@@ -180,10 +152,7 @@ export class SecureSessions {
     post({ kind: 'handshake', address: source.source.toIp(), port, bytes });
   }
 
-  /**
-   * Expires old encryption sessions and frames that waited too long for a session. Reports message
-   * counts to the control thread. Call once per second.
-   */
+  /** Expires old sessions and waiting frames, and reports message counts. Call once per second. */
   sweep(): void {
     const { counters, nowMs, post } = this.#deps;
     const now = nowMs();
@@ -201,7 +170,6 @@ export class SecureSessions {
     if (sessions.length > 0) post({ kind: 'sessionActivity', sessions });
   }
 
-  /** Removes all encryption sessions and releases their keys. */
   close(): void {
     for (const localIndex of [...this.#sessions.keys()]) this.remove(localIndex);
   }
