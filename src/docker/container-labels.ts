@@ -6,6 +6,13 @@ import {
   misnamedAccessLabel,
   protectiveNameOf,
 } from '../core/options/access-labels.ts';
+import {
+  NETWORK_LABEL,
+  PORT_LABEL,
+  SERVICE_LABEL,
+  WEIGHT_LABEL,
+  WEIGHT_MAX,
+} from '../core/options/discovery-labels.ts';
 import type { PortAssignment } from '../protocol/session-protocol.ts';
 
 /** Service membership that a container declares with its `weft.*` labels. */
@@ -31,21 +38,11 @@ export type ReadLabels =
   /** Error message that names the invalid container label, its value and the expected format. */
   | { readonly problem: string };
 
-/**
- * Container label that makes the container a backend of a service. The other `weft.*` labels have
- * no effect without this label.
- */
-export const SERVICE_LABEL = 'weft.service';
-const NETWORK_LABEL = 'weft.network';
-const PORT_LABEL = 'weft.port';
-const WEIGHT_LABEL = 'weft.weight';
-
 /** Pattern of service and network names: a DNS label, as the manager requires. */
 const NAME = /^[a-zA-Z0-9](?:[a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?$/;
 const PORT = /^(?:([0-9]{1,5}):)?([0-9]{1,5})(?:\/(tcp|udp))?$/;
 const WEIGHT = /^[0-9]{1,5}$/;
 const PORT_MAX = 65_535;
-const WEIGHT_MAX = 65_535;
 /** Maximum number of ports in a container's `weft.port` label. */
 const PORTS_MAX = 64;
 /** Maximum length of a label value in an error message. */

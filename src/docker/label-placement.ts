@@ -1,3 +1,4 @@
+import { SERVICE_LABEL } from '../core/options/discovery-labels.ts';
 import { RULE_LABELS, type RuleList } from '../core/options/traffic-rules.ts';
 import type { EngineContainer } from '../io/docker/engine-objects.ts';
 import type {
@@ -9,7 +10,6 @@ import {
   type DiscoveredMembership,
   isRequestLabel,
   readContainerLabels,
-  SERVICE_LABEL,
 } from './container-labels.ts';
 import { subnetOverlap, successorOf, TASK_LABEL } from './swarm-tasks.ts';
 

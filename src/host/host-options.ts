@@ -1,3 +1,4 @@
+import { NODE_FEATURES } from '../core/options/version-gates.ts';
 import { machineFacts, systemFacts } from '../io/host-facts.ts';
 import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
 import { NODE_NOISE_CRYPTO } from '../io/noise-crypto.ts';
@@ -8,11 +9,10 @@ import type { HostFacts } from '../manager/api/system-objects.ts';
 import type { ChosenAddresses } from '../node/common/swarm-addresses.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import type { NamesOptions } from '../node/names/names.ts';
-import {
-  type GenericResource,
-  type JoinRequest,
-  NODE_FEATURES,
-  type NodeDescription,
+import type {
+  GenericResource,
+  JoinRequest,
+  NodeDescription,
 } from '../protocol/session-protocol.ts';
 
 /** Settings of this host that do not depend on a cluster. */

@@ -45,10 +45,11 @@
 import type { HealthConfig, Mount, Privileges } from '../core/container-spec.ts';
 import type { TaskState } from '../core/docker-api.ts';
 import type { HostSubnet } from '../core/net/host-subnet.ts';
-import type { GraceTimes } from '../core/options/grace-times.ts';
+import type { GraceTimes } from '../core/options/cluster-labels.ts';
 import type { HostConfig } from '../core/options/host-config-labels.ts';
 import type { MulticastSettings } from '../core/options/network-options.ts';
 import type { PortRestriction } from '../core/options/port-restrictions.ts';
+import type { RuntimeKind } from '../core/options/runtimes.ts';
 import type { Migration } from '../core/options/swarm-migration.ts';
 import type { DenyByDefault, ServiceRules } from '../core/options/traffic-rules.ts';
 import type { BalancingAssignment } from './balancing-protocol.ts';
@@ -77,33 +78,6 @@ export const TASK_STATES = [
   'orphaned',
 ] as const;
 
-/**
- * Features that older versions of weft lack. Each node reports its features to the managers.
- *
- * - `address-interfaces`: the node applies {@link FloatingAssignment.device}, and sends it as a leader.
- * - `floating-addresses`: the node can hold floating addresses, and sends them as a leader.
- * - `balancing`: the node applies the policies of services, also as a leader.
- * - `host-options`: the node applies {@link ContainerAssignment.hostConfig}, and sends it as a leader.
- * - `ingress-replacement`: the running agent can move to a new ingress network.
- * - `multicast`: the node applies {@link NetworkAssignment.multicast}, and sends it as a leader.
- * - `swarm-migration`: the node applies {@link ServiceAssignment.migration}.
- * - `templates`: as a leader, the node renders all Go templates.
- * - `traffic-rules`: the node enforces traffic rules and port restrictions, and sends them as a leader.
- */
-export const NODE_FEATURES = [
-  'address-interfaces',
-  'balancing',
-  'floating-addresses',
-  'host-options',
-  'ingress-replacement',
-  'multicast',
-  'rule-confirmation',
-  'swarm-migration',
-  'templates',
-  'traffic-rules',
-] as const;
-export type NodeFeature = (typeof NODE_FEATURES)[number];
-
 /** Hostname, platform, resources and capabilities that a node reports about itself. */
 export interface NodeDescription {
   readonly hostname: string;
@@ -111,7 +85,7 @@ export interface NodeDescription {
   readonly resources: { readonly nanoCpus: number; readonly memoryBytes: number };
   /** Version of weft on the node. */
   readonly agentVersion: string;
-  /** {@link NODE_FEATURES} of that version. A newer agent may list names that are unknown here. */
+  /** `NODE_FEATURES` of that version. A newer agent may list names that are unknown here. */
   readonly features?: readonly string[];
   /**
    * X25519 public key for the node's encrypted channels: 32 bytes in base64. The private key never
@@ -151,9 +125,6 @@ export interface NodeTls {
   readonly issuerSubject: string;
   readonly issuerPublicKey: string;
 }
-
-/** Runtime of a task: a process on the host, or a container in the host's Docker Engine. */
-export type RuntimeKind = 'process' | 'docker';
 
 /**
  * A resource that tasks can reserve: either a count or a single named item (Docker
@@ -521,7 +492,7 @@ export interface ContainerAssignment {
  * everything that the leader sent earlier.
  */
 export interface AssignmentSet {
-  /** {@link NODE_FEATURES} of the leader. Older leaders omit the field. */
+  /** `NODE_FEATURES` of the leader. Older leaders omit the field. */
   readonly leaderFeatures?: readonly string[];
   /** Number that the node reports once these assignments are in force. See {@link RulesReport}. */
   readonly rulesRevision?: number;

@@ -1,21 +1,20 @@
 // Extension fields of a Compose file that are meant for weft, but are mistyped or misplaced.
 
 import { nearestName } from '../core/nearest-name.ts';
-import { endsLikeRules, protectiveNameOf } from '../core/options/access-labels.ts';
+import { endsLikeRules, protectiveNameOf, RULE_OPTIONS } from '../core/options/access-labels.ts';
 import { NETWORK_OPTIONS } from '../core/options/network-options.ts';
-import { POLICY_FIELDS } from '../core/options/service-policies.ts';
+import { OPTIONS } from '../core/options/option-tables.ts';
+import { RUNTIME_KEY } from '../core/options/runtimes.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../core/options/traffic-rules.ts';
-import { ADDRESS_KEY } from './convert/convert-addresses.ts';
-import { policyKey } from './convert/convert-policies.ts';
 import { FROM_KEY, ON_KEY } from './convert/convert-ports.ts';
-import { RULE_KEYS } from './convert/convert-rules.ts';
-import { RUNTIME_KEY } from './convert/convert-service.ts';
 import type { Section } from './section.ts';
 import type { Problem } from './stack-error.ts';
 import type { TreePath } from './tree.ts';
 
 const PREFIX = /^x[-_.]we(ft|tf)(?![a-z])[-_.]?/i;
-const SERVICE_KEYS = [...Object.values(RULE_KEYS), ADDRESS_KEY, ...POLICY_FIELDS.map(policyKey)];
+const SERVICE_KEYS = OPTIONS.service
+  .flatMap(({ composeKey }) => composeKey ?? [])
+  .filter((key) => PREFIX.test(key));
 
 /** Correct spelling and place of each setting, by its name without a prefix. */
 const PLACES: ReadonlyMap<string, string> = new Map([
@@ -71,7 +70,7 @@ function expectedFor(path: TreePath): string {
   if (path[0] === 'networks' && /deny/.test(name))
     return `${DENY_BY_DEFAULT_OPTION} in driver_opts`;
   if (/allow|deny/.test(name)) {
-    return `${/allow/.test(name) ? RULE_KEYS.allowFrom : RULE_KEYS.denyFrom}, in a service`;
+    return `${RULE_OPTIONS[/allow/.test(name) ? 'allowFrom' : 'denyFrom'].composeKey}, in a service`;
   }
-  return `one of ${[RUNTIME_KEY, ...SERVICE_KEYS].join(', ')}, in a service`;
+  return `one of ${SERVICE_KEYS.join(', ')}, in a service`;
 }

@@ -1,8 +1,8 @@
 /** Maps the fields that a manager's errors name back to lines of the Compose files. */
 
-import { POLICY_FIELDS, policyLabel } from '../core/options/service-policies.ts';
+import type { OptionRow } from '../core/options/option.ts';
+import { OPTIONS } from '../core/options/option-tables.ts';
 import type { ServiceSpec } from './api-objects.ts';
-import { policyKey } from './convert/convert-policies.ts';
 import type { Referrer } from './source-files.ts';
 import { entryOf, type MapNode, nearestTo, type TreeNode, type TreePath, textOf } from './tree.ts';
 
@@ -18,12 +18,7 @@ type Sources = Readonly<Record<string, string>>;
 const CONTAINER: Sources = {
   Image: 'image',
   Labels: 'labels',
-  'Labels.weft.privileged': 'privileged labels',
-  'Labels.weft.devices': 'devices labels',
-  'Labels.weft.gpus': 'gpus labels',
-  'Labels.weft.shm-size': 'shm_size labels',
-  'Labels.weft.network-mode': 'network_mode labels',
-  'Labels.weft.security-opt': 'security_opt labels',
+  ...labelSources(OPTIONS.container, ' labels'),
   Command: 'entrypoint command',
   Args: 'command',
   Hostname: 'hostname',
@@ -73,15 +68,7 @@ const SOURCES: Readonly<Record<PlannedKind, Sources>> = {
   service: {
     ...prefixed('TaskTemplate', TASK),
     Labels: 'deploy.labels',
-    'Labels.weft.allow-from': 'x-weft-allow-from',
-    'Labels.weft.deny-from': 'x-weft-deny-from',
-    'Labels.weft.trial.allow-from': 'x-weft-trial-allow-from',
-    'Labels.weft.trial.deny-from': 'x-weft-trial-deny-from',
-    'Labels.weft.address': 'x-weft-address',
-    'Labels.weft.publish': 'ports',
-    ...Object.fromEntries(
-      POLICY_FIELDS.map((field) => [`Labels.${policyLabel(field)}`, policyKey(field)]),
-    ),
+    ...labelSources(OPTIONS.service),
     Mode: 'deploy.mode',
     'Mode.Replicated': 'deploy.replicas scale',
     'Mode.ReplicatedJob': 'deploy.replicas scale',
@@ -112,6 +99,14 @@ const SOURCES: Readonly<Record<PlannedKind, Sources>> = {
     Templating: 'template_driver',
   },
 };
+
+function labelSources(rows: readonly OptionRow[], otherKeys = ''): Sources {
+  return Object.fromEntries(
+    rows.flatMap(({ label, composeKey }) =>
+      composeKey === undefined ? [] : [[`Labels.${label}`, composeKey + otherKeys]],
+    ),
+  );
+}
 
 function prefixed(prefix: string, sources: Sources): Sources {
   return Object.fromEntries(

@@ -7,8 +7,6 @@ export const NAMESPACE_LABEL = 'com.docker.stack.namespace';
  * instead.
  */
 export const IMAGE_LABEL = 'com.docker.stack.image';
-/** Label that selects whether a service runs as host processes or as containers. */
-export const RUNTIME_LABEL = 'weft.runtime';
 
 /**
  * Pattern of service and network names. It matches the manager's rule, which allows only single DNS

@@ -1,11 +1,10 @@
 import type { Labels } from '../core/docker-api.ts';
-import { NETWORK_OPTIONS } from '../core/options/network-options.ts';
+import { NETWORK_OPTIONS, VNI_OPTION } from '../core/options/network-options.ts';
 import { dataNameProblem } from '../stack/namespace.ts';
 import { lostFields } from './lost-fields.ts';
 import { ownLabels, type SwarmContent, type SwarmNetwork } from './swarm-objects.ts';
 
 /** Network option with the VNI that Swarm allocated. weft allocates its own. */
-const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
 
 /** Fields of a network that the import converts, or that only describe the network's state. */
 const KNOWN_NETWORK_FIELDS: ReadonlySet<string> = new Set([

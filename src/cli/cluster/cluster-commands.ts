@@ -1,6 +1,7 @@
 import { Argument, InvalidArgumentError, Option } from 'commander';
 import type { NodeAvailability, SwarmJoinRequest } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
+import { CLUSTER_SWITCHES } from '../../core/options/cluster-labels.ts';
 import { parseBoolean } from '../../core/options/host-config-values.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
@@ -11,14 +12,7 @@ import {
   managerAddress,
   nonEmpty,
 } from '../common/values.ts';
-import {
-  type ClusterSettings,
-  certExpiry,
-  hostReach,
-  privilegedServices,
-  rebalance,
-  withSettings,
-} from './cluster-settings.ts';
+import { type ClusterSettings, certExpiry, settingFlag, withSettings } from './cluster-settings.ts';
 import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
@@ -40,10 +34,8 @@ export function fillUpdate(command: WeftCommand, cli: Cli): void {
         .preset('true'),
     )
     .addOption(certExpiry())
-    .addOption(hostReach())
-    .addOption(privilegedServices())
-    .addOption(rebalance())
     .action((settings: ClusterSettings & SwarmFlags) => updateCluster(cli, settings));
+  for (const row of CLUSTER_SWITCHES) command.addOption(settingFlag(row));
 }
 
 function trueOrFalse(text: string): boolean {

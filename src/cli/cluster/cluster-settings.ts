@@ -1,35 +1,25 @@
-import { Option } from 'commander';
+import { InvalidArgumentError, Option } from 'commander';
 import type { SwarmSpec } from '../../core/docker-api.ts';
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/host-config-labels.ts';
-import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
+import { CLUSTER_OPTIONS, type ClusterOption } from '../../core/options/cluster-labels.ts';
+import { flagText, helpOf } from '../common/option-flags.ts';
 import { duration } from '../common/values.ts';
-
-/** Cluster label that controls whether hosts can reach addresses on the overlay networks. */
-const HOST_REACH_LABEL = 'weft.host-reach';
 
 /** Cluster settings that both `weft init` and `weft update` accept. */
 export interface ClusterSettings {
-  readonly hostReach?: 'on' | 'off';
-  readonly privilegedServices?: 'on' | 'off';
-  readonly rebalance?: 'on' | 'off';
   readonly autolock?: boolean;
   /** Validity of node certificates in nanoseconds. */
   readonly certExpiry?: number;
 }
 
-export function hostReach(): Option {
-  const description = 'Allow hosts to reach tasks and services at their overlay addresses';
-  return new Option('--host-reach <on|off>', description).choices(['on', 'off']);
-}
-
-export function privilegedServices(): Option {
-  const description = 'Allow services to use devices, GPUs, privileged mode and other host options';
-  return new Option('--privileged-services <on|off>', description).choices(['on', 'off']);
-}
-
-export function rebalance(): Option {
-  const description = 'Move tasks to nodes that join or return, one at a time';
-  return new Option('--rebalance [on|off]', description).choices(['on', 'off']).preset('on');
+export function settingFlag(row: ClusterOption): Option {
+  if (row.choices !== undefined) {
+    const option = new Option(row.flag, row.help).choices(row.choices);
+    return option.optional ? option.preset('on') : option;
+  }
+  return new Option(row.flag, helpOf(row)).argParser((text) => {
+    if (row.parse(text) === undefined) throw new InvalidArgumentError(`expected ${row.expected}`);
+    return text;
+  });
 }
 
 export function certExpiry(): Option {
@@ -39,18 +29,13 @@ export function certExpiry(): Option {
 
 /** Returns a copy of the cluster's spec with `settings` applied. */
 export function withSettings(spec: SwarmSpec, settings: ClusterSettings): SwarmSpec {
-  const {
-    hostReach: reach,
-    privilegedServices: privileged,
-    rebalance: moves,
-    autolock,
-    certExpiry: expiry,
-  } = settings;
-  const labels = {
-    ...(reach === undefined ? {} : { [HOST_REACH_LABEL]: reach }),
-    ...(privileged === undefined ? {} : { [PRIVILEGED_SERVICES_LABEL]: privileged }),
-    ...(moves === undefined ? {} : { [REBALANCE_LABEL]: moves }),
-  };
+  const { autolock, certExpiry: expiry } = settings;
+  const labels = Object.fromEntries(
+    CLUSTER_OPTIONS.flatMap((row) => {
+      const text = flagText(row, settings);
+      return text === undefined ? [] : [[row.label, text]];
+    }),
+  );
   return {
     ...spec,
     ...(Object.keys(labels).length === 0 ? {} : { Labels: { ...spec.Labels, ...labels } }),

@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { NodeAvailability } from '../../core/docker-api.ts';
+import { CLUSTER_SWITCHES } from '../../core/options/cluster-labels.ts';
 import type { InitRequest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import { type Cli, commaList, type WeftCommand } from '../common/command.ts';
@@ -14,14 +15,7 @@ import {
   subnet,
 } from '../common/values.ts';
 import { advertiseAddr, dataPathAddr, joinCommand, listenAddr } from './cluster-commands.ts';
-import {
-  type ClusterSettings,
-  certExpiry,
-  hostReach,
-  privilegedServices,
-  rebalance,
-  withSettings,
-} from './cluster-settings.ts';
+import { type ClusterSettings, certExpiry, settingFlag, withSettings } from './cluster-settings.ts';
 import { addStateOptions, STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';
 import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
@@ -76,10 +70,8 @@ export function fillInit(command: WeftCommand, cli: Cli): void {
       integer(1, SUBNET_PREFIX_MAX),
     );
   addGossipOptions(command);
+  for (const row of CLUSTER_SWITCHES) command.addOption(settingFlag(row));
   command
-    .addOption(hostReach())
-    .addOption(privilegedServices())
-    .addOption(rebalance())
     .option('--autolock', 'Require an unlock key when a manager restarts')
     .addOption(certExpiry());
   addSwarmFlags(command);

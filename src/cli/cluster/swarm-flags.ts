@@ -1,23 +1,19 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
-import type { Labels, SwarmSpec } from '../../core/docker-api.ts';
-import { GRACE_SETTINGS, type GraceSetting, parseGraceMs } from '../../core/options/grace-times.ts';
+import { type Command, Option } from 'commander';
+import type { SwarmSpec } from '../../core/docker-api.ts';
+import { GRACE_SETTINGS } from '../../core/options/cluster-labels.ts';
 import { unsupported } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import { duration, integer } from '../common/values.ts';
+import { settingFlag } from './cluster-settings.ts';
 
 /** Flags of `weft init` and `weft update` for the task history, node failures and Raft. */
 export interface SwarmFlags {
   readonly taskHistoryLimit?: number;
   /** Interval between a node's heartbeats in nanoseconds. */
   readonly dispatcherHeartbeat?: number;
-  readonly restartGrace?: string;
-  readonly silenceGrace?: string;
-  readonly outageGrace?: string;
   readonly maxSnapshots?: number;
   readonly snapshotInterval?: number;
 }
-
-const { restartGraceMs: RESTART, silenceGraceMs: SILENCE, outageGraceMs: OUTAGE } = GRACE_SETTINGS;
 
 /** Adds the flags of {@link SwarmFlags} to a command. */
 export function addSwarmFlags(command: Command): Command {
@@ -32,22 +28,12 @@ export function addSwarmFlags(command: Command): Command {
       "Interval between a node's heartbeats (default: 5s)",
       duration,
     )
-    .addOption(grace('--restart-grace', RESTART, 'a restarting agent'))
-    .addOption(grace('--silence-grace', SILENCE, 'a silent agent whose host answers'))
-    .addOption(grace('--outage-grace', OUTAGE, 'silent nodes while most nodes are silent'))
+    .addOption(settingFlag(GRACE_SETTINGS.restartGraceMs))
+    .addOption(settingFlag(GRACE_SETTINGS.silenceGraceMs))
+    .addOption(settingFlag(GRACE_SETTINGS.outageGraceMs))
     .option('--max-snapshots <n>', 'Raft setting of Docker Swarm; has no effect', integer(0))
     .option('--snapshot-interval <n>', 'Raft setting of Docker Swarm; has no effect', integer(0))
     .addOption(externalCa());
-}
-
-function grace(flag: string, setting: GraceSetting, holder: string): Option {
-  const description = `Time to keep the tasks of ${holder} (default: ${setting.default})`;
-  return new Option(`${flag} <duration>`, description).argParser((text) => {
-    if (parseGraceMs(setting, text) !== undefined) return text;
-    throw new InvalidArgumentError(
-      `expected a duration from 0s to ${setting.max} in h, m, s or ms`,
-    );
-  });
 }
 
 /** Creates the `--external-ca` flag, which weft refuses. */
@@ -68,14 +54,8 @@ export function withSwarmFlags(spec: SwarmSpec, flags: SwarmFlags): SwarmSpec {
     KeepOldSnapshots: flags.maxSnapshots,
     SnapshotInterval: flags.snapshotInterval,
   });
-  const labels = definedFields<Labels>({
-    [RESTART.label]: flags.restartGrace,
-    [SILENCE.label]: flags.silenceGrace,
-    [OUTAGE.label]: flags.outageGrace,
-  });
   return {
     ...spec,
-    ...(labels === undefined ? {} : { Labels: { ...spec.Labels, ...(labels as Labels) } }),
     ...(limit === undefined ? {} : { Orchestration: { TaskHistoryRetentionLimit: limit } }),
     ...(period === undefined ? {} : { Dispatcher: { HeartbeatPeriod: period } }),
     ...(raft === undefined ? {} : { Raft: { ...spec.Raft, ...raft } }),

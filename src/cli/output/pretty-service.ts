@@ -4,12 +4,7 @@
  */
 
 import { restrictionFinder } from '../../core/options/port-restrictions.ts';
-import {
-  POLICY_FIELDS,
-  policyLabel,
-  policyName,
-  readPolicies,
-} from '../../core/options/service-policies.ts';
+import { POLICY_ROWS, readPolicy } from '../../core/options/service-policies.ts';
 import { serviceRulesOf } from '../../core/options/traffic-rules.ts';
 import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { ContainerSpec, Service, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
@@ -78,11 +73,10 @@ function ruleLines({ Labels }: ServiceSpec): Lines {
 }
 
 function policyLines({ Labels = {} }: ServiceSpec): Lines {
-  const policies = readPolicies(Labels);
-  const fields = POLICY_FIELDS.filter((field) => policies[field] !== undefined);
+  const rows = POLICY_ROWS.filter((row) => readPolicy(row, Labels) !== undefined);
   return section(
     'Policies:',
-    fields.map((field) => ` ${policyName(field)}:\t${Labels[policyLabel(field)]}`),
+    rows.map(({ name, label }) => ` ${name}:\t${Labels[label]}`),
   );
 }
 

@@ -1,6 +1,6 @@
 // Progress and texts for a service whose update runs its canary tasks.
 
-import { policyLabel, readPolicies } from '../../core/options/service-policies.ts';
+import { POLICIES, readPolicies } from '../../core/options/service-policies.ts';
 import { countOf, percentOf } from '../../core/phrases.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Service, Task } from '../common/docker-types.ts';
@@ -66,7 +66,7 @@ export function canaryNextSteps({ Spec = {}, UpdateStatus }: Service): string {
   const { Share = 0, DesiredTasks = 0 } = UpdateStatus?.Canary ?? {};
   const isTimed = readPolicies(Spec.Labels).canaryTimeMs !== undefined;
   const decision = isTimed
-    ? `The update continues or rolls back by itself after ${Spec.Labels?.[policyLabel('canaryTimeMs')]}. To continue, the canary needs a connection.`
+    ? `The update continues or rolls back by itself after ${Spec.Labels?.[POLICIES.canaryTimeMs.label]}. To continue, the canary needs a connection.`
     : 'The update waits for your decision.';
   return [
     `verify: Canary is running: ${countOf(DesiredTasks, 'task')} with ${percentOf(Share)} of the new connections`,

@@ -1,3 +1,4 @@
+import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import type { Pair } from '../common/values.ts';
@@ -11,9 +12,6 @@ import { joinPorts, type PortFlag, restrictionLabel, withoutRestriction } from '
 import { type ResourceFlags, withResources } from './resource-flags.ts';
 import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
 import { type ModeFlags, toMode } from './service-mode.ts';
-
-/** Service label that selects how tasks run, such as `process` instead of the default `docker`. */
-export const RUNTIME_LABEL = 'weft.runtime';
 
 /** Parsed flags of `service create`. Durations are in nanoseconds. */
 export interface CreateFlags

@@ -1,9 +1,9 @@
 import { type Command, InvalidArgumentError } from 'commander';
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
 import {
   formatHostConfig,
-  HOST_CONFIG_LABELS,
+  HOST_OPTIONS,
   type HostConfig,
-  PRIVILEGED_SERVICES_LABEL,
   parseHostConfig,
 } from '../../core/options/host-config-labels.ts';
 import {
@@ -108,7 +108,7 @@ export async function withHostOptions(
     const labels = new Map(Object.entries(current));
     const [before, after] = [formatHostConfig(parseHostConfig(current)), formatHostConfig(changes)];
     for (const key of Object.keys(changes) as (keyof HostConfig)[]) {
-      const name = HOST_CONFIG_LABELS[key];
+      const name = HOST_OPTIONS[key].label;
       const text = after[name];
       if (text === before[name]) continue; // Another spelling of a value would replace the tasks.
       if (text === undefined) labels.delete(name);

@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
+import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { IMAGE_LABEL } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import type { DistributionInspect, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
 import { isImageId, normalizeImage, registryOf, withoutDigest } from '../common/image-reference.ts';
 import type { Terminal } from '../common/terminal.ts';
-import { RUNTIME_LABEL } from './create-spec.ts';
 import { readRegistryAuth } from './registry-auth.ts';
 
 /** Values of `--resolve-image`. */

@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import { incremented } from '../../core/int64.ts';
+import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
 import { refused } from '../common/cli-error.ts';
 import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
@@ -18,7 +19,7 @@ import {
   type ContainerListFlags,
   withContainerLists,
 } from './container-lists.ts';
-import { RUNTIME_LABEL, type SpecContext } from './create-spec.ts';
+import type { SpecContext } from './create-spec.ts';
 import { changeEnvironment } from './environment-flags.ts';
 import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
 import { addPolicyFlags, type PolicyFlags, replicasOrRange, withPolicies } from './policy-flags.ts';

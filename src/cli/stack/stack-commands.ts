@@ -1,5 +1,5 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/host-config-labels.ts';
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
 import { isStackName } from '../../stack/namespace.ts';
 import { planStack } from '../../stack/stack-plan.ts';
 import { writeYaml } from '../../stack/write-yaml.ts';

@@ -2,8 +2,10 @@
 // Flags, labels, Compose keys, discovered containers and CNI arguments all pass through this file.
 // A mistake would leave a service open, so the reader refuses doubtful input.
 
+import type { Labels } from '../docker-api.ts';
 import { nearestName } from '../nearest-name.ts';
 import { hostBitsOf, ipBits } from '../net/cidr.ts';
+import { type Gate, named, type OptionRow } from './option.ts';
 import { PUBLISH_LABEL, parsePortRestrictions } from './port-restrictions.ts';
 import {
   DENY_BY_DEFAULT_OPTION,
@@ -16,12 +18,49 @@ import {
   parseRule,
   parseRules,
   RULE_LABELS,
+  RULES_MAX,
+  type RuleList,
   type TrafficRule,
 } from './traffic-rules.ts';
 
-type Labels = Readonly<Record<string, string>>;
+const gate: Gate = { feature: 'traffic-rules' };
 
-export const ACCESS_LABELS: readonly string[] = [...Object.values(RULE_LABELS), PUBLISH_LABEL];
+export const RULE_OPTIONS = {
+  allowFrom: {
+    ...ruleList('allowFrom'),
+    flag: '--allow-from <service|rule>',
+    help: 'Accept only these clients, such as web,traefik:80,10.8.0.0/16,outside',
+  },
+  denyFrom: {
+    ...ruleList('denyFrom'),
+    flag: '--deny-from <service|rule>',
+    help: 'Refuse these clients, such as web:22,network:guests',
+  },
+  trialAllowFrom: {
+    ...ruleList('trialAllowFrom'),
+    help: 'Allow list of --trial, which only counts',
+  },
+  trialDenyFrom: { ...ruleList('trialDenyFrom'), help: 'Deny list of --trial, which only counts' },
+} as const;
+
+export const ACCESS_OPTIONS: readonly OptionRow[] = [
+  ...Object.values(RULE_OPTIONS),
+  {
+    label: PUBLISH_LABEL,
+    flag: '--publish <port>',
+    composeKey: 'ports',
+    expected: 'entries such as 8080/tcp,from=10.0.0.0/8,on=eth1, with spaces between',
+    help: 'Restrict published ports to some clients and interfaces',
+    gate,
+  },
+];
+
+export const ACCESS_LABELS: readonly string[] = ACCESS_OPTIONS.map(({ label }) => label);
+
+function ruleList(list: RuleList): Omit<OptionRow, 'help' | 'flag'> & { composeKey: string } {
+  const name = RULE_LABELS[list].slice('weft.'.length);
+  return { ...named(name), expected: `up to ${RULES_MAX} rules`, gate };
+}
 
 /** Start of the manager's warnings about access labels. Such a warning keeps no task from running. */
 export const ACCESS_WARNING = 'access: ';

@@ -2,12 +2,20 @@
 
 import { formatIp, parseIp } from '../net/ip.ts';
 import type { PortConfig } from '../service-spec.ts';
-
-/** Service label with addresses and names of pools, separated by commas. */
-export const ADDRESS_LABEL = 'weft.address';
+import { named, type OptionRow } from './option.ts';
 
 /** Maximum number of floating addresses of one service. */
 export const SERVICE_ADDRESSES_MAX = 8;
+
+export const ADDRESS_OPTION = {
+  ...named('address'),
+  flag: '--address <pool|address>',
+  expected: `up to ${SERVICE_ADDRESSES_MAX} addresses and names of pools`,
+  help: 'Publish the ports only at this floating address, or at one from this pool',
+  gate: { feature: 'floating-addresses' },
+} as const satisfies OptionRow;
+
+export const ADDRESS_LABEL = ADDRESS_OPTION.label;
 
 /** Pattern of a pool's name. No address matches, because the name has no dot or colon. */
 export const POOL_NAME: RegExp = /^[a-z][\w-]{0,62}$/i;

@@ -1,4 +1,5 @@
 import type { Ulimit } from '../container-spec.ts';
+import type { Labels } from '../docker-api.ts';
 import { parseSizeBytes } from '../units.ts';
 import {
   type Device,
@@ -15,9 +16,7 @@ import {
   parseUlimit,
   unexpected,
 } from './host-config-values.ts';
-
-/** Cluster label that allows host options for services if its value is `on`. */
-export const PRIVILEGED_SERVICES_LABEL = 'weft.privileged-services';
+import type { Gate, OptionRow } from './option.ts';
 
 /**
  * Host options of a container: the options of `docker run` that a service spec has no field for.
@@ -39,18 +38,6 @@ const NETWORK_MODES = ['host', 'bridge', 'none'] as const;
 /** Network of the engine that a container uses instead of overlay networks. */
 export type NetworkMode = (typeof NETWORK_MODES)[number];
 
-/** Names of the container labels, by host option. */
-export const HOST_CONFIG_LABELS: Readonly<Record<keyof HostConfig, string>> = {
-  privileged: 'weft.privileged',
-  devices: 'weft.devices',
-  gpus: 'weft.gpus',
-  shmSizeBytes: 'weft.shm-size',
-  networkMode: 'weft.network-mode',
-  securityOpt: 'weft.security-opt',
-  ulimits: 'weft.ulimits',
-};
-
-type Labels = Readonly<Record<string, string>>;
 type Key = keyof HostConfig;
 type Values = Required<HostConfig>;
 
@@ -63,22 +50,79 @@ interface Codec<Value> {
 /** Maximum number of items in one label, such as devices. */
 const ITEMS_MAX = 64;
 
-const CODECS: { readonly [Name in Key]: Codec<Values[Name]> } = {
-  privileged: { parse: parsePrivileged, format: String },
-  devices: listOf({ parse: parseDevice, format: formatDevice }, splitAtCommas),
-  // The commas of a request for GPUs separate its keys.
-  gpus: listOf({ parse: parseGpus, format: formatGpus }, (text) => [text]),
-  shmSizeBytes: { parse: parseShmSize, format: formatSize },
-  networkMode: { parse: parseNetworkMode, format: String },
-  securityOpt: listOf({ parse: parseSecurityOption, format: parseSecurityOption }, splitOptions),
-  ulimits: listOf({ parse: parseUlimit, format: formatUlimit }, splitAtCommas),
-};
+const gate: Gate = { feature: 'host-options' };
 
-const KEYS = Object.keys(HOST_CONFIG_LABELS) as readonly Key[];
+export const HOST_OPTIONS = {
+  privileged: {
+    label: 'weft.privileged',
+    flag: '--privileged',
+    composeKey: 'privileged',
+    expected: '"true" or "false"',
+    help: 'Give the containers all capabilities and all devices of the host',
+    parse: parsePrivileged,
+    format: String,
+    gate,
+  },
+  devices: {
+    label: 'weft.devices',
+    flag: '--device <device>',
+    composeKey: 'devices',
+    expected: 'a list of /dev/NAME[:/PATH][:rwm], or of CDI names such as nvidia.com/gpu=0',
+    help: 'Add a host device, such as /dev/fuse',
+    ...listOf({ parse: parseDevice, format: formatDevice }, splitAtCommas),
+    gate,
+  },
+  gpus: {
+    label: 'weft.gpus',
+    flag: '--gpus <request>',
+    composeKey: 'gpus',
+    expected: 'a request as for docker run',
+    help: 'GPUs of a task: all, 2, device=0 or none',
+    // The commas of a request for GPUs separate its keys.
+    ...listOf({ parse: parseGpus, format: formatGpus }, (text) => [text]),
+    gate,
+  },
+  shmSizeBytes: {
+    label: 'weft.shm-size',
+    flag: '--shm-size <bytes>',
+    composeKey: 'shm_size',
+    expected: 'a size',
+    help: "Size of /dev/shm, such as 1g (0 for the engine's size)",
+    parse: parseShmSize,
+    format: formatSize,
+    gate,
+  },
+  networkMode: {
+    label: 'weft.network-mode',
+    composeKey: 'network_mode',
+    expected: '"host", "bridge" or "none"',
+    help: 'Network of the engine that the containers use',
+    parse: parseNetworkMode,
+    format: String,
+    gate,
+  },
+  securityOpt: {
+    label: 'weft.security-opt',
+    flag: '--security-opt <option>',
+    composeKey: 'security_opt',
+    expected: 'a list of options as for docker run',
+    help: 'Set a security option',
+    ...listOf({ parse: parseSecurityOption, format: parseSecurityOption }, splitOptions),
+    gate,
+  },
+  ulimits: {
+    label: 'weft.ulimits',
+    expected: 'a list of NAME=SOFT[:HARD]',
+    help: 'Override the limits of --ulimit, which need no cluster setting',
+    ...listOf({ parse: parseUlimit, format: formatUlimit }, splitAtCommas),
+    gate,
+  },
+} as const satisfies { [Name in Key]: OptionRow & Codec<Values[Name]> };
 
-export function isHostConfigLabel(name: string): boolean {
-  return KEYS.some((key) => HOST_CONFIG_LABELS[key] === name);
-}
+const CODECS: { readonly [Name in Key]: Codec<Values[Name]> } = HOST_OPTIONS;
+const KEYS = Object.keys(HOST_OPTIONS) as readonly Key[];
+
+export const HOST_CONFIG_LABELS: readonly string[] = KEYS.map((key) => HOST_OPTIONS[key].label);
 
 /**
  * Reads the host options from a service's container labels. Omits options without an effect: an
@@ -88,7 +132,7 @@ export function isHostConfigLabel(name: string): boolean {
  */
 export function parseHostConfig(labels: Labels = {}): HostConfig {
   const entries = KEYS.flatMap((key) => {
-    const text = labels[HOST_CONFIG_LABELS[key]] ?? '';
+    const text = labels[HOST_OPTIONS[key].label] ?? '';
     const value = text === '' ? undefined : forLabel(key, () => CODECS[key].parse(text));
     return hasEffect(value) ? [[key, value]] : [];
   });
@@ -105,7 +149,7 @@ export function formatHostConfig(config: HostConfig): Record<string, string> {
   for (const key of KEYS) {
     const value = config[key];
     if (!hasEffect(value)) continue;
-    labels[HOST_CONFIG_LABELS[key]] = forLabel(key, () => formatChecked(key, value));
+    labels[HOST_OPTIONS[key].label] = forLabel(key, () => formatChecked(key, value));
   }
   return labels;
 }
@@ -126,7 +170,7 @@ function forLabel<Result>(key: Key, convert: () => Result): Result {
     return convert();
   } catch (error) {
     if (!(error instanceof HostConfigError)) throw error;
-    throw new HostConfigError(error.message, { label: HOST_CONFIG_LABELS[key], cause: error });
+    throw new HostConfigError(error.message, { label: HOST_OPTIONS[key].label, cause: error });
   }
 }
 

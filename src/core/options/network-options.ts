@@ -1,53 +1,83 @@
+import { type OptionRow, oneOf } from './option.ts';
 import { DENY_BY_DEFAULT_OPTION } from './traffic-rules.ts';
 
-/** Docker's option that lists the VNIs of an overlay. A weft network has exactly one VNI. */
 export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list';
-
-/**
- * Docker's option for an encrypted overlay. Its presence enables encryption, even with an empty
- * value.
- */
 export const ENCRYPTED_OPTION = 'encrypted';
-
+export const HOST_REACH_OPTION = 'weft.host-reach';
+export const FAST_PATH_OPTION = 'fast-path';
+export const MULTICAST_OPTION = 'weft.multicast';
+export const MULTICAST_RATE_OPTION = 'weft.multicast-rate';
 /** Docker's option for the MTU of a network. weft stores the option, but finds the MTU itself. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu';
 
-/**
- * Network option that lets the hosts themselves reach an overlay: `true` or `false`. The default is
- * the cluster's setting.
- */
-export const HOST_REACH_OPTION = 'weft.host-reach';
-
-/** Network option that keeps a network's packets off the fast path: `off`. The default is `auto`. */
-export const FAST_PATH_OPTION = 'fast-path';
-
-/** Network option that enables multicast: `true` or `false`. The default is `false`. */
-export const MULTICAST_OPTION = 'weft.multicast';
-
-/** Network option that limits the copies per second that a node makes for one multicast sender. */
-export const MULTICAST_RATE_OPTION = 'weft.multicast-rate';
 const MULTICAST_RATE_DEFAULT = 10_000;
 const MULTICAST_RATE_MAX = 1_000_000;
-
-/** Driver options that have an effect on a network. */
-export const NETWORK_OPTIONS: readonly string[] = [
-  ENCRYPTED_OPTION,
-  FAST_PATH_OPTION,
-  DENY_BY_DEFAULT_OPTION,
-  HOST_REACH_OPTION,
-  MULTICAST_OPTION,
-  MULTICAST_RATE_OPTION,
-  VNI_OPTION,
-];
+const MULTICAST_RATES = `copies per second, from 1 to ${MULTICAST_RATE_MAX}`;
 
 /** Usual values of the network option `encrypted`. Any other value enables encryption, too. */
-export const ENCRYPTED_VALUES = ['', 'true'] as const;
+export const ENCRYPTED_VALUES: readonly string[] = ['', 'true'];
+export const DENY_BY_DEFAULT_SYNTAX = oneOf('true', 'false', 'trial');
 
-/** Accepted values of the network option `weft.host-reach`. */
-export const HOST_REACH_VALUES = ['true', 'false'] as const;
+export interface NetworkOption extends OptionRow {
+  readonly choices?: readonly string[];
+  /** Names the use of the option in the refusal of its gate. */
+  readonly action?: (network: string) => string;
+}
 
-/** Accepted values of the network option `fast-path`. */
-export const FAST_PATH_VALUES = ['auto', 'off'] as const;
+export const NETWORK_OPTION_ROWS: readonly NetworkOption[] = [
+  {
+    label: ENCRYPTED_OPTION,
+    expected: 'any value, or none',
+    help: 'Encrypt the traffic between nodes',
+    gate: undefined,
+  },
+  {
+    label: FAST_PATH_OPTION,
+    ...oneOf('auto', 'off'),
+    default: 'auto',
+    help: 'Forward established flows in the kernel',
+    gate: undefined,
+  },
+  {
+    label: DENY_BY_DEFAULT_OPTION,
+    ...DENY_BY_DEFAULT_SYNTAX,
+    default: 'false',
+    help: 'Refuse every flow that no rule allows; a trial only counts these flows',
+    gate: { feature: 'traffic-rules', isNeeded: (text) => text !== 'false' },
+    action: (network) => `make network ${network} deny by default`,
+  },
+  {
+    label: HOST_REACH_OPTION,
+    ...oneOf('true', 'false'),
+    help: "Allow hosts to reach this network, whatever the cluster's setting is",
+    gate: undefined,
+  },
+  {
+    label: MULTICAST_OPTION,
+    ...oneOf('true', 'false'),
+    default: 'false',
+    help: 'Carry multicast',
+    gate: { feature: 'multicast', isNeeded: (text) => text === 'true' },
+    action: (network) => `enable multicast on network ${network}`,
+  },
+  {
+    label: MULTICAST_RATE_OPTION,
+    expected: MULTICAST_RATES,
+    default: String(MULTICAST_RATE_DEFAULT),
+    help: 'Limit the copies that a node makes for one multicast sender',
+    // It is valid only together with multicast, which has a gate.
+    gate: undefined,
+  },
+  {
+    label: VNI_OPTION,
+    expected: '1 to 16777215',
+    help: 'VNI of the network; the first of a list counts',
+    gate: undefined,
+  },
+];
+
+/** Driver options that have an effect on a network. */
+export const NETWORK_OPTIONS: readonly string[] = NETWORK_OPTION_ROWS.map(({ label }) => label);
 
 /** Label that marks the Docker networks that the agent created for tasks and must later remove. */
 export const TASK_NETWORK_LABEL = 'weft.made-for-tasks';
@@ -74,15 +104,17 @@ export function multicastOf(options: Options = {}): MulticastSettings | undefine
   return { copiesPerSecond: Number(options[MULTICAST_RATE_OPTION] ?? MULTICAST_RATE_DEFAULT) };
 }
 
-/** Checks the multicast option `name`. Returns the expected value if the option is invalid. */
-export function multicastProblem(name: string, options: Options): string | undefined {
-  const value = options[name] ?? '';
-  if (name === MULTICAST_OPTION && value !== 'true' && value !== 'false') {
-    return 'expected "true" or "false"';
-  }
+/** Describes the valid values of a network option if `value` is not one of them. */
+export function networkOptionProblem(
+  name: string,
+  value: string,
+  options: Options,
+): string | undefined {
+  const row = NETWORK_OPTION_ROWS.find(({ label }) => label === name);
+  if (row?.choices?.includes(value) === false) return `expected ${row.expected}`;
   if (name !== MULTICAST_RATE_OPTION) return undefined;
   if (!/^[1-9]\d*$/.test(value) || Number(value) > MULTICAST_RATE_MAX) {
-    return `expected copies per second, from 1 to ${MULTICAST_RATE_MAX}`;
+    return `expected ${MULTICAST_RATES}`;
   }
   if (options[MULTICAST_OPTION] === 'true') return undefined;
   return `expected no rate without ${MULTICAST_OPTION}=true`;

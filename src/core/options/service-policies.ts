@@ -1,10 +1,10 @@
 // Policies for the load balancing, scaling and updating of a service. The service's labels store
 // them, so every client of the Docker API can set them, and a change replaces no task.
 
-import { NANOSECONDS_PER_MS } from '../durations.ts';
-import { parseDurationNs } from '../units.ts';
-
-type Labels = Readonly<Record<string, string>>;
+import type { Labels } from '../docker-api.ts';
+import { WEIGHT_MAX } from './discovery-labels.ts';
+import { durationMs, type Gate, named, type OptionRow, type Syntax } from './option.ts';
+import type { NodeFeature } from './version-gates.ts';
 
 const BALANCE_METHODS = ['maglev', 'least-connections', 'client'] as const;
 export type BalanceMethod = (typeof BALANCE_METHODS)[number];
@@ -27,44 +27,29 @@ export interface ReplicaRange {
   readonly max: number;
 }
 
-/** Policies of a service. A field is absent unless its label sets the field. */
-export interface ServicePolicies {
-  readonly balance?: BalanceMethod;
-  /** Idle time after which the method `client` may choose another backend for a client. */
-  readonly clientTimeoutMs?: number;
-  readonly prefer?: Preference;
-  /** Weights of the tasks. The first matching rule applies, and other tasks have the weight 1. */
-  readonly weights?: readonly WeightRule[];
-  readonly slowStartMs?: number;
-  readonly outlierDetection?: boolean;
-  /** Maximum time for which a SYN waits for a backend. */
-  readonly holdMs?: number;
-  readonly replicas?: ReplicaRange;
-  /** Number of open connections per task that autoscaling aims at. */
-  readonly targetConnections?: number;
-  /** Time for which the load must stay lower before autoscaling removes tasks. */
-  readonly scaleDownDelayMs?: number;
-  /** Share of new connections for the first tasks of an update, between 0 and 1. */
-  readonly canaryShare?: number;
-  /** Time after which a canary update decides by failures whether to continue. */
-  readonly canaryTimeMs?: number;
-  readonly rebalance?: boolean;
-}
-
-export type PolicyField = keyof ServicePolicies;
-
-/** Text form of one policy. */
-interface Policy<T> {
-  /** Name in the flag `--NAME`, the label `weft.NAME` and the Compose field `x-weft-NAME`. */
+export interface Policy<T = unknown> extends OptionRow, Syntax<T> {
   readonly name: string;
-  /** Description of the valid values, for error messages. */
-  readonly expected: string;
-  /** Parses a value. Returns undefined if the text is invalid. */
-  readonly parse: (text: string) => T | undefined;
+  readonly flag: string;
+  readonly composeKey: string;
+  readonly gate: Gate;
+  /** Parts of a service on which the policy acts. A service without them refuses the policy. */
+  readonly needs?: readonly ('vip' | 'replicas')[];
+  /** Other policy without which this one has no effect. `hint` says how to set it. */
+  readonly requires?: { readonly field: string; readonly value?: string; readonly hint: string };
 }
 
-/** Maximum weight of a backend, as for the container label `weft.weight`. */
-const WEIGHT_MAX = 65_535;
+/** Parts of a policy that do not follow from its name and syntax. */
+interface PolicyDetails extends Pick<Policy, 'help' | 'default' | 'needs' | 'requires'> {
+  /** Placeholder of the flag's value. A flag without one turns the policy on. */
+  readonly value?: string;
+  readonly gate: NodeFeature;
+}
+
+/** Value of a policy's label that stands for the default. */
+export const NO_POLICY = 'none';
+/** Start of the manager's warnings about policies. Such a warning keeps no task from running. */
+export const POLICY_WARNING = 'policy: ';
+
 /** Maximum number of weight rules of a service. */
 const WEIGHT_RULES_MAX = 100;
 /** Maximum number of tasks of an autoscaled service. */
@@ -83,131 +68,180 @@ const SWITCHES: ReadonlyMap<string, boolean> = new Map([
   ['false', false],
 ]);
 
-const POLICIES: { readonly [F in PolicyField]-?: Policy<Required<ServicePolicies>[F]> } = {
-  balance: {
-    name: 'balance',
+const SWITCH: Syntax<boolean> = { expected: 'on or off', parse: (text) => SWITCHES.get(text) };
+const RANGE = { field: 'replicas', hint: 'a range, such as --replicas 0..10' };
+
+export const POLICIES = {
+  balance: policy('balance', {
+    value: 'method',
     expected: 'maglev, least-connections or client',
     parse: (text) => BALANCE_METHODS.find((method) => method === text),
-  },
-  clientTimeoutMs: durationPolicy('client-timeout', '1s', '24h'),
-  prefer: {
-    name: 'prefer',
+    default: 'maglev',
+    help: 'Choose backends by maglev, least-connections or client',
+    needs: ['vip'],
+    gate: 'balancing',
+  }),
+  clientTimeoutMs: policy('client-timeout', {
+    value: 'duration',
+    ...durationMs('1s', '24h'),
+    default: '3h',
+    help: 'Idle time after which --balance client forgets a client',
+    requires: { field: 'balance', value: 'client', hint: '--balance client' },
+    gate: 'balancing',
+  }),
+  prefer: policy('prefer', {
+    value: 'same-node|label',
     expected: 'same-node, or the name of a node label, such as zone',
     parse: parsePreference,
-  },
-  weights: {
-    name: 'weight',
+    help: 'Prefer backends on the same node, or with the same node label',
+    needs: ['vip'],
+    gate: 'balancing',
+  }),
+  /** The first matching rule applies, and other tasks have the weight 1. */
+  weights: policy('weight', {
+    value: 'selector:weight',
     expected: `up to ${WEIGHT_RULES_MAX} rules with weights from 0 to ${WEIGHT_MAX}, such as slot=1:3,node=host-a:0,node.labels.size=large:4`,
     parse: parseWeights,
-  },
-  slowStartMs: durationPolicy('slow-start', '0s', '1h'),
-  outlierDetection: switchPolicy('outlier-detection'),
-  // A Linux client gives up on a SYN after 127 s (`tcp_syn_retries`).
-  holdMs: durationPolicy('hold', '0s', '2m'),
-  replicas: {
-    name: 'replicas',
+    help: 'Weight of tasks, such as slot=1:3, node=host-a:0 or node.labels.size=large:4 (repeatable)',
+    needs: ['vip'],
+    gate: 'balancing',
+  }),
+  slowStartMs: policy('slow-start', {
+    value: 'duration',
+    ...durationMs('0s', '1h'),
+    help: "Raise a new task's share of connections over this time",
+    needs: ['vip'],
+    gate: 'balancing',
+  }),
+  outlierDetection: policy('outlier-detection', {
+    value: 'on|off',
+    ...SWITCH,
+    default: 'on',
+    help: 'Eject backends whose connections fail',
+    gate: 'balancing',
+  }),
+  holdMs: policy('hold', {
+    value: 'duration',
+    // A Linux client gives up on a SYN after 127 s (`tcp_syn_retries`).
+    ...durationMs('0s', '2m'),
+    help: 'Let a new connection wait this long for a starting task',
+    needs: ['vip'],
+    gate: 'balancing',
+  }),
+  replicas: policy('replicas', {
+    value: 'n',
     expected: `MIN..MAX with a maximum from 1 to ${REPLICAS_MAX}, such as 0..10`,
     parse: parseRange,
-  },
-  targetConnections: {
-    name: 'target-connections',
+    help: 'Scale the number of tasks by their connections, within this range',
+    needs: ['vip', 'replicas'],
+    gate: 'balancing',
+  }),
+  targetConnections: policy('target-connections', {
+    value: 'n',
     expected: `a whole number from 1 to ${TARGET_CONNECTIONS_MAX}`,
     parse: (text) => parseInteger(text, 1, TARGET_CONNECTIONS_MAX),
-  },
-  scaleDownDelayMs: durationPolicy('scale-down-delay', '5s', '24h'),
-  canaryShare: { name: 'canary', expected: 'a share from 0.1% to 99%', parse: parseShare },
-  canaryTimeMs: durationPolicy('canary-time', '1s', '168h'),
-  rebalance: switchPolicy('rebalance'),
+    help: 'Open connections per task at which a range of --replicas aims',
+    requires: RANGE,
+    gate: 'balancing',
+  }),
+  scaleDownDelayMs: policy('scale-down-delay', {
+    value: 'duration',
+    ...durationMs('5s', '24h'),
+    default: '1m',
+    help: 'Remove tasks after this time of lower load',
+    requires: RANGE,
+    gate: 'balancing',
+  }),
+  /** The share is between 0 and 1. */
+  canaryShare: policy('canary', {
+    value: 'percent',
+    expected: 'a share from 0.1% to 99%',
+    parse: parseShare,
+    help: "Send this share of connections to an update's first tasks, and wait",
+    needs: ['vip', 'replicas'],
+    gate: 'balancing',
+  }),
+  canaryTimeMs: policy('canary-time', {
+    value: 'duration',
+    ...durationMs('1s', '168h'),
+    help: 'Continue or roll back a canary update by failures after this time',
+    requires: { field: 'canaryShare', hint: 'a share, such as --canary 10%' },
+    gate: 'balancing',
+  }),
+  rebalance: policy('rebalance', {
+    ...SWITCH,
+    help: 'Move tasks to nodes that join or return, one at a time',
+    needs: ['replicas'],
+    gate: 'balancing',
+  }),
 };
 
-export const POLICY_FIELDS = Object.keys(POLICIES) as readonly PolicyField[];
+export const POLICY_ROWS: readonly Policy[] = Object.values(POLICIES);
+const POLICY_ENTRIES = Object.entries<Policy>(POLICIES);
 
-/** Value of a policy's label that stands for the default. */
-export const NO_POLICY = 'none';
+/** Policies of a service. A field is absent unless its label sets it. */
+export type ServicePolicies = {
+  readonly [Field in keyof typeof POLICIES]?: (typeof POLICIES)[Field] extends Policy<infer T>
+    ? T
+    : never;
+};
 
-/** Start of the manager's warnings about policies. Such a warning keeps no task from running. */
-export const POLICY_WARNING = 'policy: ';
-
-/** Returns the name of a policy in its flag, its label and its Compose field. */
-export function policyName(field: PolicyField): string {
-  return POLICIES[field].name;
+function policy<T>(name: string, { value, gate, ...rest }: PolicyDetails & Syntax<T>): Policy<T> {
+  const parse = (text: string): T | undefined =>
+    text === NO_POLICY ? undefined : rest.parse(text);
+  return {
+    ...rest,
+    ...named(name),
+    name,
+    flag: value === undefined ? `--${name}` : `--${name} <${value}>`,
+    parse,
+    gate: { feature: gate, isNeeded: (text) => parse(text) !== undefined },
+  };
 }
-
-export function policyLabel(field: PolicyField): string {
-  return `weft.${POLICIES[field].name}`;
-}
-
-/** Label of the policy `rebalance`. The cluster's label of this name is the default. */
-export const REBALANCE_LABEL: string = policyLabel('rebalance');
-
-export const POLICY_LABELS: readonly string[] = POLICY_FIELDS.map(policyLabel);
 
 /** Describes the valid values of a policy if the new value `text` is not one of them. */
-export function policyProblem(field: PolicyField, text: string): string | undefined {
-  const { parse, expected } = POLICIES[field];
-  if (field === 'weights' && DOUBLE_EQUALS.test(text)) {
+export function policyProblem(row: Policy, text: string): string | undefined {
+  if (row === POLICIES.weights && DOUBLE_EQUALS.test(text)) {
     return 'expected one "=" in a selector, such as node=host-a:0';
   }
-  return text === NO_POLICY || parse(text) !== undefined ? undefined : `expected ${expected}`;
+  const isValid = text === NO_POLICY || row.parse(text) !== undefined;
+  return isValid ? undefined : `expected ${row.expected}`;
 }
 
 /** Checks whether a service label is `weft.weight` with one number, which only a container uses. */
 export function isContainerWeight(label: string, text: string): boolean {
-  return label === policyLabel('weights') && /^\d+$/.test(text);
+  return label === POLICIES.weights.label && /^\d+$/.test(text);
 }
 
-/** Reads the policies from a service's labels. Skips invalid values, which older versions stored. */
+/** Reads one policy from a service's labels. Skips an invalid value, which older versions stored. */
+export function readPolicy<T>({ label, parse }: Policy<T>, labels: Labels = {}): T | undefined {
+  const text = labels[label];
+  return text === undefined ? undefined : parse(text);
+}
+
 export function readPolicies(labels: Labels = {}): ServicePolicies {
-  const policies: Partial<Record<PolicyField, unknown>> = {};
-  for (const [index, field] of POLICY_FIELDS.entries()) {
-    const text = labels[POLICY_LABELS[index] ?? ''];
-    if (text === undefined || text === NO_POLICY) continue;
-    const value = POLICIES[field].parse(text);
+  const policies: Record<string, unknown> = {};
+  for (const [field, row] of POLICY_ENTRIES) {
+    const value = readPolicy(row, labels);
     if (value !== undefined) policies[field] = value;
   }
-  return policies as ServicePolicies;
+  return policies;
 }
 
 /** Lists the policies that have no effect without another policy, each with the missing flag. */
-export function unusedPolicies(
-  policies: ServicePolicies,
-): { readonly field: PolicyField; readonly needed: string }[] {
-  const range = 'a range, such as --replicas 0..10';
-  const needs = [
-    ['clientTimeoutMs', policies.balance === 'client', '--balance client'],
-    ['targetConnections', policies.replicas !== undefined, range],
-    ['scaleDownDelayMs', policies.replicas !== undefined, range],
-    ['canaryTimeMs', policies.canaryShare !== undefined, 'a share, such as --canary 10%'],
-  ] as const;
-  return needs.flatMap(([field, isUsed, needed]) =>
-    isUsed || policies[field] === undefined ? [] : { field, needed },
-  );
-}
-
-/** Checks whether a service's labels set any policy. */
-export function hasPolicies(labels: Labels | undefined): boolean {
-  return Object.keys(readPolicies(labels)).length > 0;
+export function unusedPolicies(labels: Labels = {}): { row: Policy; hint: string }[] {
+  const policies: Readonly<Record<string, unknown>> = readPolicies(labels);
+  return POLICY_ENTRIES.flatMap(([field, row]) => {
+    if (policies[field] === undefined || row.requires === undefined) return [];
+    const { field: other, value, hint } = row.requires;
+    const isMet = value === undefined ? other in policies : policies[other] === value;
+    return isMet ? [] : { row, hint };
+  });
 }
 
 /** Returns the time for which a SYN waits. A service that scales to zero holds SYNs by default. */
 export function holdMsOf({ holdMs, replicas }: ServicePolicies): number {
   return holdMs ?? (replicas?.min === 0 ? FROM_ZERO_HOLD_MS : 0);
-}
-
-function durationPolicy(name: string, min: string, max: string): Policy<number> {
-  const [minNs = 0, maxNs = 0] = [min, max].map(parseDurationNs);
-  return {
-    name,
-    expected: `a duration from ${min} to ${max}`,
-    parse: (text) => {
-      const ns = parseDurationNs(text) ?? Number.NaN;
-      return ns >= minNs && ns <= maxNs ? Math.ceil(ns / NANOSECONDS_PER_MS) : undefined;
-    },
-  };
-}
-
-function switchPolicy(name: string): Policy<boolean> {
-  return { name, expected: 'on or off', parse: (text) => SWITCHES.get(text) };
 }
 
 function parseInteger(text: string | undefined, min: number, max: number): number | undefined {

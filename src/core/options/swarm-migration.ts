@@ -1,8 +1,7 @@
 import type { Labels } from '../docker-api.ts';
+import { type OptionRow, oneOf } from './option.ts';
 
-/** Service label that links a service to its predecessor in a Docker Swarm on the same hosts. */
 export const MIGRATION_LABEL = 'weft.migration';
-/** Service label that holds the predecessor's name, if that name differs from the service's. */
 export const MIGRATION_SOURCE_LABEL = 'weft.migration.from';
 
 /**
@@ -11,6 +10,21 @@ export const MIGRATION_SOURCE_LABEL = 'weft.migration.from';
  * - `takeover`: the service's own tasks get all new flows, also those to the published ports.
  */
 export const MIGRATION_PHASES = ['standby', 'takeover'] as const;
+
+export const MIGRATION_OPTIONS: readonly OptionRow[] = [
+  {
+    label: MIGRATION_LABEL,
+    ...oneOf(...MIGRATION_PHASES),
+    help: 'Phase of the migration from a service of a Docker Swarm on the same hosts',
+    gate: { feature: 'swarm-migration' },
+  },
+  {
+    label: MIGRATION_SOURCE_LABEL,
+    expected: 'a name',
+    help: 'Name of the service in the Swarm, if it differs',
+    gate: undefined,
+  },
+];
 
 /** Link from a service to its predecessor in a Docker Swarm. */
 export interface Migration {

@@ -22,7 +22,6 @@ export type RuleList = keyof typeof RULE_LABELS;
 
 /** Network option that refuses every flow that no rule allows. `trial` only counts such flows. */
 export const DENY_BY_DEFAULT_OPTION = 'weft.deny-by-default';
-export const DENY_BY_DEFAULT_VALUES = ['true', 'false', 'trial'] as const;
 
 /** Default of a network that is not open. */
 export type DenyByDefault = 'enforced' | 'trial';

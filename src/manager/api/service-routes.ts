@@ -1,4 +1,5 @@
 import type { Context, Hono } from 'hono';
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import {
   isIngressPort,
   modeOf,
@@ -27,7 +28,6 @@ import {
 import { accessWarnings, emptyListWarnings } from '../parts/access/access-warnings.ts';
 import { scalingWarnings } from '../parts/rebalancing/scaling-warnings.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions, serviceLabelWarnings } from '../spec/unknown-names.ts';
 import { hasRuntime } from '../state/cluster.ts';

@@ -2,6 +2,7 @@ import type { Hono } from 'hono';
 import type { Task, TaskNetwork, TaskState, TaskStatus } from '../../core/docker-api.ts';
 import type { TaskEjection } from '../../core/ejection.ts';
 import { engineTaskSpec, withoutZeros } from '../../core/engine-spec.ts';
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import type { PortConfig } from '../../core/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import {
@@ -13,7 +14,6 @@ import {
 } from '../../protocol/http/query-filters.ts';
 import { type PortAssignment, TASK_STATES } from '../../protocol/session-protocol.ts';
 import { isOutdated } from '../orchestration/slots.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { findNode, findService, findTask, taskName } from '../state/lookup.ts';
 import type { NetworkRecord, TaskRecord } from '../state/records.ts';

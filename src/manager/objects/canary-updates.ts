@@ -1,7 +1,7 @@
 // Start and end of canary updates. During a canary, `ServiceRecord.previous` stays the spec of the
 // old tasks, whatever else changes. A canary task shares its slot with an old task.
 
-import { policyLabel, readPolicies } from '../../core/options/service-policies.ts';
+import { POLICIES, readPolicies } from '../../core/options/service-policies.ts';
 import { isIngressPort, replicasOf } from '../../core/service-spec.ts';
 import type { CanaryAssignment } from '../../protocol/balancing-protocol.ts';
 import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
@@ -138,7 +138,7 @@ function started(service: ServiceRecord, canary: CanaryRecord, nowMs: number): S
 function refuseBreakingChange(old: CanaryRecord, { spec, networkIds, ports }: ServiceRecord): void {
   const refuse = (change: string, field: string): never => {
     throw invalid(
-      `Cannot run a canary of service ${spec.Name}: the update ${change}, which the old tasks need, expected that change in an update with ${policyLabel('canaryShare')}=none`,
+      `Cannot run a canary of service ${spec.Name}: the update ${change}, which the old tasks need, expected that change in an update with ${POLICIES.canaryShare.label}=none`,
       field,
     );
   };

@@ -1,7 +1,7 @@
 import { hasSameAccess } from '../../core/options/access-labels.ts';
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import { type PortConfig, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
 import { findOverridingContainer } from './discovered-access.ts';

@@ -1,14 +1,15 @@
+import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
 import {
   HOST_CONFIG_LABELS,
+  HOST_OPTIONS,
   type HostConfig,
-  PRIVILEGED_SERVICES_LABEL,
   parseHostConfig,
 } from '../../core/options/host-config-labels.ts';
 import { HostConfigError } from '../../core/options/host-config-values.ts';
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import { isIngressPort, type ServiceSpec } from '../../core/service-spec.ts';
 import { invalid, type ManagerError } from '../../protocol/http/manager-error.ts';
 import { overlaysOf, predefinedNetworksOf } from '../spec/predefined-networks.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import { needsNewTasks } from '../spec/service-rules.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -37,7 +38,7 @@ export function admitHostOptions(view: StateView, spec: ServiceSpec, stored: Sto
   const isProcess = runtimeOf(spec.Labels) === 'process';
   const isInert = hasPlainLabels(spec, stored) && !(isAllowed && changesTasks && !isProcess);
   const config = isInert ? {} : parseLabels(spec);
-  const [label] = Object.keys(config).map((key) => HOST_CONFIG_LABELS[key as keyof HostConfig]);
+  const [label] = Object.keys(config).map((key) => HOST_OPTIONS[key as keyof HostConfig].label);
   if (label !== undefined && isProcess) {
     throw refusal(label, 'only containers have host options, and this service runs processes');
   }
@@ -63,9 +64,7 @@ function hasPlainLabels(spec: ServiceSpec, stored: Stored): boolean {
   if (stored.spec === undefined || stored.hasHostOptions === true) return false;
   const before = stored.spec.TaskTemplate.ContainerSpec.Labels ?? {};
   const after = spec.TaskTemplate.ContainerSpec.Labels ?? {};
-  return Object.values(HOST_CONFIG_LABELS).every(
-    (name) => !after[name] || after[name] === before[name],
-  );
+  return HOST_CONFIG_LABELS.every((name) => !after[name] || after[name] === before[name]);
 }
 
 function parseLabels({ TaskTemplate }: ServiceSpec): HostConfig {

@@ -1,7 +1,8 @@
 import type { Random } from '../../core/capabilities.ts';
 import type { IpamConfig } from '../../core/docker-api.ts';
-import { MULTICAST_OPTION, multicastOf } from '../../core/options/network-options.ts';
-import { DENY_BY_DEFAULT_OPTION, denyByDefaultOf } from '../../core/options/traffic-rules.ts';
+import { MULTICAST_OPTION, NETWORK_OPTION_ROWS } from '../../core/options/network-options.ts';
+import { gatedOptions } from '../../core/options/option-tables.ts';
+import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { type HostRoute, POOL_SUBNET_PREFIX_IPV6 } from '../../ipam/address-space.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import {
@@ -71,8 +72,7 @@ export function createNetwork(
   const spec = withoutUnusedSubnets(request);
   const name = spec.Name;
   refuseKinds(draft, spec);
-  admitDefault(draft, spec);
-  admitMulticast(draft, spec);
+  admitOptions(draft, spec);
   if (PREDEFINED_NAMES.includes(name)) {
     throw new ManagerError(
       { code: 'FORBIDDEN' },
@@ -119,26 +119,22 @@ export function setDenyByDefault(
   value: string,
   nowMs: number,
 ): void {
-  const Options = { ...network.spec.Options, [DENY_BY_DEFAULT_OPTION]: value };
-  const spec = { ...network.spec, Options };
-  admitDefault(draft, spec);
+  const Options = { [DENY_BY_DEFAULT_OPTION]: value };
+  admitOptions(draft, { Name: network.spec.Name, Options });
+  const spec = { ...network.spec, Options: { ...network.spec.Options, ...Options } };
   draft.save('networks', { ...network, spec, updatedAtMs: nowMs });
 }
 
-function admitMulticast(view: StateView, { Name, Options, Ingress }: NetworkCreate): void {
-  if (multicastOf(Options) === undefined) return;
-  if (Ingress === true) {
-    throw invalid(
-      `Cannot use ${MULTICAST_OPTION}=true on the ingress network: expected an ordinary network`,
-      'Options',
-    );
+function admitOptions(view: StateView, { Name, Options, Ingress }: NetworkCreate): void {
+  for (const { label, gate, action } of gatedOptions(NETWORK_OPTION_ROWS, Options)) {
+    if (label === MULTICAST_OPTION && Ingress === true) {
+      throw invalid(
+        `Cannot use ${label}=true on the ingress network: expected an ordinary network`,
+        'Options',
+      );
+    }
+    requireFeature(view.all('nodes'), gate.feature, action?.(Name) ?? `use the option ${label}`);
   }
-  requireFeature(view.all('nodes'), 'multicast', `enable multicast on network ${Name}`);
-}
-
-function admitDefault(view: StateView, { Name, Options }: NetworkCreate): void {
-  if (denyByDefaultOf(Options) === undefined) return;
-  requireFeature(view.all('nodes'), 'traffic-rules', `make network ${Name} deny by default`);
 }
 
 /**

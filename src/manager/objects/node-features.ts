@@ -1,10 +1,12 @@
 // Clusters upgrade node by node, and an older weft ignores the settings that it does not know. The
 // manager therefore refuses a change while a node would ignore that change.
 
-import { multicastOf } from '../../core/options/network-options.ts';
-import { hasPolicies, REBALANCE_LABEL } from '../../core/options/service-policies.ts';
+import type { Labels } from '../../core/docker-api.ts';
+import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
+import { gatedOptions, OPTIONS, type OptionHolder } from '../../core/options/option-tables.ts';
+import { FEATURE_NAMES, type NodeFeature } from '../../core/options/version-gates.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
-import type { NodeDescription, NodeFeature } from '../../protocol/session-protocol.ts';
+import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import { isTemplate } from '../spec/content-spec.ts';
 import { hasFullTemplates } from '../spec/templates.ts';
 import type { StateView } from '../state/cluster-state.ts';
@@ -15,19 +17,11 @@ import { floatingAddressesOf, floatingRanges } from './floating-index.ts';
 import { hasHostConfig } from './granted-options.ts';
 import { managersOf } from './managers.ts';
 
-/** Names of the features in error messages. */
-const NAMES: Readonly<Record<NodeFeature, string>> = {
-  'address-interfaces': 'floating addresses on a named interface',
-  'floating-addresses': 'floating addresses',
-  balancing: 'load-balancing policies, canary updates and autoscaling',
-  'host-options': 'host options and the networks host and bridge',
-  'ingress-replacement': 'the replacement of the ingress network',
-  multicast: 'multicast',
-  'rule-confirmation': 'the confirmation of traffic rules',
-  'swarm-migration': 'the migration from Docker Swarm',
-  templates: 'template functions and drivers',
-  'traffic-rules': 'traffic rules and restricted ports',
-};
+/**
+ * Features whose labels say nothing about their use. Only a record or its mark puts them into
+ * effect, because an older version may have stored the same labels as plain ones.
+ */
+const RECORDED: readonly NodeFeature[] = ['floating-addresses', 'host-options', 'traffic-rules'];
 
 /** Checks whether a node's version of weft has a feature. */
 export function hasFeature({ features }: NodeDescription, feature: NodeFeature): boolean {
@@ -48,7 +42,7 @@ export function requireFeature(
   for (const { description, hasLeft } of nodes) {
     if (hasLeft === true || hasFeature(description, feature)) continue;
     throw preconditionFailed(
-      `Cannot ${action}: node ${description.hostname} runs an older weft, expected an upgrade of that node for ${NAMES[feature]}`,
+      `Cannot ${action}: node ${description.hostname} runs an older weft, expected an upgrade of that node for ${FEATURE_NAMES[feature]}`,
     );
   }
 }
@@ -72,20 +66,33 @@ export function requireManagerFeature(view: StateView, feature: NodeFeature, act
 export function requireAbleToLead(view: StateView, description: NodeDescription): void {
   const check = (feature: NodeFeature, user: string): void =>
     requireFeature([{ description }], feature, `add a manager to a cluster with ${user}`);
+  const checkOptions = (holder: OptionHolder, labels: Labels | undefined, user: string): void => {
+    for (const { gate } of gatedOptions(OPTIONS[holder], labels)) {
+      // A migration checks the nodes only when it starts.
+      if (RECORDED.includes(gate.feature) || gate.feature === 'swarm-migration') continue;
+      check(gate.feature, user);
+    }
+  };
   for (const { spec, hasHostOptions = false } of view.all('services')) {
     const user = `service ${spec.Name}`;
-    if (hasPolicies(spec.Labels)) check('balancing', user);
+    checkOptions('service', spec.Labels, user);
+    checkOptions('container', spec.TaskTemplate.ContainerSpec.Labels, user);
     if (hasFullTemplates(spec.TaskTemplate.ContainerSpec)) check('templates', user);
     if (hasHostConfig({ spec: spec.TaskTemplate, hasHostOptions })) check('host-options', user);
   }
-  if (view.get(CLUSTER_KEY)?.labels?.[REBALANCE_LABEL] === 'on') check('balancing', 'rebalancing');
+  for (const { label, noun, gate } of gatedOptions(
+    CLUSTER_OPTIONS,
+    view.get(CLUSTER_KEY)?.labels,
+  )) {
+    check(gate.feature, noun ?? label);
+  }
   const [floating] = floatingRanges(view);
   if (floating !== undefined) check('floating-addresses', floating.holder);
   for (const { device } of [...floatingAddressesOf(view), ...view.all('address-pools')]) {
     if (device !== undefined) check('address-interfaces', `floating addresses on ${device}`);
   }
   for (const { name, spec } of view.all('networks')) {
-    if (multicastOf(spec.Options) !== undefined) check('multicast', `network ${name}`);
+    checkOptions('network', spec.Options, `network ${name}`);
   }
   const limit = findAccessLimit(view);
   if (limit !== undefined) check('traffic-rules', limit);

@@ -1,5 +1,5 @@
 import { describeOffset, shortDuration } from '../../core/durations.ts';
-import { graceTimesOf } from '../../core/options/grace-times.ts';
+import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { describeRecovery, type Recovery } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';

@@ -3,10 +3,10 @@
 import { nearestName } from '../../core/nearest-name.ts';
 import {
   NO_POLICY,
+  POLICIES,
   POLICY_WARNING,
-  type PolicyField,
+  type Policy,
   type Preference,
-  policyLabel,
   readPolicies,
   unusedPolicies,
   type WeightRule,
@@ -24,17 +24,16 @@ export function policyWarnings(
   { spec }: ServiceRecord,
   before?: ServiceRecord,
 ): string[] {
-  const policies = readPolicies(spec.Labels);
+  const { prefer, weights = [] } = readPolicies(spec.Labels);
   const nodes = [...view.all('nodes')];
-  const reasons: (readonly [PolicyField, string | undefined])[] = [
-    ['prefer', preferenceMiss(nodes, policies.prefer)],
-    ...(policies.weights ?? []).map((rule) => ['weights', weightMiss(nodes, rule)] as const),
-    ...unusedPolicies(policies).map(({ field, needed }) => [field, `it needs ${needed}`] as const),
+  const reasons: (readonly [Policy, string | undefined])[] = [
+    [POLICIES.prefer, preferenceMiss(nodes, prefer)],
+    ...weights.map((rule) => [POLICIES.weights, weightMiss(nodes, rule)] as const),
+    ...unusedPolicies(spec.Labels).map(({ row, hint }) => [row, `it needs ${hint}`] as const),
   ];
-  const warnings = reasons.flatMap(([field, reason]) => {
-    const label = policyLabel(field);
+  const warnings = reasons.flatMap(([{ label }, reason]) => {
     if (reason === undefined || spec.Labels?.[label] === before?.spec.Labels?.[label]) return [];
-    const subject = field === 'weights' ? `a rule of ${label}` : label;
+    const subject = label === POLICIES.weights.label ? `a rule of ${label}` : label;
     return `${POLICY_WARNING}${subject} of service ${spec.Name} has no effect: ${reason}`;
   });
   return [...new Set(warnings)];

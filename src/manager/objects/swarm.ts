@@ -1,7 +1,8 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
-import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
+import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
+import { gatedOptions } from '../../core/options/option-tables.ts';
 import { preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { ClusterSpec } from '../spec/cluster-spec.ts';
 import { checkReservedLabels } from '../spec/reserved-labels.ts';
@@ -44,12 +45,10 @@ export interface ClusterChange {
 export function updateCluster(draft: Draft, change: ClusterChange): void {
   const cluster = clusterOf(draft);
   checkReservedLabels('cluster', change.spec.labels, cluster.labels);
-  // An older leader would stop the old task of a move before the new task serves.
-  if (
-    change.spec.labels?.[REBALANCE_LABEL] === 'on' &&
-    cluster.labels?.[REBALANCE_LABEL] !== 'on'
-  ) {
-    requireManagerFeature(draft, 'balancing', 'turn rebalancing on');
+  const before = gatedOptions(CLUSTER_OPTIONS, cluster.labels);
+  for (const option of gatedOptions(CLUSTER_OPTIONS, change.spec.labels)) {
+    if (before.includes(option)) continue;
+    requireManagerFeature(draft, option.gate.feature, `turn ${option.noun ?? option.label} on`);
   }
   const fresh = newTokenSecrets(change.random);
   const tokenSecrets = { ...cluster.tokenSecrets };

@@ -1,10 +1,10 @@
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import type { Placement } from '../../core/service-spec.ts';
 import { meetsPlacement } from '../../protocol/constraints.ts';
 import { isProtected } from '../objects/access-limits.ts';
 import { hasHostConfig } from '../objects/granted-options.ts';
 import { hasFeature } from '../objects/node-features.ts';
 import { portName } from '../objects/port-allocation.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import { hasRuntime } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { TaskRecord } from '../state/records.ts';

@@ -1,32 +1,32 @@
 import { toBase64 } from '../../core/base64.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import { graceTimesOf } from '../../core/options/grace-times.ts';
+import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { multicastOf } from '../../core/options/network-options.ts';
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import { readPolicies } from '../../core/options/service-policies.ts';
 import { migrationOf } from '../../core/options/swarm-migration.ts';
 import { denyByDefaultOf } from '../../core/options/traffic-rules.ts';
+import { NODE_FEATURES } from '../../core/options/version-gates.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
 import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
-import {
-  type AssignmentChange,
-  type AssignmentSet,
-  type CertificateAssignment,
-  type ContentAssignment,
-  type LivenessAssignment,
-  type NetworkAssignment,
-  NODE_FEATURES,
-  type NodeAssignment,
-  type ServiceAssignment,
-  type TaskAssignment,
+import type {
+  AssignmentChange,
+  AssignmentSet,
+  CertificateAssignment,
+  ContentAssignment,
+  LivenessAssignment,
+  NetworkAssignment,
+  NodeAssignment,
+  ServiceAssignment,
+  TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
 import { FloatingAssignments } from '../parts/floating/floating-assignments.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { hostReachOf } from '../state/cluster.ts';
 import type { ClusterState, StateView } from '../state/cluster-state.ts';

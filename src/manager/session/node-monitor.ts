@@ -1,5 +1,5 @@
 import type { CancelSchedule, Clock, Log, Schedule } from '../../core/capabilities.ts';
-import { graceTimesOf } from '../../core/options/grace-times.ts';
+import { graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
 import { heartbeatMsOf } from '../state/cluster.ts';

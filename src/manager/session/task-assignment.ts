@@ -1,4 +1,5 @@
 import type { ContainerSpec, HealthConfig } from '../../core/container-spec.ts';
+import { runtimeOf } from '../../core/options/runtimes.ts';
 import { argvOf, type TaskSpec } from '../../core/service-spec.ts';
 import { millisecondsOf } from '../../protocol/common-spec.ts';
 import type {
@@ -10,7 +11,6 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { isArriving } from '../orchestration/task-moves.ts';
-import { runtimeOf } from '../spec/runtimes.ts';
 import { parseSignal } from '../spec/signals.ts';
 import { filesOf } from '../spec/task-files.ts';
 import { taskName } from '../state/lookup.ts';

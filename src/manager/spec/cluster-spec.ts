@@ -1,9 +1,7 @@
 import { z } from 'zod';
 import type { SwarmSpec } from '../../core/docker-api.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
-import { GRACE_SETTINGS, parseGraceMs } from '../../core/options/grace-times.ts';
-import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/host-config-labels.ts';
-import { REBALANCE_LABEL } from '../../core/options/service-policies.ts';
+import { CLUSTER_OPTIONS } from '../../core/options/cluster-labels.ts';
 import { CERTIFICATE_LIFE_MIN_MS, CERTIFICATE_LIFE_MS } from '../../pki/certificate-life.ts';
 import {
   flagSchema,
@@ -33,12 +31,6 @@ export const HEARTBEAT_MS = 5_000;
 
 /** Name of every cluster. swarmkit allows no other name (`manager/state/store/clusters.go`). */
 export const CLUSTER_NAME = 'default';
-
-/**
- * Cluster label that controls whether hosts can reach endpoints on overlays: `on` (default) or
- * `off`. The setting is a label so that updates by the docker CLI preserve it.
- */
-export const HOST_REACH_LABEL = 'weft.host-reach';
 
 /** Default Raft settings of Docker Swarm (swarmkit `api/defaults`, `ca/config.go`). */
 const RAFT = {
@@ -136,15 +128,14 @@ export function readClusterSpec(request: ClusterSpecRequest): ClusterSpec {
   if ((CAConfig.ExternalCAs ?? []).length > 0) {
     throw notAvailable('CAConfig.ExternalCAs cannot be set: weft signs certificates itself');
   }
-  for (const name of [HOST_REACH_LABEL, PRIVILEGED_SERVICES_LABEL, REBALANCE_LABEL]) {
-    const value = Labels[name];
-    if (value === undefined || value === 'on' || value === 'off') continue;
+  for (const { label, parse, expected } of CLUSTER_OPTIONS) {
+    const value = Labels[label];
+    if (value === undefined || parse(value) !== undefined) continue;
     throw invalid(
-      `Invalid Labels["${name}"]: expected "on" or "off"; ${JSON.stringify(value)} was given`,
+      `Invalid Labels["${label}"]: expected ${expected}; ${JSON.stringify(value)} was given`,
       'Labels',
     );
   }
-  checkGraceTimes(Labels);
   return {
     labels: Labels,
     taskHistoryLimit: historyLimit(Orchestration.TaskHistoryRetentionLimit),
@@ -203,17 +194,6 @@ export function mergeSpecs(current: SwarmSpec, request: ClusterSpecRequest): Swa
 /** Drops the fields with zero values, which Go clients send in place of absent fields. */
 function givenFields(fields: object = {}): object {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value));
-}
-
-function checkGraceTimes(labels: Readonly<Record<string, string>>): void {
-  for (const setting of Object.values(GRACE_SETTINGS)) {
-    const value = labels[setting.label];
-    if (value === undefined || parseGraceMs(setting, value) !== undefined) continue;
-    throw invalid(
-      `Invalid Labels["${setting.label}"]: expected a duration from 0s to ${setting.max} in h, m, s or ms; ${JSON.stringify(value)} was given`,
-      'Labels',
-    );
-  }
 }
 
 function historyLimit(limit = TASK_HISTORY_LIMIT): number {

@@ -6,22 +6,18 @@ import type {
   NetworkCreateRequest,
 } from '../../core/docker-api.ts';
 import {
+  DENY_BY_DEFAULT_SYNTAX,
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
   FAST_PATH_OPTION,
-  FAST_PATH_VALUES,
   HOST_REACH_OPTION,
-  HOST_REACH_VALUES,
   isMistypedOption,
   MTU_OPTION,
-  multicastProblem,
+  NETWORK_OPTION_ROWS,
   NETWORK_OPTIONS,
+  networkOptionProblem,
   VNI_OPTION,
 } from '../../core/options/network-options.ts';
-import {
-  DENY_BY_DEFAULT_OPTION,
-  DENY_BY_DEFAULT_VALUES,
-} from '../../core/options/traffic-rules.ts';
 import { cStringSchema, flagSchema, labelsSchema, nameSchema } from '../../protocol/common-spec.ts';
 import { closedObject } from '../../protocol/http/closed-object.ts';
 import { refusedAs } from '../../protocol/http/engine-messages.ts';
@@ -93,7 +89,10 @@ const ipamConfigSchema = z.strictObject({
     .exactOptional(),
 });
 
-const denyByDefaultSchema = z.enum(DENY_BY_DEFAULT_VALUES, 'expected "true", "false" or "trial"');
+const denyByDefaultSchema = z.enum(
+  DENY_BY_DEFAULT_SYNTAX.choices,
+  `expected ${DENY_BY_DEFAULT_SYNTAX.expected}`,
+);
 
 /** Schema of the body of `POST /weft/networks/{id}/update`. */
 export const networkUpdateSchema: z.ZodType<{ readonly DenyByDefault: string }> = closedObject({
@@ -111,17 +110,18 @@ const optionsSchema = z
         .string('expected a VXLAN network identifier as a string')
         .regex(/^(?:\d{1,8}(?:,\d{1,8})*)?$/, 'expected a VXLAN network identifier, such as "4100"')
         .exactOptional(),
-      [ENCRYPTED_OPTION]: z.string('expected a string').exactOptional(),
-      [DENY_BY_DEFAULT_OPTION]: denyByDefaultSchema.exactOptional(),
-      [FAST_PATH_OPTION]: z.enum(FAST_PATH_VALUES, 'expected "auto" or "off"').exactOptional(),
-      [HOST_REACH_OPTION]: z.enum(HOST_REACH_VALUES, 'expected "true" or "false"').exactOptional(),
+      ...Object.fromEntries(
+        NETWORK_OPTION_ROWS.flatMap(({ label, choices, expected }) =>
+          choices ? [[label, z.enum(choices, `expected ${expected}`).exactOptional()]] : [],
+        ),
+      ),
     },
     'expected a JSON object',
   )
   .catchall(z.string('expected a string'))
   .superRefine((options, context) => {
     for (const [name, input] of Object.entries(options)) {
-      const message = multicastProblem(name, options);
+      const message = networkOptionProblem(name, input, options);
       if (message !== undefined) context.addIssue({ code: 'custom', path: [name], message, input });
     }
     for (const name of Object.keys(options).filter(isMistypedOption)) {
@@ -201,7 +201,7 @@ export function networkWarnings(spec: NetworkCreate): string[] {
     ),
   ];
   const encrypted = Options[ENCRYPTED_OPTION];
-  if (encrypted !== undefined && ENCRYPTED_VALUES.every((value) => value !== encrypted)) {
+  if (encrypted !== undefined && !ENCRYPTED_VALUES.includes(encrypted)) {
     warnings.push(`option encrypted turns encryption on, even with the value ${quote(encrypted)}`);
   }
   if (encrypted !== undefined && Options[FAST_PATH_OPTION] === 'auto') {

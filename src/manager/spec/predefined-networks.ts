@@ -1,5 +1,5 @@
 import { findPredefined, type PredefinedNetwork } from '../../core/engine-networks.ts';
-import { HOST_CONFIG_LABELS } from '../../core/options/host-config-labels.ts';
+import { HOST_OPTIONS } from '../../core/options/host-config-labels.ts';
 import type { ServiceSpec, TaskSpec } from '../../core/service-spec.ts';
 
 export function predefinedNetworksOf({ Networks = [] }: TaskSpec): PredefinedNetwork[] {
@@ -14,7 +14,7 @@ export function overlaysOf({ TaskTemplate: { Networks = [] } }: ServiceSpec): st
 /** Checks whether a service's containers share the network namespace of their host. */
 export function usesHostNetwork(task: TaskSpec): boolean {
   return (
-    task.ContainerSpec.Labels?.[HOST_CONFIG_LABELS.networkMode] === 'host' ||
+    task.ContainerSpec.Labels?.[HOST_OPTIONS.networkMode.label] === 'host' ||
     predefinedNetworksOf(task).some(({ name }) => name === 'host')
   );
 }

@@ -1,62 +1,33 @@
 import type { Labels } from '../../core/docker-api.ts';
 import { nearestName } from '../../core/nearest-name.ts';
 import {
-  ACCESS_LABELS,
   LABEL_WARNING,
   looksLikeSetting,
   protectiveNameOf,
 } from '../../core/options/access-labels.ts';
-import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
-import { GRACE_SETTINGS } from '../../core/options/grace-times.ts';
-import {
-  HOST_CONFIG_LABELS,
-  PRIVILEGED_SERVICES_LABEL,
-} from '../../core/options/host-config-labels.ts';
+import { HOST_REACH_LABEL } from '../../core/options/cluster-labels.ts';
+import { HOST_OPTIONS } from '../../core/options/host-config-labels.ts';
 import { ENCRYPTED_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
-import {
-  isContainerWeight,
-  POLICY_LABELS,
-  REBALANCE_LABEL,
-} from '../../core/options/service-policies.ts';
-import { MIGRATION_LABEL, MIGRATION_SOURCE_LABEL } from '../../core/options/swarm-migration.ts';
+import { OPTIONS } from '../../core/options/option-tables.ts';
+import { isContainerWeight } from '../../core/options/service-policies.ts';
 import { invalid } from '../../protocol/http/manager-error.ts';
-import { HOST_REACH_LABEL } from './cluster-spec.ts';
 import { checkMigrationLabel } from './migration-rules.ts';
-import { RUNTIME_LABEL } from './runtimes.ts';
-
-/** Label that marks a discovered service, which weft creates from the labels of containers. */
-export const LABELLED_LABEL = 'weft.labelled';
 
 /** Kind of an object that has labels. */
 type Kind = 'cluster' | 'config' | 'container' | 'network' | 'node' | 'secret' | 'service';
 
 /** Protective settings besides the rules and the restricted ports. */
-const PROTECTIVE_NAMES = [HOST_REACH_LABEL, `weft.${ENCRYPTED_OPTION}`, 'weft.security-opt'];
+const PROTECTIVE_NAMES = [
+  HOST_REACH_LABEL,
+  `weft.${ENCRYPTED_OPTION}`,
+  HOST_OPTIONS.securityOpt.label,
+];
 
 /** Labels in the `weft.` namespace that each kind of object supports. */
 const KNOWN_LABELS: Readonly<Partial<Record<Kind, readonly string[]>>> = {
-  cluster: [
-    HOST_REACH_LABEL,
-    PRIVILEGED_SERVICES_LABEL,
-    REBALANCE_LABEL,
-    ...Object.values(GRACE_SETTINGS).map(({ label }) => label),
-  ],
-  container: [
-    'weft.service',
-    'weft.network',
-    'weft.port',
-    'weft.weight',
-    ...Object.values(HOST_CONFIG_LABELS),
-  ],
-  service: [
-    RUNTIME_LABEL,
-    LABELLED_LABEL,
-    MIGRATION_LABEL,
-    MIGRATION_SOURCE_LABEL,
-    ADDRESS_LABEL,
-    ...ACCESS_LABELS,
-    ...POLICY_LABELS,
-  ],
+  cluster: OPTIONS.cluster.map(({ label }) => label),
+  container: OPTIONS.container.map(({ label }) => label),
+  service: OPTIONS.service.map(({ label }) => label),
 };
 
 const ALL_NAMES = [...Object.values(KNOWN_LABELS).flat(), ...NETWORK_OPTIONS];

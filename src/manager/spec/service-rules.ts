@@ -1,4 +1,5 @@
 import { engineSpec } from '../../core/engine-spec.ts';
+import { RUNTIME_LABEL, RUNTIME_OPTION, runtimeOf } from '../../core/options/runtimes.ts';
 import {
   isIngressPort,
   isJob,
@@ -10,7 +11,6 @@ import { invalid, ManagerError } from '../../protocol/http/manager-error.ts';
 import { checkDockerSpec } from './docker-rules.ts';
 import { overlaysOf, usesHostNetwork } from './predefined-networks.ts';
 import { checkProcessSpec } from './process-rules.ts';
-import { RUNTIME_LABEL, RUNTIMES, runtimeOf } from './runtimes.ts';
 import { checkFileTargets } from './task-files.ts';
 import { checkContainerTemplates } from './template-rules.ts';
 
@@ -70,9 +70,9 @@ function showCpus(nanoCpus: number): string {
 
 function checkRuntime(spec: ServiceSpec): void {
   const label = spec.Labels?.[RUNTIME_LABEL];
-  if (label !== undefined && !RUNTIMES.some((runtime) => runtime === label)) {
+  if (label !== undefined && RUNTIME_OPTION.parse(label) === undefined) {
     throw invalid(
-      `Invalid Labels["${RUNTIME_LABEL}"]: expected "process" or "docker", "${label}" was given`,
+      `Invalid Labels["${RUNTIME_LABEL}"]: expected ${RUNTIME_OPTION.expected}, "${label}" was given`,
       'Labels',
     );
   }

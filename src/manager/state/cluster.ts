@@ -1,6 +1,7 @@
+import { HOST_REACH_LABEL } from '../../core/options/cluster-labels.ts';
+import type { RuntimeKind } from '../../core/options/runtimes.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
-import type { RuntimeKind } from '../../protocol/session-protocol.ts';
-import { HEARTBEAT_MS, HOST_REACH_LABEL } from '../spec/cluster-spec.ts';
+import { HEARTBEAT_MS } from '../spec/cluster-spec.ts';
 import type { StateView } from './cluster-state.ts';
 import { CLUSTER_KEY } from './record-keys.ts';
 import type { ClusterRecord, NodeRecord } from './records.ts';

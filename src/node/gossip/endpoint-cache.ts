@@ -1,6 +1,6 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { z } from 'zod';
-import { type GraceTimes, graceTimesOf } from '../../core/options/grace-times.ts';
+import { type GraceTimes, graceTimesOf } from '../../core/options/cluster-labels.ts';
 import { Serial } from '../../core/serial.ts';
 import type { Json } from '../../core/store.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';

@@ -2,19 +2,11 @@ import { findPredefined } from '../../core/engine-networks.ts';
 import {
   ENCRYPTED_OPTION,
   ENCRYPTED_VALUES,
-  FAST_PATH_OPTION,
-  FAST_PATH_VALUES,
-  HOST_REACH_OPTION,
-  HOST_REACH_VALUES,
   isMistypedOption,
   MTU_OPTION,
-  multicastProblem,
   NETWORK_OPTIONS,
+  networkOptionProblem,
 } from '../../core/options/network-options.ts';
-import {
-  DENY_BY_DEFAULT_OPTION,
-  DENY_BY_DEFAULT_VALUES,
-} from '../../core/options/traffic-rules.ts';
 import type { NetworkAttachment } from '../../core/service-spec.ts';
 import type { NetworkRequest } from '../api-objects.ts';
 import { dnsNameProblem, scopedName, stackLabels } from '../namespace.ts';
@@ -129,21 +121,12 @@ function supportedOptions(
     const name = given.toLowerCase();
     const shown = JSON.stringify(value);
     const warn = (message: string) => network.warn(['driver_opts', given], message);
-    const problem = multicastProblem(name, lowered);
+    const problem = networkOptionProblem(name, value, lowered);
     if (problem !== undefined) {
       network.fail('driver_opts', `${given} is ${shown}: ${problem}`);
-    } else if (name === ENCRYPTED_OPTION && !ENCRYPTED_VALUES.some((each) => each === value)) {
+    } else if (name === ENCRYPTED_OPTION && !ENCRYPTED_VALUES.includes(value)) {
       warn(`is ${shown}, but any value turns encryption on: remove the option to turn it off`);
       supported[name] = 'true';
-    } else if (name === HOST_REACH_OPTION && !HOST_REACH_VALUES.some((each) => each === value)) {
-      network.fail('driver_opts', `${given} is ${shown}: expected "true" or "false"`);
-    } else if (name === FAST_PATH_OPTION && !FAST_PATH_VALUES.some((each) => each === value)) {
-      network.fail('driver_opts', `${given} is ${shown}: expected "auto" or "off"`);
-    } else if (
-      name === DENY_BY_DEFAULT_OPTION &&
-      !DENY_BY_DEFAULT_VALUES.some((each) => each === value)
-    ) {
-      network.fail('driver_opts', `${given} is ${shown}: expected "true", "false" or "trial"`);
     } else if (NETWORK_OPTIONS.includes(name)) {
       supported[name] = value;
     } else if (isMistypedOption(name)) {

@@ -1,12 +1,17 @@
 import type { Labels } from '../../core/docker-api.ts';
 import { isImageReference } from '../../core/image-syntax.ts';
 import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
+import {
+  RUNTIME_KEY,
+  RUNTIME_LABEL,
+  RUNTIMES,
+  type RuntimeKind,
+} from '../../core/options/runtimes.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../api-objects.ts';
 import {
   dnsNameProblem,
   IMAGE_LABEL,
   NAMESPACE_LABEL,
-  RUNTIME_LABEL,
   scopedName,
   stackLabels,
 } from '../namespace.ts';
@@ -15,7 +20,6 @@ import type { Project } from '../project.ts';
 import type { Section } from '../section.ts';
 import { nearestTo, textOf } from '../tree.ts';
 import { forProcess } from '../unsupported-fields.ts';
-import { convertAddresses } from './convert-addresses.ts';
 import { convertLogging, convertProcess, convertSandbox } from './convert-container.ts';
 import { convertConfigs, convertSecrets, type Definitions } from './convert-data.ts';
 import {
@@ -28,17 +32,8 @@ import {
 import { convertHostConfig, ignoreHostConfig, networkModeOf } from './convert-host-config.ts';
 import { convertMounts, type VolumeDefinition } from './convert-mounts.ts';
 import { convertAttachments, type Networks } from './convert-networks.ts';
-import { convertPolicies } from './convert-policies.ts';
+import { convertAddresses, convertPolicies, convertRules } from './convert-options.ts';
 import { convertPorts, type PortHolders } from './convert-ports.ts';
-import { convertRules } from './convert-rules.ts';
-
-/**
- * Compose extension field that selects whether services run as host processes or as containers.
- * Applies to one service or to the whole file.
- */
-export const RUNTIME_KEY = 'x-weft-runtime';
-const RUNTIMES = ['process', 'docker'] as const;
-export type Runtime = (typeof RUNTIMES)[number];
 
 /** Networks, secrets, configs and volumes of a stack that its services may refer to. */
 export interface StackObjects {
@@ -56,7 +51,7 @@ export interface StackObjects {
 export interface StackSettings {
   readonly project: Project;
   /** Runtime (host process or Docker container) for Compose services that select none. */
-  readonly runtime: Runtime | undefined;
+  readonly runtime: RuntimeKind | undefined;
   /** True if the cluster allows host options, such as `privileged` and `devices`. */
   readonly allowsHostConfig: boolean;
 }
@@ -68,12 +63,12 @@ export interface StackSettings {
 export interface ServicePlan {
   /** Name of the service in the Compose file, without the stack prefix. */
   readonly key: string;
-  readonly runtime: Runtime;
+  readonly runtime: RuntimeKind;
   readonly spec: ServiceSpec;
 }
 
 /** Reads the `x-weft-runtime` field of a Compose service or of the whole Compose file. */
-export function readRuntime(section: Section): Runtime | undefined {
+export function readRuntime(section: Section): RuntimeKind | undefined {
   return section.choice(RUNTIME_KEY, RUNTIMES);
 }
 
@@ -165,7 +160,7 @@ function checkDetached(service: Section): void {
 /** Converts the host options of a Compose service to container labels, or warns about them. */
 async function hostLabels(
   service: Section,
-  runtime: Runtime,
+  runtime: RuntimeKind,
   { project, allowsHostConfig }: StackSettings,
 ): Promise<Labels> {
   if (runtime === 'docker' && allowsHostConfig) return convertHostConfig(service, project);
@@ -196,7 +191,7 @@ function convertContainer(service: Section, objects: StackObjects, labels: Label
  * Selects whether a Compose service runs as a host process or a container. The `weft.runtime` label
  * overrides the service's `x-weft-runtime`, which overrides the file's top-level setting.
  */
-function runtimeOf(service: Section, ofFile: Runtime | undefined): Runtime {
+function runtimeOf(service: Section, ofFile: RuntimeKind | undefined): RuntimeKind {
   const label = textOf(nearestTo(service.node, ['deploy', 'labels', RUNTIME_LABEL]));
   const own = readRuntime(service);
   if (label === undefined || label === '') return own ?? ofFile ?? 'docker';
@@ -210,7 +205,7 @@ function runtimeOf(service: Section, ofFile: Runtime | undefined): Runtime {
   return found ?? 'docker';
 }
 
-function checkCommand(service: Section, runtime: Runtime, container: ContainerSpec): void {
+function checkCommand(service: Section, runtime: RuntimeKind, container: ContainerSpec): void {
   if (runtime === 'process' && !container.Command?.length && !container.Args?.length) {
     service.failWhole('command is missing: the process runtime needs a command or an entrypoint');
   }

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { graceTimesOf } from '../../../src/core/options/grace-times.ts';
+import { graceTimesOf } from '../../../src/core/options/cluster-labels.ts';
 import {
   type LivenessTimes,
   NodeLiveness,

@@ -4,7 +4,7 @@ import { deepEqual, equal, ok } from 'node:assert/strict';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { TCP_ACK, TCP_SYN } from '../../../src/core/net/packet.ts';
-import { graceTimesOf } from '../../../src/core/options/grace-times.ts';
+import { graceTimesOf } from '../../../src/core/options/cluster-labels.ts';
 import type { GossipEvent } from '../../../src/gossip/effects.ts';
 import { DesiredTables } from '../../../src/node/forwarding/desired-tables.ts';
 import { EndpointCache } from '../../../src/node/gossip/endpoint-cache.ts';

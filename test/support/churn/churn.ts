@@ -1,5 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../../src/core/capabilities.ts';
+import { SERVICE_LABEL } from '../../../src/core/options/discovery-labels.ts';
 import { BUSYBOX_IMAGE } from '../docker/docker-images.ts';
 import { eventually } from '../lab/cluster.ts';
 import { seededRandom } from '../sim/gossip-sim.ts';
@@ -17,7 +18,7 @@ import {
   type Slot,
   type Verb,
 } from './plan.ts';
-import { NETWORK_LABEL, SERVICE_LABEL } from './truth.ts';
+import { NETWORK_LABEL } from './truth.ts';
 
 /** File whose presence makes a container's health check fail. */
 const UNHEALTHY_FILE = '/tmp/ill';

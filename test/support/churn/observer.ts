@@ -1,3 +1,4 @@
+import { SERVICE_LABEL } from '../../../src/core/options/discovery-labels.ts';
 import type { EndpointReport } from '../../../src/features/diagnostics/endpoint-report.ts';
 import type { EngineCluster, EngineHost } from '../docker/engine-hosts.ts';
 import { readState } from '../lab/manager-state.ts';
@@ -7,7 +8,6 @@ import type { ClusterFacts, ContainerFact, HostFact, LeaseFact, ServiceFact } fr
 import { NameAsker } from './name-asker.ts';
 import type { AskHost } from './name-watch.ts';
 import { observeNamespace } from './observe-namespaces.ts';
-import { SERVICE_LABEL } from './truth.ts';
 
 /** Number of switch ports that the host interface occupies. */
 const HOST_PORTS = 1;

@@ -1,17 +1,17 @@
 import type { TaskState } from '../../../src/core/docker-api.ts';
+import { NODE_FEATURES } from '../../../src/core/options/version-gates.ts';
 import type { Peer } from '../../../src/pki/node-identity.ts';
 import type { GossipKeysReport } from '../../../src/protocol/gossip-protocol.ts';
-import {
-  type AssignmentSet,
-  type CertificateResponse,
-  type JoinResponse,
-  NODE_FEATURES,
-  type NodeDescription,
-  type PortAssignment,
-  type SessionMessage,
-  type StatusReport,
-  type TaskAssignment,
-  type TaskStatusReport,
+import type {
+  AssignmentSet,
+  CertificateResponse,
+  JoinResponse,
+  NodeDescription,
+  PortAssignment,
+  SessionMessage,
+  StatusReport,
+  TaskAssignment,
+  TaskStatusReport,
 } from '../../../src/protocol/session-protocol.ts';
 import { fakeChain } from './fake-certificates.ts';
 import { type Answer, type ManagerLab, settle } from './manager-lab.ts';

@@ -2,7 +2,7 @@ import type { ConnectionCounts } from '../../../core/backend-results.ts';
 import type { Clock } from '../../../core/capabilities.ts';
 import { shortDuration } from '../../../core/durations.ts';
 import { describeFault, type EjectionLookup, type TaskEjection } from '../../../core/ejection.ts';
-import { policyLabel, readPolicies } from '../../../core/options/service-policies.ts';
+import { POLICIES, readPolicies } from '../../../core/options/service-policies.ts';
 import { countOf, percentOf } from '../../../core/phrases.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
@@ -252,7 +252,7 @@ function report(
   ].join('');
   const tail =
     canaryTimeMs === undefined
-      ? `; roll back, or continue with "weft service update --continue ${spec.Name}" or by removing the label ${policyLabel('canaryShare')}`
+      ? `; roll back, or continue with "weft service update --continue ${spec.Name}" or by removing the label ${POLICIES.canaryShare.label}`
       : `; the leader decides after ${shortDuration(canaryTimeMs)}${awaited === undefined ? '' : `, and waits for ${awaited}`}`;
   const waits = canaryTimeMs === undefined && (isRunning(trial) || update.failures > 0);
   const state = waits ? 'paused' : 'updating';

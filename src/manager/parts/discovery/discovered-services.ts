@@ -1,4 +1,5 @@
 import type { Random } from '../../../core/capabilities.ts';
+import { LABELLED_LABEL } from '../../../core/options/discovery-labels.ts';
 import type { PortConfig, ServiceSpec } from '../../../core/service-spec.ts';
 import { nameSchema } from '../../../protocol/common-spec.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
@@ -12,7 +13,6 @@ import { nodeNetworkOf } from '../../objects/ingress-network.ts';
 import { visibleNetworks } from '../../objects/networks.ts';
 import { portName, portOwner } from '../../objects/port-allocation.ts';
 import { createDiscoveredService, deleteService, reshapeService } from '../../objects/services.ts';
-import { LABELLED_LABEL } from '../../spec/reserved-labels.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { nameKey } from '../../state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../../state/records.ts';

@@ -1,5 +1,6 @@
 import type { Mount } from '../../../core/container-spec.ts';
-import { REBALANCE_LABEL, readPolicies } from '../../../core/options/service-policies.ts';
+import { REBALANCE_LABEL } from '../../../core/options/cluster-labels.ts';
+import { readPolicies } from '../../../core/options/service-policies.ts';
 import { isIngressPort } from '../../../core/service-spec.ts';
 import { usesHostNetwork } from '../../spec/predefined-networks.ts';
 import type { ClusterRecord, ServiceRecord } from '../../state/records.ts';

@@ -1,0 +1,20 @@
+/**
+ * Features that older versions of weft lack, with their names in error messages. Each node reports
+ * its features to the managers. A node with a feature applies it, and sends it as a leader.
+ */
+export const FEATURE_NAMES = {
+  'address-interfaces': 'floating addresses on a named interface',
+  balancing: 'load-balancing policies, canary updates and autoscaling',
+  'floating-addresses': 'floating addresses',
+  'host-options': 'host options and the networks host and bridge',
+  'ingress-replacement': 'the replacement of the ingress network',
+  multicast: 'multicast',
+  'rule-confirmation': 'the confirmation of traffic rules',
+  'swarm-migration': 'the migration from Docker Swarm',
+  templates: 'template functions and drivers',
+  'traffic-rules': 'traffic rules and restricted ports',
+} as const;
+
+export type NodeFeature = keyof typeof FEATURE_NAMES;
+
+export const NODE_FEATURES = Object.keys(FEATURE_NAMES) as readonly NodeFeature[];
