@@ -23,13 +23,11 @@ import { type SwarmService, type SwarmState, stackOf } from './swarm-objects.ts'
 export const STEPS_FILE = 'steps.txt';
 
 export interface ImportOptions {
-  /** Services to import. */
   readonly services: readonly SwarmService[];
   /** Name of the stack for the services that belong to no stack. */
   readonly defaultStack: string;
 }
 
-/** Result of an import. */
 export interface SwarmImport {
   /** Contents of the files to write, by relative path. */
   readonly files: ReadonlyMap<string, Uint8Array>;

@@ -39,14 +39,12 @@ export interface SwarmContent {
   };
 }
 
-/** Node of a Docker Swarm. */
 export interface SwarmNode {
   readonly ID: string;
   readonly Spec: { readonly Labels?: Labels | null; readonly Availability?: string };
   readonly Description?: { readonly Hostname?: string };
 }
 
-/** Task of a Docker Swarm. */
 export interface SwarmTask {
   readonly ServiceID?: string;
   readonly NodeID?: string;
