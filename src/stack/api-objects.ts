@@ -1,7 +1,4 @@
-/**
- * Objects of a stack, derived from the Docker Engine API's types. A stack refers to networks, secrets
- * and configs by name. {@link bindReferences} adds their IDs.
- */
+/** Objects of a stack, which name networks, secrets and configs. See {@link bindReferences}. */
 
 import type * as Container from '../core/container-spec.ts';
 import type { ContentSpec, Ipam, NetworkCreateRequest } from '../core/docker-api.ts';
@@ -68,10 +65,7 @@ export interface ReferenceIds {
   readonly configs: ReadonlyMap<string, string>;
 }
 
-/**
- * Returns a copy of a service spec that refers to networks, secrets and configs by ID. A name
- * without a known ID is left unchanged.
- */
+/** Returns a copy that refers to networks, secrets and configs by ID. Unknown names stay. */
 export function bindReferences(spec: ServiceSpec, ids: ReferenceIds): ServiceSpec {
   const { TaskTemplate: template } = spec;
   const { Secrets: secrets, Configs: configs } = template.ContainerSpec;

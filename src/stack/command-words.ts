@@ -1,13 +1,7 @@
-/**
- * Pattern of one shell token: whitespace, a quoted string, an escaped character or unquoted text.
- */
+/** One shell token: whitespace, a quoted string, an escaped character or unquoted text. */
 const TOKEN = /\s+|"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)|([^\s"'\\]+)/gsy;
 
-/**
- * Splits a command line into words by the shell's quoting rules, without any expansion.
- *
- * @returns undefined if a quote is not closed
- */
+/** Splits by the shell's quoting rules, without expansion. Undefined for an unclosed quote. */
 export function shellWords(text: string): string[] | undefined {
   const words: string[] = [];
   let word: string | undefined;

@@ -4,28 +4,18 @@ import composeSpec from './compose-spec.json' with { type: 'json' };
 import type { Problem } from './stack-error.ts';
 import { formatPath, type MapNode, nearestTo, type TreePath, toPlain } from './tree.ts';
 
-/**
- * Schema validation mode: one Compose file (`part`) or all files merged (`whole`). One file may
- * omit required keys, because another file may supply them.
- */
+/** One file (`part`), which may leave required keys to another, or all merged (`whole`). */
 export type Completeness = 'part' | 'whole';
 
 let compiled: ValidateFunction | undefined;
 
-/**
- * Returns the validator for the Compose JSON schema. Compiles the validator on first use, which
- * takes about 100 ms.
- */
+/** Compiles the validator on first use, which takes about 100 ms. */
 function validator(): ValidateFunction {
   compiled ??= new Ajv2020({ allErrors: true, strict: false, verbose: true }).compile(composeSpec);
   return compiled;
 }
 
-/**
- * Validates a parsed Compose file against the JSON schema of the Compose specification.
- *
- * @returns the violations, at most one per value
- */
+/** Returns the violations of the Compose specification's JSON schema, at most one per value. */
 export function schemaProblems(root: MapNode, completeness: Completeness): Problem[] {
   const validate = validator();
   if (validate(toPlain(root))) return [];
@@ -35,8 +25,7 @@ export function schemaProblems(root: MapNode, completeness: Completeness): Probl
     if (IGNORED.has(error.keyword)) continue;
     const path = pathOf(root, error);
     const key = JSON.stringify(path);
-    // Ignore the schema errors of a value that lacks a required key, because another Compose file
-    // may supply the key.
+    // Ignore the errors of a value that lacks a required key, which another file may supply.
     if (completeness === 'part' && error.keyword === 'required') waived.add(key);
     const failure = failures.get(key);
     if (failure === undefined) failures.set(key, { path, errors: [error] });
@@ -55,15 +44,10 @@ interface Failure {
   readonly errors: ErrorObject[];
 }
 
-/**
- * JSON Schema keywords whose errors only summarize the more specific errors of their subschemas.
- */
+/** Keywords whose errors only summarize the more specific errors of their subschemas. */
 const IGNORED: ReadonlySet<string> = new Set(['oneOf', 'anyOf', 'allOf', 'if']);
 
-/**
- * Keeps only the most deeply nested schema violations of a Compose file, because they are the most
- * specific.
- */
+/** Keeps only the most deeply nested violations, because they are the most specific. */
 function deepest(failures: readonly Failure[]): Failure[] {
   const above = new Set<string>();
   for (const { path } of failures) {
@@ -117,10 +101,7 @@ function reason(error: ErrorObject): string {
   return `${error.message ?? 'is not valid'}, not ${given(data)}`;
 }
 
-/**
- * Builds the error message for an unknown key in a Compose file, and suggests a similarly spelled
- * valid key.
- */
+/** Builds the message for an unknown key, and suggests a similarly spelled valid one. */
 function unknownKey(path: TreePath, error: ErrorObject): string {
   const key = String(path.at(-1));
   const parent = path.length === 1 ? 'the top level' : formatPath(path.slice(0, -1));

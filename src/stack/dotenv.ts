@@ -36,7 +36,6 @@ const KEPT_DOLLAR =
   'has a "$" that names no set variable, and stays as text: ' +
   'write $$ or use single quotes to avoid this warning';
 
-/** Options for reading an env file. */
 export interface DotenvOptions {
   /**
    * Purpose of the variables: a task's environment (`env_file`), or the interpolation of Compose
@@ -160,8 +159,8 @@ class DotenvReader {
         return expanded;
       }
       if (character === '\\' && next !== undefined) {
-        // Unescape only the enclosing quote character here. Other backslash escapes are resolved
-        // later, and only in double-quoted values.
+        // Unescape only the quote here. Other escapes are resolved later, and only in double
+        // quotes.
         value += next === quote ? next : character + next;
         position += 1;
       } else {

@@ -73,8 +73,7 @@ class ServiceEnvironment {
   }
 
   /**
-   * Reads the variables of all files in a Compose service's `env_file` or `label_file` list. Later
-   * files override earlier files.
+   * Reads the files of a service's `env_file` or `label_file`. Later ones override earlier ones.
    */
   async #read(service: MapNode, key: string): Promise<Map<string, TreeNode>> {
     const variables = new Map<string, TreeNode>(); // The map of variables is BOUNDED by the total size of the env files.
@@ -95,10 +94,7 @@ class ServiceEnvironment {
     return variables;
   }
 
-  /**
-   * Parses an env file. With `format: raw`, values are neither unquoted nor interpolated (Compose
-   * specification, `env_file`).
-   */
+  /** With `format: raw`, values are neither unquoted nor interpolated (Compose specification). */
   #parse(
     item: TreeNode,
     path: TreePath,

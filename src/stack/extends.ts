@@ -48,10 +48,7 @@ export async function applyExtends(
 class ExtendsResolver {
   readonly #scope: LoadScope;
   readonly #loadBase: Load<string>;
-  /**
-   * Cache of loaded Compose files, by path. The cache is BOUNDED by the files that `extends` refers
-   * to.
-   */
+  /** Loaded files by path. BOUNDED by the files that `extends` refers to. */
   readonly #files = new Map<string, MapNode>();
 
   constructor(scope: LoadScope, loadBase: Load<string>) {
@@ -59,11 +56,7 @@ class ExtendsResolver {
     this.#loadBase = loadBase;
   }
 
-  /**
-   * Returns a Compose service merged with the services that it `extends`.
-   *
-   * @param chain - Services that extend this service, outermost first.
-   */
+  /** Merges a service with its bases. `chain` has the services that extend it, outermost first. */
   async resolve(
     origin: Origin,
     name: string,
@@ -96,8 +89,7 @@ class ExtendsResolver {
     const file = request.entries.get('file');
     const name = textOf(file);
     if (file === undefined || name === undefined) return origin;
-    // An `extends.file` path inside an extended Compose file is already absolute. Other paths are
-    // relative to the project directory.
+    // A path in an extended file is already absolute. Others start at the project directory.
     const absolute = resolvePath(this.#scope.projectDirectory, name);
     const known = this.#files.get(absolute);
     const referrer = { place: file.place, path: [...path, 'file'] };

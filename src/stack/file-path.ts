@@ -19,7 +19,6 @@ export function resolvePath(directory: string, path: string): string {
   return normalizePath(isAbsolute(path) ? path : `${directory}/${path}`);
 }
 
-/** Returns the parent directory of an absolute path. */
 export function directoryOf(path: string): string {
   return normalizePath(`${path}/..`);
 }

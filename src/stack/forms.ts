@@ -4,22 +4,13 @@ import { list, map, scalar, type TreeNode, type TreePath, textOf, withEntry } fr
 /** Callback that collects the errors and warnings about short syntax. */
 export type FormReport = (problem: Problem, severity?: 'warning') => void;
 
-/**
- * Function that expands one Compose value from short to long syntax. A value that is not in the
- * short syntax is returned unchanged.
- */
+/** Expands one value from short to long syntax. Returns any other value unchanged. */
 export type Form = (node: TreeNode, path: TreePath, report: FormReport) => TreeNode;
 
-/**
- * List of Compose fields, such as `build.args`, each with the function that expands its value to
- * the long syntax.
- */
+/** Compose fields, such as `build.args`, each with the function that expands its value. */
 export type Forms = readonly (readonly [path: string, form: Form])[];
 
-/**
- * Expands the listed fields of a Compose mapping from short to long syntax. Skips fields tagged
- * `!reset`.
- */
+/** Expands the listed fields of a mapping to the long syntax. Skips those tagged `!reset`. */
 export function applyForms(
   node: TreeNode,
   forms: Forms,

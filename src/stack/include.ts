@@ -36,8 +36,7 @@ export async function applyIncludes(
       const theirs = mapOf(included, kind);
       if (theirs === undefined) continue;
       const ours = mapOf(result, kind) ?? { ...theirs, entries: new Map() };
-      // Keep this Compose file's `!reset` and `!override` tags, because they also apply to the
-      // Compose files listed before it.
+      // Keep this file's `!reset` and `!override`, which also apply to the files listed before it.
       result = withEntry(result, kind, mergeKeepingTags(theirs, ours, [kind]));
     }
   }

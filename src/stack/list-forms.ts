@@ -37,10 +37,7 @@ export const ports: Form = (node, path, report) => {
   return list(items, node.place);
 };
 
-/**
- * Adds the default mode and protocol to a Compose port in the long syntax. Converts `published` to
- * a string, because it may be a range.
- */
+/** Adds the default mode and protocol. Makes `published` a string, because it may be a range. */
 function longPort(item: TreeNode): TreeNode {
   if (item.kind !== 'map') return item;
   const defaults: [string, TreeNode][] = [

@@ -11,15 +11,9 @@ export interface LoadScope {
   readonly lookup: Lookup;
   /** True to keep references to variables as text. */
   readonly skipInterpolation: boolean;
-  /**
-   * Absolute paths of the Compose files that include the current file, outermost first. The list is
-   * BOUNDED by INCLUDES_MAX.
-   */
+  /** Absolute paths of the including files, outermost first. BOUNDED by INCLUDES_MAX. */
   readonly including: readonly string[];
 }
 
-/**
- * Function that loads and merges one or more Compose files. An error about a missing file cites the
- * line that named the file.
- */
+/** Loads and merges Compose files. An error about a missing one cites the line that named it. */
 export type Load<Paths> = (paths: Paths, referrer: Referrer, scope: LoadScope) => Promise<MapNode>;

@@ -40,10 +40,8 @@ export async function loadModel(
 }
 
 /**
- * Loads a Compose file that `extends` refers to, in the long syntax and with absolute paths. Leaves
- * the file's own `extends` unresolved.
- *
- * @param path - Absolute path of the file.
+ * Loads the absolute `path` that `extends` names, in the long syntax and with absolute paths.
+ * Leaves the file's own `extends` unresolved.
  */
 async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Promise<MapNode> {
   const directory = directoryOf(path);
@@ -55,10 +53,7 @@ async function loadBase(path: string, referrer: Referrer, scope: LoadScope): Pro
   return model ?? { kind: 'map', entries: new Map(), place: referrer.place };
 }
 
-/**
- * Interpolates and validates one YAML document of a Compose file, then expands it to the long
- * syntax.
- */
+/** Interpolates and validates one YAML document, then expands it to the long syntax. */
 function prepare(document: MapNode, scope: LoadScope): MapNode {
   const warn = (problem: Problem) => scope.files.warn(problem);
   const own = scope.skipInterpolation ? document : interpolateTree(document, scope.lookup, warn);

@@ -13,10 +13,7 @@ import {
 
 type Rule = 'replace' | 'replace-null' | 'logging' | 'ulimit' | 'subnets' | 'weights';
 
-/**
- * Compose fields that have special rules when several files are merged (compose-go
- * `override/merge.go`).
- */
+/** Fields with special rules for merging (compose-go `override/merge.go`). */
 const RULES = new PathTable<Rule>([
   ['services.*.command', 'replace'],
   ['services.*.entrypoint', 'replace'],
@@ -29,10 +26,7 @@ const RULES = new PathTable<Rule>([
   ['networks.*.ipam.config', 'subnets'],
 ]);
 
-/**
- * Function that returns the key for detecting duplicate items in a merged Compose list. The last
- * duplicate wins (compose-go `uncity.go`).
- */
+/** Returns the key by which list items are duplicates. The last wins (compose-go `uncity.go`). */
 type ItemKey = (item: TreeNode) => string;
 
 const itself: ItemKey = (item) => JSON.stringify(toPlain(item));
@@ -84,10 +78,7 @@ export function mergeKeepingTags(base: MapNode, over: MapNode, path: TreePath): 
   return mergeMaps(withoutTags(base), over, path, (node) => node);
 }
 
-/**
- * Removes the `!reset` and `!override` tags from a parsed Compose file, and drops the entries
- * tagged `!reset`.
- */
+/** Removes the `!reset` and `!override` tags, and drops the entries tagged `!reset`. */
 export function withoutTags<T extends TreeNode>(node: T): T;
 export function withoutTags(node: TreeNode): TreeNode {
   const { tag: _, ...untagged } = node;
@@ -117,10 +108,7 @@ function mergeMaps(base: MapNode, over: MapNode, path: TreePath, finish: Finish)
   return { ...over, entries };
 }
 
-/**
- * Returns a Compose value tagged `!reset` if a later merge still needs the tag, otherwise
- * undefined.
- */
+/** Returns a value tagged `!reset` if a later merge still needs the tag. */
 function keptReset(value: TreeNode, finish: Finish): TreeNode | undefined {
   return finish(value).tag === 'reset' ? value : undefined;
 }
@@ -151,10 +139,7 @@ function mergeNodes(base: TreeNode, over: TreeNode, path: TreePath, finish: Fini
 
 const KIND_NAMES = { scalar: 'a single value', list: 'a list', map: 'a mapping' } as const;
 
-/**
- * Checks whether two `logging` sections name different drivers. The options of different drivers
- * must not be merged.
- */
+/** Checks whether two `logging` sections name different drivers, whose options must not merge. */
 function hasOtherDriver(base: TreeNode, over: TreeNode): boolean {
   if (base.kind !== 'map' || over.kind !== 'map') return false;
   const [before, after] = [base, over].map((node) => textOf(node.entries.get('driver')));

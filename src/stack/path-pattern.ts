@@ -1,9 +1,6 @@
 import type { TreePath } from './tree.ts';
 
-/**
- * Parsed pattern for field paths in a Compose file. `*` matches any mapping key, and `[]` matches
- * any list index.
- */
+/** Parsed pattern of field paths. `*` matches any mapping key, and `[]` any list index. */
 export type PathPattern = readonly string[];
 
 /** Parses a pattern for Compose field paths, such as `services.*.ports.[].target`. */
@@ -23,15 +20,9 @@ export function matchesPath(pattern: PathPattern, path: TreePath): boolean {
   );
 }
 
-/**
- * Lookup table keyed by patterns for Compose field paths, such as `services.*.build`. The first
- * matching pattern wins.
- */
+/** Table keyed by path patterns, such as `services.*.build`. The first match wins. */
 export class PathTable<T> {
-  /**
-   * Patterns for Compose field paths and their values, grouped by length so that a lookup tests few
-   * patterns. The map is BOUNDED by the number of patterns given to the constructor.
-   */
+  /** Patterns by length, so that a lookup tests few. BOUNDED by the constructor's argument. */
   readonly #byLength = new Map<number, (readonly [PathPattern, T])[]>();
 
   constructor(rows: readonly (readonly [pattern: string, value: T])[]) {

@@ -20,11 +20,7 @@ export interface PortRange {
   readonly last: number;
 }
 
-/**
- * Parses a port such as `8080` or a range such as `8000-8010`.
- *
- * @returns undefined if the text is not a valid port or range
- */
+/** Parses `8080` or `8000-8010`. Returns undefined for anything invalid. */
 export function portRange(text: string): PortRange | undefined {
   const [, first, last = first] = /^(\d{1,5})(?:-(\d{1,5}))?$/.exec(text) ?? [];
   const range = { first: Number(first ?? 0), last: Number(last ?? 0) };
@@ -33,7 +29,6 @@ export function portRange(text: string): PortRange | undefined {
     : undefined;
 }
 
-/** Returns the number of ports in a range. */
 export function sizeOf({ first, last }: PortRange): number {
   return last - first + 1;
 }
@@ -84,8 +79,7 @@ export function parseShortPort(text: string): LongPort[] | string {
 function splitShortPort(text: string) {
   const [, bracketed, first, second, target, protocol = 'tcp'] = SHORT_FORM.exec(text) ?? [];
   if (target === undefined) return undefined;
-  // In `8080:80` the first field is the published port. In `127.0.0.1:8080:80` it is the host
-  // address.
+  // The first field is the published port in `8080:80`, but the address in `127.0.0.1:8080:80`.
   const hasAddress = bracketed !== undefined || second !== undefined;
   const hostIp = hasAddress ? (bracketed ?? first) : undefined;
   const published = (hasAddress ? second : first) ?? '';

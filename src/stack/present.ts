@@ -1,9 +1,7 @@
 /** Type `T` with every property optional but never undefined. */
 export type Present<T> = { [K in keyof T]?: Exclude<T[K], undefined> };
 
-/**
- * Returns a copy of `object` without properties that are undefined, empty arrays or empty objects.
- */
+/** Returns a copy without properties that are undefined, empty arrays or empty objects. */
 export function present<T extends object>(object: T): Present<T> {
   const kept = Object.entries(object).filter(([, value]) => !isEmpty(value));
   return Object.fromEntries(kept) as Present<T>;

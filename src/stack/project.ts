@@ -11,14 +11,9 @@ import { type MapNode, mapOf, NOWHERE, type TreeNode, textOf, withEntry } from '
 export interface ProjectOptions {
   /** Absolute paths of the Compose files, at least one. Later files override earlier files. */
   readonly paths: readonly string[];
-  /**
-   * Absolute working directory. Error messages show Compose file names relative to this directory.
-   */
+  /** Absolute path. Error messages show file names relative to it. */
   readonly workingDirectory: string;
-  /**
-   * Absolute base directory for relative paths. Defaults to the directory of the first Compose
-   * file.
-   */
+  /** Absolute base of relative paths. Defaults to the directory of the first Compose file. */
   readonly projectDirectory?: string | undefined;
   /** Absolute paths of env files. If any are given, the project's `.env` is not read. */
   readonly envFiles: readonly string[];

@@ -17,10 +17,7 @@ export interface PathBase {
   readonly home: string | undefined;
 }
 
-/**
- * Converts the relative file paths in a parsed Compose file to absolute paths (compose-go
- * `paths/resolve.go`).
- */
+/** Makes the file paths in a Compose file absolute (compose-go `paths/resolve.go`). */
 export function resolvePaths(root: MapNode, base: PathBase): MapNode {
   let result = mapEntries(root, 'services', (service) =>
     service.kind === 'map' ? resolveService(service, base) : service,
@@ -69,10 +66,7 @@ function absolute<T extends TreeNode>(node: T, key: string, base: PathBase): T |
   return value === undefined ? node : withEntry(node, key, absoluteText(value, base));
 }
 
-/**
- * Converts one path to an absolute path. Leaves empty strings and remote locations (`https://…`,
- * `git@…:…`) unchanged.
- */
+/** Makes a path absolute, unless it is empty or remote (`https://…`, `git@…:…`). */
 function absoluteText(node: TreeNode, base: PathBase): TreeNode {
   const text = textOf(node);
   if (node.kind !== 'scalar' || text === undefined || text === '') return node;

@@ -29,10 +29,7 @@ export class Section {
     return value !== undefined && !(value.kind === 'scalar' && value.value === null);
   }
 
-  /**
-   * Reports an error at the line of a Compose field, or at the enclosing section if the field is
-   * absent.
-   */
+  /** Reports an error at a field's line, or at the enclosing section if the field is absent. */
   fail(key: string, message: string): void {
     this.#report(this.#problem([key], message));
   }
@@ -124,18 +121,12 @@ export class Section {
     return found;
   }
 
-  /**
-   * Reads a Compose field that holds a list of strings. Returns an empty list if the field is
-   * absent.
-   */
+  /** Reads a list of strings. An absent field is an empty list. */
   texts(key: string): string[] {
     return this.items(key).flatMap((item) => textOf(item) ?? []);
   }
 
-  /**
-   * Parses a Compose field that holds a string or a list of strings. Reports the RangeError of an
-   * invalid item at the item's line.
-   */
+  /** Parses a string or a list of strings. Reports an item's RangeError at its line. */
   parsedItems<T>(key: string, parse: (text: string) => T): T[] {
     const value = this.#take(key);
     if (value === undefined || !this.has(key)) return [];
@@ -172,19 +163,14 @@ export class Section {
     return value?.kind === 'list' ? value.items : [];
   }
 
-  /**
-   * Reads a Compose field that holds a mapping of strings. A null value becomes the empty string.
-   */
+  /** Reads a mapping of strings. A null value becomes the empty string. */
   pairs(key: string): Record<string, string> {
     const value = this.#take(key);
     if (value?.kind !== 'map') return {};
     return Object.fromEntries([...value.entries].map(([name, node]) => [name, textOf(node) ?? '']));
   }
 
-  /**
-   * Returns a reader for a nested Compose section, such as `deploy`, or undefined if the field
-   * holds no mapping.
-   */
+  /** Returns a reader for a nested section, or undefined if the field holds no mapping. */
   section(key: string): Section | undefined {
     const value = this.#take(key);
     return value?.kind === 'map' ? this.#enter(value, [key]) : undefined;
@@ -197,10 +183,7 @@ export class Section {
     );
   }
 
-  /**
-   * Returns the name and a reader for each entry of a Compose mapping, such as `services`. A null
-   * entry reads as an empty mapping.
-   */
+  /** Returns the name and a reader for each entry of a mapping. A null entry reads as empty. */
   named(key: string): [name: string, section: Section][] {
     const value = this.#take(key);
     if (value?.kind !== 'map') return [];
@@ -215,10 +198,7 @@ export class Section {
     this.#read.add(key);
   }
 
-  /**
-   * Lists the Compose fields that were never read and whose names match `pattern`, including those
-   * in nested sections.
-   */
+  /** Lists the fields that match `pattern` and were never read, also in nested sections. */
   unread(pattern: RegExp): Problem[] {
     const own = [...this.node.entries]
       .filter(([key]) => !this.#read.has(key) && pattern.test(key))

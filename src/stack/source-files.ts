@@ -7,43 +7,25 @@ import { type Problem, StackError, stackError } from './stack-error.ts';
 import type { MapNode, Place, TreePath } from './tree.ts';
 import { readYaml } from './yaml-reader.ts';
 
-/**
- * Function that reads a file.
- *
- * @param path - Absolute path of the file.
- * @returns undefined if the file does not exist
- * @throws {Error} with the reason if the file cannot be read
- */
+/** Reads an absolute path. Returns undefined for a missing file, and throws for other failures. */
 export type ReadFile = (path: string) => Promise<Uint8Array | undefined>;
 
-/**
- * Location in a Compose file that names another file. Errors about reading the other file cite this
- * location.
- */
+/** Place in a Compose file that names another file. Errors about reading that file cite it. */
 export interface Referrer {
   readonly place: Place;
   readonly path: TreePath;
 }
 
-/**
- * Reader for the Compose, env and secret files of a stack. Also collects the warnings about these
- * files.
- */
+/** Reader for the Compose, env and secret files of a stack. Collects their warnings. */
 export class SourceFiles {
   readonly #readFile: ReadFile;
   readonly #workingDirectory: string;
-  /**
-   * Warnings about the Compose files, in order of discovery. The list is BOUNDED by one warning per
-   * value in the files.
-   */
+  /** Warnings in order of discovery. BOUNDED by one per value in the files. */
   readonly warnings: Problem[] = [];
   /** Warnings about characters that only look like YAML syntax. The list is BOUNDED like the warnings. */
   readonly #suspects: Problem[] = [];
 
-  /**
-   * @param workingDirectory - Absolute directory. Error messages show files below it with relative
-   *   paths.
-   */
+  /** @param workingDirectory - Absolute path. Messages show files below it with relative paths. */
   constructor(readFile: ReadFile, workingDirectory: string) {
     this.#readFile = readFile;
     this.#workingDirectory = workingDirectory;
@@ -68,20 +50,12 @@ export class SourceFiles {
     return new StackError([...causes, ...problems], options);
   }
 
-  /**
-   * Formats a file path for error messages, relative to the working directory if the file is below
-   * it.
-   */
+  /** Formats a path for messages, relative to the working directory if it is below that. */
   shown(path: string): string {
     return shownPath(this.#workingDirectory, path);
   }
 
-  /**
-   * Reads a file that a stack requires.
-   *
-   * @throws {StackError} if the file is missing or unreadable; the error cites the line that named
-   *   the file
-   */
+  /** @throws {StackError} citing the referrer, if the file is missing or unreadable */
   async bytes(path: string, referrer: Referrer): Promise<Uint8Array> {
     const bytes = await this.optionalBytes(path, referrer);
     if (bytes !== undefined) return bytes;
@@ -106,11 +80,7 @@ export class SourceFiles {
     });
   }
 
-  /**
-   * Reads an env file of `NAME=value` lines.
-   *
-   * @param lookup - Variables available for interpolation in the file.
-   */
+  /** Reads an env file of `NAME=value` lines. `lookup` has the variables for interpolation. */
   async variables(path: string, referrer: Referrer, lookup: Lookup): Promise<Map<string, string>> {
     const bytes = await this.bytes(path, referrer);
     return this.parseVariables(bytes, path, lookup);

@@ -52,11 +52,7 @@ const LOOKALIKES: readonly (readonly [RegExp, string, string])[] = [
   [/^[\u2013\u2014](?= )/, 'a typographic dash', 'a plain "-"'],
 ];
 
-/**
- * Finds a character in unquoted text that only looks like a space, a quote or a dash.
- *
- * @returns the character's offset in `text` and a message, or undefined if there is none
- */
+/** Finds a character in unquoted text that only looks like a space, a quote or a dash. */
 export function findLookalike(text: string): { offset: number; message: string } | undefined {
   for (const [pattern, name, remedy] of LOOKALIKES) {
     const offset = text.search(pattern);

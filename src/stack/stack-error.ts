@@ -3,14 +3,9 @@ import { formatPath, NOWHERE, type Place, type TreePath } from './tree.ts';
 /** Error or warning about a Compose file. */
 export interface Problem {
   readonly place: Place;
-  /**
-   * Path of the offending field in the Compose file, such as `services.web.image`. Empty if the
-   * problem concerns the whole file.
-   */
+  /** Offending field, such as `services.web.image`. Empty for the whole file. */
   readonly path: TreePath;
-  /**
-   * Text of the Compose error or warning, which usually states the actual and the expected value.
-   */
+  /** Text that usually states the actual and the expected value. */
   readonly message: string;
 }
 
@@ -31,7 +26,6 @@ export class StackError extends Error {
   }
 }
 
-/** Creates a {@link StackError} with a single problem. */
 export function stackError(
   place: Place,
   path: TreePath,
@@ -60,9 +54,7 @@ export function sortProblems(problems: readonly Problem[]): Problem[] {
   );
 }
 
-/**
- * Compares strings by UTF-16 code units, as `sort()` does. The order does not depend on the locale.
- */
+/** Compares UTF-16 code units, as `sort()` does. The order does not depend on the locale. */
 export function compareTexts(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }

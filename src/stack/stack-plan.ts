@@ -18,19 +18,13 @@ import { type Problem, sortProblems } from './stack-error.ts';
 import { type MapNode, textOf } from './tree.ts';
 import { ignoredKeyWarnings, processRuntimeWarnings } from './unsupported-fields.ts';
 
-/**
- * Networks, secrets, configs and services to deploy for a stack. They are validated against the
- * Compose files, but not against the cluster.
- */
+/** Objects to deploy. They are validated against the Compose files, but not the cluster. */
 export interface StackPlan {
   readonly name: string;
   readonly networks: readonly NetworkRequest[];
   readonly secrets: readonly DataSpec[];
   readonly configs: readonly DataSpec[];
-  /**
-   * Networks, secrets and configs with `external: true`, which must exist before the deployment
-   * creates anything.
-   */
+  /** Objects with `external: true`, which must exist before the deployment creates anything. */
   readonly external: {
     readonly networks: readonly External[];
     readonly secrets: readonly External[];
@@ -50,10 +44,7 @@ export interface StackPlan {
 
 /** Cluster settings that affect the conversion of a Compose project. */
 export interface PlanOptions {
-  /**
-   * True if the cluster allows host options, such as `privileged` and `devices`. Otherwise these
-   * keys are ignored with a warning.
-   */
+  /** True if the cluster allows host options such as `privileged`. Otherwise they get a warning. */
   readonly allowsHostConfig?: boolean;
 }
 

@@ -7,10 +7,7 @@ export interface Place {
 /** Placeholder source location for values that do not come from a Compose file. */
 export const NOWHERE: Place = { file: '', line: 0 };
 
-/**
- * YAML tag that controls how Compose files are merged. `!reset` removes the earlier value, and
- * `!override` replaces it without merging.
- */
+/** In a merge, `!reset` removes the earlier value, and `!override` replaces it as a whole. */
 export type MergeTag = 'reset' | 'override';
 
 interface Tagged {
@@ -54,9 +51,7 @@ export function map(entries: Iterable<readonly [string, TreeNode]>, place: Place
   return { kind: 'map', entries: new Map(entries), place };
 }
 
-/**
- * Returns a copy of a YAML mapping with `key` set to `value`, or removed if `value` is undefined.
- */
+/** Returns a copy with `key` set to `value`, or removed if `value` is undefined. */
 export function withEntry(node: MapNode, key: string, value: TreeNode | undefined): MapNode {
   const entries = new Map(node.entries);
   if (value === undefined) entries.delete(key);
@@ -64,18 +59,12 @@ export function withEntry(node: MapNode, key: string, value: TreeNode | undefine
   return { ...node, entries };
 }
 
-/**
- * Returns the value of `key` in a YAML mapping. Returns undefined if the key is absent or the
- * argument is not a mapping.
- */
+/** Returns undefined if the key is absent or `node` is not a mapping. */
 export function entryOf(node: TreeNode | undefined, key: string): TreeNode | undefined {
   return node?.kind === 'map' ? node.entries.get(key) : undefined;
 }
 
-/**
- * Returns the nested YAML mapping under `key`, or undefined if that value is absent or not a
- * mapping.
- */
+/** Returns the value of `key` if it is a mapping. */
 export function mapOf(node: TreeNode | undefined, key: string): MapNode | undefined {
   const entry = entryOf(node, key);
   return entry?.kind === 'map' ? entry : undefined;
@@ -102,10 +91,7 @@ export function nearestTo(root: TreeNode, path: TreePath): TreeNode {
   return node;
 }
 
-/**
- * Transforms every entry of a nested YAML mapping, such as `services`. Returns the input unchanged
- * if there is no such mapping.
- */
+/** Transforms every entry of a nested mapping. Returns `node` unchanged if there is none. */
 export function mapEntries(
   node: MapNode,
   key: string,

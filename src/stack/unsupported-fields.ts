@@ -18,10 +18,7 @@ const TEMPLATE = 'the data is used unchanged, expected the driver golang';
 const WINDOWS = 'it is for Windows containers';
 const DRIVER = 'stack networks always use the overlay driver';
 
-/**
- * Warning texts that explain why weft ignores certain Compose fields. Unlisted fields get
- * {@link REASON_DEFAULT}.
- */
+/** Reasons why weft ignores certain fields. Unlisted fields get {@link REASON_DEFAULT}. */
 const REASONS = new PathTable<string>([
   ['name', 'the name of the stack is an argument'],
   ['models', 'models are not run here'],
@@ -113,11 +110,7 @@ const PROCESS_REASONS: readonly {
   { reason: 'the output of a process is kept by the agent', keys: ['logging'], fields: [] },
 ];
 
-/**
- * Returns a warning for each Compose field that weft ignored.
- *
- * @param root - Top level of the Compose file, after all supported fields have been read.
- */
+/** Warns about each ignored field. Call after all supported fields of `root` have been read. */
 export function ignoredKeyWarnings(root: Section): Problem[] {
   return root.unread(NO_EXTENSION).map(({ place, path }) => ({
     place,
@@ -126,10 +119,7 @@ export function ignoredKeyWarnings(root: Section): Problem[] {
   }));
 }
 
-/**
- * Returns a warning for each Compose field that is ignored because the service runs as a host
- * process.
- */
+/** Warns about each field that is ignored because the service runs as a host process. */
 export function processRuntimeWarnings(service: Section): Problem[] {
   return PROCESS_REASONS.flatMap(({ reason, keys }) =>
     keys.flatMap((key) => {
@@ -141,10 +131,7 @@ export function processRuntimeWarnings(service: Section): Problem[] {
   );
 }
 
-/**
- * Removes the container-only fields from the task spec of a service that runs as a host process. A
- * manager would reject these fields.
- */
+/** Removes the container-only fields, which a manager would reject for a host process. */
 export function forProcess({
   ContainerSpec: container,
   LogDriver: _,

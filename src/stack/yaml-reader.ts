@@ -24,17 +24,11 @@ import {
 } from './tree.ts';
 import { DEPTH_MAX, parseDocuments } from './yaml-syntax.ts';
 
-/**
- * Maximum number of values in a YAML document after alias expansion. A small file can expand to a
- * huge tree (compose-go `reset.go`).
- */
+/** Maximum number of values after alias expansion, which can be huge (compose-go `reset.go`). */
 const NODES_MAX = 100_000;
 
 const TAGS: Readonly<Record<string, MergeTag>> = { '!reset': 'reset', '!override': 'override' };
-/**
- * Pattern of YAML 1.1 octal numbers, which Compose files use for file modes. YAML 1.2 would read
- * `0440` as decimal 440.
- */
+/** YAML 1.1 octal numbers, used for file modes. YAML 1.2 would read `0440` as decimal 440. */
 const OCTAL = /^[-+]?0[0-7]+$/;
 /** Prefix of standard YAML tags such as `!!str`. The YAML library already resolves these tags. */
 const CORE_TAG = 'tag:yaml.org,2002:';
@@ -141,10 +135,7 @@ class DocumentReader {
     return { kind: 'map', entries: new Map([...inherited, ...own]), place };
   }
 
-  /**
-   * Returns the entries that the merge key `<<: *a` or `<<: [*a, *b]` imports. For a duplicate key,
-   * the first mapping wins (YAML merge type).
-   */
+  /** Returns the entries of `<<: *a` or `<<: [*a, *b]`. The first mapping with a key wins. */
   #mergeKey(value: unknown, place: Place, path: TreePath): [string, TreeNode][] {
     const node = this.#node(value, place, path);
     const sources = node.kind === 'list' ? node.items : [node];
@@ -196,8 +187,7 @@ function targetsOf(document: Document.Parsed): Map<Alias, unknown> {
 
 function scalarValue(node: Scalar): ScalarValue {
   const { value, source } = node;
-  // The YAML library reads a scalar tagged `!reset` or `!override` as a string. Parse the scalar
-  // again to get its real type.
+  // The library reads a scalar with one of these tags as a string. Parse it again for its type.
   if (node.tag !== undefined && node.tag in TAGS && node.type === 'PLAIN') {
     const plain = parseDocument(source ?? '', { version: '1.2' }).contents;
     return isScalar(plain) && plain.tag === undefined ? scalarValue(plain) : String(value);

@@ -7,7 +7,6 @@ export const DEPTH_MAX = 100;
 /** Maximum number of parser states besides the open collections: the document, and a scalar. */
 const PARSER_STATES_MAX = 3;
 
-/** File that is being parsed. */
 export interface YamlSource {
   /** File name to show in messages. */
   readonly file: string;
@@ -17,11 +16,7 @@ export interface YamlSource {
   readonly suspect: (problem: Problem) => void;
 }
 
-/**
- * Parses the YAML documents of a file.
- *
- * @throws {StackError} if the syntax is invalid, or the nesting is too deep
- */
+/** @throws {StackError} if the syntax is invalid, or the nesting is too deep */
 export function parseDocuments(text: string, source: YamlSource): Document.Parsed[] {
   const { file, lines } = source;
   const lookalikes: Problem[] = [];

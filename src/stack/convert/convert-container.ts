@@ -7,10 +7,7 @@ import { nearestTo, textOf } from '../tree.ts';
 
 type Environment = Pick<ContainerSpec, 'Env' | 'Labels'>;
 
-/**
- * Converts the fields of a Compose service that define its process: image, command, user, health
- * check and environment.
- */
+/** Converts the image, command, user, health check and environment. */
 export function convertProcess(service: Section): Partial<ContainerSpec> {
   return present({
     Image: service.text('image'),
@@ -51,10 +48,7 @@ function convertEnvironment(service: Section): Environment {
   };
 }
 
-/**
- * Converts the fields of a Compose service that define its Linux capabilities, ulimits, sysctls and
- * DNS settings.
- */
+/** Converts the capabilities, ulimits, sysctls and DNS settings. */
 export function convertSandbox(service: Section): Partial<ContainerSpec> {
   return present({
     ReadOnly: service.flag('read_only'),
@@ -73,10 +67,7 @@ export function convertSandbox(service: Section): Partial<ContainerSpec> {
   });
 }
 
-/**
- * Normalizes a capability name: `NET_ADMIN` becomes `CAP_NET_ADMIN` (docker/cli
- * `opts.NormalizeCapability`).
- */
+/** Turns `NET_ADMIN` into `CAP_NET_ADMIN` (docker/cli `opts.NormalizeCapability`). */
 function capability(name: string): string {
   const upper = name.trim().toUpperCase();
   return upper === 'ALL' || upper.startsWith('CAP_') ? upper : `CAP_${upper}`;
@@ -106,10 +97,7 @@ function convertHealthCheck(check: Section | undefined): HealthConfig | undefine
   });
 }
 
-/**
- * Converts a Compose service's `ulimits` to a list sorted by name. A single number sets both the
- * soft and the hard limit.
- */
+/** Converts `ulimits`, sorted by name. A single number sets the soft and the hard limit. */
 function convertUlimits(service: Section): ContainerSpec['Ulimits'] {
   const value = service.node.entries.get('ulimits');
   if (value?.kind !== 'map') return [];

@@ -17,10 +17,7 @@ const BYTES_LIMIT: Readonly<Record<ContentKind, number>> = {
 };
 const FILE_MODE_DEFAULT = 0o444;
 
-/**
- * Network, secret or config with `external: true`, and the location of its declaration in the
- * Compose file.
- */
+/** Network, secret or config with `external: true`, and the place of its declaration. */
 export interface External {
   readonly name: string;
   readonly place: Place;
@@ -42,11 +39,7 @@ export interface DataSources {
   readonly lookup: Lookup;
 }
 
-/**
- * Reads the top-level `secrets` or `configs` of a Compose file and loads their data.
- *
- * @throws {StackError} if a file cannot be read
- */
+/** Reads the top-level `secrets` or `configs` with their data. Throws for an unreadable file. */
 export async function readDefinitions(
   kind: ContentKind,
   sections: readonly (readonly [string, Section])[],
@@ -93,10 +86,7 @@ function templatingOf(section: Section): Pick<DataSpec, 'Templating'> {
   return { Templating: { Name: 'golang' } };
 }
 
-/**
- * Loads the data of a secret or config. Reports a problem and returns undefined if the data is
- * missing or invalid.
- */
+/** Loads the data. Reports a problem and returns undefined if it is missing or invalid. */
 async function contentOf(
   kind: ContentKind,
   section: Section,
@@ -143,10 +133,7 @@ async function readContent(
   return value === undefined ? undefined : new TextEncoder().encode(value);
 }
 
-/**
- * Converts a Compose service's `secrets` to secret references. Sorts them by name, so their order
- * in the file does not change the service spec.
- */
+/** Converts `secrets`, sorted by name, so that their order in the file does not change the spec. */
 export function convertSecrets(service: Section, definitions: Definitions): SecretReference[] {
   return references('secrets', service, definitions).map(({ name, file }) => ({
     SecretName: name,

@@ -39,10 +39,7 @@ export function convertMode(service: Section, deploy: Section | undefined): Serv
 const ACTIONS = ['pause', 'continue', 'rollback'] as const;
 const ORDERS = ['stop-first', 'start-first'] as const;
 
-/**
- * Converts a Compose service's `deploy.update_config` or `deploy.rollback_config` to Docker's
- * `UpdateConfig`.
- */
+/** Converts `deploy.update_config` or `deploy.rollback_config`. */
 export function convertUpdate(section: Section | undefined): UpdateConfig | undefined {
   if (section === undefined) return undefined;
   const action = section.choice('failure_action', ACTIONS);
@@ -210,10 +207,7 @@ function convertDevices(device: Section): GenericResourceSpec[] {
   return [{ DiscreteResourceSpec: { Kind: kind, Value: Number(count) } }];
 }
 
-/**
- * Reads a list of strings from a Compose field, but leaves the field marked as unread. The user
- * therefore still gets a warning that the field is ignored.
- */
+/** Reads a list of strings but leaves it marked as unread, so that it still gets a warning. */
 function texts(section: Section, key: string): string[] {
   const value = section.node.entries.get(key);
   return value?.kind === 'list' ? value.items.flatMap((item) => textOf(item) ?? []) : [];

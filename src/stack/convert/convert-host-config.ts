@@ -41,11 +41,7 @@ export function networkModeOf(service: Section): HostConfig['networkMode'] {
   return NETWORK_MODES.find((mode) => mode === textOf(entryOf(service.node, 'network_mode')));
 }
 
-/**
- * Converts the host options of a Compose service to container labels.
- *
- * @throws {StackError} if the file of a seccomp profile cannot be read
- */
+/** Converts host options to container labels. Throws if a seccomp profile cannot be read. */
 export async function convertHostConfig(
   service: Section,
   project: Project,

@@ -25,10 +25,7 @@ export function readVolume(volume: Section): VolumeDefinition {
   };
 }
 
-/**
- * Supported mount types. The Engine API's `npipe` (Windows only) and `cluster` (cluster volumes)
- * are unsupported.
- */
+/** The Engine API's `npipe` (Windows only) and `cluster` are unsupported. */
 const TYPES = ['volume', 'bind', 'tmpfs', 'image'] as const;
 /** Option sections of a Compose mount. Each is valid only for the mount type of the same name. */
 const OPTIONS_OF = ['bind', 'volume', 'tmpfs', 'image'] as const;
@@ -92,10 +89,7 @@ function convertMount(
   ];
 }
 
-/**
- * Returns the source and options of a volume mount. A mount without a source is an anonymous
- * volume.
- */
+/** Returns the source and options of a volume mount. Without a source, it is anonymous. */
 function ofVolume(
   mount: Section,
   volumes: ReadonlyMap<string, VolumeDefinition>,
@@ -144,11 +138,7 @@ function tmpfsOptions(tmpfs: Section | undefined): Mount['TmpfsOptions'] {
   return presentOrNone({ SizeBytes: tmpfs.size('size'), Mode: fileMode(tmpfs, 'mode') });
 }
 
-/**
- * Reads a file mode from a Compose field, given as a number or an octal string.
- *
- * @returns undefined if the mode is absent or invalid
- */
+/** Reads a number or an octal string. Returns undefined if it is absent or invalid. */
 export function fileMode(section: Section, key: string): number | undefined {
   const node = section.node.entries.get(key);
   const text = section.text(key);

@@ -16,10 +16,7 @@ import type { Problem } from '../stack-error.ts';
 import { map, type Place, textOf } from '../tree.ts';
 import type { External } from './convert-data.ts';
 
-/**
- * Name of the network for Compose services that list no networks (Compose specification,
- * 06-networks).
- */
+/** Network of the services that list none (Compose specification, 06-networks). */
 export const DEFAULT_NETWORK = 'default';
 
 /** Networks that a Compose file declares at its top level. */
@@ -75,8 +72,7 @@ export function readNetworks(
 }
 
 function convertNetwork(section: Section, name: string, stack: string): NetworkRequest {
-  // Stack networks always use the overlay driver and IPv4. Any other `driver` or `enable_ipv4`
-  // value is ignored with a warning.
+  // Stack networks are overlays with IPv4. Other values are ignored with a warning.
   skipIf(section, 'driver', 'overlay');
   skipIf(section, 'enable_ipv4', 'true');
   const ipam = section.section('ipam');
@@ -144,10 +140,7 @@ function skipIf(section: Section, key: string, text: string): void {
   if (textOf(section.node.entries.get(key)) === text) section.skip(key);
 }
 
-/**
- * Returns the names under which a Compose service lists its networks, or `default` if it lists
- * none.
- */
+/** Returns the names under which a service lists its networks, or `default` without any. */
 export function networksOf(service: Section): string[] {
   const value = service.node.entries.get('networks');
   const names = value?.kind === 'map' ? [...value.entries.keys()] : [];

@@ -28,7 +28,6 @@ export type PortHolders = Map<string, Section>;
 export const FROM_KEY = 'x-weft-from';
 export const ON_KEY = 'x-weft-on';
 
-/** Published ports of a Compose service. */
 export interface ConvertedPorts {
   readonly ports: Port[];
   /** Service label with the restrictions of the ports. Empty if `ports` restricts none. */

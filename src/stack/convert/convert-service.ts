@@ -56,10 +56,7 @@ export interface StackSettings {
   readonly allowsHostConfig: boolean;
 }
 
-/**
- * Compose service converted to a service spec. The spec still refers to networks, secrets and
- * configs by name.
- */
+/** Converted service, whose spec still refers to networks, secrets and configs by name. */
 export interface ServicePlan {
   /** Name of the service in the Compose file, without the stack prefix. */
   readonly key: string;
