@@ -15,16 +15,9 @@ import type { DockerOwner, DockerTasks } from './docker-tasks.ts';
 import type { ReadContent } from './task-confinement.ts';
 import { RuntimeError } from './task-runtime.ts';
 
-/**
- * Creates and releases the Docker networks that represent the cluster's overlay networks on this
- * node.
- */
+/** Docker networks that represent the cluster's overlay networks on this node. */
 export interface EngineNetworks {
-  /**
-   * Creates the Docker network for an overlay network, unless it exists. Idempotent.
-   *
-   * @throws {Error} if the network cannot be created; the message is a complete sentence
-   */
+  /** Creates the Docker network unless it exists. An error's message is a complete sentence. */
   ensure(networkId: string): Promise<TaskEngineNetwork>;
   /** Releases the Docker network of an overlay network that no task on this node uses any more. */
   release(networkId: string): Promise<void>;
@@ -114,10 +107,7 @@ function containerOf({ id, container }: TaskAssignment): ContainerAssignment {
   throw new RuntimeError({ code: 'ENGINE_REFUSED', reason });
 }
 
-/**
- * Returns create requests for the named volumes that specify a driver. These volumes are created
- * before the container.
- */
+/** Returns requests for the named volumes with a driver, which precede the container. */
 function volumeRequests({ mounts = [] }: ContainerAssignment): readonly VolumeRequest[] {
   return mounts.flatMap(({ Type, Source = '', VolumeOptions = {} }): VolumeRequest[] => {
     const { DriverConfig: driver, Labels } = VolumeOptions;

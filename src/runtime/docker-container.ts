@@ -35,15 +35,9 @@ export interface ContainerPlace {
   readonly nodeId: string;
   /** Docker networks that the task is attached to, with the primary network first. */
   readonly networks: readonly TaskEngineNetwork[];
-  /**
-   * True if the Docker Engine accepts several networks when it creates a container. Otherwise each
-   * network after the first needs a `connect` request.
-   */
+  /** True if a create request may name several networks. Otherwise the others need `connect`. */
   readonly takesAllNetworks: boolean;
-  /**
-   * Paths of the task's secrets and configs in the Docker Engine's mount namespace, in the order of
-   * the task's `files`.
-   */
+  /** Paths of the task's `files`, in their order, in the engine's mount namespace. */
   readonly filePaths: readonly string[];
 }
 
@@ -99,10 +93,7 @@ export function containerRequest(
   };
 }
 
-/**
- * Returns the network endpoints (network name, IP and MAC addresses) of a task's container, in the
- * order of the task's attachments.
- */
+/** Returns the container's endpoints, in the order of the task's attachments. */
 export function taskEndpoints(
   { attachments }: TaskAssignment,
   { networks }: Pick<ContainerPlace, 'networks'>,
@@ -113,10 +104,7 @@ export function taskEndpoints(
   });
 }
 
-/**
- * Returns the stop grace period in whole seconds, the Docker Engine's unit. Rounds up so that the
- * period is never shortened.
- */
+/** Returns whole seconds, the engine's unit. Rounds up, so that the period is never shortened. */
 export function graceSeconds({ stopGraceMs }: TaskAssignment): number {
   return Math.ceil(stopGraceMs / 1_000);
 }
@@ -143,10 +131,7 @@ function commandOf({
   return args.length > 0 ? { Cmd: args } : {};
 }
 
-/**
- * Returns the `WEFT_*` environment variables that identify a task. Tasks that run as host processes
- * get the same variables.
- */
+/** Returns the `WEFT_*` variables that identify a task. Host processes get the same ones. */
 function taskVariables({ id, name, slot, serviceName }: TaskAssignment): readonly string[] {
   return [
     `WEFT_TASK_ID=${id}`,
@@ -156,10 +141,7 @@ function taskVariables({ id, name, slot, serviceName }: TaskAssignment): readonl
   ];
 }
 
-/**
- * Returns the container's labels. The service spec cannot override the labels that identify the
- * task, service, node and cluster.
- */
+/** The spec cannot override the labels that identify the task, service, node and cluster. */
 function labelsOf(
   task: TaskAssignment,
   { labels }: ContainerAssignment,
@@ -218,10 +200,7 @@ function fileMounts(
   }));
 }
 
-/**
- * Returns the container's DNS settings and extra hosts. Uses the cluster's DNS servers unless the
- * service specifies its own.
- */
+/** Returns the DNS settings and extra hosts. A service's own servers replace the cluster's. */
 function dnsOf(
   { dns, hosts }: ContainerAssignment,
   { networks }: ContainerPlace,
@@ -237,10 +216,7 @@ function dnsOf(
   };
 }
 
-/**
- * Converts a hosts(5) line, `address name alias…`, to the engine's format: one `name:address` per
- * name.
- */
+/** Converts a hosts(5) line to the engine's format: one `name:address` per name. */
 function extraHosts(line: string): readonly string[] {
   const [address = '', ...names] = line.trim().split(/\s+/);
   return names.map((name) => `${name}:${address}`);
@@ -257,8 +233,7 @@ function resourcesOf(
     ...(memoryBytes === undefined
       ? {}
       : optionalField('MemorySwap', memorySwap(memoryBytes, swapBytes))),
-    // The Docker Engine refuses a memory reservation above the memory limit, so cap the reservation
-    // at the limit.
+    // The engine refuses a memory reservation above the memory limit.
     ...optionalField('MemoryReservation', atMost(reservedMemoryBytes, memoryBytes)),
     ...optionalField('MemorySwappiness', memorySwappiness),
     ...optionalField('PidsLimit', pids),
@@ -277,10 +252,7 @@ function memorySwap(memoryBytes: number, swapBytes: number | undefined): number 
   return fromBigInt(sum < INT64_MAX ? sum : INT64_MAX);
 }
 
-/**
- * Converts privileges to the syntax of `docker run --security-opt` (moby, container.go:
- * applyPrivileges).
- */
+/** Converts to the syntax of `--security-opt` (moby, container.go: applyPrivileges). */
 function securityOptions(privileges: Privileges): readonly string[] | undefined {
   const {
     SELinuxContext: selinux = {},

@@ -31,11 +31,7 @@ export class DockerFiles {
   readonly #directory: string;
   readonly #serial = new Serial();
 
-  /**
-   * @param directory - Directory for the tasks' secret and config files, as the Docker Engine sees
-   *   it.
-   *   No other agent may use the directory.
-   */
+  /** @param directory - Path as the engine sees it. No other agent may use it. */
   constructor(deps: DockerFilesDeps, directory: string) {
     this.#deps = deps;
     this.#directory = directory;
@@ -113,8 +109,7 @@ export class DockerFiles {
 
   async #inEngine(argv: readonly string[]): Promise<void> {
     const pid = String(this.#deps.enginePid());
-    // Enter the Docker Engine's pid namespace too. umount(8) reads /proc/self, which exists only
-    // for processes in that namespace.
+    // Enter the engine's pid namespace too. umount(8) reads /proc/self, which exists only there.
     await this.#deps.run(['nsenter', '--target', pid, '--mount', '--pid', '--', ...argv]);
   }
 }

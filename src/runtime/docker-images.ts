@@ -4,10 +4,7 @@ import { EngineError } from '../io/engine.ts';
 import type { ContainerAssignment } from '../protocol/session-protocol.ts';
 import type { ReadContent } from './task-confinement.ts';
 
-/**
- * Pattern of an image id, with or without `sha256:`. An id names no repository, so it cannot be
- * pulled.
- */
+/** Image id, with or without `sha256:`. It names no repository, so it cannot be pulled. */
 const IMAGE_ID = /^(?:sha256:)?[0-9a-f]{64}$/;
 
 export interface DockerImagesDeps {
@@ -19,10 +16,7 @@ export interface DockerImagesDeps {
 /** Pulls the container images of tasks into the Docker Engine. */
 export class DockerImages {
   readonly #deps: DockerImagesDeps;
-  /**
-   * Image pulls in progress, by image and registry credentials. The map is BOUNDED by the number of
-   * tasks on this node.
-   */
+  /** Pulls in progress, by image and credentials. BOUNDED by the tasks on this node. */
   readonly #pulls = new Map<string, Promise<void>>();
 
   constructor(deps: DockerImagesDeps) {
@@ -69,22 +63,14 @@ export class DockerImages {
   }
 }
 
-/**
- * Appends `:latest` to an image reference that has neither tag nor digest (distribution
- * `reference`: TagNameOnly).
- */
+/** Appends `:latest` if there is no tag or digest (distribution `reference`: TagNameOnly). */
 export function qualifiedImage(reference: string): string {
   const { name, tag } = imageName(reference) ?? {};
   if (name === undefined || reference !== name) return reference;
   return `${name}:${tag}`;
 }
 
-/**
- * Splits an image reference into the repository and the tag or digest to pull. A digest overrides a
- * tag.
- *
- * @returns undefined for an image id
- */
+/** Splits a reference into repository and digest, or else tag. Undefined for an image id. */
 export function imageName(reference: string): ImageName | undefined {
   if (IMAGE_ID.test(reference)) return undefined;
   const [tagged = '', digest] = reference.split('@', 2);
@@ -95,10 +81,7 @@ export function imageName(reference: string): ImageName | undefined {
   return { name, tag: digest ?? (hasTag ? tagged.slice(at + 1) : 'latest') };
 }
 
-/**
- * Checks whether an image reference is immutable: an id or a digest. A local copy of such an image
- * needs no pull.
- */
+/** Checks for an id or a digest. Such an image is immutable, so a local copy needs no pull. */
 export function isFixedImage(reference: string): boolean {
   return IMAGE_ID.test(reference) || reference.includes('@');
 }

@@ -1,20 +1,11 @@
 import type { LogRecord } from './task-runtime.ts';
 
-/**
- * Size of a frame header in Docker's log stream: the stream type, three zero bytes and the
- * big-endian payload length.
- */
+/** Size of a frame header: stream type, three zero bytes and big-endian payload length. */
 const HEADER_BYTES = 8;
-/**
- * Maximum payload of a frame in Docker's log stream. Docker splits lines at 16 KiB, but some log
- * drivers return longer lines.
- */
+/** Maximum payload of a frame. Docker splits lines at 16 KiB, but some log drivers do not. */
 const FRAME_BYTES_MAX = 1_048_576;
 const STDERR = 2;
-/**
- * Stream type that marks an error message in Docker's multiplexed log stream (moby `pkg/stdcopy`:
- * Systemerr).
- */
+/** Stream type of an error message (moby `pkg/stdcopy`: Systemerr). */
 const SYSTEM_ERROR = 3;
 const NEWLINE = 0x0a;
 

@@ -23,15 +23,9 @@ import {
   type TaskRuntime,
 } from './task-runtime.ts';
 
-/**
- * Timeout for the Docker Engine to respond at agent startup. After the timeout, the agent trusts
- * its saved task states.
- */
+/** Timeout for the engine at startup, after which the agent trusts its saved task states. */
 const ADOPT_TIMEOUT_MS = 2_000;
-/**
- * Maximum time that a starting task waits for an unreachable Docker Engine. The task then fails, so
- * that another node can run its replacement.
- */
+/** Time after which a start fails without an engine, so that another node can replace the task. */
 const START_TIMEOUT_MS = 30_000;
 
 export interface DockerRuntimeDeps {
@@ -42,10 +36,7 @@ export interface DockerRuntimeDeps {
   readonly networks: EngineNetworks;
   readonly files: DockerFiles;
   readonly content: ReadContent;
-  /**
-   * Returns the path of a procfs for the Docker Engine's pid namespace, or undefined if the engine
-   * is unreachable.
-   */
+  /** Returns the path of a procfs for the engine's pid namespace, if the engine is reachable. */
   readonly procDirectory: () => string | undefined;
 }
 
@@ -87,8 +78,7 @@ export class DockerRuntime implements TaskRuntime {
     const found = { taskId, netnsPath: undefined };
     if (task.hasEnded) return [{ ...found, state: 'ended', exit: await task.ended }];
     if (state === undefined) {
-      // The task's container is missing, or the Docker Engine is unreachable. A started task counts
-      // as running until the engine reports otherwise.
+      // Without a container or an engine, a started task runs until the engine says otherwise.
       return pid === undefined ? [] : [{ ...found, state: 'running', pid }];
     }
     if (state.status === 'created') return [{ ...found, state: 'prepared' }];
@@ -201,9 +191,7 @@ export class DockerRuntime implements TaskRuntime {
     for (const networkId of networkIds) if (!used.has(networkId)) await networks.release(networkId);
   }
 
-  /**
-   * Yields the log lines of a task's container. With `follow`, first waits for the task to start.
-   */
+  /** Yields the container's log lines. With `follow`, first waits for the task to start. */
   async *logs(taskId: string, options: LogOptions): AsyncGenerator<LogRecord, void, undefined> {
     const task = this.#tasks.find(taskId);
     if (task === undefined) return;

@@ -8,9 +8,7 @@ const ENDED: ReadonlySet<string> = new Set(['exited', 'dead', 'removing']);
 /** Placeholder result for an unhealthy container that has no recorded health checks. */
 const NO_OUTPUT: HealthResult = { exitCode: 1, output: '' };
 
-/**
- * Observed state of one task's container, built from Docker Engine events and inspect responses.
- */
+/** Observed state of one task's container, from the engine's events and inspect responses. */
 export class DockerTask {
   readonly id: string;
   /** Name of both the task and its container. */
@@ -21,10 +19,7 @@ export class DockerTask {
   containerId: string | undefined;
   /** Ids of the overlay networks whose Docker networks the task still uses. */
   networkIds: readonly string[] = [];
-  /**
-   * True if the task's secret files and networks still have to be released. The release is retried
-   * when the Docker Engine reconnects.
-   */
+  /** True if the secret files and networks await their release, which a reconnect retries. */
   isReleasePending = false;
   readonly #clock: Clock;
   #isStarted = false;
@@ -61,10 +56,7 @@ export class DockerTask {
     return this.#state;
   }
 
-  /**
-   * Marks the task as started without confirmation from the Docker Engine, for example after an
-   * agent restart.
-   */
+  /** Marks the task as started without the engine's confirmation, as after an agent restart. */
   assumeStarted(): void {
     this.#isStarted = true;
   }
@@ -78,10 +70,7 @@ export class DockerTask {
     this.#wake();
   }
 
-  /**
-   * Records the exit of the container's process. The task has ended even if the container was
-   * restarted since.
-   */
+  /** Records an exit. The task has ended even if the container was restarted since. */
   died(exitCode: number): void {
     this.#finish({ exitCode, endedAtMs: this.#clock.epochMs() });
     this.#wake();
@@ -96,10 +85,7 @@ export class DockerTask {
     this.#wake();
   }
 
-  /**
-   * Watches the container's health status. Returns undefined if the engine reports that the
-   * container has no health check.
-   */
+  /** Returns undefined if the engine reports that the container has no health check. */
   watchHealth(): TaskHealth | undefined {
     if (this.#state !== undefined && this.#state.health === undefined) return undefined;
     let isClosed = false;
@@ -114,8 +100,7 @@ export class DockerTask {
         check();
       });
     return {
-      // Health monitoring may begin while the Docker Engine is unreachable. A container that turns
-      // out to have no health check counts as healthy.
+      // The engine may be unreachable now. A container that turns out to have no check is healthy.
       healthy: until(() => (this.#isHealthy() ? true : undefined)).then(() => undefined),
       unhealthy: until(() => this.#unhealthy()),
       close: () => {
@@ -124,11 +109,7 @@ export class DockerTask {
     };
   }
 
-  /**
-   * Waits until the task has started or ended.
-   *
-   * @param signal - Ends the wait without an error.
-   */
+  /** Waits until the task has started or ended. `signal` ends the wait without an error. */
   async waitForStart(signal: AbortSignal | undefined): Promise<void> {
     const wake = (): void => this.#wake();
     signal?.addEventListener('abort', wake);

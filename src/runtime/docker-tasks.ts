@@ -15,9 +15,7 @@ export interface DockerTasksDeps {
   readonly log: Log;
   readonly client: Pick<RunClient, 'inspect' | 'list' | 'remove'>;
   readonly watcher: Pick<EngineWatcher, 'follow'>;
-  /**
-   * Called after every connection to the Docker Engine, once all container states are refreshed.
-   */
+  /** Called after every connection to the engine, once all container states are refreshed. */
   readonly onConnected: () => Promise<void>;
 }
 
@@ -29,16 +27,11 @@ export interface DockerOwner {
 
 /** Tracks this node's container tasks and updates them from Docker Engine events. */
 export class DockerTasks {
-  /**
-   * Availability of the Docker Engine. The engine counts as available once it is connected and all
-   * container states are refreshed.
-   */
+  /** The engine counts as available once it is connected and all container states are refreshed. */
   readonly availability: EngineAvailability = new EngineAvailability();
   readonly #deps: DockerTasksDeps;
   readonly #owner: DockerOwner;
-  /**
-   * Container tasks by task id. The map is BOUNDED by the number of tasks assigned to this node.
-   */
+  /** Tasks by id. BOUNDED by the tasks assigned to this node. */
   readonly #tasks = new Map<string, DockerTask>();
   #unfollow: (() => Promise<void>) | undefined;
 
@@ -75,10 +68,7 @@ export class DockerTasks {
     return this.#tasks.get(taskId);
   }
 
-  /**
-   * Returns the object that tracks an assigned task's container, and creates the object for a new
-   * task.
-   */
+  /** Returns the tracker of a task's container, and creates it for a new task. */
   open({ id, name, attachments }: TaskAssignment): DockerTask {
     const known = this.#tasks.get(id);
     if (known !== undefined) return known;
@@ -98,21 +88,14 @@ export class DockerTasks {
     return Object.entries(own).every(([name, value]) => labels[name] === value);
   }
 
-  /**
-   * Inspects a task's container and updates the task.
-   *
-   * @throws {EngineError} if the engine is unreachable
-   */
+  /** Inspects the container and updates the task. Throws if the engine is unreachable. */
   async refresh(task: DockerTask): Promise<void> {
     const state = await this.#deps.client.inspect(task.containerId ?? task.name);
     if (state === undefined) task.gone();
     else if (this.isOurs(state.labels)) task.observe(state);
   }
 
-  /**
-   * Refreshes all container states after connecting to the Docker Engine, then removes the
-   * containers of unknown tasks.
-   */
+  /** Refreshes all container states, then removes the containers of unknown tasks. */
   async #connected(): Promise<void> {
     const { client, log } = this.#deps;
     const listed = await client.list(nodeLabels(this.#owner.clusterId, this.#owner.nodeId));
@@ -143,10 +126,7 @@ export class DockerTasks {
     }
   }
 
-  /**
-   * Handles a container's `die` event. The task ends even if the container is running again, as
-   * after `docker restart`.
-   */
+  /** Handles `die`. The task ends even if its container runs again, as after `docker restart`. */
   async #died(task: DockerTask, containerId: string, exitCode: number): Promise<void> {
     try {
       const state = await this.#deps.client.inspect(containerId);

@@ -1,10 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { EngineError } from '../io/engine.ts';
 
-/**
- * Delay before retrying an API call that could not reach the Docker Engine. The agent may not have
- * noticed the outage yet.
- */
+/** Delay before a call is retried. The agent may not have noticed the outage yet. */
 const RETRY_DELAY_MS = 200;
 
 /** Timeout and abort signal for a call that waits for an unreachable Docker Engine. */
@@ -29,7 +26,6 @@ export class EngineAvailability {
     return this.#isAvailable;
   }
 
-  /** Records whether the Docker Engine is reachable. */
   set(isAvailable: boolean): void {
     this.#isAvailable = isAvailable;
     this.#wake();
@@ -65,11 +61,7 @@ export class EngineAvailability {
     }
   }
 
-  /**
-   * Waits until the Docker Engine is reachable.
-   *
-   * @returns false if `timeoutMs` passes first
-   */
+  /** Waits until the engine is reachable. Returns false if `timeoutMs` passes first. */
   async waitUntilAvailable(timeoutMs: number): Promise<boolean> {
     return await this.#wait(timeoutMs, undefined).then(
       () => true,
@@ -85,10 +77,7 @@ export class EngineAvailability {
     }
   }
 
-  /**
-   * Waits until the Docker Engine is reachable, and returns the time waited in milliseconds. Throws
-   * on timeout, abort or close.
-   */
+  /** Waits for the engine and returns the time waited. Throws on timeout, abort or close. */
   async #wait(timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
     const startMs = performance.now();
     const bound = new AbortController();

@@ -13,10 +13,7 @@ import {
 } from './supervisor.ts';
 import { RuntimeError, type TaskExit } from './task-runtime.ts';
 
-/**
- * Interval between checks that a task's process is alive. The checks detect an exit even if the
- * supervising shell was killed.
- */
+/** Interval between checks that detect an exit even if the supervising shell was killed. */
 const LIVENESS_INTERVAL_MS = 1_000;
 
 /**
@@ -30,30 +27,18 @@ const EXIT_FILE_GRACE_MS = 900;
  */
 const SUPERVISOR_GRACE_MS = 10_000;
 
-/**
- * Maximum time that the children of an exited task may continue writing output before they are
- * killed.
- */
+/** Maximum time that the children of an exited task may go on writing before they are killed. */
 const OUTPUT_GRACE_MS = 200;
-/**
- * Timeout for an exited task's remaining stdout and stderr to reach the disk. The timeout guards
- * against a hung disk.
- */
+/** Timeout for an exited task's remaining output to reach the disk, which may hang. */
 const OUTPUT_TIMEOUT_MS = 10_000;
 
-/**
- * Interval between checks whether a task's supervising shell has written the remaining output and
- * exited.
- */
+/** Interval between checks whether the supervisor has written the last output and exited. */
 const OUTPUT_POLL_INTERVAL_MS = 5;
 
 /** Interval between reads of a starting task's pid file, in case inotify misses an event. */
 const FALLBACK_POLL_INTERVAL_MS = 1_000;
 
-/**
- * Interval between checks that a starting process has entered its namespaces. Entering takes
- * milliseconds.
- */
+/** Interval between checks that a process has entered its namespaces, which takes milliseconds. */
 const START_POLL_INTERVAL_MS = 5;
 
 /**
@@ -62,10 +47,7 @@ const START_POLL_INTERVAL_MS = 5;
  * the exit within seconds.
  */
 export class ExitWatch {
-  /**
-   * Promise that resolves when the task's process has exited. Never rejects, and stays pending
-   * after {@link ExitWatch.close}.
-   */
+  /** Resolves when the process has exited. Never rejects, and stays pending after `close`. */
   readonly exit: Promise<TaskExit>;
   readonly #clock: Clock;
   readonly #directory: string;
@@ -85,10 +67,7 @@ export class ExitWatch {
     this.#timer = setInterval(() => void this.check(), LIVENESS_INTERVAL_MS);
   }
 
-  /**
-   * Checks whether the task's process has exited. Call this method on every change in the task's
-   * state directory.
-   */
+  /** Checks for an exit. Call on every change in the task's state directory. */
   async check(): Promise<void> {
     // The supervising shell writes the exit code file only after the task's process has exited.
     if (this.#isClosed || (await isRunning(this.#identity))) return;
@@ -118,20 +97,12 @@ export class ExitWatch {
   }
 }
 
-/**
- * Reads the pid, start time and boot id of a task's process from the task's state directory.
- *
- * @returns undefined if the task never started
- */
+/** Reads the pid file in a task's state directory. Undefined if the task never started. */
 export async function readProcessFile(directory: string): Promise<ProcessIdentity | undefined> {
   return parseProcessFile(await readProcessText(directory));
 }
 
-/**
- * Reads a task's exit code and exit time from the task's state directory.
- *
- * @returns undefined if the supervisor has recorded no exit
- */
+/** Reads the exit that the supervisor has recorded in a task's state directory, if any. */
 export async function readExit(directory: string): Promise<TaskExit | undefined> {
   const file = join(directory, EXIT_FILE);
   const exitCode = parseExitFile(await readFile(file, 'utf8').catch(() => ''));
@@ -178,8 +149,7 @@ export async function awaitProcess(
     hasEnded = true;
   });
   for (;;) {
-    // Subscribe to directory changes before reading the pid file, because the file may appear
-    // between the read and the wait.
+    // Subscribe first, because the pid file may appear between the read and the wait.
     const change = new Promise<void>((resolve) => watcher.once('change', () => resolve()));
     const wasEnded = hasEnded;
     const identity = await readProcessFile(directory);
@@ -206,8 +176,7 @@ export async function awaitEntry(
 ): Promise<boolean> {
   for (const kind of kinds) {
     const host = await readlink(`/proc/self/ns/${kind}`);
-    // Poll, because Linux has no event for setns(2). The wait is BOUNDED, because the task's
-    // launcher either enters the namespace or exits.
+    // Linux has no event for setns(2). The wait is BOUNDED: the launcher enters or exits.
     while ((await readlink(`/proc/${identity.pid}/ns/${kind}`).catch(() => host)) === host) {
       if (!(await isRunning(identity))) return false;
       await delay(START_POLL_INTERVAL_MS);

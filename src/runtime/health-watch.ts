@@ -15,34 +15,21 @@ const RESULTS_MAX = 5;
 
 export interface HealthWatchDeps {
   readonly clock: Clock;
-  /**
-   * Starts one health check. A rejection counts as a failed check, with the error message as its
-   * output.
-   */
+  /** Starts one check. A rejection counts as a failure, with the error message as its output. */
   readonly probe: () => Promise<CommandRun>;
   readonly timeoutMs: number;
 }
 
-/** Result of one health check. */
 export interface CheckResult {
-  /**
-   * Exit code of the health check; 0 means healthy. Undefined if the check timed out, was killed or
-   * could not start.
-   */
+  /** 0 means healthy. Undefined if the check timed out, was killed or could not start. */
   readonly exitCode: number | undefined;
-  /**
-   * Output of the health check, or the reason why it did not finish. The length is BOUNDED by
-   * {@link CHECK_OUTPUT_BYTES_MAX}.
-   */
+  /** Output, or the reason why it did not finish. BOUNDED by {@link CHECK_OUTPUT_BYTES_MAX}. */
   readonly output: string;
   /** Start time of the health check, on the agent's monotonic clock. */
   readonly startedAtMs: number;
 }
 
-/**
- * Health status of a task. A task is `starting` until a health check succeeds or too many checks
- * fail.
- */
+/** A task is `starting` until a health check succeeds or too many fail. */
 export type Health = 'starting' | 'healthy' | 'unhealthy';
 
 /** Runs a task's health check periodically until the task is unhealthy. Checks never overlap. */
@@ -107,19 +94,14 @@ export class HealthWatch implements TaskHealth {
     }
   }
 
-  /**
-   * Formats the output of a health check that timed out, in moby's wording (`daemon/health.go`).
-   */
+  /** Formats the output of a check that timed out, in moby's wording (`daemon/health.go`). */
   #timeoutOutput(output: string): string {
     const late = `Health check exceeded timeout (${this.#deps.timeoutMs / 1_000}s)`;
     return output === '' ? late : `${late}: ${output}`;
   }
 }
 
-/**
- * Tracks a task's health status and the interval between checks, by Docker's rules (moby
- * `daemon/health.go`).
- */
+/** Health status and check interval of a task, by Docker's rules (moby `daemon/health.go`). */
 export class HealthState {
   readonly #check: HealthCheckAssignment;
   readonly #taskStartedAtMs: number;
@@ -148,19 +130,13 @@ export class HealthState {
     return this.#results;
   }
 
-  /**
-   * Returns the delay before the next health check. The delay counts from the task's start or from
-   * the end of the previous check.
-   */
+  /** Returns the delay of the next check, from the task's start or the end of the last check. */
   intervalMs(nowMs: number): number {
     const { intervalMs, startIntervalMs } = this.#check;
     return this.#isStarting(nowMs) ? startIntervalMs : intervalMs;
   }
 
-  /**
-   * Records a health check result. Failures during the start period do not count. The first success
-   * ends the start period.
-   */
+  /** Records a result. Failures in the start period do not count. The first success ends it. */
   record(result: CheckResult): void {
     this.#results = [...this.#results, result].slice(-RESULTS_MAX);
     if (result.exitCode === 0) {

@@ -2,30 +2,18 @@ import { type FileHandle, open, rm, truncate } from 'node:fs/promises';
 import type { Log } from '../core/capabilities.ts';
 import type { RunCommand } from '../io/process.ts';
 
-/**
- * Maximum length of a line in a task's log, as in Docker (16 KiB). Longer lines are split into
- * pieces of this size.
- */
+/** Maximum length of a log line, as in Docker. Longer lines are split into pieces of this size. */
 const LINE_BYTES_MAX = 16 * 1024;
 
 const READ_CHUNK_BYTES = 64 * 1024;
 
-/**
- * Minimum amount of already read task output to free at once by hole punching. Each hole spawns
- * fallocate(1).
- */
+/** Minimum amount of read output to free at once, because each hole spawns fallocate(1). */
 const DISCARD_STEP_BYTES = 4 * 1024 * 1024;
 
-/**
- * Maximum amount of task output that the agent has not read yet. A larger backlog is dropped, so
- * that a fast writer cannot fill the disk.
- */
+/** Maximum unread output. More is dropped, so that a fast writer cannot fill the disk. */
 const BACKLOG_BYTES_MAX = 64 * 1024 * 1024;
 
-/**
- * Maximum apparent size of a task's sparse stdout or stderr file before it is truncated. ext4
- * limits a file to 16 TiB, holes included.
- */
+/** Apparent size at which a sparse file is truncated. ext4 allows 16 TiB, holes included. */
 const FILE_BYTES_MAX = 1024 ** 4;
 
 /** A line of task output, or one piece of an overlong line. */
@@ -50,10 +38,7 @@ export class OutputFile {
   #file: FileHandle | undefined;
   /** Offset of the next read in the task's stdout or stderr file. */
   #readBytes = 0;
-  /**
-   * Buffered start of a task's output line whose newline has not been read yet. The buffer is
-   * shorter than LINE_BYTES_MAX.
-   */
+  /** Start of a line whose newline has not been read yet. Shorter than LINE_BYTES_MAX. */
   #rest: Buffer = Buffer.alloc(0);
   #discardedBytes = 0;
   #canPunch = true;
@@ -64,10 +49,7 @@ export class OutputFile {
     this.#path = path;
   }
 
-  /**
-   * Offset in the task's stdout or stderr file up to which {@link OutputFile.read} has returned
-   * lines.
-   */
+  /** Offset up to which {@link OutputFile.read} has returned lines. */
   get recordedBytes(): number {
     return this.#readBytes - this.#rest.length;
   }
@@ -78,10 +60,7 @@ export class OutputFile {
     this.#discardedBytes = 0; // Output that was read before the agent restarted may still occupy disk space.
   }
 
-  /**
-   * Moves the read offset of a task's output file back, so that lines that could not be saved are
-   * read again.
-   */
+  /** Moves the read offset back, so that lines that could not be saved are read again. */
   rewind(recordedBytes: number): void {
     this.#readBytes = recordedBytes;
     this.#rest = Buffer.alloc(0);
@@ -109,11 +88,7 @@ export class OutputFile {
     return lines;
   }
 
-  /**
-   * Frees the disk space of the task output that the agent has already read.
-   *
-   * @param stepBytes - Minimum number of bytes to free. Below this amount the call does nothing.
-   */
+  /** Frees the disk space of the output that was read, if that is at least `stepBytes`. */
   async discardRead(stepBytes: number = DISCARD_STEP_BYTES): Promise<void> {
     const file = this.#file;
     if (file === undefined || this.recordedBytes - this.#discardedBytes < stepBytes) return;
@@ -159,8 +134,7 @@ export class OutputFile {
   async #fitToSize(file: FileHandle): Promise<void> {
     const { size } = await file.stat();
     if (size < this.#readBytes) {
-      // A task that writes directly to its output file can truncate the file, for example with `>
-      // /dev/stdout`.
+      // A task that writes to the file directly can truncate it, as with `> /dev/stdout`.
       this.#readBytes = 0;
       this.#discardedBytes = 0;
       this.#rest = Buffer.alloc(0);

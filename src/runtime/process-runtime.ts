@@ -62,15 +62,9 @@ export interface ProcessRuntimeDeps {
 }
 
 export interface ProcessRuntimeOptions {
-  /**
-   * Directory with one subdirectory per task. The directory outlives the agent, and two agents
-   * never share it.
-   */
+  /** Has one subdirectory per task. It outlives the agent, and two agents never share it. */
   readonly stateDirectory: string;
-  /**
-   * Prefix that precedes the task id in the names of network namespaces and cgroups. Default:
-   * `weft-`.
-   */
+  /** Prefix of the task id in the names of network namespaces and cgroups. Default: `weft-`. */
   readonly netnsPrefix?: string;
   /** Size limits of each task's log. Default: {@link DEFAULT_LOG_LIMITS}. */
   readonly logLimits?: LogLimits;
@@ -102,10 +96,7 @@ export class ProcessRuntime implements TaskRuntime {
   readonly #clock: Clock;
   readonly #log: Log;
   readonly #options: ProcessRuntimeOptions;
-  /**
-   * Tasks that run as host processes, by task id. The map is BOUNDED by the number of tasks
-   * assigned to this node.
-   */
+  /** Tasks by id. BOUNDED by the tasks assigned to this node. */
   readonly #tasks = new Map<string, TaskHandle>();
   readonly #confiner: Confiner;
   readonly #launcher: TaskLauncher;
@@ -154,8 +145,7 @@ export class ProcessRuntime implements TaskRuntime {
 
   async prepare(task: TaskAssignment): Promise<string> {
     await resolveTaskEnvironment(task, runCommand);
-    // Create the task's state directory first. After a crash, the agent finds the task's namespace
-    // and cgroup through that directory.
+    // The state directory comes first. After a crash, it leads to the namespace and the cgroup.
     const handle = await this.#open(task.id).catch((error: unknown) =>
       this.#throwStateError(error),
     );
@@ -231,8 +221,7 @@ export class ProcessRuntime implements TaskRuntime {
         const timer = delay(graceMs, undefined, { signal: grace.signal }).catch(() => {});
         await Promise.race([exit, timer]);
         grace.abort();
-        // Kill the task's main process by pid, because killing by network namespace misses a
-        // process that left the namespace.
+        // Kill by pid too, because killing by network namespace misses a process that has left it.
         await signalProcess(identity, 'SIGKILL');
       }
     }
@@ -345,10 +334,7 @@ export class ProcessRuntime implements TaskRuntime {
     return handle.exit;
   }
 
-  /**
-   * Waits until an exited task's remaining output is written. Returns the exit status, with
-   * `outOfMemory` set if the cgroup recorded an OOM kill.
-   */
+  /** Waits for the remaining output. Sets `outOfMemory` if the cgroup recorded an OOM kill. */
   async #completeExit(handle: TaskHandle, exit: TaskExit): Promise<TaskExit> {
     if (!(await awaitLastOutput(handle.directory, () => this.#killAll(handle)))) {
       const { directory } = handle;
@@ -359,12 +345,7 @@ export class ProcessRuntime implements TaskRuntime {
   }
 }
 
-/**
- * Checks that the disk has space for a task's pid and exit code files, by writing and deleting one
- * block.
- *
- * @throws {Error} if the write fails, for example with ENOSPC
- */
+/** Throws unless the disk has room for the pid and exit files. Writes and deletes one block. */
 async function requireDiskSpace(directory: string): Promise<void> {
   const file = join(directory, 'room');
   await writeFile(file, 'x'.repeat(DISK_PROBE_BYTES));

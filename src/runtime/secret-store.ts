@@ -20,37 +20,23 @@ export interface SecretStoreDeps {
 export class SecretStore {
   readonly #deps: SecretStoreDeps;
   readonly #directory: string;
-  /**
-   * Data of secrets and configs, by id. The map is BOUNDED by the number of secrets and configs
-   * that this node's tasks use.
-   */
+  /** Data by id. BOUNDED by the secrets and configs that this node's tasks use. */
   readonly #contents = new Map<string, Uint8Array>();
-  /**
-   * State of the directory that holds the secret files. The state is unknown at startup and after a
-   * failed mount or removal.
-   */
+  /** State of the directory. Unknown at startup and after a failed mount or removal. */
   #state: 'unknown' | 'ready' | 'removed' = 'unknown';
 
-  /**
-   * @param directory - Directory under the agent's run directory that holds only secret and config
-   *   files.
-   */
+  /** @param directory - Directory under the run directory that holds only secrets and configs. */
   constructor(deps: SecretStoreDeps, directory: string) {
     this.#deps = deps;
     this.#directory = directory;
   }
 
-  /**
-   * Returns the data of a secret or config, or undefined if this node has not received the data.
-   */
+  /** Returns undefined if this node has not received the data. */
   get(id: string): Uint8Array | undefined {
     return this.#contents.get(id);
   }
 
-  /**
-   * Loads the secrets and configs that were saved before the agent restarted. Call this method
-   * once, before any other.
-   */
+  /** Loads what was saved before the agent restarted. Call once, before any other method. */
   async loadSaved(): Promise<void> {
     for (const name of await readdir(this.#directory).catch(() => [])) {
       const data = await readFile(join(this.#directory, name)).catch(() => undefined);

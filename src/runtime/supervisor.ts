@@ -1,14 +1,8 @@
 import { type ProcessIdentity, SYSTEM_PATH } from '../io/process.ts';
 
-/**
- * Suffix of the file that a task's supervising shell writes to test whether a full disk has space
- * again.
- */
+/** Suffix of the file that the supervisor writes to test whether a full disk has space again. */
 export const PROBE_SUFFIX = '.probe';
-/**
- * Line that is inserted into a task's output where output was dropped because the disk was full or
- * read-only.
- */
+/** Line that takes the place of dropped output. */
 export const DROPPED_LINE = 'weft: output is missing here: the disk was full or read-only';
 
 /**
@@ -82,9 +76,7 @@ wait "$out" "$err"
 
 /** Name of a task's pid file, in the task's state directory. See {@link parseProcessFile}. */
 export const PROCESS_FILE = 'process';
-/**
- * Name of the file in a task's state directory that holds the exit code. See {@link parseExitFile}.
- */
+/** Name of the file with a task's exit code. See {@link parseExitFile}. */
 export const EXIT_FILE = 'exit';
 
 /** Shell script that writes 0 to the files before `--`, then executes the command after `--`. */
@@ -96,21 +88,12 @@ shift
 exec "$@"
 `;
 
-/**
- * Shell script that closes the inherited file descriptor of the task's mount namespace, then
- * executes a command.
- */
+/** Script that closes the inherited descriptor of the mount namespace, then executes a command. */
 const CLOSE_NAMESPACE_SCRIPT = 'exec "$@" 5<&-';
 
-/**
- * Number of the file descriptor through which a starting task inherits its mount namespace.
- * Descriptors 3 and 4 are the read ends of the output pipes.
- */
+/** Descriptor of the inherited mount namespace. 3 and 4 are the read ends of the output pipes. */
 const MOUNT_NAMESPACE_FD = 5;
-/**
- * Path of the task's mount namespace for a process that inherits the namespace as a file
- * descriptor.
- */
+/** Path of the mount namespace for a process that inherits it as a descriptor. */
 export const INHERITED_MOUNT_NAMESPACE: string = `/proc/self/fd/${MOUNT_NAMESPACE_FD}`;
 
 /**
@@ -130,22 +113,15 @@ export interface ConfinedCommand {
   readonly groupFiles: readonly string[];
   /** Options for prlimit(1) that set the task's ulimits. */
   readonly resourceLimits: readonly string[];
-  /** Working directory of the command. */
   readonly directory: string;
-  /**
-   * Option for nsenter(1) that enters the working directory as root. If omitted, the task's user
-   * enters the directory.
-   */
+  /** Option for nsenter(1) to enter the directory as root. If omitted, the task's user enters. */
   readonly directoryOption?: string;
   readonly argv: readonly string[];
   readonly credentials: Credentials | undefined;
   readonly env: Readonly<Record<string, string>>;
 }
 
-/**
- * Command of a task's main process, with the directory in which its pid, output and exit code are
- * saved.
- */
+/** Command of a main process, with the directory for its pid, output and exit code. */
 export interface SupervisedCommand extends ConfinedCommand {
   readonly stateDirectory: string;
 }
@@ -154,9 +130,7 @@ export interface SupervisedCommand extends ConfinedCommand {
 export interface Credentials {
   readonly uid: number;
   readonly gid: number;
-  /**
-   * Supplementary group ids, which need not include `gid`. Empty for a user without a passwd entry.
-   */
+  /** Supplementary groups, which need not include `gid`. Empty without a passwd entry. */
   readonly groups: readonly number[];
   readonly home: string;
 }
@@ -235,8 +209,7 @@ export function confinedLaunch(tools: SupervisorTools, command: ConfinedCommand)
       ...[tools.env, '--ignore-environment', '--default-signal=INT,QUIT'],
       ...(directoryOption === undefined ? [`--chdir=${command.directory}`] : []),
       `--split-string=-- ${operands}`,
-      // `env` would parse a program name with `=` as a variable, so `setpriv` executes such a
-      // program.
+      // `env` would take a program name with `=` for a variable, so `setpriv` executes it.
       ...(argv[0]?.includes('=') === true ? [tools.setpriv, '--'] : []),
       ...argv,
     ],
@@ -279,10 +252,7 @@ function groupOptions({ gid, groups }: Credentials): readonly string[] {
   return [`--regid=${gid}`, others, '--inh-caps=-all'];
 }
 
-/**
- * Parses the pid, start time and boot id of a task's process from its pid file. Returns undefined
- * if the file is incomplete.
- */
+/** Parses a task's pid file. Returns undefined if it is incomplete. */
 export function parseProcessFile(text: string): ProcessIdentity | undefined {
   const [pid, startTicks, bootId = ''] = text.trim().split(' ');
   const identity = { pid: Number(pid), startTicks: Number(startTicks), bootId };
@@ -291,10 +261,8 @@ export function parseProcessFile(text: string): ProcessIdentity | undefined {
 }
 
 /**
- * Parses the pid, start time and boot id of a task's supervising shell from the task's pid file.
- *
- * @returns undefined if an older weft started the task, which then writes directly to its output
- *   files
+ * Parses the supervisor's identity from a task's pid file. Returns undefined if an older weft
+ * started the task, which then writes directly to its output files.
  */
 export function parseSupervisor(text: string): ProcessIdentity | undefined {
   const [, , bootId = '', pid, startTicks] = text.trim().split(' ');

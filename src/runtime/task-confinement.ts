@@ -40,10 +40,7 @@ const KILL_ROUND_MS = 20;
 
 /** Cgroups and mount namespace that confine a task. */
 export interface Confinement {
-  /**
-   * Files to which a process writes 0 to join the task's cgroups, and to give up the agent's
-   * protection from the OOM killer.
-   */
+  /** Files to which a process writes 0 to join the cgroups and drop the agent's OOM protection. */
   readonly groupFiles: readonly string[];
   /** File descriptor of the task's mount namespace. Undefined if the task uses the host's. */
   readonly mountNamespace: number | undefined;
@@ -52,16 +49,10 @@ export interface Confinement {
 /** Function that returns the data of a secret or config by id. */
 export type ReadContent = (id: string) => Uint8Array | undefined;
 
-/**
- * Function that returns the text of a task's resolv.conf, or undefined if the task uses the host's
- * file.
- */
+/** Returns the text of a task's resolv.conf, or undefined if it uses the host's file. */
 export type ResolverText = (task: TaskAssignment) => Promise<string | undefined>;
 
-/**
- * Network namespace and cgroup of a task. They contain its processes, even those that changed
- * session or process group.
- */
+/** Namespace and cgroup of a task, which hold even processes that changed session or group. */
 export interface TaskPlace {
   /** Name of the task's network namespace. */
   readonly netns: string;
@@ -69,10 +60,7 @@ export interface TaskPlace {
   readonly group: string;
 }
 
-/**
- * Creates the cgroups that limit a task and the mount namespace that holds its secrets, configs and
- * resolv.conf.
- */
+/** Creator of a task's cgroups, and of the mount namespace for its files and resolv.conf. */
 export class Confiner {
   readonly #log: Log;
   readonly #content: ReadContent;
@@ -118,10 +106,7 @@ export class Confiner {
     return { groupFiles, mountNamespace: await this.#mountFiles(task, place.scratch) };
   }
 
-  /**
-   * Validates a task's ulimits by applying each to a test process. Only the kernel can tell whether
-   * this host allows a limit.
-   */
+  /** Applies each ulimit to a test process. Only the kernel can tell what this host allows. */
   async #tryUlimits(task: TaskAssignment): Promise<void> {
     for (const ulimit of task.ulimits ?? []) {
       const { name } = ulimit;
@@ -146,11 +131,7 @@ export class Confiner {
     }
   }
 
-  /**
-   * Checks whether a running task has its own mount namespace.
-   *
-   * @param directory - State directory of the task.
-   */
+  /** Checks whether a running task with the state `directory` has its own mount namespace. */
   hasMounts({ files = [] }: TaskAssignment, directory: string): boolean {
     return files.length > 0 || existsSync(join(directory, RESOLVER_FILE));
   }
@@ -174,8 +155,7 @@ export class Confiner {
     const groups = await this.groups;
     for (const group of await groups.list()) {
       const taskId = group.slice(prefix.length);
-      // Skip the cgroups of another agent whose name prefix is longer, such as `weft-b-`. Task ids
-      // never contain a hyphen.
+      // Skip another agent's cgroups with a longer prefix, such as `weft-b-`. Ids have no hyphen.
       const isOwn = group.startsWith(prefix) && /^[A-Za-z0-9]+$/.test(taskId);
       if (!isOwn || taskIds.includes(taskId)) continue;
       await killTask({ netns: group, group }, groups);
@@ -183,10 +163,7 @@ export class Confiner {
     }
   }
 
-  /**
-   * Stops the helper that creates the tasks' mount namespaces. Existing cgroups and namespaces
-   * remain.
-   */
+  /** Stops the helper that creates mount namespaces. Existing cgroups and namespaces remain. */
   async close(): Promise<void> {
     await this.#opener.close();
   }
@@ -238,10 +215,7 @@ export function ulimitOptions(ulimits: TaskAssignment['ulimits'] = []): readonly
   return ulimits.map(({ name, soft, hard }) => `--${name}=${text(soft)}:${text(hard)}`);
 }
 
-/**
- * Checks whether a task's command is one of its secrets or configs. Such a file does not exist on
- * the host.
- */
+/** Checks whether the command is a secret or config, which does not exist on the host. */
 export function isOwnFile(task: TaskAssignment, command: string, directory: string): boolean {
   if (!command.includes('/')) return false;
   const path = resolve(directory, command);
@@ -254,10 +228,8 @@ export function closeConfinement(confinement: Confinement | undefined): void {
 }
 
 /**
- * Kills all processes in a task's network namespace or cgroup. Searches both, because a process may
- * leave either.
- *
- * @returns true if no process remains
+ * Kills all processes in the task's network namespace or cgroup, because a process may leave
+ * either. Returns true if none remains.
  */
 export async function killTask(place: TaskPlace, groups: ControlGroups): Promise<boolean> {
   await groups.freezeNumber(place.group);

@@ -19,10 +19,7 @@ export interface TaskEnvironment {
   readonly env: Readonly<Record<string, string>>;
 }
 
-/**
- * Length of the task id prefix that serves as the default hostname. Docker does the same with the
- * container id.
- */
+/** Length of the task id's prefix that is the default hostname, like Docker's container id. */
 const HOSTNAME_CHARACTERS = 12;
 
 /**
@@ -89,8 +86,7 @@ async function requireExecutable(command: string, path: string, directory: strin
 export function taskVariables(task: TaskAssignment, home: string): Record<string, string> {
   const given = task.env.map((line): [string, string] => {
     const at = line.indexOf('=');
-    // In Docker, an environment entry without `=` inherits the caller's value. Here its value is
-    // empty, so that the agent's variables never leak.
+    // In Docker, an entry without `=` inherits a value. The agent's variables must never leak.
     return at < 0 ? [line, ''] : [line.slice(0, at), line.slice(at + 1)];
   });
   return {
@@ -154,12 +150,7 @@ async function getent(
   }
 }
 
-/**
- * Finds the paths of the POSIX, util-linux and coreutils programs needed to start and supervise a
- * task.
- *
- * @throws {RuntimeError} if a program is missing
- */
+/** @throws {RuntimeError} if a POSIX, util-linux or coreutils program is missing */
 export async function findSupervisorTools(): Promise<SupervisorTools> {
   const find = async (name: string): Promise<string> => {
     const executable = await findExecutable(name, SYSTEM_PATH, '/');

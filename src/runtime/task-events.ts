@@ -9,10 +9,7 @@ export type TaskEvent =
   | { readonly kind: 'cut-off' }
   | { readonly kind: 'unhealthy'; readonly task: UnhealthyTask };
 
-/**
- * Merges the events of a started task: its exit, its health changes and the loss of a network
- * interface.
- */
+/** Merger of a started task's events: exit, health changes and the loss of an interface. */
 export class TaskEvents {
   readonly #ended: Promise<TaskEvent>;
   readonly #health: TaskHealth | undefined;

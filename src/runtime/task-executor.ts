@@ -11,10 +11,7 @@ import { assignedStatus, type TaskRecord } from './task-steps.ts';
 import type { TaskStore } from './task-store.ts';
 import { TaskWorker } from './task-worker.ts';
 
-/**
- * Task runtimes of this node (host process or Docker container), keyed by the `runtime` field of a
- * task assignment.
- */
+/** Runtimes of this node, keyed by the `runtime` field of an assignment. */
 export type TaskRuntimes = Readonly<Partial<Record<TaskAssignment['runtime'], TaskRuntime>>>;
 
 export interface TaskExecutorDeps {
@@ -37,10 +34,7 @@ export interface TaskExecutorDeps {
  */
 export class TaskExecutor {
   readonly #deps: TaskExecutorDeps;
-  /**
-   * State machines of the tasks, by task id. The map is BOUNDED by the number of tasks assigned to
-   * this node.
-   */
+  /** State machines by task id. BOUNDED by the tasks assigned to this node. */
   readonly #workers = new Map<string, TaskWorker>();
   /** Ids of the tasks that the leader currently assigns to this node. */
   #assignedIds: ReadonlySet<string> = new Set();
@@ -73,12 +67,7 @@ export class TaskExecutor {
     await Promise.all([...this.#workers.values()].map((worker) => worker.resumed));
   }
 
-  /**
-   * Sets the tasks that the leader assigns to this node. Idempotent.
-   *
-   * @param tasks - Complete list of tasks. A known task that is not in the list is stopped and
-   *   removed.
-   */
+  /** Sets the complete list of tasks, and stops and removes all others. Idempotent. */
   assign(tasks: readonly TaskAssignment[]): void {
     this.#assignedIds = new Set(tasks.map((task) => task.id));
     for (const [taskId, worker] of this.#workers) {
@@ -93,9 +82,7 @@ export class TaskExecutor {
     }
   }
 
-  /**
-   * Returns the latest status of every task, for the first report after connecting to the leader.
-   */
+  /** Returns the latest status of every task, for the first report to a leader. */
   statuses(): readonly TaskStatusReport[] {
     return [...this.#workers.values()].map((worker) => worker.status);
   }
@@ -113,28 +100,19 @@ export class TaskExecutor {
     if (runtime !== undefined) yield* runtime.logs(taskId, options);
   }
 
-  /**
-   * Returns the procfs directory of a task's main process, or undefined if the task has no known
-   * process.
-   */
+  /** Returns the procfs directory of a task's main process, if that is known. */
   processDirectory(taskId: string): string | undefined {
     const worker = this.#workers.get(taskId);
     const { pid } = worker?.status ?? {};
     return pid === undefined || pid === 0 ? undefined : worker?.runtime?.processDirectory(pid);
   }
 
-  /**
-   * Fails a task that has lost a network interface, so that the leader replaces the task. Ignores
-   * an unknown task.
-   */
+  /** Fails a task that has lost an interface, so that it is replaced. Ignores an unknown task. */
   cutOff(taskId: string): void {
     this.#workers.get(taskId)?.cutOff();
   }
 
-  /**
-   * Stops managing all tasks and leaves them running. The caller must close the process and Docker
-   * runtimes.
-   */
+  /** Stops managing all tasks and leaves them running. The caller must close the runtimes. */
   close(): void {
     this.#isClosed = true;
     for (const worker of this.#workers.values()) worker.close();

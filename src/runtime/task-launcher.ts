@@ -29,10 +29,7 @@ import {
   type TaskEnvironment,
 } from './task-environment.ts';
 
-/**
- * Working directory of the helper programs that run as root while a task starts. No task controls
- * this directory.
- */
+/** Working directory of the programs that run as root during a start. No task controls it. */
 const ROOT_DIRECTORY = '/';
 
 // Permission bits of one user class: owner, group or others (chmod(2)).
@@ -40,7 +37,6 @@ const WRITE = 2;
 const SEARCH = 1;
 const STICKY = 0o1000;
 
-/** State directory and network namespace of a task. */
 export interface LaunchPlace {
   /** State directory of the task. */
   readonly directory: string;
@@ -139,8 +135,7 @@ export class TaskLauncher {
       argv,
       groupFiles,
       mountNamespace,
-      // Enter the working directory through the task's `/proc/PID/cwd`, because the task may have
-      // created its own mount namespace.
+      // Use `/proc/PID/cwd`, because the task may have created its own mount namespace.
       ...((await entersAsRoot(common)) ? { directoryOption: `--wd=/proc/${pid}/cwd` } : {}),
     });
     // timeout(1) kills the health check command even if the agent dies first.

@@ -10,46 +10,31 @@ import type { LogOptions, LogRecord } from './task-runtime.ts';
 /** Default log limits: 20 MB per task. Docker's `local` driver allows five files of 20 MB. */
 export const DEFAULT_LOG_LIMITS: LogLimits = { segmentBytesMax: 10_000_000, segmentsMax: 2 };
 
-/**
- * Delay before reading a task's new output, so that one read covers many writes. A busy task thus
- * causes at most 50 reads per second.
- */
+/** Delay before new output is read, so that a busy task causes at most 50 reads per second. */
 const PUMP_DELAY_MS = 20;
 
 /** Interval between attempts to save a task's output while the disk is full or read-only. */
 const RETRY_INTERVAL_MS = 2_000;
 
-/**
- * Maximum size of one stored log line: 16 KiB of text, at up to six bytes per character after JSON
- * escaping.
- */
+/** Maximum size of a stored line: 16 KiB of text, at up to six bytes per character in JSON. */
 const LAST_RECORD_BYTES_MAX = 128 * 1024;
 
 const STREAMS = ['stdout', 'stderr'] as const;
 
 const READ_CHUNK_BYTES = 256 * 1024;
 
-/**
- * Rotation limits of a task's log: the maximum size of one log file, and the maximum number of
- * files.
- */
+/** Rotation limits of a task's log: the size of one file, and the number of files. */
 export interface LogLimits {
   readonly segmentBytesMax: number;
   readonly segmentsMax: number;
 }
 
-/**
- * Line of a task's log as stored on disk. `read` holds the offsets in the task's stdout and stderr
- * files at which reading resumes.
- */
+/** Line as stored on disk. `read` has the offsets in stdout and stderr where reading resumes. */
 interface StoredRecord extends LogRecord {
   readonly read: readonly [stdoutBytes: number, stderrBytes: number];
 }
 
-/**
- * Position in a task's log: the number of a rotated log file and a byte offset. File numbers start
- * at 1 and are never reused.
- */
+/** Number of a log file and a byte offset. The numbers start at 1 and are never reused. */
 interface Position {
   segment: number;
   offset: number;
@@ -81,18 +66,13 @@ export class TaskLog {
   /** True if the task's log gets no more lines, so that `logs --follow` can end. */
   #isOver = false;
   #isClosed = false;
-  /**
-   * True once the task has exited. A last output line without a newline then counts as complete.
-   */
+  /** True once the task has exited. A last line without a newline then counts as complete. */
   #isFinal = false;
   /** True while writes to the task's log file fail and are being retried. */
   #isRefused = false;
   /** True while the task's output is being dropped because the disk is full or read-only. */
   #isDropped = false;
-  /**
-   * Callbacks that wake the readers of the task's log when new lines arrive. The list is BOUNDED by
-   * the number of open log requests. Waking the readers empties the list.
-   */
+  /** Readers that wait for new lines. BOUNDED by the open log requests. Waking empties the list. */
   #followers: (() => void)[] = [];
 
   constructor(
@@ -110,10 +90,7 @@ export class TaskLog {
     };
   }
 
-  /**
-   * Restores the write position in the task's log, and the read offsets in its output files, after
-   * an agent restart. Call this method before any other.
-   */
+  /** Restores the write position and the read offsets after a restart. Call before any other. */
   async recover(): Promise<void> {
     this.#segment = (await this.#segments()).at(-1) ?? 1;
     const path = this.#path(this.#segment);
@@ -145,10 +122,7 @@ export class TaskLog {
     }, delayMs);
   }
 
-  /**
-   * Logs an error once when a task's output starts being dropped because the disk is full or
-   * read-only.
-   */
+  /** Logs an error once when output starts being dropped on a full or read-only disk. */
   noteDropped(): void {
     if (this.#isDropped) return;
     this.#isDropped = true;
@@ -157,10 +131,7 @@ export class TaskLog {
     this.poke();
   }
 
-  /**
-   * Logs a warning that part of a task's output was lost and that saving has resumed. The loss may
-   * have happened while no agent was running.
-   */
+  /** Warns that output was lost, maybe while no agent ran, and that saving has resumed. */
   #onOutputResumed(): void {
     this.#isDropped = false;
     this.#log.warn(
@@ -169,18 +140,12 @@ export class TaskLog {
     );
   }
 
-  /**
-   * Moves all complete lines from the task's stdout and stderr files into its log. Schedules a
-   * retry if the disk write fails.
-   */
+  /** Moves all complete lines of output into the log. Schedules a retry if the write fails. */
   pump(): Promise<void> {
     return this.#serial.run(() => this.#pumpOrRetry());
   }
 
-  /**
-   * Moves the remaining output of an exited task into its log, deletes the output files and ends
-   * all `logs --follow` streams.
-   */
+  /** Saves an exited task's last output, deletes the output files and ends all followers. */
   finish(): Promise<void> {
     return this.#serial.run(async () => {
       this.#isFinal = true;
@@ -190,10 +155,7 @@ export class TaskLog {
     });
   }
 
-  /**
-   * Stops collecting the task's output and ends all `logs --follow` streams. Unread output stays on
-   * disk until the agent restarts.
-   */
+  /** Stops collecting and ends all followers. Unread output stays on disk for the next agent. */
   close(): Promise<void> {
     clearTimeout(this.#timer);
     return this.#serial.run(async () => {
@@ -217,8 +179,7 @@ export class TaskLog {
     options.signal?.addEventListener('abort', wake);
     try {
       while (options.signal?.aborted !== true) {
-        // Subscribe to new log lines and check for the end of the log before reading. A line that
-        // arrives during the read is then not missed.
+        // Subscribe and check for the end before reading, so that no line in between is missed.
         const change = new Promise<void>((resolve) => this.#followers.push(resolve));
         const wasOver = this.#isOver;
         yield* this.#readFrom(at, options.signal);
@@ -245,10 +206,7 @@ export class TaskLog {
     }
   }
 
-  /**
-   * Frees the disk space of all task output that was already read, which may make room on a full
-   * disk.
-   */
+  /** Frees the space of all output that was read, which may make room on a full disk. */
   async #freeDiskSpace(): Promise<void> {
     for (const stream of STREAMS) await this.#outputs[stream].discardRead(1);
     this.poke();
@@ -299,8 +257,7 @@ export class TaskLog {
 
   /** Truncates the current log file after its last complete line. */
   async #cutSegment(): Promise<void> {
-    // On a read-only disk the truncation fails and the partial log line remains. Readers then skip
-    // both that line and the next.
+    // On a read-only disk the partial line remains. Readers then skip both it and the next.
     await truncate(this.#path(this.#segment), this.#segmentBytes).catch(() => {});
   }
 
@@ -341,10 +298,7 @@ export class TaskLog {
     return { segment: segments[0] ?? 1, offset: 0 };
   }
 
-  /**
-   * Yields a task's log lines from the given position to the end of the log, and advances that
-   * position.
-   */
+  /** Yields the lines from a position to the end of the log, and advances that position. */
   async *#readFrom(at: Position, signal: AbortSignal | undefined): AsyncGenerator<LogRecord> {
     for (;;) {
       const isLast = at.segment >= this.#segment;
@@ -378,10 +332,7 @@ function ifMissing(error: NodeJS.ErrnoException): undefined {
   if (error.code !== 'ENOENT') throw error;
 }
 
-/**
- * Reads the complete lines in the next chunk of a log file, and advances the read position past
- * them.
- */
+/** Reads the complete lines in the next chunk of a file, and advances the position past them. */
 async function readRecords(
   file: FileHandle | undefined,
   at: Position,
@@ -399,10 +350,7 @@ async function readRecords(
   }));
 }
 
-/**
- * Parses the JSON lines of a task's log file. Skips malformed lines, such as a line that a full
- * disk cut short.
- */
+/** Parses JSON lines. Skips malformed ones, such as a line that a full disk cut short. */
 function parseRecords(bytes: Buffer): readonly StoredRecord[] {
   const lines = bytes.toString().split('\n').slice(0, -1);
   return lines.flatMap((text) => {

@@ -1,6 +1,5 @@
 import type { PortAssignment, TaskAssignment } from '../protocol/session-protocol.ts';
 
-/** Exit status of a task's process. */
 export interface TaskExit {
   /**
    * Exit code, or 128 plus the signal number if a signal killed the process, as in a shell.
@@ -16,24 +15,15 @@ export interface TaskExit {
 
 /** Details of a task that failed too many consecutive health checks. */
 export interface UnhealthyTask {
-  /**
-   * Output of the last health check, or the reason why the check did not finish. The text is
-   * BOUNDED to 4 KiB.
-   */
+  /** Output of the last check, or the reason why it did not finish. BOUNDED to 4 KiB. */
   readonly output: string;
   /** Latest health check results, oldest first. The list is BOUNDED to five results. */
   readonly results: readonly { readonly exitCode: number | undefined; readonly output: string }[];
 }
 
-/**
- * Monitor of a task's health checks, with one promise for healthy and one for unhealthy. Neither
- * promise rejects, and neither resolves after `close`.
- */
+/** Monitor of a task's health. Neither promise rejects, and neither resolves after `close`. */
 export interface TaskHealth {
-  /**
-   * Promise that resolves at the first successful health check, or at once if the task was already
-   * healthy.
-   */
+  /** Resolves at the first successful check, or at once if the task was already healthy. */
   readonly healthy: Promise<void>;
   /** Promise that resolves when the task has failed too many consecutive health checks. */
   readonly unhealthy: Promise<UnhealthyTask>;
@@ -63,18 +53,12 @@ export type AdoptedTask = FoundProcess & {
 
 /** One line of a task's output. */
 export interface LogRecord {
-  /**
-   * Time at which the agent or the Docker Engine read the log line, in milliseconds since the Unix
-   * epoch.
-   */
+  /** Time at which the agent or the engine read the line, since the Unix epoch. */
   readonly timestampMs: number;
   readonly stream: 'stdout' | 'stderr';
   /** Text of the log line, without its newline. Invalid UTF-8 bytes become U+FFFD. */
   readonly line: string;
-  /**
-   * True for a piece of an overlong log line. The next entry of the same stream (stdout or stderr)
-   * continues the line.
-   */
+  /** True for a piece of an overlong line, which the next record of the same stream continues. */
   readonly partial: boolean;
 }
 
@@ -87,7 +71,6 @@ export interface LogOptions {
   readonly signal?: AbortSignal;
 }
 
-/** Cause of a {@link RuntimeError}. */
 export type RuntimeErrorDetail =
   | { readonly code: 'COMMAND_NOT_FOUND'; readonly command: string }
   | { readonly code: 'COMMAND_NOT_EXECUTABLE'; readonly command: string }
@@ -100,9 +83,7 @@ export type RuntimeErrorDetail =
   | { readonly code: 'CONTENT_NOT_FOUND'; readonly kind: string; readonly name: string }
   | {
       readonly code: 'FILE_REFUSED';
-      /**
-       * Description of the file that could not be mounted into the task, such as `secret password`.
-       */
+      /** File that could not be mounted, such as `secret password`. */
       readonly what: string;
       readonly path: string;
       readonly reason: string;
@@ -112,10 +93,7 @@ export type RuntimeErrorDetail =
   | { readonly code: 'ENGINE_REFUSED'; readonly reason: string }
   | { readonly code: 'LOG_UNREADABLE'; readonly reason: string };
 
-/**
- * Error for a task that cannot run as its service specifies. The operator sees the message
- * verbatim.
- */
+/** Error for a task that cannot run as specified. The operator sees the message verbatim. */
 export class RuntimeError extends Error {
   override readonly name = 'RuntimeError';
   readonly detail: RuntimeErrorDetail;
@@ -206,9 +184,7 @@ export interface TaskRuntime {
    */
   stop(task: TaskAssignment): Promise<void>;
 
-  /**
-   * Releases the resources of an ended task, such as its network namespace. The task's log remains.
-   */
+  /** Releases an ended task's resources, such as its network namespace. Its log remains. */
   release(taskId: string): Promise<void>;
 
   /** Frees a task's resources and deletes all its remaining state, including its log. */
@@ -217,27 +193,17 @@ export interface TaskRuntime {
   /** Yields a task's log lines, oldest first. Yields nothing for an unknown task. */
   logs(taskId: string, options: LogOptions): AsyncIterable<LogRecord>;
 
-  /**
-   * Returns the procfs directory of a task's process, or undefined if the procfs is inaccessible.
-   *
-   * @param pid - Pid that {@link TaskRuntime.start} returned.
-   */
+  /** Returns the procfs directory of a pid from {@link TaskRuntime.start}, if it is accessible. */
   processDirectory(pid: number): string | undefined;
 
   /** Returns the container id of a prepared task. Runtimes without containers omit this method. */
   containerId?(taskId: string): string | undefined;
 
-  /**
-   * Stops tracking all tasks. The tasks continue to run, and the next {@link TaskRuntime.adopt}
-   * finds them.
-   */
+  /** Stops tracking. The tasks go on running, and the next {@link TaskRuntime.adopt} finds them. */
   close(): Promise<void>;
 }
 
-/**
- * Interface through which tasks are attached to, drained from and detached from the overlay
- * networks.
- */
+/** Attaches tasks to the overlay networks, drains them and detaches them. */
 export interface TaskNetwork {
   /**
    * Creates a task's network interfaces. The call is idempotent, because a restarted agent repeats
@@ -265,9 +231,6 @@ export interface TaskNetwork {
    * task, or after a timeout.
    */
   drain(task: TaskAssignment): Promise<void>;
-  /**
-   * Removes a task's network interfaces, after the task exits and before its namespace is deleted.
-   * Idempotent.
-   */
+  /** Removes a task's interfaces, after its exit and before its namespace goes. Idempotent. */
   detach(task: TaskAssignment): Promise<void>;
 }

@@ -30,15 +30,11 @@ const ENDED_STATES: ReadonlySet<TaskState> = new Set([
   'orphaned',
 ]);
 
-/** Checks whether `state` is a terminal task state. */
 export function hasEnded(state: TaskState): boolean {
   return ENDED_STATES.has(state);
 }
 
-/**
- * Chooses the next step from a task's observed and desired states (swarmkit
- * `agent/exec/controller.go`, Do).
- */
+/** Chooses the next step as swarmkit does (`agent/exec/controller.go`, Do). */
 export function nextStep(state: TaskState, desired: TaskAssignment['desiredState']): TaskStep {
   if (hasEnded(state)) return 'rest';
   if (desired !== 'running') return 'stop';
@@ -56,10 +52,7 @@ export function nextStep(state: TaskState, desired: TaskAssignment['desiredState
   }
 }
 
-/**
- * Status message for each task state, in swarmkit's wording. `docker service ps` shows these
- * messages.
- */
+/** Status messages in swarmkit's wording, which `docker service ps` shows. */
 const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
   accepted: 'accepted',
   preparing: 'preparing',
@@ -70,20 +63,14 @@ const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
   shutdown: 'shutdown',
 };
 
-/**
- * Maximum length of the health check output in a task status. The limit is small, because the
- * status is stored in the cluster state.
- */
+/** Maximum length of a check's output in a status. Small, because the cluster state stores it. */
 const CHECK_LINE_CHARACTERS_MAX = 256;
 /**
  * Maximum length of the error in a task status. An error may quote a command or output of any
  * length. A report of all tasks must fit the manager's message size limit.
  */
 const ERROR_CHARACTERS_MAX = 1_024;
-/**
- * Number of trailing characters kept when a task's error message is shortened. The end of an error
- * usually states the cause.
- */
+/** Number of trailing characters that a shortened error keeps. They usually state the cause. */
 const ERROR_END_CHARACTERS = 200;
 
 /** A task's new state and the status fields that change with the state. */
@@ -120,7 +107,6 @@ function boundedError(error: string): string {
   return `${start}…${error.slice(-ERROR_END_CHARACTERS)}`;
 }
 
-/** Returns the initial status of a newly assigned task. */
 export function assignedStatus(taskId: string, timestampMs: number): TaskStatusReport {
   return { taskId, state: 'assigned', message: 'assigned', timestampMs };
 }
@@ -165,10 +151,7 @@ function exitError(exitCode: number, cause: string | undefined): string {
   return `task: non-zero exit (${exitCode})${cause === undefined ? '' : `: ${cause}`}`;
 }
 
-/**
- * Checks whether an exit code means that the command could not be executed. env(1) and setpriv(1)
- * exit with these codes.
- */
+/** Checks for a code with which env(1) and setpriv(1) report that they could not execute. */
 export function isExecFailure(exitCode: number | undefined): boolean {
   return exitCode === 125 || exitCode === 126 || exitCode === 127;
 }

@@ -41,10 +41,7 @@ export interface TaskWorkerDeps {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: TaskStore;
-  /**
-   * Runtime that runs the task as a host process or a container. Undefined if this node lacks the
-   * required runtime.
-   */
+  /** Undefined if this node lacks the required runtime. */
   readonly runtime: TaskRuntime | undefined;
   readonly network: TaskNetwork;
   /** Callback that receives every new task status after the attempt to save it. */
@@ -56,15 +53,9 @@ export interface TaskWorkerDeps {
  * removing the task's interfaces, because the leader may then reallocate the task's addresses.
  */
 export class TaskWorker {
-  /**
-   * Promise that resolves when the task is completely removed. Stays pending if the agent stops
-   * managing the task first.
-   */
+  /** Resolves when the task is removed. Stays pending if the agent stops managing it first. */
   readonly removed: Promise<void>;
-  /**
-   * Promise that resolves when the task's resources from before an agent restart have been adopted
-   * or cleaned up.
-   */
+  /** Resolves when the resources from before an agent restart have been adopted or cleaned up. */
   readonly resumed: Promise<void>;
   readonly #deps: TaskWorkerDeps;
   readonly #log: Log;
@@ -73,18 +64,12 @@ export class TaskWorker {
   #isRemoved = false;
   #wake: () => void = () => {};
   readonly #saves = new Serial();
-  /**
-   * Source of the task's exit, health and interface-loss events. Undefined until the task has
-   * started.
-   */
+  /** Undefined until the task has started. */
   #events: TaskEvents | undefined;
   /** Controller that aborts when the task's desired state is no longer `running`. */
   readonly #cancellation = new AbortController();
 
-  /**
-   * @param adopted - State in which the task was found, if it was prepared or started before the
-   *   agent restarted.
-   */
+  /** @param adopted - State in which a task from before an agent restart was found. */
   constructor(deps: TaskWorkerDeps, record: TaskRecord, adopted?: AdoptedTask) {
     this.#deps = deps;
     this.#log = deps.log.child({ taskId: record.assignment.id });
@@ -98,7 +83,6 @@ export class TaskWorker {
     });
   }
 
-  /** Latest status of the task. */
   get status(): TaskStatusReport {
     return this.#record.status;
   }
@@ -112,10 +96,7 @@ export class TaskWorker {
     return this.#deps.runtime;
   }
 
-  /**
-   * Sets the task's desired state. Ignores a change back to `running`, and any change after
-   * `remove`.
-   */
+  /** Sets the desired state. Ignores a change back to `running`, and any change after `remove`. */
   desire(desiredState: TaskAssignment['desiredState']): void {
     const { assignment } = this.#record;
     if (desiredState === 'running' || desiredState === assignment.desiredState) return;
@@ -126,10 +107,7 @@ export class TaskWorker {
     this.#wake();
   }
 
-  /**
-   * Fails a task that has lost a network interface, unless the task exits within
-   * {@link CUT_OFF_MS}.
-   */
+  /** Fails a task that has lost an interface, unless it exits within {@link CUT_OFF_MS}. */
   cutOff(): void {
     const events = this.#events;
     setTimeout(() => events?.cutOff(), CUT_OFF_MS).unref();
@@ -143,8 +121,7 @@ export class TaskWorker {
   }
 
   async #begin(adopted: AdoptedTask | undefined): Promise<void> {
-    // Write only a newly assigned task to disk. After an agent restart, a write would delay
-    // reconnecting a running task to its networks.
+    // Save only a new task. After an agent restart, a write would delay its return to the network.
     if (adopted === undefined && this.status.state === 'assigned') await this.#save();
     else await this.#resume(adopted);
   }
@@ -192,8 +169,7 @@ export class TaskWorker {
     } else if (adopted?.state === 'ended') {
       await this.#finish(adopted.exit);
     } else {
-      // The task's process may have run before the agent restarted. Fail the task rather than risk
-      // running it twice.
+      // The process may have run before the agent restarted. Fail rather than run it twice.
       await this.#finish({ exitCode: undefined, endedAtMs: this.#deps.clock.epochMs() });
     }
   }
@@ -204,11 +180,7 @@ export class TaskWorker {
     if (resources !== undefined) await this.#become({ state: 'ready', ...resources });
   }
 
-  /**
-   * Creates the task's container or namespace, and attaches the task to its networks.
-   *
-   * @returns undefined if the task was rejected or should no longer run
-   */
+  /** Creates and attaches the container or namespace. Undefined if rejected or no longer wanted. */
   async #prepareResources(): Promise<Pick<StatusChange, 'ports' | 'containerId'> | undefined> {
     const { runtime } = this.#deps;
     const { assignment } = this.#record;
@@ -221,8 +193,7 @@ export class TaskWorker {
       const ports = await this.#attach(netnsPath);
       return { ...ports, ...(containerId === undefined ? {} : { containerId }) };
     } catch (error) {
-      // The task was canceled during preparation. The stop step that follows releases its partly
-      // created resources.
+      // Canceled meanwhile. The stop step that follows releases the partly created resources.
       if (this.#cancellation.signal.aborted) return undefined;
       await this.#fail('rejected', error);
       return undefined;
@@ -235,10 +206,7 @@ export class TaskWorker {
     return ports.length === 0 ? {} : { ports };
   }
 
-  /**
-   * Starts the task. If the task has already started and is not healthy yet, waits for its health
-   * status or exit instead.
-   */
+  /** Starts the task. If it has started but is not healthy yet, waits for its health or exit. */
   async #start(changed: Promise<void>): Promise<void> {
     if (this.#isStarted) return await this.#watch(changed);
     await this.#become({ state: 'starting' });
@@ -280,10 +248,7 @@ export class TaskWorker {
     await this.#become({ state, ...ports, ...(pid === undefined ? {} : { pid }) });
   }
 
-  /**
-   * Waits until a started task exits, changes health or loses an interface, and handles that event.
-   * Returns early if the desired state changes.
-   */
+  /** Handles the next event of a started task. Returns early if the desired state changes. */
   async #watch(changed: Promise<void>): Promise<void> {
     const event = await this.#events?.next(this.status.state === 'running', changed);
     if (this.#isClosed || event === undefined) return;
@@ -314,11 +279,7 @@ export class TaskWorker {
     await this.#become({ state: 'shutdown', ...(exitCode === undefined ? {} : { exitCode }) });
   }
 
-  /**
-   * Drains the connections of a started task, then stops the task.
-   *
-   * @returns the exit status; undefined if the agent stops managing the task first
-   */
+  /** Drains and stops a started task. Returns undefined if the agent stops managing it first. */
   async #end(): Promise<TaskExit | undefined> {
     const { runtime, network } = this.#deps;
     const { assignment } = this.#record;
@@ -352,11 +313,7 @@ export class TaskWorker {
     await this.#attempt('release', async () => this.#deps.runtime?.release(assignment.id));
   }
 
-  /**
-   * Removes the task and its saved state from this node, retrying on failure.
-   *
-   * @returns false if the agent stops managing the task before the removal succeeds
-   */
+  /** Removes the task and its file, with retries. False if the agent stops managing it first. */
   async #remove(): Promise<boolean> {
     const { id } = this.#record.assignment;
     const remove = async () => {
@@ -378,11 +335,7 @@ export class TaskWorker {
     return line;
   }
 
-  /**
-   * Runs an operation on the task, such as drain or stop, and logs any error instead of throwing.
-   *
-   * @returns true if the operation succeeded
-   */
+  /** Runs an operation, and returns true on success. Logs an error instead of throwing. */
   async #attempt(step: string, action: () => Promise<unknown>): Promise<boolean> {
     try {
       await action();
@@ -401,10 +354,7 @@ export class TaskWorker {
     this.#deps.report(status);
   }
 
-  /**
-   * Queues a write of the task's assignment and status to disk. A failure is only logged, because a
-   * full disk must not stop tasks.
-   */
+  /** Queues a write to disk. A failure is only logged, because a full disk must not stop tasks. */
   #save(): Promise<void> {
     const save = () => this.#deps.store.save(this.#record);
     return this.#saves.run(async () => {
