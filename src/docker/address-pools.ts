@@ -8,10 +8,7 @@ import type { GivenPool } from './plugin-api.ts';
 import { type IpamData, type RequestPoolRequest, textsOf } from './plugin-requests.ts';
 import { conflictOf } from './requested-network.ts';
 
-/**
- * Name of the Docker driver option and IPAM option that links a Docker network to a cluster
- * network.
- */
+/** Driver option and IPAM option that links a Docker network to a cluster network. */
 export const NETWORK_OPTION = 'weft.network';
 
 /**
@@ -58,11 +55,7 @@ export class AddressPools {
     return [...this.#pools.values()];
   }
 
-  /**
-   * Returns the pool with the given ID.
-   *
-   * @throws {DriverError} if the agent has not allocated the pool
-   */
+  /** @throws {DriverError} if the agent has not allocated the pool */
   get(poolId: string): PoolRecord {
     const pool = this.#pools.get(poolId);
     if (pool !== undefined) return pool;
@@ -145,11 +138,7 @@ export class AddressPools {
     }
   }
 
-  /**
-   * Sets a pool's gateway to the user's address, or to the default if `address` is empty.
-   *
-   * @returns the gateway with its prefix length
-   */
+  /** Sets the gateway, by default if `address` is empty. Returns it with its prefix length. */
   setGateway(poolId: string, address: string): string {
     const record = this.get(poolId);
     const { pool } = record;
@@ -179,12 +168,7 @@ export class AddressPools {
     return address + prefixOf(record.pool);
   }
 
-  /**
-   * Finds the address pool in Docker's `CreateNetwork` request, and binds the pool to the new
-   * network.
-   *
-   * @throws {DriverError} if the agent has not allocated such a pool
-   */
+  /** Finds the pool of a `CreateNetwork` request, and binds it. Throws if there is no such pool. */
   bind(networkId: string, { Pool, Gateway }: IpamData): PoolRecord {
     const found = this.records.findLast(
       (record) =>

@@ -6,18 +6,13 @@ export function addressOf(text: string): string {
   return text.split('/')[0] ?? '';
 }
 
-/**
- * Returns the prefix length with its slash, such as `/24`, or an empty string if there is no
- * prefix.
- */
+/** Returns the prefix length with its slash, such as `/24`, or else an empty string. */
 export function prefixOf(text: string): string {
   const slash = text.indexOf('/');
   return slash < 0 ? '' : text.slice(slash);
 }
 
-/**
- * Checks whether two addresses or CIDR strings are equal, ignoring differences in IPv6 notation.
- */
+/** Compares two addresses or CIDR strings, ignoring differences in IPv6 notation. */
 export function isSame(a: string, b: string): boolean {
   return a === b || canonical(a) === canonical(b);
 }

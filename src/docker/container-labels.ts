@@ -19,10 +19,7 @@ import type { PortAssignment } from '../protocol/session-protocol.ts';
 export interface DiscoveredMembership {
   /** Service name from the label `weft.service`. */
   readonly service: string;
-  /**
-   * Name of the cluster network from the label `weft.network`. Without the label, the agent infers
-   * the network.
-   */
+  /** Cluster network from the label `weft.network`. Without the label, the agent infers it. */
   readonly network?: string;
   /** Ports from the label `weft.port`. An unpublished port has a `publishedPort` of 0. */
   readonly ports: readonly PortAssignment[];
@@ -115,11 +112,7 @@ function labelOf(labels: Readonly<Record<string, string>>, label: string): strin
   return Object.hasOwn(labels, label) ? labels[label]?.trim() : undefined;
 }
 
-/**
- * Parses the comma-separated ports of the label `weft.port`.
- *
- * @returns undefined if a port is invalid or published twice, or if there are too many ports
- */
+/** Parses `weft.port`. Undefined for an invalid or twice published port, or for too many. */
 function readPorts(text: string): readonly PortAssignment[] | undefined {
   const ports: PortAssignment[] = [];
   const published = new Set<string>();

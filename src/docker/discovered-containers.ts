@@ -12,10 +12,7 @@ import { swarmServiceOf } from './swarm-tasks.ts';
  * afterwards has ignored the signal and rejoins its service.
  */
 export const LEAVING_MS = 120_000;
-/**
- * Maximum number of containers per host that can join services by their labels. Further containers
- * are not reported to the manager.
- */
+/** Maximum number of containers that can join services by labels. Others are not reported. */
 const CONTAINERS_MAX = 4_096;
 /** Signals that terminate a process by default (signal(7)). */
 const TERMINATING_SIGNALS: ReadonlySet<number> = new Set([
@@ -41,11 +38,7 @@ export interface DiscoveredContainersDeps {
   readonly savedInherited: (id: string) => readonly string[] | undefined;
   readonly clock: Clock;
   readonly log: Log;
-  /**
-   * Schedules `task` for the clock time `atMs`.
-   *
-   * @returns a function that cancels the task
-   */
+  /** Schedules `task` for the clock time `atMs`. Returns a function that cancels it. */
   readonly schedule: (atMs: number, task: () => void) => () => void;
   /** Called when a container with a service label appears, changes or disappears. */
   readonly changed: () => void;
@@ -57,20 +50,11 @@ export interface DiscoveredContainersDeps {
  */
 export class DiscoveredContainers implements EngineListener {
   readonly #deps: DiscoveredContainersDeps;
-  /**
-   * Containers with a service label, keyed by container ID. The map is BOUNDED by
-   * CONTAINERS_MAX.
-   */
+  /** Containers with a service label, by ID. BOUNDED by CONTAINERS_MAX. */
   readonly #seen = new Map<string, Inspected>();
-  /**
-   * Containers that received a terminating signal, each with the function that cancels its exit
-   * timeout. The map is BOUNDED by the number of containers.
-   */
+  /** Cancelers of the exit timeouts of signaled containers. BOUNDED by the containers. */
   readonly #leaving = new Map<string, () => void>();
-  /**
-   * Token of each container's latest pending `docker inspect` call, used to discard the results of
-   * earlier calls. The map is BOUNDED by the number of containers.
-   */
+  /** Token of the latest inspection, to discard older results. BOUNDED by the containers. */
   readonly #inspections = new Map<string, symbol>();
   /** True once the agent has listed all containers since its start. */
   #isKnown = false;
@@ -79,10 +63,7 @@ export class DiscoveredContainers implements EngineListener {
     this.#deps = deps;
   }
 
-  /**
-   * All containers with a service label. Undefined until the Docker Engine has listed its
-   * containers.
-   */
+  /** All containers with a service label. Undefined until the engine has listed them. */
   get all(): readonly SeenContainer[] | undefined {
     if (!this.#isKnown) return undefined;
     return [...this.#seen.values()].map((seen) => ({
@@ -91,10 +72,7 @@ export class DiscoveredContainers implements EngineListener {
     }));
   }
 
-  /**
-   * Lists and inspects all containers with a service label, after each connection to the
-   * Docker Engine.
-   */
+  /** Lists and inspects all containers with a service label, after each connection. */
   async connected(): Promise<void> {
     const { client } = this.#deps;
     const listed = (await client.containers()).filter(({ labels }) => hasServiceLabel(labels));
@@ -115,10 +93,7 @@ export class DiscoveredContainers implements EngineListener {
     this.#deps.changed();
   }
 
-  /**
-   * Updates the tracked containers from a Docker event. The attributes of a container event include
-   * the container's labels.
-   */
+  /** Updates the containers from an event, whose attributes include the container's labels. */
   event({ type, action, id, attributes }: EngineEvent): void {
     if (type === 'network') {
       const containerId = attributes.container ?? '';

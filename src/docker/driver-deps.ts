@@ -20,9 +20,7 @@ export interface LeasedAddress {
   readonly address6?: string;
 }
 
-/**
- * IP address leases on cluster networks, for containers on Docker networks with the driver `weft`.
- */
+/** Address leases on cluster networks, for containers on networks with the driver `weft`. */
 export interface Leases {
   /**
    * Leases an IP address on a cluster network for a container.
@@ -37,25 +35,16 @@ export interface Leases {
   giveBack(networkId: string, address: string): Promise<void>;
   /** Releases every leased address for which `isUsed` returns false. */
   keepOnly(isUsed: (networkId: string, address: string) => boolean): Promise<void>;
-  /**
-   * Sets the networks that this host's containers use. The node leases a few addresses of each
-   * network in advance.
-   */
+  /** Sets the networks that containers use. The node leases a few addresses of each in advance. */
   use(networkIds: ReadonlySet<string>): void;
 }
 
-/**
- * Endpoint that Docker will soon request for a local task's container, with the IP address that the
- * manager assigned.
- */
+/** Endpoint that Docker will soon request for a local task, with its assigned address. */
 export interface ExpectedEndpoint extends LeasedAddress {
   readonly owner: OwnerRecord;
 }
 
-/**
- * Operations on the containers' interfaces: creating them, attaching them to the data plane and
- * announcing them through gossip.
- */
+/** Creates the containers' interfaces, attaches them to the data plane and announces them. */
 export interface EndpointDevices {
   /**
    * Starts to create an endpoint's interface in the background, so that {@link open} waits less.
@@ -70,20 +59,12 @@ export interface EndpointDevices {
    * @throws {Error} if the interface cannot be created, in which case nothing is left behind
    */
   open(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<void>;
-  /**
-   * Reopens an interface that the agent created before a restart, in whichever network namespace the interface
-   * is now.
-   *
-   * @returns true if the interface was found
-   */
+  /** Reopens an interface from before a restart, in any namespace. Returns true if it is found. */
   reopen(endpoint: EngineEndpointRecord, network: NetworkAssignment): Promise<boolean>;
   isOpen(endpointId: string): boolean;
   /** Updates an endpoint's DNS names and the container to which the endpoint belongs. */
   describe(endpoint: EngineEndpointRecord): void;
-  /**
-   * Ensures that the container's namespace is configured, after the engine has reported the
-   * container's start.
-   */
+  /** Ensures that the container's namespace is configured, after the engine reported its start. */
   settle(endpointId: string, dnsServers: readonly string[]): void;
   /**
    * Detaches an endpoint from its network. Does nothing if the endpoint is not open.
@@ -98,10 +79,7 @@ export interface EndpointDevices {
   devices(): Promise<readonly string[]>;
 }
 
-/**
- * Returns the name of an endpoint's interface in the host's namespace. Linux allows at most 15 bytes
- * (IFNAMSIZ).
- */
+/** Returns an endpoint's interface name on the host. Linux allows at most 15 bytes (IFNAMSIZ). */
 export function deviceOf(endpointId: string): string {
   return `wt${endpointId.slice(0, 12)}`;
 }
@@ -111,10 +89,7 @@ export function isEndpointDevice(name: string): boolean {
   return /^wt[0-9a-f]{12}$/.test(name);
 }
 
-/**
- * Error with which the network driver refuses a request from Docker. Docker shows the message to
- * its user.
- */
+/** Refusal of a request from Docker, which shows the message to its user. */
 export class DriverError extends Error {
   override readonly name = 'DriverError';
 }

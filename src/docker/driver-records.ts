@@ -1,27 +1,19 @@
 import { z } from 'zod';
 import type { NetworkChoice } from '../protocol/session-protocol.ts';
 
-/**
- * Settings, such as the subnet, that a Docker network requires of the cluster network behind it. An
- * absent field accepts any value.
- */
+/** Settings that a Docker network requires of its cluster network. Absent ones accept anything. */
 export type RequestedNetwork = Omit<NetworkChoice, 'labels'>;
 
 /** Address pool that weft's IPAM driver allocated for one address family of one Docker network. */
 export interface PoolRecord {
   readonly id: string;
   readonly ipv6: boolean;
-  /**
-   * Subnet that the IPAM driver returned to Docker. The subnet identifies the address pool in
-   * Docker's `CreateNetwork` request.
-   */
+  /** Subnet that was returned to Docker. It identifies the pool in `CreateNetwork`. */
   readonly pool: string;
   readonly gateway: string | undefined;
   /** Name of the cluster network, if the IPAM option `weft.network` specifies the name. */
   readonly name?: string;
-  /**
-   * Subnet, gateway, IP range and auxiliary addresses that the user specified for the address pool.
-   */
+  /** Settings that the user specified. */
   readonly asked: Pick<RequestedNetwork, 'subnet' | 'gateway' | 'ipRange' | 'apart'>;
   /** ID of the Docker network that uses the address pool. Absent until that network is created. */
   readonly networkId?: string;
@@ -30,15 +22,9 @@ export interface PoolRecord {
 /** Local Docker network that uses the network driver `weft`. */
 export interface EngineNetworkRecord {
   readonly id: string;
-  /**
-   * Name of the cluster network behind this Docker network. Absent until Docker has reported the
-   * name.
-   */
+  /** Name of the cluster network. Absent until Docker has reported it. */
   readonly name?: string;
-  /**
-   * ID of the cluster network behind this Docker network. Absent until the driver has found or
-   * created the cluster network.
-   */
+  /** ID of the cluster network. Absent until the driver has found or created that. */
   readonly clusterId?: string;
   readonly asked: RequestedNetwork;
 }
@@ -67,15 +53,9 @@ export interface EngineEndpointRecord {
   readonly mac: string;
   /** Name of the endpoint's interface in the host's namespace. */
   readonly device: string;
-  /**
-   * Path of the container's network namespace, as dockerd sees the path. Present between the driver
-   * calls `Join` and `Leave`.
-   */
+  /** Path of the network namespace as dockerd sees it. Present between `Join` and `Leave`. */
   readonly sandboxKey?: string;
-  /**
-   * Container that owns the endpoint, or the task if weft started the container. Absent until the
-   * container is known.
-   */
+  /** The container, or the task if weft started it. Absent until the container is known. */
   readonly owner?: OwnerRecord;
   /** Additional DNS names of the endpoint on this network. */
   readonly names: readonly string[];
@@ -83,17 +63,11 @@ export interface EngineEndpointRecord {
   readonly isTask: boolean;
 }
 
-/**
- * Saved state of Docker's embedded DNS, which a restarted agent uses until the Docker Engine
- * responds.
- */
+/** State of Docker's embedded DNS, which a restarted agent uses until the engine responds. */
 export interface ResolverRecords {
   /** Docker API version of the engine. Absent until the engine has reported its version. */
   readonly apiVersion?: string | undefined;
-  /**
-   * DNS names that each container can resolve on Docker networks of other drivers, keyed by
-   * container ID.
-   */
+  /** Names that each container resolves on networks of other drivers, by container ID. */
   readonly engineNames?: Readonly<Record<string, readonly string[]>> | undefined;
 }
 
@@ -103,10 +77,7 @@ export interface DriverRecords extends ResolverRecords {
   readonly pools: readonly PoolRecord[];
   /** Docker networks that use the driver `weft`. The list is BOUNDED by {@link NETWORKS_MAX}. */
   readonly networks: readonly EngineNetworkRecord[];
-  /**
-   * Container endpoints on Docker networks with the driver `weft`. The list is BOUNDED by
-   * {@link ENDPOINTS_MAX}.
-   */
+  /** Endpoints on those networks. The list is BOUNDED by {@link ENDPOINTS_MAX}. */
   readonly endpoints: readonly EngineEndpointRecord[];
 }
 
@@ -115,10 +86,7 @@ export const NETWORKS_MAX = 1_024;
 export const POOLS_MAX: number = 4 * NETWORKS_MAX;
 /** Maximum number of auxiliary addresses (`--aux-address`) per subnet. */
 export const APART_MAX = 256;
-/**
- * Maximum number of endpoints per engine. A Linux host runs out of processes before reaching this
- * limit.
- */
+/** Maximum number of endpoints per engine. A Linux host runs out of processes before that. */
 export const ENDPOINTS_MAX = 16_384;
 
 const optionsSchema = z.record(z.string(), z.string());

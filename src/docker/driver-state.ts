@@ -2,17 +2,11 @@ import type { EngineEndpointRecord, EngineNetworkRecord } from './driver-records
 
 /** In-memory state of weft's Docker network driver: its networks and their endpoints. */
 export class DriverState {
-  /**
-   * Networks with the driver `weft`, keyed by Docker network ID. The map is BOUNDED by
-   * NETWORKS_MAX.
-   */
+  /** Networks by their ID in Docker. BOUNDED by NETWORKS_MAX. */
   readonly networks: Map<string, EngineNetworkRecord>;
   /** Container endpoints, keyed by Docker endpoint ID. The map is BOUNDED by ENDPOINTS_MAX. */
   readonly #endpoints: Map<string, EngineEndpointRecord>;
-  /**
-   * IDs of the endpoints that Docker has created since the last start of either dockerd or this
-   * agent. The set is BOUNDED by ENDPOINTS_MAX.
-   */
+  /** Endpoints created since dockerd or this agent last started. BOUNDED by ENDPOINTS_MAX. */
   readonly #fresh = new Set<string>();
 
   constructor(
@@ -27,7 +21,6 @@ export class DriverState {
     return this.#endpoints;
   }
 
-  /** Returns the endpoints of one Docker network. */
   endpointsOf(networkId: string): readonly EngineEndpointRecord[] {
     return [...this.#endpoints.values()].filter((one) => one.networkId === networkId);
   }
@@ -37,10 +30,7 @@ export class DriverState {
     this.#fresh.add(endpoint.id);
   }
 
-  /**
-   * Replaces the network driver's data about a container endpoint. Does nothing if the endpoint has
-   * been removed.
-   */
+  /** Replaces an endpoint's record. Does nothing if the endpoint has been removed. */
   updateEndpoint(endpoint: EngineEndpointRecord): void {
     if (this.#endpoints.has(endpoint.id)) this.#endpoints.set(endpoint.id, endpoint);
   }
@@ -50,17 +40,12 @@ export class DriverState {
     this.#fresh.delete(id);
   }
 
-  /**
-   * Checks whether an endpoint may still be missing from the engine's API. The engine lists an
-   * endpoint only some time after creating it.
-   */
+  /** Checks whether the engine's API may still lack an endpoint, which it lists with a delay. */
   isFresh(id: string): boolean {
     return this.#fresh.has(id);
   }
 
-  /**
-   * Clears the set of newly created endpoints after the connection to the Docker Engine is lost.
-   */
+  /** Forgets which endpoints are new, after the connection to the engine is lost. */
   forgetFresh(): void {
     this.#fresh.clear();
   }

@@ -29,10 +29,7 @@ export interface EngineFollowerDeps {
 /** Name of weft's network driver in Docker. */
 export const DRIVER_NAME = 'weft';
 
-/**
- * Checks whether a Docker network driver name refers to weft. As a managed plugin, the driver has a
- * name with a tag (`weft:TAG`).
- */
+/** Checks whether a driver name is weft's. A managed plugin has a tag (`weft:TAG`). */
 export function isOurDriver(name: string): boolean {
   return name === DRIVER_NAME || name.startsWith(`${DRIVER_NAME}:`);
 }
@@ -47,10 +44,7 @@ const SHORT_ID_CHARS = 12;
  */
 export class EngineFollower implements EngineListener {
   readonly #deps: EngineFollowerDeps;
-  /**
-   * Containers with a `docker inspect` call in progress. The value is true if the call must be
-   * repeated. The map is BOUNDED by the number of containers.
-   */
+  /** Running inspections by container: true if one must be repeated. BOUNDED by the containers. */
   readonly #inspecting = new Map<string, boolean>();
 
   constructor(deps: EngineFollowerDeps) {
@@ -149,19 +143,13 @@ export class EngineFollower implements EngineListener {
     }
   }
 
-  /**
-   * Inspects a network after Docker's `connect` event, because the event does not name the new
-   * endpoint.
-   */
+  /** Inspects a network after a `connect` event, which does not name the new endpoint. */
   async #connected(networkId: string): Promise<void> {
     const network = await this.#deps.client.network(networkId);
     for (const endpoint of network?.endpoints ?? []) this.#setOwner(endpoint);
   }
 
-  /**
-   * Records the container that owns an endpoint, then inspects the container for its host name and
-   * aliases.
-   */
+  /** Records an endpoint's container, then inspects that for its host name and aliases. */
   #setOwner({ id, containerId, name }: NetworkEndpoint): void {
     const endpoint = this.#deps.driverState.endpoints.get(id);
     if (endpoint === undefined || containerId === undefined) return;
@@ -171,10 +159,7 @@ export class EngineFollower implements EngineListener {
     this.#inspect(containerId);
   }
 
-  /**
-   * Inspects a container in the background, because the engine blocks the inspection until the
-   * container has started.
-   */
+  /** Inspects in the background, because the engine blocks until the container has started. */
   #inspect(containerId: string): void {
     const isPending = this.#inspecting.has(containerId);
     this.#inspecting.set(containerId, isPending);

@@ -4,10 +4,7 @@ import type { EngineContainer, EngineEvent } from '../io/docker/engine-objects.t
 import type { EngineListener } from '../io/docker/engine-watcher.ts';
 import { isOurDriver } from './engine-follower.ts';
 
-/**
- * Built-in networks of every engine. Docker's embedded DNS server resolves no names on these
- * networks.
- */
+/** Built-in networks of every engine, on which Docker's embedded DNS resolves no names. */
 const UNNAMED_NETWORKS: ReadonlySet<string> = new Set([
   'bridge',
   'host',
@@ -21,10 +18,7 @@ export interface EngineNamesDeps {
   readonly client: Pick<EngineClient, 'networks' | 'containers' | 'container'>;
   /** Returns the IDs of the containers for which to track the resolvable DNS names. */
   readonly wanted: () => ReadonlySet<string>;
-  /**
-   * Receives the DNS names that each container can resolve, keyed by container ID. Containers
-   * without such names are omitted.
-   */
+  /** Receives the names that each container can resolve, by ID. Omits containers without any. */
   readonly changed: (names: ReadonlyMap<string, readonly string[]>) => void;
 }
 
@@ -34,15 +28,9 @@ export interface EngineNamesDeps {
  */
 export class EngineNames implements EngineListener {
   readonly #deps: EngineNamesDeps;
-  /**
-   * IDs of the running containers on each Docker network, keyed by network ID. The map is BOUNDED
-   * by the number of Docker endpoints.
-   */
+  /** IDs of the running containers by network ID. BOUNDED by the number of Docker endpoints. */
   readonly #members = new Map<string, Set<string>>();
-  /**
-   * Cached `docker inspect` results of the containers on non-weft networks, keyed by container ID.
-   * The map is BOUNDED by the number of containers.
-   */
+  /** Inspected containers on other drivers' networks, by ID. BOUNDED by the containers. */
   readonly #seen = new Map<string, EngineContainer>();
   /** True once the engine has listed its networks. */
   #isKnown = false;
@@ -85,10 +73,7 @@ export class EngineNames implements EngineListener {
     this.update();
   }
 
-  /**
-   * Recomputes the DNS names that each container can resolve, for example after the set of tracked
-   * containers changes.
-   */
+  /** Recomputes each container's names, for example after the tracked containers have changed. */
   update(): void {
     this.#isOutdated = true;
     if (this.#isKnown && !this.#isWorking) void this.#work();

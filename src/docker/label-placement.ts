@@ -13,20 +13,14 @@ import {
 } from './container-labels.ts';
 import { subnetOverlap, successorOf, TASK_LABEL } from './swarm-tasks.ts';
 
-/**
- * Load-balancing state of a container's endpoint, as announced to other nodes. Only `active`
- * endpoints get new flows.
- */
+/** State of an endpoint, as announced to other nodes. Only `active` ones get new flows. */
 export type ServingState = 'warm' | 'active' | 'draining';
 
 /** Cluster state needed to resolve a container's `weft.*` labels to a service and a network. */
 export interface LabelSurroundings {
   readonly services: readonly ServiceAssignment[];
   readonly networks: readonly NetworkAssignment[];
-  /**
-   * Returns the ID of the cluster network behind a local Docker network, or undefined if there is
-   * none.
-   */
+  /** Returns the ID of the cluster network behind a local Docker network, if there is one. */
   readonly clusterNetworkOf: (engineNetworkId: string) => string | undefined;
 }
 
@@ -43,10 +37,7 @@ export interface SeenContainer {
 export type LabelPlacement =
   /** The container cannot join its service in its current configuration. */
   | { readonly kind: 'refused'; readonly reason: string }
-  /**
-   * The container's labels name a service or network that is missing. The agent still reports the
-   * container to the manager.
-   */
+  /** The named service or network is missing. The agent still reports the container. */
   | { readonly kind: 'waiting'; readonly reason: string; readonly report: DiscoveredContainer }
   | ({ readonly kind: 'member'; readonly report: DiscoveredContainer } & DiscoveredPlace);
 
@@ -66,14 +57,10 @@ export interface DiscoveredPlace {
   readonly weight?: number;
   readonly state: ServingState;
   /**
-   * True if Docker has already attached the container to the chosen cluster network. Otherwise the
-   * agent adds an interface to the container.
+   * True if Docker has attached it to the chosen network. Otherwise the agent adds an interface.
    */
   readonly isOnNetwork: boolean;
-  /**
-   * True if Docker has attached the container to any cluster network. weft's DNS server already
-   * answers such a container's queries through that network.
-   */
+  /** True if Docker has attached it to any cluster network, where weft already answers its DNS. */
   readonly hasNames: boolean;
 }
 
@@ -273,10 +260,7 @@ function isOn(
   return endpoints.some((endpoint) => clusterNetworkOf(endpoint.networkId) === networkId);
 }
 
-/**
- * Returns the reason why the agent cannot add an interface to a container, or undefined if the
- * agent can.
- */
+/** Returns the reason, if any, why the agent cannot add an interface to a container. */
 function interfaceObstacle({ name, networkMode, sandboxKey }: EngineContainer): string | undefined {
   const what = `Cannot give container ${name} an interface`;
   if (networkMode === 'host') {
@@ -288,10 +272,7 @@ function interfaceObstacle({ name, networkMode, sandboxKey }: EngineContainer): 
   return sandboxKey === '' ? `${what}: the engine reports no network namespace` : undefined;
 }
 
-/**
- * Describes the missing service or network that a container waits for. Returns undefined if nothing
- * is missing.
- */
+/** Describes the missing service or network that a container waits for, if any. */
 export function whyWaiting(
   serviceName: string,
   service: ServiceAssignment | undefined,

@@ -148,8 +148,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     try {
       return this.#address6(network, mac, Address);
     } catch (error) {
-      // The engine does not release an endpoint's IPv4 address when the driver refuses the IPv6
-      // address.
+      // The engine does not release the IPv4 address when the driver refuses the IPv6 address.
       const first = this.#pending.get(`${network.id} ${mac}`);
       if (first !== undefined) await this.releaseAddress(PoolID, first);
       throw error;
@@ -177,10 +176,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     return address + prefixOf(network.subnet);
   }
 
-  /**
-   * Returns the IPv6 address that is paired with an endpoint's IPv4 address. The engine requests
-   * the IPv4 address first.
-   */
+  /** Returns the IPv6 address paired with the IPv4 address, which the engine requests first. */
   #address6(network: NetworkAssignment, mac: string, requested: string): string {
     const { subnet, subnet6, name } = network;
     if (subnet6 === undefined) throw new DriverError(`network ${name} of the cluster has no IPv6`);
@@ -255,10 +251,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     };
   }
 
-  /**
-   * Ensures that this node holds the lease of an IP address. The lease may have been reclaimed
-   * while the agent was down.
-   */
+  /** Ensures that this node holds a lease, which may have been reclaimed while it was down. */
   async #ensure(network: NetworkAssignment, address: string): Promise<LeasedAddress> {
     const { leases, expected } = this.#deps;
     const held = expected(network.id, address) ?? leases.find(network.id, address);
@@ -318,10 +311,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     await this.#deps.saved.save();
   }
 
-  /**
-   * Removes an endpoint and its interface. The engine releases the endpoint's address in a separate
-   * request.
-   */
+  /** Removes an endpoint and its interface. The engine releases the address separately. */
   async removeEndpoint({ id, device }: EngineEndpointRecord): Promise<void> {
     const { driverState, ends } = this.#deps;
     await ends.close(id, true);
@@ -334,10 +324,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     return endpoint === undefined ? {} : { 'weft.network': endpoint.clusterId };
   }
 
-  /**
-   * Checks whether Docker has obtained an IP address from the IPAM driver but has not yet created
-   * its endpoint.
-   */
+  /** Checks whether Docker has obtained an address but has not yet created its endpoint. */
   isGiven(networkId: string, address: string): boolean {
     for (const [key, given] of this.#pending) {
       if (given === address && key.startsWith(`${networkId} `)) return true;
@@ -345,10 +332,7 @@ export class NetworkDriver implements EngineNetworkDriver {
     return false;
   }
 
-  /**
-   * Forgets the IP addresses that still await an endpoint, after the Docker Engine has
-   * disconnected. A restarted engine creates no endpoints for those addresses.
-   */
+  /** Forgets the addresses that await an endpoint, because a restarted engine creates none. */
   engineGone(): void {
     this.#pending.clear();
   }

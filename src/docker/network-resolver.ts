@@ -17,21 +17,12 @@ export interface NetworkResolverDeps {
   readonly save: (record: EngineNetworkRecord) => Promise<void>;
 }
 
-/**
- * Finds the cluster network behind a local Docker network. Asks a manager to create the cluster
- * network if it is missing.
- */
+/** Finds the cluster network behind a Docker network, and has a manager create a missing one. */
 export class NetworkResolver {
   readonly #deps: NetworkResolverDeps;
-  /**
-   * Pending lookups of cluster networks, keyed by Docker network ID. The map is BOUNDED by the
-   * number of Docker networks.
-   */
+  /** Pending lookups by Docker network ID. BOUNDED by the number of Docker networks. */
   readonly #pending = new Map<string, Promise<NetworkAssignment>>();
-  /**
-   * Last error message of each Docker network, kept so that each error is logged once. The map is
-   * BOUNDED by the number of Docker networks.
-   */
+  /** Last error of each Docker network, so that it is logged once. BOUNDED by their number. */
   readonly #refused = new Map<string, string>();
 
   constructor(deps: NetworkResolverDeps) {
@@ -54,10 +45,7 @@ export class NetworkResolver {
     return found;
   }
 
-  /**
-   * Returns the cluster network with the given name, or undefined if the network is missing or no
-   * manager responds.
-   */
+  /** Returns a cluster network by name, or undefined if it is missing or no manager responds. */
   async named(name: string): Promise<NetworkAssignment | undefined> {
     const { cluster, log } = this.#deps;
     const known = cluster.named(name);
@@ -70,10 +58,7 @@ export class NetworkResolver {
     }
   }
 
-  /**
-   * Finds or creates the cluster network behind a Docker network. Logs a failure instead of
-   * throwing.
-   */
+  /** Finds or creates a Docker network's cluster network. Logs a failure instead of throwing. */
   async settle(id: string): Promise<void> {
     await this.resolve(id).catch(() => undefined);
   }
@@ -135,10 +120,7 @@ export class NetworkResolver {
   }
 }
 
-/**
- * Returns the name of the cluster network behind a Docker network. Both networks have the same name
- * unless the option `weft.network` is set.
- */
+/** Returns the cluster network's name: the Docker network's, unless `weft.network` is set. */
 export function nameOf({ name, options, ipam }: EngineNetwork): string {
   return options[NETWORK_OPTION] ?? ipam.options[NETWORK_OPTION] ?? name;
 }

@@ -20,10 +20,7 @@ import {
   requestPoolSchema,
 } from './plugin-requests.ts';
 
-/**
- * Response to Docker's `CreateEndpoint` request, with the interface addresses that Docker left to
- * the driver.
- */
+/** Response to `CreateEndpoint`, with the addresses that Docker left to the driver. */
 export interface CreatedInterface {
   readonly AddressIPv6?: string;
   readonly MacAddress?: string;
@@ -33,10 +30,7 @@ export interface CreatedInterface {
 export interface JoinedEndpoint {
   /** Name of the interface in the host's namespace. Docker moves it into the container. */
   readonly device: string;
-  /**
-   * True for an internal network. Docker must then not give the container a default route through
-   * `docker_gwbridge`.
-   */
+  /** True if Docker must not give the container a default route through `docker_gwbridge`. */
   readonly isInternal: boolean;
   /** True if Docker must route IPv4 multicast to the interface, before the container starts. */
   readonly routesGroups?: true;
@@ -47,17 +41,11 @@ export interface GivenPool {
   readonly poolId: string;
   /** Subnet in CIDR notation. {@link gateway} uses the same notation. */
   readonly pool: string;
-  /**
-   * Gateway address of the pool. If undefined, Docker requests the gateway separately and passes
-   * the user's `--gateway` address, if any.
-   */
+  /** If undefined, Docker requests the gateway separately, with the user's `--gateway`, if any. */
   readonly gateway?: string;
 }
 
-/**
- * Network and IPAM driver operations that a node provides to its Docker Engine. Methods throw
- * {@link DriverError} to refuse a request.
- */
+/** Network and IPAM driver of a node. Methods throw {@link DriverError} to refuse a request. */
 export interface EngineNetworkDriver {
   createNetwork(request: CreateNetworkRequest): Promise<void>;
   deleteNetwork(networkId: string): Promise<void>;
@@ -79,10 +67,7 @@ export interface PluginApiDeps {
   readonly driver: () => EngineNetworkDriver | undefined;
 }
 
-/**
- * Name of the only address space that weft's IPAM driver offers to Docker. The cluster allocates
- * the addresses of all networks.
- */
+/** Name of the driver's only address space. The cluster allocates for all networks. */
 export const ADDRESS_SPACE = 'weft';
 
 /** Media type of the plugin protocol (docker `pkg/plugins/transport`). */
@@ -92,10 +77,7 @@ const BODY_CHARS_MAX = 1024 * 1024;
 const NO_CLUSTER =
   'this host is in no weft cluster: make one with weft init, or take it into one with weft join';
 
-/**
- * Error message for a plugin request that Docker retried without its body, for example after an
- * agent restart.
- */
+/** Message for a request that Docker retried without its body, as after an agent restart. */
 const REPEATED =
   'the connection to weft broke off, and the engine repeats its request without content: try again';
 
@@ -136,8 +118,7 @@ function handlesOf({ driver }: PluginApiDeps): ReadonlyMap<string, Handle> {
   const nothing = (): object => ({});
   return new Map<string, Handle>([
     ['Plugin.Activate', () => ({ Implements: ['NetworkDriver', 'IpamDriver'] })],
-    // Report local scope, so that Docker treats each network as local to its host. weft itself
-    // connects the networks across hosts.
+    // Docker must treat each network as local to its host. weft connects them across hosts.
     ['NetworkDriver.GetCapabilities', () => ({ Scope: 'local', ConnectivityScope: 'global' })],
     ['NetworkDriver.AllocateNetwork', () => ({ Options: {} })],
     ['NetworkDriver.FreeNetwork', nothing],
@@ -217,8 +198,7 @@ function addressHandles(
   driver: PluginApiDeps['driver'],
 ): readonly [string, Handle][] {
   return [
-    // Ask Docker for the MAC in each address request, so that the driver can pair an endpoint's
-    // IPv4 and IPv6 addresses.
+    // The MAC in each address request lets the driver pair an endpoint's IPv4 and IPv6 addresses.
     ['IpamDriver.GetCapabilities', () => ({ RequiresMACAddress: true })],
     [
       'IpamDriver.GetDefaultAddressSpaces',
@@ -266,10 +246,7 @@ function on<Body>(schema: ZodType<Body>, handle: (body: Body) => Promise<object>
   };
 }
 
-/**
- * Returns the error message to send to Docker. An empty request body means that Docker retried the
- * request: see {@link jsonResponse}.
- */
+/** Returns the message for Docker. An empty body means a retry: see {@link jsonResponse}. */
 function errorMessage(error: unknown, body: string): string {
   if (error instanceof DriverError && body === '') return `${REPEATED} (${error.message})`;
   return errorText(error);

@@ -1,9 +1,6 @@
 import { z } from 'zod';
 
-/**
- * Schema of an optional string. Go encodes nil maps, slices and pointers as null, and absent
- * strings as empty strings.
- */
+/** Optional string. Go encodes nil values as null, and absent strings as empty strings. */
 const text = z
   .string()
   .max(4_096)
@@ -15,10 +12,7 @@ const optionsSchema = z
   .nullish()
   .transform((value) => value ?? {});
 
-/**
- * Pool that libnetwork obtained from an IPAM driver for a network (libnetwork
- * `driverapi/ipamdata.go`).
- */
+/** Pool that libnetwork obtained from an IPAM driver (libnetwork `driverapi/ipamdata.go`). */
 export interface IpamData {
   readonly AddressSpace: string;
   /** Subnet in CIDR notation. {@link Gateway} uses the same notation. */
@@ -55,10 +49,7 @@ export interface CreateEndpointRequest extends EndpointRequest {
   };
 }
 export interface JoinRequest extends EndpointRequest {
-  /**
-   * Path of the container's network namespace, as dockerd sees the path. The namespace may not
-   * exist yet.
-   */
+  /** Path of the network namespace as dockerd sees it. The namespace may not exist yet. */
   readonly SandboxKey: string;
 }
 export interface RequestPoolRequest {

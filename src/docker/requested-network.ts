@@ -48,10 +48,7 @@ export function conflictOf(
   return undefined;
 }
 
-/**
- * Builds the request that asks a manager to look up a network, and to create the network if it is
- * missing.
- */
+/** Builds the request for a manager to look up a network, and to create it if it is missing. */
 export function networkRequest(name: string, asked: RequestedNetwork): NetworkRequest {
   return { name, create: { ...asked, labels: {} } };
 }
