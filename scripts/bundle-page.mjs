@@ -13,8 +13,7 @@ const NOTICE = '/* The licenses of the bundled packages are in dist/src/LICENSES
  * Bundles the page in memory.
  *
  * @param {string} source - Root of the checkout.
- * @returns {Promise<{ files: Map<string, Uint8Array>, inputs: string[] }>} the contents of each
- *   file by its name, and the paths of all input files, relative to `source`
+ * @returns the contents of each file by its name, and esbuild's metafile
  */
 export async function bundlePage(source) {
   const { build } = await import('esbuild');
@@ -39,5 +38,5 @@ export async function bundlePage(source) {
     ...STATIC_FILES.map((name) => [name, readFileSync(join(source, FOLDER, name))]),
     ...outputFiles.map(({ path, contents }) => [basename(path), contents]),
   ]);
-  return { files, inputs: Object.keys(metafile.inputs) };
+  return { files, metafile };
 }

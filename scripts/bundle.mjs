@@ -74,7 +74,7 @@ export async function bundleSources(source, folder, minify = false) {
  * Bundles the program of the checkout `source` into the folder `dist`.
  *
  * @param options - `minify` shortens names. `modules` lists additional entry points.
- * @returns the paths of all input files, relative to `source`
+ * @returns the paths of the files whose code is in the bundle, relative to `source`
  */
 export async function bundleProgram(source, dist, { minify = false, modules = [] }) {
   const { build } = await import('esbuild');
@@ -101,7 +101,9 @@ export async function bundleProgram(source, dist, { minify = false, modules = []
   const page = await bundlePage(source);
   mkdirSync(join(dist, PAGE_FOLDER), { recursive: true });
   for (const [name, bytes] of page.files) writeFileSync(join(dist, PAGE_FOLDER, name), bytes);
-  return [...Object.keys(metafile.inputs), ...page.inputs];
+  return [metafile, page.metafile]
+    .flatMap(({ outputs }) => Object.values(outputs))
+    .flatMap(({ inputs }) => Object.keys(inputs).filter((file) => inputs[file].bytesInOutput > 0));
 }
 
 /** Lists the modules that run as worker threads. Each of them needs its own entry point. */

@@ -57,6 +57,8 @@ for (const [name, install] of Object.entries({ ...NPM_FORMS, ...PACKAGE_FORMS })
     t.teardown(() => lab.close());
     const installation = await install(realpathSync(mkdtempSync(join(lab.folder, 'form-'))));
     if (name in NPM_FORMS) checkNpmFiles(t, installation);
+    const libraries = readFileSync(join(installation.home, 'dist/src/weft.cdx.json'), 'utf8');
+    t.match(libraries, '"pkg:npm/zod@', 'scanners find the bundled libraries');
     const [first, second] = await Promise.all([
       startHost(lab, 'host1', installation),
       startHost(lab, 'host2', installation),
