@@ -35,7 +35,7 @@ function anchorsOf(page: string): string[] {
 }
 
 test('the tables of architecture.md name existing declarations', (t) => {
-  const rows = [...read('docs/architecture.md').matchAll(/^\|.*\| `(src\/\S+)` \| (.+) \|$/gm)];
+  const rows = [...read('docs/internals/architecture.md').matchAll(/^\|.*\| `(src\/\S+)` \| (.+) \|$/gm)];
   t.ok(rows.length > 80, 'finds the rows');
   for (const [, file = '', names = ''] of rows) {
     for (const name of names.replaceAll('`', '').split(', ')) {

@@ -1,4 +1,4 @@
-// Enforces the import rules of docs/architecture.md.
+// Enforces the import rules of docs/internals/architecture.md.
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, normalize } from 'node:path';
 import { test } from 'tap';

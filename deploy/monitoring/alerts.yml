@@ -202,7 +202,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster drops {{ $value | humanize }} packets per second as {{ $labels.reason }}.
-          runbook: Find the node under "Traffic" in the dashboard, and the reason in docs/data-plane.md.
+          runbook: Find the node under "Traffic" in the dashboard, and the reason in docs/reference/metrics.md.
 
       # Rules for published ports are meant to refuse outside clients.
       - alert: WeftTrafficRefused
