@@ -54,7 +54,11 @@ export function interfaceNames(ifName: string): string[] {
   return [ifName, ...Array.from({ length: NETWORKS_MAX }, (_, index) => `${prefix}weft${index}`)];
 }
 
-/** Lists the networks, the configuration's first. Throws for none, or for an invalid label. */
+/**
+ * Lists the networks, the configuration's first.
+ *
+ * @throws {CniError} if there is no network, or the label is invalid
+ */
 export function wantedNetworks(config: PluginConfig, labels: WorkloadLabels): string[] {
   const label = labels['weft.network'];
   const networks = new Set(config.network === undefined ? [] : [config.network]);

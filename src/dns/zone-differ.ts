@@ -11,9 +11,7 @@ class EndpointNumbers {
   #list: readonly ZoneEndpoint[] = [];
   #ids = new Map<ZoneEndpoint, number>();
 
-  /**
-   * Replaces the list. Returns the removed IDs and added endpoints, or undefined if it is equal.
-   */
+  /** Replaces the list. Returns the removed IDs and the added endpoints, if there are any. */
   update(
     list: readonly ZoneEndpoint[],
     newId: () => number,

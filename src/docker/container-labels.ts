@@ -112,7 +112,7 @@ function labelOf(labels: Readonly<Record<string, string>>, label: string): strin
   return Object.hasOwn(labels, label) ? labels[label]?.trim() : undefined;
 }
 
-/** Parses `weft.port`. Undefined for an invalid or twice published port, or for too many. */
+/** Returns undefined if a port is invalid or published twice, or if there are too many. */
 function readPorts(text: string): readonly PortAssignment[] | undefined {
   const ports: PortAssignment[] = [];
   const published = new Set<string>();

@@ -52,7 +52,7 @@ export class DiscoveredContainers implements EngineListener {
   readonly #deps: DiscoveredContainersDeps;
   /** Containers with a service label, by ID. BOUNDED by CONTAINERS_MAX. */
   readonly #seen = new Map<string, Inspected>();
-  /** Cancelers of the exit timeouts of signaled containers. BOUNDED by the containers. */
+  /** Signaled containers, each with a function to cancel its timeout. BOUNDED by the containers. */
   readonly #leaving = new Map<string, () => void>();
   /** Token of the latest inspection, to discard older results. BOUNDED by the containers. */
   readonly #inspections = new Map<string, symbol>();

@@ -56,9 +56,7 @@ export interface DiscoveredPlace {
   readonly reserve?: true;
   readonly weight?: number;
   readonly state: ServingState;
-  /**
-   * True if Docker has attached it to the chosen network. Otherwise the agent adds an interface.
-   */
+  /** True if Docker has attached it to the chosen network. If not, the agent adds an interface. */
   readonly isOnNetwork: boolean;
   /** True if Docker has attached it to any cluster network, where weft already answers its DNS. */
   readonly hasNames: boolean;

@@ -4,7 +4,7 @@ import type { Suspicion } from './suspicion.ts';
 
 /** Member states, indexed by their wire value (memberlist `NodeStateType`). */
 export const MEMBER_STATES = ['alive', 'suspect', 'dead', 'left'] as const;
-/** 'suspect' still counts as live, 'dead' means failed, and 'left' means a graceful leave. */
+/** State of a member. 'suspect' counts as live, 'dead' means failed, and 'left' is graceful. */
 export type MemberState = (typeof MEMBER_STATES)[number];
 
 /** Public view of a member, as reported to the agent. */

@@ -15,9 +15,7 @@ import {
 /** Maximum size of user data over TCP (memberlist `maxPushStateBytes`, `maxUserMsgBytes`). */
 export const STATE_BYTES_MAX: number = 20 * 1_024 * 1_024;
 const NODES_MAX = 65_536;
-/**
- * Maximum size of one struct on a stream. Fits a member's entry with all fields at their limits.
- */
+/** Maximum size of one struct on a stream. Fits a member with all fields at their limits. */
 const STREAM_STRUCT_BYTES_MAX = 4_096;
 
 /** State of one member in a push/pull (memberlist `pushNodeState`). */

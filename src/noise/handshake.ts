@@ -150,7 +150,10 @@ export class ResponderHandshake {
     return this.#state.decryptAndHash(this.#encryptedPayload);
   }
 
-  /** Creates the response and the keys, after `openPayload`. Undefined for a low-order point. */
+  /**
+   * Creates the response and the transport keys. Call after `openPayload`. Returns undefined if one
+   * of the initiator's keys is a low-order point.
+   */
   respond(
     ephemeral: KeyPair,
     payload: Uint8Array,

@@ -261,9 +261,7 @@ export class SecurePeer {
     return this.#ended(this.#keypairs.end(() => true));
   }
 
-  /**
-   * Adds to a session's total of sent messages and returns it. Only one session sends at a time.
-   */
+  /** Adds to a session's total of sent messages and returns it. Only one sends at a time. */
   #countSent({ localIndex, sent, keepalivesSent }: SessionActivity): number {
     if (localIndex !== this.#countedIndex) this.#sentTotal = 0;
     this.#countedIndex = localIndex;

@@ -172,7 +172,7 @@ export class Service {
 export class ServiceTable {
   readonly #byScope = new Map<number, AddressMap<Service>>();
   #size = 0;
-  /** Service set last. A service's VIPs are set in a row, so its Maglev table is often reusable. */
+  /** Latest service. A service's VIPs are set in a row, so its Maglev table is often reusable. */
   #latest: Service | undefined;
 
   get size(): number {

@@ -9,7 +9,7 @@ export type TaskEvent =
   | { readonly kind: 'cut-off' }
   | { readonly kind: 'unhealthy'; readonly task: UnhealthyTask };
 
-/** Merger of a started task's events: exit, health changes and the loss of an interface. */
+/** Events of a started task: its exit, changes of health and the loss of an interface. */
 export class TaskEvents {
   readonly #ended: Promise<TaskEvent>;
   readonly #health: TaskHealth | undefined;

@@ -90,7 +90,7 @@ export class TaskLog {
     };
   }
 
-  /** Restores the write position and the read offsets after a restart. Call before any other. */
+  /** Restores the write position and the read offsets after a restart. Must be called first. */
   async recover(): Promise<void> {
     this.#segment = (await this.#segments()).at(-1) ?? 1;
     const path = this.#path(this.#segment);

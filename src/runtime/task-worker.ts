@@ -180,7 +180,10 @@ export class TaskWorker {
     if (resources !== undefined) await this.#become({ state: 'ready', ...resources });
   }
 
-  /** Creates and attaches the container or namespace. Undefined if rejected or no longer wanted. */
+  /**
+   * Creates the task's container or namespace, and attaches it to its networks. Returns undefined
+   * if the task was rejected or should no longer run.
+   */
   async #prepareResources(): Promise<Pick<StatusChange, 'ports' | 'containerId'> | undefined> {
     const { runtime } = this.#deps;
     const { assignment } = this.#record;
@@ -313,7 +316,7 @@ export class TaskWorker {
     await this.#attempt('release', async () => this.#deps.runtime?.release(assignment.id));
   }
 
-  /** Removes the task and its file, with retries. False if the agent stops managing it first. */
+  /** Removes the task, with retries. Returns false if the agent stops managing it first. */
   async #remove(): Promise<boolean> {
     const { id } = this.#record.assignment;
     const remove = async () => {

@@ -72,9 +72,7 @@ class ServiceEnvironment {
     ]);
   }
 
-  /**
-   * Reads the files of a service's `env_file` or `label_file`. Later ones override earlier ones.
-   */
+  /** Reads the files of `env_file` or `label_file`. Later files override earlier ones. */
   async #read(service: MapNode, key: string): Promise<Map<string, TreeNode>> {
     const variables = new Map<string, TreeNode>(); // The map of variables is BOUNDED by the total size of the env files.
     const named = service.entries.get(key);

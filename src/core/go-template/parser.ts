@@ -113,9 +113,7 @@ class Parser {
     return { kind, pipe, body, otherwise };
   }
 
-  /**
-   * Parses the `{{else}}` or `{{else if …}}` part of a block. Returns an empty list without one.
-   */
+  /** Parses the `{{else}}` or `{{else if …}}` part of a block, or returns an empty list. */
   #otherwise(kind: Branch['kind'], start: Action, end: Action | undefined): readonly Node[] {
     if (end === undefined) throw this.#unended(kind, start);
     const [word, next] = end.ahead;

@@ -95,7 +95,8 @@ export class SecureSessions {
   }
 
   /**
-   * Confirms a session for another thread. Returns its peer, unless unknown or confirmed before.
+   * Confirms a session that another thread has authenticated. Returns its peer, or undefined if the
+   * session is unknown or already confirmed.
    */
   confirm(localIndex: number): Peer | undefined {
     const session = this.#sessions.get(localIndex);
