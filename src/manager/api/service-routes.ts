@@ -13,7 +13,6 @@ import { parseDockerBody } from '../../protocol/http/request-body.ts';
 import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
 import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
-import { policyWarnings } from '../objects/policy-warnings.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
 import { firstVersionOf, replicaWarnings } from '../objects/scaled-replicas.ts';
@@ -26,6 +25,7 @@ import {
   updateService,
 } from '../objects/services.ts';
 import { accessWarnings, emptyListWarnings } from '../parts/access/access-warnings.ts';
+import { policyWarnings } from '../parts/balancing/policy-warnings.ts';
 import { scalingWarnings } from '../parts/rebalancing/scaling-warnings.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';

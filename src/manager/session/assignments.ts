@@ -24,6 +24,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
+import { BalancingAssignments } from '../parts/balancing/balancing-assignment.ts';
 import { FloatingAssignments } from '../parts/floating/floating-assignments.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
@@ -43,7 +44,6 @@ import type {
 import { isFinished, isLive, wasDispatched } from '../state/task-states.ts';
 import { authorityOf, certificateAssignment } from '../trust/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
-import { BalancingAssignments } from './balancing-assignment.ts';
 import { wantedDevices } from './host-assignment.ts';
 import { portAssignment } from './task-assignment.ts';
 import { expandedAssignment, type LazyContent, renderedContents } from './template-assignment.ts';

@@ -1,6 +1,6 @@
 // Warnings about policies that are valid, but have no effect.
 
-import { nearestName } from '../../core/nearest-name.ts';
+import { nearestName } from '../../../core/nearest-name.ts';
 import {
   NO_POLICY,
   POLICIES,
@@ -10,9 +10,9 @@ import {
   readPolicies,
   unusedPolicies,
   type WeightRule,
-} from '../../core/options/service-policies.ts';
-import type { StateView } from '../state/cluster-state.ts';
-import type { NodeRecord, ServiceRecord } from '../state/records.ts';
+} from '../../../core/options/service-policies.ts';
+import type { StateView } from '../../state/cluster-state.ts';
+import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
 
 /**
  * Returns the warnings for the policies that a change of a service has set.

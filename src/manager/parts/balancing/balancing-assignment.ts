@@ -3,14 +3,17 @@ import {
   readPolicies,
   type ServicePolicies,
   type WeightRule,
-} from '../../core/options/service-policies.ts';
-import type { BalancingAssignment, WeightAssignment } from '../../protocol/balancing-protocol.ts';
-import type { NodeAssignment, ServiceAssignment } from '../../protocol/session-protocol.ts';
-import { canaryAssignmentOf } from '../objects/canary-updates.ts';
-import { slotAssignmentsOf } from '../objects/slot-ids.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import type { NodeRecord, ServiceRecord } from '../state/records.ts';
-import { isFinished } from '../state/task-states.ts';
+} from '../../../core/options/service-policies.ts';
+import type {
+  BalancingAssignment,
+  WeightAssignment,
+} from '../../../protocol/balancing-protocol.ts';
+import type { NodeAssignment, ServiceAssignment } from '../../../protocol/session-protocol.ts';
+import { canaryAssignmentOf } from '../../objects/canary-updates.ts';
+import { slotAssignmentsOf } from '../../objects/slot-ids.ts';
+import type { ClusterState } from '../../state/cluster-state.ts';
+import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
+import { isFinished } from '../../state/task-states.ts';
 
 /** Services and nodes in the form that every node receives, by ID. */
 interface Shared {
