@@ -23,6 +23,9 @@ export interface Loop {
   wake(inMs?: number): void;
 }
 
+/** Level of a failure's log line: `warn` if the failure is usual, as while a peer is away. */
+type FailureLevel = 'warn' | 'error';
+
 type End = () => unknown;
 
 /**
@@ -121,8 +124,8 @@ export class Scope implements ScopeDeps {
   }
 
   /** Logs the failure of work that nobody awaits. Failures during the close are expected. */
-  failed(what: string, error: unknown): void {
-    if (!this.isClosed) this.log.error({ what, error: String(error) }, 'a step failed');
+  failed(what: string, error: unknown, level: FailureLevel = 'error'): void {
+    if (!this.isClosed) this.log[level]({ what, error: String(error) }, 'a step failed');
   }
 
   /** Lets `work` go on in the background, and logs its failure. Closing does not wait for it. */
@@ -134,7 +137,7 @@ export class Scope implements ScopeDeps {
    * Returns a loop that rests until its first wake. Runs never overlap, and closing waits for the
    * current one. A failed run is logged, appears in {@link problems} and is retried.
    */
-  loop(what: string, step: LoopStep, backoff: Backoff = LOOP_BACKOFF): Loop {
+  loop(what: string, step: LoopStep, backoff: Backoff = LOOP_BACKOFF, level?: FailureLevel): Loop {
     let planned: { readonly atMs: number; readonly cancel: CancelSchedule } | undefined;
     let running: Promise<void> | undefined;
     let wantedAtMs = Number.POSITIVE_INFINITY;
@@ -162,7 +165,7 @@ export class Scope implements ScopeDeps {
       } catch (error) {
         failures += 1;
         this.#failures.set(loop, `The job "${what}" fails: ${errorText(error)}`);
-        this.failed(what, error);
+        this.failed(what, error, level);
         wantedAtMs = this.clock.nowMs() + backoffMs(backoff, failures);
       }
       running = undefined;

@@ -51,7 +51,7 @@ function addRoleMetrics(metrics: Metrics, membership: Membership): void {
   metrics.addHistogram({
     name: 'weft_reconcile_seconds',
     help: 'Duration of reconciliation passes over services, nodes and tasks, including the store write.',
-    read: () => membership.manager?.reconcileSeconds,
+    read: () => membership.manager?.term?.reconciler.seconds,
   });
 }
 
@@ -125,7 +125,7 @@ function addObjectMetrics(metrics: Metrics, membership: Membership): void {
 /** Adds the task counts of each service. Only the leader reports them, because a follower may lag. */
 function addServiceHealthMetrics(metrics: Metrics, membership: Membership): void {
   const perService = (field: Exclude<keyof ServiceHealth, 'name'>) => (): Sample[] =>
-    (membership.manager?.health?.services() ?? []).flatMap(({ name, [field]: value }) =>
+    (membership.manager?.term?.health.services() ?? []).flatMap(({ name, [field]: value }) =>
       value === undefined ? [] : [{ labels: { service: name }, value }],
     );
   const labels = ['service'];
@@ -163,7 +163,7 @@ function addScalingMetrics(metrics: Metrics, membership: Membership): void {
       help: `${help} of each autoscaled service.`,
       labels: ['service'],
       read: () =>
-        (membership.manager?.scaling?.autoscaling.statuses() ?? []).map((status) => ({
+        (membership.manager?.term?.parts.autoscaling.statuses() ?? []).map((status) => ({
           labels: { service: status.Name },
           value: status[field],
         })),
@@ -175,10 +175,12 @@ function addScalingMetrics(metrics: Metrics, membership: Membership): void {
     help: 'Changes of the number of replicas since this manager became the leader.',
     labels: ['service', 'direction'],
     read: () =>
-      (membership.manager?.scaling?.autoscaling.changes() ?? []).flatMap(({ name, up, down }) => [
-        { labels: { service: name, direction: 'up' }, value: up },
-        { labels: { service: name, direction: 'down' }, value: down },
-      ]),
+      (membership.manager?.term?.parts.autoscaling.changes() ?? []).flatMap(
+        ({ name, up, down }) => [
+          { labels: { service: name, direction: 'up' }, value: up },
+          { labels: { service: name, direction: 'down' }, value: down },
+        ],
+      ),
   });
   metrics.add({
     name: 'weft_rebalancer_moves_total',
@@ -186,7 +188,7 @@ function addScalingMetrics(metrics: Metrics, membership: Membership): void {
     help: 'Moves of tasks that completed or failed since this manager became the leader.',
     labels: ['result'],
     read: () =>
-      Object.entries(membership.manager?.scaling?.rebalancer.moves ?? {}).map(
+      Object.entries(membership.manager?.term?.parts.rebalancing.moves ?? {}).map(
         ([result, value]) => ({ labels: { result }, value }),
       ),
   });
@@ -195,14 +197,14 @@ function addScalingMetrics(metrics: Metrics, membership: Membership): void {
 /** Adds the states of the nodes and managers. Only the leader reports them. */
 function addNodeHealthMetrics(metrics: Metrics, membership: Membership): void {
   const managers = () =>
-    membership.manager?.health?.nodes().filter(({ role }) => role === 'manager');
+    membership.manager?.term?.health.nodes().filter(({ role }) => role === 'manager');
   metrics.add({
     name: 'weft_cluster_node_down',
     kind: 'gauge',
     help: '1 if the leader considers a node down, otherwise 0.',
     labels: ['node', 'hostname', 'availability'],
     read: () =>
-      (membership.manager?.health?.nodes() ?? []).map(
+      (membership.manager?.term?.health.nodes() ?? []).map(
         ({ id, description, availability, state }) => ({
           labels: { node: id, hostname: description.hostname, availability },
           value: Number(state === 'down'),
@@ -215,7 +217,7 @@ function addNodeHealthMetrics(metrics: Metrics, membership: Membership): void {
     help: '1 if a node sends no heartbeats but keeps its tasks, otherwise 0.',
     labels: ['node', 'hostname', 'availability', 'reason'],
     read: () =>
-      (membership.manager?.health?.nodes() ?? []).flatMap((node) => {
+      (membership.manager?.term?.health.nodes() ?? []).flatMap((node) => {
         const { id, description, availability } = node;
         return NODE_ABSENCES.map((reason) => ({
           labels: { node: id, hostname: description.hostname, availability, reason },

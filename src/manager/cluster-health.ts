@@ -3,6 +3,7 @@ import type { StoreEvent } from '../core/store.ts';
 import { serviceStatus } from './api/service-object.ts';
 import { discoveredCounts } from './objects/discovered-counts.ts';
 import type { ClusterState } from './state/cluster-state.ts';
+import type { ManagerContext } from './state/manager-context.ts';
 import { tableOfKey } from './state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from './state/records.ts';
 import { isLive } from './state/task-states.ts';
@@ -28,21 +29,12 @@ export class ClusterHealth {
    * map is BOUNDED by the cluster's services.
    */
   readonly #failures = new Map<string, number>();
-  #unsubscribe: (() => void) | undefined;
 
-  constructor(state: ClusterState) {
+  constructor({ state, scope }: ManagerContext) {
     this.#state = state;
-  }
-
-  /** Starts counting failed tasks. */
-  start(): void {
-    this.#unsubscribe = this.#state.subscribe((changes) => {
+    state.subscribe((changes) => {
       for (const change of changes) this.#count(change);
-    });
-  }
-
-  stop(): void {
-    this.#unsubscribe?.();
+    }, scope.signal);
   }
 
   services(): readonly ServiceHealth[] {

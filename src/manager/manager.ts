@@ -1,12 +1,7 @@
 import type { Hono } from 'hono';
-import type { Clock, Log, Random, Schedule } from '../core/capabilities.ts';
 import type { NodeState, TaskState } from '../core/docker-api.ts';
-import type { EjectionLookup } from '../core/ejection.ts';
-import type { HistogramCounts } from '../core/histogram.ts';
+import { Scope, type ScopeDeps } from '../core/scope.ts';
 import type { Store } from '../core/store.ts';
-import type { HostRoute } from '../ipam/address-space.ts';
-import type { CertificateMaker } from '../pki/authority.ts';
-import type { AddressHolder } from '../protocol/address-holders.ts';
 import { ManagerError } from '../protocol/http/manager-error.ts';
 import type { Recovery } from '../protocol/recovery.ts';
 import {
@@ -16,73 +11,53 @@ import {
   type JoinResponse,
   TASK_STATES,
 } from '../protocol/session-protocol.ts';
-import type { LocalNode, PortHolders } from './api/api-context.ts';
+import type { LocalNode } from './api/api-context.ts';
+import { type ApiContext, type HostFacilities } from './api/api-context.ts';
 import { managerApi } from './api/manager-api.ts';
 import { ClusterHealth } from './cluster-health.ts';
 import { type ClusterEvent, clusterEvents } from './events/cluster-events.ts';
 import { EventLog } from './events/event-stream.ts';
 import { poolUsage } from './objects/addresses.ts';
-import { inventoryOf } from './objects/lost-changes.ts';
 import { managerAddresses } from './objects/managers.ts';
-import { type RecoveryRequest, recoverCluster, sideFor } from './objects/recover-cluster.ts';
+import { type RecoveryRequest, recoverCluster } from './objects/recover-cluster.ts';
 import { ClusterLoad } from './orchestration/cluster-load.ts';
 import { Reconciler } from './orchestration/reconciler.ts';
-import { Autoscaling } from './parts/autoscaling/autoscaling.ts';
-import { Rebalancer } from './parts/rebalancing/rebalancer.ts';
+import type { PartWork } from './orchestration/term.ts';
+import { type LeadingParts, leadParts, partRoutes, partWarnings } from './parts/manager-parts.ts';
 import { Dispatcher } from './session/dispatcher.ts';
-import { LogRelay } from './session/log-relay.ts';
-import type { TaskLogs } from './session/log-stream.ts';
-import { NetworkRequests } from './session/network-requests.ts';
 import type { ProbeHost } from './session/node-monitor.ts';
 import { type Invite, type SessionBindings, sessionApi } from './session/session-api.ts';
 import { clusterOf } from './state/cluster.ts';
 import { ClusterState } from './state/cluster-state.ts';
 import { newId } from './state/ids.ts';
+import type { ManagerContext } from './state/manager-context.ts';
 import { GOSSIP_KEYS_KEY } from './state/record-keys.ts';
 import type { NodeRecord } from './state/records.ts';
 import { StateWriter } from './state/state-writer.ts';
 import { authorityOf } from './trust/cluster-ca.ts';
-import { type JoinTokens, joinTokensOf, type Sha256 } from './trust/join-tokens.ts';
+import { type JoinTokens, joinTokensOf } from './trust/join-tokens.ts';
 
-export interface ManagerDeps {
-  /**
-   * Cluster store, which must already hold an initialized cluster. The manager does not close the
-   * store.
-   */
+export interface ManagerDeps
+  extends ScopeDeps,
+    HostFacilities,
+    Pick<ManagerContext, 'random' | 'sha256' | 'certificates'> {
+  /** Must hold an initialized cluster. The manager does not close it. */
   readonly store: Store;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly log: Log;
-  readonly sha256: Sha256;
-  readonly certificates: CertificateMaker;
-  readonly schedule: Schedule;
   readonly probeHost: ProbeHost;
-  /**
-   * Lookup of the ports that this host's processes use. If absent, published ports are not checked
-   * against those ports.
-   */
-  readonly portHolders?: PortHolders;
-  /**
-   * Returns this host's routes. If absent, a new subnet is only checked against the cluster's other
-   * subnets.
-   */
-  readonly hostRoutes?: () => Promise<readonly HostRoute[]>;
-  /**
-   * Reports that the watch on the cluster store has failed permanently. The agent must then replace
-   * this manager with a new instance.
-   */
+  /** Reports that the watch on the store has failed for good. The manager must then be replaced. */
   readonly onStateLost?: (error: unknown) => void;
-  /**
-   * Gives a new manager access to the cluster store. If absent, no other node can become a manager.
-   */
+  /** Gives a new manager access to the store. If absent, no other node can become a manager. */
   readonly invite?: Invite;
-  /**
-   * Reader of this host's task logs. If absent, the leader fetches local logs over the node's
-   * session, as for other nodes.
-   */
-  readonly taskLogs?: TaskLogs;
-  /** Returns the holders of the floating addresses, as this host's gossip reports them. */
-  readonly addressHolders?: () => readonly AddressHolder[];
+}
+
+/** Components that run during one term of leadership. */
+export interface LeaderTerm {
+  readonly scope: Scope;
+  readonly dispatcher: Dispatcher;
+  readonly reconciler: Reconciler;
+  readonly health: ClusterHealth;
+  readonly parts: LeadingParts;
+  readonly sessionApi: Hono<{ Bindings: SessionBindings }>;
 }
 
 /** Numbers of tasks, nodes, services and allocated addresses in the cluster, for metrics. */
@@ -111,34 +86,29 @@ export class Manager {
    * change state.
    */
   readonly api: Hono;
-  readonly #deps: ManagerDeps;
-  readonly #local: LocalNode;
-  readonly #state: ClusterState;
+  /** Read-only, in-memory copy of the cluster state. */
+  readonly state: ClusterState;
+  readonly #context: ManagerDeps & ApiContext;
   readonly #writer: StateWriter;
-  readonly #events = new EventLog();
-  #leader: Leader | undefined;
-  #endEvents: (() => void) | undefined;
+  #term: LeaderTerm | undefined;
 
   constructor(deps: ManagerDeps, local: LocalNode) {
-    this.#deps = deps;
-    this.#local = local;
-    this.#state = new ClusterState(deps.store, deps.onStateLost);
-    this.#writer = new StateWriter(deps.store, this.#state);
-    this.api = managerApi({
+    this.state = new ClusterState(deps.store, deps.onStateLost);
+    this.#writer = new StateWriter(deps.store, this.state);
+    this.#context = {
       ...deps,
-      state: this.#state,
+      scope: new Scope(deps),
+      state: this.state,
       writer: this.#writer,
-      events: this.#events,
+      events: new EventLog(),
       local,
       joinTokens: () => this.joinTokens(),
-      portHolders: deps.portHolders,
-      addressHolders: deps.addressHolders,
-      hostRoutes: deps.hostRoutes,
-      taskLogs: deps.taskLogs,
-      logRelay: () => this.#requireLeader().logRelay,
-      unconfirmedRules: () => this.#requireLeader().rules.unconfirmed(),
-      scaling: () => this.#requireLeader().autoscaling.statuses(),
-    });
+      logRelay: () => this.#requireTerm().dispatcher.logRelay,
+      partWarnings,
+    };
+    this.api = managerApi(this.#context, (routes) =>
+      partRoutes(routes, this.#context, () => this.#requireTerm().parts),
+    );
   }
 
   /**
@@ -147,48 +117,47 @@ export class Manager {
    * @throws {ManagerError} UNAVAILABLE if the store holds no cluster
    */
   async start(): Promise<void> {
-    await this.#state.start();
-    clusterOf(this.#state);
-    this.#endEvents = this.#state.subscribe((changes) =>
-      this.#events.add(clusterEvents(changes, this.#deps.clock.epochMs())),
-    );
+    const { state, events, clock, scope } = this.#context;
+    await state.start();
+    clusterOf(state);
+    state.subscribe((changes) => events.add(clusterEvents(changes, clock.epochMs())), scope.signal);
   }
 
-  /** Makes this manager the leader. The caller must ensure that no other manager leads. */
+  /** Begins a term. The caller must ensure that no other manager leads. */
   lead(): void {
-    this.#leader?.stop();
-    this.#leader = new Leader({
-      ...this.#deps,
-      state: this.#state,
-      writer: this.#writer,
-      hostRoutes: this.#deps.hostRoutes,
-      isStateShared: () => this.#local.isStateShared(),
-      invite: this.#deps.invite ?? refuseInvitation,
-      ejectionOf: this.#local.ejectionOf,
-      managers: () => managerAddresses(this.#state, this.#local.leaderId()),
-      api: (request) => this.api.fetch(request),
-    });
-    this.#leader.start();
+    this.follow();
+    this.#term = this.#beginTerm();
   }
 
   /**
-   * Makes this manager a follower. Nodes keep running the tasks that were last assigned to them.
+   * Ends the term, its sessions and its timers at once, but does not wait for a running write.
+   * Nodes keep their last assignments and look for the new leader.
    */
   follow(): void {
-    this.#leader?.stop();
-    this.#leader = undefined;
+    void this.#term?.scope.close();
+    this.#term = undefined;
   }
 
-  /** Gives up leadership, closes the Docker event streams and stops watching the cluster store. */
+  /** Ends the term and the event streams, and stops watching the cluster store. */
   stop(): void {
     this.follow();
-    this.#endEvents?.();
-    this.#events.close();
-    this.#state.stop();
+    void this.#context.scope.close();
+    this.#context.events.close();
+    this.state.stop();
+  }
+
+  /** Undefined on a follower. */
+  get term(): LeaderTerm | undefined {
+    return this.#term;
   }
 
   get isLeading(): boolean {
-    return this.#leader !== undefined;
+    return this.#term !== undefined;
+  }
+
+  /** Describes each loop whose last run has failed. */
+  get problems(): readonly string[] {
+    return this.#context.scope.problems;
   }
 
   /**
@@ -197,22 +166,17 @@ export class Manager {
    * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
    */
   get sessionApi(): Hono<{ Bindings: SessionBindings }> {
-    return this.#requireLeader().sessionApi;
-  }
-
-  /** Read-only, in-memory copy of the cluster state. */
-  get state(): ClusterState {
-    return this.#state;
+    return this.#requireTerm().sessionApi;
   }
 
   /** Returns the cluster's join tokens. */
   joinTokens(): JoinTokens {
-    return joinTokensOf(clusterOf(this.#state), authorityOf(this.#state));
+    return joinTokensOf(clusterOf(this.state), authorityOf(this.state));
   }
 
-  /** Registers the leader's own host as a node of the cluster. See {@link Leader.join}. */
+  /** Registers the leader's own host as a node of the cluster. */
   async join(request: JoinRequest, nodeId?: string): Promise<JoinResponse> {
-    return await this.#requireLeader().join(request, nodeId);
+    return await this.#requireTerm().dispatcher.join(request, { kind: 'none' }, nodeId);
   }
 
   /**
@@ -221,7 +185,7 @@ export class Manager {
    * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
    */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
-    return await this.#requireLeader().renew(node, request);
+    return await this.#requireTerm().dispatcher.admission.renew(node, request);
   }
 
   /**
@@ -229,17 +193,15 @@ export class Manager {
    * {@link recoverCluster}.
    */
   async recover(request: RecoveryRequest): Promise<Recovery> {
-    const { clock, random } = this.#deps;
+    const { clock, random } = this.#context;
     return await this.#writer.write((draft) =>
       recoverCluster(draft, request, { nowMs: clock.epochMs(), id: newId(random) }),
     );
   }
 
-  /**
-   * Reports to the leader that gossip considers a node failed. See {@link Leader.nodeSuspected}.
-   */
+  /** See {@link Dispatcher.nodeSuspected}. A follower ignores it. */
   nodeSuspected(nodeId: string): void {
-    this.#leader?.nodeSuspected(nodeId);
+    this.#term?.dispatcher.nodeSuspected(nodeId);
   }
 
   /**
@@ -247,7 +209,7 @@ export class Manager {
    * states whose count is zero.
    */
   snapshot(): ManagerSnapshot {
-    const state = this.#state;
+    const state = this.state;
     const tasksByState = new Map<TaskState, number>(TASK_STATES.map((name) => [name, 0]));
     for (const { status } of state.all('tasks')) increment(tasksByState, status.state);
     const nodesByState = new Map<NodeState, number>([
@@ -264,24 +226,14 @@ export class Manager {
     return { tasksByState, nodesByState, services, pools, ...this.#gossipKeyAge() };
   }
 
-  /** Histogram of the durations of reconciliation passes. Undefined on a follower. */
-  get reconcileSeconds(): HistogramCounts | undefined {
-    return this.#leader?.reconcileSeconds;
-  }
-
   /** Health of the cluster's services and nodes. Undefined on a follower. */
   get health(): ClusterHealth | undefined {
-    return this.#leader?.health;
-  }
-
-  /** Control loops that scale services and move tasks. Undefined on a follower. */
-  get scaling(): Pick<Leader, 'autoscaling' | 'rebalancer'> | undefined {
-    return this.#leader;
+    return this.#term?.health;
   }
 
   /** Recent Docker events, oldest first. */
   get events(): readonly ClusterEvent[] {
-    return this.#events.past;
+    return this.#context.events.past;
   }
 
   /** Number of transactions that this manager could not commit to the cluster store. */
@@ -289,16 +241,43 @@ export class Manager {
     return this.#writer.failedCommits;
   }
 
-  #requireLeader(): Leader {
-    if (this.#leader !== undefined) return this.#leader;
+  #beginTerm(): LeaderTerm {
+    const { local, invite = refuseInvitation, hostRoutes } = this.#context;
+    const base = { ...this.#context, scope: this.#context.scope.child() };
+    const load = new ClusterLoad(base, (serviceId) => {
+      for (const part of works) part.awaited?.(serviceId);
+    });
+    const term = {
+      ...base,
+      load,
+      ejectionOf: local.ejectionOf,
+      isStateShared: () => local.isStateShared(),
+      managers: () => managerAddresses(this.state, local.leaderId()),
+    };
+    const parts = leadParts(term);
+    const works = Object.values(parts) as PartWork[];
+    const dispatcher = new Dispatcher({ ...term, parts: works });
+    const api = (request: Request): Response | Promise<Response> => this.api.fetch(request);
+    return {
+      scope: term.scope,
+      parts,
+      dispatcher,
+      reconciler: new Reconciler(term, works),
+      health: new ClusterHealth(term),
+      sessionApi: sessionApi({ ...term, dispatcher, api, invite, hostRoutes }),
+    };
+  }
+
+  #requireTerm(): LeaderTerm {
+    if (this.#term !== undefined) return this.#term;
     throw new ManagerError({ code: 'UNAVAILABLE' }, 'this manager does not lead the cluster');
   }
 
   #gossipKeyAge(): Pick<ManagerSnapshot, 'gossipKeyAgeMs'> {
-    const ring = this.#state.get(GOSSIP_KEYS_KEY);
+    const ring = this.state.get(GOSSIP_KEYS_KEY);
     const primary = ring?.keys.find(({ id }) => id === ring.primaryId);
     if (primary === undefined) return {};
-    return { gossipKeyAgeMs: Math.max(0, this.#deps.clock.epochMs() - primary.createdAtMs) };
+    return { gossipKeyAgeMs: Math.max(0, this.#context.clock.epochMs() - primary.createdAtMs) };
   }
 }
 
@@ -308,116 +287,4 @@ function refuseInvitation(): never {
 
 function increment<K>(counts: Map<K, number>, key: K): void {
   counts.set(key, (counts.get(key) ?? 0) + 1);
-}
-
-export interface LeaderDeps {
-  readonly state: ClusterState;
-  readonly writer: StateWriter;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly log: Log;
-  readonly sha256: Sha256;
-  readonly certificates: CertificateMaker;
-  readonly schedule: Schedule;
-  readonly probeHost: ProbeHost;
-  readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
-  /** Returns the `host:port` of every manager. */
-  readonly managers: () => readonly string[];
-  readonly isStateShared: () => boolean;
-  readonly invite: Invite;
-  readonly ejectionOf: EjectionLookup | undefined;
-  /** Serves the Docker API requests that followers forward to the leader. */
-  readonly api: (request: Request) => Response | Promise<Response>;
-}
-
-/**
- * Components that only the leader runs: the dispatcher for node sessions, and the reconciler. An
- * instance lasts for one leadership term.
- */
-export class Leader {
-  /** HTTP routes that nodes call on the managers' TCP port. See session-protocol.ts. */
-  readonly sessionApi: Hono<{ Bindings: SessionBindings }>;
-  /** Relay that fetches task logs from other nodes. */
-  readonly logRelay: LogRelay;
-  readonly health: ClusterHealth;
-  readonly autoscaling: Autoscaling;
-  readonly rebalancer: Rebalancer;
-  readonly rules: Dispatcher['rules'];
-  readonly #load: ClusterLoad;
-  readonly #dispatcher: Dispatcher;
-  readonly #reconciler: Reconciler;
-
-  constructor(deps: LeaderDeps) {
-    this.logRelay = new LogRelay({
-      ...deps,
-      sendLogMessage: (nodeId, message) => this.#dispatcher.sendLogMessage(nodeId, message),
-    });
-    this.#dispatcher = new Dispatcher({
-      ...deps,
-      onSessionEnd: (nodeId) => this.logRelay.sessionEnded(nodeId),
-    });
-    this.rules = this.#dispatcher.rules;
-    const load = new ClusterLoad({ ...deps, onAwaited: (id) => this.autoscaling.wake(id) });
-    this.#load = load;
-    this.#reconciler = new Reconciler({ ...deps, load });
-    this.autoscaling = new Autoscaling({ ...deps, load });
-    this.rebalancer = new Rebalancer({ ...deps, load });
-    this.health = new ClusterHealth(deps.state);
-    this.sessionApi = sessionApi({
-      dispatcher: this.#dispatcher,
-      logRelay: this.logRelay,
-      load,
-      networkRequests: new NetworkRequests(deps),
-      api: deps.api,
-      side: (nodeId) => sideFor(deps.state, nodeId, deps.managers()),
-      inventory: () => inventoryOf(deps.state),
-      invite: deps.invite,
-      log: deps.log,
-    });
-  }
-
-  start(): void {
-    this.health.start();
-    this.#dispatcher.start();
-    this.#reconciler.start();
-    this.#load.start();
-    this.autoscaling.start();
-    this.rebalancer.start();
-  }
-
-  /**
-   * Closes all sessions and stops reconciling. Nodes keep their last assignments and look for the
-   * new leader.
-   */
-  stop(): void {
-    this.rebalancer.stop();
-    this.autoscaling.stop();
-    this.#load.stop();
-    this.#reconciler.stop();
-    this.#dispatcher.stop();
-    this.health.stop();
-  }
-
-  /** Adds a node to the cluster. See {@link Dispatcher.join}. */
-  async join(request: JoinRequest, nodeId?: string): Promise<JoinResponse> {
-    return await this.#dispatcher.join(request, { kind: 'none' }, nodeId);
-  }
-
-  /** Renews a node's certificate. See {@link Admission.renew}. */
-  async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
-    return await this.#dispatcher.admission.renew(node, request);
-  }
-
-  /**
-   * Shortens the heartbeat timeout of a node that gossip reports as failed. See
-   * {@link Dispatcher.nodeSuspected}.
-   */
-  nodeSuspected(nodeId: string): void {
-    this.#dispatcher.nodeSuspected(nodeId);
-  }
-
-  /** Histogram of the durations of reconciliation passes. See {@link Reconciler.seconds}. */
-  get reconcileSeconds(): HistogramCounts {
-    return this.#reconciler.seconds;
-  }
 }

@@ -160,7 +160,7 @@ test('a follower manager holds no node sessions and does not reconcile until it 
   t.same([alpha.isConnected, beta.isConnected], [false, false], 'sessions end');
   t.throws(() => lab.manager.sessionApi, unavailable);
   await t.rejects(lab.manager.join({} as Parameters<typeof lab.manager.join>[0]), unavailable);
-  t.equal(lab.manager.reconcileSeconds, undefined);
+  t.equal(lab.manager.term?.reconciler.seconds, undefined);
   t.equal((await lab.get('/nodes')).body.length, 2, 'a follower serves reads');
   const [task] = await lab.liveTasks('web');
   t.match(await lab.get(`/tasks/${task.ID}/logs?stdout=1`), {

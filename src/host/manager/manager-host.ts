@@ -1,5 +1,4 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { HistogramCounts } from '../../core/histogram.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { serveTls, type TlsServer } from '../../io/http-server.ts';
@@ -8,8 +7,7 @@ import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
 import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256 } from '../../io/system.ts';
-import type { ClusterHealth } from '../../manager/cluster-health.ts';
-import type { Manager, ManagerSnapshot } from '../../manager/manager.ts';
+import type { LeaderTerm, Manager, ManagerSnapshot } from '../../manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
 import { type AbsentNode, absentNodes } from '../../manager/objects/node-absence.ts';
@@ -433,22 +431,9 @@ export class ManagerHost {
     return this.#lifecycle.running?.manager.snapshot();
   }
 
-  /**
-   * Histogram of the durations of the orchestrator's reconcile passes. Undefined unless this
-   * manager is the leader.
-   */
-  get reconcileSeconds(): HistogramCounts | undefined {
-    return this.#lifecycle.running?.manager.reconcileSeconds;
-  }
-
-  /** Health of the cluster's services and nodes. Undefined unless this manager is the leader. */
-  get health(): ClusterHealth | undefined {
-    return this.#lifecycle.running?.manager.health;
-  }
-
-  /** Autoscaling and rebalancing of the cluster. Undefined unless this manager is the leader. */
-  get scaling(): Manager['scaling'] {
-    return this.#lifecycle.running?.manager.scaling;
+  /** Undefined unless this manager is the leader. */
+  get term(): LeaderTerm | undefined {
+    return this.#lifecycle.running?.manager.term;
   }
 
   /** State, health and events of the cluster. Undefined unless this manager is the leader. */

@@ -1,17 +1,14 @@
-import type { Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
 import type { EjectionLookup } from '../../core/ejection.ts';
-import type { ScalingStatus } from '../../core/scaling-status.ts';
 import type { PortName } from '../../core/service-spec.ts';
-import type { UnconfirmedNode } from '../../core/unconfirmed-node.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
-import type { CertificateMaker } from '../../pki/authority.ts';
 import type { AddressHolder } from '../../protocol/address-holders.ts';
 import type { EventLog } from '../events/event-stream.ts';
 import type { LogRelay } from '../session/log-relay.ts';
 import type { TaskLogs } from '../session/log-stream.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import type { StateWriter } from '../state/state-writer.ts';
-import type { JoinTokens, Sha256 } from '../trust/join-tokens.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
+import type { ServiceRecord } from '../state/records.ts';
+import type { JoinTokens } from '../trust/join-tokens.ts';
 import type { HostFacts } from './system-objects.ts';
 
 /**
@@ -20,43 +17,29 @@ import type { HostFacts } from './system-objects.ts';
  */
 export type PortHolders = (ports: readonly PortName[]) => Promise<ReadonlyMap<PortName, string>>;
 
-/** Cluster state and host facilities that all API handlers share. */
-export interface ApiContext {
-  readonly state: ClusterState;
-  readonly writer: Pick<StateWriter, 'write'>;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly sha256: Sha256;
-  readonly certificates: CertificateMaker;
-  readonly log: Log;
-  readonly schedule: Schedule;
+/** Facilities of the manager's host. A check that needs an absent one is skipped. */
+export interface HostFacilities {
+  readonly portHolders?: PortHolders;
+  /** Returns this host's routes, which a new subnet must not overlap. */
+  readonly hostRoutes?: () => Promise<readonly HostRoute[]>;
+  /** Reads the logs of this host's tasks. If absent, the leader fetches them over the session. */
+  readonly taskLogs?: TaskLogs;
+  /** Lists the holders of the floating addresses, as this host's gossip reports them. */
+  readonly addressHolders?: () => readonly AddressHolder[];
+}
+
+export interface ApiContext extends ManagerContext, HostFacilities {
   readonly events: EventLog;
   readonly joinTokens: () => JoinTokens;
   readonly local: LocalNode;
-  readonly portHolders: PortHolders | undefined;
-  /** Lists the holders of the floating addresses, as this host's gossip reports them. */
-  readonly addressHolders?: (() => readonly AddressHolder[]) | undefined;
-  readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
-  /** Reader for the logs of this host's tasks. */
-  readonly taskLogs: TaskLogs | undefined;
-  /**
-   * Returns the relay that fetches task logs from other nodes.
-   *
-   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
-   */
+  /** @throws {ManagerError} UNAVAILABLE unless this manager is the leader */
   readonly logRelay: () => LogRelay;
-  /**
-   * Lists the autoscaled services.
-   *
-   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
-   */
-  readonly scaling: () => readonly ScalingStatus[];
-  /**
-   * Lists the nodes that have not confirmed the current traffic rules.
-   *
-   * @throws {ManagerError} UNAVAILABLE unless this manager is the leader
-   */
-  readonly unconfirmedRules: () => readonly UnconfirmedNode[];
+  /** Returns the warnings of the optional parts about a new or updated service. */
+  readonly partWarnings: (
+    view: StateView,
+    service: ServiceRecord,
+    before?: ServiceRecord,
+  ) => string[];
 }
 
 /** Information about the host on which this manager runs. */

@@ -48,7 +48,7 @@ const requestSchema = closedObject({
 
 /** Registers `POST /weft/dry-run`. */
 export function dryRunRoutes(app: Hono, context: ApiContext): void {
-  const { clock, schedule } = context;
+  const { clock, scope } = context;
   app.post('/weft/dry-run', async (c) => {
     const { Changes } = parseBody(requestSchema, await c.req.text(), { isSecret: true });
     const run = new DryRun(context);
@@ -58,7 +58,7 @@ export function dryRunRoutes(app: Hono, context: ApiContext): void {
       const error = await run.attempt(change);
       if (error !== undefined) Refusals.push(refusalOf(index, error));
       if (clock.nowMs() - pausedAtMs < SLICE_MS) continue;
-      await new Promise<void>((resolve) => schedule(clock.nowMs(), resolve));
+      await scope.pause(0);
       pausedAtMs = clock.nowMs();
     }
     return c.json({ Refusals });

@@ -1,7 +1,7 @@
 import type { Context, Hono } from 'hono';
 import type { ClusterEvent } from '../events/cluster-events.ts';
 import { readEventQuery } from '../events/event-query.ts';
-import { EventStream } from '../events/event-stream.ts';
+import { eventStream } from '../events/event-stream.ts';
 import type { ApiContext } from './api-context.ts';
 
 /** Content types for a stream of JSON objects (moby `daemon/server/httputils/jsonstream.go`). */
@@ -34,9 +34,7 @@ export function eventRoutes(app: Hono, context: ApiContext): void {
     const type = contentType(c);
     const prefix = type === TYPES.sequence ? RECORD_SEPARATOR : '';
     const write = (event: ClusterEvent): string => `${prefix}${JSON.stringify(event)}\n`;
-    const { events, clock, schedule } = context;
-    const { stream } = new EventStream({ events, clock, schedule, write }, query);
-    return new Response(stream, { headers: { 'content-type': type } });
+    return new Response(eventStream(context, query, write), { headers: { 'content-type': type } });
   });
 }
 

@@ -1,7 +1,6 @@
 import { Hono } from 'hono';
 import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
-import { addressRoutes } from '../parts/floating/address-routes.ts';
 import type { ApiContext } from './api-context.ts';
 import { contentRoutes } from './content-routes.ts';
 import { dryRunRoutes } from './dry-run.ts';
@@ -32,7 +31,7 @@ const DRY_RUN_PATH = /^(?:\/v1\.[0-9]+)?\/weft\/dry-run$/;
  * Creates the swarm endpoints of the Docker Engine API, for the agent's Unix socket. Every path
  * works with and without a version prefix: `/nodes` and `/v1.54/nodes`.
  */
-export function managerApi(context: ApiContext): Hono {
+export function managerApi(context: ApiContext, partRoutes: (routes: Hono) => void): Hono {
   const routes = new Hono();
   systemRoutes(routes, context);
   swarmRoutes(routes, context);
@@ -44,7 +43,7 @@ export function managerApi(context: ApiContext): Hono {
   contentRoutes(routes, context, 'config');
   eventRoutes(routes, context);
   gossipRoutes(routes, context);
-  addressRoutes(routes, context);
+  partRoutes(routes);
   dryRunRoutes(routes, context);
   const app = new Hono();
   answerErrors(app, context.log);

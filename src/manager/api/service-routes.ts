@@ -10,12 +10,12 @@ import {
 import { malformed } from '../../protocol/http/manager-error.ts';
 import { parseFilters, passes, passesSwarmLabels } from '../../protocol/http/query-filters.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
-import { continueCanary } from '../objects/canary-updates.ts';
 import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
-import { floatingWarnings, nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
+import { nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';
 import { firstVersionOf, replicaWarnings } from '../objects/scaled-replicas.ts';
+import { emptyListWarnings } from '../objects/service-access.ts';
 import {
   createService,
   deleteService,
@@ -24,9 +24,6 @@ import {
   STACK_LABEL,
   updateService,
 } from '../objects/services.ts';
-import { accessWarnings, emptyListWarnings } from '../parts/access/access-warnings.ts';
-import { policyWarnings } from '../parts/balancing/policy-warnings.ts';
-import { scalingWarnings } from '../parts/rebalancing/scaling-warnings.ts';
 import { refuseHeldPorts } from '../spec/migration-rules.ts';
 import { serviceSpecSchema } from '../spec/service-schema.ts';
 import { newDriverOptions, serviceLabelWarnings } from '../spec/unknown-names.ts';
@@ -67,7 +64,6 @@ interface HeldPorts {
   readonly automatic: ReadonlySet<PortName>;
 }
 
-/** Registers the Docker API routes under `/services`, and weft's route for canaries. */
 export function serviceRoutes(app: Hono, context: ApiContext): void {
   const { state, writer } = context;
   const texts = new JsonCache<ServiceRecord>(state, (_, service) => serviceObject(state, service));
@@ -92,20 +88,11 @@ export function serviceRoutes(app: Hono, context: ApiContext): void {
     const registryAuth = readRegistryAuth(c.req.header('x-registry-auth'));
     const serviceContext = { ...(await contextFor(context, spec, undefined)), registryAuth };
     const service = await writer.write((draft) => createService(draft, spec, serviceContext));
-    const Warnings = [...emptyListWarnings(spec), ...warningsOf(state, service)];
+    const Warnings = [...emptyListWarnings(spec), ...warningsOf(context, service)];
     return c.json({ ID: service.id, Warnings }, 201);
   });
 
   app.post('/services/:id/update', (c) => handleUpdate(c, context));
-
-  app.post('/weft/services/:id/continue', async (c) => {
-    await writer.write((draft) => {
-      const service = findService(draft, c.req.param('id'));
-      checkVersion(c.req.query('version'), state.revisionOf(recordKey('services', service.id)));
-      continueCanary(draft, service, context.clock.epochMs());
-    });
-    return c.body(null, 204);
-  });
 
   app.delete('/services/:id', async (c) => {
     await writer.write((draft) => {
@@ -153,7 +140,7 @@ async function handleUpdate(
   const overruled = isRollback
     ? []
     : [...replicaWarnings(updated, spec, known.spec), ...emptyListWarnings(spec, known.spec)];
-  return c.json({ Warnings: [...warningsOf(state, updated, known), ...overruled] });
+  return c.json({ Warnings: [...warningsOf(context, updated, known), ...overruled] });
 }
 
 /** Parses the `rollback` parameter. Returns true if the update should restore the previous spec. */
@@ -167,18 +154,19 @@ function readRollback(text = ''): boolean {
 }
 
 /** Returns the warnings for the response to an accepted service create or update. */
-function warningsOf(view: StateView, service: ServiceRecord, before?: ServiceRecord): string[] {
+function warningsOf(
+  { state, partWarnings }: ApiContext,
+  service: ServiceRecord,
+  before?: ServiceRecord,
+): string[] {
   const ignored = newDriverOptions(service.spec, service.previous?.spec).map(
     (name) => `the driver option ${name} of a network attachment has no effect`,
   );
   return [
     ...ignored,
     ...serviceLabelWarnings(service.spec, before?.spec),
-    ...runtimeWarnings(view, service),
-    ...accessWarnings(view, service, before),
-    ...floatingWarnings(service, before),
-    ...policyWarnings(view, service, before),
-    ...scalingWarnings(service),
+    ...runtimeWarnings(state, service),
+    ...partWarnings(state, service, before),
   ];
 }
 

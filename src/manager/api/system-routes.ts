@@ -8,13 +8,10 @@ import { answerPing } from './ping.ts';
 import { clusterObject, infoObject, versionObject } from './system-objects.ts';
 import { API_VERSION, API_VERSION_MIN } from './version-routing.ts';
 
-/** Registers `/_ping`, `/version`, `/info`, `/weft/scaling` and `/weft/rules/unconfirmed`. */
 export function systemRoutes(app: Hono, context: ApiContext): void {
   app.on(['GET', 'HEAD'], '/_ping', (c) => answerPing(c, 'active/manager'));
   app.get('/version', (c) => c.json(versionOf(context)));
   app.get('/info', (c) => c.json(infoOf(context)));
-  app.get('/weft/scaling', (c) => c.json(context.scaling()));
-  app.get('/weft/rules/unconfirmed', (c) => c.json(context.unconfirmedRules()));
 }
 
 function versionOf({ local }: ApiContext): SystemVersion {

@@ -1,5 +1,5 @@
-import type { CancelSchedule, Clock, Schedule } from '../../core/capabilities.ts';
 import { NANOSECONDS_PER_MS } from '../../core/durations.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { ClusterEvent } from './cluster-events.ts';
 import { type EventQuery, matchesFilters } from './event-query.ts';
 
@@ -11,83 +11,53 @@ const WAITING_EVENTS_MAX = 1_024;
 /** Maximum number of past Docker events that a manager keeps (moby `daemon/events/events.go`). */
 const EVENTS_MAX = 256;
 
-export interface EventStreamDeps {
-  readonly events: EventLog;
-  readonly clock: Clock;
-  readonly schedule: Schedule;
-  /** Serializes an event in the format that the client requested. */
-  readonly write: (event: ClusterEvent) => string;
-}
-
 /**
- * Response body of `GET /events`: matching past events, then live events. The stream ends when the
- * client disconnects, the event log closes, or `until` passes. Memory is BOUNDED: a client that
- * falls 1,024 events behind is disconnected, so no event is silently skipped.
+ * Returns the body of `GET /events`: matching past events, then live events. It ends when the
+ * client disconnects, the log closes, or `until` passes. Memory is BOUNDED: a client that falls
+ * 1,024 events behind is disconnected, so no event is silently skipped.
+ *
+ * @param write - Serializes an event in the format that the client requested.
  */
-export class EventStream {
-  readonly stream: ReadableStream<Uint8Array>;
-  readonly #deps: EventStreamDeps;
-  readonly #query: EventQuery;
-  readonly #encoder = new TextEncoder();
-  #unfollow = (): void => {};
-  #cancelEnd: CancelSchedule = () => {};
-
-  constructor(deps: EventStreamDeps, query: EventQuery) {
-    this.#deps = deps;
-    this.#query = query;
-    const source = {
-      start: (controller: ReadableStreamDefaultController<Uint8Array>) => this.#start(controller),
-      cancel: () => this.#release(),
+export function eventStream(
+  { events, scope }: { readonly events: EventLog; readonly scope: Scope },
+  { sinceNano, untilNano, filters }: EventQuery,
+  write: (event: ClusterEvent) => string,
+): ReadableStream<Uint8Array> {
+  const encoder = new TextEncoder();
+  let release = (): void => {};
+  const start = (controller: ReadableStreamDefaultController<Uint8Array>): void => {
+    const send = (event: ClusterEvent): void => {
+      if (matchesFilters(event, filters)) controller.enqueue(encoder.encode(write(event)));
     };
-    this.stream = new ReadableStream(source, { highWaterMark: WAITING_EVENTS_MAX });
-  }
-
-  #start(controller: ReadableStreamDefaultController<Uint8Array>): void {
-    const { events, clock, schedule } = this.#deps;
-    for (const event of this.#past()) this.#send(controller, event);
-    const { untilNano } = this.#query;
-    const leftMs =
-      untilNano === undefined ? undefined : untilNano / NANOSECONDS_PER_MS - clock.epochMs();
-    if (leftMs !== undefined && leftMs < 0) {
+    const past = sinceNano === undefined && untilNano === undefined ? [] : events.past;
+    for (const event of past) {
+      if (event.timeNano >= (sinceNano ?? 0) && event.timeNano <= (untilNano ?? Infinity))
+        send(event);
+    }
+    const leftMs = (untilNano ?? Infinity) / NANOSECONDS_PER_MS - scope.clock.epochMs();
+    if (leftMs < 0 || scope.isClosed) {
       controller.close();
       return;
     }
+    const add = (event: ClusterEvent): void => {
+      send(event);
+      if ((controller.desiredSize ?? 0) > 0) return;
+      release();
+      controller.error(new Error(`the reader is ${WAITING_EVENTS_MAX} events behind`));
+    };
     const end = (): void => {
-      this.#release();
+      release();
       controller.close();
     };
-    this.#unfollow = events.follow({ add: (event) => this.#add(controller, event), end });
-    if (leftMs !== undefined) this.#cancelEnd = schedule(clock.nowMs() + leftMs, end);
-  }
-
-  /**
-   * Returns the past Docker events between the request's `since` and `until`. Returns no events if
-   * the request sets neither.
-   */
-  #past(): readonly ClusterEvent[] {
-    const { sinceNano, untilNano } = this.#query;
-    if (sinceNano === undefined && untilNano === undefined) return [];
-    return this.#deps.events.past.filter(
-      ({ timeNano }) => timeNano >= (sinceNano ?? 0) && timeNano <= (untilNano ?? Infinity),
-    );
-  }
-
-  #add(controller: ReadableStreamDefaultController<Uint8Array>, event: ClusterEvent): void {
-    this.#send(controller, event);
-    if ((controller.desiredSize ?? 0) > 0) return;
-    this.#release();
-    controller.error(new Error(`the reader is ${WAITING_EVENTS_MAX} events behind`));
-  }
-
-  #send(controller: ReadableStreamDefaultController<Uint8Array>, event: ClusterEvent): void {
-    if (!matchesFilters(event, this.#query.filters)) return;
-    controller.enqueue(this.#encoder.encode(this.#deps.write(event)));
-  }
-
-  #release(): void {
-    this.#unfollow();
-    this.#cancelEnd();
-  }
+    const unfollow = events.follow({ add, end });
+    const cancelEnd = untilNano === undefined ? undefined : scope.after(leftMs, end);
+    release = () => {
+      unfollow();
+      cancelEnd?.();
+    };
+  };
+  const source = { start, cancel: () => release() };
+  return new ReadableStream(source, { highWaterMark: WAITING_EVENTS_MAX });
 }
 
 /** Subscriber to the Docker events of an {@link EventLog}. */

@@ -1,7 +1,6 @@
 // Queries about the floating addresses of a cluster. A service's record holds the service's own
 // addresses, so that both always change in one write. Shared addresses have their own table.
 
-import { ACCESS_WARNING } from '../../core/options/access-labels.ts';
 import { ADDRESS_LABEL } from '../../core/options/floating-addresses.ts';
 import { isIngressPort, type PortConfig, type ServiceSpec } from '../../core/service-spec.ts';
 import {
@@ -63,15 +62,6 @@ export function addressLabelOf(spec: ServiceSpec, before: Partial<ServiceRecord>
 export function wantsOwnAddresses(spec: ServiceSpec, before: ServiceRecord | undefined): boolean {
   const keepsOne = before?.addresses?.some(({ isFromLabel }) => isFromLabel !== true) === true;
   return keepsOne || /[^\s,]/.test(addressLabelOf(spec, before));
-}
-
-/** Warns that an update has opened a service's ports on the nodes, as a client does that omits the label. */
-export function floatingWarnings(service: ServiceRecord, before?: ServiceRecord): string[] {
-  const isReturned = before?.addresses !== undefined && service.addresses === undefined;
-  if (!isReturned || !service.ports.some(isIngressPort)) return [];
-  return [
-    `${ACCESS_WARNING}service ${service.spec.Name} has no floating address any more, so its ports now answer on every node`,
-  ];
 }
 
 export function rangesOf(pool: FloatingPoolRecord): readonly AddressRange[] {

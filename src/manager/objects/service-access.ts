@@ -2,6 +2,7 @@
 // open, so the manager refuses every doubtful change.
 
 import {
+  ACCESS_WARNING,
   accessLabelsOf,
   emptyAccessLabels,
   hasSameAccess,
@@ -166,4 +167,15 @@ function withRestriction(
   restriction: PortRestriction | undefined,
 ): TaskPortRecord {
   return restriction === undefined ? port : { ...port, restriction };
+}
+
+/** Returns the warnings about the new empty lists of rules in an accepted request. */
+export function emptyListWarnings({ Labels }: ServiceSpec, before?: ServiceSpec): string[] {
+  const effects: Readonly<Record<string, string>> = {
+    [RULE_LABELS.allowFrom]: 'the service accepts no client; use "any" to accept every client',
+    [RULE_LABELS.denyFrom]: 'it refuses no client',
+  };
+  return emptyAccessLabels(Labels, before?.Labels).flatMap(({ name }) =>
+    name in effects ? `${ACCESS_WARNING}the label ${name} is empty, so ${effects[name]}` : [],
+  );
 }

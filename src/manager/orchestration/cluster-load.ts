@@ -1,9 +1,8 @@
 import { z } from 'zod';
 import type { ConnectionCounts } from '../../core/backend-results.ts';
-import type { Clock } from '../../core/capabilities.ts';
 import type { StoreEvent } from '../../core/store.ts';
 import type { LoadReport, ServiceLoad } from '../../protocol/load-protocol.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
 import { tableOfKey } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord } from '../state/records.ts';
 
@@ -55,36 +54,24 @@ interface ServiceEntry {
   readonly results: Map<string, ConnectionCounts>;
 }
 
-export interface ClusterLoadDeps {
-  readonly state: ClusterState;
-  readonly clock: Clock;
-  /** Receives each service for which a client waits. */
-  readonly onAwaited: (serviceId: string) => void;
-}
-
 /** The nodes' load reports during one leadership term. Ignores unknown services and tasks. */
 export class ClusterLoad {
-  readonly #deps: ClusterLoadDeps;
+  readonly #context: ManagerContext;
+  readonly #onAwaited: (serviceId: string) => void;
   /** Entries by service ID. BOUNDED by the number of services. */
   readonly #services = new Map<string, ServiceEntry>();
   /** Serving tasks and deaf canaries by node ID. BOUNDED by the numbers of nodes and tasks. */
   readonly #listed = new Map<string, Readonly<Record<'serving' | 'deaf', ReadonlySet<string>>>>();
-  #endSubscription: (() => void) | undefined;
 
-  constructor(deps: ClusterLoadDeps) {
-    this.#deps = deps;
-  }
-
-  start(): void {
-    this.#endSubscription = this.#deps.state.subscribe((changes) => this.#forgetDeleted(changes));
-  }
-
-  stop(): void {
-    this.#endSubscription?.();
+  /** @param onAwaited - Receives each service for which a client waits. */
+  constructor(context: ManagerContext, onAwaited: (serviceId: string) => void) {
+    this.#context = context;
+    this.#onAwaited = onAwaited;
+    context.state.subscribe((changes) => this.#forgetDeleted(changes), context.scope.signal);
   }
 
   accept(nodeId: string, { services, serving, deaf = [] }: LoadReport): void {
-    const { state, onAwaited } = this.#deps;
+    const { state } = this.#context;
     const own = (ids: readonly string[]): ReadonlySet<string> =>
       new Set(ids.filter((taskId) => state.find('tasks', taskId)?.nodeId === nodeId));
     this.#listed.set(nodeId, { serving: own(serving), deaf: own(deaf) });
@@ -92,13 +79,13 @@ export class ClusterLoad {
       const service = state.find('services', load.serviceId);
       if (service === undefined) continue;
       this.#add(nodeId, service, load);
-      if (load.isAwaited) onAwaited(service.id);
+      if (load.isAwaited) this.#onAwaited(service.id);
     }
   }
 
   /** Adds up a service's load. A silent node keeps its last value until the node is down. */
   usageOf(serviceId: string): ServiceUsage {
-    const { state, clock } = this.#deps;
+    const { state, clock } = this.#context;
     const entry = this.#services.get(serviceId);
     const silent: NodeRecord[] = [];
     let connections = 0;
@@ -115,7 +102,7 @@ export class ClusterLoad {
   openOf(serviceId: string, taskId: string): number {
     let sum = 0;
     for (const { atMs, open } of this.#services.get(serviceId)?.byNode.values() ?? []) {
-      if (this.#deps.clock.nowMs() - atMs <= REPORT_TIMEOUT_MS) sum += open.get(taskId) ?? 0;
+      if (this.#context.clock.nowMs() - atMs <= REPORT_TIMEOUT_MS) sum += open.get(taskId) ?? 0;
     }
     return sum;
   }
@@ -136,7 +123,7 @@ export class ClusterLoad {
   }
 
   #add(nodeId: string, service: ServiceRecord, load: ServiceLoad): void {
-    const { state, clock } = this.#deps;
+    const { state, clock } = this.#context;
     const entry: ServiceEntry = this.#services.get(service.id) ?? {
       byNode: new Map(),
       usedAtMs: Number.NEGATIVE_INFINITY,

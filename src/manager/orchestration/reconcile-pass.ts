@@ -1,4 +1,5 @@
 import type { Random } from '../../core/capabilities.ts';
+import type { Notice } from '../state/manager-context.ts';
 import type { NodeRecord, TaskRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
 
@@ -35,6 +36,8 @@ export class ReconcilePass {
   readonly historyLimit: number;
   /** Returns the number of a task's open connections, or 0 if it is unknown. */
   readonly openOf: (task: TaskRecord) => number;
+  /** Messages to log once the pass is committed. */
+  readonly notices: Notice[] = [];
   #nextAtMs = Number.POSITIVE_INFINITY;
   #creationsLeft = CREATIONS_PER_PASS_MAX;
   #templateSteps = 0;

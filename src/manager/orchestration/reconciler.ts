@@ -1,29 +1,21 @@
-import type { CancelSchedule, Clock, Log, Random, Schedule } from '../../core/capabilities.ts';
-import type { EjectionLookup } from '../../core/ejection.ts';
-import { Histogram, type HistogramCounts } from '../../core/histogram.ts';
+import { Histogram } from '../../core/histogram.ts';
 import { IpamError } from '../../ipam/ipam-error.ts';
 import { claimTaskAddresses } from '../objects/addresses.ts';
 import { dropRemovedNetworks } from '../objects/networks.ts';
-import { CanaryJudge } from '../parts/canaries/canary-judge.ts';
-import {
-  type LabelNotice,
-  reconcileDiscoveredServices,
-} from '../parts/discovery/discovered-services.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
+import type { Notice } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
 import type { NodeRecord, ServiceRecord, TaskRecord } from '../state/records.ts';
-import type { Draft, StateWriter } from '../state/state-writer.ts';
+import type { Draft } from '../state/state-writer.ts';
 import { isFinished, isLive, withStatus } from '../state/task-states.ts';
 import { driveRotation } from '../trust/cluster-ca.ts';
-import { driveGossipKeys, type KeyProgress } from '../trust/gossip-keys.ts';
-import type { Sha256 } from '../trust/join-tokens.ts';
-import type { ClusterLoad } from './cluster-load.ts';
+import { driveGossipKeys } from '../trust/gossip-keys.ts';
 import { evictedTasks } from './evictions.ts';
 import { planService } from './orchestrator.ts';
 import { orphanTasks, reapTasks } from './reaper.ts';
 import { type Planning, ReconcilePass } from './reconcile-pass.ts';
 import { scheduleTasks } from './scheduler.ts';
 import { rejectFailedTemplates } from './template-checks.ts';
+import { type PartWork, type TermContext } from './term.ts';
 import { type ServiceInputs, UnchangedServices } from './unchanged-services.ts';
 
 /** Delay for batching state changes into one reconciliation pass (swarmkit scheduler: 50 ms). */
@@ -44,134 +36,64 @@ const PASS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0
  */
 const PREDECESSOR_WAIT_MS = 60_000;
 
-const ROOT_CHANGED: LabelNotice = {
+const ROOT_CHANGED: Notice = {
   message: 'all nodes trust the new root certificate',
   fields: {},
   isWarning: false,
 };
 
-export interface ReconcilerDeps {
-  readonly state: ClusterState;
-  readonly writer: StateWriter;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly sha256: Sha256;
-  readonly log: Log;
-  readonly schedule: Schedule;
-  readonly load: ClusterLoad;
-  readonly ejectionOf: EjectionLookup | undefined;
-}
-
-/**
- * Control loop that reconciles the cluster after every change of the cluster state, and whenever a
- * deadline expires.
- */
+/** Control loop that runs a pass after every change of the cluster state, and at each deadline. */
 export class Reconciler {
-  readonly #deps: ReconcilerDeps;
-  readonly #seconds = new Histogram(PASS_SECONDS);
+  /** Durations of the passes, from reading the cluster state until the changes are durable. */
+  readonly seconds = new Histogram(PASS_SECONDS);
+  readonly #term: TermContext;
+  readonly #parts: readonly PartWork[];
   readonly #unchanged = new UnchangedServices();
-  readonly #canaries: CanaryJudge;
-  #cancel: CancelSchedule | undefined;
-  /**
-   * Time of the next reconciliation pass, on the monotonic clock. Infinite while no pass is
-   * scheduled.
-   */
-  #dueAtMs = Number.POSITIVE_INFINITY;
-  /**
-   * End of the pause after the last reconciliation pass, on the monotonic clock. The pause matches
-   * the pass's computing time, up to a limit, so that other work can run.
-   */
+  /** End of the pause after the last pass, which matches its computing time. Monotonic clock. */
   #restUntilMs = Number.NEGATIVE_INFINITY;
-  #running = false;
-  #stopped = false;
-  #endSubscription: (() => void) | undefined;
 
-  constructor(deps: ReconcilerDeps) {
-    this.#deps = deps;
-    this.#canaries = new CanaryJudge(deps);
+  constructor(term: TermContext, parts: readonly PartWork[]) {
+    const { scope, state } = term;
+    this.#term = term;
+    this.#parts = parts;
+    const loop = scope.loop('reconcile the cluster', () => this.#run(), [RETRY_MS, RETRY_MS]);
+    state.subscribe(() => loop.wake(DEBOUNCE_MS), scope.signal);
+    loop.wake();
   }
 
-  /** Schedules the first reconciliation pass and subscribes to changes of the cluster state. */
-  start(): void {
-    const { state, clock } = this.#deps;
-    this.#endSubscription = state.subscribe(() => this.#wakeAt(clock.nowMs() + DEBOUNCE_MS));
-    this.#wakeAt(clock.nowMs());
-  }
-
-  /**
-   * Histogram of the durations of reconciliation passes, from reading the cluster state until the
-   * changes are durable.
-   */
-  get seconds(): HistogramCounts {
-    return this.#seconds;
-  }
-
-  /** Stops scheduling reconciliation passes. A running pass still completes. */
-  stop(): void {
-    this.#stopped = true;
-    this.#endSubscription?.();
-    this.#cancel?.();
-  }
-
-  #wakeAt(atMs: number): void {
-    if (this.#stopped || atMs >= this.#dueAtMs) return;
-    this.#cancel?.();
-    this.#dueAtMs = atMs;
-    this.#cancel = this.#deps.schedule(atMs, () => {
-      this.#dueAtMs = Number.POSITIVE_INFINITY;
-      this.#run().catch((error: unknown) => {
-        if (this.#stopped) return; // Errors from a closed cluster store are expected after stop().
-        this.#deps.log.error({ err: error }, 'reconciliation failed, will try again');
-        this.#wakeAt(this.#deps.clock.nowMs() + RETRY_MS);
-      });
+  async #run(): Promise<number | undefined> {
+    const { clock, writer, log } = this.#term;
+    const restMs = this.#restUntilMs - clock.nowMs();
+    if (restMs > 0) return Math.max(DEBOUNCE_MS, restMs);
+    const { pass, startedAtMs, workedMs } = await writer.write((draft) => {
+      const startedAtMs = clock.nowMs(); // The wait behind other writes does not count.
+      return { pass: this.#pass(draft), startedAtMs, workedMs: clock.nowMs() - startedAtMs };
     });
+    this.seconds.observe((clock.nowMs() - startedAtMs) / 1_000);
+    this.#restUntilMs = clock.nowMs() + Math.min(workedMs, REST_MS_MAX);
+    for (const { message, fields, isWarning } of pass.notices) {
+      log[isWarning ? 'warn' : 'info'](fields, message);
+    }
+    // Deadlines are wall-clock times, because they outlive this process.
+    return pass.nextAtMs === undefined ? undefined : Math.max(0, pass.nextAtMs - clock.epochMs());
   }
 
-  async #run(): Promise<void> {
-    const nowMs = this.#deps.clock.nowMs();
-    if (this.#running || nowMs < this.#restUntilMs) {
-      this.#wakeAt(Math.max(nowMs + DEBOUNCE_MS, this.#restUntilMs));
-      return;
-    }
-    this.#running = true;
-    try {
-      const { clock, random, sha256, state, writer } = this.#deps;
-      const historyLimit = state.get(CLUSTER_KEY)?.taskHistoryLimit ?? 0;
-      const openOf = (task: TaskRecord): number => this.#deps.load.openOf(task.serviceId, task.id);
-      let startedAtMs = clock.nowMs();
-      let workedMs = 0;
-      const { nextAtMs, notices } = await writer.write((draft) => {
-        startedAtMs = clock.nowMs(); // Do not measure the wait behind other cluster store writes.
-        const pass = new ReconcilePass({ nowMs: clock.epochMs(), random, historyLimit, openOf });
-        const wakeAt = (atMs: number): void => pass.wakeAt(atMs);
-        const labels = reconcileDiscoveredServices(draft, { nowMs: pass.nowMs, random, wakeAt });
-        reconcile(draft, pass, this.#unchanged);
-        this.#canaries.judge(draft, pass);
-        const roots = driveRotation(draft) ? [ROOT_CHANGED] : [];
-        const keys = driveGossipKeys(draft, { nowMs: pass.nowMs, random, sha256 });
-        if (keys.wakeAtMs !== undefined) pass.wakeAt(keys.wakeAtMs);
-        workedMs = clock.nowMs() - startedAtMs;
-        return { nextAtMs: pass.nextAtMs, notices: [...labels, ...roots, ...keys.progress] };
-      });
-      this.#seconds.observe((clock.nowMs() - startedAtMs) / 1_000);
-      this.#restUntilMs = clock.nowMs() + Math.min(workedMs, REST_MS_MAX);
-      this.#logNotices(notices);
-      if (nextAtMs !== undefined) {
-        // Deadlines are wall-clock times because they outlive this process. Timers use the
-        // monotonic clock.
-        this.#wakeAt(clock.nowMs() + Math.max(0, nextAtMs - clock.epochMs()));
-      }
-    } finally {
-      this.#running = false;
-    }
-  }
-
-  #logNotices(notices: readonly (KeyProgress | LabelNotice)[]): void {
-    const { log } = this.#deps;
-    for (const { message, fields, isWarning } of notices) {
-      if (isWarning) log.warn(fields, message);
-      else log.info(fields, message);
-    }
+  #pass(draft: Draft): ReconcilePass {
+    const { clock, random, sha256, state, load } = this.#term;
+    const pass = new ReconcilePass({
+      nowMs: clock.epochMs(),
+      random,
+      historyLimit: state.get(CLUSTER_KEY)?.taskHistoryLimit ?? 0,
+      openOf: (task) => load.openOf(task.serviceId, task.id),
+    });
+    for (const part of this.#parts) part.beforeTasks?.(draft, pass);
+    reconcile(draft, pass, this.#unchanged);
+    for (const part of this.#parts) part.afterTasks?.(draft, pass);
+    if (driveRotation(draft)) pass.notices.push(ROOT_CHANGED);
+    const keys = driveGossipKeys(draft, { nowMs: pass.nowMs, random, sha256 });
+    if (keys.wakeAtMs !== undefined) pass.wakeAt(keys.wakeAtMs);
+    pass.notices.push(...keys.progress);
+    return pass;
   }
 }
 

@@ -1,7 +1,5 @@
-import type { Clock, Log, Random } from '../../core/capabilities.ts';
 import type { NodeRole } from '../../core/docker-api.ts';
 import { errorText } from '../../core/error-text.ts';
-import type { CertificateMaker } from '../../pki/authority.ts';
 import { validityFrom } from '../../pki/certificate-life.ts';
 import type { NodeIdentity, Peer } from '../../pki/node-identity.ts';
 import { invalid, ManagerError, nodeRemoved } from '../../protocol/http/manager-error.ts';
@@ -15,34 +13,25 @@ import { managersOf } from '../objects/managers.ts';
 import { requireAbleToEnforce, requireAbleToLead } from '../objects/node-features.ts';
 import { admitNode, requireSharedState } from '../objects/nodes.ts';
 import { clusterOf } from '../state/cluster.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
 import { newId } from '../state/ids.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
 import type { NodeRecord } from '../state/records.ts';
-import type { StateWriter } from '../state/state-writer.ts';
 import { authorityOf, certify } from '../trust/cluster-ca.ts';
 import { gossipKeysOf, gossipSettingsOf } from '../trust/gossip-keys.ts';
 import { roleOfToken } from '../trust/join-tokens.ts';
-
-export interface AdmissionDeps {
-  readonly state: ClusterState;
-  readonly writer: StateWriter;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly log: Log;
-  readonly certificates: CertificateMaker;
-  /** Returns true if other hosts can reach the cluster store, which a second manager requires. */
-  readonly isStateShared: () => boolean;
-}
 
 /**
  * Admits nodes to the cluster by join token, issues their certificates and authenticates their
  * requests.
  */
 export class Admission {
-  readonly #deps: AdmissionDeps;
+  readonly #context: ManagerContext;
+  readonly #isStateShared: () => boolean;
 
-  constructor(deps: AdmissionDeps) {
-    this.#deps = deps;
+  /** @param isStateShared - Checks whether a second manager could reach the cluster store. */
+  constructor(context: ManagerContext, isStateShared: () => boolean) {
+    this.#context = context;
+    this.#isStateShared = isStateShared;
   }
 
   /**
@@ -56,9 +45,9 @@ export class Admission {
   async join(
     request: JoinRequest,
     peer: Peer = { kind: 'none' },
-    nodeId: string = newId(this.#deps.random),
+    nodeId: string = newId(this.#context.random),
   ): Promise<JoinResponse> {
-    const { state, log } = this.#deps;
+    const { state, log } = this.#context;
     const cluster = clusterOf(state);
     const tokenRole = roleOfToken(request.token, cluster, authorityOf(state));
     const member = this.#memberBehind(peer);
@@ -86,7 +75,7 @@ export class Admission {
    * @throws {ManagerError} INVALID if the certificate request cannot be parsed
    */
   async renew(node: NodeRecord, request: CertificateRequest): Promise<CertificateResponse> {
-    const { state, writer, clock, log } = this.#deps;
+    const { state, writer, clock, log } = this.#context;
     const { id: clusterId } = clusterOf(state);
     const identity = { clusterId, nodeId: node.id, role: node.role };
     const { certifiedKey, ...certificate } = await this.#certify(identity, request);
@@ -108,7 +97,7 @@ export class Admission {
    *   a wrong clock on either side can cause
    */
   authenticate(peer: Peer): NodeRecord {
-    const { state } = this.#deps;
+    const { state } = this.#context;
     if (peer.kind === 'refused' && this.#memberBehind(peer) !== undefined) {
       throw new ManagerError(
         { code: 'FORBIDDEN' },
@@ -131,7 +120,7 @@ export class Admission {
    * @throws {ManagerError} UNAUTHENTICATED if the certificate is missing or invalid
    */
   authenticateHolder(peer: Peer): NodeIdentity {
-    const refusal = refusalOf(peer, clusterOf(this.#deps.state).id);
+    const refusal = refusalOf(peer, clusterOf(this.#context.state).id);
     if (refusal === undefined && peer.kind === 'node') return peer.identity;
     throw new ManagerError({ code: 'UNAUTHENTICATED' }, `not a node of this cluster: ${refusal}`);
   }
@@ -145,7 +134,7 @@ export class Admission {
    */
   authenticateFormerManager(peer: Peer): void {
     const { nodeId, role } = this.authenticateHolder(peer);
-    const former = clusterOf(this.#deps.state).formerNodes?.find(({ id }) => id === nodeId);
+    const former = clusterOf(this.#context.state).formerNodes?.find(({ id }) => id === nodeId);
     if (role === 'manager' || former?.managerAddress !== undefined) return;
     throw new ManagerError({ code: 'FORBIDDEN' }, `node ${nodeId} is not a manager`);
   }
@@ -169,7 +158,7 @@ export class Admission {
    */
   #memberBehind(peer: Peer): NodeRecord | undefined {
     if (peer.kind === 'none' || peer.identity === undefined) return undefined;
-    const { state } = this.#deps;
+    const { state } = this.#context;
     const node = state.find('nodes', peer.identity.nodeId);
     const isMember = peer.identity.clusterId === clusterOf(state).id && node?.hasLeft !== true;
     return isMember ? node : undefined;
@@ -180,7 +169,7 @@ export class Admission {
    * `--force-new-cluster` or `--restore`.
    */
   #forgottenId(peer: Peer): string | undefined {
-    const { state } = this.#deps;
+    const { state } = this.#context;
     const { id, recovery, formerNodes = [] } = clusterOf(state);
     if (recovery === undefined || peer.kind === 'none' || peer.identity?.clusterId !== id)
       return undefined;
@@ -195,10 +184,10 @@ export class Admission {
     role: NodeRole,
     nodeId: string,
   ): Promise<CertificateResponse & { readonly nodeId: string; readonly role: NodeRole }> {
-    const { state, writer, clock } = this.#deps;
+    const { state, writer, clock } = this.#context;
     // The first manager is this host, which creates or restores the cluster.
     if (role === 'manager' && managersOf(state).length > 0) {
-      requireSharedState(this.#deps.isStateShared());
+      requireSharedState(this.#isStateShared());
       requireAbleToLead(state, request.description);
     }
     requireAbleToEnforce(state, request.description);
@@ -221,7 +210,7 @@ export class Admission {
     identity: NodeIdentity,
     { certificateRequest }: CertificateRequest,
   ): Promise<CertificateResponse & { readonly certifiedKey: string }> {
-    const { state, clock, certificates } = this.#deps;
+    const { state, clock, certificates } = this.#context;
     const validity = validityFrom(clock.epochMs(), clusterOf(state).certificateLifeMs);
     try {
       const grant = { request: certificateRequest, identity, ...validity };

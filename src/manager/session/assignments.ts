@@ -9,7 +9,6 @@ import { migrationOf } from '../../core/options/swarm-migration.ts';
 import { denyByDefaultOf } from '../../core/options/traffic-rules.ts';
 import { NODE_FEATURES } from '../../core/options/version-gates.ts';
 import { isIngressPort } from '../../core/service-spec.ts';
-import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
 import type { GossipKeysAssignment, GossipSettings } from '../../protocol/gossip-protocol.ts';
 import type { Recovery } from '../../protocol/recovery.ts';
 import type {
@@ -24,8 +23,7 @@ import type {
   TaskAssignment,
 } from '../../protocol/session-protocol.ts';
 import { restrictionsOf, rulesOf } from '../objects/access-limits.ts';
-import { BalancingAssignments } from '../parts/balancing/balancing-assignment.ts';
-import { FloatingAssignments } from '../parts/floating/floating-assignments.ts';
+import { type PartWork, type SharedAssignments } from '../orchestration/term.ts';
 import { CONTENT_TABLES, isTemplate } from '../spec/content-spec.ts';
 import { isEncrypted, isFastPathOff, isReachedByHosts } from '../spec/network-spec.ts';
 import { filesOf } from '../spec/task-files.ts';
@@ -50,26 +48,22 @@ import { expandedAssignment, type LazyContent, renderedContents } from './templa
 
 /** Maximum number of gossip seeds sent to a node. One reachable seed is enough to join. */
 const GOSSIP_SEEDS_MAX = 8;
+const NO_ADDRESSES: SharedAssignments['addresses'] = [];
 
 /**
  * Tasks, networks, services and secrets that the leader sends to a node. Indexed by ID, so that two
  * versions can be compared.
  */
-export interface Assignments {
+export interface Assignments extends SharedAssignments {
   readonly networks: ReadonlyMap<string, NetworkAssignment>;
-  readonly services: ReadonlyMap<string, ServiceAssignment>;
   readonly tasks: ReadonlyMap<string, TaskAssignment>;
   readonly contents: ReadonlyMap<string, LazyContent>;
-  readonly nodes: ReadonlyMap<string, NodeAssignment>;
   readonly managers: readonly string[];
   readonly certificate: CertificateAssignment;
   readonly gossipSeeds: readonly string[];
   readonly gossip: GossipSettings | undefined;
   readonly gossipKeys: GossipKeysAssignment | undefined;
   readonly recovery: Recovery | undefined;
-  /** See {@link AssignmentSet.rulesRevision}. 0 or absent while the cluster limits no access. */
-  readonly rulesRevision?: number;
-  readonly addresses: readonly FloatingAssignment[];
   readonly liveness: LivenessAssignment;
 }
 
@@ -86,8 +80,7 @@ export class AssignmentBuilder {
    */
   readonly #shared = new Map<TableName, SharedTable>();
   readonly #managers: () => readonly string[];
-  readonly #floating: FloatingAssignments;
-  readonly #balancing: BalancingAssignments;
+  readonly #parts: readonly PartWork[];
   #networks = new WeakMap<NetworkRecord, NetworkAssignment>();
   /**
    * Value of the cluster setting that lets hosts reach overlay networks. The cached networks were
@@ -111,11 +104,10 @@ export class AssignmentBuilder {
     | undefined;
 
   /** @param managers - Returns the `host:port` of every manager. */
-  constructor(view: ClusterState, managers: () => readonly string[]) {
+  constructor(view: ClusterState, managers: () => readonly string[], parts: readonly PartWork[]) {
     this.#view = view;
     this.#managers = managers;
-    this.#floating = new FloatingAssignments(view);
-    this.#balancing = new BalancingAssignments(view);
+    this.#parts = parts;
   }
 
   /** Returns the tasks, networks, services and secrets that `node` should currently have. */
@@ -132,21 +124,7 @@ export class AssignmentBuilder {
           memoise(this.#networks, record, (network) => networkAssignment(network, cluster)),
         ),
       ),
-      ...this.#balancing.addTo({
-        services: this.#table('services', (services) => {
-          const ingress = [...this.#view.all('networks')].find((network) => network.ingress)?.id;
-          return mapOf(services, (record) =>
-            memoise(this.#services, record, (service) =>
-              serviceAssignment(this.#view, service, ingress),
-            ),
-          );
-        }),
-        nodes: this.#table('nodes', (nodes) =>
-          mapOf([...nodes].filter(hasChannelKey), (record) =>
-            memoise(this.#nodes, record, nodeAssignment),
-          ),
-        ),
-      }),
+      ...this.#sharedAssignments(),
       tasks,
       contents: this.#contentsOf(records, node),
       managers: this.#managers(),
@@ -155,9 +133,32 @@ export class AssignmentBuilder {
       gossip: cluster && gossipSettingsOf(this.#view, cluster),
       gossipKeys: gossipKeysOf(this.#view),
       recovery: cluster?.recovery,
-      addresses: this.#floating.current,
       liveness: this.#livenessOf(cluster),
     };
+  }
+
+  #sharedAssignments(): SharedAssignments {
+    let shared: SharedAssignments = {
+      services: this.#table('services', (services) => {
+        const ingress = [...this.#view.all('networks')].find((network) => network.ingress)?.id;
+        return mapOf(services, (record) =>
+          memoise(this.#services, record, (service) =>
+            serviceAssignment(this.#view, service, ingress),
+          ),
+        );
+      }),
+      nodes: this.#table('nodes', (nodes) =>
+        mapOf([...nodes].filter(hasChannelKey), (record) =>
+          memoise(this.#nodes, record, nodeAssignment),
+        ),
+      ),
+      addresses: NO_ADDRESSES,
+    };
+    for (const part of this.#parts) {
+      const fields = part.assign?.(shared);
+      if (fields !== undefined) shared = { ...shared, ...fields };
+    }
+    return shared;
   }
 
   #livenessOf(cluster: ClusterRecord | undefined): LivenessAssignment {

@@ -1,9 +1,7 @@
 import { z } from 'zod';
-import type { Clock } from '../../core/capabilities.ts';
 import type { AddressRequest, AddressResponse } from '../../protocol/session-protocol.ts';
 import { applyAddressRequest, LEASES_PER_NODE_MAX } from '../objects/leases.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
-import type { StateWriter } from '../state/state-writer.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
 
 /** Maximum number of address leases that a node may ask for in one request. */
 const CLAIMS_MAX = 256;
@@ -50,24 +48,15 @@ const NONE: ReadonlySet<string> = new Set();
  * an older status report from the node does not list them.
  */
 export class LeaseRequests {
-  readonly #state: ClusterState;
-  readonly #writer: StateWriter;
-  readonly #clock: Clock;
+  readonly #context: ManagerContext;
   /**
    * IDs of the address leases that each node has requested during its current session. Each set is
    * BOUNDED by the lease limit per node.
    */
   readonly #claimed = new Map<string, Set<string>>();
 
-  constructor(deps: {
-    readonly state: ClusterState;
-    readonly writer: StateWriter;
-    readonly clock: Clock;
-  }) {
-    const { state, writer, clock } = deps;
-    this.#state = state;
-    this.#writer = writer;
-    this.#clock = clock;
+  constructor(context: ManagerContext) {
+    this.#context = context;
   }
 
   /**
@@ -98,14 +87,15 @@ export class LeaseRequests {
    * @throws {ManagerError} UNAUTHENTICATED if the node no longer belongs to the cluster
    */
   async answer(nodeId: string, request: AddressRequest): Promise<AddressResponse> {
+    const { state, writer, clock } = this.#context;
     const claimed = this.#claimed.get(nodeId);
     for (const { leaseId } of request.claims) claimed?.add(leaseId);
-    const response = await this.#writer.write((draft) =>
-      applyAddressRequest(draft, nodeId, request, this.#clock.epochMs()),
+    const response = await writer.write((draft) =>
+      applyAddressRequest(draft, nodeId, request, clock.epochMs()),
     );
     // Stop tracking the address leases that were refused or released.
     for (const leaseId of [...request.releases, ...request.claims.map((claim) => claim.leaseId)]) {
-      if (this.#state.find('leases', leaseId) === undefined) claimed?.delete(leaseId);
+      if (state.find('leases', leaseId) === undefined) claimed?.delete(leaseId);
     }
     return response;
   }

@@ -1,7 +1,8 @@
 import { z } from 'zod';
-import type { CancelSchedule, Clock, Random, Schedule } from '../../core/capabilities.ts';
+import type { CancelSchedule, Random } from '../../core/capabilities.ts';
 import { errorText } from '../../core/error-text.ts';
 import { readLines } from '../../core/json-lines.ts';
+import type { Scope } from '../../core/scope.ts';
 import { logUnavailable, type ManagerError, notFound } from '../../protocol/http/manager-error.ts';
 import {
   type LogRecord,
@@ -41,13 +42,8 @@ export const logRefusalSchema: z.ZodType<LogRefusal> = z.object({
 });
 const lineSchema = z.union([recordSchema, logRefusalSchema]);
 
-export interface LogRelayDeps {
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly schedule: Schedule;
-  /** Sends a message on a node's session. Returns false if the message cannot be sent now. */
-  readonly sendLogMessage: (nodeId: string, message: LogSessionMessage) => boolean;
-}
+/** Sends a message on a node's session. Returns false if the message cannot be sent now. */
+type SendLogMessage = (nodeId: string, message: LogSessionMessage) => boolean;
 
 /**
  * Relays task logs from other nodes. The leader requests a log over the node's session, and the
@@ -56,15 +52,19 @@ export interface LogRelayDeps {
  * {@link LOGS_MAX}.
  */
 export class LogRelay {
-  readonly #deps: LogRelayDeps;
+  readonly #scope: Scope;
+  readonly #random: Random;
+  readonly #send: SendLogMessage;
   /**
    * Task logs that are being relayed, by request ID. The ID is unguessable, so only the addressed
    * node can respond.
    */
   readonly #logs = new Map<string, RelayedLog>();
 
-  constructor(deps: LogRelayDeps) {
-    this.#deps = deps;
+  constructor(scope: Scope, random: Random, send: SendLogMessage) {
+    this.#scope = scope;
+    this.#random = random;
+    this.#send = send;
   }
 
   /**
@@ -80,20 +80,18 @@ export class LogRelay {
     taskId: string,
     { follow, tail, signal }: TaskLogOptions,
   ): Promise<AsyncIterable<LogRecord>> {
-    const { clock, random, schedule, sendLogMessage } = this.#deps;
     const name = `node ${node.description.hostname}`;
     if (signal.aborted) throw readerGone();
     if (this.#logs.size >= LOGS_MAX) {
       throw logUnavailable(`${name} was not contacted: ${LOGS_MAX} logs are already being read`);
     }
-    const requestId = newSecret(random);
+    const requestId = newSecret(this.#random);
     const about = { requestId, taskId, follow, ...(tail === undefined ? {} : { tail }) };
-    if (!sendLogMessage(node.id, { kind: 'logs', ...about })) {
+    if (!this.#send(node.id, { kind: 'logs', ...about })) {
       throw logUnavailable(`${name} is ${node.state === 'down' ? 'down' : 'not connected'}`);
     }
-    const atMs = clock.nowMs() + ANSWER_TIMEOUT_MS;
     const log = new RelayedLog(node.id, name, {
-      cancelTimeout: schedule(atMs, () =>
+      cancelTimeout: this.#scope.after(ANSWER_TIMEOUT_MS, () =>
         log.close(
           logUnavailable(`${name} did not answer within ${ANSWER_TIMEOUT_MS / 1_000} seconds`),
         ),
@@ -101,7 +99,7 @@ export class LogRelay {
       onClose: (isEnded) => {
         this.#logs.delete(requestId);
         signal.removeEventListener('abort', cancel);
-        if (!isEnded) sendLogMessage(node.id, { kind: 'endLogs', requestId });
+        if (!isEnded) this.#send(node.id, { kind: 'endLogs', requestId });
       },
     });
     const cancel = (): void => log.close(readerGone());

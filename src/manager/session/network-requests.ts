@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import type { Clock, Random } from '../../core/capabilities.ts';
 import { MTU_OPTION, NETWORK_OPTIONS } from '../../core/options/network-options.ts';
 import type { HostRoute } from '../../ipam/address-space.ts';
 import { closedObject } from '../../protocol/http/closed-object.ts';
@@ -7,8 +6,8 @@ import { parseValue } from '../../protocol/http/request-body.ts';
 import type { NetworkAssignment, NetworkRequest } from '../../protocol/session-protocol.ts';
 import { joinNetwork } from '../objects/network-joins.ts';
 import { type NetworkCreate, networkCreateSchema } from '../spec/network-spec.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY, nameKey } from '../state/record-keys.ts';
-import type { StateWriter } from '../state/state-writer.ts';
 import { networkAssignment } from './assignments.ts';
 
 const text = z.string('expected a string').max(256, 'expected 256 characters at most');
@@ -62,44 +61,27 @@ const optionNamesSchema = z.object({
   ),
 });
 
-export interface NetworkRequestsDeps {
-  readonly writer: StateWriter;
-  readonly clock: Clock;
-  readonly random: Random;
-  /**
-   * Returns this host's routes, which a new subnet must not overlap. If undefined, routes are not
-   * checked.
-   */
-  readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
-}
-
-/** Finds or creates networks on request of nodes, with the same rules as the Docker API. */
-export class NetworkRequests {
-  readonly #deps: NetworkRequestsDeps;
-
-  constructor(deps: NetworkRequestsDeps) {
-    this.#deps = deps;
-  }
-
-  /**
-   * Returns the network that a node requests, creating the network if the request allows.
-   * Concurrent requests for one name get the same network.
-   *
-   * @throws {ManagerError} if the network is missing, is not attachable, differs from the request
-   *   or cannot be created
-   */
-  async answer(request: NetworkRequest): Promise<NetworkAssignment> {
-    const { writer, clock, random } = this.#deps;
-    const hostRoutes =
-      request.create === undefined ? [] : ((await this.#deps.hostRoutes?.()) ?? []);
-    const context = { random, nowMs: clock.epochMs(), hostRoutes };
-    return await writer.write((draft) => {
-      const exists = draft.get(nameKey('networks', request.name)) !== undefined;
-      const spec = createRequestOf(exists ? withoutEmptyUnknownOptions(request) : request);
-      const network = joinNetwork(draft, request.name, spec, context);
-      return networkAssignment(network, draft.get(CLUSTER_KEY));
-    });
-  }
+/**
+ * Finds or creates the network that a node requests, with the same rules as the Docker API.
+ * Concurrent requests for one name get the same network.
+ *
+ * @param readRoutes - Returns this host's routes, which a new subnet must not overlap.
+ * @throws {ManagerError} if the network is missing, is not attachable, differs from the request or
+ *   cannot be created
+ */
+export async function answerNetworkRequest(
+  { writer, clock, random }: ManagerContext,
+  request: NetworkRequest,
+  readRoutes: (() => Promise<readonly HostRoute[]>) | undefined,
+): Promise<NetworkAssignment> {
+  const hostRoutes = request.create === undefined ? [] : ((await readRoutes?.()) ?? []);
+  const context = { random, nowMs: clock.epochMs(), hostRoutes };
+  return await writer.write((draft) => {
+    const exists = draft.get(nameKey('networks', request.name)) !== undefined;
+    const spec = createRequestOf(exists ? withoutEmptyUnknownOptions(request) : request);
+    const network = joinNetwork(draft, request.name, spec, context);
+    return networkAssignment(network, draft.get(CLUSTER_KEY));
+  });
 }
 
 /**

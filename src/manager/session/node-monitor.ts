@@ -1,15 +1,16 @@
-import type { CancelSchedule, Clock, Log, Schedule } from '../../core/capabilities.ts';
+import type { Backoff } from '../../core/backoff.ts';
+import type { CancelSchedule } from '../../core/capabilities.ts';
 import { graceTimesOf } from '../../core/options/cluster-labels.ts';
+import type { Loop } from '../../core/scope.ts';
 import { ABSENCES, absenceCauseOf } from '../objects/node-absence.ts';
 import { HEARTBEAT_FAILURE, setNodeState } from '../objects/nodes.ts';
 import { heartbeatMsOf } from '../state/cluster.ts';
-import type { ClusterState } from '../state/cluster-state.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
 import { CLUSTER_KEY } from '../state/record-keys.ts';
-import type { Draft, StateWriter } from '../state/state-writer.ts';
+import type { Draft } from '../state/state-writer.ts';
 import { type LivenessTimes, NodeLiveness } from './node-liveness.ts';
 
-/** Delay before retrying a failed write to the cluster store. */
-const RETRY_MS = 1_000;
+const RETRY: Backoff = [1_000, 1_000];
 /**
  * Maximum time by which a timer may fire late. A longer delay indicates that this manager is
  * overloaded.
@@ -22,12 +23,7 @@ const TIMER_DELAY_MS_MAX = 250;
  */
 export type ProbeHost = (address: string, port: number) => Promise<boolean>;
 
-export interface NodeMonitorDeps {
-  readonly state: ClusterState;
-  readonly writer: StateWriter;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly schedule: Schedule;
+interface MonitorContext extends ManagerContext {
   readonly probeHost: ProbeHost;
   /** Reports that a node is down or was removed. */
   readonly onLost: (nodeId: string, isRemoved: boolean) => void;
@@ -37,19 +33,22 @@ export interface NodeMonitorDeps {
 export class NodeMonitor {
   /** Verdicts on the nodes. Call {@link NodeMonitor.check} after tracking a further node. */
   readonly liveness: NodeLiveness = new NodeLiveness(() => this.#times);
-  readonly #deps: NodeMonitorDeps;
+  readonly #context: MonitorContext;
+  /** Nodes whose changed verdicts are not stored yet. BOUNDED by the nodes. */
+  readonly #unstored = new Set<string>();
+  readonly #storing: Loop;
   #times: LivenessTimes;
   #timer: { readonly atMs: number; readonly cancel: CancelSchedule } | undefined;
-  #stopped = false;
 
-  constructor(deps: NodeMonitorDeps) {
-    this.#deps = deps;
+  constructor(context: MonitorContext) {
+    this.#context = context;
+    this.#storing = context.scope.loop('store the states of nodes', () => this.#store(), RETRY);
     this.#times = this.#readTimes();
   }
 
   /** Waits for the known nodes to reconnect. A new leader does not know which nodes are alive. */
   start(): void {
-    const { state, clock } = this.#deps;
+    const { state, clock } = this.#context;
     for (const node of state.all('nodes')) {
       if (node.state === 'down') continue;
       const extraMs = Math.max(0, (node.awaited?.untilMs ?? 0) - clock.epochMs());
@@ -59,11 +58,6 @@ export class NodeMonitor {
     this.check();
   }
 
-  stop(): void {
-    this.#stopped = true;
-    this.#timer?.cancel();
-  }
-
   /** Applies changed settings, and forgets the removed nodes. */
   stateChanged(): void {
     const { heartbeatMs } = this.#times;
@@ -71,9 +65,9 @@ export class NodeMonitor {
     // A node learns of a shorter heartbeat interval when it reconnects, so all times start again.
     const isShorter = this.#times.heartbeatMs < heartbeatMs;
     for (const nodeId of this.liveness.nodeIds) {
-      const isRemoved = this.#deps.state.find('nodes', nodeId) === undefined;
+      const isRemoved = this.#context.state.find('nodes', nodeId) === undefined;
       if (isRemoved || isShorter) this.liveness.forget(nodeId);
-      if (isRemoved) this.#deps.onLost(nodeId, true);
+      if (isRemoved) this.#context.onLost(nodeId, true);
     }
     if (isShorter) this.start();
     else this.check();
@@ -81,30 +75,31 @@ export class NodeMonitor {
 
   /** Treats the delay of a timer that was due at `dueMs` as a stall of the leader. */
   timerFired(dueMs: number): void {
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = this.#context.clock.nowMs();
     if (nowMs - dueMs > TIMER_DELAY_MS_MAX) this.liveness.recordStall(dueMs, nowMs);
   }
 
   /** Updates and stores the verdicts, starts the due probes, and plans the next check. */
   check(): void {
-    if (this.#stopped) return;
-    const { clock, log, schedule, onLost } = this.#deps;
+    const { scope, clock, log, onLost } = this.#context;
+    if (scope.isClosed) return;
     // After a stall, another event can come before the overdue timer.
     if (this.#timer !== undefined) this.timerFired(this.#timer.atMs);
     this.#timer?.cancel();
     const { changed, probes, nextMs } = this.liveness.check(clock.nowMs());
     this.#timer = Number.isFinite(nextMs)
-      ? { atMs: nextMs, cancel: schedule(nextMs, () => this.check()) }
+      ? { atMs: nextMs, cancel: scope.after(nextMs - clock.nowMs(), () => this.check()) }
       : undefined;
     for (const nodeId of probes) void this.#probe(nodeId);
     for (const nodeId of changed) {
+      this.#unstored.add(nodeId);
       const verdict = this.liveness.verdictOf(nodeId);
       if (verdict === 'down') {
         log.warn({ nodeId }, 'node is down: heartbeat failure');
         onLost(nodeId, false);
       } else log.warn({ nodeId, cause: verdict }, 'node sends no heartbeats, and keeps its tasks');
     }
-    if (changed.length > 0) void this.#store(changed);
+    if (changed.length > 0) this.#storing.wake();
   }
 
   /**
@@ -115,7 +110,7 @@ export class NodeMonitor {
     const node = draft.find('nodes', nodeId);
     if (node === undefined || node.hasLeft === true) return;
     const verdict = this.liveness.verdictOf(nodeId);
-    const nowMs = this.#deps.clock.epochMs();
+    const nowMs = this.#context.clock.epochMs();
     if (verdict === 'present') setNodeState(draft, node, 'ready', '', nowMs);
     else if (verdict === 'down') setNodeState(draft, node, 'down', HEARTBEAT_FAILURE, nowMs);
     else if (node.state !== 'down')
@@ -123,31 +118,28 @@ export class NodeMonitor {
   }
 
   #readTimes(): LivenessTimes {
-    const cluster = this.#deps.state.get(CLUSTER_KEY);
+    const cluster = this.#context.state.get(CLUSTER_KEY);
     return { heartbeatMs: heartbeatMsOf(cluster), ...graceTimesOf(cluster?.labels) };
   }
 
   async #probe(nodeId: string): Promise<void> {
-    const { state, clock, probeHost } = this.#deps;
+    const { state, clock, probeHost } = this.#context;
     const node = state.find('nodes', nodeId);
     const hasAnswered = await (node && probeHost(node.advertiseAddress, node.gossipPort));
     this.liveness.recordProbe(nodeId, hasAnswered === true, clock.nowMs());
     this.check();
   }
 
-  /** Stores the verdicts on nodes, retrying until the write succeeds. Never throws. */
-  async #store(nodeIds: readonly string[]): Promise<void> {
-    const { clock, writer, log, schedule } = this.#deps;
+  async #store(): Promise<void> {
+    const nodeIds = [...this.#unstored];
+    this.#unstored.clear();
     try {
-      await writer.write((draft) => {
+      await this.#context.writer.write((draft) => {
         for (const nodeId of nodeIds) this.applyVerdict(draft, nodeId);
       });
     } catch (error) {
-      if (this.#stopped) return; // Errors from a closed cluster store are expected after stop().
-      log.error({ err: error, nodeIds }, 'cannot store the states of nodes, will try again');
-      schedule(clock.nowMs() + RETRY_MS, () => {
-        if (!this.#stopped) void this.#store(nodeIds);
-      });
+      for (const nodeId of nodeIds) this.#unstored.add(nodeId);
+      throw error;
     }
   }
 }

@@ -1,6 +1,5 @@
 import { type Context, Hono } from 'hono';
 import { z } from 'zod';
-import type { Log } from '../../core/capabilities.ts';
 import type { TaskState } from '../../core/docker-api.ts';
 import { errorText } from '../../core/error-text.ts';
 import { parseIpCidr } from '../../core/net/cidr.ts';
@@ -10,12 +9,12 @@ import { accessLabelsOf } from '../../core/options/access-labels.ts';
 import { DEVICES_MAX } from '../../core/options/host-config-devices.ts';
 import { INTERFACES_MAX } from '../../core/options/port-restrictions.ts';
 import type { Json } from '../../core/store.ts';
+import type { HostRoute } from '../../ipam/address-space.ts';
 import type { Peer } from '../../pki/node-identity.ts';
 import { GOSSIP_KEY_MODES } from '../../protocol/gossip-protocol.ts';
 import { answerErrors, limitBody } from '../../protocol/http/http-errors.ts';
 import { ManagerError } from '../../protocol/http/manager-error.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
-import type { ClusterSide } from '../../protocol/recovery.ts';
 import {
   type CertificateRequest,
   type JoinRequest,
@@ -25,13 +24,15 @@ import {
   TASK_STATES,
   TIMESTAMP_MS_MAX,
 } from '../../protocol/session-protocol.ts';
-import type { Inventory } from '../objects/lost-changes.ts';
-import { type ClusterLoad, loadReportSchema } from '../orchestration/cluster-load.ts';
+import { inventoryOf } from '../objects/lost-changes.ts';
+import { sideFor } from '../objects/recover-cluster.ts';
+import { loadReportSchema } from '../orchestration/cluster-load.ts';
+import type { TermContext } from '../orchestration/term.ts';
 import type { NodeRecord } from '../state/records.ts';
 import type { Dispatcher } from './dispatcher.ts';
 import { addressRequestSchema, leaseIdSchema } from './lease-requests.ts';
-import { type LogRelay, logRefusalSchema } from './log-relay.ts';
-import { type NetworkRequests, networkRequestSchema } from './network-requests.ts';
+import { logRefusalSchema } from './log-relay.ts';
+import { answerNetworkRequest, networkRequestSchema } from './network-requests.ts';
 
 /** Maximum size of a request body: enough for a status report on about ten thousand tasks. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024;
@@ -227,17 +228,14 @@ const reportSchema: z.ZodType<StatusReport> = z.object({
  */
 export type Invite = (nodeId: string) => Promise<Json>;
 
-export interface SessionApiDeps {
+export interface SessionApiDeps extends TermContext {
   readonly dispatcher: Dispatcher;
-  readonly logRelay: LogRelay;
-  readonly load: ClusterLoad;
-  readonly networkRequests: NetworkRequests;
+  readonly hostRoutes: (() => Promise<readonly HostRoute[]>) | undefined;
   /** Serves the Docker API requests that followers forward to the leader. */
   readonly api: (request: Request) => Response | Promise<Response>;
   readonly invite: Invite;
-  readonly side: (nodeId: string) => ClusterSide;
-  readonly inventory: () => Inventory;
-  readonly log: Log;
+  /** Returns the `host:port` of every manager. */
+  readonly managers: () => readonly string[];
 }
 
 /** TLS client identity that the manager's server passes with each request from a node. */
@@ -255,8 +253,8 @@ export const API_PREFIX = '/weft/v1/api';
 
 /** Builds the HTTP routes that agents call on the managers' TCP port. See session-protocol.ts. */
 export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindings }> {
-  const { dispatcher, logRelay, networkRequests, log } = deps;
-  const { admission } = dispatcher;
+  const { dispatcher, state, log } = deps;
+  const { admission, logRelay } = dispatcher;
   const app = new Hono<{ Bindings: SessionBindings }>();
   answerErrors(app, log);
   const peerOf = ({ req, env }: Context<{ Bindings: SessionBindings }>): Peer => {
@@ -317,15 +315,15 @@ export function sessionApi(deps: SessionApiDeps): Hono<{ Bindings: SessionBindin
   app.post('/weft/v1/networks', async (context) => {
     nodeOf(context);
     const request = parseBody(networkRequestSchema, await context.req.text());
-    return context.json(await networkRequests.answer(request));
+    return context.json(await answerNetworkRequest(deps, request, deps.hostRoutes));
   });
   app.get('/weft/v1/recovery', (context) => {
     const { nodeId } = admission.authenticateHolder(peerOf(context));
-    return context.json(deps.side(nodeId));
+    return context.json(sideFor(state, nodeId, deps.managers()));
   });
   app.get('/weft/v1/recovery/inventory', (context) => {
     admission.authenticateFormerManager(peerOf(context));
-    return context.json(deps.inventory());
+    return context.json(inventoryOf(state));
   });
   return app;
 }

@@ -160,15 +160,11 @@ export class ClusterState implements StateView {
     return new Promise((resolve) => this.#waiting.push({ revision, resolve }));
   }
 
-  /**
-   * Calls `onChange` with the changes of each cluster store transaction, after the in-memory cache
-   * has applied them.
-   *
-   * @returns a function that ends the subscription
-   */
-  subscribe(onChange: (changes: readonly StoreEvent[]) => void): () => void {
+  /** Calls `onChange` after the cache has applied each transaction, until `signal` aborts. */
+  subscribe(onChange: (changes: readonly StoreEvent[]) => void, signal?: AbortSignal): void {
+    if (signal?.aborted === true) return;
     this.#subscribers.add(onChange);
-    return () => this.#subscribers.delete(onChange);
+    signal?.addEventListener('abort', () => this.#subscribers.delete(onChange));
   }
 
   /**

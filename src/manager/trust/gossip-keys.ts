@@ -8,6 +8,7 @@ import {
 import { invalid, notFound, preconditionFailed } from '../../protocol/http/manager-error.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import { toHex } from '../state/ids.ts';
+import type { Notice } from '../state/manager-context.ts';
 import { CLUSTER_KEY, GOSSIP_KEYS_KEY } from '../state/record-keys.ts';
 import type { ClusterRecord, GossipKey, GossipKeyRing, NodeRecord } from '../state/records.ts';
 import type { Draft } from '../state/state-writer.ts';
@@ -103,16 +104,6 @@ function keyHolders(nodes: Iterable<NodeRecord>): KeyHolder[] {
 }
 
 /**
- * A log message about a gossip key change, written once the change is committed to the cluster
- * store. Contains key IDs but no keys.
- */
-export interface KeyProgress {
-  readonly message: string;
-  readonly fields: Readonly<Record<string, unknown>>;
-  readonly isWarning: boolean;
-}
-
-/**
  * Advances the current gossip key change by one step, or starts a rotation that is due.
  *
  * @returns log messages, and the time of the next check
@@ -120,7 +111,7 @@ export interface KeyProgress {
 export function driveGossipKeys(
   draft: Draft,
   context: KeyContext,
-): { readonly progress: readonly KeyProgress[]; readonly wakeAtMs?: number } {
+): { readonly progress: readonly Notice[]; readonly wakeAtMs?: number } {
   const ring = draft.get(GOSSIP_KEYS_KEY);
   const cluster = draft.get(CLUSTER_KEY);
   if (ring === undefined || cluster === undefined) return { progress: [] };
@@ -146,17 +137,17 @@ function describeStep(
   before: GossipKeyRing,
   after: GossipKeyRing,
   skipped: readonly string[],
-): KeyProgress[] {
+): Notice[] {
   const { primaryId, mode } = after;
   const fields = { keyId: primaryId, mode, keys: after.keys.map(({ id }) => id) };
   const isDone = after.stepSinceMs === undefined;
   const message = isDone ? 'gossip key change completed' : 'gossip keys: next step';
-  const unconfirmed: KeyProgress = {
+  const unconfirmed: Notice = {
     message: 'nodes did not confirm the gossip keys in time, continuing without them',
     fields: { nodeIds: skipped, keys: before.keys.map(({ id }) => id) },
     isWarning: true,
   };
-  const step: KeyProgress = { message, fields, isWarning: false };
+  const step: Notice = { message, fields, isWarning: false };
   return skipped.length > 0 ? [unconfirmed, step] : [step];
 }
 

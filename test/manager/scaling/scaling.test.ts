@@ -206,7 +206,7 @@ test('tasks move to a stable new node, one at a time, and then stay', async (t) 
   t.same([await spread(sim, 'web'), await spread(sim, 'api')], ['2 2 2', '1 1 1']);
   t.equal(await spread(sim, 'other'), `${other} 0`);
   t.same([sim.tried.size, sim.mostMoves], [3, 1]);
-  t.same(sim.lab.manager.scaling?.rebalancer.moves, { completed: 3, failed: 0 });
+  t.same(sim.lab.manager.term?.parts.rebalancing.moves, { completed: 3, failed: 0 });
   t.match(sim.lab.manager.events.at(-1)?.Actor.Attributes, { 'node.new': sim.agents[2]?.id });
 });
 
@@ -240,7 +240,7 @@ test('a failed move keeps the old task, and is repeated ever more rarely', async
     before,
   );
   t.equal(await spread(sim, 'web'), '2 0');
-  t.same(sim.lab.manager.scaling?.rebalancer.moves, { completed: 0, failed: 4 });
+  t.same(sim.lab.manager.term?.parts.rebalancing.moves, { completed: 0, failed: 4 });
 });
 
 test('a move ends when its task never serves, its service changes, or a node fails', async (t) => {

@@ -1,8 +1,10 @@
 import fc from 'fast-check';
 import { test } from 'tap';
+import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { readLines } from '../../../src/core/json-lines.ts';
-import { Session } from '../../../src/manager/session/dispatcher.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import { LogRelay } from '../../../src/manager/session/log-relay.ts';
+import { Session } from '../../../src/manager/session/session-stream.ts';
 import type { NodeRecord } from '../../../src/manager/state/records.ts';
 import type { LogSessionMessage } from '../../../src/protocol/session-protocol.ts';
 import { FakeTime, seededRandom } from '../../support/manager/manager-lab.ts';
@@ -12,14 +14,10 @@ const NODE = { id: 'n1', state: 'ready', description: { hostname: 'alpha' } } as
 function startRelay(): { relay: LogRelay; time: FakeTime; sent: LogSessionMessage[] } {
   const time = new FakeTime();
   const sent: LogSessionMessage[] = [];
-  const relay = new LogRelay({
-    clock: time,
-    random: seededRandom(1),
-    schedule: time.schedule,
-    sendLogMessage: (_, message) => {
-      sent.push(message);
-      return true;
-    },
+  const scope = new Scope({ clock: time, schedule: time.schedule, log: SILENT_LOG });
+  const relay = new LogRelay(scope, seededRandom(1), (_, message) => {
+    sent.push(message);
+    return true;
   });
   return { relay, time, sent };
 }

@@ -4,7 +4,7 @@ import type { TaskState } from '../../../src/core/docker-api.ts';
 import { StoreError } from '../../../src/core/store-error.ts';
 import { MemoryStore } from '../../../src/io/store/memory.ts';
 import { AssignmentBuilder } from '../../../src/manager/session/assignments.ts';
-import { Session } from '../../../src/manager/session/dispatcher.ts';
+import { Session } from '../../../src/manager/session/session-stream.ts';
 import type { NodeRecord } from '../../../src/manager/state/records.ts';
 import type { Peer } from '../../../src/pki/node-identity.ts';
 import type { SessionMessage } from '../../../src/protocol/session-protocol.ts';
@@ -322,7 +322,8 @@ test("the leader handles the end of a node's session only once, even if the node
   const session = new Session({
     node: () => node as NodeRecord,
     clusterId: 'cluster1',
-    assignments: () => new AssignmentBuilder(lab.manager.state, () => []).build(node as NodeRecord),
+    assignments: () =>
+      new AssignmentBuilder(lab.manager.state, () => [], []).build(node as NodeRecord),
     onEnd: () => {
       ends += 1;
     },

@@ -5,7 +5,6 @@ import { formatIp, isLoopback } from '../../../core/net/ip.ts';
 import {
   ACCESS_WARNING,
   accessLabelsOf,
-  emptyAccessLabels,
   hasSameAccess,
 } from '../../../core/options/access-labels.ts';
 import { formatRestriction, restrictionKey } from '../../../core/options/port-restrictions.ts';
@@ -15,7 +14,6 @@ import {
   type RuleList,
   type RuleSource,
 } from '../../../core/options/traffic-rules.ts';
-import type { ServiceSpec } from '../../../core/service-spec.ts';
 import { deniesByDefault, restrictionsOf, rulesOf } from '../../objects/access-limits.ts';
 import { isSuccessor } from '../../objects/service-access.ts';
 import { unknownInterfaces } from '../../objects/unknown-interfaces.ts';
@@ -50,17 +48,6 @@ export function accessWarnings(
         ]),
     ...(hasSameLabels && hasSamePorts ? [] : refusedPorts(view, service)),
   ].map((warning) => ACCESS_WARNING + warning);
-}
-
-/** Returns the warnings about the new empty lists of rules in an accepted request. */
-export function emptyListWarnings({ Labels }: ServiceSpec, before?: ServiceSpec): string[] {
-  const effects: Readonly<Record<string, string>> = {
-    [RULE_LABELS.allowFrom]: 'the service accepts no client; use "any" to accept every client',
-    [RULE_LABELS.denyFrom]: 'it refuses no client',
-  };
-  return emptyAccessLabels(Labels, before?.Labels).flatMap(({ name }) =>
-    name in effects ? `${ACCESS_WARNING}the label ${name} is empty, so ${effects[name]}` : [],
-  );
 }
 
 function inactiveLabels({ spec, hasAccessLabels }: ServiceRecord): string[] {

@@ -1,9 +1,12 @@
+import type { Hono } from 'hono';
 import { accessLabelsOf } from '../../../core/options/access-labels.ts';
 import { denyByDefaultOf } from '../../../core/options/traffic-rules.ts';
 import type { UnconfirmedNode } from '../../../core/unconfirmed-node.ts';
-import type { RulesReport } from '../../../protocol/session-protocol.ts';
+import type { RulesReport, StatusReport } from '../../../protocol/session-protocol.ts';
+import type { ApiContext } from '../../api/api-context.ts';
 import { limitsAccess } from '../../objects/access-limits.ts';
 import { hasFeature } from '../../objects/node-features.ts';
+import { type PartWork, type SharedAssignments } from '../../orchestration/term.ts';
 import type { ClusterState } from '../../state/cluster-state.ts';
 import type { NodeRecord } from '../../state/records.ts';
 
@@ -15,32 +18,34 @@ interface Limits {
 
 /**
  * Record of the traffic rules, port restrictions and network defaults that each node has in force.
- * The assignments carry {@link revision}, and a node reports that number once it has saved and
+ * The assignments carry a revision, and a node reports that number once it has saved and
  * applied them. A new leader learns the numbers from the nodes' next reports.
  */
-export class RuleConfirmations {
+export class RuleConfirmations implements PartWork {
   readonly #state: ClusterState;
   /** Limits by the ID of their object. The map is BOUNDED by the services and networks. */
   #limits: ReadonlyMap<string, Limits> = new Map();
   /** Last reports by node ID. The map is BOUNDED by the nodes. */
   readonly #reports = new Map<string, RulesReport>();
   #readAt = 0;
+  /** Store revision of the last change of any limit. 0 if this leader has seen no limit. */
   #revision = 0;
 
   constructor(state: ClusterState) {
     this.#state = state;
   }
 
-  /** Store revision of the last change of any limit. 0 if this leader has seen no limit. */
-  get revision(): number {
+  assign(): Partial<SharedAssignments> {
     this.#read();
-    return this.#revision;
+    return { rulesRevision: this.#revision };
   }
 
   /** Records a node's report. The first report after an agent restart confirms nothing new. */
-  record(nodeId: string, report: RulesReport | undefined): void {
+  reported(nodeId: string, { rules: report }: StatusReport): void {
+    if (report === undefined) return;
+    this.#read();
     // After a restore, a node may still report a revision of the lost state.
-    if (report === undefined || report.revision > this.revision) return;
+    if (report.revision > this.#revision) return;
     const revision = Math.max(report.revision, this.#reports.get(nodeId)?.revision ?? 0);
     this.#reports.set(nodeId, { ...report, revision });
   }
@@ -85,6 +90,10 @@ export class RuleConfirmations {
     for (const { id, spec } of state.all('networks')) note(id, denyByDefaultOf(spec.Options) ?? '');
     this.#limits = limits;
   }
+}
+
+export function confirmationRoutes(app: Hono, _: ApiContext, work: () => RuleConfirmations): void {
+  app.get('/weft/rules/unconfirmed', (c) => c.json(work().unconfirmed()));
 }
 
 function obstacleOf(

@@ -1,28 +1,20 @@
-import type { CancelSchedule, Clock, Log, Schedule } from '../../../core/capabilities.ts';
+import type { Hono } from 'hono';
 import { NANOSECONDS_PER_MS } from '../../../core/durations.ts';
 import { readPolicies } from '../../../core/options/service-policies.ts';
 import type { ScalingStatus } from '../../../core/scaling-status.ts';
+import type { Loop } from '../../../core/scope.ts';
 import { replicasOf } from '../../../core/service-spec.ts';
 import { timestamp } from '../../../protocol/http/docker-json.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
+import type { ApiContext } from '../../api/api-context.ts';
 import { saveReplicas } from '../../objects/scaled-replicas.ts';
-import type { ClusterLoad } from '../../orchestration/cluster-load.ts';
-import type { ClusterState } from '../../state/cluster-state.ts';
+import { type PartWork, type TermContext } from '../../orchestration/term.ts';
+import type { StateView } from '../../state/cluster-state.ts';
 import type { ServiceRecord } from '../../state/records.ts';
-import type { StateWriter } from '../../state/state-writer.ts';
 import { Autoscaler, type ScalingDecision, type ScalingPolicy } from './autoscaler.ts';
 
 /** Default delay of scaling down (Knative's stable window). */
 const DELAY_MS = 60_000;
-
-export interface AutoscalingDeps {
-  readonly state: ClusterState;
-  readonly writer: StateWriter;
-  readonly load: Pick<ClusterLoad, 'usageOf'>;
-  readonly clock: Clock;
-  readonly schedule: Schedule;
-  readonly log: Log;
-}
 
 interface ScaledService {
   service: ServiceRecord;
@@ -37,31 +29,23 @@ interface ScaledService {
  * Control loop that feeds the autoscalers with the nodes' reports, and stores their decisions. Runs
  * a timer only while a service has a range of replicas.
  */
-export class Autoscaling {
-  readonly #deps: AutoscalingDeps;
+export class Autoscaling implements PartWork {
+  readonly #term: TermContext;
+  readonly #loop: Loop;
   /** Autoscaled services by ID. BOUNDED by the number of services. */
   #services: ReadonlyMap<string, ScaledService> = new Map();
   #servicesAt = -1;
-  #cancel: CancelSchedule | undefined;
-  #endSubscription: (() => void) | undefined;
 
-  constructor(deps: AutoscalingDeps) {
-    this.#deps = deps;
-  }
-
-  start(): void {
-    this.#endSubscription = this.#deps.state.subscribe(() => this.#followServices());
+  constructor(term: TermContext) {
+    this.#term = term;
+    this.#loop = term.scope.loop('scale services', () => this.#step());
+    term.state.subscribe(() => this.#followServices(), term.scope.signal);
     this.#followServices();
   }
 
-  stop(): void {
-    this.#endSubscription?.();
-    this.#cancel?.();
-    this.#services = new Map();
-  }
-
   /** Starts the first task of a service at once, if the service has scaled to zero. */
-  wake(serviceId: string): void {
+  awaited(serviceId: string): void {
+    if (this.#term.scope.isClosed) return;
     const scaled = this.#services.get(serviceId);
     if (scaled === undefined || replicasOf(scaled.service.spec) > 0) return;
     void this.#apply(scaled, { replicas: 1, reason: 'a client waits' });
@@ -69,7 +53,7 @@ export class Autoscaling {
 
   statuses(): ScalingStatus[] {
     return Array.from(this.#services.values(), ({ service, policy, autoscaler }) => {
-      const { silent } = this.#deps.load.usageOf(service.id);
+      const { silent } = this.#term.load.usageOf(service.id);
       const last = service.scaled;
       return {
         ServiceID: service.id,
@@ -101,7 +85,7 @@ export class Autoscaling {
   }
 
   #followServices(): void {
-    const { state } = this.#deps;
+    const { state } = this.#term;
     if (state.changedAt('services') === this.#servicesAt) return;
     this.#servicesAt = state.changedAt('services');
     const services = new Map<string, ScaledService>();
@@ -116,30 +100,26 @@ export class Autoscaling {
       services.set(service.id, Object.assign(known, { service, policy }));
     }
     this.#services = services;
-    this.#planStep();
+    if (services.size > 0) this.#loop.wake(LOAD_INTERVAL_MS);
   }
 
-  #planStep(): void {
-    if (this.#cancel !== undefined || this.#services.size === 0) return;
-    const { clock, schedule, load } = this.#deps;
-    this.#cancel = schedule(clock.nowMs() + LOAD_INTERVAL_MS, () => {
-      this.#cancel = undefined;
-      this.#planStep();
-      for (const scaled of this.#services.values()) {
-        const { service, policy, autoscaler } = scaled;
-        const { connections, usedAtMs, silent } = load.usageOf(service.id);
-        const isComplete = silent.length === 0;
-        const sample = { atMs: clock.nowMs(), connections, usedAtMs, isComplete };
-        const decision = autoscaler.step(sample, policy, replicasOf(service.spec));
-        if (decision !== undefined) void this.#apply(scaled, decision);
-      }
-    });
+  #step(): number | undefined {
+    const { clock, load } = this.#term;
+    for (const scaled of this.#services.values()) {
+      const { service, policy, autoscaler } = scaled;
+      const { connections, usedAtMs, silent } = load.usageOf(service.id);
+      const isComplete = silent.length === 0;
+      const sample = { atMs: clock.nowMs(), connections, usedAtMs, isComplete };
+      const decision = autoscaler.step(sample, policy, replicasOf(service.spec));
+      if (decision !== undefined) void this.#apply(scaled, decision);
+    }
+    return this.#services.size > 0 ? LOAD_INTERVAL_MS : undefined;
   }
 
   /** Stores a decision unless the service has changed meanwhile. The next step then decides again. */
   async #apply(scaled: ScaledService, decision: ScalingDecision): Promise<void> {
     if (scaled.isWriting) return;
-    const { writer, clock, log } = this.#deps;
+    const { writer, clock, log } = this.#term;
     const { service, policy } = scaled;
     const fields = { service: service.spec.Name, from: replicasOf(service.spec), ...decision };
     scaled.isWriting = true;
@@ -160,6 +140,17 @@ export class Autoscaling {
       scaled.isWriting = false;
     }
   }
+}
+
+export function autoscalingRoutes(app: Hono, _: ApiContext, work: () => Autoscaling): void {
+  app.get('/weft/scaling', (c) => c.json(work().statuses()));
+}
+
+export function autoscalingWarnings(_: StateView, { spec, vips }: ServiceRecord): string[] {
+  if (readPolicies(spec.Labels).replicas?.min !== 0 || vips.length > 0) return [];
+  return [
+    `no connection can start service ${spec.Name} from zero: it has neither an overlay network nor a port in ingress mode`,
+  ];
 }
 
 function scalingPolicyOf({ spec, labelled }: ServiceRecord): ScalingPolicy | undefined {

@@ -8,24 +8,21 @@ import type {
   BalancingAssignment,
   WeightAssignment,
 } from '../../../protocol/balancing-protocol.ts';
-import type { NodeAssignment, ServiceAssignment } from '../../../protocol/session-protocol.ts';
+import type { NodeAssignment } from '../../../protocol/session-protocol.ts';
 import { canaryAssignmentOf } from '../../objects/canary-updates.ts';
 import { slotAssignmentsOf } from '../../objects/slot-ids.ts';
+import { type PartWork, type SharedAssignments } from '../../orchestration/term.ts';
 import type { ClusterState } from '../../state/cluster-state.ts';
 import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
 import { isFinished } from '../../state/task-states.ts';
 
-/** Services and nodes in the form that every node receives, by ID. */
-interface Shared {
-  readonly services: ReadonlyMap<string, ServiceAssignment>;
-  readonly nodes: ReadonlyMap<string, NodeAssignment>;
-}
+type Shared = Pick<SharedAssignments, 'services' | 'nodes'>;
 
 /**
  * Builder of the load-balancing settings of services, and of the node traits that these settings
  * use. The settings depend on services, nodes and tasks, so they have a cache of their own.
  */
-export class BalancingAssignments {
+export class BalancingAssignments implements PartWork {
   readonly #view: ClusterState;
   readonly #policies = new WeakMap<ServiceRecord, ServicePolicies>();
   /** Last input and result. `tasksAt` is the revision of the tasks, if any setting names slots. */
@@ -36,7 +33,7 @@ export class BalancingAssignments {
   }
 
   /** Adds the settings to the services, and the host names and labels in use to the nodes. */
-  addTo(plain: Shared): Shared {
+  assign(plain: Shared): Shared {
     const last = this.#last;
     const tasksAt = this.#view.changedAt('tasks');
     const isSame = last?.plain.services === plain.services && last.plain.nodes === plain.nodes;

@@ -1,11 +1,13 @@
+import type { Hono } from 'hono';
 import type { ConnectionCounts } from '../../../core/backend-results.ts';
-import type { Clock } from '../../../core/capabilities.ts';
 import { shortDuration } from '../../../core/durations.ts';
-import { describeFault, type EjectionLookup, type TaskEjection } from '../../../core/ejection.ts';
+import { describeFault, type TaskEjection } from '../../../core/ejection.ts';
 import { POLICIES, readPolicies } from '../../../core/options/service-policies.ts';
 import { countOf, percentOf } from '../../../core/phrases.ts';
 import { ManagerError } from '../../../protocol/http/manager-error.ts';
 import { LOAD_INTERVAL_MS } from '../../../protocol/load-protocol.ts';
+import type { ApiContext } from '../../api/api-context.ts';
+import { checkVersion } from '../../api/request-query.ts';
 import {
   type CanaryService,
   canaryCountOf,
@@ -15,9 +17,11 @@ import {
   hasCanary,
 } from '../../objects/canary-updates.ts';
 import { revertService } from '../../objects/services.ts';
-import type { ClusterLoad } from '../../orchestration/cluster-load.ts';
 import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
+import type { PartWork, TermContext } from '../../orchestration/term.ts';
 import { updatePolicyOf } from '../../orchestration/update-policy.ts';
+import { findService } from '../../state/lookup.ts';
+import { recordKey } from '../../state/record-keys.ts';
 import type { TaskRecord, UpdateRecord } from '../../state/records.ts';
 import type { Draft } from '../../state/state-writer.ts';
 import { isLive } from '../../state/task-states.ts';
@@ -36,12 +40,6 @@ import {
 const REFRESH_MS_MIN = 5_000;
 const REFRESH_MS_MAX = 300_000;
 const REFRESH_SHARE_OF_AGE = 0.25;
-
-export interface CanaryJudgeDeps {
-  readonly clock: Clock;
-  readonly load: Pick<ClusterLoad, 'resultsOf' | 'openOf' | 'isDeaf'>;
-  readonly ejectionOf: EjectionLookup | undefined;
-}
 
 /** Observation of one canary by this leader. The times are on the monotonic clock. */
 interface Watch {
@@ -82,18 +80,18 @@ interface Trial {
  * rolls back those that have a time. A new leader starts that time again, because the new leader
  * has neither the clock nor the load reports of the previous leader.
  */
-export class CanaryJudge {
-  readonly #deps: CanaryJudgeDeps;
+export class CanaryJudge implements PartWork {
+  readonly #term: TermContext;
   /** Observations by service ID. The map is BOUNDED by the services that have a canary. */
   #watches: ReadonlyMap<string, Watch> = new Map();
 
-  constructor(deps: CanaryJudgeDeps) {
-    this.#deps = deps;
+  constructor(term: TermContext) {
+    this.#term = term;
   }
 
-  /** Judges all canaries. Call this after the orchestrator has counted their failed tasks. */
-  judge(draft: Draft, pass: ReconcilePass): void {
-    const { clock, load } = this.#deps;
+  /** Judges all canaries. The orchestrator has counted their failed tasks by now. */
+  afterTasks(draft: Draft, pass: ReconcilePass): void {
+    const { clock, load } = this.#term;
     const nowMs = clock.nowMs();
     const watches = new Map<string, Watch>();
     for (const service of [...draft.all('services')].filter(hasCanary)) {
@@ -119,7 +117,7 @@ export class CanaryJudge {
   #ejectionOf(draft: Draft, service: CanaryService): TaskEjection | undefined {
     let found: TaskEjection | undefined;
     for (const task of draft.tasksOfService(service.id)) {
-      const ejection = isLive(task) ? this.#deps.ejectionOf?.(service.id, task.id) : undefined;
+      const ejection = isLive(task) ? this.#term.ejectionOf?.(service.id, task.id) : undefined;
       if (ejection === undefined || ejection.OnlyOn !== undefined) continue;
       if (task.taskVersion !== service.taskVersion) return undefined;
       found = ejection;
@@ -130,13 +128,24 @@ export class CanaryJudge {
   #watchOf({ id, taskVersion, update: { startedAtMs } }: CanaryService, nowMs: number): Watch {
     const known = this.#watches.get(id);
     if (known?.taskVersion === taskVersion && known.startedAtMs === startedAtMs) return known;
-    const counted = new Map(this.#deps.load.resultsOf(id));
+    const counted = new Map(this.#term.load.resultsOf(id));
     const results = { canary: { good: 0, failed: 0 }, old: { good: 0, failed: 0 } };
     return {
       ...{ taskVersion, startedAtMs, seenAtMs: nowMs, refreshAtMs: nowMs, results, counted },
       ...{ upAtMs: undefined, ranMs: 0, oldMeanwhile: 0, hadFlow: false },
     };
   }
+}
+
+export function canaryRoutes(app: Hono, { state, writer, clock }: ApiContext): void {
+  app.post('/weft/services/:id/continue', async (c) => {
+    await writer.write((draft) => {
+      const service = findService(draft, c.req.param('id'));
+      checkVersion(c.req.query('version'), state.revisionOf(recordKey('services', service.id)));
+      continueCanary(draft, service, clock.epochMs());
+    });
+    return c.body(null, 204);
+  });
 }
 
 /** Adds the new connections of the canary tasks and of the old tasks to the results so far. */

@@ -1,4 +1,3 @@
-import type { Random } from '../../../core/capabilities.ts';
 import { LABELLED_LABEL } from '../../../core/options/discovery-labels.ts';
 import type { PortConfig, ServiceSpec } from '../../../core/service-spec.ts';
 import { nameSchema } from '../../../protocol/common-spec.ts';
@@ -13,7 +12,9 @@ import { nodeNetworkOf } from '../../objects/ingress-network.ts';
 import { visibleNetworks } from '../../objects/networks.ts';
 import { portName, portOwner } from '../../objects/port-allocation.ts';
 import { createDiscoveredService, deleteService, reshapeService } from '../../objects/services.ts';
+import type { ReconcilePass } from '../../orchestration/reconcile-pass.ts';
 import type { StateView } from '../../state/cluster-state.ts';
+import type { Notice } from '../../state/manager-context.ts';
 import { nameKey } from '../../state/record-keys.ts';
 import type { NetworkRecord, ServiceRecord } from '../../state/records.ts';
 import type { Draft } from '../../state/state-writer.ts';
@@ -28,22 +29,6 @@ export const DISCOVERED_SERVICE_KEPT_MS: number = 5 * 60 * 1_000;
  * same limit.
  */
 const PORTS_MAX = 1_000;
-
-/** Inputs of one reconciliation pass over the services that are created from container labels. */
-export interface DiscoveryPass {
-  /** Current time, in milliseconds since the Unix epoch. */
-  readonly nowMs: number;
-  readonly random: Random;
-  /** Schedules another reconciliation pass for the time `atMs`. */
-  readonly wakeAt: (atMs: number) => void;
-}
-
-/** A log message for operators, produced by a reconciliation pass. */
-export interface LabelNotice {
-  readonly message: string;
-  readonly fields: Readonly<Record<string, unknown>>;
-  readonly isWarning: boolean;
-}
 
 /**
  * A container with `weft.*` labels, and its node. The labels request a service, a network and
@@ -69,13 +54,12 @@ interface NamedByLabels {
  * a service some time after its last container is gone. Never changes a service that a user
  * created. If a container's labels cannot be applied, stores the reason with the container.
  */
-export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): LabelNotice[] {
+export function reconcileDiscoveredServices(draft: Draft, pass: ReconcilePass): void {
   const refusals = new LabelRefusals();
   const byService = requestsByService(draft);
-  const notices: LabelNotice[] = [];
   for (const service of [...draft.all('services')]) {
     if (service.labelled === undefined || byService.has(service.spec.Name ?? '')) continue;
-    notices.push(...keepEmpty(draft, service, service.labelled.emptySinceMs, pass));
+    keepEmpty(draft, service, service.labelled.emptySinceMs, pass);
   }
   // If two services request the same free published port, the alphabetically first service gets the
   // port.
@@ -90,10 +74,10 @@ export function reconcileDiscoveredServices(draft: Draft, pass: DiscoveryPass): 
         'was not created by labels, so only its spec can set them',
       );
     } else {
-      notices.push(...shapeService(draft, { name, service, requests }, refusals, pass));
+      shapeService(draft, { name, service, requests }, refusals, pass);
     }
   }
-  return [...notices, ...refusals.save(draft)];
+  for (const notice of refusals.save(draft)) pass.notices.push(notice);
 }
 
 /**
@@ -119,21 +103,22 @@ function keepEmpty(
   draft: Draft,
   service: ServiceRecord,
   emptySinceMs: number | undefined,
-  { nowMs, wakeAt }: DiscoveryPass,
-): LabelNotice[] {
+  pass: ReconcilePass,
+): void {
   // The removal would release the addresses, and returning containers would publish on every node.
-  if (service.addresses !== undefined) return [];
+  if (service.addresses !== undefined) return;
+  const { nowMs } = pass;
   const dueAtMs = (emptySinceMs ?? nowMs) + DISCOVERED_SERVICE_KEPT_MS;
   if (dueAtMs <= nowMs) {
     deleteService(draft, service, nowMs);
     const fields = { service: service.spec.Name };
-    return [{ message: 'discovered service removed', fields, isWarning: false }];
+    pass.notices.push({ message: 'discovered service removed', fields, isWarning: false });
+    return;
   }
-  wakeAt(dueAtMs);
+  pass.wakeAt(dueAtMs);
   if (emptySinceMs === undefined) {
     draft.save('services', { ...service, labelled: { emptySinceMs: nowMs } });
   }
-  return [];
 }
 
 /**
@@ -174,15 +159,15 @@ function shapeService(
   draft: Draft,
   { name, service, requests }: NamedByLabels,
   refusals: LabelRefusals,
-  { nowMs, random }: DiscoveryPass,
-): LabelNotice[] {
+  { nowMs, random, notices }: ReconcilePass,
+): void {
   if (!nameSchema.safeParse(name).success) {
     refusals.addAll(requests, `${JSON.stringify(name)} cannot be the name of a service`);
-    return [];
+    return;
   }
   const { networkIds, placed } = chooseNetworks(draft, service, requests, refusals);
   const ports = choosePorts(draft, { name, service, requests: placed }, refusals);
-  if (networkIds.length === 0) return [];
+  if (networkIds.length === 0) return;
   const shaped = specFor(name, networkIds, ports, service?.spec);
   const containers = placed.map(({ container }) => container);
   const spec = { ...shaped, Labels: withRequestedAccess(shaped.Labels ?? {}, containers) };
@@ -192,16 +177,16 @@ function shapeService(
     if (service === undefined) {
       createDiscoveredService(draft, spec, context);
       const message = 'discovered service created';
-      return [{ message, fields: { service: name }, isWarning: false }];
+      notices.push({ message, fields: { service: name }, isWarning: false });
+      return;
     }
     const isAsBefore = JSON.stringify(spec) === JSON.stringify(service.spec);
-    if (isAsBefore && service.labelled?.emptySinceMs === undefined) return [];
+    if (isAsBefore && service.labelled?.emptySinceMs === undefined) return;
     reshapeService(draft, { ...service, labelled: {} }, spec, context);
   } catch (error) {
     if (!(error instanceof ManagerError)) throw error;
     refusals.addAll(placed, error.message);
   }
-  return [];
 }
 
 /**
@@ -357,7 +342,7 @@ class LabelRefusals {
    *
    * @returns log messages for the refusals that are new
    */
-  save(draft: Draft): LabelNotice[] {
+  save(draft: Draft): Notice[] {
     return [...draft.all('labelled')].flatMap((record) => {
       const refusals = this.#refusals.get(record.id) ?? [];
       if (JSON.stringify(refusals) === JSON.stringify(record.refusals)) return [];

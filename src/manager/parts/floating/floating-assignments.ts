@@ -1,10 +1,13 @@
+import { ACCESS_WARNING } from '../../../core/options/access-labels.ts';
+import { isIngressPort } from '../../../core/service-spec.ts';
 import { meetsPlacement } from '../../../protocol/constraints.ts';
 import type { FloatingAssignment } from '../../../protocol/floating-protocol.ts';
 import { constraintsOf, deviceOf, floatingAddressesOf } from '../../objects/floating-index.ts';
 import { hasFeature } from '../../objects/node-features.ts';
+import { type PartWork, type SharedAssignments } from '../../orchestration/term.ts';
 import type { ClusterState, StateView } from '../../state/cluster-state.ts';
 import type { FloatingEntry } from '../../state/floating-records.ts';
-import type { NodeRecord } from '../../state/records.ts';
+import type { NodeRecord, ServiceRecord } from '../../state/records.ts';
 
 /** Tables from which the assignments of floating addresses follow. */
 const SOURCES = ['addresses', 'address-pools', 'services', 'nodes'] as const;
@@ -42,7 +45,7 @@ export function candidatesOf(view: StateView, entry: FloatingEntry): Candidates 
 }
 
 /** Cache of the floating addresses in the form that every node receives. */
-export class FloatingAssignments {
+export class FloatingAssignments implements PartWork {
   readonly #state: ClusterState;
   #changedAt: number | undefined;
   #assignments: readonly FloatingAssignment[] = [];
@@ -51,11 +54,10 @@ export class FloatingAssignments {
     this.#state = state;
   }
 
-  /** Assignments of all addresses. The list keeps its identity while its contents are the same. */
-  get current(): readonly FloatingAssignment[] {
+  assign(): Partial<SharedAssignments> {
     const state = this.#state;
     const changedAt = Math.max(...SOURCES.map((table) => state.changedAt(table)));
-    if (changedAt === this.#changedAt) return this.#assignments;
+    if (changedAt === this.#changedAt) return { addresses: this.#assignments };
     const next = floatingAddressesOf(state)
       .map((entry) => ({ entry, device: deviceOf(state, entry) }))
       .map(({ entry, device }) => ({
@@ -69,6 +71,19 @@ export class FloatingAssignments {
       .sort((a, b) => (a.address < b.address ? -1 : 1));
     if (JSON.stringify(next) !== JSON.stringify(this.#assignments)) this.#assignments = next;
     this.#changedAt = changedAt;
-    return this.#assignments;
+    return { addresses: this.#assignments };
   }
+}
+
+/** Warns that an update has opened a service's ports on the nodes, as a client does that omits the label. */
+export function floatingWarnings(
+  _: StateView,
+  service: ServiceRecord,
+  before?: ServiceRecord,
+): string[] {
+  const isReturned = before?.addresses !== undefined && service.addresses === undefined;
+  if (!isReturned || !service.ports.some(isIngressPort)) return [];
+  return [
+    `${ACCESS_WARNING}service ${service.spec.Name} has no floating address any more, so its ports now answer on every node`,
+  ];
 }

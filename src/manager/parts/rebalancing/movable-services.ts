@@ -3,6 +3,7 @@ import { REBALANCE_LABEL } from '../../../core/options/cluster-labels.ts';
 import { readPolicies } from '../../../core/options/service-policies.ts';
 import { isIngressPort } from '../../../core/service-spec.ts';
 import { usesHostNetwork } from '../../spec/predefined-networks.ts';
+import type { StateView } from '../../state/cluster-state.ts';
 import type { ClusterRecord, ServiceRecord } from '../../state/records.ts';
 
 /**
@@ -29,10 +30,19 @@ function mayDependOnNode({ spec: { TaskTemplate }, ports }: ServiceRecord): bool
 }
 
 /** Finds a named volume on the node's own disk. With options, the driver `local` can mount NFS. */
-export function localVolumeOf({ spec }: ServiceRecord): Mount | undefined {
+function localVolumeOf({ spec }: ServiceRecord): Mount | undefined {
   return spec.TaskTemplate.ContainerSpec.Mounts?.find(({ Type, Source, VolumeOptions }) => {
     const { Name, Options = {} } = VolumeOptions?.DriverConfig ?? {};
     const isRemote = /^(?:nfs|cifs|smb|ceph|glusterfs)/.test(Options.type ?? '');
     return Type === 'volume' && Boolean(Source) && (Name || 'local') === 'local' && !isRemote;
   });
+}
+
+export function rebalancingWarnings(_: StateView, service: ServiceRecord): string[] {
+  const { Name, Labels } = service.spec;
+  const volume = localVolumeOf(service);
+  if (readPolicies(Labels).rebalance !== true || volume === undefined) return [];
+  return [
+    `rebalancing moves no task of service ${Name}: the data of volume ${volume.Source} would stay behind`,
+  ];
 }

@@ -1,13 +1,13 @@
-import type { CancelSchedule, Clock, Log, Random, Schedule } from '../../../core/capabilities.ts';
+import type { Loop } from '../../../core/scope.ts';
 import type { StoreEvent } from '../../../core/store.ts';
 import { createTask, retireTask } from '../../objects/task-lifecycle.ts';
-import type { ClusterLoad } from '../../orchestration/cluster-load.ts';
 import { completeMove, failMove, isArriving } from '../../orchestration/task-moves.ts';
+import type { TermContext } from '../../orchestration/term.ts';
 import { updatePolicyOf } from '../../orchestration/update-policy.ts';
-import type { ClusterState, StateView } from '../../state/cluster-state.ts';
+import type { StateView } from '../../state/cluster-state.ts';
 import { CLUSTER_KEY, tableOfKey } from '../../state/record-keys.ts';
 import type { ServiceRecord, TaskRecord } from '../../state/records.ts';
-import type { Draft, StateWriter } from '../../state/state-writer.ts';
+import type { Draft } from '../../state/state-writer.ts';
 import { isLive, occupiesNode } from '../../state/task-states.ts';
 import { isRebalanced } from './movable-services.ts';
 import { chooseMove } from './move-choice.ts';
@@ -20,16 +20,6 @@ const REST_FACTOR = 20;
 /** Timeout for the new task of a move to serve, which includes the pull of its image. */
 const START_TIMEOUT_MS = 5 * 60_000;
 
-export interface RebalancerDeps {
-  readonly state: ClusterState;
-  readonly writer: StateWriter;
-  readonly load: Pick<ClusterLoad, 'isServing'>;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly schedule: Schedule;
-  readonly log: Log;
-}
-
 /**
  * Control loop that moves tasks to emptier nodes, one task at a time in the whole cluster. Runs
  * after changes of the cluster state, and only while a service uses rebalancing.
@@ -37,35 +27,25 @@ export interface RebalancerDeps {
 export class Rebalancer {
   /** Numbers of the moves that have ended in this leadership term. */
   readonly moves: Record<'completed' | 'failed', number> = { completed: 0, failed: 0 };
-  readonly #deps: RebalancerDeps;
+  readonly #term: TermContext;
+  readonly #loop: Loop;
   readonly #targets = new MoveTargets();
   /** Services whose tasks may move, by ID. BOUNDED by the number of services. */
   #services: ReadonlyMap<string, ServiceRecord> = new Map();
-  #dueAtMs = Number.POSITIVE_INFINITY;
   #restUntilMs = Number.NEGATIVE_INFINITY;
-  #cancel: CancelSchedule | undefined;
-  #endSubscription: (() => void) | undefined;
 
-  constructor(deps: RebalancerDeps) {
-    this.#deps = deps;
-  }
-
-  start(): void {
-    const { state, clock } = this.#deps;
-    this.#endSubscription = state.subscribe((changes) => this.#changed(changes));
+  constructor(term: TermContext) {
+    const { scope, state, clock } = term;
+    this.#term = term;
+    this.#loop = scope.loop('rebalance tasks', () => this.#run(), [STEP_MS, STEP_MS], 'warn');
+    state.subscribe((changes) => this.#changed(changes), scope.signal);
     this.#targets.observe(state.all('nodes'), clock.nowMs());
     this.#selectServices();
-    this.#wakeAt(clock.nowMs() + STEP_MS); // The previous leader may have left a move.
-  }
-
-  stop(): void {
-    this.#endSubscription?.();
-    this.#endSubscription = undefined;
-    this.#cancel?.();
+    this.#loop.wake(STEP_MS); // The previous leader may have left a move.
   }
 
   #changed(changes: readonly StoreEvent[]): void {
-    const { state, clock } = this.#deps;
+    const { state, clock } = this.#term;
     const wasUsed = this.#services.size > 0;
     const keys = changes.map((change) => (change.kind === 'put' ? change.entry.key : change.key));
     if (keys.some((key) => tableOfKey(key) === 'nodes')) {
@@ -80,11 +60,11 @@ export class Rebalancer {
       const [before, after] = [change.previous?.value, change.entry.value] as unknown[];
       if (before !== undefined) this.#taskChanged(before as TaskRecord, after as TaskRecord);
     }
-    this.#wakeAt(clock.nowMs() + STEP_MS);
+    this.#loop.wake(Math.max(STEP_MS, this.#restUntilMs - clock.nowMs()));
   }
 
   #selectServices(): void {
-    const { state } = this.#deps;
+    const { state } = this.#term;
     const cluster = state.get(CLUSTER_KEY);
     const services = [...state.all('services')].filter((one) => isRebalanced(one, cluster));
     this.#services = new Map(services.map((service) => [service.id, service]));
@@ -93,7 +73,7 @@ export class Rebalancer {
   /** Counts ended moves. Any failed task keeps its service away from the node for a while. */
   #taskChanged(before: TaskRecord, task: TaskRecord): void {
     if (!isLive(before) || task.desiredState !== 'shutdown') return;
-    const { log, clock } = this.#deps;
+    const { log, clock } = this.#term;
     const { serviceName: service, slot, nodeId = '', status, movedTo } = task;
     if (movedTo !== undefined) {
       this.moves.completed += 1;
@@ -108,34 +88,20 @@ export class Rebalancer {
     }
   }
 
-  #wakeAt(wantedAtMs: number): void {
-    const atMs = Math.max(wantedAtMs, this.#restUntilMs);
-    if (this.#endSubscription === undefined || atMs >= this.#dueAtMs) return;
-    const { schedule, writer, clock, log } = this.#deps;
-    this.#cancel?.();
-    this.#dueAtMs = atMs;
-    this.#cancel = schedule(atMs, () => {
-      this.#dueAtMs = Number.POSITIVE_INFINITY;
-      writer
-        .write((draft) => {
-          const startMs = clock.nowMs();
-          const nextAtMs = this.#step(draft);
-          this.#restUntilMs = startMs + REST_FACTOR * (clock.nowMs() - startMs);
-          return nextAtMs;
-        })
-        .then(
-          (nextAtMs) => this.#wakeAt(nextAtMs),
-          (error: unknown) => {
-            log.warn({ err: error }, 'rebalancing failed, will try again');
-            this.#wakeAt(clock.nowMs() + STEP_MS);
-          },
-        );
+  async #run(): Promise<number> {
+    const { writer, clock } = this.#term;
+    const nextAtMs = await writer.write((draft) => {
+      const startMs = clock.nowMs();
+      const wantedAtMs = this.#step(draft);
+      this.#restUntilMs = startMs + REST_FACTOR * (clock.nowMs() - startMs);
+      return Math.max(wantedAtMs, this.#restUntilMs);
     });
+    return nextAtMs - clock.nowMs();
   }
 
   /** Advances the current move, or begins the next move. Returns the time of the next step. */
   #step(draft: Draft): number {
-    const { clock, random } = this.#deps;
+    const { clock, random } = this.#term;
     const tasks = [...draft.all('tasks')];
     const arriving = tasks.filter(isArriving);
     for (const task of arriving) this.#advance(draft, task);
@@ -163,7 +129,7 @@ export class Rebalancer {
 
   /** Completes a move whose new task serves and has run for the monitor period of updates. */
   #advance(draft: Draft, task: TaskRecord): void {
-    const { clock, load } = this.#deps;
+    const { clock, load } = this.#term;
     const nowMs = clock.epochMs();
     const service = this.#services.get(task.serviceId);
     if (service === undefined) {

@@ -1,0 +1,41 @@
+import type { EjectionLookup } from '../../core/ejection.ts';
+import type { FloatingAssignment } from '../../protocol/floating-protocol.ts';
+import type {
+  NodeAssignment,
+  ServiceAssignment,
+  StatusReport,
+} from '../../protocol/session-protocol.ts';
+import type { ManagerContext } from '../state/manager-context.ts';
+import type { Draft } from '../state/state-writer.ts';
+import type { ClusterLoad } from './cluster-load.ts';
+import type { ReconcilePass } from './reconcile-pass.ts';
+
+/** Context of one term of leadership. Its scope closes when the term ends. */
+export interface TermContext extends ManagerContext {
+  readonly load: ClusterLoad;
+  readonly ejectionOf: EjectionLookup | undefined;
+}
+
+/** The assignments that are the same for every node, and that an optional part may set. */
+export interface SharedAssignments {
+  readonly services: ReadonlyMap<string, ServiceAssignment>;
+  readonly nodes: ReadonlyMap<string, NodeAssignment>;
+  /** Keeps its identity while its contents are the same. */
+  readonly addresses: readonly FloatingAssignment[];
+  /** 0 or absent while the cluster limits no access. */
+  readonly rulesRevision?: number;
+}
+
+/** Work of an optional part during one term. Each hook runs in the order of the list of parts. */
+export interface PartWork {
+  /** Runs first in a reconciliation pass. The pass plans the services that it changes. */
+  beforeTasks?(draft: Draft, pass: ReconcilePass): void;
+  /** Runs in the same transaction, after the tasks are planned and scheduled. */
+  afterTasks?(draft: Draft, pass: ReconcilePass): void;
+  /** Returns the fields to replace. Runs for each node and update, so it must cache. */
+  assign?(plain: SharedAssignments): Partial<SharedAssignments>;
+  /** Receives each status report, before it is stored. */
+  reported?(nodeId: string, report: StatusReport): void;
+  /** Receives each service for which a client waits. */
+  awaited?(serviceId: string): void;
+}

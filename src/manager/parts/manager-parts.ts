@@ -1,0 +1,77 @@
+import type { Hono } from 'hono';
+import type { ApiContext } from '../api/api-context.ts';
+import type { PartWork, TermContext } from '../orchestration/term.ts';
+import type { StateView } from '../state/cluster-state.ts';
+import type { ServiceRecord } from '../state/records.ts';
+import { accessWarnings } from './access/access-warnings.ts';
+import { confirmationRoutes, RuleConfirmations } from './access/rule-confirmations.ts';
+import { Autoscaling, autoscalingRoutes, autoscalingWarnings } from './autoscaling/autoscaling.ts';
+import { BalancingAssignments } from './balancing/balancing-assignment.ts';
+import { policyWarnings } from './balancing/policy-warnings.ts';
+import { CanaryJudge, canaryRoutes } from './canaries/canary-judge.ts';
+import { reconcileDiscoveredServices } from './discovery/discovered-services.ts';
+import { addressRoutes } from './floating/address-routes.ts';
+import { FloatingAssignments, floatingWarnings } from './floating/floating-assignments.ts';
+import { rebalancingWarnings } from './rebalancing/movable-services.ts';
+import { Rebalancer } from './rebalancing/rebalancer.ts';
+
+/** An optional part of the manager. The rules for its fields in the records are in `objects`. */
+interface ManagerPart<Work extends object> {
+  /** Starts the part's work, which ends with the term's scope. It may implement {@link PartWork}. */
+  lead(term: TermContext): Work;
+  /** Adds routes to the Docker API. `work` throws UNAVAILABLE unless this manager leads. */
+  routes?(app: Hono, context: ApiContext, work: () => Work): void;
+  /** Returns the warnings about a service that was created, or updated from `before`. */
+  warnings?(view: StateView, service: ServiceRecord, before?: ServiceRecord): string[];
+}
+
+/** All parts, in the order of their hooks and warnings. */
+const PARTS = {
+  discovery: part({ lead: (): PartWork => ({ beforeTasks: reconcileDiscoveredServices }) }),
+  canaries: part({ lead: (term) => new CanaryJudge(term), routes: canaryRoutes }),
+  access: part({
+    lead: ({ state }) => new RuleConfirmations(state),
+    routes: confirmationRoutes,
+    warnings: accessWarnings,
+  }),
+  floating: part({
+    lead: ({ state }) => new FloatingAssignments(state),
+    routes: addressRoutes,
+    warnings: floatingWarnings,
+  }),
+  balancing: part({
+    lead: ({ state }) => new BalancingAssignments(state),
+    warnings: policyWarnings,
+  }),
+  autoscaling: part({
+    lead: (term) => new Autoscaling(term),
+    routes: autoscalingRoutes,
+    warnings: autoscalingWarnings,
+  }),
+  rebalancing: part({ lead: (term) => new Rebalancer(term), warnings: rebalancingWarnings }),
+};
+
+type PartName = keyof typeof PARTS;
+export type LeadingParts = { readonly [N in PartName]: ReturnType<(typeof PARTS)[N]['lead']> };
+
+const LIST = Object.entries(PARTS) as [PartName, ManagerPart<object>][];
+
+function part<Work extends object>(declared: ManagerPart<Work>): ManagerPart<Work> {
+  return declared;
+}
+
+export function leadParts(term: TermContext): LeadingParts {
+  return Object.fromEntries(LIST.map(([name, { lead }]) => [name, lead(term)])) as LeadingParts;
+}
+
+export function partRoutes(app: Hono, context: ApiContext, leading: () => LeadingParts): void {
+  for (const [name, { routes }] of LIST) routes?.(app, context, () => leading()[name]);
+}
+
+export function partWarnings(
+  view: StateView,
+  service: ServiceRecord,
+  before?: ServiceRecord,
+): string[] {
+  return LIST.flatMap(([, { warnings }]) => warnings?.(view, service, before) ?? []);
+}
