@@ -1,6 +1,5 @@
 import { access, constants, statfs } from 'node:fs/promises';
 import { addFastPathMetrics } from '../features/diagnostics/fast-path-report.ts';
-import { addNamesMetrics } from '../features/diagnostics/names-metrics.ts';
 import { addPairMetrics } from '../features/flows/pair-metrics.ts';
 import { addHoldMetrics } from '../features/load/hold-metrics.ts';
 import { addOutlierMetrics } from '../features/outliers/outlier-metrics.ts';
@@ -10,10 +9,11 @@ import {
   HOST_DIFFERENCE_KINDS,
   type HostReconciler,
 } from '../node/host-network/host-reconciler.ts';
+import { addNamesMetrics } from '../node/names/names-metrics.ts';
+import { addNodeMetrics } from '../node/node-metrics.ts';
 import { latestRenewalAtMs } from '../pki/certificate-life.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
-import { addNodeMetrics } from './node-metrics.ts';
 
 type Membership = Pick<
   ClusterLifecycle,

@@ -1,5 +1,5 @@
 import type { Metrics, Sample } from '../../io/metrics.ts';
-import type { Names } from '../../node/names/names.ts';
+import type { Names } from './names.ts';
 
 type Counter = keyof ReturnType<Names['counters']>;
 

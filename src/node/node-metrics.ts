@@ -4,8 +4,8 @@ import { addAddressMetrics } from '../features/addresses/address-metrics.ts';
 import type { PeerReport } from '../features/diagnostics/peer-report.ts';
 import { addMulticastMetrics } from '../features/multicast/multicast-metrics.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
-import type { Node } from '../node/node.ts';
-import type { PathReport } from '../node/underlay/path-monitor.ts';
+import type { Node } from './node.ts';
+import type { PathReport } from './underlay/path-monitor.ts';
 
 /** Adds the node's metrics to `metrics`. Most have no samples outside a cluster. */
 export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): void {
