@@ -33,8 +33,8 @@ const LAYERS: Readonly<Record<string, { readonly may: string; readonly node: boo
   manager: { may: 'core ipam routing-mesh pki protocol', node: false },
   runtime: { may: 'core io protocol', node: true },
   docker: { may: 'core io protocol', node: true },
-  node: { may: `${BELOW_NODE} features`, node: true },
-  features: { may: `${BELOW_NODE} node host`, node: true },
+  node: { may: `${BELOW_NODE} agent-options.ts`, node: true },
+  features: { may: `${BELOW_NODE} node`, node: true },
   host: { may: `${BELOW_NODE} node features agent-options.ts`, node: true },
   'agent.ts': { may: 'io dataplane agent-options.ts host', node: true },
   'agent-options.ts': { may: 'core', node: false },
@@ -230,6 +230,7 @@ test('reports each kind of forbidden import', (t) => {
     ['src/manager/api/x.ts', "import { x } from '../objects/nodes.ts';", false],
     ['src/node/gossip/x.ts', "import type { X } from '../node.ts';", true],
     ['src/node/x.ts', "import { x } from './tasks/node-tasks.ts';", false],
+    ['src/node/x.ts', "import type { X } from '../features/flows/flows.ts';", true],
     ['src/node/x.ts', "import { x } from './unlisted/y.ts';", true],
   ];
   for (const [file, text, isBroken] of cases) {

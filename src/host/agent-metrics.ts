@@ -1,18 +1,14 @@
 import { access, constants, statfs } from 'node:fs/promises';
-import { addFastPathMetrics } from '../features/diagnostics/fast-path-report.ts';
-import { addPairMetrics } from '../features/flows/pair-metrics.ts';
-import { addHoldMetrics } from '../features/load/hold-metrics.ts';
-import { addOutlierMetrics } from '../features/outliers/outlier-metrics.ts';
 import { Metrics, type Sample } from '../io/metrics.ts';
 import { packageVersion } from '../io/package-version.ts';
 import {
   HOST_DIFFERENCE_KINDS,
   type HostReconciler,
 } from '../node/host-network/host-reconciler.ts';
-import { addNamesMetrics } from '../node/names/names-metrics.ts';
 import { addNodeMetrics } from '../node/node-metrics.ts';
 import { latestRenewalAtMs } from '../pki/certificate-life.ts';
 import type { ClusterLifecycle } from './cluster-lifecycle.ts';
+import { FEATURES } from './features.ts';
 import { addManagerMetrics } from './manager-metrics.ts';
 
 type Membership = Pick<
@@ -37,11 +33,7 @@ export function agentMetrics(membership: Membership, reconciler: Reconciler, hos
   const node = () => membership.node;
   addIdentityMetrics(metrics, membership, host);
   addNodeMetrics(metrics, node);
-  addHoldMetrics(metrics, node);
-  addFastPathMetrics(metrics, node);
-  addPairMetrics(metrics, () => node()?.flows.history);
-  addOutlierMetrics(metrics, () => node()?.outliers.board);
-  addNamesMetrics(metrics, () => node()?.names);
+  for (const one of FEATURES) one.metrics?.(metrics, () => node()?.features.use(one));
   addManagerMetrics(metrics, membership);
   addRepairMetrics(metrics, reconciler);
   addCertificateMetrics(metrics, membership);
@@ -73,7 +65,7 @@ function addIdentityMetrics(metrics: Metrics, membership: Membership, { hostname
     name: 'weft_session_connected',
     kind: 'gauge',
     help: '1 if this host has a session with the leader, otherwise 0, also outside a cluster.',
-    read: () => membership.node?.manager !== undefined,
+    read: () => membership.node?.leader.manager !== undefined,
   });
 }
 

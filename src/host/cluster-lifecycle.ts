@@ -24,13 +24,11 @@ import { flowFileProblem, nextGeneration } from '../node/files/flow-file.ts';
 import type { AddressChoice, Identity } from '../node/files/identity.ts';
 import type { NodeCertificate } from '../node/files/node-certificate.ts';
 import { NodeFiles } from '../node/files/node-files.ts';
-import { closedInterfaceProblems } from '../node/host-network/closed-interfaces.ts';
 import { HOST_DEVICE } from '../node/host-network/host-interface.ts';
 import type { Node } from '../node/node.ts';
 import { requestJoin } from '../node/session/join-client.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
 import { ManagerError, malformed } from '../protocol/http/manager-error.ts';
-import { ingressPortsOf } from '../protocol/ingress-ports.ts';
 import type { JoinResponse } from '../protocol/session-protocol.ts';
 import { TaskStore } from '../runtime/task-store.ts';
 import {
@@ -147,14 +145,8 @@ export class ClusterLifecycle {
    */
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
-    const hasPorts = this.node?.assignments?.services.some((one) => ingressPortsOf(one).length > 0);
-    const closed = hasPorts === true ? closedInterfaceProblems() : [];
-    const ejected = this.node?.outliers.board.problems ?? [];
-    const floating = this.node?.addresses.warnings ?? [];
-    const ipv6 = this.node?.ipv6Problem;
-    const others = [ipv6, ...ejected, ...floating, ...(this.manager?.warnings ?? [])];
-    const clock = this.node?.session.clock.warning;
-    return [this.#obstacle, this.#files.problem, room, clock, ...closed, ...others].filter(
+    const others = [...(this.node?.problems ?? []), ...(this.manager?.warnings ?? [])];
+    return [this.#obstacle, this.#files.problem, room, ...others].filter(
       (problem) => problem !== undefined,
     );
   }
@@ -237,7 +229,7 @@ export class ClusterLifecycle {
     // does not run them a second time.
     const tasks = new TaskStore(this.#deps, `${this.#options.stateDirectory}/assigned-tasks`);
     const records = await tasks.list();
-    await (await this.#enterAgain(recalled)).node?.leave();
+    await (await this.#enterAgain(recalled)).removeNode();
     for (const record of records) await tasks.save(record);
     await (await this.#orphan()).endProcesses();
   }
@@ -289,7 +281,7 @@ export class ClusterLifecycle {
       underlay,
       log: this.#deps.log,
       locate: (missingMs) => finder.locate(missingMs),
-      onMissing: (isMissing) => member.node?.addressMissing(isMissing),
+      onMissing: (isMissing) => member.node?.leader.addressMissing(isMissing),
       onMoved: (found) => {
         this.#changes.run(() => this.#move(member, found)).catch(this.#deps.onFailure);
       },
@@ -638,7 +630,7 @@ export class ClusterLifecycle {
     if (node === undefined) return this.#requireNoCluster();
     const isExpired = certificate.validity.notAfterMs <= SYSTEM_CLOCK.epochMs();
     if (!isExpired) {
-      if (node.manager !== undefined) {
+      if (node.leader.manager !== undefined) {
         if (!(await recovery.isManagedAt(managers))) return this.#requireNoCluster();
         if (!node.session.isOutdated) return; // The node has already reconnected to the recovered cluster.
       }

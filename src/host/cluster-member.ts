@@ -1,17 +1,20 @@
-import type { Log } from '../core/capabilities.ts';
+import type { CancelSchedule, Log } from '../core/capabilities.ts';
 import { errorText } from '../core/error-text.ts';
+import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import type { TlsIdentity } from '../io/pki/tls-identity.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM } from '../io/system.ts';
+import { SYSTEM_CLOCK, SYSTEM_RANDOM, systemScope } from '../io/system.ts';
 import type { HostEngine } from '../node/common/shared-deps.ts';
 import type { Identity } from '../node/files/identity.ts';
 import { NodeCertificate } from '../node/files/node-certificate.ts';
 import type { NodeFiles } from '../node/files/node-files.ts';
 import type { HostReconciler } from '../node/host-network/host-reconciler.ts';
-import { Node } from '../node/node.ts';
+import type { Node } from '../node/node.ts';
+import { NodeLifecycle } from '../node/node-lifecycle.ts';
 import { ManagerRequests } from '../node/session/manager-requests.ts';
 import type { AssignmentSet, ReportedManagerState } from '../protocol/session-protocol.ts';
+import { FEATURES } from './features.ts';
 import { describeHost, type HostOptions } from './host-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
 import type { ManagerHostOptions } from './manager/manager-lifecycle.ts';
@@ -72,11 +75,12 @@ export class ClusterMember {
   readonly #deps: ClusterMemberDeps;
   readonly #options: HostOptions;
   #identity: Identity;
-  #node: Node | undefined;
+  #running: NodeLifecycle | undefined;
+  readonly #scope: Scope;
   #manager: ManagerHost | undefined;
   /** Reason why the last attempt to become a manager failed. */
   #promotionFailure: string | undefined;
-  #roleRetry: NodeJS.Timeout | undefined;
+  #cancelRoleRetry: CancelSchedule | undefined;
   /** Controller that cancels a pending promotion when this host stops or leaves the cluster. */
   readonly #ending = new AbortController();
 
@@ -109,12 +113,20 @@ export class ClusterMember {
       trust: () => this.certificate.identity,
       identity: () => this.#identity,
       remember: (change) => this.#remember(change),
-      node: () => this.#node,
+      node: () => this.node,
       checkManager: async () => {
         await this.#manager?.recovery.check();
-        if (this.#isPromotedAgain(this.#node?.session.assignments)) void this.#keepFollowingRole();
+        if (this.#isPromotedAgain(this.node?.session.assignments)) void this.#keepFollowingRole();
       },
     });
+    this.#scope = systemScope(log);
+    this.#scope.defer(() => this.#manager?.close());
+    this.#scope.defer(async () => {
+      await this.#running?.close();
+      this.#running = undefined;
+    });
+    this.#scope.own(this.certificate);
+    this.#scope.own(this.recovery.watch);
   }
 
   /**
@@ -145,7 +157,7 @@ export class ClusterMember {
 
   /** Node of this host. Undefined while the node starts and after it has stopped. */
   get node(): Node | undefined {
-    return this.#node;
+    return this.#running?.node;
   }
 
   get manager(): ManagerHost | undefined {
@@ -173,7 +185,7 @@ export class ClusterMember {
 
   /** Addresses of the managers, with the most likely to respond first. Empty while no node runs. */
   get likelyManagers(): readonly string[] {
-    return this.#node?.likelyManagers ?? [];
+    return this.node?.leader.likelyManagers ?? [];
   }
 
   /** Restarts this host's manager if the host was a manager before the agent restarted. */
@@ -183,7 +195,7 @@ export class ClusterMember {
       const { ManagerHost } = await loadManager();
       const options = this.#managerOptions();
       // The previous agent may have exited in the middle of a promotion.
-      const hasOthers = (this.#node?.assignments?.managers.length ?? 0) > 1;
+      const hasOthers = (this.node?.assignments?.managers.length ?? 0) > 1;
       if (hasOthers && !(await ManagerHost.hasState(options))) this.retryRole();
       else this.#manager = await ManagerHost.open(options, this.certificate.identity, nodeId);
     }
@@ -195,7 +207,7 @@ export class ClusterMember {
    * first, because the node may connect through it.
    */
   connect(): void {
-    this.#node?.session.start(this.likelyManagers);
+    this.node?.session.start(this.likelyManagers);
   }
 
   /**
@@ -203,8 +215,8 @@ export class ClusterMember {
    * certificate.
    */
   retryRole(): void {
-    clearTimeout(this.#roleRetry);
-    this.#roleRetry = setTimeout(() => void this.#keepFollowingRole(), ROLE_RETRY_MS).unref();
+    this.#cancelRoleRetry?.();
+    this.#cancelRoleRetry = this.#scope.after(ROLE_RETRY_MS, () => void this.#keepFollowingRole());
   }
 
   /**
@@ -214,10 +226,10 @@ export class ClusterMember {
    * @throws {Error} if the other managers cannot admit this host yet
    */
   async followRole(): Promise<void> {
-    if (this.#node === undefined) return;
+    if (this.node === undefined) return;
     const { role } = this.certificate.owner;
     if (role !== this.#identity.role) await this.#remember({ role });
-    if (this.#isPromotedAgain(this.#node.session.assignments)) {
+    if (this.#isPromotedAgain(this.node.session.assignments)) {
       await this.#manager?.leave();
       this.#manager = undefined;
     }
@@ -234,7 +246,7 @@ export class ClusterMember {
       this.#promotionFailure = errorText(error);
       throw error;
     }
-    this.#node?.session.managerChanged();
+    this.node?.session.managerChanged();
   }
 
   /**
@@ -245,6 +257,11 @@ export class ClusterMember {
     this.#ending.abort(new Error('This host is leaving its cluster or stopping'));
   }
 
+  /** Stops this host's tasks, and removes the node from the host. The membership's files stay. */
+  async removeNode(): Promise<void> {
+    await this.#running?.leave();
+  }
+
   /**
    * Stops this host's tasks, leaves the cluster and deletes the node's files.
    *
@@ -253,13 +270,14 @@ export class ClusterMember {
   async leave(keepsState = false): Promise<void> {
     const { files } = this.#deps;
     this.recovery.watch.close();
-    await this.#node?.leave();
-    this.#node = undefined;
+    await this.removeNode();
+    this.#running = undefined;
     await this.#manager?.leave(keepsState);
     this.#manager = undefined;
     await files.identity.remove();
     await this.certificate.close();
     await files.removeKeys();
+    await this.#scope.close();
   }
 
   /**
@@ -270,16 +288,12 @@ export class ClusterMember {
    */
   async close(nextAddress?: string): Promise<void> {
     await this.#announceRestart(nextAddress);
-    this.recovery.watch.close();
-    await this.certificate.close();
-    await this.#node?.close();
-    this.#node = undefined;
-    await this.#manager?.close();
+    await this.#scope.close();
   }
 
   /** Asks the leader to keep this node's tasks. The node forwards packets meanwhile. */
   async #announceRestart(address: string | undefined): Promise<void> {
-    if (this.#node === undefined) return;
+    if (this.node === undefined) return;
     try {
       const notice = address === undefined ? {} : { advertised: { address, isMissing: false } };
       await this.requests.announceRestart(notice);
@@ -293,7 +307,7 @@ export class ClusterMember {
     const { stateDirectory, runDirectory, netnsPrefix, packetThreads, dns } = this.#options;
     const { udpSegmentation, fastPath, fastPathPort, recorderBytes } = this.#options;
     const encryptionKey = await files.encryptionKey.load();
-    this.#node = await Node.start(
+    this.#running = await NodeLifecycle.start(
       {
         clock: SYSTEM_CLOCK,
         random: SYSTEM_RANDOM,
@@ -331,6 +345,7 @@ export class ClusterMember {
         isAddressMissing: this.underlay.isMissing === true,
         ...(dns === undefined ? {} : { names: dns }),
       },
+      FEATURES,
       threads,
     );
     this.recovery.resume();
@@ -367,7 +382,7 @@ export class ClusterMember {
 
   #certificateChanged(): void {
     this.#manager?.setIdentity(this.certificate.identity);
-    this.#node?.certificateChanged();
+    this.node?.session.descriptionChanged();
     void this.#keepFollowingRole();
   }
 
@@ -380,7 +395,7 @@ export class ClusterMember {
     try {
       await exclusively(() => this.followRole());
     } catch (error) {
-      if (this.#node === undefined || this.#ending.signal.aborted) return;
+      if (this.node === undefined || this.#ending.signal.aborted) return;
       log.warn({ error: String(error) }, 'cannot switch to the new role of this node yet');
       this.retryRole();
     }

@@ -1,9 +1,12 @@
 import { mkdir } from 'node:fs/promises';
 import type { AgentOptions, ListenAddress } from '../agent-options.ts';
 import type { Log } from '../core/capabilities.ts';
+import type { Scope } from '../core/scope.ts';
 import type { PacketThread } from '../dataplane/packet-thread.ts';
 import { pluginApi } from '../docker/plugin-api.ts';
+import { CONTAINERS } from '../features/containers/containers-feature.ts';
 import { isForEngine, type SwarmRole, withEngine } from '../features/containers/engine-api.ts';
+import { DASHBOARD } from '../features/dashboard/dashboard-feature.ts';
 import type { DashboardHost } from '../features/dashboard/dashboard-host.ts';
 import { DashboardListener } from '../features/dashboard/dashboard-listener.ts';
 import { serveReports } from '../features/dashboard/report-routes.ts';
@@ -17,9 +20,10 @@ import { missingPrerequisites } from '../io/linux/prerequisites.ts';
 import { waitForTurn } from '../io/linux/standby.ts';
 import { packageVersion } from '../io/package-version.ts';
 import { KernelChanges } from '../io/routing/kernel-changes.ts';
-import { SYSTEM_CLOCK } from '../io/system.ts';
+import { SYSTEM_CLOCK, systemScope } from '../io/system.ts';
 import { removeRunDirectory } from '../node/files/run-directory.ts';
 import { HostReconciler } from '../node/host-network/host-reconciler.ts';
+import type { Node } from '../node/node.ts';
 import { AutoJoin } from './auto-join.ts';
 import { ClusterLifecycle } from './cluster-lifecycle.ts';
 import { hostFacts } from './host-options.ts';
@@ -56,7 +60,8 @@ export class HostAgent {
   readonly #membership: ClusterLifecycle;
   readonly #autoJoin: AutoJoin | undefined;
   readonly #dashboard: DashboardListener;
-  readonly #servers: HttpServer[] = [];
+  readonly #scope: Scope;
+  readonly #servers: Scope;
 
   /** @param onFailure - Called after a fatal failure of the agent. */
   constructor(options: HostAgentOptions, log: Log, onFailure: (error: Error) => void) {
@@ -72,16 +77,28 @@ export class HostAgent {
     const takeChanges = () => this.#changes?.take() ?? [];
     const reconciler = new HostReconciler({ clock: SYSTEM_CLOCK, log, takeChanges });
     this.#reconciler = reconciler;
-    this.#membership = new ClusterLifecycle(
-      { log, engine, reconciler, onFailure, onNode: (node) => serveReports(host, node) },
+    const onNode = (node: Node): void => serveReports(host, node.features.use(DASHBOARD));
+    const membership = new ClusterLifecycle(
+      { log, engine, reconciler, onFailure, onNode },
       options,
     );
+    this.#membership = membership;
     const host: DashboardHost = {
       clock: SYSTEM_CLOCK,
       log,
       hostname: options.hostname,
       version: packageVersion(),
-      membership: this.#membership,
+      membership: {
+        get identity() {
+          return membership.identity;
+        },
+        get manager() {
+          return membership.manager;
+        },
+        get node() {
+          return membership.node?.features.use(DASHBOARD);
+        },
+      },
       status: () => ({
         ...controlStatus(options.hostname, this.#membership, this.#autoJoin?.problem),
         failedRepairs: reconciler.failures,
@@ -90,6 +107,15 @@ export class HostAgent {
     this.#dashboard = new DashboardListener(host, options);
     const { autoJoin } = options;
     this.#autoJoin = autoJoin && new AutoJoin(this.#membership, log, { ...options, ...autoJoin });
+    const scope = systemScope(log);
+    this.#scope = scope;
+    scope.defer(() => this.#changes?.close());
+    scope.own(this.#watcher);
+    scope.own(membership);
+    this.#servers = scope.child();
+    scope.own(this.#dashboard);
+    scope.own(reconciler);
+    scope.defer(() => this.#autoJoin?.close());
   }
 
   /**
@@ -154,7 +180,7 @@ export class HostAgent {
     try {
       // Serving the socket keeps agents away.
       const refuse = () => Response.json({ message: '"weft cleanup" is running' }, { status: 503 });
-      this.#servers.push(await serveHttp(refuse, { kind: 'unix', path }));
+      this.#servers.own(await serveHttp(refuse, { kind: 'unix', path }));
       this.#watcher.start();
       await this.#servePlugin(); // The engine calls the driver when it removes a container.
       await this.#membership.cleanUp();
@@ -169,13 +195,7 @@ export class HostAgent {
    * agent process.
    */
   async stop(): Promise<void> {
-    this.#autoJoin?.close();
-    await this.#reconciler.close();
-    await this.#dashboard.close();
-    for (const server of this.#servers) await server.close();
-    await this.#membership.close();
-    await this.#watcher.close();
-    this.#changes?.close();
+    await this.#scope.close();
   }
 
   /**
@@ -183,7 +203,7 @@ export class HostAgent {
    * deleted.
    */
   #serveSocket(path: string, server: HttpServer): void {
-    this.#servers.push(server);
+    this.#servers.own(server);
     this.#reconciler.add({
       name: path,
       intervalMs: SOCKET_INTERVAL_MS,
@@ -203,7 +223,7 @@ export class HostAgent {
   async #servePlugin(): Promise<void> {
     const path = this.#options.dockerPluginSocketPath;
     if (path === undefined || this.#options.engineSocketPath === undefined) return;
-    const driver = () => this.#membership.node?.dockerIntegration?.driver;
+    const driver = () => this.#membership.node?.features.use(CONTAINERS)?.driver;
     try {
       const api = pluginApi({ log: this.#log, driver });
       this.#serveSocket(path, await serveHttp(api, { kind: 'unix', path }));
@@ -247,16 +267,11 @@ export class HostAgent {
       info: () =>
         nodeInfo(packageVersion(), host, membership.identity, membership.node, isLocked()),
       version: () => nodeVersion(packageVersion(), host),
-      diagnostics: () => membership.node?.diagnostics,
-      recording: () => membership.node?.recorder.cluster,
       dashboard: (rotate) => this.#dashboard.access(rotate),
-      doctor: () =>
-        membership.node?.doctor ?? {
-          reconciler: this.#reconciler,
-          options: this.#options,
-          obstacle: membership.obstacle ?? this.#autoJoin?.problem,
-        },
-      attachments: () => membership.node?.attachments,
+      options: this.#options,
+      reconciler: this.#reconciler,
+      whyOutside: () => membership.obstacle ?? this.#autoJoin?.problem,
+      running: (feature) => membership.node?.features.use(feature),
       status: async () => ({
         ...(await nodeStatus(
           packageVersion(),
@@ -291,7 +306,7 @@ export class HostAgent {
       const headers = { 'content-type': metrics.contentType };
       return new Response(await metrics.text(), { headers });
     };
-    this.#servers.push(await serveHttp(serve, { kind: 'tcp', ...address }));
+    this.#servers.own(await serveHttp(serve, { kind: 'tcp', ...address }));
   }
 }
 

@@ -3,12 +3,7 @@ import type { z } from 'zod';
 import type { Log } from '../core/capabilities.ts';
 import type { Json } from '../core/store.ts';
 import { StoreError } from '../core/store-error.ts';
-import { type AttachmentHost, attachmentApi } from '../features/cni/attachment-api.ts';
 import type { DashboardAccess } from '../features/dashboard/dashboard-listener.ts';
-import type { Diagnostics } from '../features/diagnostics/diagnostics.ts';
-import { diagnosticsApi } from '../features/diagnostics/diagnostics-api.ts';
-import { type DoctorHost, doctorApi } from '../features/doctor/doctor-api.ts';
-import { type RecordingService, recorderApi } from '../features/recorder/recorder-api.ts';
 import { BackupError } from '../io/store/backup-error.ts';
 import { answerPing } from '../manager/api/ping.ts';
 import { isFlagSet } from '../manager/api/request-query.ts';
@@ -25,10 +20,12 @@ import {
   stateSchema,
   unlockSchema,
 } from '../node/common/swarm-requests.ts';
+import type { Feature, FeatureHost } from '../node/feature.ts';
 import { boundedMessage, engineMessage, limitBody } from '../protocol/http/http-errors.ts';
 import { requireJson } from '../protocol/http/json-content.ts';
 import { httpStatusOf, ManagerError } from '../protocol/http/manager-error.ts';
 import { parseBody, parseDockerBody } from '../protocol/http/request-body.ts';
+import { FEATURES } from './features.ts';
 import type { ManagerCondition, StoreReport } from './manager/store-maintenance.ts';
 import { promotionText } from './manager-promotion.ts';
 import type { RecoveryReport } from './node-recovery.ts';
@@ -40,7 +37,7 @@ const BODY_BYTES_MAX = 1024 * 1024;
  * Agent operations behind the HTTP API on the agent's Unix socket. Available whether or not the
  * host is in a cluster.
  */
-export interface LocalAgent extends AttachmentHost, DoctorHost {
+export interface LocalAgent extends FeatureHost {
   /** Version of weft. */
   readonly weftVersion: string;
   /** Returns the OpenAPI document of the whole API. */
@@ -89,10 +86,8 @@ export interface LocalAgent extends AttachmentHost, DoctorHost {
   readonly status: () => Promise<Readonly<Record<string, unknown>>>;
   /** Returns the address and the token of the dashboard. */
   readonly dashboard: (rotate: boolean) => Promise<DashboardAccess>;
-  /** Returns the node's network diagnostics, or undefined outside a cluster. */
-  readonly diagnostics: () => Diagnostics | undefined;
-  /** Returns the client of the cluster's recorders, or undefined outside a cluster. */
-  readonly recording?: () => RecordingService | undefined;
+  /** Returns the API of a feature of this host's node, or undefined while no node runs. */
+  readonly running: <Api>(feature: Feature<Api>) => Api | undefined;
 }
 
 const STARTING = 'The weft agent is starting: try again in a moment';
@@ -126,6 +121,9 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
     return context.json({ message: STARTING }, 503, { 'retry-after': '1' });
   });
   const limit = limitBody(BODY_BYTES_MAX);
+  const featureRoutes = FEATURES.flatMap(
+    (one) => one.routes?.(() => agent.running(one), agent) ?? [],
+  );
   for (const prefix of ['', `/${VERSION_SEGMENT}`]) {
     app.get(`${prefix}/openapi.json`, async (context) => context.json(await agent.apiDocument()));
     app.post(`${prefix}/swarm/init`, limit, requireJson, async (context) => {
@@ -157,13 +155,7 @@ export function localApi(agent: LocalAgent, log: Log): Hono {
     app.post(`${prefix}/weft/dashboard`, async (context) =>
       context.json(await agent.dashboard(isFlagSet(context.req.query('rotate')))),
     );
-    app.route(`${prefix}/weft`, diagnosticsApi(agent.diagnostics));
-    app.route(
-      `${prefix}/weft`,
-      recorderApi(() => agent.recording?.()),
-    );
-    app.route(`${prefix}/weft`, doctorApi(agent));
-    app.route(prefix, attachmentApi(agent));
+    for (const routes of featureRoutes) app.route(prefix, routes);
   }
   app.all('*', async (context) => {
     const path = withoutVersion(context.req.path);

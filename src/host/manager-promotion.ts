@@ -7,6 +7,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { abortable } from '../core/abortable.ts';
 import type { Log } from '../core/capabilities.ts';
 import { invariant } from '../core/invariant.ts';
+import { ADDRESSES } from '../features/addresses/addresses-feature.ts';
+import { OUTLIERS } from '../features/outliers/outliers-feature.ts';
 import type { Underlay } from '../io/host-facts.ts';
 import { HttpError } from '../io/http-client.ts';
 import { portHolders } from '../io/linux/listeners.ts';
@@ -79,9 +81,10 @@ export function managerOptions(
     invitation: (signal) => untilInvited(required().requests, log, signal),
     onConditionChanged: () => member()?.node?.session.managerChanged(),
     recovery: () => member()?.recovery,
-    addressHolders: () => member()?.node?.addresses.holders() ?? [],
-    taskLogs: (taskId, options) => member()?.node?.taskLogs(taskId, options),
-    ejectionOf: (serviceId, taskId) => member()?.node?.outliers.board.find(serviceId, taskId),
+    addressHolders: () => member()?.node?.features.use(ADDRESSES).holders() ?? [],
+    taskLogs: (taskId, options) => member()?.node?.tasks.logs(taskId, options),
+    ejectionOf: (serviceId, taskId) =>
+      member()?.node?.features.use(OUTLIERS).board.find(serviceId, taskId),
     portHolders: async (ports) => await (member()?.node?.portHolders(ports) ?? portHolders(ports)),
   };
 }

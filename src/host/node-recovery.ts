@@ -129,7 +129,8 @@ export class NodeRecovery {
     // The recovered cluster may use other gossip keys. Peers must learn of the recovery by gossip
     // before this node switches keys.
     await node()?.peers.settled([]);
-    if (this.watch.followed === side && node()?.session.isOutdated === true) node()?.seek(managers);
+    if (this.watch.followed === side && node()?.session.isOutdated === true)
+      node()?.leader.seek(managers);
   }
 
   #announce(side: RecoveredSide): void {

@@ -25,7 +25,7 @@ export async function seekManagers(
   managers: readonly string[],
   isEnough: () => boolean = () => false,
 ): Promise<void> {
-  node.seek(managers);
+  node.leader.seek(managers);
   if (await waitFor(() => isReady(node) || isEnough(), TIMEOUT_MS)) return;
   throw new LocalApiError(
     503,

@@ -1,6 +1,7 @@
 import type { SwarmInfo, SystemInfo, SystemVersion } from '../core/docker-api.ts';
 import { formatIpPort } from '../core/net/ip.ts';
 import { formatPortRange } from '../core/net/port-ranges.ts';
+import { DIAGNOSTICS } from '../features/diagnostics/diagnostics-feature.ts';
 import { namesAddresses } from '../features/diagnostics/name-lookup.ts';
 import { SYSTEM_CLOCK, sha256 } from '../io/system.ts';
 import {
@@ -50,10 +51,10 @@ export async function nodeStatus(
       endpoints,
       services,
       flows,
-      mtuBytes: node.overlayMtuBytes,
+      mtuBytes: node.transport.innerMtuBytes,
       aead,
       offloads,
-      fastPath: node.diagnostics.fastPath(),
+      fastPath: node.features.use(DIAGNOSTICS).fastPath(),
       packets: node.dataPlane.counters.traffic(),
       drops: Object.fromEntries(drops),
     },
@@ -79,14 +80,14 @@ export function controlStatus(
       hostname,
       role: identity.role,
       advertiseAddress: identity.advertiseAddress,
-      ...(node.isAddressMissing ? { isAddressMissing: true } : {}),
+      ...(node.leader.isAddressMissing ? { isAddressMissing: true } : {}),
     },
     certificate: certificate && certificateStatus(certificate),
     manager: condition,
     cluster: {
       id: identity.clusterId,
       managers: node.assignments?.managers ?? identity.managers,
-      connected: node.manager !== undefined,
+      connected: node.leader.manager !== undefined,
       reason: node.session.failure,
     },
     absentNodes: manager?.absentNodes,
@@ -96,8 +97,7 @@ export function controlStatus(
     gossip: {
       members: node.peers.members().map(({ name, address, state }) => ({ name, address, state })),
     },
-    peers: node.diagnostics.peers(),
-    tasks: node.tasks.statuses().map(({ taskId, state, message, error, pid }) => ({
+    tasks: node.tasks.executor.statuses().map(({ taskId, state, message, error, pid }) => ({
       id: taskId,
       name: names.get(taskId) ?? taskId,
       state,
@@ -106,13 +106,12 @@ export function controlStatus(
       pid,
       closedPorts: closedPorts.get(taskId),
     })),
-    labelled: [...(node.dockerIntegration?.labelled ?? []), ...node.attachments.members.status],
-    floatingAddresses: node.addresses.status(),
+    labelled: node.features.labelled.flatMap(({ status }) => status),
     portConflicts: node.publishedPorts.conflicts,
     networkConflicts: node.publishedPorts.networkConflicts,
     names: node.names === undefined ? undefined : namesAddresses(node.names),
   };
-  return status;
+  return Object.assign(status, ...node.features.all.map((one) => one.status?.()));
 }
 
 /**
@@ -158,7 +157,7 @@ function pathStatus({ paths }: Node): StatusFacts['paths'] {
 
 /** Returns the state of the encrypted sessions with peers. */
 function sessionStatus(node: Node): readonly Readonly<Record<string, unknown>>[] {
-  return node.encryption.status().map(({ peerId, endpoint, state, sessionAgeMs }) => ({
+  return node.transport.encryption.status().map(({ peerId, endpoint, state, sessionAgeMs }) => ({
     node: peerId,
     address: formatIpPort(endpoint.address, endpoint.port),
     state,
@@ -174,7 +173,7 @@ export function nodeInfo(
   node: Node | undefined,
   isLocked: boolean,
 ): SystemInfo {
-  const statuses = node?.tasks.statuses() ?? [];
+  const statuses = node?.tasks.executor.statuses() ?? [];
   return infoObject(host, {
     version,
     id: identity?.nodeId ?? '',

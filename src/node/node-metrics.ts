@@ -1,9 +1,7 @@
 import { formatIp } from '../core/net/ip.ts';
 import type { TrafficCounter } from '../dataplane/counters.ts';
-import { addAddressMetrics } from '../features/addresses/address-metrics.ts';
-import type { PeerReport } from '../features/diagnostics/peer-report.ts';
-import { addMulticastMetrics } from '../features/multicast/multicast-metrics.ts';
 import type { Metrics, Sample } from '../io/metrics.ts';
+import { addNamesMetrics } from './names/names-metrics.ts';
 import type { Node } from './node.ts';
 import type { PathReport } from './underlay/path-monitor.ts';
 
@@ -14,28 +12,19 @@ export function addNodeMetrics(metrics: Metrics, node: () => Node | undefined): 
   addDropMetrics(metrics, node);
   addOffloadMetrics(metrics, node);
   addTableMetrics(metrics, node);
-  addPeerMetrics(metrics, node);
   addGossipMetrics(metrics, node);
   addGossipKeyMetrics(metrics, node);
   addConvergenceMetrics(metrics, node);
   addApplyMetrics(metrics, node);
   addEncryptionMetrics(metrics, node);
   addPathMetrics(metrics, node);
-  addAddressMetrics(metrics, () => node()?.addresses);
-  addMulticastMetrics(metrics, node);
+  addNamesMetrics(metrics, () => node()?.names);
   metrics.add({
     name: 'weft_tasks',
     kind: 'gauge',
     help: 'Tasks on this node, by their state.',
     labels: ['state'],
-    read: () => countBy(node()?.tasks.statuses() ?? [], ({ state }) => ({ state })),
-  });
-  metrics.add({
-    name: 'weft_cni_attachments',
-    kind: 'gauge',
-    help: 'Interfaces that the CNI plugin has added to containers on this node.',
-    labels: [],
-    read: () => [{ labels: {}, value: node()?.attachments.list().length ?? 0 }],
+    read: () => countBy(node()?.tasks.executor.statuses() ?? [], ({ state }) => ({ state })),
   });
   metrics.add({
     name: 'weft_published_port_conflicts',
@@ -118,7 +107,10 @@ function addDropMetrics(metrics: Metrics, node: () => Node | undefined): void {
     help: 'Flows that a traffic rule refused or ended (enforced), or would refuse (trial).',
     labels: ['rule', 'mode'],
     read: () =>
-      (node()?.rules.refusals() ?? []).map(({ count, ...labels }) => ({ labels, value: count })),
+      (node()?.tables.rules.refusals() ?? []).map(({ count, ...labels }) => ({
+        labels,
+        value: count,
+      })),
   });
   metrics.addValue({
     name: 'weft_untracked_packets_total',
@@ -201,32 +193,6 @@ function addTableMetrics(metrics: Metrics, node: () => Node | undefined): void {
   });
 }
 
-function addPeerMetrics(metrics: Metrics, node: () => Node | undefined): void {
-  const add = (name: string, help: string, value: (peer: PeerReport) => number): void =>
-    metrics.add({
-      name,
-      kind: 'counter',
-      help,
-      labels: ['node', 'vtep'],
-      read: () =>
-        (node()?.diagnostics.peers() ?? []).map((peer) => ({
-          labels: { node: peer.id, vtep: peer.address },
-          value: value(peer),
-        })),
-    });
-  const dropped = 'that were dropped.';
-  add('weft_peer_rx_datagrams_total', 'Datagrams from another node.', (peer) => peer.datagrams.in);
-  add('weft_peer_rx_bytes_total', 'Bytes of datagrams from another node.', (peer) => peer.bytes.in);
-  add(
-    'weft_peer_rx_drops_total',
-    `Datagrams from another node ${dropped}`,
-    (peer) => peer.drops.in,
-  );
-  add('weft_peer_tx_datagrams_total', 'Datagrams to another node.', (peer) => peer.datagrams.out);
-  add('weft_peer_tx_bytes_total', 'Bytes of datagrams to another node.', (peer) => peer.bytes.out);
-  add('weft_peer_tx_drops_total', `Frames for another node ${dropped}`, (peer) => peer.drops.out);
-}
-
 function addGossipMetrics(metrics: Metrics, node: () => Node | undefined): void {
   metrics.add({
     name: 'weft_members',
@@ -294,7 +260,7 @@ function addGossipKeyMetrics(metrics: Metrics, node: () => Node | undefined): vo
     labels: [],
     read: () => {
       const current = node();
-      return current === undefined ? [] : [{ labels: {}, value: current.gossipKeys.count }];
+      return current === undefined ? [] : [{ labels: {}, value: current.gossip.keys.count }];
     },
   });
 }
@@ -341,7 +307,7 @@ function addPathMetrics(metrics: Metrics, node: () => Node | undefined): void {
     name: 'weft_overlay_mtu_bytes',
     kind,
     help: 'MTU of the tasks of this node on unencrypted networks.',
-    read: () => node()?.overlayMtuBytes,
+    read: () => node()?.transport.innerMtuBytes,
   });
   metrics.add({
     name: 'weft_peer_fast_path_state',
@@ -363,7 +329,7 @@ function addEncryptionMetrics(metrics: Metrics, node: () => Node | undefined): v
     help: 'Age of the encrypted session with another node.',
     labels: ['node', 'vtep'],
     read: () => {
-      const channels = node()?.encryption.status() ?? [];
+      const channels = node()?.transport.encryption.status() ?? [];
       return channels.flatMap(({ peerId, endpoint, sessionAgeMs }) => {
         if (sessionAgeMs === undefined) return [];
         const labels = { node: peerId, vtep: formatIp(endpoint.address) };
@@ -376,7 +342,7 @@ function addEncryptionMetrics(metrics: Metrics, node: () => Node | undefined): v
     kind: 'counter',
     help: 'Handshake messages of encrypted networks that were dropped, by reason.',
     labels: ['reason'],
-    read: () => byName(node()?.encryption.drops() ?? {}, 'reason'),
+    read: () => byName(node()?.transport.encryption.drops() ?? {}, 'reason'),
   });
 }
 

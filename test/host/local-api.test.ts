@@ -50,7 +50,7 @@ function fakeAgent(
     info: () => ({}),
     version: () => ({}),
     status: async () => ({}),
-    diagnostics: () => undefined,
+    running: () => undefined,
     ...more,
   };
   // These tests do not use the routes that need the missing fields.

@@ -1,6 +1,7 @@
 // Compatibility with the state directories of earlier releases, which
 // `test/releases/record-state.ts` recorded. Every directory must open, and the API must return the
 // recorded objects.
+
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -25,6 +26,7 @@ import { AddressLeases, type AddressLeasesDeps } from '../../src/node/session/ad
 import { TaskStore } from '../../src/runtime/task-store.ts';
 import { FIRST_RELEASE, RELEASES, unpackFixture } from '../releases/release.ts';
 import { FAKE_CERTIFICATES } from '../support/manager/fake-certificates.ts';
+import { timerScope } from '../support/scopes.ts';
 import { dropAddedValues, dropHolders, dropOmittedValues } from './recorded-objects.ts';
 
 /** Backup passphrase that `test/releases/record-state.ts` uses. */
@@ -113,7 +115,10 @@ async function sameAttachments(t: Test, folder: string): Promise<void> {
   const recorded: Attachment[] = JSON.parse(readFileSync(`${folder}/attachments.json`, 'utf8'));
   t.equal(recorded.length, 2, 'there are attachments');
   // Reading the files needs no other dependency.
-  const attachments = new CniAttachments({} as CniAttachmentsDeps, `${folder}/run`);
+  const attachments = new CniAttachments(
+    { scope: timerScope() } as CniAttachmentsDeps,
+    `${folder}/run`,
+  );
   const file = `${folder}/state/address-leases.json`;
   const leases = new AddressLeases({ file } as AddressLeasesDeps);
   await Promise.all([attachments.loadSaved(), leases.loadSaved()]);

@@ -1,10 +1,10 @@
 import { setImmediate as endOfTurn } from 'node:timers/promises';
 import { Hono } from 'hono';
 import { z } from 'zod';
-import type { Clock, Log } from '../../core/capabilities.ts';
 import { AddressWords } from '../../core/net/address-words.ts';
 import { formatIp, type Ip, isIpAddress, isIpv6, parseIp } from '../../core/net/ip.ts';
 import { ETHERNET_HEADER_BYTES, PROTO_TCP, TCP_ACK } from '../../core/net/packet.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { DataPlaneCommand } from '../../dataplane/commands.ts';
 import { sendIpPackets } from '../../io/linux/raw-ip.ts';
 import {
@@ -14,7 +14,6 @@ import {
   type TrackedFlow,
 } from '../../io/routing/conntrack.ts';
 import { mapConcurrently } from '../../node/common/map-concurrently.ts';
-import { pause } from '../../node/common/pause.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import { portsAt } from '../../node/host-network/floating-ports.ts';
@@ -54,15 +53,13 @@ const connectionsSchema = z.array(z.tuple([ipText, port, ipText, port])).max(CON
 type Connection = z.infer<typeof connectionsSchema>[number];
 
 export interface MovedConnectionsDeps {
-  readonly clock: Clock;
-  readonly log: Log;
+  readonly scope: Scope;
   readonly queries: Pick<NodeQueries, 'serve' | 'json'>;
   readonly known: Pick<AssignmentCache, 'current'>;
   readonly view: Pick<EndpointIndex, 'ofService'>;
   readonly flowTable: FlowTableReader;
   readonly holds: (address: string) => boolean;
   readonly apply: (commands: readonly DataPlaneCommand[]) => Promise<void>;
-  readonly signal: AbortSignal;
 }
 
 /** Floating address and published port that lead to a port of a backend. */
@@ -94,7 +91,7 @@ export class MovedConnections {
 
   constructor(deps: MovedConnectionsDeps) {
     this.#deps = deps;
-    this.#pacer = new ProbePacer({ ...deps, pause, send: sendIpPackets });
+    this.#pacer = new ProbePacer(deps.scope, sendIpPackets);
     const routes: QueryRoutes = new Hono();
     routes.post('/connections', async (context) => {
       const request = requestSchema.safeParse(await context.req.json().catch(() => undefined));
@@ -110,7 +107,8 @@ export class MovedConnections {
    * @param from - Nodes that held the addresses before.
    */
   async recover(addresses: readonly string[], from: readonly string[]): Promise<void> {
-    const { known, log, signal } = this.#deps;
+    const { known, scope } = this.#deps;
+    const { log, signal } = scope;
     const failed = (error: unknown): void => {
       if (!signal.aborted) log.warn({ error: String(error) }, 'cannot recover moved connections');
     };
@@ -123,7 +121,7 @@ export class MovedConnections {
     for (const address of addresses) this.#latest.set(address, budget);
     const own = (): string[] => addresses.filter((address) => this.#latest.get(address) === budget);
     for (const pauseMs of PAUSES_MS) {
-      await pause(pauseMs, signal);
+      await scope.pause(pauseMs);
       if (signal.aborted) return;
       await this.#probeClients(own().filter(this.#deps.holds), vteps, budget).catch(failed);
       if (budget.left > 0) continue;
@@ -141,8 +139,9 @@ export class MovedConnections {
    * does not hold. The node would never see these connections end. Logs any failure.
    */
   async forget(addresses: readonly string[]): Promise<void> {
-    const { holds, log, signal } = this.#deps;
-    await pause(FORGET_MS, signal);
+    const { holds, scope } = this.#deps;
+    const { log, signal } = scope;
+    await scope.pause(FORGET_MS);
     const left = addresses.filter((address) => !holds(address));
     if (signal.aborted || left.length === 0) return;
     await forgetTcpFlows(new Set(left.map(parseIp)), async (flows) => {
@@ -159,9 +158,9 @@ export class MovedConnections {
 
   /** Has the data plane end flows from the host. Returns the names of all such flows that remain. */
   async #endFlows(ends: readonly FlowEnds[]): Promise<ReadonlySet<string>> {
-    const { apply, signal } = this.#deps;
+    const { apply, scope } = this.#deps;
     for (let start = 0; start < ends.length; start += CONNECTIONS_PER_TURN) {
-      signal.throwIfAborted();
+      scope.signal.throwIfAborted();
       await apply([
         { kind: 'endHostFlows', flows: ends.slice(start, start + CONNECTIONS_PER_TURN) },
       ]);
@@ -178,9 +177,9 @@ export class MovedConnections {
     vteps: readonly string[],
     budget: ProbeBudget,
   ): Promise<void> {
-    const { queries, signal } = this.#deps;
+    const { queries, scope } = this.#deps;
     const { nodes, fronts } = this.#backendsOf(addresses);
-    const options = { body: { vteps }, timeoutMs: QUERY_TIMEOUT_MS, signal };
+    const options = { body: { vteps }, timeoutMs: QUERY_TIMEOUT_MS, signal: scope.signal };
     await mapConcurrently([...nodes], QUERIES_MAX, async (node) => {
       const connections = await queries
         .json(node, `${QUERY_PREFIX}/connections`, connectionsSchema, options)
@@ -235,10 +234,10 @@ export class MovedConnections {
   }
 
   async *#flows(isWanted: (key: FlowKey, flow: Flow) => boolean): AsyncGenerator<FlowRecord> {
-    const { flowTable, clock } = this.#deps;
+    const { flowTable, scope } = this.#deps;
     for (let first = 0; first < flowTable.capacity; first += SLOTS_PER_TURN) {
       await endOfTurn();
-      yield* flowTable.select(first, first + SLOTS_PER_TURN, clock.epochMs(), isWanted);
+      yield* flowTable.select(first, first + SLOTS_PER_TURN, scope.clock.epochMs(), isWanted);
     }
   }
 }

@@ -1,12 +1,10 @@
 import { EventEmitter, once } from 'node:events';
-import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import type { PeerAddress } from '../../gossip/peer-address.ts';
 import { MANAGER_PORT, splitHostPort } from '../../io/manager-client.ts';
 import { KernelChanges } from '../../io/routing/kernel-changes.ts';
-import type { StepFailed } from '../../node/common/shared-deps.ts';
-import { ADDRESSES_KEY } from '../../node/gossip/announcements.ts';
 import type { ClusterGossip } from '../../node/gossip/cluster-gossip.ts';
 import { type AddressHolder, vacancyWarnings } from '../../protocol/address-holders.ts';
 import type { AssignmentSet } from '../../protocol/session-protocol.ts';
@@ -17,6 +15,8 @@ import { MovedConnections, type MovedConnectionsDeps } from './moved-connections
 import { macBytes } from './neighbor-frames.ts';
 import { NONCE_BYTES, TICK_MS } from './peer-liveness.ts';
 
+/** Key under which a node announces the addresses that it holds or could hold. */
+const ADDRESSES_KEY = 'addresses';
 /** First byte of a liveness check and of its answer. A nonce follows. */
 const CHECK = 1;
 const ANSWER = 2;
@@ -35,7 +35,6 @@ export interface NodeAddressesDeps extends Omit<MovedConnectionsDeps, 'holds' | 
   readonly peers: ClusterGossip;
   /** Returns the floating addresses whose traffic this host can forward. */
   readonly forwarded: () => readonly string[];
-  readonly failed: StepFailed;
 }
 
 /** State of a floating address, as this node sees it. */
@@ -58,8 +57,8 @@ export class NodeAddresses {
   readonly #connections: MovedConnections;
   readonly #events = new EventEmitter<{ released: [] }>();
   #assigned: Pick<AssignmentSet, 'addresses' | 'managers' | 'nodes'> | undefined;
-  /** Ends the ticks and the watches of the kernel. Undefined while there are no addresses. */
-  #stopTicks: (() => void) | undefined;
+  /** Owner of the ticks and the watch of the kernel. Undefined while there are no addresses. */
+  #ticking: Scope | undefined;
   /** Addresses that the links were last set up for, as JSON. Undefined after a change on the host. */
   #followed: string | undefined;
   #following: Promise<void> | undefined;
@@ -77,13 +76,15 @@ export class NodeAddresses {
     this.#deps = deps;
     this.#election = election;
     this.#links = new AddressLinks({
-      log: deps.log,
+      log: deps.scope.log,
       holds,
       contested,
       searched: (address) => election.searched(address),
       echoed: (nonce) => election.echoed(nonce),
     });
     this.#connections = new MovedConnections({ ...deps, view: deps.peers.view, holds });
+    deps.peers.watch(ADDRESSES_KEY, (node, offer) => this.#offerChanged(node, offer));
+    deps.peers.onDirect = (message, from) => this.#receive(message, from);
   }
 
   /** Returns the holder of each address, or the reason why the address has none. */
@@ -111,28 +112,28 @@ export class NodeAddresses {
   /** Follows the assignments. Call this method after the ports have been published. */
   assign({ addresses = [], managers, nodes }: AssignmentSet): void {
     const before = this.#assigned;
-    if (this.#isStopping || (addresses.length === 0 && this.#stopTicks === undefined)) return;
+    if (this.#isStopping || (addresses.length === 0 && this.#ticking === undefined)) return;
     const isSame = addresses === before?.addresses && nodes === before.nodes;
-    if (isSame && managers.join() === before.managers.join() && this.#stopTicks) return;
+    if (isSame && managers.join() === before.managers.join() && this.#ticking) return;
     if (before === undefined) this.#inherited = new Set(addresses.map(({ address }) => address));
     this.#assigned = { addresses, managers, nodes };
     const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
     const managerIds = nodes.filter(({ address }) => hosts.includes(address)).map(({ id }) => id);
     this.#election.assign(addresses, managerIds);
     this.#perform(this.#election.decide());
-    if (addresses.length > 0) this.#stopTicks ??= this.#startTicks();
+    if (addresses.length > 0) this.#ticking ??= this.#startTicks();
     else void this.#end();
   }
 
   /** Takes a peer's offer from gossip. `offer` is undefined if the peer has none, or is dead. */
-  offerChanged(node: string, offer: Json | undefined): void {
+  #offerChanged(node: string, offer: Json | undefined): void {
     this.#election.offers.set(node, offer);
-    if (this.#stopTicks === undefined || this.#isDecisionDue) return;
+    if (this.#ticking === undefined || this.#isDecisionDue) return;
     this.#isDecisionDue = true;
     setImmediate(() => {
       this.#isDecisionDue = false;
       this.recount();
-      if (this.#stopTicks !== undefined) this.#perform(this.#election.decide());
+      if (this.#ticking !== undefined) this.#perform(this.#election.decide());
     });
   }
 
@@ -142,8 +143,8 @@ export class NodeAddresses {
   }
 
   /** Answers a peer's check or query, or takes an answer. Older agents ignore queries. */
-  receive(message: Uint8Array, from: PeerAddress): void {
-    if (this.#stopTicks === undefined || message.length < 1 + NONCE_BYTES) return;
+  #receive(message: Uint8Array, from: PeerAddress): void {
+    if (this.#ticking === undefined || message.length < 1 + NONCE_BYTES) return;
     const [kind] = message;
     const [nonce, rest] = [message.subarray(1, 1 + NONCE_BYTES), message.subarray(1 + NONCE_BYTES)];
     const answer = (...bytes: number[]) =>
@@ -162,37 +163,37 @@ export class NodeAddresses {
   }
 
   /** Hands all addresses over, which takes at most a few seconds. Gossip must still run. */
-  async close(): Promise<void> {
+  async handOver(): Promise<void> {
     const hasHeld = this.#election.held.length > 0;
     this.#isStopping = true;
     this.#localChanged();
     while (this.#election.held.length > 0) await once(this.#events, 'released');
     if (hasHeld && this.holders().some(({ reason }) => reason !== 'no-node'))
-      await delay(LINGER_MS);
+      await this.#deps.scope.pause(LINGER_MS);
     await this.#end();
   }
 
-  #startTicks(): () => void {
-    const { clock, log } = this.#deps;
-    const changes = KernelChanges.open(log);
-    let lastMs = clock.nowMs();
-    const timer = setInterval(() => {
-      if (clock.nowMs() - lastMs > ASLEEP_MS) this.#election.woke();
-      lastMs = clock.nowMs();
+  #startTicks(): Scope {
+    const scope = this.#deps.scope.child();
+    const changes = scope.own(KernelChanges.open(scope.log));
+    let lastMs = scope.clock.nowMs();
+    const tick = (): number => {
+      if (scope.clock.nowMs() - lastMs > ASLEEP_MS) this.#election.woke();
+      lastMs = scope.clock.nowMs();
       if (changes.take().has('route')) this.#followed = undefined;
       this.#tick();
-    }, TICK_MS);
-    return () => {
-      clearInterval(timer);
-      changes.close();
+      return TICK_MS;
     };
+    // The election counts time in ticks, so a failed tick must not delay the next one.
+    scope.loop('floating addresses', tick, [TICK_MS, TICK_MS]).wake(TICK_MS);
+    return scope;
   }
 
   async #end(): Promise<void> {
-    this.#stopTicks?.();
-    this.#stopTicks = undefined;
+    void this.#ticking?.close();
+    this.#ticking = undefined;
     await this.#following;
-    if (this.#stopTicks === undefined) await this.#follow([]);
+    if (this.#ticking === undefined) await this.#follow([]);
   }
 
   #tick(): void {
@@ -213,7 +214,7 @@ export class NodeAddresses {
     const dead = [...this.#links.places].filter(([address]) => this.#election.isLinkDead(address));
     const devices = [...new Set(dead.map(([, { device }]) => device))];
     for (const device of devices.filter((one) => !this.#deadDevices.includes(one))) {
-      this.#deps.log.warn({ device }, 'the link of a floating address is dead');
+      this.#deps.scope.log.warn({ device }, 'the link of a floating address is dead');
     }
     this.#deadDevices = devices;
   }
@@ -234,7 +235,7 @@ export class NodeAddresses {
       .then(() => this.#localChanged())
       .catch((error: unknown) => {
         this.#followed = undefined;
-        this.#deps.failed(error, 'floating addresses');
+        this.#deps.scope.failed('floating addresses', error);
       })
       .finally(() => {
         this.#following = undefined;
@@ -253,7 +254,8 @@ export class NodeAddresses {
   }
 
   #perform(effects: readonly ElectionEffect[]): void {
-    const { log, peers } = this.#deps;
+    const { peers } = this.#deps;
+    const { log } = this.#deps.scope;
     for (const effect of effects) {
       if (effect.kind === 'check') this.#ask(effect.node, CHECK, ...effect.nonce);
       else if (effect.kind === 'query') {

@@ -1,8 +1,8 @@
 import { portRanges } from '../../core/net/port-ranges.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import type { DiscoveredMembership } from '../../docker/container-labels.ts';
 import { type ServingState, whyWaiting } from '../../docker/label-placement.ts';
 import { listeningPortsIn } from '../../io/linux/listeners.ts';
-import { pause } from '../../node/common/pause.ts';
 import type { EndpointPorts } from '../../node/tasks/endpoint-ports.ts';
 import type {
   DiscoveredContainer,
@@ -36,8 +36,7 @@ export interface AttachmentMembersDeps {
   /** Saves the attachments after a member has listened for the first time. */
   readonly save: () => Promise<void>;
   readonly probeFailed: (record: AttachmentRecord, error: unknown) => void;
-  /** Signal that ends the checks of the listeners. */
-  readonly closed: AbortSignal;
+  readonly scope: Scope;
 }
 
 interface Member {
@@ -59,10 +58,11 @@ export class AttachmentMembers {
   /** Manager's reasons for rejecting labels. The list is BOUNDED by the manager's response. */
   #refusals: readonly LabelRefusal[] = [];
   #reported = '[]';
-  #watching: Promise<void> | undefined;
+  readonly #probes: Loop;
 
   constructor(deps: AttachmentMembersDeps) {
     this.#deps = deps;
+    this.#probes = deps.scope.loop('listeners of attachments', () => this.#probeAll());
   }
 
   /** Makes an open attachment a member, if its labels name a service. */
@@ -73,7 +73,7 @@ export class AttachmentMembers {
     this.#members.set(record.id, member);
     if (membership.ports.length > 0) {
       await this.#probe(member, netnsPath);
-      this.#watching ??= this.#watch();
+      this.#probes.wake(probeIntervalMs(this.#probed().length));
     }
     this.update();
   }
@@ -84,22 +84,17 @@ export class AttachmentMembers {
     this.update();
   }
 
-  /** Waits for the last check of the listeners. Call this method after the signal `closed`. */
-  async whenClosed(): Promise<void> {
-    await this.#watching;
+  #probed(): Member[] {
+    return [...this.#members.values()].filter(({ membership }) => membership.ports.length > 0);
   }
 
-  /** Checks the listeners periodically while any member has ports. */
-  async #watch(): Promise<void> {
-    const { closed, probeFailed } = this.#deps;
-    const probed = () => [...this.#members.values()].filter((one) => one.membership.ports.length);
-    do {
-      await pause(probeIntervalMs(probed().length), closed);
-      for (const member of closed.aborted ? [] : probed()) {
-        await this.#follow(member).catch((error: unknown) => probeFailed(member.record, error));
-      }
-    } while (probed().length > 0 && !closed.aborted);
-    this.#watching = undefined;
+  async #probeAll(): Promise<number | undefined> {
+    const { probeFailed } = this.#deps;
+    for (const member of this.#probed()) {
+      await this.#follow(member).catch((error: unknown) => probeFailed(member.record, error));
+    }
+    const { length } = this.#probed();
+    return length > 0 ? probeIntervalMs(length) : undefined;
   }
 
   async #follow(member: Member): Promise<void> {

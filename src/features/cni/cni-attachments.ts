@@ -6,14 +6,14 @@ import type {
   AttachRequest,
   PruneRequest,
 } from '../../cni/attachment-protocol.ts';
-import type { Log, Random } from '../../core/capabilities.ts';
+import type { Random } from '../../core/capabilities.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import { Serial } from '../../core/serial.ts';
 import { netnsIdOf, type OpenNetns, openNetns } from '../../io/linux/foreign-netns.ts';
 import { canHaveIpv6 } from '../../io/linux/netns.ts';
 import { OWN_NETNS } from '../../io/linux/tap-opener.ts';
 import { SavedValue } from '../../io/versioned-file.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
-import { pause } from '../../node/common/pause.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import { nameOf, PortTakenError, type TaskPort } from '../../node/forwarding/task-ports.ts';
 import type { PortPublisher } from '../../node/host-network/port-publisher.ts';
@@ -40,7 +40,7 @@ const WATCH_INTERVAL_MS = 1_000;
 const ID_BYTES = 12;
 
 export interface CniAttachmentsDeps extends NetworkSources {
-  readonly log: Log;
+  readonly scope: Scope;
   readonly random: Random;
   readonly known: Pick<AssignmentCache, 'networks' | 'network' | 'services'>;
   readonly leases: Pick<AddressLeases, 'take' | 'name' | 'find' | 'giveBack' | 'keepOnly'>;
@@ -80,21 +80,26 @@ export class CniAttachments {
   readonly #networkIds = new Set<string>();
   /** Last queued operation of each container. The map is BOUNDED by the pending requests. */
   readonly #turns = new Map<string, Serial>();
-  readonly #closed = new AbortController();
-  #watching: Promise<void> | undefined;
+  /** Checks the attachments periodically while there are any. */
+  readonly #checks: Loop;
 
   /** @param runDir - Directory for the saved attachments, which are useless after a reboot. */
   constructor(deps: CniAttachmentsDeps, runDir: string) {
-    const { ports, known, reported } = deps;
+    const { scope, ports, known, reported } = deps;
     this.#deps = deps;
-    this.#interfaces = new AttachmentInterfaces({ ports, log: deps.log });
+    this.#interfaces = new AttachmentInterfaces({ ports, log: scope.log });
     this.members = new AttachmentMembers({
       ports,
       reported,
       services: () => known.services,
       save: () => this.#file.save(),
       probeFailed: (record, error) => this.#warn(record, 'probe')(error),
-      closed: this.#closed.signal,
+      scope,
+    });
+    scope.defer(() => Promise.all([...this.#turns.values()].map(({ idle }) => idle)));
+    this.#checks = scope.loop('CNI attachments', async () => {
+      await this.#removeGone();
+      return this.#records.size > 0 ? WATCH_INTERVAL_MS : undefined;
     });
     this.#file = new SavedValue(`${runDir}/attachments.json`, () => ({
       attachments: [...this.#records.values()],
@@ -109,7 +114,7 @@ export class CniAttachments {
 
   /** True once the node stops or leaves. Operations then fail. */
   get isClosed(): boolean {
-    return this.#closed.signal.aborted;
+    return this.#deps.scope.isClosed;
   }
 
   /**
@@ -152,7 +157,7 @@ export class CniAttachments {
 
   /** Starts watching the restored attachments. Call this method once the node forwards packets. */
   start(): void {
-    this.#watch();
+    this.#checks.wake();
   }
 
   /** Updates the memberships after the leader sends new assignments. */
@@ -254,7 +259,7 @@ export class CniAttachments {
       await this.#remove(record).catch(this.#warn(record, 'remove'));
       throw error instanceof PortTakenError ? new LocalApiError(409, error.message) : error;
     }
-    this.#deps.log.info(fieldsOf(record), 'container attached');
+    this.#deps.scope.log.info(fieldsOf(record), 'container attached');
     return record;
   }
 
@@ -272,7 +277,7 @@ export class CniAttachments {
     const hasNames = names !== undefined;
     const record = { id, request, netnsId: netns.id, network, mtuBytes, hasNames, ...lease };
     this.#records.set(id, record);
-    this.#watch();
+    this.#checks.wake(WATCH_INTERVAL_MS);
     return record;
   }
 
@@ -346,17 +351,9 @@ export class CniAttachments {
     return stale.map(describeAttachment);
   }
 
-  /** Stops watching, and waits for the operations in progress. Leaves the attachments in place. */
-  async close(): Promise<void> {
-    this.#closed.abort();
-    await this.#watching;
-    await Promise.all([...this.#turns.values()].map(({ idle }) => idle));
-    await this.members.whenClosed();
-  }
-
   /** Removes all attachments, because this host leaves its cluster. */
   async removeAll(): Promise<void> {
-    await this.close();
+    await this.#deps.scope.close();
     const records = [...this.#records.values()];
     await Promise.all(records.map((one) => this.#remove(one).catch(this.#warn(one, 'remove'))));
     await this.#file.remove();
@@ -365,7 +362,7 @@ export class CniAttachments {
   /** Removes an attachment. The record goes last, so a restarted agent can complete the removal. */
   async #remove(record: AttachmentRecord): Promise<void> {
     const { id, network, address, netnsId } = record;
-    const { hostPorts, leases, log } = this.#deps;
+    const { hostPorts, leases, scope } = this.#deps;
     if (!this.#records.has(id)) return;
     this.#broken.add(id);
     this.members.remove(record);
@@ -380,7 +377,7 @@ export class CniAttachments {
     } finally {
       if (this.#hasLease(record)) await leases.giveBack(network.id, address);
     }
-    if (record.index !== undefined) log.info(fieldsOf(record), 'container detached');
+    if (record.index !== undefined) scope.log.info(fieldsOf(record), 'container detached');
   }
 
   async #removeInTurn(record: AttachmentRecord): Promise<void> {
@@ -398,19 +395,6 @@ export class CniAttachments {
     };
     const records = [...this.#records.values()];
     await Promise.all(records.map((one) => removeIfGone(one).catch(this.#warn(one, 'remove'))));
-  }
-
-  /** Checks the attachments periodically while there are any. */
-  #watch(): void {
-    const watch = async (): Promise<void> => {
-      await this.#removeGone();
-      while (this.#records.size > 0 && !this.isClosed) {
-        await pause(WATCH_INTERVAL_MS, this.#closed.signal);
-        if (!this.isClosed) await this.#removeGone();
-      }
-      this.#watching = undefined;
-    };
-    this.#watching ??= watch();
   }
 
   /** Returns the working attachments, optionally those of one namespace. */
@@ -452,7 +436,7 @@ export class CniAttachments {
   #warn(record: AttachmentRecord, step: string): (error: unknown) => void {
     return (error) => {
       const fields = { ...fieldsOf(record), step, error: String(error) };
-      this.#deps.log.warn(fields, 'cannot maintain an attachment');
+      this.#deps.scope.log.warn(fields, 'cannot maintain an attachment');
     };
   }
 }

@@ -1,8 +1,8 @@
-import type { Log } from '../../core/capabilities.ts';
+import { abortable } from '../../core/abortable.ts';
 import { DEVICES_MAX, gpuIdOf, hasGpu } from '../../core/options/host-config-devices.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import { isDevicePath, readNvidiaGpus } from '../../io/docker/engine-devices.ts';
 import { enginePid, pathInEngine } from '../../io/docker/engine-process.ts';
-import { pause } from '../../node/common/pause.ts';
 import type { HostEngine } from '../../node/common/shared-deps.ts';
 import type { NodeDescription, ServiceAssignment } from '../../protocol/session-protocol.ts';
 
@@ -10,7 +10,7 @@ import type { NodeDescription, ServiceAssignment } from '../../protocol/session-
 const CHECK_INTERVAL_MS = 3_000;
 
 export interface DeviceWatchDeps {
-  readonly log: Log;
+  readonly scope: Scope;
   readonly engine: HostEngine;
   readonly services: () => Iterable<ServiceAssignment>;
   /** Called when the result of {@link DeviceWatch.describe} changes. */
@@ -26,11 +26,11 @@ export class DeviceWatch {
   /** Names of the devices to look for. The list is BOUNDED by {@link DEVICES_MAX}. */
   #wanted: readonly string[] = [];
   #found: Readonly<Record<string, boolean>> = {};
-  #stop = new AbortController();
-  #isClosed = false;
+  readonly #checks: Loop;
 
   constructor(deps: DeviceWatchDeps) {
     this.#deps = deps;
+    this.#checks = deps.scope.loop('devices', () => this.#check());
   }
 
   /** Adds the checked devices to a node description. */
@@ -42,36 +42,30 @@ export class DeviceWatch {
   update(): void {
     const named = new Set([...this.#deps.services()].flatMap(({ devices = [] }) => devices));
     const wanted = [...named].slice(0, DEVICES_MAX).sort();
-    if (this.#isClosed || JSON.stringify(wanted) === JSON.stringify(this.#wanted)) return;
+    if (JSON.stringify(wanted) === JSON.stringify(this.#wanted)) return;
     if (named.size > DEVICES_MAX) {
-      this.#deps.log.warn(
+      this.#deps.scope.log.warn(
         { named: named.size, checked: DEVICES_MAX },
         'services name too many devices',
       );
     }
     this.#wanted = wanted;
-    this.#stop.abort();
-    this.#stop = new AbortController();
     if (wanted.length === 0) this.#set({});
-    else void this.#watch(wanted, this.#stop.signal);
+    else this.#checks.wake();
   }
 
-  close(): void {
-    this.#isClosed = true;
-    this.#stop.abort();
-  }
-
-  async #watch(wanted: readonly string[], signal: AbortSignal): Promise<void> {
-    while (!signal.aborted) {
-      try {
-        const found = await this.#find(wanted);
-        if (!signal.aborted) this.#set(found);
-      } catch (error) {
-        // The last result stays valid: a node gets no containers while its engine is unreachable.
-        this.#deps.log.debug({ error: String(error) }, 'cannot look for devices');
-      }
-      await pause(CHECK_INTERVAL_MS, signal);
+  async #check(): Promise<number | undefined> {
+    const { log, signal } = this.#deps.scope;
+    const wanted = this.#wanted;
+    if (wanted.length === 0) return undefined;
+    try {
+      const found = await abortable(this.#find(wanted), signal);
+      if (wanted === this.#wanted) this.#set(found);
+    } catch (error) {
+      // The last result stays valid: a node gets no containers while its engine is unreachable.
+      log.debug({ error: String(error) }, 'cannot look for devices');
     }
+    return CHECK_INTERVAL_MS;
   }
 
   /** Looks for devices as the engine sees them. The engine may have its own mount namespace. */

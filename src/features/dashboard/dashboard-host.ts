@@ -1,6 +1,6 @@
 import type { Clock, Log } from '../../core/capabilities.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
-import type { ManagerHost } from '../../host/manager/manager-host.ts';
+import type { Manager } from '../../manager/manager.ts';
 import type { Identity } from '../../node/files/identity.ts';
 import type { ClusterGossip } from '../../node/gossip/cluster-gossip.ts';
 import type { NodeQueries } from '../../node/queries/node-queries.ts';
@@ -39,7 +39,12 @@ export interface DashboardHost {
   readonly membership: {
     readonly identity: Pick<Identity, 'nodeId' | 'role' | 'advertiseAddress'> | undefined;
     readonly node: DashboardNode | undefined;
-    readonly manager: Pick<ManagerHost, 'api' | 'leader'> | undefined;
+    readonly manager:
+      | {
+          readonly api: (request: Request) => Response | Promise<Response>;
+          readonly leader: Pick<Manager, 'events' | 'health' | 'state'> | undefined;
+        }
+      | undefined;
   };
   /** Returns the parts of `weft status` that need no packet thread. */
   readonly status: () => StatusFacts;

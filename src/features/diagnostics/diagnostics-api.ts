@@ -5,7 +5,6 @@ import { readQuery } from '../../node/common/read-query.ts';
 import { limitBody } from '../../protocol/http/http-errors.ts';
 import { requireJson } from '../../protocol/http/json-content.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
-import { flowRecordsApi } from '../flows/flow-records-api.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import { FLOWS_PER_PAGE } from './flow-report.ts';
 import { LOOKUP_TYPES } from './name-lookup.ts';
@@ -57,7 +56,6 @@ const endpointsSchema = z.object({ network: text, service: text, node: text });
  *   it
  * - `POST /capture/<id>/end` stops the capture with that id and closes its stream
  * - `GET /flows` returns a page of flows and the cursor of the next page
- * - `GET /flows/records` queries or follows the flow records of the cluster
  * - `POST /trace` sends one packet from a task and reports its way
  * - `GET /endpoints` lists the endpoints in the endpoint table
  * - `GET /endpoints/digest` returns digests of the endpoint table
@@ -87,10 +85,6 @@ export function diagnosticsApi(diagnostics: () => Diagnostics | undefined): Hono
     const request = parseBody(traceRequestSchema, await context.req.text());
     return context.json(await inCluster(diagnostics).tracer.trace(request));
   });
-  app.route(
-    '/',
-    flowRecordsApi(() => inCluster(diagnostics).flowRecords),
-  );
   app.get('/endpoints', (context) => {
     const request = readQuery(context.req.query(), endpointsSchema);
     return context.json({ endpoints: inCluster(diagnostics).endpoints(request) });

@@ -1,24 +1,14 @@
-import type { Clock, Random } from '../../core/capabilities.ts';
 import type { EjectedBackend } from '../../core/ejection.ts';
 import { formatIp } from '../../core/net/ip.ts';
 import type { ListedRule, RuleCheck, RuleQuery } from '../../core/rule-reports.ts';
-import type { DataPlane } from '../../dataplane/data-plane.ts';
-import type { MemberView } from '../../gossip/member.ts';
+import type { TrafficCounter } from '../../dataplane/counters.ts';
 import { packageVersion } from '../../io/package-version.ts';
-import { type NamedPort, namedTask } from '../../node/common/find-named.ts';
+import { namedTask } from '../../node/common/find-named.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
-import type { NodeRules } from '../../node/forwarding/node-rules.ts';
 import { taskPortVips } from '../../node/forwarding/task-port-address.ts';
-import type { TaskPort } from '../../node/forwarding/task-ports.ts';
-import type { EndpointIndex, VisibleEntry } from '../../node/gossip/endpoint-index.ts';
 import { hostResolver } from '../../node/names/host-resolver.ts';
 import type { Names } from '../../node/names/names.ts';
-import type { NodeQueries } from '../../node/queries/node-queries.ts';
-import type { DrainingDeps } from '../../node/tasks/draining.ts';
-import type { FastPath } from '../../node/underlay/fast-path.ts';
-import type { PeerSlots } from '../../node/underlay/peer-slots.ts';
-import type { AssignmentSet } from '../../protocol/session-protocol.ts';
-import type { Flows } from '../flows/flows.ts';
+import type { Node } from '../../node/node.ts';
 import type { CaptureNames } from './capture-target.ts';
 import { Captures } from './captures.ts';
 import {
@@ -56,87 +46,66 @@ import {
 import { checkRules, listRules } from './rule-report.ts';
 import { Tracer } from './trace/tracer.ts';
 
-/** Data sources of {@link Diagnostics}. The functions' results are never cached. */
-export interface DiagnosticsDeps {
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly dataPlane: DataPlane;
-  readonly queries: NodeQueries;
-  readonly ejected: () => readonly EjectedBackend[];
-  readonly slots: PeerSlots;
-  readonly rules: NodeRules;
-  readonly flowRecords: Flows;
-  readonly assignments: () => AssignmentSet | undefined;
-  /** Returns the switch ports of this node's tasks. */
-  readonly ports: () => readonly NamedPort[];
-  /** Returns the ports that this host publishes in host mode. */
-  readonly taskPorts: () => readonly TaskPort[];
-  /** Returns the id of the data plane's switch port for the host interface `weft0`. */
-  readonly hostInterfacePortId: () => number | undefined;
-  readonly members: () => readonly MemberView[];
-  /** Returns the entries of all live nodes in the gossiped endpoint table. */
-  readonly entries: () => readonly VisibleEntry[];
-  /** Index of the endpoints and VTEPs that the nodes announce. */
-  readonly view: Pick<EndpointIndex, 'announced' | 'endpoints' | 'vteps'>;
-  /**
-   * Waits until all live nodes have applied the endpoint announcements of this node and of `nodes`.
-   * See {@link DrainingDeps.settled}.
-   */
-  readonly settled: DrainingDeps['settled'];
-  /** DNS server of this node. Undefined if this node serves no DNS. */
-  readonly names: Names | undefined;
-  readonly fastPath: Pick<FastPath, 'report'>;
-  /** Counts the local endpoints that have a TAP although their network may use the fast path. */
-  readonly tapEndpoints: () => number;
-}
-
 /** Operator's view of this node's packets, flows, gossip and DNS, with ids resolved to names. */
 export class Diagnostics {
   readonly captures: Captures;
   readonly tracer: Tracer;
-  readonly #deps: DiagnosticsDeps;
+  readonly #node: Node;
+  readonly #ejected: () => readonly EjectedBackend[];
 
-  constructor(deps: DiagnosticsDeps) {
-    this.#deps = deps;
+  constructor(node: Node, ejected: () => readonly EjectedBackend[]) {
+    const { deps, dataPlane, queries, view, tables } = node;
+    const names = (): CaptureNames => this.#captureNames();
+    this.#node = node;
+    this.#ejected = ejected;
     this.tracer = new Tracer({
-      ...deps,
-      names: () => this.#captureNames(),
-      ruleName: (rule) => deps.rules.nameOf(rule) ?? 'a removed rule',
+      random: deps.random,
+      dataPlane,
+      queries,
+      view,
+      names,
+      assignments: () => node.assignments,
+      ruleName: (rule) => tables.rules.nameOf(rule) ?? 'a removed rule',
     });
     this.captures = new Captures({
       clock: deps.clock,
-      capture: (filter) => deps.dataPlane.capture(filter),
-      names: () => this.#captureNames(),
-      ruleName: (rule) => deps.rules.nameOf(rule),
+      capture: (filter) => dataPlane.capture(filter),
+      names,
+      ruleName: (rule) => tables.rules.nameOf(rule),
       application: `weft ${packageVersion()}`,
     });
   }
 
+  /** Returns the data plane's counters of packets and bytes. */
+  traffic(): Readonly<Record<TrafficCounter, number>> {
+    return this.#node.dataPlane.counters.traffic();
+  }
+
   /** Lists the traffic rules. See {@link listRules}. */
   rules(service?: string): ListedRule[] {
-    return listRules(this.#deps.rules.book, service);
+    return listRules(this.#node.tables.rules.book, service);
   }
 
   /** Explains what the traffic rules do with a client's traffic. See {@link checkRules}. */
   checkRules(query: RuleQuery): RuleCheck {
-    return checkRules(this.#deps.rules.book, this.#deps.view, query);
-  }
-
-  /** Records of the cluster's accepted and refused flows. */
-  get flowRecords(): Flows {
-    return this.#deps.flowRecords;
+    return checkRules(this.#node.tables.rules.book, this.#node.view, query);
   }
 
   /** Returns the traffic counters of each peer. */
   peers(): PeerReport[] {
-    return peerReports(this.#peers(), this.#deps.dataPlane.peerCounters);
+    return peerReports(this.#peers(), this.#node.dataPlane.peerCounters);
   }
 
   /** Returns the state and the usage of the fast path. */
   fastPath(): FastPathStatus {
-    const { fastPath, dataPlane, tapEndpoints } = this.#deps;
+    const { fastPath, dataPlane, ports } = this.#node;
     const { size = 0, capacity = 0 } = dataPlane.fastPathEntries ?? {};
-    return { ...fastPath.report, entries: size, capacity, tapEndpoints: tapEndpoints() };
+    return {
+      ...fastPath.report,
+      entries: size,
+      capacity,
+      tapEndpoints: ports.tapsOnServedNetworks,
+    };
   }
 
   /**
@@ -147,20 +116,20 @@ export class Diagnostics {
    *   lists the known names.
    */
   flows(request: FlowRequest): FlowPage {
-    const table = this.#deps.dataPlane.flowTable;
+    const table = this.#node.dataPlane.flowTable;
     const source: FlowSource = {
       capacity: table.capacity,
       read: (slot, nowMs) => table.read(slot, nowMs),
-      entries: (nowMs) => this.#deps.dataPlane.fastPathEntries?.list(nowMs) ?? [],
+      entries: (nowMs) => this.#node.dataPlane.fastPathEntries?.list(nowMs) ?? [],
     };
     const names = this.#flowNames();
-    const page = flowPage(source, names, request, this.#deps.clock.epochMs());
-    return withEjected(page, this.#deps.ejected(), names, request);
+    const page = flowPage(source, names, request, this.#node.deps.clock.epochMs());
+    return withEjected(page, this.#ejected(), names, request);
   }
 
   /** Returns the gossip members, with this node first. */
   members(): MemberReport[] {
-    return memberReports(this.#deps.members(), announcingNodes(this.#deps.entries()));
+    return memberReports(this.#node.peers.members(), announcingNodes(this.#node.peers.visible()));
   }
 
   /**
@@ -170,9 +139,9 @@ export class Diagnostics {
    *   lists the known names.
    */
   endpoints(request: EndpointRequest): EndpointReport[] {
-    const { networks = [], services = [], tasks = [] } = this.#deps.assignments() ?? {};
+    const { networks = [], services = [], tasks = [] } = this.#node.assignments ?? {};
     const names = { networks, services, tasks: tasks.map(namedTask) };
-    return endpointReports(this.#deps.entries(), names, request);
+    return endpointReports(this.#node.peers.visible(), names, request);
   }
 
   /**
@@ -184,8 +153,10 @@ export class Diagnostics {
    */
   async confirm(service: string): Promise<readonly string[]> {
     const holders = new Set(this.endpoints({ service }).map(({ nodeId }) => nodeId));
-    const missing = await this.#deps.settled([...holders]);
-    const names = new Map(announcingNodes(this.#deps.entries()).map(({ id, name }) => [id, name]));
+    const missing = await this.#node.settled([...holders]);
+    const names = new Map(
+      announcingNodes(this.#node.peers.visible()).map(({ id, name }) => [id, name]),
+    );
     return missing.map((id) => names.get(id) ?? id);
   }
 
@@ -194,7 +165,7 @@ export class Diagnostics {
    * agree.
    */
   digests(): DigestReport[] {
-    return digestReports(this.#deps.entries(), this.#deps.assignments()?.networks ?? []);
+    return digestReports(this.#node.peers.visible(), this.#node.assignments?.networks ?? []);
   }
 
   /**
@@ -203,7 +174,7 @@ export class Diagnostics {
    * @throws {LocalApiError} if this node serves no DNS
    */
   async names(): Promise<NamesReport> {
-    return namesReport(requireNames(this.#deps.names), await hostResolver());
+    return namesReport(requireNames(this.#node.names), await hostResolver());
   }
 
   /**
@@ -212,7 +183,7 @@ export class Diagnostics {
    * @throws {LocalApiError} if the request names an unknown network, or the server does not respond
    */
   async lookUp(request: LookupRequest): Promise<readonly LookupReport[]> {
-    const names = requireNames(this.#deps.names);
+    const names = requireNames(this.#node.names);
     const zones = names.zones();
     return await lookUp(request, {
       listening: names.listening(),
@@ -222,16 +193,19 @@ export class Diagnostics {
   }
 
   #peers(): PlacedPeer[] {
-    const { slots, view } = this.#deps;
-    return Array.from(view.vteps(), (vtep) => ({ ...vtep, slot: slots.slotOf(vtep.address) }));
+    const { transport, view } = this.#node;
+    return Array.from(view.vteps(), (vtep) => ({
+      ...vtep,
+      slot: transport.slots.slotOf(vtep.address),
+    }));
   }
 
   #captureNames(): CaptureNames {
-    const { assignments, ports, hostInterfacePortId } = this.#deps;
+    const { assignments, ports, publishedPorts } = this.#node;
     return {
-      networks: assignments()?.networks ?? [],
-      ports: ports(),
-      hostInterfacePortId: hostInterfacePortId(),
+      networks: assignments?.networks ?? [],
+      ports: ports.ports(),
+      hostInterfacePortId: publishedPorts.hostInterfacePortId,
       peers: this.#peers().map((peer) => {
         const address = formatIp(peer.address);
         const { node: id, slot } = peer;
@@ -241,10 +215,10 @@ export class Diagnostics {
   }
 
   #flowNames(): FlowNames {
-    const { assignments, taskPorts, view } = this.#deps;
-    const { networks = [], services = [], tasks = [] } = assignments() ?? {};
+    const { assignments, publishedPorts, view } = this.#node;
+    const { networks = [], services = [], tasks = [] } = assignments ?? {};
     const subnet6 = networks.find(({ ingress }) => ingress)?.subnet6;
-    const byService = Map.groupBy(taskPorts(), ({ serviceId }) => serviceId);
+    const byService = Map.groupBy(publishedPorts.ofTasks, ({ serviceId }) => serviceId);
     return {
       networks,
       services: services.map((service) => ({

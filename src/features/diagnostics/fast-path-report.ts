@@ -14,10 +14,8 @@ export interface FastPathStatus extends FastPathReport {
 
 /** Parts of a node that the fast path's metrics read. */
 export interface FastPathSources {
-  readonly diagnostics: { fastPath(): FastPathStatus };
-  readonly dataPlane: {
-    readonly counters: { traffic(): Readonly<Partial<Record<TrafficCounter, number>>> };
-  };
+  fastPath(): FastPathStatus;
+  traffic(): Readonly<Partial<Record<TrafficCounter, number>>>;
 }
 
 /** Adds the fast path's metrics to `metrics`. The gauges have no samples outside a cluster. */
@@ -33,11 +31,11 @@ export function addFastPathMetrics(
   ) => metrics.addValue({ name, kind, help, read });
   const gauge = (name: string, field: 'isActive' | 'entries' | 'capacity', help: string) =>
     add('gauge', name, help, () => {
-      const status = node()?.diagnostics.fastPath();
+      const status = node()?.fastPath();
       return status && Number(status[field]);
     });
   const counter = (name: string, field: TrafficCounter, help: string) =>
-    add('counter', name, help, () => node()?.dataPlane.counters.traffic()[field]);
+    add('counter', name, help, () => node()?.traffic()[field]);
 
   gauge(
     'weft_fast_path_active',

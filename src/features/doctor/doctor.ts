@@ -2,10 +2,11 @@ import { Hono } from 'hono';
 import { z } from 'zod';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
 import { readQuery } from '../../node/common/read-query.ts';
+import type { NodeOptions } from '../../node/node-options.ts';
 import type { QueryRoutes } from '../../node/queries/node-queries.ts';
 import type { DoctorReport } from '../../protocol/doctor-report.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
-import type { DoctorDeps, DoctorOptions } from './doctor-deps.ts';
+import type { DoctorDeps } from './doctor-deps.ts';
 import type { Echo, Examination } from './doctor-facts.ts';
 import type { SurveyRequest } from './survey.ts';
 
@@ -27,10 +28,10 @@ const relayBody = examineBody.extend({ node: z.string() });
  */
 export class Doctor {
   readonly #deps: DoctorDeps;
-  readonly #options: DoctorOptions;
+  readonly #options: NodeOptions;
   #examinations = 0;
 
-  constructor(deps: DoctorDeps, options: DoctorOptions) {
+  constructor(deps: DoctorDeps, options: NodeOptions) {
     this.#deps = deps;
     this.#options = options;
     const routes: QueryRoutes = new Hono();

@@ -8,9 +8,11 @@ import { isDefaultRoute } from '../../ipam/address-space.ts';
 import { mapConcurrently } from '../../node/common/map-concurrently.ts';
 import { closedInterfaces } from '../../node/host-network/closed-interfaces.ts';
 import { findUplinks } from '../../node/host-network/uplinks.ts';
+import type { Node } from '../../node/node.ts';
+import type { NodeOptions } from '../../node/node-options.ts';
 import type { QueriedNode } from '../../node/queries/node-queries.ts';
 import { namesAddresses } from '../diagnostics/name-lookup.ts';
-import type { DoctorDeps, DoctorNode, DoctorOptions } from './doctor-deps.ts';
+import type { DoctorDeps } from './doctor-deps.ts';
 import {
   type Examination,
   type InspectedHost,
@@ -38,7 +40,7 @@ const FAR_CLIENT = parseIp('203.0.113.1');
  */
 export async function examine(
   deps: DoctorDeps,
-  options: DoctorOptions,
+  options: NodeOptions,
   ids: ReadonlySet<string>,
   signal: AbortSignal,
 ): Promise<Examination> {
@@ -70,7 +72,7 @@ export async function examine(
 }
 
 /** Lists all traffic between this node and a peer. */
-function exchangesWith(deps: DoctorDeps, options: DoctorOptions, peer: QueriedNode): Exchange[] {
+function exchangesWith(deps: DoctorDeps, options: NodeOptions, peer: QueriedNode): Exchange[] {
   const { advertiseAddress, gossipPort, dataPathPort } = options.identity;
   const ownFastPort = deps.node.fastPath.port;
   const vtep = deps.node.paths.vtepOf(peer.id);
@@ -93,7 +95,7 @@ function exchangesWith(deps: DoctorDeps, options: DoctorOptions, peer: QueriedNo
 }
 
 /** Lists the traffic of some published ports, as the forward hook sees that traffic after DNAT. */
-function publishedExchanges({ assignments, publishedPorts }: DoctorNode): Exchange[] {
+function publishedExchanges({ assignments, publishedPorts }: Node): Exchange[] {
   const ofServices = assignments?.services.flatMap(({ ports }) => ports) ?? [];
   return [...ofServices, ...publishedPorts.ofTasks]
     .slice(0, PUBLISHED_MAX)
@@ -151,7 +153,7 @@ function settingOf(device: string, name: string): number {
   return Math.max(...values.map(Number));
 }
 
-async function memberFacts(deps: DoctorDeps, options: DoctorOptions): Promise<MemberFacts> {
+async function memberFacts(deps: DoctorDeps, options: NodeOptions): Promise<MemberFacts> {
   const { session, fastPath, publishedPorts, names } = deps.node;
   const { isActive, reason = fastPath.report.portReason } = fastPath.report;
   const { advertiseAddress, dataPathPort } = options.identity;

@@ -18,9 +18,10 @@ import { MessageWriter } from '../../dns/message-writer.ts';
 import { TYPE, UDP_BYTES_DEFAULT } from '../../dns/protocol.ts';
 import { WEFT_DOMAIN } from '../../dns/zone.ts';
 import { queryServer } from '../../io/dns/dns-client.ts';
+import type { Node } from '../../node/node.ts';
 import { HOST_SCOPE } from '../../routing-mesh/verdict.ts';
 import { describeFrame, traceFrame, tracePort } from '../diagnostics/trace/trace-frame.ts';
-import type { DoctorDeps, DoctorNode } from './doctor-deps.ts';
+import type { DoctorDeps } from './doctor-deps.ts';
 import { ITEMS_MAX, type Lookup } from './doctor-facts.ts';
 
 /** Question that the DNS server answers on every network, without an upstream resolver. */
@@ -32,7 +33,7 @@ const ATTEMPT_INTERVAL_MS = 100;
 const SNAPLEN = 256;
 
 /** Lists one lookup for each network on whose IPv4 gateway this node should answer. */
-export function lookupsOf({ names, assignments, publishedPorts }: DoctorNode): Lookup[] {
+export function lookupsOf({ names, assignments, publishedPorts }: Node): Lookup[] {
   const served = names?.listening().filter(({ failure }) => failure === undefined) ?? [];
   const overlapping = publishedPorts.networkConflicts.map(({ network }) => network);
   return (assignments?.networks ?? [])

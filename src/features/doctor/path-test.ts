@@ -255,7 +255,9 @@ export class PathTest {
 
 /** Returns the port on which the node with an address manages, or undefined for a worker. */
 export function managerPortOf({ node }: DoctorDeps, address: string): number | undefined {
-  const managers = node.likelyManagers.map((manager) => splitHostPort(manager, MANAGER_PORT));
+  const managers = node.leader.likelyManagers.map((manager) =>
+    splitHostPort(manager, MANAGER_PORT),
+  );
   return managers.find(({ host }) => host === address)?.port;
 }
 

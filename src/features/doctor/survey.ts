@@ -33,7 +33,10 @@ export interface SurveyRequest {
  *
  * @throws {LocalApiError} if the request names an unknown node
  */
-export async function survey({ node, clock }: DoctorDeps, request: SurveyRequest): Promise<Survey> {
+export async function survey(
+  { node, clock, diagnostics }: DoctorDeps,
+  request: SurveyRequest,
+): Promise<Survey> {
   const { queries } = node;
   const { allPairs, signal } = request;
   const nodes = await settledNodes(queries);
@@ -65,7 +68,7 @@ export async function survey({ node, clock }: DoctorDeps, request: SurveyRequest
     }
     return one;
   });
-  const endpoints = node.diagnostics
+  const endpoints = diagnostics
     .endpoints({})
     .flatMap((one) => [one, ...(one.address6 ? [{ ...one, address: one.address6 }] : [])]);
   return { nowMs: clock.epochMs(), nodes: all, endpoints };

@@ -1,6 +1,7 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
 import { FLOWS_LIMIT_MAX, type FlowQueryResult } from '../../core/recorded-flow.ts';
+import { outsideCluster } from '../../node/common/local-api-error.ts';
 import { readQuery } from '../../node/common/read-query.ts';
 import type { Flows } from './flows.ts';
 import { termsSchema } from './history-protocol.ts';
@@ -24,10 +25,11 @@ const querySchema = z.object({
  * Creates the route `GET /flows/records`, which returns the newest matching records of the cluster.
  * With `follow`, further JSON lines of the same form carry the new records.
  */
-export function flowRecordsApi(current: () => Pick<Flows, 'query' | 'follow'>): Hono {
+export function flowRecordsApi(current: () => Pick<Flows, 'query' | 'follow'> | undefined): Hono {
   return new Hono().get('/flows/records', async (context) => {
     const { terms, limit, follow } = readQuery(context.req.query(), querySchema);
     const flows = current();
+    if (flows === undefined) throw outsideCluster();
     if (!follow) return context.json(await flows.query(terms, { limit }));
     const ended = new AbortController();
     const signal = AbortSignal.any([ended.signal, context.req.raw.signal]);

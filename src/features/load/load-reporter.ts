@@ -1,8 +1,8 @@
+import { abortable } from '../../core/abortable.ts';
 import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
-import type { Clock, Log } from '../../core/capabilities.ts';
 import { isInRanges } from '../../core/net/port-ranges.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import type { WaitingClients } from '../../dataplane/waiting-clients.ts';
-import { pause } from '../../node/common/pause.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import { servedPorts } from '../../node/tasks/readiness.ts';
 import { ingressPortsOf } from '../../protocol/ingress-ports.ts';
@@ -27,18 +27,15 @@ export interface LoadReporterDeps extends LoadMeterDeps {
   readonly results: BackendResults;
   /** Sends a report to the leader. Throws if the report may not have arrived. */
   readonly send: (report: LoadReport) => Promise<void>;
-  readonly clock: Clock;
-  readonly log: Log;
-  /** Signal that ends the reports. */
-  readonly signal: AbortSignal;
+  readonly scope: Scope;
 }
 
 /** Sender of a node's load reports. Runs a timer only while the leader needs reports. */
 export class LoadReporter {
   readonly #deps: LoadReporterDeps;
   #isRunning = false;
-  /** Controller that ends the pause before the next report. */
-  #hurry = new AbortController();
+  #isFailing = false;
+  readonly #reports: Loop;
   /** Services for which a client waited since the last report. BOUNDED by the services. */
   readonly #awaited = new Set<string>();
   /** Counts that the leader has received, by service ID. BOUNDED by the canary updates. */
@@ -50,26 +47,25 @@ export class LoadReporter {
 
   constructor(deps: LoadReporterDeps) {
     this.#deps = deps;
+    this.#reports = deps.scope.loop('load reports', () => this.#turn());
     const unwatch = deps.waiting.watch((serviceId) => {
       if (deps.known.service(serviceId)?.isAutoscaled !== true) return;
       this.#awaited.add(serviceId);
-      this.#hurry.abort();
+      if (this.#isRunning) this.#reports.wake();
     });
-    deps.signal.addEventListener('abort', () => {
-      unwatch();
-      this.#hurry.abort();
-    });
+    deps.scope.defer(unwatch);
   }
 
   /** Begins to report if the assignments need reports. */
   assignmentsChanged(): void {
     if (this.#isRunning || !this.#isNeeded()) return;
     this.#isRunning = true;
-    void this.#run();
+    this.#measuredAtMs = this.#deps.scope.clock.nowMs() - LOAD_INTERVAL_MS;
+    this.#reports.wake();
   }
 
   #isNeeded(): boolean {
-    return !this.#deps.signal.aborted && this.#services().length + this.#arriving().length > 0;
+    return this.#services().length + this.#arriving().length > 0;
   }
 
   #services(): ServiceAssignment[] {
@@ -81,30 +77,30 @@ export class LoadReporter {
     return (this.#deps.known.current?.tasks ?? []).filter(({ move }) => move === 'arriving');
   }
 
-  async #run(): Promise<void> {
-    const { clock, log, signal } = this.#deps;
-    this.#measuredAtMs = clock.nowMs() - LOAD_INTERVAL_MS;
-    let isFailing = false;
-    while (this.#isNeeded()) {
-      this.#hurry = new AbortController();
-      try {
-        await this.#report();
-        isFailing = false;
-      } catch (error) {
-        if (!isFailing && !signal.aborted)
-          log.info({ error: String(error) }, 'cannot report the load');
-        isFailing = true;
-      }
-      await pause(PAUSE_MS_MIN, signal);
-      await pause(LOAD_INTERVAL_MS - PAUSE_MS_MIN, this.#hurry.signal);
+  async #turn(): Promise<number | undefined> {
+    const { scope } = this.#deps;
+    if (!this.#isNeeded()) {
+      this.#sentCounts = new Map();
+      this.#isRunning = false;
+      return undefined;
     }
-    this.#sentCounts = new Map();
-    this.#isRunning = false;
+    try {
+      await abortable(this.#report(), scope.signal);
+      this.#isFailing = false;
+    } catch (error) {
+      // A missing leader is no failure of this loop.
+      const isNews = !this.#isFailing && !scope.isClosed;
+      if (isNews) scope.log.info({ error: String(error) }, 'cannot report the load');
+      this.#isFailing = true;
+    }
+    await scope.pause(PAUSE_MS_MIN);
+    return LOAD_INTERVAL_MS - PAUSE_MS_MIN;
   }
 
   /** Sends the load since the last accepted report, so that a lost report hides no connection. */
   async #report(): Promise<void> {
-    const { clock, known, waiting, results, send } = this.#deps;
+    const { known, waiting, results, send } = this.#deps;
+    const { clock } = this.#deps.scope;
     const services = this.#services();
     const nowMs = clock.nowMs();
     const awaited = new Set([...this.#awaited, ...waiting.counts().keys()]);

@@ -4,6 +4,7 @@ import { formatIp, type Ip, parseIp } from '../../core/net/ip.ts';
 import type { Json } from '../../core/store.ts';
 import { isCarriedGroup } from '../../multicast/group-addresses.ts';
 import { NETWORK_GROUPS_MAX } from '../../multicast/memberships.ts';
+import type { Topic } from '../../node/gossip/endpoint-index.ts';
 
 const KEY_PREFIX = 'groups/';
 /** Maximum length of an IPv6 address in its canonical form. */
@@ -16,10 +17,6 @@ const groupsSchema = z.object({ groups: z.array(z.string().max(GROUP_CHARS_MAX))
  */
 export function groupsKey(networkId: string): string {
   return KEY_PREFIX + networkId;
-}
-
-export function isGroupsKey(key: string): boolean {
-  return key.startsWith(KEY_PREFIX);
 }
 
 /** Serializes groups for announcement. Equal sets yield equal values. */
@@ -43,13 +40,13 @@ export function readGroups(value: Json | undefined): Set<Ip> {
 }
 
 /** Multicast groups that the peers announce. Memory use is BOUNDED by the endpoint table. */
-export class AnnouncedGroups {
+export class AnnouncedGroups implements Topic {
+  readonly keyPrefix = KEY_PREFIX;
   /** Called for each group that a peer adds or withdraws. */
   onChanged: (networkId: string, group: Ip) => void = () => {};
   /** Groups by network id and node. No map and no set is empty. */
   readonly #networks = new Map<string, Map<string, ReadonlySet<Ip>>>();
 
-  /** Applies an entry for which {@link isGroupsKey} holds. An undefined value removes the entry. */
   set(node: string, key: string, value: Json | undefined): void {
     const networkId = key.slice(KEY_PREFIX.length);
     const nodes = this.#networks.get(networkId) ?? new Map<string, ReadonlySet<Ip>>();
@@ -63,17 +60,11 @@ export class AnnouncedGroups {
     for (const group of after) if (!before.has(group)) this.onChanged(networkId, group);
   }
 
-  /** Removes all groups of a node. */
-  drop(node: string): void {
-    for (const networkId of this.#networks.keys()) this.set(node, groupsKey(networkId), undefined);
-  }
-
   /** Returns the groups of each node on a network. */
   on(networkId: string): ReadonlyMap<string, ReadonlySet<Ip>> {
     return this.#networks.get(networkId) ?? new Map();
   }
 
-  /** Yields the announcements as entries of the endpoint table. */
   *entries(): Generator<{ node: string; key: string; value: Json }> {
     for (const [networkId, nodes] of this.#networks) {
       for (const [node, groups] of nodes) {

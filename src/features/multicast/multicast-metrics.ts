@@ -1,8 +1,17 @@
+import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { Metrics } from '../../io/metrics.ts';
-import type { Node } from '../../node/node.ts';
+import type { NodeMulticast } from './node-multicast.ts';
+
+export interface MulticastSources {
+  readonly multicast: NodeMulticast;
+  readonly dataPlane: Pick<DataPlane, 'counters'>;
+}
 
 /** Adds the metrics of multicast to `metrics`. They have no samples outside a cluster. */
-export function addMulticastMetrics(metrics: Metrics, node: () => Node | undefined): void {
+export function addMulticastMetrics(
+  metrics: Metrics,
+  node: () => MulticastSources | undefined,
+): void {
   metrics.add({
     name: 'weft_multicast_groups',
     kind: 'gauge',

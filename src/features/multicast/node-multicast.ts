@@ -1,6 +1,7 @@
-import type { CancelSchedule, Clock, Log, Schedule } from '../../core/capabilities.ts';
+import type { CancelSchedule } from '../../core/capabilities.ts';
 import { parseCidr } from '../../core/net/address.ts';
 import type { Ip } from '../../core/net/ip.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import { TokenBucket } from '../../core/token-bucket.ts';
 import { readReport } from '../../multicast/membership-messages.ts';
@@ -9,7 +10,7 @@ import type { MembershipEvent, MulticastCommand } from '../../multicast/multicas
 import { makeSenderMemory } from '../../multicast/sender-limits.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import type { NetworkAssignment } from '../../protocol/session-protocol.ts';
-import { groupsKey, writeGroups } from './announced-groups.ts';
+import { AnnouncedGroups, groupsKey, writeGroups } from './announced-groups.ts';
 
 /** Rate limit of each network's announcements. A task that joins and leaves in a loop gets no more. */
 const ANNOUNCEMENTS_PER_SECOND = 1;
@@ -23,10 +24,8 @@ const EXPIRY_CHECK_MS = 30_000;
 const NO_GROUPS = JSON.stringify(writeGroups([]));
 
 export interface NodeMulticastDeps {
-  readonly clock: Pick<Clock, 'nowMs'>;
-  readonly log: Log;
-  readonly schedule: Schedule;
-  readonly view: Pick<EndpointIndex, 'groups' | 'vteps' | 'vtepsVersion'>;
+  readonly scope: Scope;
+  readonly view: Pick<EndpointIndex, 'addTopic' | 'vteps' | 'vtepsVersion'>;
   readonly announce: (key: string, value: Json | undefined) => void;
   readonly notify: (commands: readonly MulticastCommand[]) => void;
 }
@@ -56,13 +55,17 @@ export class NodeMulticast {
   /** VTEP addresses by node, as of `#vtepsVersion`. The map is BOUNDED by the number of peers. */
   #vteps: ReadonlyMap<string, Ip> = new Map();
   #vtepsVersion = -1;
-  #cancelExpiry: CancelSchedule | undefined;
+  readonly #groups = new AnnouncedGroups();
+  readonly #expiry: Loop;
   readonly #warnings = new TokenBucket(1 / 60, 1);
-  #isClosed = false;
 
   constructor(deps: NodeMulticastDeps) {
     this.#deps = deps;
-    deps.view.groups.onChanged = (id, group) => this.#byId.get(id)?.changed.add(group);
+    this.#groups.onChanged = (id, group) => this.#byId.get(id)?.changed.add(group);
+    deps.view.addTopic(this.#groups);
+    this.#expiry = deps.scope.loop('multicast memberships', () =>
+      this.#changed(this.#memberships.expire(deps.scope.clock.nowMs())),
+    );
   }
 
   /** Number of joins that exceeded a limit on groups. */
@@ -94,7 +97,7 @@ export class NodeMulticast {
       id,
       name,
       vni,
-      changed: new Set([...this.#deps.view.groups.on(id).values()].flatMap((all) => [...all])),
+      changed: new Set([...this.#groups.on(id).values()].flatMap((all) => [...all])),
       announcements: new TokenBucket(ANNOUNCEMENTS_PER_SECOND, ANNOUNCEMENTS_BURST),
       announced: NO_GROUPS,
       cancelAnnouncement: undefined,
@@ -114,18 +117,19 @@ export class NodeMulticast {
 
   /** Applies an event from a packet thread. */
   receive(event: MembershipEvent): void {
-    if (this.#isClosed) return;
+    const { scope } = this.#deps;
+    if (scope.isClosed) return;
     if (event.kind === 'membershipsEnded') {
       this.#changed(this.#memberships.removePort(event.portId));
       return;
     }
     const network = this.#byVni.get(event.vni);
     if (network === undefined) return;
-    const nowMs = this.#deps.clock.nowMs();
+    const nowMs = scope.clock.nowMs();
     const { refusedJoins } = this;
     this.#changed(this.#memberships.report(event, readReport(event.frame), nowMs));
     if (this.refusedJoins > refusedJoins && this.#warnings.take(nowMs)) {
-      this.#deps.log.warn({ network: network.name }, 'an endpoint joins too many multicast groups');
+      scope.log.warn({ network: network.name }, 'an endpoint joins too many multicast groups');
     }
   }
 
@@ -141,12 +145,6 @@ export class NodeMulticast {
     if (commands.length > 0) this.#deps.notify(commands);
   }
 
-  close(): void {
-    this.#isClosed = true;
-    this.#cancelExpiry?.();
-    for (const { cancelAnnouncement } of this.#byId.values()) cancelAnnouncement?.();
-  }
-
   /** Marks the groups of the peers whose VTEP has appeared, moved or gone. */
   #followVteps(): void {
     const { view } = this.#deps;
@@ -155,7 +153,7 @@ export class NodeMulticast {
     this.#vtepsVersion = view.vtepsVersion;
     this.#vteps = new Map(Array.from(view.vteps(), ({ node, address }) => [node, address]));
     for (const { id, changed } of this.#byId.values()) {
-      for (const [node, groups] of view.groups.on(id)) {
+      for (const [node, groups] of this.#groups.on(id)) {
         if (before.get(node) === this.#vteps.get(node)) continue;
         for (const group of groups) changed.add(group);
       }
@@ -164,7 +162,7 @@ export class NodeMulticast {
 
   #setGroup({ id, vni }: MulticastNetwork, group: Ip): MulticastCommand {
     const vteps = new Set<Ip>();
-    for (const [node, groups] of this.#deps.view.groups.on(id)) {
+    for (const [node, groups] of this.#groups.on(id)) {
       const vtep = groups.has(group) ? this.#vteps.get(node) : undefined;
       if (vtep !== undefined) vteps.add(vtep);
     }
@@ -173,7 +171,6 @@ export class NodeMulticast {
   }
 
   #changed(changes: readonly ChangedGroup[]): void {
-    const { clock, schedule } = this.#deps;
     for (const { vni, group } of changes) {
       const network = this.#byVni.get(vni);
       if (network === undefined) continue;
@@ -181,21 +178,17 @@ export class NodeMulticast {
       this.#announceIn(network, COLLECT_MS);
     }
     if (changes.length > 0) this.follow();
-    if (this.#memberships.isEmpty) return;
-    this.#cancelExpiry ??= schedule(clock.nowMs() + EXPIRY_CHECK_MS, () => {
-      this.#cancelExpiry = undefined;
-      this.#changed(this.#memberships.expire(clock.nowMs()));
-    });
+    if (!this.#memberships.isEmpty) this.#expiry.wake(EXPIRY_CHECK_MS);
   }
 
   #announceIn(network: MulticastNetwork, delayMs: number): void {
-    const { clock, log, schedule, announce } = this.#deps;
-    network.cancelAnnouncement ??= schedule(clock.nowMs() + delayMs, () => {
+    const { scope, announce } = this.#deps;
+    network.cancelAnnouncement ??= scope.after(delayMs, () => {
       network.cancelAnnouncement = undefined;
       const value = writeGroups(this.#memberships.groupsOf(network.vni));
       const text = JSON.stringify(value);
       if (text === network.announced) return;
-      if (!network.announcements.take(clock.nowMs())) {
+      if (!network.announcements.take(scope.clock.nowMs())) {
         this.#announceIn(network, RETRY_MS);
         return;
       }
@@ -203,7 +196,10 @@ export class NodeMulticast {
         announce(groupsKey(network.id), text === NO_GROUPS ? undefined : value);
         network.announced = text;
       } catch (error) {
-        log.error({ network: network.name, error: String(error) }, 'cannot announce the groups');
+        scope.log.error(
+          { network: network.name, error: String(error) },
+          'cannot announce the groups',
+        );
       }
     });
   }

@@ -16,8 +16,6 @@ export interface EjectionBoardDeps {
   readonly log: Log;
   readonly view: Pick<EndpointIndex, 'ejections' | 'ofService' | 'hosts' | 'self'>;
   readonly known: Pick<AssignmentCache, 'service'>;
-  /** Called when an ejection comes into force, and when it ends. */
-  readonly onChange: (backend: EjectedBackend, isEjected: boolean) => void;
 }
 
 /** Number of ejections of one service for one reason. */
@@ -29,6 +27,8 @@ export interface EjectionTotal {
 
 /** Ejections that are in force on any node, with names for operators. Logs their changes. */
 export class EjectionBoard {
+  /** Called when an ejection comes into force, and when it ends. */
+  onChange: (backend: EjectedBackend, isEjected: boolean) => void = () => {};
   readonly #deps: EjectionBoardDeps;
   /** Ejected backends by service ID and task ID. The map is BOUNDED by the endpoint table. */
   readonly #ejected = new Map<string, ReadonlyMap<string, EjectedBackend>>();
@@ -80,7 +80,7 @@ export class EjectionBoard {
 
   /** Reads a service's ejections again, after a change of the service or its announcements. */
   update(serviceId: string): void {
-    const { log, known, onChange } = this.#deps;
+    const { log, known } = this.#deps;
     const before = this.#ejected.get(serviceId) ?? new Map<string, EjectedBackend>();
     const after = this.#read(serviceId);
     if (after.size === 0) this.#ejected.delete(serviceId);
@@ -89,7 +89,7 @@ export class EjectionBoard {
     for (const [taskId, backend] of before) {
       if (after.has(taskId)) continue;
       log.info({ service: backend.service, task: backend.task }, 'ejection of a backend ended');
-      onChange(backend, false);
+      this.onChange(backend, false);
     }
     for (const [taskId, backend] of after) {
       const { service, task, ejection } = backend;
@@ -98,7 +98,7 @@ export class EjectionBoard {
       const totals = this.#totals.get(serviceId) ?? new Map<EjectionReason, number>();
       this.#totals.set(serviceId, totals.set(reason, (totals.get(reason) ?? 0) + 1));
       log.warn({ service, task, reason, port, until, onlyOn }, 'backend is ejected');
-      onChange(backend, true);
+      this.onChange(backend, true);
     }
   }
 

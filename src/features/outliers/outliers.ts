@@ -2,21 +2,20 @@ import { Hono } from 'hono';
 import { z } from 'zod';
 import type { FlowEvent } from '../../connections/flow-event.ts';
 import type { BackendResults, ConnectionCounts } from '../../core/backend-results.ts';
-import type { Clock, Log } from '../../core/capabilities.ts';
 import { EJECTION_REASONS, type EjectionReason } from '../../core/ejection.ts';
 import { AddressMap } from '../../core/net/address-map.ts';
 import { parseIp } from '../../core/net/ip.ts';
+import type { Loop, Scope } from '../../core/scope.ts';
 import type { Json } from '../../core/store.ts';
 import { type PortActivity, portActivityIn } from '../../io/linux/listeners.ts';
 import { pause } from '../../node/common/pause.ts';
-import type { StepFailed } from '../../node/common/shared-deps.ts';
 import type { AssignmentCache } from '../../node/files/assignment-cache.ts';
 import type { EndpointIndex } from '../../node/gossip/endpoint-index.ts';
 import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
 import { parseBody } from '../../protocol/http/request-body.ts';
 import type { ServiceAssignment } from '../../protocol/session-protocol.ts';
 import { CHECK_MS, checkBackend, supports, watchRecovery } from './backend-check.ts';
-import { EjectionBoard, type EjectionBoardDeps } from './ejection-board.ts';
+import { EjectionBoard } from './ejection-board.ts';
 import type { Suspect } from './outlier-detector.ts';
 import { type Fault, OwnEjections } from './own-ejections.ts';
 import { type ConnectionPeek, ServiceWatch } from './service-watch.ts';
@@ -45,9 +44,8 @@ const checkRequestSchema = z.object({
 const lookResultSchema = z.object({ isSuspect: z.boolean() });
 const checkResultSchema = z.object({ fault: z.string().optional() });
 
-export interface OutliersDeps extends EjectionBoardDeps {
-  readonly clock: Clock;
-  readonly log: Log;
+export interface OutliersDeps {
+  readonly scope: Scope;
   readonly view: EndpointIndex;
   readonly known: Pick<AssignmentCache, 'service' | 'services'>;
   readonly queries: Pick<NodeQueries, 'json' | 'serve'>;
@@ -60,9 +58,6 @@ export interface OutliersDeps extends EjectionBoardDeps {
     taskId: string,
     work: (netnsPath: string) => Promise<Result>,
   ) => Promise<Result | undefined>;
-  readonly failed: StepFailed;
-  /** Signal that is aborted when the node stops. */
-  readonly signal: AbortSignal;
 }
 
 /**
@@ -85,14 +80,16 @@ export class Outliers implements BackendResults {
   readonly #touched = new Set<string>();
   /** Checks of local backends by task ID and port. The map is BOUNDED by RUNNING_CHECKS_MAX. */
   readonly #checks = new Map<string, Promise<EjectionReason | undefined>>();
-  #timer: NodeJS.Timeout | undefined;
+  readonly #ticks: Loop;
 
   constructor(deps: OutliersDeps) {
-    const { view, queries, signal } = deps;
+    const { scope, view, known, queries, announce } = deps;
     this.#deps = deps;
-    this.board = new EjectionBoard(deps);
+    this.board = new EjectionBoard({ log: scope.log, view, known });
+    this.#ticks = scope.loop('outlier detection', () => this.#tick());
     this.#own = new OwnEjections({
-      ...deps,
+      clock: scope.clock,
+      announce,
       pause,
       isFrozen: async (suspect) => (await this.#check(suspect)) === 'frozen',
     });
@@ -102,10 +99,7 @@ export class Outliers implements BackendResults {
       hostsTouched: () => {},
     });
     queries.serve(QUERY_PREFIX, this.#routes());
-    signal.addEventListener('abort', () => {
-      clearTimeout(this.#timer);
-      this.#own.close();
-    });
+    scope.own(this.#own);
   }
 
   counts(serviceId: string): ReadonlyMap<string, ConnectionCounts> {
@@ -139,8 +133,8 @@ export class Outliers implements BackendResults {
     this.#byVip ??= this.#indexVips();
     const watch = this.#byVip.find(event.vip);
     if (watch === undefined || !watch.observe(event)) return;
+    if (this.#busy.size === 0) this.#ticks.wake(TICK_MS);
     this.#busy.add(watch);
-    if (this.#timer === undefined) this.#scheduleTick();
   }
 
   #indexVips(): AddressMap<ServiceWatch> {
@@ -152,14 +146,9 @@ export class Outliers implements BackendResults {
     return byVip;
   }
 
-  #scheduleTick(): void {
-    const isDue = this.#busy.size > 0 && !this.#deps.signal.aborted;
-    this.#timer = isDue ? setTimeout(() => this.#tick(), TICK_MS) : undefined;
-  }
-
-  #tick(): void {
-    const { clock, connections, known } = this.#deps;
-    const nowMs = clock.nowMs();
+  #tick(): number | undefined {
+    const { scope, connections, known } = this.#deps;
+    const nowMs = scope.clock.nowMs();
     let checks = 0;
     for (const watch of this.#busy) {
       const { serviceId, detector } = watch;
@@ -173,7 +162,7 @@ export class Outliers implements BackendResults {
       }
       if (detector.isIdle) this.#busy.delete(watch);
     }
-    this.#scheduleTick();
+    return this.#busy.size > 0 ? TICK_MS : undefined;
   }
 
   /** Ejects a backend for a fault that no check has found, such as a firewall or a broken path. */
@@ -203,8 +192,9 @@ export class Outliers implements BackendResults {
   }
 
   #eject({ serviceId, hasChoice }: ServiceWatch, fault: Fault): void {
-    if (!hasChoice || !this.#isOn(serviceId) || this.#deps.signal.aborted) return;
-    this.#own.eject(serviceId, fault).catch((error) => this.#deps.failed(error, 'ejection'));
+    const { scope } = this.#deps;
+    if (!hasChoice || !this.#isOn(serviceId) || scope.isClosed) return;
+    scope.detach('ejection', this.#own.eject(serviceId, fault));
   }
 
   /**
@@ -212,7 +202,7 @@ export class Outliers implements BackendResults {
    * during the full check.
    */
   async #requestCheck(watch: ServiceWatch, suspect: Suspect): Promise<void> {
-    const { queries, clock, log, signal } = this.#deps;
+    const { queries, scope } = this.#deps;
     const { serviceId } = watch;
     const node = watch.homeOf(suspect.taskId)?.node;
     const options = { body: { serviceId, ...suspect }, timeoutMs: CHECK_TIMEOUT_MS };
@@ -223,12 +213,12 @@ export class Outliers implements BackendResults {
       if (!look.isSuspect) return;
       await this.#doubting(serviceId, suspect, async () => {
         ({ fault } = await queries.json(node, `${QUERY_PREFIX}/check`, checkResultSchema, options));
-        if (fault !== undefined) await pause(GOSSIP_MS, signal);
+        if (fault !== undefined) await scope.pause(GOSSIP_MS);
       });
     } catch (error) {
-      log.debug({ node, error: String(error) }, 'cannot have a backend checked');
+      scope.log.debug({ node, error: String(error) }, 'cannot have a backend checked');
     } finally {
-      watch.detector.checked(suspect, fault === 'frozen', clock.nowMs());
+      watch.detector.checked(suspect, fault === 'frozen', scope.clock.nowMs());
     }
   }
 
@@ -280,7 +270,7 @@ export class Outliers implements BackendResults {
     const running = this.#checks.get(key);
     if (running !== undefined || this.#checks.size >= RUNNING_CHECKS_MAX) return await running;
     const look = () => this.#look(suspect);
-    const check = checkBackend({ look, pause: (ms) => pause(ms, this.#deps.signal) }, suspect);
+    const check = checkBackend({ look, pause: (ms) => this.#deps.scope.pause(ms) }, suspect);
     this.#checks.set(key, check);
     return await check.finally(() => this.#checks.delete(key));
   }
@@ -289,7 +279,10 @@ export class Outliers implements BackendResults {
     try {
       return await this.#deps.inNetnsOf(taskId, (path) => portActivityIn(path, port));
     } catch (error) {
-      this.#deps.log.debug({ taskId, error: String(error) }, 'cannot read the sockets of a task');
+      this.#deps.scope.log.debug(
+        { taskId, error: String(error) },
+        'cannot read the sockets of a task',
+      );
       return undefined;
     }
   }

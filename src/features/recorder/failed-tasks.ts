@@ -1,7 +1,7 @@
 import { readdir, rm } from 'node:fs/promises';
 import { z } from 'zod';
-import type { Clock, Log } from '../../core/capabilities.ts';
-import { Serial } from '../../core/serial.ts';
+import type { Scope } from '../../core/scope.ts';
+import type { Serial } from '../../core/serial.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { type FileFormat, VersionedFile } from '../../io/versioned-file.ts';
 import { LocalApiError } from '../../node/common/local-api-error.ts';
@@ -51,13 +51,6 @@ interface Kept {
   task?: FailedTask | undefined;
 }
 
-export interface FailedTasksDeps {
-  readonly clock: Clock;
-  readonly log: Log;
-  /** Runs `task` at a time on the monotonic clock, and returns a function that cancels the run. */
-  readonly schedule: (atMs: number, task: () => void) => () => void;
-}
-
 /** Returns the directory with the packets of a node's failed tasks. */
 export function failedTasksIn(stateDirectory: string): string {
   return `${stateDirectory}/failed-task-packets`;
@@ -65,19 +58,19 @@ export function failedTasksIn(stateDirectory: string): string {
 
 /** Files with the last packets of this node's failed tasks. */
 export class FailedTasks {
-  readonly #deps: FailedTasksDeps;
+  readonly #scope: Scope;
   readonly #directory: string;
   /** Files by task ID. The map is BOUNDED by {@link FAILED_TASKS_MAX}. */
   readonly #kept = new Map<string, Kept>();
   /** All file operations. */
-  readonly #serial = new Serial();
+  readonly #serial: Serial;
   /** Number of queued calls of {@link keep}. */
   #waiting = 0;
   #cancelExpiry: (() => void) | undefined;
-  #isClosed = false;
 
-  constructor(deps: FailedTasksDeps, directory: string) {
-    this.#deps = deps;
+  constructor(scope: Scope, directory: string) {
+    this.#scope = scope;
+    this.#serial = scope.serial();
     this.#directory = directory;
   }
 
@@ -141,20 +134,13 @@ export class FailedTasks {
 
   /** Removes all files, when the host leaves its cluster. */
   async remove(): Promise<void> {
-    await this.close();
+    await this.#scope.close();
     await rm(this.#directory, { recursive: true, force: true });
-  }
-
-  /** Finishes the queued writes. The files stay for the next agent. */
-  async close(): Promise<void> {
-    this.#isClosed = true;
-    await this.#serial.idle;
-    this.#cancelExpiry?.();
   }
 
   /** Removes the expired and surplus files. A crash loop displaces only the files of its service. */
   async #prune(): Promise<void> {
-    const { clock, schedule } = this.#deps;
+    const { clock } = this.#scope;
     const byAge = [...this.#kept].sort(([, a], [, b]) => a.failedAtMs - b.failedAtMs);
     // A time in the future comes from a clock that was set back.
     const left = byAge.filter(([, kept]) => Math.abs(clock.epochMs() - kept.failedAtMs) < KEPT_MS);
@@ -166,8 +152,11 @@ export class FailedTasks {
     this.#cancelExpiry?.();
     const next = left[0]?.[1];
     if (next !== undefined) {
-      const atMs = clock.nowMs() + next.failedAtMs + KEPT_MS - clock.epochMs();
-      this.#cancelExpiry = schedule(atMs, () => void this.#inBackground(() => this.#prune()));
+      const leftMs = next.failedAtMs + KEPT_MS - clock.epochMs();
+      this.#cancelExpiry = this.#scope.after(
+        leftMs,
+        () => void this.#inBackground(() => this.#prune()),
+      );
     }
     for (const [taskId, { path }] of byAge.filter((entry) => !left.includes(entry))) {
       await removeFile(path);
@@ -176,14 +165,15 @@ export class FailedTasks {
   }
 
   async #inBackground(step: () => Promise<void>): Promise<void> {
-    if (this.#isClosed) return;
+    if (this.#scope.isClosed) return;
     await this.#inTurn(step).catch((error: unknown) => {
-      this.#deps.log.warn({ error: String(error) }, 'cannot update the packets of failed tasks');
+      this.#scope.log.warn({ error: String(error) }, 'cannot update the packets of failed tasks');
     });
   }
 
   #inTurn<Result>(step: () => Promise<Result>): Promise<Result> {
-    if (this.#isClosed) return Promise.reject(new LocalApiError(503, 'its agent is stopping'));
+    if (this.#scope.isClosed)
+      return Promise.reject(new LocalApiError(503, 'its agent is stopping'));
     return this.#serial.run(step);
   }
 }

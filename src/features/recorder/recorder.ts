@@ -1,5 +1,6 @@
 import { Hono } from 'hono';
 import { z } from 'zod';
+import type { Scope } from '../../core/scope.ts';
 import { RECORDED_MS } from '../../fast-path/record-rings.ts';
 import { packageVersion } from '../../io/package-version.ts';
 import { namedTask } from '../../node/common/find-named.ts';
@@ -8,7 +9,7 @@ import { readQuery } from '../../node/common/read-query.ts';
 import type { NodeQueries, QueryRoutes } from '../../node/queries/node-queries.ts';
 import type { TaskStatusReport } from '../../protocol/session-protocol.ts';
 import { ClusterRecording } from './cluster-recording.ts';
-import { FailedTasks, type FailedTasksDeps, failedTasksIn } from './failed-tasks.ts';
+import { FailedTasks, failedTasksIn } from './failed-tasks.ts';
 import { LocalRecording, type LocalRecordingDeps } from './local-recording.ts';
 import { PreciseClock } from './precise-clock.ts';
 import { milliseconds, packetQuery } from './recorder-api.ts';
@@ -21,7 +22,8 @@ const STREAM_TIMEOUT_MS = 300_000;
 
 const packetsSchema = z.object({ ...packetQuery, waitedMs: milliseconds(0).default(0) });
 
-export interface RecorderDeps extends LocalRecordingDeps, FailedTasksDeps {
+export interface RecorderDeps extends LocalRecordingDeps {
+  readonly scope: Scope;
   readonly queries: NodeQueries;
 }
 
@@ -35,15 +37,19 @@ export class Recorder {
   readonly #streams = new Set<() => void>();
 
   constructor(deps: RecorderDeps, stateDirectory: string) {
-    const { clock, queries } = deps;
-    const precise = new PreciseClock(deps.monotonicMs, () => clock.epochMs());
+    const { scope, queries } = deps;
+    const precise = new PreciseClock(deps.monotonicMs, () => scope.clock.epochMs());
     const epochUs = (): number => {
       const { nowUs, originUs } = precise.read();
       return originUs + nowUs;
     };
     this.#deps = deps;
     this.#local = new LocalRecording(deps, precise);
-    this.failed = new FailedTasks(deps, failedTasksIn(stateDirectory));
+    this.failed = new FailedTasks(scope.child(), failedTasksIn(stateDirectory));
+    // The streams read the rings, which the data plane releases later.
+    scope.defer(() => {
+      for (const end of this.#streams) end();
+    });
     this.cluster = new ClusterRecording({
       queries,
       epochUs,
@@ -64,7 +70,8 @@ export class Recorder {
 
   /** Saves the last minute of a task that has just failed. */
   taskChanged({ taskId, state, timestampMs }: TaskStatusReport): void {
-    const { rings, assignments, clock } = this.#deps;
+    const { rings, assignments } = this.#deps;
+    const { clock } = this.#deps.scope;
     if (state !== 'failed' || rings === undefined) return;
     const assigned = assignments()?.tasks.find(({ id }) => id === taskId);
     // A restarted agent also reports earlier failures.
@@ -82,14 +89,7 @@ export class Recorder {
     });
   }
 
-  /** Ends all work. Call this method before the rings are released. */
-  async close(): Promise<void> {
-    for (const end of this.#streams) end();
-    await this.failed.close();
-  }
-
   async #stream(read: () => Recording | Promise<Recording>): Promise<Response> {
-    const { clock, schedule } = this.#deps;
     if (this.#streams.size >= STREAMS_MAX) {
       throw new LocalApiError(409, `it already sends ${STREAMS_MAX} recordings`);
     }
@@ -99,7 +99,7 @@ export class Recorder {
       cancelTimeout();
       this.#streams.delete(end);
     };
-    const cancelTimeout = schedule(clock.nowMs() + STREAM_TIMEOUT_MS, end);
+    const cancelTimeout = this.#deps.scope.after(STREAM_TIMEOUT_MS, end);
     this.#streams.add(end);
     try {
       chunks = encodeRecording(await read());

@@ -1,10 +1,9 @@
 import { existsSync, statfsSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
-import type { Log } from '../../core/capabilities.ts';
+import type { Scope } from '../../core/scope.ts';
 import { TABLE_FILES } from '../../dataplane/table-files.ts';
 import { removeFile } from '../../io/json-file.ts';
 import { replaceFile } from '../../io/replace-file.ts';
-import { pause } from '../common/pause.ts';
 
 /** Interval between checks of the run directory's free space. */
 const WATCH_INTERVAL_MS = 5_000;
@@ -38,24 +37,21 @@ export function flowFileProblem(runDirectory: string): string | undefined {
   return `The file system of ${runDirectory} is almost full: ${free} MiB are free, and ${path} can need ${needed} MiB more. Free some space, or new containers may fail to start`;
 }
 
-/** Warns when the run directory begins to lack room, and when it is full, until `signal` is aborted. */
-export async function watchRoom(
-  runDirectory: string,
-  log: Log,
-  signal: AbortSignal,
-): Promise<void> {
+/** Warns when the run directory begins to lack room, and when it is full. */
+export function watchRoom(runDirectory: string, scope: Scope): void {
   let warned: 'never' | 'of lack' | 'of fullness' = 'never';
-  while (!signal.aborted) {
+  const check = (): number => {
     const problem = flowFileProblem(runDirectory);
     if (problem === undefined) warned = 'never';
     else if (warned !== 'of fullness') {
       const isFull = statfsSync(runDirectory).bavail === 0 || hasMovedTable(runDirectory);
-      if (isFull || warned === 'never')
-        log.warn({ problem, isFull }, 'the run directory lacks room');
+      const isNews = isFull || warned === 'never';
+      if (isNews) scope.log.warn({ problem, isFull }, 'the run directory lacks room');
       warned = isFull ? 'of fullness' : 'of lack';
     }
-    await pause(WATCH_INTERVAL_MS, signal);
-  }
+    return WATCH_INTERVAL_MS;
+  };
+  scope.loop('room in the run directory', check).wake();
 }
 
 /** Checks whether a table has left its file, which frees some room. */

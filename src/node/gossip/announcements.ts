@@ -15,8 +15,6 @@ import { LAN_TUNING } from '../../gossip/config.ts';
 
 /** Key under which a node announces its VTEP in the gossiped endpoint table. */
 export const VTEP_KEY = 'vtep';
-/** Key under which a node announces the floating addresses that it holds or could hold. */
-export const ADDRESSES_KEY = 'addresses';
 /**
  * Entry that exceeds a gossip packet. Agents of every version send a record with such an entry over
  * TCP, and therefore in one piece. See {@link VtepRecord.awaitsParts}.

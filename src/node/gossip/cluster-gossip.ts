@@ -21,7 +21,6 @@ import type { NodeDescription } from '../../protocol/session-protocol.ts';
 import type { Identity } from '../files/identity.ts';
 import { SIDE_KEY } from '../session/recovery-watch.ts';
 import {
-  ADDRESSES_KEY,
   type EndpointRecord,
   endpointText,
   PADDING,
@@ -31,6 +30,9 @@ import {
 } from './announcements.ts';
 import { EndpointCache, type EndpointCacheDeps, type Verdicts } from './endpoint-cache.ts';
 import { EndpointIndex, type VisibleEntry } from './endpoint-index.ts';
+
+/** Takes a peer's untrusted entry, or undefined if the entry is gone. */
+type EntryListener = (nodeId: string, announced: Json | undefined) => void;
 
 export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'graceTimes'> {
   readonly clock: Clock;
@@ -54,11 +56,7 @@ export interface ClusterGossipDeps extends Pick<EndpointCacheDeps, 'graceTimes'>
    * `--force-new-cluster` (see {@link SIDE_KEY}). `announced` is undefined once the peer withdraws
    * the announcement.
    */
-  readonly onSide: (nodeId: string, announced: Json | undefined) => void;
-  /** Called when a peer's entry {@link ADDRESSES_KEY} changes or disappears. */
-  readonly onAddresses?: (nodeId: string, announced: Json | undefined) => void;
-  /** Receives the payloads of {@link ClusterGossip.sendDirect}. */
-  readonly onDirect?: (payload: Uint8Array, from: PeerAddress) => void;
+  readonly onSide: EntryListener;
   /** Takes over a TLS connection to the gossip port, which carries queries of another node. */
   readonly onQuery?: (socket: Socket) => void;
 }
@@ -111,6 +109,10 @@ export class ClusterGossip {
    * change.
    */
   readonly applyTimes: ApplyTimes;
+  /** Receives the payloads of a peer's {@link sendDirect}. */
+  onDirect: (payload: Uint8Array, from: PeerAddress) => void = () => {};
+  /** Listeners by key. BOUNDED by the features. */
+  readonly #watched = new Map<string, EntryListener>();
   readonly #deps: ClusterGossipDeps;
   readonly #identity: Identity;
   readonly #memoryFile: string;
@@ -141,6 +143,7 @@ export class ClusterGossip {
     const { label, compression, profile } = settings;
     const { movedAtMs } = identity.addressChoice ?? {};
     this.#deps = deps;
+    this.watch(SIDE_KEY, deps.onSide);
     this.#identity = identity;
     this.#memoryFile = memoryFile;
     this.#gossip = new Gossip(
@@ -270,6 +273,11 @@ export class ClusterGossip {
     this.#set(key, value);
     this.#scheduleBroadcast();
     this.#deps.onChanged();
+  }
+
+  /** Follows the entry `key` of each live peer. Unlike a topic's entries, it ends with its node. */
+  watch(key: string, listener: EntryListener): void {
+    this.#watched.set(key, listener);
   }
 
   /** Announces this node's fast path port with its VTEP, or withdraws the port. */
@@ -415,7 +423,7 @@ export class ClusterGossip {
         return;
       }
       case 'direct':
-        this.#deps.onDirect?.(event.payload, event.from);
+        this.onDirect(event.payload, event.from);
         return;
       case 'confirm':
         void this.#confirm(event);
@@ -427,13 +435,9 @@ export class ClusterGossip {
   }
 
   #handleOtherEntries({ node, added, changed, removed }: EndpointChange): void {
-    const { onSide, onAddresses } = this.#deps;
-    for (const [watched, listener] of [
-      [SIDE_KEY, onSide],
-      [ADDRESSES_KEY, onAddresses],
-    ] as const) {
+    for (const [watched, listener] of this.#watched) {
       const entry = [...added, ...changed].find(({ key }) => key === watched);
-      if (entry !== undefined || removed.includes(watched)) listener?.(node, entry?.value);
+      if (entry !== undefined || removed.includes(watched)) listener(node, entry?.value);
     }
   }
 

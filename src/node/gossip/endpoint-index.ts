@@ -1,6 +1,5 @@
 import type { Ipv4 } from '../../core/net/address.ts';
 import type { Json } from '../../core/store.ts';
-import { AnnouncedGroups, isGroupsKey } from '../../features/multicast/announced-groups.ts';
 import type { EndpointChange } from '../../gossip/effects.ts';
 import {
   type EndpointRecord,
@@ -80,6 +79,15 @@ export interface EndpointFollower {
   readonly ejectionsTouched?: (serviceId: string) => void;
 }
 
+/** Entries of a feature in the endpoint table. The index keeps them as long as endpoints. */
+export interface Topic {
+  readonly keyPrefix: string;
+  /** Takes a peer's entry, which is untrusted. An undefined value removes the entry. */
+  set(node: string, key: string, value: Json | undefined): void;
+  /** Yields the valid entries, which outlive a restart of the agent. */
+  entries(): Iterable<VisibleEntry>;
+}
+
 interface Owner extends Announcer {
   vtep: VtepRecord | undefined;
   isSuspect: boolean;
@@ -98,10 +106,10 @@ interface Owner extends Announcer {
  * Memory use is BOUNDED by the size of the endpoint table.
  */
 export class EndpointIndex {
-  /** Multicast groups of the peers. */
-  readonly groups: AnnouncedGroups = new AnnouncedGroups();
   readonly ejections: EjectionIndex = new EjectionIndex();
   readonly #self: string;
+  /** BOUNDED by the features. */
+  readonly #topics: Topic[] = [];
   readonly #owners = new Map<string, Owner>();
   readonly #suspects = new Set<string>();
   readonly #silent = new Set<string>();
@@ -154,7 +162,10 @@ export class EndpointIndex {
 
   /** Removes the VTEP and all endpoints and ejections that a node has announced. */
   drop(node: string): void {
-    this.groups.drop(node);
+    for (const topic of this.#topics) {
+      const entries = [...topic.entries()].filter((entry) => entry.node === node);
+      for (const { key } of entries) topic.set(node, key, undefined);
+    }
     for (const key of this.ejections.keysOf(node)) this.#changeEjection(node, key, undefined);
     const owner = this.#owners.get(node);
     if (owner === undefined) return;
@@ -229,6 +240,11 @@ export class EndpointIndex {
     this.#followers.push(follower);
   }
 
+  /** Registers a topic. Call this method before the first change. */
+  addTopic(topic: Topic): void {
+    this.#topics.push(topic);
+  }
+
   /** Calls `listener` with each endpoint that is removed, or replaced by a changed record. */
   onRemoved(listener: (record: EndpointRecord) => void): void {
     this.#removalListeners.push(listener);
@@ -285,7 +301,7 @@ export class EndpointIndex {
 
   /** Yields the peers' valid announcements as endpoint table entries. */
   *others(): Generator<VisibleEntry> {
-    yield* this.groups.entries();
+    for (const topic of this.#topics) yield* topic.entries();
     for (const { node, isSelf, vtep, endpoints } of this.#owners.values()) {
       if (isSelf) continue;
       if (vtep !== undefined) yield { node, key: VTEP_KEY, value: writeVtepRecord(vtep) };
@@ -359,10 +375,7 @@ export class EndpointIndex {
   }
 
   #put(owner: Owner, key: string, value: Json): void {
-    if (isGroupsKey(key)) {
-      if (!owner.isSelf) this.groups.set(owner.node, key, value);
-      return;
-    }
+    if (this.#changeTopic(owner, key, value)) return;
     if (key === VTEP_KEY) {
       this.#setVtep(owner, readVtepRecord(value));
       this.#settleVtep(owner.vtep);
@@ -380,7 +393,7 @@ export class EndpointIndex {
   }
 
   #remove(owner: Owner, key: string): void {
-    if (isGroupsKey(key)) this.groups.set(owner.node, key, undefined);
+    if (this.#changeTopic(owner, key, undefined)) return;
     if (key === VTEP_KEY) {
       this.#setVtep(owner, undefined);
       return;
@@ -392,6 +405,13 @@ export class EndpointIndex {
     this.#unindex(announced);
     this.#touch(announced);
     for (const listener of this.#removalListeners) listener(announced.record);
+  }
+
+  /** Returns false if `key` belongs to no topic. */
+  #changeTopic({ node, isSelf }: Owner, key: string, value: Json | undefined): boolean {
+    const topic = this.#topics.find(({ keyPrefix }) => key.startsWith(keyPrefix));
+    if (!isSelf) topic?.set(node, key, value);
+    return topic !== undefined;
   }
 
   /** Returns false if `key` names no ejection. */

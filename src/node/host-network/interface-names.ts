@@ -1,5 +1,6 @@
 import { readdirSync } from 'node:fs';
 import { INTERFACES_MAX, isGuestInterface } from '../../core/options/port-restrictions.ts';
+import type { Scope } from '../../core/scope.ts';
 import { watchInterfaces } from '../../io/routing/interface-watch.ts';
 import type { NodeDescription } from '../../protocol/session-protocol.ts';
 
@@ -11,30 +12,20 @@ const READ_DELAY_MS = 1_000;
 /** Names of this host's interfaces, with which the managers compare `on=` of published ports. */
 export class InterfaceNames {
   #names = readNames();
-  #timer: NodeJS.Timeout | undefined;
-  #unwatch: (() => void) | undefined;
+
+  /** @param onChanged - Called after each change of the names. */
+  constructor(scope: Scope, onChanged: () => void) {
+    const reading = scope.loop('names of the interfaces', () => {
+      const before = this.#names;
+      this.#names = readNames();
+      if (`${this.#names}` !== `${before}`) onChanged();
+    });
+    scope.defer(watchInterfaces(() => reading.wake(READ_DELAY_MS)));
+  }
 
   /** Field of the node's description. */
   get described(): Pick<NodeDescription, 'interfaces'> {
     return this.#names === undefined ? {} : { interfaces: this.#names };
-  }
-
-  /** Calls `onChanged` after each change of the names. */
-  watch(onChanged: () => void): void {
-    const read = (): void => {
-      this.#timer = undefined;
-      const before = this.#names;
-      this.#names = readNames();
-      if (`${this.#names}` !== `${before}`) onChanged();
-    };
-    this.#unwatch = watchInterfaces(() => {
-      this.#timer ??= setTimeout(read, READ_DELAY_MS).unref();
-    });
-  }
-
-  close(): void {
-    this.#unwatch?.();
-    clearTimeout(this.#timer);
   }
 }
 

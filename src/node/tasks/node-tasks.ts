@@ -31,11 +31,6 @@ export interface NodeTasksDeps extends Pick<TaskFlowsDeps, 'view' | 'settled' | 
   readonly transport: UnderlayTransport;
   readonly ports: EndpointPorts;
   readonly hostPorts: HostPorts;
-  /**
-   * Runtime for container tasks. Undefined if the agent uses no engine. The caller owns and closes
-   * the runtime.
-   */
-  readonly docker: DockerRuntime | undefined;
   /** True if this node serves DNS. */
   readonly servesNames: boolean;
   readonly reported: (status: TaskStatusReport) => void;
@@ -61,9 +56,11 @@ export class NodeTasks {
   readonly #flows: TaskFlows;
   readonly #attachments: Attachments;
   readonly #processes: ProcessRuntime;
+  readonly #runtimes: { process: ProcessRuntime; docker?: DockerRuntime };
+  #whenDockerLost: (() => Promise<unknown>) | undefined;
 
   constructor(deps: NodeTasksDeps, { stateDir, runDir, netnsPrefix }: NodeTasksOptions) {
-    const { clock, log, docker } = deps;
+    const { clock, log } = deps;
     this.#deps = deps;
     this.#contents = new SecretStore({ log, run: runCommand }, `${runDir}/contents`);
     this.#attachments = this.#makeAttachments();
@@ -77,12 +74,13 @@ export class NodeTasks {
       },
       { stateDirectory: `${stateDir}/tasks`, netnsPrefix },
     );
+    this.#runtimes = { process: this.#processes };
     this.executor = new TaskExecutor({
       clock,
       log,
       network: this.#attachments,
       store: new TaskStore({ log }, `${stateDir}/assigned-tasks`),
-      runtimes: { process: this.#processes, ...(docker && { docker }) },
+      runtimes: this.#runtimes,
       report: (status) => this.#changed(status),
     });
   }
@@ -93,6 +91,24 @@ export class NodeTasks {
    */
   content(id: string): Uint8Array | undefined {
     return this.#contents.get(id);
+  }
+
+  /**
+   * Adds the runtime of container tasks, before any task is restored. The caller closes it.
+   *
+   * @param whenLost - Resolves once waiting for the engine is no longer worthwhile.
+   */
+  useDocker(docker: DockerRuntime, whenLost: () => Promise<unknown>): void {
+    this.#runtimes.docker = docker;
+    this.#whenDockerLost = whenLost;
+  }
+
+  /** Removes all tasks. Leaves the containers of an unreachable engine in place. */
+  async removeAll(): Promise<void> {
+    const removed = this.executor.removeAll().then(() => 'removed');
+    const lost = this.#whenDockerLost?.();
+    if ((await Promise.race(lost ? [removed, lost] : [removed])) === 'removed') return;
+    this.#deps.log.warn({}, 'task containers may keep running: the engine does not respond');
   }
 
   isRunning(taskId: string): boolean {
@@ -130,14 +146,6 @@ export class NodeTasks {
    */
   async loadSaved(): Promise<void> {
     await this.#contents.loadSaved();
-  }
-
-  /**
-   * Restores this node's tasks after an agent restart. Call this method only after the networks are
-   * known.
-   */
-  async restore(): Promise<void> {
-    await this.executor.restore();
   }
 
   /**

@@ -1,4 +1,5 @@
 import { test } from 'tap';
+import type { Scope } from '../../../src/core/scope.ts';
 import {
   PROBE_BURST,
   PROBES_PER_SECOND,
@@ -10,18 +11,13 @@ function* endless(): Generator<number> {
 }
 
 /** Creates a pacer on a clock that each pause advances. */
-function rig(signal = new AbortController().signal) {
+function rig(isClosed = false) {
   const seen = { nowMs: 0, sent: 0, excess: 0 };
-  const pacer = new ProbePacer<number>({
-    clock: { nowMs: () => seen.nowMs },
-    signal,
-    pause: async (ms) => {
-      seen.nowMs += ms;
-    },
-    send: ({ length }) => {
-      seen.sent += length;
-      seen.excess = Math.max(seen.excess, seen.sent - (seen.nowMs * PROBES_PER_SECOND) / 1_000);
-    },
+  const clock = { nowMs: () => seen.nowMs };
+  const pause = async (ms: number) => void (seen.nowMs += ms);
+  const pacer = new ProbePacer<number>({ clock, isClosed, pause } as Scope, ({ length }) => {
+    seen.sent += length;
+    seen.excess = Math.max(seen.excess, seen.sent - (seen.nowMs * PROBES_PER_SECOND) / 1_000);
   });
   return { pacer, seen };
 }
@@ -35,7 +31,7 @@ test('concurrent lists of probes share one rate and their budget', async (t) => 
 });
 
 test('a few probes leave at once, and a stopped node waits for none', async (t) => {
-  const { pacer, seen } = rig(AbortSignal.abort());
+  const { pacer, seen } = rig(true);
   await pacer.send([1, 2, 3], { left: 10 });
   t.match(seen, { nowMs: 0, sent: 3 });
   await pacer.send(endless(), { left: 3_000 });

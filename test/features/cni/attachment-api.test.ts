@@ -6,7 +6,7 @@ import { ATTACH_REQUEST, ATTACHMENT_KEY } from '../../support/samples/attachment
 
 /** Posts to an agent whose node has not started. */
 async function post(path: string, body: object, isInCluster = true): Promise<Response> {
-  const agent = { hasStarted: async () => true, isInCluster: () => isInCluster, attachments() {} };
+  const agent = { hasStarted: async () => true, isInCluster: () => isInCluster, running() {} };
   const headers = { 'content-type': 'application/json' };
   const api = localApi(agent as unknown as LocalAgent, SILENT_LOG);
   return await api.request(path, { method: 'POST', headers, body: JSON.stringify(body) });

@@ -95,7 +95,7 @@ test('the API returns the endpoints, their digests and the gossip members', asyn
 
 /** Creates the whole local API over a stub agent that provides only diagnostics. */
 function localApiOf(diagnostics: Diagnostics | undefined) {
-  const agent = { diagnostics: () => diagnostics, hasStarted: async () => true };
+  const agent = { running: () => diagnostics, hasStarted: async () => true };
   return localApi(agent as unknown as Parameters<typeof localApi>[0], SILENT_LOG);
 }
 

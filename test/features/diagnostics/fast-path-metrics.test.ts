@@ -19,10 +19,7 @@ test('the metrics show the state and the counters of the fast path', async (t) =
     'fast-path-misses': 9,
     'fast-path-full': 2,
   };
-  const node = {
-    diagnostics: { fastPath: () => status },
-    dataPlane: { counters: { traffic: () => traffic } },
-  };
+  const node = { fastPath: () => status, traffic: () => traffic };
   t.same(await samplesOf(node), [
     'weft_fast_path_active 1',
     'weft_fast_path_entries 6',

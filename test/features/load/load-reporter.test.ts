@@ -1,5 +1,4 @@
 import { test } from 'tap';
-import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { AddressWords } from '../../../src/core/net/address-words.ts';
 import { parseIp } from '../../../src/core/net/ip.ts';
 import { PROTO_TCP, PROTO_UDP } from '../../../src/core/net/packet.ts';
@@ -18,6 +17,7 @@ import {
   MARK_SERVER_FIN,
 } from '../../../src/routing-mesh/tcp-tracking.ts';
 import { toTicks } from '../../../src/routing-mesh/ticks.ts';
+import { timerScope } from '../../support/scopes.ts';
 
 const VNI = 4_097;
 const NOW_MS = Date.UTC(2026, 0, 1);
@@ -79,7 +79,7 @@ async function reports(
     { ...TASK, state: 'active' },
     ...(canary ? [{ ...TASK, taskId: 'c', ...canary }] : []),
   ];
-  const stop = new AbortController();
+  const scope = timerScope({ nowMs: () => 10_000, epochMs: () => NOW_MS });
   const { promise, resolve } = Promise.withResolvers<void>();
   const sent: LoadReport[] = [];
   let onWaiting = (_: string): void => {};
@@ -104,13 +104,11 @@ async function reports(
       onWaiting('s');
       onSend?.(sent.length);
     },
-    clock: { nowMs: () => 10_000, epochMs: () => NOW_MS },
-    log: SILENT_LOG,
-    signal: stop.signal,
+    scope,
   };
   new LoadReporter(deps as unknown as LoadReporterDeps).assignmentsChanged();
   await promise;
-  stop.abort();
+  await scope.close();
   return sent;
 }
 

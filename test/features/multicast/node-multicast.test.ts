@@ -1,6 +1,7 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { formatIp } from '../../../src/core/net/ip.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import type { Json } from '../../../src/core/store.ts';
 import { NodeMulticast } from '../../../src/features/multicast/node-multicast.ts';
 import { MEMBERSHIP_MS } from '../../../src/multicast/membership-messages.ts';
@@ -24,9 +25,7 @@ function start() {
   const announced: (Json | undefined)[] = [];
   const commands: string[] = [];
   const multicast = new NodeMulticast({
-    clock: time,
-    log: SILENT_LOG,
-    schedule: time.schedule,
+    scope: new Scope({ clock: time, log: SILENT_LOG, schedule: time.schedule }),
     view,
     announce: (_key, value) => announced.push(value),
     notify: (all) => {

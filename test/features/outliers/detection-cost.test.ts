@@ -1,5 +1,6 @@
 // Compares outlier detection on and off in a queueing simulation. The nodes run the real detection
 // on a test clock. One node has four tasks, and the other nodes have the clients.
+
 import { mock } from 'node:test';
 import { setImmediate as settle } from 'node:timers/promises';
 import { test } from 'tap';
@@ -14,6 +15,7 @@ import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import type { QueryOptions, QueryRoutes } from '../../../src/node/queries/node-queries.ts';
 import { BackendChoice, withTried } from '../../../src/routing-mesh/backend-choice.ts';
 import { rehash } from '../../../src/routing-mesh/flow-hash.ts';
+import { timerScope } from '../../support/scopes.ts';
 
 const SEEDS = Array.from({ length: Number(process.env.OUTLIER_RUNS ?? 3) }, (_, at) => at + 1);
 const STEP_MS = 25;
@@ -80,7 +82,7 @@ class Simulation {
     sent: 0,
   }));
   readonly #views: readonly EndpointIndex[];
-  readonly #stopped = new AbortController();
+  readonly #scope = timerScope({ nowMs: () => this.nowMs, epochMs: () => this.nowMs });
   readonly #entries: readonly Entry[];
   #routes: QueryRoutes | undefined;
 
@@ -119,7 +121,7 @@ class Simulation {
       }
       for (const at of BACKENDS.keys()) this.#work(at);
     }
-    this.#stopped.abort();
+    await this.#scope.close();
     await settle();
   }
 
@@ -132,16 +134,14 @@ class Simulation {
       return await (await this.#routes!.request(path.replace('/outliers', ''), request)).json();
     };
     const outliers = new Outliers({
-      clock: { nowMs: () => this.nowMs, epochMs: () => this.nowMs },
-      log: { debug() {}, info() {}, warn() {} },
+      scope: this.#scope.child(),
       view,
       known: { services: [service], service: () => service },
       queries: { json, serve: (_: string, routes: QueryRoutes) => (this.#routes = routes) },
       connections: { peek: () => false },
       announce: (key: string, value: Json | undefined) => this.#gossip(view.self, key, value),
       inNetnsOf: async (taskId: string) => this.#sockets(Number(taskId.slice(1))),
-      failed: (error: unknown) => Promise.reject(error),
-      ...{ onDoubt() {}, onChange() {}, signal: this.#stopped.signal },
+      onDoubt() {},
     } as unknown as OutliersDeps);
     outliers.servicesChanged();
     return outliers;

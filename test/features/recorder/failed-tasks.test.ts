@@ -1,6 +1,7 @@
 import { readdirSync, statSync, writeFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
+import { Scope } from '../../../src/core/scope.ts';
 import {
   FAILED_TASKS_MAX,
   FailedTasks,
@@ -13,6 +14,7 @@ class Rig {
   readonly directory: string;
   nowMs = 1_000_000;
   timer: { readonly atMs: number; readonly run: () => void } | undefined;
+  scope!: Scope;
 
   constructor(t: Test) {
     this.directory = `${t.testdir()}/failed`;
@@ -26,7 +28,8 @@ class Rig {
         this.timer = undefined;
       };
     };
-    const failed = new FailedTasks({ clock, log: SILENT_LOG, schedule }, this.directory);
+    this.scope = new Scope({ clock, log: SILENT_LOG, schedule });
+    const failed = new FailedTasks(this.scope, this.directory);
     await failed.loadSaved();
     return failed;
   }
@@ -44,7 +47,7 @@ test('a file survives a restart, and is removed after an hour without a request'
   await rig.fail(first, 'web', 'a', [packetAt(2)]);
   await rig.fail(first, 'web', 'silent', []);
   await rig.fail(first, 'web', '../outside');
-  await first.close();
+  await rig.scope.close();
   writeFileSync(`${rig.directory}/1.web.b.json.new`, '{');
   const second = await rig.start();
   t.same(readdirSync(rig.directory), ['1000000.web.a.json']);
@@ -53,7 +56,7 @@ test('a file survives a restart, and is removed after an hour without a request'
   t.equal(rig.timer?.atMs, 1_000_000 + KEPT_MS);
   rig.nowMs = 1_000_000 + KEPT_MS;
   rig.timer?.run();
-  await second.close();
+  await rig.scope.close();
   t.same(readdirSync(rig.directory), []);
   t.equal(rig.timer, undefined);
 });

@@ -2,15 +2,21 @@ import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import type { Trace } from '../../../src/core/trace-types.ts';
 import type { AttachmentService } from '../../../src/features/cni/attachment-api.ts';
 import { describeAttachment } from '../../../src/features/cni/attachment-record.ts';
+import { CNI } from '../../../src/features/cni/cni-feature.ts';
 import type { Diagnostics } from '../../../src/features/diagnostics/diagnostics.ts';
+import { DIAGNOSTICS } from '../../../src/features/diagnostics/diagnostics-feature.ts';
 import { checkRules, listRules } from '../../../src/features/diagnostics/rule-report.ts';
 import { diagnose } from '../../../src/features/doctor/diagnosis.ts';
+import { DOCTOR } from '../../../src/features/doctor/doctor-feature.ts';
+import { FLOWS } from '../../../src/features/flows/flows-feature.ts';
 import type { RecordingService } from '../../../src/features/recorder/recorder-api.ts';
+import { RECORDER } from '../../../src/features/recorder/recorder-feature.ts';
 import { type LocalAgent, localApi } from '../../../src/host/local-api.ts';
 import type { StoreReport } from '../../../src/host/manager/store-maintenance.ts';
 import { readApiDocument } from '../../../src/io/api-document.ts';
 import { readClusterSpec } from '../../../src/manager/spec/cluster-spec.ts';
 import { LocalApiError } from '../../../src/node/common/local-api-error.ts';
+import type { Feature } from '../../../src/node/feature.ts';
 import { EndpointIndex } from '../../../src/node/gossip/endpoint-index.ts';
 import { ManagerError } from '../../../src/protocol/http/manager-error.ts';
 import { SAMPLE_BOOK } from '../../rules/sample-cluster.ts';
@@ -129,7 +135,6 @@ const INSIGHT = {
     end: (id: string) => id === 'runs',
   },
   flows: () => ({ flows: [FLOW], next: 9 }),
-  flowRecords: { query: async () => FLOW_RECORDS, follow: () => [FLOW_RECORDS].values() },
   endpoints: () => [ENDPOINT],
   digests: () => [{ endpoints: 1, digest: '00' }],
   confirm: async () => ['beta'],
@@ -267,6 +272,14 @@ function routesOf(routes: readonly { readonly method: string; readonly path: str
 /**
  * Returns a stub of the agent's host-level operations. Manager requests go to the lab's manager.
  */
+const FEATURE_APIS = new Map<Feature, unknown>([
+  [DIAGNOSTICS, INSIGHT],
+  [FLOWS, { query: async () => FLOW_RECORDS, follow: () => [FLOW_RECORDS].values() }],
+  [RECORDER, { cluster: RECORDING }],
+  [DOCTOR, { run: async () => diagnose(surveyOf(3, blockDataPath)) }],
+  [CNI, ATTACHMENTS],
+]);
+
 function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
   const isInCluster = role !== 'outside';
   const version = { Version: '0.1.0', ApiVersion: '1.54', MinAPIVersion: '1.40' };
@@ -306,10 +319,12 @@ function localAgent(lab: ManagerLab, role: HostRole): LocalAgent {
     version: () => version,
     status: async () => ({ version: '0.1.0', node: { hostname: 'host' } }),
     dashboard: async () => ({ host: '127.0.0.1', port: 9478, token: 'token', reachableAt: 'host' }),
-    diagnostics: () => (isInCluster ? INSIGHT : undefined),
-    recording: () => (isInCluster ? RECORDING : undefined),
-    doctor: () => ({ run: async () => diagnose(surveyOf(3, blockDataPath)) }),
-    attachments: () => (isInCluster ? ATTACHMENTS : undefined),
+    ...({} as Pick<LocalAgent, 'options' | 'reconciler'>),
+    whyOutside: () => undefined,
+    running: <Api>(feature: Feature<Api>) =>
+      (isInCluster || feature === (DOCTOR as Feature) ? FEATURE_APIS.get(feature) : undefined) as
+        | Api
+        | undefined,
   };
 }
 

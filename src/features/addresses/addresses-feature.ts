@@ -1,0 +1,31 @@
+import type { Feature } from '../../node/feature.ts';
+import { addAddressMetrics } from './address-metrics.ts';
+import { NodeAddresses } from './node-addresses.ts';
+
+export const ADDRESSES: Feature<NodeAddresses> = {
+  name: 'floating addresses',
+  create({ deps, options, peers, queries, known, dataPlane, publishedPorts }, scope) {
+    const addresses = new NodeAddresses(
+      {
+        scope,
+        random: deps.random,
+        peers,
+        queries,
+        known,
+        flowTable: dataPlane.flowTable,
+        apply: (commands) => dataPlane.apply(commands),
+        forwarded: () => publishedPorts.floating,
+      },
+      options.identity.nodeId,
+    );
+    return {
+      api: addresses,
+      published: (assignments) => addresses.assign(assignments),
+      sessionChanged: () => addresses.recount(),
+      handOver: () => addresses.handOver(),
+      status: () => ({ floatingAddresses: addresses.status() }),
+      problems: () => addresses.warnings,
+    };
+  },
+  metrics: addAddressMetrics,
+};

@@ -1,0 +1,36 @@
+import type { Feature } from '../../node/feature.ts';
+import { DIAGNOSTICS } from '../diagnostics/diagnostics-feature.ts';
+import { FLOWS } from '../flows/flows-feature.ts';
+import { OUTLIERS } from '../outliers/outliers-feature.ts';
+import type { DashboardNode } from './dashboard-host.ts';
+import { NodeJournal } from './node-journal.ts';
+
+/** A node's part of the dashboard. The agent owns the listener, which outlives any node. */
+export const DASHBOARD: Feature<DashboardNode> = {
+  name: 'dashboard',
+  create(node, scope) {
+    const { features, queries, peers, paths, fastPath, dataPlane, tasks } = node;
+    const journal = new NodeJournal(scope.clock);
+    features.use(OUTLIERS).board.onChange = (...change) => journal.ejectionChanged(...change);
+    return {
+      api: {
+        queries,
+        peers,
+        paths,
+        fastPath,
+        dataPlane,
+        journal,
+        flows: features.use(FLOWS),
+        diagnostics: features.use(DIAGNOSTICS),
+        tasks: tasks.executor,
+        taskLogs: (taskId, options) => tasks.logs(taskId, options),
+        get assignments() {
+          return node.assignments;
+        },
+      },
+      define: ({ services }, before) => journal.servicesChanged(before?.services, services),
+      memberChanged: (change, member) => journal.memberChanged(change, member),
+      sessionChanged: (isOpen) => journal.sessionChanged(isOpen),
+    };
+  },
+};

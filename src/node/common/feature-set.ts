@@ -1,0 +1,100 @@
+import { invariant } from '../../core/invariant.ts';
+import type { MemberChange } from '../../gossip/effects.ts';
+import type { MemberView } from '../../gossip/member.ts';
+import type { RefusedClient } from '../../io/nftables/published-port-table.ts';
+import type {
+  AssignmentSet,
+  DiscoveredContainer,
+  LabelRefusal,
+  NodeDescription,
+  TaskStatusReport,
+} from '../../protocol/session-protocol.ts';
+import type { StatusFacts } from '../../protocol/status-findings.ts';
+
+/** Containers that weft did not start, and that join a service by their labels. */
+export interface LabelledContainers {
+  /** Undefined while the containers are unknown. */
+  readonly reports: readonly DiscoveredContainer[] | undefined;
+  readonly status: NonNullable<StatusFacts['labelled']>;
+  /** Takes the leader's reasons for rejecting labels. */
+  refused(refusals: readonly LabelRefusal[]): void;
+}
+
+/** Calls of a node into a feature. `NodeLifecycle` shows their order. */
+export interface Hooks {
+  /** Reads the previous agent's files. The saved assignments are defined. */
+  loadSaved?(): void | Promise<void>;
+  /** Reopens endpoints while packets still queue in the kernel. All features restore at once. */
+  restore?(): Promise<void>;
+  /** Runs as soon as the packet threads read. */
+  forwarding?(): void;
+  /** Runs last in a start, when gossip runs and the ports are published. */
+  start?(): void;
+  /** Takes assignments before the packet threads get them. */
+  define?(assignments: AssignmentSet, before: AssignmentSet | undefined): void;
+  /** Runs when the packet threads have the assignments, and before tasks start. */
+  defined?(): void;
+  published?(assignments: AssignmentSet): void;
+  /** Runs before the node stops or leaves, while all of it still works. May run twice. */
+  handOver?(): Promise<void>;
+  /** Removes what would outlive the agent, after the tasks and in reverse order of the list. */
+  leave?(): Promise<void>;
+
+  /** Follows a change of the gossiped endpoints, VTEPs or member states. */
+  viewChanged?(): void;
+  memberChanged?(change: MemberChange, member: MemberView): void;
+  sessionChanged?(isOpen: boolean): void;
+  taskChanged?(status: TaskStatusReport): void;
+  /** Learns of a client that a restricted port has refused. Packet threads never see it. */
+  clientRefused?(client: RefusedClient): void;
+  /** Handles the loss of an endpoint's interface. Returns false if the owner is not its own. */
+  interfaceGone?(ownerId: string): boolean;
+
+  /** Runs `work` in the network namespace of an endpoint's owner, if the feature knows it. */
+  inNetnsOf?<Result>(
+    ownerId: string,
+    work: (netnsPath: string) => Promise<Result>,
+  ): Promise<Result | undefined>;
+  /** Extends the description that the leader gets. */
+  describe?(node: NodeDescription): NodeDescription;
+  /** Returns the IDs of networks for which the node must keep spare addresses. */
+  leasedNetworks?(): Iterable<string>;
+  labelled?(): LabelledContainers;
+  /** Returns fields of `weft status`. */
+  status?(): object;
+  /** Returns findings for `weft status` and the dashboard. Each names its remedy. */
+  problems?(): readonly string[];
+}
+
+/** Feature of a running node. `api` serves the feature's routes, the host and later features. */
+export type Running<Api> = Hooks & { readonly api: Api };
+
+interface Key<Api> {
+  readonly name: string;
+  create(...context: never[]): Running<Api>;
+}
+
+/** Features of one node, in the order of their creation. */
+export class FeatureSet {
+  readonly #byFeature = new Map<Key<unknown>, Running<unknown>>();
+  readonly #all: Hooks[] = [];
+
+  get all(): readonly Hooks[] {
+    return this.#all;
+  }
+
+  get labelled(): LabelledContainers[] {
+    return this.#all.flatMap((one) => one.labelled?.() ?? []);
+  }
+
+  add<Api>(feature: Key<Api>, running: Running<Api>): void {
+    this.#byFeature.set(feature, running);
+    this.#all.push(running);
+  }
+
+  use<Api>(feature: Key<Api>): Api {
+    const running = this.#byFeature.get(feature);
+    invariant(running !== undefined, `${feature.name} stands earlier in the list of features`);
+    return running.api as Api;
+  }
+}

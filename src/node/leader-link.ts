@@ -1,0 +1,184 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { HostSubnet } from '../core/net/host-subnet.ts';
+import { formatHostPort, isIpAddress } from '../core/net/ip.ts';
+import type { Scope } from '../core/scope.ts';
+import { MANAGER_PORT, splitHostPort } from '../io/manager-client.ts';
+import { readHostSubnets } from '../io/routing/host-subnets.ts';
+import type {
+  AssignmentSet,
+  DiscoveredContainer,
+  NodeDescription,
+} from '../protocol/session-protocol.ts';
+import type { FeatureSet } from './common/feature-set.ts';
+import type { AssignmentCache } from './files/assignment-cache.ts';
+import type { ClusterGossip } from './gossip/cluster-gossip.ts';
+import { HOST_DEVICE } from './host-network/host-interface.ts';
+import { InterfaceNames } from './host-network/interface-names.ts';
+import type { NodeDeps, NodeOptions } from './node-options.ts';
+import { AddressLeases } from './session/address-leases.ts';
+import { locateManagers, ManagerRequests } from './session/manager-requests.ts';
+import { NetworkLookups } from './session/network-lookups.ts';
+import { SessionClient, type SessionClientDeps } from './session/session-client.ts';
+
+export interface LeaderLinkDeps extends NodeDeps {
+  readonly scope: Scope;
+  readonly known: AssignmentCache;
+  readonly peers: ClusterGossip;
+  readonly features: FeatureSet;
+  /** Sources of the status reports. */
+  readonly reports: Pick<
+    SessionClientDeps,
+    'allStatuses' | 'portConflicts' | 'gossipKeys' | 'rules' | 'taskLog'
+  >;
+  readonly assigned: (assignments: AssignmentSet) => void;
+}
+
+/** Everything for which a node needs a manager: the session, address leases and lookups. */
+export class LeaderLink {
+  readonly session: SessionClient;
+  readonly leases: AddressLeases;
+  readonly networkLookups: NetworkLookups;
+  readonly #deps: LeaderLinkDeps;
+  readonly #options: NodeOptions;
+  readonly #interfaces: InterfaceNames;
+  #manager: string | undefined;
+  #isAddressMissing: boolean;
+  #hostSubnets: readonly HostSubnet[] | undefined;
+
+  constructor(deps: LeaderLinkDeps, options: NodeOptions) {
+    const { scope, log, random, known, certificate, features } = deps;
+    this.#deps = deps;
+    this.#options = options;
+    this.#isAddressMissing = options.isAddressMissing;
+    const requests = new ManagerRequests({
+      trust: () => certificate.identity,
+      managers: () => this.likelyManagers,
+    });
+    this.leases = new AddressLeases({
+      log,
+      random,
+      file: `${options.stateDir}/address-leases.json`,
+      request: (request) => requests.addresses(request),
+      network: (id) => known.network(id),
+      recoveryId: () => known.current?.recovery?.id,
+      alsoUsed: () => features.all.flatMap((one) => [...(one.leasedNetworks?.() ?? [])]),
+    });
+    this.networkLookups = new NetworkLookups({
+      request: (request) => requests.network(request),
+      network: (id) => known.network(id),
+    });
+    this.session = this.#makeSession();
+    this.#interfaces = new InterfaceNames(scope, () => this.session.descriptionChanged());
+  }
+
+  /** Address (`host:port`) of the connected manager. */
+  get manager(): string | undefined {
+    return this.#manager;
+  }
+
+  /** Addresses of the managers, with the connected manager first. */
+  get likelyManagers(): readonly string[] {
+    const likely = this.#locate((this.#deps.known.current ?? this.#options.identity).managers);
+    return [...new Set(this.#manager === undefined ? likely : [this.#manager, ...likely])];
+  }
+
+  /** True if no interface of this host has the advertised address. */
+  get isAddressMissing(): boolean {
+    return this.#isAddressMissing;
+  }
+
+  addressMissing(isMissing: boolean): void {
+    this.#isAddressMissing = isMissing;
+    this.session.descriptionChanged();
+  }
+
+  /** Searches for managers and gossip members at further addresses, given as `HOST[:PORT]`. */
+  seek(managers: readonly string[]): void {
+    const hosts = managers.map((manager) => splitHostPort(manager, MANAGER_PORT).host);
+    const { gossipPort } = this.#options.identity;
+    this.#deps.peers.seek(hosts.filter(isIpAddress).map((one) => formatHostPort(one, gossipPort)));
+    this.session.seek(managers);
+  }
+
+  /** Tells the leader which subnets this host needs, so that new networks avoid them. */
+  async describeSubnets(): Promise<void> {
+    const subnets = await readHostSubnets(HOST_DEVICE);
+    if (isDeepStrictEqual(subnets, this.#hostSubnets)) return;
+    this.#hostSubnets = subnets;
+    this.session.descriptionChanged();
+  }
+
+  #makeSession(): SessionClient {
+    const { log, certificate, recoveries, known, peers, features, reports } = this.#deps;
+    const { advertiseAddress: address, managers } = this.#options.identity;
+    return new SessionClient(
+      {
+        ...reports,
+        log,
+        trust: () => certificate.identity,
+        description: () => this.#description(),
+        events: {
+          assigned: (assignments) => {
+            peers.judge(assignments);
+            this.#deps.assigned(assignments);
+          },
+          connected: (manager) => this.#connected(manager),
+          removed: this.#deps.onRemoved,
+          recovered: (side) => void recoveries.follow(side),
+          labelsRefused: (refusals) => {
+            for (const containers of features.labelled) containers.refused(refusals);
+          },
+        },
+        advertised: () => ({ address, isMissing: this.#isAddressMissing }),
+        locate: (addresses) => this.#locate(addresses),
+        leases: () => this.leases.ids,
+        labelled: () => this.#labelReports(),
+        followed: () => recoveries.followed,
+        managerState: this.#deps.managerState,
+        assignedRecovery: () => known.current?.recovery,
+      },
+      managers,
+    );
+  }
+
+  #description(): NodeDescription {
+    const own: NodeDescription = {
+      ...this.#options.description,
+      ...(this.#hostSubnets && { hostSubnets: this.#hostSubnets }),
+      ...this.#interfaces.described,
+      tls: this.#deps.certificate.description,
+    };
+    return this.#deps.features.all.reduce((node, one) => one.describe?.(node) ?? node, own);
+  }
+
+  /** Returns the containers that join services by label, or undefined while they are unknown. */
+  #labelReports(): readonly DiscoveredContainer[] | undefined {
+    const lists = this.#deps.features.labelled.map(({ reports }) => reports);
+    const reports = lists.flatMap((list) => list ?? []);
+    return reports.length === 0 && lists.includes(undefined) ? undefined : reports;
+  }
+
+  #connected(manager: string | undefined): void {
+    const { features, peers, log } = this.#deps;
+    this.#manager = manager;
+    for (const one of features.all) one.sessionChanged?.(manager !== undefined);
+    if (manager === undefined) peers.judge(undefined);
+    else {
+      log.info({ manager }, 'connected to a manager');
+      void this.leases.tend();
+    }
+  }
+
+  /** Adds the addresses at which gossip now sees the given managers. */
+  #locate(managers: readonly string[]): readonly string[] {
+    const { nodeId, advertiseAddress } = this.#options.identity;
+    const loopback = advertiseAddress.includes(':') ? '::1' : '127.0.0.1';
+    return locateManagers(managers, {
+      nodes: this.#deps.known.current?.nodes ?? [],
+      addressOf: (id) => {
+        if (id === nodeId) return this.#isAddressMissing ? loopback : advertiseAddress;
+        return this.#deps.peers.addressOf(id);
+      },
+    });
+  }
+}

@@ -1,0 +1,235 @@
+import type { Scope } from '../core/scope.ts';
+import type { PacketThread } from '../dataplane/packet-thread.ts';
+import { FdStore } from '../io/linux/fd-store.ts';
+import { canHaveIpv6 } from '../io/linux/netns.ts';
+import { systemScope } from '../io/system.ts';
+import { LEGACY_GOSSIP_SETTINGS } from '../protocol/gossip-protocol.ts';
+import type { AssignmentSet } from '../protocol/session-protocol.ts';
+import { NewestOnly } from './common/newest-only.ts';
+import type { Feature } from './feature.ts';
+import { AssignmentCache } from './files/assignment-cache.ts';
+import { flowFileIn, removeFlowFiles, watchRoom } from './files/flow-file.ts';
+import { HOST_DEVICE } from './host-network/host-interface.ts';
+import { fastPathPart } from './host-network/host-parts.ts';
+import { Node, type NodeResources } from './node.ts';
+import type { NodeDeps, NodeOptions } from './node-options.ts';
+import { withKeptAccess } from './session/kept-access.ts';
+import { encryptedPeers } from './underlay/encryption.ts';
+import { UnderlayTransport } from './underlay/underlay.ts';
+
+/** Order of a node's steps: its start, each set of assignments, its stop and its leave. */
+export class NodeLifecycle {
+  readonly node: Node;
+  readonly #fdStore: FdStore;
+  readonly #assignments: NewestOnly<AssignmentSet>;
+  /** Owner of the reconciler's checks of the fast path. */
+  readonly #fastPathWatch: Scope;
+
+  private constructor(
+    deps: NodeDeps,
+    options: NodeOptions,
+    resources: Omit<NodeResources, 'assigned'>,
+    features: readonly Feature[],
+  ) {
+    const { scope } = resources;
+    const assigned = (assignments: AssignmentSet) => this.assign(assignments);
+    const node = new Node(deps, options, { ...resources, assigned });
+    this.node = node;
+    this.#fdStore = resources.fdStore;
+    this.#assignments = new NewestOnly((newest) =>
+      node.inTurn('assignments', () => this.#assigned(newest())),
+    );
+    for (const feature of features) node.features.add(feature, feature.create(node, scope.child()));
+    // These close first, from the bottom up, so that nothing calls a feature that has closed.
+    scope.own(node.queries);
+    scope.own(node.tasks);
+    scope.defer(deps.reconciler.add(node.ports.hostPart));
+    this.#fastPathWatch = scope.child();
+    scope.defer(() => node.publishedPorts.endWatch());
+    scope.defer(() => node.work.idle);
+    scope.own(node.session);
+  }
+
+  /**
+   * Starts a node, and adopts the tasks that kept running across an agent restart. Does not connect
+   * to the leader yet.
+   *
+   * @param threads - Preloaded packet threads. Their number must match `options.packetThreads`.
+   * @throws {Error} if a port is in use or a file is damaged; all started parts then stop
+   */
+  static async start(
+    deps: NodeDeps,
+    options: NodeOptions,
+    features: readonly Feature[],
+    threads?: readonly PacketThread[],
+  ): Promise<NodeLifecycle> {
+    const { identity, runDir } = options;
+    const { clock, random, log, onFailure } = deps;
+    const scope = systemScope(log);
+    const fdStore = await FdStore.open(log, runDir);
+    let started: NodeLifecycle | undefined;
+    const failed = (error: unknown, what: string): void => scope.failed(what, error);
+    const onPortGone = (portId: number): void => started && started.#portGone(portId);
+    const transport = await UnderlayTransport.open(
+      { clock, random, log, fdStore, failed, onFailure, onPortGone },
+      { ...options, flowFile: flowFileIn(runDir) },
+      threads,
+    );
+    const known = new AssignmentCache(options.assignmentFile);
+    const cached = await known.read().catch(() => undefined);
+    // The settings that the leader sent last are newer than those of the join.
+    const settings = cached?.gossip ?? identity.gossip ?? LEGACY_GOSSIP_SETTINGS;
+    const resources = { scope, fdStore, known, transport, settings };
+    started = new NodeLifecycle(deps, options, resources, features);
+    try {
+      await started.#restore();
+      return started;
+    } catch (error) {
+      await transport.fastPath.abandon();
+      await started.close();
+      throw error;
+    }
+  }
+
+  /** Queues assignments of the leader. They replace any that still wait. */
+  assign(assignments: AssignmentSet): void {
+    this.#assignments.offer(assignments);
+  }
+
+  /** Stops the node. Tasks keep running and keep their interfaces, for the next agent to adopt. */
+  async close(): Promise<void> {
+    try {
+      await this.#handOver();
+    } finally {
+      await this.node.scope.close();
+    }
+  }
+
+  /** Stops all tasks, and removes this host from the cluster's data plane. */
+  async leave(): Promise<void> {
+    const { node } = this;
+    await this.#handOver();
+    await node.session.close();
+    await node.tasks.removeAll();
+    for (const one of node.features.all.toReversed()) await one.leave?.();
+    await node.leader.leases.remove();
+    await node.work.idle;
+    await node.tasks.forget();
+    await node.queries.close();
+    await node.peers.leave();
+    await node.publishedPorts.remove();
+    await this.#fastPathWatch.close();
+    await node.fastPath.remove();
+    await node.known.removeFile();
+    await node.scope.close();
+    await this.#fdStore.end();
+    await removeFlowFiles(node.options.runDir);
+  }
+
+  async #handOver(): Promise<void> {
+    for (const one of this.node.features.all) await one.handOver?.();
+  }
+
+  /**
+   * Restores the saved state while packets queue in the kernel. The endpoints come before load
+   * balancing and gossip, because tables without them would break the connections of running tasks.
+   */
+  async #restore(): Promise<void> {
+    const { node } = this;
+    const { scope, gossip, tasks, ports, publishedPorts, fastPath } = node;
+    const features = node.features.all;
+    await gossip.loadSaved();
+    await tasks.loadSaved();
+    const cached = await node.known.read();
+    if (cached !== undefined) await this.#define(cached);
+    await node.leader.leases.loadSaved();
+    for (const one of features) await one.loadSaved?.();
+    await Promise.all([
+      tasks.executor.restore(),
+      ...features.map((one) => one.restore?.()),
+      cached && publishedPorts.open(cached),
+    ]);
+    await node.tables.balance();
+    // The DNS sockets must be open before forwarding starts.
+    if (cached !== undefined) await this.#defineNames(cached);
+    await node.dataPlane.serve();
+    for (const one of features) one.forwarding?.();
+    this.#followFastPathPort();
+    fastPath.onChange(() => this.#followFastPathPort());
+    await ports.sweep();
+    this.#fdStore.dropOffered();
+    if (cached !== undefined) await publishedPorts.yieldFastPath(cached);
+    await gossip.start();
+    node.peers.join(cached?.gossipSeeds ?? []);
+    // The previous agent's routes and rules still apply, so their child processes can come last.
+    if (cached !== undefined) await publishedPorts.publish(cached);
+    ports.startRefreshes();
+    if (cached !== undefined) for (const one of features) one.published?.(cached);
+    for (const one of features) one.start?.();
+    watchRoom(node.options.runDir, scope);
+    if (!fastPath.report.isActive) return;
+    this.#fastPathWatch.defer(node.deps.reconciler.add(fastPathPart(fastPath)));
+  }
+
+  /** Announces this node's fast path port. Only a node with a port sends to its peers' ports. */
+  #followFastPathPort(): void {
+    const { fastPath, peers, paths } = this.node;
+    peers.announceFastPathPort(fastPath.port);
+    paths.useFastPath(fastPath.port !== undefined);
+  }
+
+  /** Applies assignments. Gossip keys, secrets and configs stay out of the copy on disk. */
+  async #assigned({ gossipKeys, contents = [], ...given }: AssignmentSet): Promise<void> {
+    const { node } = this;
+    const { deps, scope, gossip, publishedPorts, rulesInForce } = node;
+    if (scope.isClosed) return;
+    const assignments = withKeptAccess(given, node.assignments);
+    deps.certificate.expect(assignments.certificate);
+    await deps.onAssigned(assignments, node.assignments);
+    await gossip.takeKeys(gossipKeys);
+    gossip.compareSettings(assignments.gossip);
+    rulesInForce.begin();
+    // Save first, so that a crash cannot take back a rule. A failed write must not delay a rule.
+    await node.known.write(assignments).catch((error) => scope.failed('saved assignments', error));
+    // Networks, DNS names and the host's `weft0` interface must exist before tasks start.
+    await this.#define(assignments);
+    void node.leader.leases.tend();
+    await this.#defineNames(assignments);
+    await publishedPorts.prepare(assignments);
+    node.peers.join(assignments.gossipSeeds);
+    await node.tasks.assign(assignments.tasks, contents);
+    await publishedPorts.publish(assignments);
+    if (rulesInForce.applied(assignments)) node.session.rulesChanged();
+    for (const one of node.features.all) one.published?.(assignments);
+  }
+
+  async #define(assignments: AssignmentSet): Promise<void> {
+    const { known, transport, features, tables, leader } = this.node;
+    const before = known.current;
+    known.current = assignments;
+    if (assignments.nodes !== before?.nodes) {
+      transport.encryption.setPeers(encryptedPeers(assignments));
+    }
+    for (const one of features.all) one.define?.(assignments, before);
+    await tables.define();
+    leader.networkLookups.networksChanged();
+    for (const one of features.all) one.defined?.();
+  }
+
+  /** Never rejects, because networks and tasks work without DNS. */
+  async #defineNames(assignments: AssignmentSet): Promise<void> {
+    const { names, transport, scope } = this.node;
+    try {
+      names?.define(assignments, await canHaveIpv6(transport.innerMtuBytes));
+    } catch (error) {
+      scope.failed('names', error);
+    }
+  }
+
+  /** Handles a TAP that another process deleted. A task is replaced; `weft0` gets repaired. */
+  #portGone(portId: number): void {
+    const { publishedPorts, ports, scope } = this.node;
+    if (portId !== publishedPorts.hostInterfacePortId) ports.tapGone(portId);
+    else scope.log.warn({ device: HOST_DEVICE }, 'interface of this host is gone');
+  }
+}
