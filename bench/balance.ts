@@ -139,7 +139,7 @@ function weft(cluster: Cluster, network: string): Contender {
   };
 }
 
-/** Runs HAProxy on one host, and the backends on another. docs/outliers.md explains the settings. */
+/** Runs HAProxy on one host, and the backends on another. */
 function haproxy({ lab, hosts: [front, back] }: Ground): Contender {
   return async (port) => {
     const ports = Array.from({ length: BACKENDS }, (_, index) => port + 1_000 * (index + 1));

@@ -21,7 +21,7 @@ export function header(body: string): string {
     .map((entry) => join(entry.parentPath, entry.name));
   for (const file of files.sort()) hash.update(`\0${file}\0`).update(readFileSync(file));
   return (
-    `# Made by \`npm run build:chart\` from ${CHART}. See docs/kubernetes.md.\n` +
+    `# Made by \`npm run build:chart\` from ${CHART}. See docs/guide/cni.md.\n` +
     `# sha256: ${hash.digest('hex')}\n`
   );
 }

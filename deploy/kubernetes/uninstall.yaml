@@ -1,4 +1,4 @@
-# Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
+# Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/cni.md.
 # sha256: 71624dcd4885ae8eadd1a85968441b20f44c976ef2febc989e6115ba752afa2e
 ---
 apiVersion: apps/v1

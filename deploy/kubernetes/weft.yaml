@@ -1,4 +1,4 @@
-# Made by `npm run build:chart` from deploy/helm/weft. See docs/kubernetes.md.
+# Made by `npm run build:chart` from deploy/helm/weft. See docs/guide/cni.md.
 # sha256: 22373a8565a7a2e351d46c0f4fc046af946f1b2c001639994efa9a45f4634968
 ---
 apiVersion: apps/v1

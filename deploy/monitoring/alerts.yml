@@ -1,4 +1,4 @@
-# Prometheus alert rules for weft. docs/production.md has the remedy for each alert.
+# Prometheus alert rules for weft. docs/guide/monitoring.md describes their setup.
 #
 # - The labels "cluster" and "job" identify a cluster, so every aggregation and join keeps both.
 # - A fault that many nodes observe is one alert for the cluster.

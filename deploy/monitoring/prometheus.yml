@@ -1,4 +1,4 @@
-# Prometheus configuration for one weft cluster. See docs/production.md.
+# Prometheus configuration for one weft cluster. See docs/guide/monitoring.md.
 global:
   scrape_interval: 15s # The rules need an interval of at most 30s.
   evaluation_interval: 15s

@@ -1,4 +1,5 @@
-// Checks the files in deploy/monitoring with promtool. test/e2e/diagnostics/monitoring.test.ts uses real metrics.
+// Checks the files in deploy/monitoring with promtool. test/e2e/diagnostics/monitoring.test.ts uses
+// real metrics.
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'tap';
@@ -20,7 +21,7 @@ for (const command of [
 
 test('every alert has a summary, a runbook, a test and a row in the manual', async (t) => {
   const tests = readFileSync(`${MONITORING}alerts.test.yml`, 'utf8');
-  const manual = readFileSync(new URL('../../docs/production.md', import.meta.url), 'utf8');
+  const manual = readFileSync(new URL('../../docs/guide/monitoring.md', import.meta.url), 'utf8');
   for (const { alert, annotations = {} } of alerts) {
     t.same(Object.keys(annotations), ['summary', 'runbook'], `${alert} has annotations`);
     t.match(tests, `alertname="${alert}"`, `${alert} fires in a test`);

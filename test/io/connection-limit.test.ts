@@ -1,6 +1,6 @@
-// The bounds of each TCP and unix listener, as `docs/security.md` lists them. The tests control
-// `setTimeout`, so a connection ends only by an eviction or by a step of the test's clock. Only the
-// DNS server has its own thread, whose timeouts take their real time.
+// The bounds of each TCP and unix listener, as `docs/guide/security.md` lists them. The tests
+// control `setTimeout`, so a connection ends only by an eviction or by a step of the test's clock.
+// Only the DNS server has its own thread, whose timeouts take their real time.
 import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { connect, createServer, Socket } from 'node:net';

@@ -36,7 +36,7 @@ interface DaemonSet {
   };
 }
 
-/** Data of the ConfigMap and the Secret that the operator creates (docs/kubernetes.md). */
+/** Data of the ConfigMap and the Secret that the operator creates (docs/guide/cni.md). */
 export interface OperatorInput {
   readonly manager: string;
   readonly token: string;

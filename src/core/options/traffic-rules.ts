@@ -1,4 +1,4 @@
-// The language of traffic rules, and the labels and options that store them. See docs/rules.md.
+// The language of traffic rules (docs/guide/rules.md), and the labels and options that store them.
 
 import {
   cidrAround,

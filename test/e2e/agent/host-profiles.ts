@@ -1,4 +1,5 @@
-// Configurations that real hosts have before weft arrives. Each profile prepares the host of a site.
+// Configurations that real hosts have before weft arrives. Each profile prepares the host of a
+// site.
 
 import { cpSync, mkdirSync, readFileSync } from 'node:fs';
 import { formatHostPort } from '../../../src/core/net/ip.ts';
@@ -150,10 +151,10 @@ function confine(
 
 /** Returns the commands that the installation page lists for a firewall, adapted to the lab's nodes. */
 function documentedSteps(heading: string): string {
-  const page = readFileSync(`${ROOT}docs/install.md`, 'utf8');
+  const page = readFileSync(`${ROOT}docs/guide/install.md`, 'utf8');
   const section = page.split(/^#+ /m).find((text) => text.startsWith(`${heading}\n`));
   const commands = section?.match(/^ {4}\S.*/gm);
-  if (!commands) throw new Error(`Expected commands under "${heading}" in docs/install.md`);
+  if (!commands) throw new Error(`Expected commands under "${heading}" in docs/guide/install.md`);
   return commands.join('\n').replaceAll('192.0.2.0/24', NODES);
 }
 

@@ -1,5 +1,5 @@
-// Tests the procedure of docs/migration.md: a stack moves from a real Docker Swarm to weft, service
-// by service, while a client sends requests to its published port on both hosts.
+// Tests the procedure of docs/guide/migration.md: a stack moves from a real Docker Swarm to weft,
+// service by service, while a client sends requests to its published port on both hosts.
 //
 // Swarm's VIPs and ingress ports need `ip_vs`, which not every kernel has. The stack therefore uses
 // DNS round robin and a port in host mode. `swarm-ingress-migration.ts` covers Swarm's defaults.

@@ -1,4 +1,4 @@
-// Parts of the tests that follow docs/migration.md with a real Docker Swarm.
+// Parts of the tests that follow docs/guide/migration.md with a real Docker Swarm.
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { eventually, WEFT } from '../lab/cluster.ts';
