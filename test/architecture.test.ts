@@ -1,16 +1,9 @@
 // Checks that the documents name only files, declarations and headings that exist.
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, globSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { test } from 'tap';
 
-const PAGES = [
-  'README.md',
-  'CONTRIBUTING.md',
-  'CHANGELOG.md',
-  ...readdirSync('docs')
-    .filter((page) => page.endsWith('.md'))
-    .map((page) => join('docs', page)),
-];
+const PAGES = globSync(['*.md', 'docs/**/*.md']);
 
 const read = (file: string): string => readFileSync(file, 'utf8');
 
@@ -26,7 +19,8 @@ function declares(source: string, name: string): boolean {
 
 /** Lists the anchors that GitHub derives from the headings of a page. */
 function anchorsOf(page: string): string[] {
-  return [...read(page).matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
+  const text = read(page).replace(/^```[^]*?^```/gm, '');
+  return [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
     heading
       .toLowerCase()
       .replace(/[^\w -]/g, '')
@@ -35,7 +29,9 @@ function anchorsOf(page: string): string[] {
 }
 
 test('the tables of architecture.md name existing declarations', (t) => {
-  const rows = [...read('docs/internals/architecture.md').matchAll(/^\|.*\| `(src\/\S+)` \| (.+) \|$/gm)];
+  const rows = [
+    ...read('docs/internals/architecture.md').matchAll(/^\|.*\| `(src\/\S+)` \| (.+) \|$/gm),
+  ];
   t.ok(rows.length > 80, 'finds the rows');
   for (const [, file = '', names = ''] of rows) {
     for (const name of names.replaceAll('`', '').split(', ')) {
@@ -74,5 +70,21 @@ test('all links between pages lead to existing headings', (t) => {
       page,
     );
   }
+  t.end();
+});
+
+test('the source and the shipped files name existing pages', (t) => {
+  const files = globSync('{src,bench,demo,deploy,packaging,scripts}/**', { withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map((entry) => join(entry.parentPath, entry.name));
+  const named = files.flatMap((file) =>
+    // A path in backticks belongs to another project.
+    [...read(file).matchAll(/(?<!`)docs\/[\w/-]+\.md/g)].map(([page]) => ({ file, page })),
+  );
+  t.ok(named.length > 0, 'finds the names');
+  t.same(
+    named.filter(({ page }) => !existsSync(page)),
+    [],
+  );
   t.end();
 });
