@@ -38,7 +38,7 @@ export interface HistogramSource {
 }
 
 /** Histograms with labels whose counts are read at each scrape. */
-export interface HistogramsSource extends Pick<HistogramSource, 'name' | 'help'> {
+export interface HistogramsSource extends Pick<MetricSource, 'name' | 'help' | 'labels'> {
   readonly read: () => Promise<readonly LabeledCounts[]> | readonly LabeledCounts[];
 }
 
@@ -84,6 +84,8 @@ const DELAY_US_MAX = 3_600_000_000;
  * scrape.
  */
 export class Metrics {
+  /** All added metrics, in order. The reference's table derives from them. */
+  readonly declared: (Pick<MetricSource, 'name' | 'help' | 'labels'> & { kind: string })[] = [];
   readonly #registry = new Registry();
   readonly #histograms: HistogramsSource[] = [];
   readonly #lag = new EventLoopLag();
@@ -105,6 +107,7 @@ export class Metrics {
 
   /** Registers a counter or a gauge. */
   add(source: MetricSource): void {
+    this.declared.push(source);
     const configuration = {
       name: source.name,
       help: source.help,
@@ -148,11 +151,12 @@ export class Metrics {
       const counts = read();
       return counts === undefined ? [] : [{ labels: {}, counts }];
     };
-    this.addHistograms({ ...source, read: readAll });
+    this.addHistograms({ ...source, labels: [], read: readAll });
   }
 
   /** Registers histograms that have labels. */
   addHistograms(source: HistogramsSource): void {
+    this.declared.push({ ...source, kind: 'histogram' });
     this.#histograms.push(source);
   }
 

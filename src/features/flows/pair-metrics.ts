@@ -60,6 +60,7 @@ export function addPairMetrics(metrics: Metrics, history: () => History | undefi
   metrics.addHistograms({
     name: 'weft_pair_connect_seconds',
     help: 'Time from the SYN of a TCP connection to the answer of its server.',
+    labels: ['source', 'destination'],
     read: async () =>
       (await pairs())
         .map((pair) => ({ labels: labelsOf(pair), counts: pair.connectSeconds }))
