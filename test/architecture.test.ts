@@ -19,7 +19,7 @@ function declares(source: string, name: string): boolean {
 
 /** Lists the anchors that GitHub derives from the headings of a page. */
 function anchorsOf(page: string): string[] {
-  const text = read(page).replace(/^```[^]*?^```/gm, '');
+  const text = read(page).replace(/^```.*?^```/gms, '');
   return [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
     heading
       .toLowerCase()
