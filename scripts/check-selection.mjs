@@ -1,10 +1,12 @@
-// Fails if the checkout in the working directory has a test file that no task runs.
+// Fails if the checkout in the working directory has a test file that no suite runs, or if a
+// suite names a file that does not exist.
 //
 // A file is a test if its name says so, or if the file imports a value from a test framework. A
-// helper needs only the framework's types. A shared suite runs if a selected test imports the suite.
+// helper needs only the framework's types. Shared tests run if a selected test imports them.
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { importsOf, listTests, TASK_TESTS } from './test-plan.mjs';
+import { SUITES } from './suites.mjs';
+import { assignFiles, expand, importsOf, listTests, matching } from './test-plan.mjs';
 
 const FOLDERS = ['test', 'src', 'bench', 'demo'];
 const CODE = /\.[cm]?[jt]sx?$/;
@@ -18,7 +20,8 @@ function isTest(file) {
   return TEST_NAME.test(file) || imports.some(hasValue);
 }
 
-const selected = new Set([...listTests(), ...Object.values(TASK_TESTS).flat()]);
+const tests = listTests();
+const selected = new Set(assignFiles(tests).flatMap(({ files }) => files));
 // The loop also visits the files that it adds.
 for (const file of selected) {
   if (existsSync(file)) for (const imported of importsOf(file)) selected.add(imported);
@@ -27,9 +30,14 @@ const unselected = FOLDERS.filter((folder) => existsSync(folder))
   .flatMap((folder) => readdirSync(folder, { recursive: true }).map((file) => join(folder, file)))
   .filter((file) => CODE.test(file) && !selected.has(file) && isTest(file))
   .sort();
-for (const file of unselected) {
-  console.log(
-    `${file}: no task runs this test: expected the name test/**/*.test.ts, or an entry in TASK_TESTS of scripts/test-plan.mjs`,
-  );
+const problems = unselected.map(
+  (file) => `${file}: no suite runs this test: expected the name test/**/*.test.ts`,
+);
+for (const [name, { files = [], repeats = [] }] of Object.entries(SUITES)) {
+  for (const pattern of expand([...files, ...repeats])) {
+    if (matching(tests, [pattern]).length > 0) continue;
+    problems.push(`scripts/suites.mjs: ${name} names ${pattern}: expected a matching test file`);
+  }
 }
-process.exitCode = unselected.length > 0 ? 1 : 0;
+for (const problem of problems) console.log(problem);
+process.exitCode = problems.length > 0 ? 1 : 0;

@@ -44,17 +44,3 @@ export function installCurrentEngine() {
 }
 
 if (import.meta.filename === process.argv[1]) installCurrentEngine();
-
-/**
- * Builds the recent Docker Engine if it is missing. Prints the reason and returns false if the
- * build fails.
- */
-export function hasCurrentEngine() {
-  try {
-    installCurrentEngine();
-    return true;
-  } catch (error) {
-    say(`${error.message}: tests run with Debian's engine alone, and count as failed`);
-    return false;
-  }
-}

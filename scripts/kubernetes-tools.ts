@@ -1,5 +1,5 @@
 // Installs Kubernetes and Helm from conda-forge, for `npm run build:chart` and
-// `npm run test:kubernetes`.
+// `npm test -- --suite kubernetes`.
 import { join } from 'node:path';
 import { installFromCondaForge } from './conda-forge.ts';
 

@@ -1,77 +1,118 @@
-// Runs pools of tests and reports their results. This file loads before any package is installed.
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { createInterface } from 'node:readline';
+// Implements `npm test`, and the tests of `npm run ok`. This file loads before any package is
+// installed.
+import { relative } from 'node:path';
 import { bundleWeft } from './bundle.mjs';
-import { BIN, environment, PINNED_NODE } from './setup.mjs';
-import { isSystemTest } from './test-plan.mjs';
+import { keepMeasured, recordedDurations, recordMeasured } from './durations.mjs';
+import { installPrograms, say } from './setup.mjs';
+import { assignFiles, listTests, planPool, testsOfChanges } from './test-plan.mjs';
 
-/**
- * Runs pools of tests. The last line of the output counts the passed and failed assertions.
- *
- * @param options - `failFast` skips the remaining pools after a failure.
- */
-export async function runTests(pools, { failFast = false } = {}) {
-  const jobs = pools.flatMap((pool) => [pool, ...(pool.stages ?? [])]).flatMap(({ jobs }) => jobs);
-  if (jobs.some(({ files }) => files.some(isSystemTest))) {
+/** Runs `npm test` with its arguments, and returns the exit status. */
+export async function runTests(args) {
+  if (args.includes('--record')) {
+    recordMeasured();
+    return 0;
+  }
+  const isRoot = process.geteuid?.() === 0;
+  const { suites, rest } = selectSuites(args, isRoot);
+  const complete = installPrograms(Object.assign({}, ...suites.map(({ programs }) => programs)));
+  if (!isRoot) say('not root: tests that need network namespaces are skipped');
+  else if (!complete) return 1;
+  const ready = suites.filter(install);
+  if (ready.some(({ stage }) => stage !== 'shared' && stage !== 'filler')) {
     process.env.WEFT_PROGRAM = await bundleWeft();
   }
-  const results = [];
-  for (const pool of pools) {
-    results.push(await runPool(pool));
-    if (failFast && results.at(-1).status !== 0) break;
-  }
-  const sum = (field) => results.reduce((total, result) => total + result[field], 0);
-  const status = results.find((result) => result.status !== 0)?.status ?? 0;
-  for (const failure of results.flatMap(({ failures }) => failures))
-    console.log(`\nfailed: ${failure}`);
-  console.log(`${sum('passed')} passed, ${sum('failed')} failed`);
-  return status || (sum('passed') === 0 ? 1 : 0);
+  const custom = ready.find(({ run }) => run !== undefined);
+  if (custom !== undefined) return custom.run(custom.files, rest);
+  const missing = suites.filter((suite) => !ready.includes(suite));
+  return summarize([
+    ...(await runSuites(ready)),
+    ...missing.map(({ name }) => ({
+      passed: 0,
+      failed: 1,
+      failures: [`suite ${name} did not run`],
+    })),
+  ]);
 }
 
-/** Runs one pool of tests. Prints tap's report on a terminal, and plain TAP otherwise. */
-async function runPool(pool) {
-  const options = { env: environment() };
-  const plan = JSON.stringify({ ...pool, isQuiet: process.stdout.isTTY });
-  const child = spawn(PINNED_NODE, ['scripts/run-pool.mjs', plan], {
-    ...options,
-    stdio: ['ignore', 'pipe', 'inherit'],
-  });
-  const viewer = process.stdout.isTTY
-    ? spawn(PINNED_NODE, [`${BIN}/tap`, '--disable-coverage', '-'], {
-        ...options,
-        stdio: ['pipe', 'inherit', 'inherit'],
-      })
-    : undefined;
-  let text = '';
-  // Write whole lines, so that a line of standard error does not land inside one.
-  createInterface(child.stdout).on('line', (line) => {
-    (viewer?.stdin ?? process.stdout).write(`${line}\n`);
-    text += `${line}\n`;
-  });
-  const drawn = viewer && once(viewer, 'close');
-  const [status] = await once(child, 'close');
-  viewer?.stdin.end();
-  await drawn;
-  const summary = /^# \{ total: \d+(?:, pass: (\d+))?(?:, fail: (\d+))?/m;
-  const [, passed = '0', failed = '0'] = summary.exec(text) ?? [];
-  // tap counts a file as skipped if the file exits with code 0 before it has printed a plan.
-  const unfinished = Array.from(
-    text.matchAll(/^ *ok \d+ - (.*) # SKIP no tests found/gm),
-    ([, name]) => `${name}: the output ended before the result`,
+/** Runs the quick tests. Those of changed files run first, and their failure ends the run. */
+export async function runQuickTests() {
+  const quick = assignFiles(listTests()).find(({ name }) => name === 'quick');
+  const first = testsOfChanges(quick.files);
+  const reports = await runSuites([{ ...quick, files: first }]);
+  if (reports.some(({ failed }) => failed > 0)) return summarize(reports);
+  const rest = quick.files.filter((file) => !first.includes(file));
+  return summarize([...reports, ...(await runSuites([{ ...quick, files: rest }]))]);
+}
+
+/**
+ * Selects suites by `--suite NAME` and `--matrix`. Named files narrow the selection. Without
+ * `--suite`, a named file runs in the suite that owns it.
+ *
+ * @returns the suites, and the arguments for a suite with its own `run`
+ */
+function selectSuites(args, isRoot) {
+  const names = args.flatMap((arg, index) => (arg === '--suite' ? [args[index + 1]] : []));
+  const rest = args.filter(
+    (arg, index) => arg !== '--suite' && arg !== '--matrix' && args[index - 1] !== '--suite',
   );
-  return {
-    status: (status ?? 1) || Math.min(unfinished.length, 1),
-    passed: Number(passed),
-    failed: Number(failed) + unfinished.length,
-    failures: [...(Number(failed) > 0 ? await failuresIn(text) : []), ...unfinished],
+  const all = assignFiles(listTests());
+  const named = names.map((name) => {
+    const suite = all.find((one) => one.name === name);
+    if (suite !== undefined) return suite;
+    const expected = all.map((one) => one.name).join(', ');
+    throw new Error(`Cannot use --suite "${name ?? ''}": expected one of ${expected}`);
+  });
+  if (named.length === 1 && named[0].run !== undefined) return { suites: named, rest };
+
+  const files = rest.map((file) => relative('.', file));
+  const isMatrix = isRoot && args.includes('--matrix');
+  const isSelected = ({ name, runs, own }) => {
+    if (runs === 'matrix' && isMatrix) return true;
+    if (names.length > 0) return names.includes(name);
+    return runs === 'always' || own.some((file) => files.includes(file));
   };
+  const suites = assignFiles(
+    listTests().filter((file) => rest.length === 0 || files.includes(file)),
+  )
+    .filter(isSelected)
+    .filter((suite) => suite.files.length > 0 || names.includes(suite.name));
+  const unknown = files.find((file) => !suites.some((suite) => suite.files.includes(file)));
+  if (unknown !== undefined) {
+    throw new Error(`Cannot run ${unknown}: expected a test file of the selected suites`);
+  }
+  const custom = suites.find(({ run }) => run !== undefined);
+  if (custom !== undefined && suites.length > 1) {
+    throw new Error(`Cannot run the suite ${custom.name} with others: expected it alone`);
+  }
+  return { suites, rest: [] };
 }
 
-/** Extracts the failures from TAP output, for the summary at the end. */
-async function failuresIn(text) {
-  // Import failures.mjs late, because its npm dependencies are not installed yet in a fresh
-  // checkout.
-  const failures = await import('./failures.mjs');
-  return failures.failuresIn(text);
+/** Installs what a suite needs. After a failure, the other suites can still run. */
+function install(suite) {
+  try {
+    suite.install?.();
+    return true;
+  } catch (error) {
+    say(`${error.message}: the suite ${suite.name} counts as failed`);
+    return false;
+  }
+}
+
+async function runSuites(suites) {
+  // The pool needs npm packages, which a fresh checkout lacks when this file loads.
+  const { runPool } = await import('./run-pool.mjs');
+  const reports = await runPool(planPool(suites, recordedDurations()));
+  const passed = reports.filter(({ failed }) => failed === 0);
+  keepMeasured(Object.assign({}, ...passed.map(({ durations }) => durations)));
+  return reports;
+}
+
+/** Repeats the failures and prints the closing line. Returns the exit status. */
+export function summarize(reports) {
+  const sum = (field) => reports.reduce((total, report) => total + report[field], 0);
+  for (const failure of reports.flatMap(({ failures }) => failures)) {
+    console.log(`\nfailed: ${failure}`);
+  }
+  console.log(`${sum('passed')} passed, ${sum('failed')} failed`);
+  return sum('failed') > 0 || sum('passed') === 0 ? 1 : 0;
 }

@@ -2,9 +2,7 @@
 // dependencies of the task, then runs the task with the pinned Node.
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { CURRENT_ENGINE, hasCurrentEngine } from './current-engine.mjs';
-import { LONG_TESTS } from './long-tests.mjs';
-import { runTests } from './run-tests.mjs';
+import { runQuickTests, runTests } from './run-tests.mjs';
 import {
   BENCH_PROGRAMS,
   BIN,
@@ -21,10 +19,6 @@ import {
   say,
 } from './setup.mjs';
 import { printHelp } from './task-help.mjs';
-import { isQuickTest, KERNELS_TEST, listTests, planPools, testsOfChanges } from './test-plan.mjs';
-
-/** Flag of `npm test` that repeats tests with a second Docker engine and a second kernel. */
-const MATRIX_FLAG = '--matrix';
 
 const TASKS = {
   demo: (args) => {
@@ -35,20 +29,7 @@ const TASKS = {
     installPrograms(BENCH_PROGRAMS);
     return runNode('bench/bench.ts', ...args);
   },
-  test: async (args) => {
-    const complete = installPrograms();
-    const isRoot = process.geteuid?.() === 0;
-    if (!isRoot) say('not root: tests that need network namespaces are skipped');
-    else if (!complete) return 1;
-    const named = args.filter((arg) => arg !== MATRIX_FLAG);
-    const isMatrix = isRoot && args.includes(MATRIX_FLAG);
-    const all = listTests().filter((file) => isMatrix || file !== KERNELS_TEST);
-    const files = named.length > 0 ? named : all;
-    if (!isMatrix) return await runTests(planPools(files));
-    if (!hasCurrentEngine()) return (await runTests(planPools(files))) || 1;
-    return await runTests(planPools(files, CURRENT_ENGINE));
-  },
-  ...LONG_TESTS,
+  test: runTests,
   chart: () => runNode('scripts/render-chart.ts'),
   check: () => {
     // Without clang, the check of the BPF bytecode compares only the hash of its sources.
@@ -56,13 +37,7 @@ const TASKS = {
     if (!hasClang && process.geteuid?.() === 0) installDebianPackages(['clang', 'linux-libc-dev']);
     return check('tsconfig.json', 'src/dashboard/tsconfig.json');
   },
-  ok: async () => {
-    const quick = listTests().filter(isQuickTest);
-    const first = testsOfChanges(quick);
-    const rest = quick.filter((file) => !first.includes(file));
-    const pools = [...planPools(first), ...planPools(rest)];
-    return (await check('tsconfig.src.json')) || (await runTests(pools, { failFast: true }));
-  },
+  ok: async () => (await check('tsconfig.src.json')) || (await runQuickTests()),
   package: (args) => {
     // Each format needs only some of the programs, so the build reports a missing one itself.
     installMissing(PACKAGE_PROGRAMS);

@@ -74,7 +74,7 @@ export const PACKAGE_PROGRAMS = {
   'x86_64-linux-gnu-strip': { package: 'binutils-x86-64-linux-gnu', for: 'packages for amd64' },
   'aarch64-linux-gnu-strip': { package: 'binutils-aarch64-linux-gnu', for: 'packages for arm64' },
 };
-/** Debian package of each further program that `npm run test:packages` calls. */
+/** Debian package of each further program that `npm test -- --suite packages` calls. */
 export const PACKAGE_TEST_PROGRAMS = {
   debootstrap: { package: 'debootstrap', for: 'tests of the packages' },
   'systemd-nspawn': { package: 'systemd-container', for: 'tests of the packages' },

@@ -2,15 +2,13 @@
 // is installed.
 import { readFileSync } from 'node:fs';
 import { hasPackages, runNode } from './setup.mjs';
+import { SUITES } from './suites.mjs';
 
 /** Arguments of the tasks that take any. */
 const ARGUMENTS = {
   demo: '[--keep] [--json]',
   bench: 'AREA [FLAG…]',
-  test: '[--matrix] [FILE…]',
-  kernels: '[SERIES…]',
-  balancing: '[NAME…]',
-  faults: '[--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
+  test: '[--matrix] [--suite NAME]… [FILE…] | --record',
   package: '[--arch NAME…] [--format NAME…] [--output DIR] [--fast]',
 };
 /** Programs of the tasks that have a longer help. The programs need the npm packages. */
@@ -22,6 +20,22 @@ export function printHelp(task) {
   const { scripts } = JSON.parse(readFileSync('package.json', 'utf8'));
   const script = Object.keys(scripts).find((name) => scripts[name].endsWith(`run.mjs ${task}`));
   console.log(`Usage: npm run ${script}${task in ARGUMENTS ? ` -- ${ARGUMENTS[task]}` : ''}`);
+  if (task === 'test') printSuites();
   console.log('README.md and CONTRIBUTING.md describe the tasks.');
   return 0;
+}
+
+function printSuites() {
+  const groups = [
+    ['always', 'Suites of npm test:'],
+    ['matrix', 'Suites that --matrix adds:'],
+    [undefined, 'Suites that run only with --suite:'],
+  ];
+  for (const [when, heading] of groups) {
+    console.log(heading);
+    for (const [name, { runs, about }] of Object.entries(SUITES)) {
+      if (runs === when) console.log(`  ${name.padEnd(12)}${about}`);
+    }
+  }
+  console.log('--record copies the durations of the last runs to test/durations.json.');
 }

@@ -1,46 +1,48 @@
-// Selects test files and groups them into pools. The folder and suffix of a file determine how the
-// file runs.
+// Selects the files of suites, and plans their run as a pool of `run-pool.mjs`.
 import { spawnSync } from 'node:child_process';
-import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
+import { SUITES } from './suites.mjs';
 
-/** Test that repeats the packet path tests under another kernel, in a VM with two cores. */
-export const KERNELS_TEST = 'test/e2e/network/kernels.test.ts';
-/** Timeout of {@link KERNELS_TEST}. */
-const KERNELS_TIMEOUT_SECONDS = 3_600;
-/** Pattern of the system tests that run much longer than the size of their files suggests. */
-const LONG_FOR_THEIR_SIZE =
-  /\/(address-(change|renumbering)|docker-(api|cli|plugin)\b|doctor|fault-run|host-replacement)/;
-/**
- * Maximum number of quick test files in one process. Most of these files take less time than
- * starting a process.
- */
-const FILES_PER_PROCESS = 20;
+/** Target duration of a process that quick files share. Most of them are shorter than its start. */
+const SHARED_SECONDS = 12;
+/** Assumed duration of a file without a record. A new system test thus starts early. */
+const UNRECORDED_SECONDS = { shared: 0.5, other: 120 };
 /** Maximum number of cores in use. Each system test runs several agents, which need memory. */
 const CORES_MAX = 8;
 
-export const isSystemTest = (file) => file.startsWith('test/e2e/');
-export const isQuickTest = (file) => !isSystemTest(file) && !file.endsWith('.slow.test.ts');
-const isSerialTest = (file) => file.endsWith('.serial.test.ts');
-
-/** Tests that only `npm run test:NAME` runs, by NAME. Each task takes its files from here. */
-export const TASK_TESTS = {
-  ansible: ['test/clients/ansible.test.ts'],
-  balancing: readdirSync('test/balancing').map((file) => join('test/balancing', file)),
-  doctor: ['test/doctor/fresh-clusters.test.ts', 'test/doctor/further-faults.test.ts'],
-  kubernetes: ['test/kubernetes/helm-release.test.ts'],
-  migration: ['test/e2e/docker/swarm-ingress-migration.test.ts'],
-  nomad: ['test/nomad/job.test.ts'],
-  packages: ['test/packages/debian-package.test.ts', 'test/packages/daemon-set.test.ts'],
-};
-
-/** Lists the test files of `npm test -- --matrix`. */
 export function listTests() {
   return readdirSync('test', { recursive: true, encoding: 'utf8' })
     .map((file) => join('test', file))
     .filter((file) => file.endsWith('.test.ts'))
     .sort();
+}
+
+/** Expands each `{a,b}` of a suite's patterns. */
+export function expand(patterns = []) {
+  return patterns.flatMap((pattern) => {
+    const [braces, names] = /\{(.*?)\}/.exec(pattern) ?? [];
+    if (braces === undefined) return [pattern];
+    return expand(names.split(',').map((name) => pattern.replace(braces, name)));
+  });
+}
+
+/** Selects the files that match one of a suite's patterns. */
+export function matching(files, patterns) {
+  const names = expand(patterns).join('|').replaceAll('*', '.*');
+  const expression = new RegExp(`^test/(${names})\\.test\\.ts$`);
+  return files.filter((file) => expression.test(file));
+}
+
+/** Returns each suite with its `name`, and with those of `files` that it owns and that it runs. */
+export function assignFiles(files) {
+  let free = files;
+  return Object.entries(SUITES).map(([name, suite]) => {
+    const own = matching(free, suite.files);
+    free = free.filter((file) => !own.includes(file));
+    return { ...suite, name, own, files: [...matching(files, suite.repeats), ...own] };
+  });
 }
 
 /** Selects the tests that changed or that import a changed file directly. */
@@ -67,54 +69,46 @@ function changedFiles() {
 }
 
 /**
- * Plans the run of test files as a list of at most one pool, whose format `run-pool.mjs` documents.
- * The system tests form the stages, and the unit tests fill the lanes that those leave idle.
+ * Plans the run of suites. System tests form the stages, and unit tests fill the lanes that those
+ * leave idle. Long jobs start first, so that each stage ends with short ones.
  *
- * @param secondEngine - Path of a `dockerd` for a second run of the `.engines.test.ts` files.
+ * @param durations - Seconds by file.
  */
-export function planPools(files, secondEngine) {
+export function planPool(suites, durations) {
   const cores = Math.min(availableParallelism(), CORES_MAX);
-  // Run more jobs than cores, because system tests spend a third of their time waiting for agents.
-  // Still more jobs take longer, because waiting agents and tests use CPU time too.
-  const systemLanes = Math.ceil(cores * 1.5);
-  const units = files.filter((file) => !isSystemTest(file));
-  const system = files.filter((file) => isSystemTest(file) && file !== KERNELS_TEST);
-  const serial = system.filter(isSerialTest).map(jobOf);
-  const parallel = longestFirst(system.filter((file) => !isSerialTest(file))).flatMap((file) =>
-    secondEngine !== undefined && file.endsWith('.engines.test.ts')
-      ? [jobOf(file), { files: [file], env: { WEFT_TEST_DOCKERD: secondEngine } }]
-      : [jobOf(file)],
-  );
-  const kernels = files
-    .filter((file) => file === KERNELS_TEST)
-    .map((file) => ({ files: [file], timeoutSeconds: KERNELS_TIMEOUT_SECONDS }));
-  const stages = [
-    // A serial test shares the host with unit tests, but never with another system test.
-    { concurrency: 1, lanes: cores, jobs: serial },
-    { concurrency: systemLanes, lanes: systemLanes, jobs: parallel },
-    // The VM leaves much of a core idle.
-    { concurrency: 1, lanes: 2, jobs: kernels },
-  ];
-  return files.length > 0 ? [{ concurrency: cores, jobs: unitJobs(units), stages }] : [];
+  const jobsOf = (...stages) =>
+    suites
+      .filter(({ stage }) => stages.includes(stage))
+      .flatMap((suite) => (suite.stage === 'shared' ? sharedJobs : ownJobs)(suite, durations))
+      .sort((a, b) => b.seconds - a.seconds);
+  return {
+    lanes: cores,
+    jobs: jobsOf('filler', 'shared'),
+    stages: [
+      { concurrency: 1, lanes: cores, jobs: jobsOf('serial') },
+      // System tests spend a third of their time waiting for agents.
+      { lanes: Math.ceil(cores * 1.5), jobs: jobsOf('parallel') },
+      // The VM leaves much of a core idle.
+      { concurrency: 1, lanes: 2, jobs: jobsOf('machine') },
+      { concurrency: 1, lanes: 1, jobs: jobsOf(undefined) },
+    ],
+  };
 }
 
-function jobOf(file) {
-  return { files: [file] };
+function ownJobs({ files, variants = [{}], timeoutSeconds }, durations) {
+  return files.flatMap((file) => {
+    const seconds = durations[file] ?? UNRECORDED_SECONDS.other;
+    return variants.map((env) => ({ files: [file], env, timeoutSeconds, seconds }));
+  });
 }
 
-function unitJobs(files) {
-  const slow = files.filter((file) => !isQuickTest(file));
-  return [...slow.map(jobOf), ...sharedJobs(files.filter(isQuickTest))];
-}
-
-function sharedJobs(files) {
-  return Array.from({ length: Math.ceil(files.length / FILES_PER_PROCESS) }, (_, index) => ({
-    files: files.slice(index * FILES_PER_PROCESS, (index + 1) * FILES_PER_PROCESS),
-  }));
-}
-
-/** Sorts files by their estimated duration, so that a stage ends with short jobs. */
-function longestFirst(files) {
-  const estimate = (file) => statSync(file).size * (LONG_FOR_THEIR_SIZE.test(file) ? 10 : 1);
-  return files.toSorted((a, b) => estimate(b) - estimate(a));
+/** Groups neighboring files, because they load the same modules. */
+function sharedJobs({ files }, durations) {
+  const jobs = [];
+  for (const file of files) {
+    if (!(jobs.at(-1)?.seconds < SHARED_SECONDS)) jobs.push({ files: [], seconds: 0 });
+    jobs.at(-1).files.push(file);
+    jobs.at(-1).seconds += durations[file] ?? UNRECORDED_SECONDS.shared;
+  }
+  return jobs;
 }

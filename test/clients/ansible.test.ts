@@ -1,6 +1,6 @@
-// Runs one playbook against a Docker Engine in Swarm mode and against weft, and compares which steps
-// Ansible reports as changed. `npm run test:ansible` runs this file with both engines. The first
-// run installs Ansible from PyPI, so `npm test` does not include this file.
+// Runs one playbook against a Docker Engine in Swarm mode and against weft, and compares which
+// steps Ansible reports as changed. `npm test -- --suite ansible` runs this file with both engines.
+// The first run installs Ansible from PyPI, so `npm test` does not include this file.
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

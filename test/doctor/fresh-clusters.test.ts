@@ -1,4 +1,5 @@
-// Runs `weft doctor` on a fresh cluster for each fault of the system test. See `npm run test:doctor`.
+// Runs `weft doctor` on a fresh cluster for each fault of the system test. See
+// `npm test -- --suite doctor`.
 import { test } from 'tap';
 import { checkFault, doctor, FAULTS, startWard } from '../support/lab/doctor-faults.ts';
 

@@ -1,4 +1,5 @@
-// Runs `weft doctor` on faults and healthy clusters for which CI has no time. See `npm run test:doctor`.
+// Runs `weft doctor` on faults and healthy clusters for which CI has no time. See
+// `npm test -- --suite doctor`.
 import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';

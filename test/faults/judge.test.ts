@@ -410,6 +410,6 @@ test('a report has the seed, the command, and the events of a violation', async 
     /1 x long to web by vip: broken$/,
     /00:00:50.000 fault .*sigstop node=host2/,
     /00:00:55.000 exchange .*task=web.web2@host2/,
-    /^Repeat: npm run test:faults -- --seeds 7 --seconds 180$/,
+    /^Repeat: npm test -- --suite faults --seeds 7 --seconds 180$/,
   ]);
 });

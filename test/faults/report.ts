@@ -52,7 +52,7 @@ export function explain(history: readonly Event[], violations: readonly Violatio
       ...excerpt.map((event) => `    ${formatEvent(timeline, event)}`),
     ];
   });
-  const command = `npm run test:faults -- --seeds ${seed} --seconds ${seconds}`;
+  const command = `npm test -- --suite faults --seeds ${seed} --seconds ${seconds}`;
   return [...lines, `Repeat: ${command}`].join('\n');
 }
 

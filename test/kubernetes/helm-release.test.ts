@@ -1,6 +1,6 @@
 // Installs, updates and removes the Helm chart on a real Kubernetes cluster:
-// `npm run test:kubernetes`. With WEFT_TEST_FAMILY=ipv6, the cluster has only IPv6 addresses.
-// WEFT_TEST_IMAGE names an image archive to use instead of a new one.
+// `npm test -- --suite kubernetes`. With WEFT_TEST_FAMILY=ipv6, the cluster has only IPv6
+// addresses. WEFT_TEST_IMAGE names an image archive to use instead of a new one.
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

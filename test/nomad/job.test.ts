@@ -1,4 +1,5 @@
-// Runs the job of deploy/nomad with a real Nomad and Docker on two hosts: `npm run test:nomad`.
+// Runs the job of deploy/nomad with a real Nomad and Docker on two hosts:
+// `npm test -- --suite nomad`.
 import { writeFileSync } from 'node:fs';
 import { test } from 'tap';
 import { installFromCondaForge } from '../../scripts/conda-forge.ts';

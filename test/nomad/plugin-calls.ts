@@ -1,6 +1,6 @@
 import type { JsonObject } from '../../src/cni/json-fields.ts';
 
-/** File with calls of a real Nomad. To renew it, run `WEFT_RECORD=1 npm run test:nomad` and Biome. */
+/** Calls of a real Nomad. To renew, run `WEFT_RECORD=1 npm test -- --suite nomad` and Biome. */
 export const RECORDED_CALLS: URL = new URL('./recorded-calls.json', import.meta.url);
 
 /** One run of the plugin. */

@@ -1,5 +1,6 @@
 // Runs the DaemonSet's pod with podman on two nodes, and updates the pod under the traffic of other
-// containers. `npm run test:packages` runs this file. `WEFT_TEST_IMAGE` names an existing archive.
+// containers. `npm test -- --suite packages` runs this file. `WEFT_TEST_IMAGE` names an existing
+// archive.
 import { execFileSync } from 'node:child_process';
 import { globSync, readFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
@@ -12,7 +13,7 @@ import { fastPathStatusOf } from '../support/traffic/established-flows.ts';
 import type { TrafficReport } from './numbered-traffic.ts';
 import { DAEMON_SET, deletePod, type OperatorInput, playPod } from './podman-daemon-set.ts';
 
-const SUPPORT = new URL('../support', import.meta.url).pathname;
+const TESTS = new URL('..', import.meta.url).pathname;
 const NEXT_IMAGE = 'localhost/weft:next';
 const DEADLINE_MS = 180_000;
 /** Network of the cluster's own plugin, to which the pod appends weft-cni. */
@@ -80,7 +81,7 @@ async function formCluster([first, second]: readonly PodmanHost[]): Promise<Oper
 }
 
 /**
- * Returns the command that runs a script of test/support in a container. The container asks for a
+ * Returns the command that runs a script below `test` in a container. The container asks for a
  * weft network by a CNI argument, because podman passes no annotations to plugins.
  */
 function containerCommand(
@@ -91,7 +92,7 @@ function containerCommand(
 ): string[] {
   return [
     ...['env', `CNI_ARGS=weft.network=${network}`, 'podman', 'run', '--network=pods', ...flags],
-    ...[`--volume=${SUPPORT}:/support:ro`, '--workdir=/support'],
+    ...[`--volume=${TESTS}:/test:ro`, '--workdir=/test'],
     ...['--entrypoint=/usr/lib/weft/node', image, ...script],
   ];
 }
@@ -108,7 +109,7 @@ async function underTraffic(
   for (const network of Object.keys(NETWORKS)) {
     for (const [index, node] of nodes.entries()) {
       const server = serverName(nodes[1 - index]!, network);
-      const script = ['numbered-traffic.ts', server, `${UDP_PORT}`, `${ECHO_PORT}`];
+      const script = ['packages/numbered-traffic.ts', server, `${UDP_PORT}`, `${ECHO_PORT}`];
       const child = node.system.spawn(containerCommand(image, network, ['--rm', '-i'], script));
       const client = {
         name: `${node.system.host.name} to ${server}`,
@@ -147,7 +148,12 @@ async function startServers({ nodes, image }: Setup): Promise<void> {
     await nodes[0]!.weft('weft-1-agent', 'network', 'create', '--attachable', ...options, network);
     for (const node of nodes) {
       const flags = ['--detach', `--name=${serverName(node, network)}`];
-      const script = ['test-server.ts', `${HTTP_PORT}`, `${UDP_PORT}`, `${ECHO_PORT}`];
+      const script = [
+        'support/traffic/test-server.ts',
+        `${HTTP_PORT}`,
+        `${UDP_PORT}`,
+        `${ECHO_PORT}`,
+      ];
       await node.system.exec(containerCommand(image, network, flags, script));
       const log = () => node.log(serverName(node, network));
       await eventually(

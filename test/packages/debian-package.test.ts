@@ -1,5 +1,5 @@
 // Follows the .deb through its life on two clean Debian hosts with systemd: installation, crashes,
-// an upgrade under load, removal and purge. `npm run test:packages` runs this file.
+// an upgrade under load, removal and purge. `npm test -- --suite packages` runs this file.
 // `DEBIAN_RELEASE` selects another release than bookworm.
 import { execFileSync } from 'node:child_process';
 import {

@@ -9,9 +9,25 @@ const JOB = `
   const { LOG, NAME, UNTIL = '' } = process.env;
   appendFileSync(LOG, NAME + '-starts\\n');
   while (!readFileSync(LOG, 'utf8').includes(UNTIL)) await delay(20);
-  console.log('TAP version 14\\n' + (NAME === 'bad' ? 'not ok' : 'ok') + ' 1 - its claim\\n1..1');
+  const ok = NAME === 'bad' ? 'not ok' : 'ok';
+  console.log(\`TAP version 14\\n# Subtest: it\\n    \${ok} 1 - its claim\\n    1..1\\n\${ok} 1 - it\\n1..1\`);
   appendFileSync(LOG, NAME + '-ends\\n');
 `;
+
+const RUN = `
+  import { runPool } from './scripts/run-pool.mjs';
+  import { summarize } from './scripts/run-tests.mjs';
+  process.exitCode = summarize(await runPool(JSON.parse(process.argv[1])));
+`;
+
+/** Runs a pool, and appends its standard error to `log`. Returns its status and its last line. */
+function run(pool: object, log: string) {
+  const command = [process.execPath, '--input-type=module', '-e', RUN, JSON.stringify(pool)];
+  const { status, stdout } = spawnSync('sh', ['-c', 'exec "$@" 2>>"$0"', log, ...command], {
+    encoding: 'utf8',
+  });
+  return [status, stdout.trimEnd().split('\n').at(-1)];
+}
 
 test('stages run in turn, other jobs fill their lanes, and a failure shows at once', async (t) => {
   const folder = t.testdir({ 'job.mjs': JOB });
@@ -22,28 +38,48 @@ test('stages run in turn, other jobs fill their lanes, and a failure shows at on
     timeoutSeconds: 120,
   });
   const pool = {
-    concurrency: 2,
+    lanes: 2,
     jobs: [job('bad'), job('filler', 'last-ends')],
     stages: [
       { concurrency: 1, lanes: 2, jobs: [job('first', 'FAILED'), job('second', 'filler-starts')] },
-      { concurrency: 2, lanes: 2, jobs: [job('last')] },
+      { lanes: 2, jobs: [job('last')] },
     ],
   };
-  // tap omits the summary if these variables show that another tap has started the process.
-  const unset = ['NODE_OPTIONS', 'TAP', 'TAP_CHILD_ID'].flatMap((name) => ['-u', name]);
-  const command = [...unset, process.execPath, 'scripts/run-pool.mjs'];
-  const { status, stdout } = spawnSync(
-    'sh',
-    ['-c', 'exec env "$@" 2>>"$0"', LOG, ...command, JSON.stringify(pool)],
-    { encoding: 'utf8' },
-  );
+  t.strictSame(run(pool, LOG), [1, '4 passed, 1 failed']);
   const log = readFileSync(LOG, 'utf8');
-  t.equal(status, 1);
-  t.match(stdout, /^# \{ total: \d+, pass: 4, fail: \d+/m);
   t.match(log, /\[1\/5\] FAILED in [\d.]+ s: .*NAME=bad .*job\.mjs\n.*its claim/);
   t.strictSame(
     log.match(/^(first|second|last)-\w+$/gm),
     ['first', 'second', 'last'].flatMap((name) => [`${name}-starts`, `${name}-ends`]),
   );
   t.match(log, /\[5\/5\] passed in [\d.]+ s: /);
+});
+
+test('the closing line counts tests, and every other failure of a file', async (t) => {
+  const good = "await t.test('a', async (t) => { t.pass(); t.pass(); });";
+  const cases = [
+    ['assertions', good, 1, 0],
+    ['a subtest', "t.test('a', (t) => t.test('b', async (t) => t.pass()));", 2, 0],
+    ['a skipped test', `${good} t.test('b', { skip: true }, () => {});`, 1, 0],
+    ['two failed assertions', "t.test('a', async (t) => { t.fail(); t.fail(); });", 0, 1],
+    ['a failure outside a test', `${good} t.fail();`, 1, 1],
+    ['an exception outside a test', `${good} throw new Error();`, 1, 1],
+    ['an exit code', `${good} process.on('exit', () => process.reallyExit(3));`, 1, 1],
+    ['a signal', `${good} process.kill(process.pid, 'SIGKILL');`, 1, 1],
+    ['an early exit', `${good} process.reallyExit(0);`, 1, 1],
+    ['no test', '', 0, 1],
+    ['a syntax error', '(', 0, 1],
+  ] as const;
+  for (const [name, code, passed, failed] of cases) {
+    const folder = t.testdir({ 'job.mjs': `import { t } from 'tap'; ${code}` });
+    const pool = { lanes: 1, jobs: [{ files: [`${folder}/job.mjs`] }], stages: [] };
+    t.strictSame(run(pool, `${folder}/log`), [failed, `${passed} passed, ${failed} failed`], name);
+  }
+});
+
+test('a file that hangs fails at its timeout', async (t) => {
+  const folder = t.testdir({ 'job.mjs': 'setInterval(() => {}, 1_000);' });
+  const jobs = [{ files: [`${folder}/job.mjs`], timeoutSeconds: 0.1 }];
+  t.strictSame(run({ lanes: 1, jobs, stages: [] }, `${folder}/log`), [1, '0 passed, 1 failed']);
+  t.match(readFileSync(`${folder}/log`, 'utf8'), /timed out after 0.1 s/);
 });

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { test } from 'tap';
 
 test('--help of every task prints the usage and runs no installer', async (t) => {
-  const cwd = t.testdir({ empty: {}, test: { balancing: {} } });
+  const cwd = t.testdir({ empty: {} });
   for (const path of ['scripts', 'package.json', 'package-lock.json']) {
     cpSync(path, join(cwd, path), { recursive: true });
   }

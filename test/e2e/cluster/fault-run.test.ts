@@ -1,4 +1,4 @@
-// Runs one short fault run. `npm run test:faults` runs many long ones.
+// Runs one short fault run. `npm test -- --suite faults` runs many long ones.
 import { test } from 'tap';
 import { run } from '../../faults/driver.ts';
 import { drawPlan } from '../../faults/plan.ts';

@@ -1,4 +1,5 @@
-// Runs the real plugin on two hosts. `npm run test:cni` repeats this file with the real libcni.
+// Runs the real plugin on two hosts. `npm test -- --suite cni` repeats this file with the real
+// libcni.
 import { test } from 'tap';
 import { ATTACHMENT_PATHS, type Attachment } from '../../../src/cni/attachment-protocol.ts';
 import type { CniResult } from '../../../src/cni/cni-result.ts';

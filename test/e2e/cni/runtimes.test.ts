@@ -1,7 +1,8 @@
 // Runs the steps of docs/guide/docker.md with podman on two hosts, and with the files of
 // deploy/podman. Also replays the recorded calls of Nomad, which need a cluster with a client
-// container. `npm run test:podman` raises `PODMAN_CONTAINERS`, and repeats the test with podman 5
-// and netavark.
+// container. `npm test -- --suite podman` raises `PODMAN_CONTAINERS`, and repeats the test with
+// podman 5 and netavark.
+
 import { mkdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { test } from 'tap';
 import { installFromCondaForge } from '../../../scripts/conda-forge.ts';

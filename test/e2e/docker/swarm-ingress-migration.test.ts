@@ -1,7 +1,8 @@
 // Tests the procedure of docs/guide/migration.md with Swarm's defaults: an ingress port and VIPs.
 //
-// These need `ip_vs`, which not every kernel has. `npm run test:migration` therefore runs this file
-// in an emulated machine, and `npm test` omits it. One host and two services keep the run short.
+// These need `ip_vs`, which not every kernel has. `npm test -- --suite migration` therefore runs
+// this file in an emulated machine, and `npm test` omits it. One host and two services keep the run
+// short.
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';

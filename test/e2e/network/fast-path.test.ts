@@ -1,5 +1,5 @@
-// Tests the fast path between two agents with real traffic. `npm run test:kernels` repeats this file
-// under other kernels.
+// Tests the fast path between two agents with real traffic. `npm test -- --suite kernels` repeats
+// this file under other kernels.
 import { once } from 'node:events';
 import { readFileSync, statSync } from 'node:fs';
 import { release } from 'node:os';

@@ -1,6 +1,6 @@
 // Tests the parts of the packet path between two agents that can differ between kernel versions.
-// `npm run test:kernels` and `npm run test:arm64` run this file in an emulated machine, which is
-// about 20 times slower.
+// `npm test -- --suite kernels` and `npm test -- --suite arm64` run this file in an emulated
+// machine, which is about 20 times slower.
 import { isIPv6 } from 'node:net';
 import { release } from 'node:os';
 import { type Test, test } from 'tap';

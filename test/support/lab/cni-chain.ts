@@ -9,7 +9,7 @@ import type { Lab } from './lab.ts';
 
 /** Folder of Debian's reference plugins. */
 const REFERENCE_PLUGINS = '/usr/lib/cni';
-/** Path of libcni's `cnitool`. `npm run test:cni` sets the variable. */
+/** Path of libcni's `cnitool`. `npm test -- --suite cni` sets the variable. */
 const CNITOOL = process.env.WEFT_TEST_CNITOOL;
 
 /** Network configuration list, as in section 1 of the CNI specification. */

@@ -1,0 +1,245 @@
+// The table of test suites: `npm test -- --suite NAME`. This file loads before any package is
+// installed.
+import { spawnSync } from 'node:child_process';
+import { installCnitool } from './cnitool.mjs';
+import { CURRENT_ENGINE, installCurrentEngine } from './current-engine.mjs';
+import {
+  installDebianPackages,
+  PACKAGE_PROGRAMS,
+  PACKAGE_TEST_PROGRAMS,
+  PINNED_NODE,
+  runNode,
+} from './setup.mjs';
+
+const SLOW_FILES = [
+  'cli/{access-paths,completion,concurrent-changes,docker-parity,process}',
+  'cli/cluster/address-commands',
+  'cli/service/{canary,rule-progress,scaling-commands,service,service-parity,service-wait}',
+  'cli/spec/{access-flags,policy-flags,service-host-flags}',
+  'cli/stack/{stack-adoption,stack-dry-run,stack-redeploy}',
+  'connections/shared-connections',
+  'core/memory-order',
+  'dashboard/{map-layout,page}',
+  'dataplane/{capture,capture-recorder,encryption,hot-path,port-writer,sockets-model}',
+  'dataplane/table-files',
+  'deploy/alert-rules',
+  'dns/{forwarder,zone-model}',
+  'docker/container-labels',
+  'fast-path/{entries,hot-path,programs,recording,shared-ports}',
+  'features/addresses/address-link-rules',
+  'features/containers/merged-lines',
+  'features/dashboard/dashboard-listener',
+  'features/diagnostics/pcapng',
+  'features/doctor/firewall-model',
+  'features/flows/{flow-follower,history-cost}',
+  'features/outliers/detection-cost',
+  'features/recorder/failed-tasks',
+  'fuzz/{corpus,engine}',
+  'gossip/{endpoint-model,fuzz,record-confirmation,restarts,simulation,simulation-large}',
+  'gossip/{transport,wire}',
+  'host/{auto-join,recorded-states}',
+  'io/cni-install/plugin-copy',
+  'io/{connection-limit,docker-proxy,host-facts-kernel,http-proxy,metrics}',
+  'io/{persistent-connections,tcp-checks,unauthenticated-clients}',
+  'io/dns/dns-server',
+  'io/docker/{dockerode,engine-devices}',
+  'io/etcd/{etcd-client,etcd-failures,etcd-member,late-failure,leadership,member-process}',
+  'io/etcd/peer-tunnels',
+  'io/linux/{datagram-fallback,fast-path-host,interrupted-calls,linux-network,port-activity}',
+  'io/linux/service-readiness',
+  'io/nftables/container-rules',
+  'io/pki/{certificate-thread,certificates,tls}',
+  'io/routing/{conntrack,ip-forwarding}',
+  'io/store/{state-key,store-backup,store-copy,store-etcd,store-sqlite}',
+  'kubernetes/manifests',
+  'manager/api/{api-swarm,openapi,wrong-input}',
+  'manager/events',
+  'manager/objects/{discovered-services,floating-addresses,leases-model,service-access}',
+  'manager/objects/task-templates',
+  'manager/orchestration/{canary,orchestration,rolling-update,unchanged-services,update-model}',
+  'manager/scaling/scaling',
+  'multicast/hot-path',
+  'node/forwarding/{sticky-clients,table-model}',
+  'node/gossip/{returning-nodes,silent-nodes}',
+  'node/host-network/host-routes',
+  'node/names/zone-model',
+  'node/queries/cluster-queries',
+  'node/session/{manager-requests,recovery-model,session-logs}',
+  'node/tasks/{draining,readiness,task-listeners}',
+  'noise/secure-channels',
+  'packages/{manual-pages,purge}',
+  'releases/surface',
+  'routing-mesh/{flow-table-reader,hot-path,leaks,maglev,mesh,policies,shared-table}',
+  'rules/rule-table',
+  'runtime/{confinement,docker-runtime,full-disk,killed-agent,older-supervisor,oom-score}',
+  'runtime/{process-runtime,task-executor,task-privileges}',
+  'scripts/{bundle-libraries,check-selection,run,run-pool}',
+  'stack/{cases,deployed}',
+  'support/churn/name-watch',
+  'swarm-import/{import-command,swarm-import}',
+];
+
+/**
+ * Suites by name. A pattern is a path below `test` without `.test.ts`, and may have `*` and `{a,b}`.
+ *
+ * - `files`: patterns of the suite's own files. A file belongs to the first suite that matches.
+ * - `repeats`: patterns of other suites' files, which this suite runs again.
+ * - `runs`: `always` for `npm test`, `matrix` for `--matrix`. Other suites run only on request.
+ * - `stage`: a stage of `test-plan.mjs`. By default, one file runs at a time.
+ * - `variants`: environment variables. Each file runs once per entry.
+ * - `programs`, `install`: further Debian programs, and a function that installs anything else.
+ * - `run`: replaces the runner. Takes the files and the remaining arguments; returns the exit status.
+ */
+export const SUITES = {
+  kernel: {
+    about: 'a smoke test of both packet paths under Linux 6.1, in a VM',
+    files: ['e2e/network/kernels'],
+    runs: 'matrix',
+    stage: 'machine',
+    timeoutSeconds: 3_600,
+  },
+  kernels: {
+    about: 'both packet paths at full size under Linux 6.1 and 6.12, or under $KERNELS',
+    repeats: ['e2e/network/kernels'],
+    variants: [
+      { KERNELS: process.env.KERNELS ?? '6.1 6.12', PACKET_SHARE: process.env.PACKET_SHARE ?? '1' },
+    ],
+    timeoutSeconds: 3_600,
+  },
+  arm64: {
+    about: 'both packet paths and the BPF programs on an emulated arm64 machine',
+    repeats: ['e2e/network/packet-path', 'fast-path/programs'],
+    programs: {
+      'qemu-system-aarch64': { package: 'qemu-system-arm', for: 'tests on arm64' },
+    },
+    run: runOnArm64,
+  },
+  migration: {
+    about: 'a migration from Docker Swarm with an ingress port, in a VM that has ip_vs',
+    files: ['e2e/docker/swarm-ingress-migration'],
+    run: runWithIpvs,
+  },
+  faults: {
+    about: 'fault runs: [--seeds LIST] [--seconds N] [--jobs N] [--busy-loops N] [--judge FILE]',
+    run: (_, flags) => runNode('test/faults/main.ts', ...flags),
+  },
+  ansible: {
+    about: "Ansible's results on weft and on both engines",
+    files: ['clients/ansible'],
+    variants: [{}, { WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
+    install: installForAnsible,
+    timeoutSeconds: 1_800,
+  },
+  balancing: {
+    about: 'long runs of balancing, scaling and failover',
+    files: ['balancing/*'],
+    programs: { '/usr/lib/postgresql': { package: 'postgresql', for: 'long tests' } },
+    timeoutSeconds: 3_000,
+  },
+  cni: {
+    about: 'weft-cni with the real libcni',
+    repeats: ['e2e/cni/cni-plugin'],
+    install: () => {
+      process.env.WEFT_TEST_CNITOOL = installCnitool();
+    },
+  },
+  doctor: {
+    about: 'weft doctor on a fresh cluster for each fault',
+    files: ['doctor/*'],
+    timeoutSeconds: 3_000,
+  },
+  kubernetes: {
+    about: 'the Helm chart on a real cluster, with IPv4 and with IPv6',
+    files: ['kubernetes/helm-release'],
+    variants: [{}, { WEFT_TEST_FAMILY: 'ipv6' }],
+    timeoutSeconds: 1_800,
+  },
+  nomad: {
+    about: 'the job of deploy/nomad with a real Nomad',
+    files: ['nomad/job'],
+    timeoutSeconds: 3_000,
+  },
+  packages: {
+    about: "every package, the .deb on booted Debian hosts, and the DaemonSet's pod",
+    files: ['packages/{daemon-set,debian-package}'],
+    repeats: ['e2e/agent/installed-forms'],
+    variants: [{ WEFT_FORMS: 'all' }],
+    programs: { ...PACKAGE_PROGRAMS, ...PACKAGE_TEST_PROGRAMS },
+    timeoutSeconds: 1_800,
+  },
+  podman: {
+    about: "200 containers with Debian's podman and with podman 5",
+    repeats: ['e2e/cni/runtimes'],
+    variants: [{ PODMAN_CONTAINERS: '200' }, { PODMAN_CONTAINERS: '200', PODMAN_VERSION: '5.8.2' }],
+    timeoutSeconds: 3_000,
+  },
+  engine: {
+    about: 'the system tests of containers, with a current Docker Engine',
+    repeats: [
+      'e2e/docker/docker-{api,forwarding,names,network,plugin,story,tasks}',
+      'e2e/docker/{host-config,labels,private-registry,templates}',
+    ],
+    runs: 'matrix',
+    stage: 'parallel',
+    variants: [{ WEFT_TEST_DOCKERD: CURRENT_ENGINE }],
+    install: installCurrentEngine,
+  },
+  serial: {
+    about: 'system tests with heavy traffic; no other system test runs beside them',
+    files: [
+      'e2e/agent/{host-repair,restart,upgrade}',
+      'e2e/cluster/fault-run',
+      'e2e/docker/docker-churn',
+      'e2e/network/{fairness,host-ports,packet-threads}',
+      'e2e/services/{port-readiness,rolling-update}',
+    ],
+    runs: 'always',
+    stage: 'serial',
+  },
+  system: {
+    about: 'system tests with agents on several hosts',
+    files: ['e2e/*'],
+    runs: 'always',
+    stage: 'parallel',
+  },
+  slow: {
+    about: 'unit tests that need root, their own process or more than about a second',
+    files: SLOW_FILES,
+    runs: 'always',
+    stage: 'filler',
+  },
+  quick: {
+    about: 'all other unit tests; several files share a process',
+    files: ['*'],
+    runs: 'always',
+    stage: 'shared',
+  },
+};
+
+function runOnArm64(files) {
+  const settings = [
+    `WEFT_PROGRAM='${process.env.WEFT_PROGRAM}'`,
+    `TEST_FILES='${files.join(' ')}'`,
+    'NODE_COMPILE_CACHE=/run/compile-cache',
+    'IS_EMULATED=1 PACKET_SHARE=0.04 FAST_PATH_RUNS=1 TAP_TIMEOUT=0',
+  ];
+  const command = `${settings.join(' ')} node scripts/import-tests.mjs`;
+  return runNode('scripts/kernel-machine.mjs', 'arm64', command);
+}
+
+function runWithIpvs([file]) {
+  // Swarm's load balancers inherit IP forwarding from the first network namespace. An engine
+  // enables it only in its own namespace, which is a lab host here.
+  const forward = 'sysctl -qw net.ipv4.ip_forward=1';
+  // dockerd gives up on containerd before a busy guest has read that program from the host.
+  const preload = 'containerd --version >/dev/null';
+  const test = `WEFT_PROGRAM='${process.env.WEFT_PROGRAM}' TAP_TIMEOUT=0 '${PINNED_NODE}' ${file}`;
+  return runNode('scripts/kernel-machine.mjs', '6.1', `${forward} && ${preload} && ${test}`);
+}
+
+function installForAnsible() {
+  installCurrentEngine();
+  if (spawnSync('python3', ['-c', 'import ensurepip']).status !== 0) {
+    installDebianPackages(['python3-venv']);
+  }
+}
