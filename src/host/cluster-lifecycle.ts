@@ -145,7 +145,8 @@ export class ClusterLifecycle {
    */
   get problems(): readonly string[] {
     const room = flowFileProblem(this.#options.runDirectory);
-    const others = [...(this.node?.problems ?? []), ...(this.manager?.warnings ?? [])];
+    const { warnings = [], problems = [] } = this.manager ?? {};
+    const others = [...(this.node?.problems ?? []), ...warnings, ...problems];
     return [this.#obstacle, this.#files.problem, room, ...others].filter(
       (problem) => problem !== undefined,
     );

@@ -17,7 +17,7 @@ import type { AssignmentSet, ReportedManagerState } from '../protocol/session-pr
 import { FEATURES } from './features.ts';
 import { describeHost, type HostOptions } from './host-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
-import type { ManagerHostOptions } from './manager/manager-lifecycle.ts';
+import type { ManagerHostOptions } from './manager/running-manager.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 import { followRole, loadManager, managerOptions } from './manager-promotion.ts';
 import { NodeRecovery } from './node-recovery.ts';

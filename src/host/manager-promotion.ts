@@ -22,7 +22,7 @@ import type { Node } from '../node/node.ts';
 import { isRefusal, type ManagerRequests } from '../node/session/manager-requests.ts';
 import { type HostOptions, hostFacts } from './host-options.ts';
 import type { ManagerHost } from './manager/manager-host.ts';
-import type { HostRecovery, ManagerHostOptions } from './manager/manager-lifecycle.ts';
+import type { HostRecovery, ManagerHostOptions } from './manager/running-manager.ts';
 import type { ManagerCondition } from './manager/store-maintenance.ts';
 
 /**

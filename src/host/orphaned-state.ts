@@ -14,8 +14,8 @@ import type { NodeFiles } from '../node/files/node-files.ts';
 import { removeFastPath } from '../node/underlay/fast-path.ts';
 import { ProcessRuntime } from '../runtime/process-runtime.ts';
 import type { HostOptions } from './host-options.ts';
-import { fileState } from './manager/cluster-store.ts';
 import { ManagerFiles, restoreAdvice } from './manager/manager-files.ts';
+import { fileState } from './manager/store-connection.ts';
 
 /** Reason why a host is not in a cluster although its state directory holds files of one. */
 export interface Obstacle {

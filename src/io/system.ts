@@ -74,3 +74,14 @@ export function systemSchedule(atMs: number, task: () => void): () => void {
 export function systemScope(log: Log): Scope {
   return new Scope({ clock: SYSTEM_CLOCK, schedule: systemSchedule, log });
 }
+
+/** Waits for a promise and returns its value, or returns undefined after `timeoutMs`. */
+export async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | undefined> {
+  const { promise, resolve } = Promise.withResolvers<undefined>();
+  const timer = setTimeout(() => resolve(undefined), timeoutMs);
+  try {
+    return await Promise.race([result, promise]);
+  } finally {
+    clearTimeout(timer);
+  }
+}

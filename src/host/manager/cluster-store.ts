@@ -1,11 +1,8 @@
 import type { Duplex } from 'node:stream';
 import { z } from 'zod';
-import type { Log } from '../../core/capabilities.ts';
-import type { Json, Store } from '../../core/store.ts';
+import type { Json } from '../../core/store.ts';
 import { StoreError } from '../../core/store-error.ts';
-import type { Leadership, LeadershipState } from '../../io/etcd/leadership.ts';
 import type { MemberStart } from '../../io/etcd/member-flags.ts';
-import type { ManagerTrust } from '../../io/manager-client.ts';
 import {
   type Backup,
   type BackupSource,
@@ -14,21 +11,19 @@ import {
 } from '../../io/store/backup.ts';
 import { checkEmpty, checkFinished, copyStore } from '../../io/store/copy.ts';
 import { RotatingBackups } from '../../io/store/rotating-backups.ts';
-import { SealedStore } from '../../io/store/sealed.ts';
-import { SqliteStore } from '../../io/store/sqlite.ts';
 import { SYSTEM_CLOCK } from '../../io/system.ts';
-import { RecordFormats } from '../../manager/state/record-formats.ts';
 import type { NodeRecord } from '../../manager/state/records.ts';
 import { ETCD_PREFIX } from '../../node/common/swarm-requests.ts';
 import type { Peer } from '../../pki/node-identity.ts';
+import type { ManagedEtcdOptions } from './managed-etcd.ts';
 import { ManagedEtcd } from './managed-etcd.ts';
 import {
-  type EtcdSettings,
   type ManagerFiles,
   type ManagerPeer,
   type StateSettings,
   stateSettingsSchema,
 } from './manager-files.ts';
+import { etcdState, fileState, type ManagerState } from './store-connection.ts';
 
 /**
  * Schema of an invitation: the store settings and encryption key that the leader sends to a new
@@ -55,61 +50,9 @@ const FIRST_BACKUP_INTERVAL_MS = 10_000;
 /** ID of the cluster to back up, and the secret needed to restore the backup. */
 export type BackupFacts = Pick<BackupSource, 'clusterId' | 'secret'>;
 
-export interface ClusterStoreOptions {
-  readonly runDirectory: string;
-  readonly log: Log;
-  readonly trust: () => ManagerTrust;
-  /** Returns the address that gossip reports for a live node. */
-  readonly addressOf: (nodeId: string) => string | undefined;
-  /**
-   * Called when this host's etcd member was removed or lost its data. The store must then be
-   * reopened.
-   */
-  readonly onLost: (error: unknown) => void;
-  /**
-   * Asks the leader for the store settings and encryption key again, so that this host can rejoin
-   * as a manager.
-   */
+export interface ClusterStoreOptions extends ManagedEtcdOptions {
+  /** Asks the leader for the store settings and key again, so that this host can rejoin. */
   readonly invitation: () => Promise<unknown>;
-}
-
-/**
- * Handle on one manager's participation in the leader election. A manager with a SQLite store is
- * always the leader.
- */
-export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
-
-/** Open connection of one manager to the cluster store. */
-export interface ManagerState {
-  /** True if managers on other hosts can use the cluster store, which is the case with etcd. */
-  readonly isShared: boolean;
-  /** Advice for the operator after a loss of quorum. Absent unless the store is managed etcd. */
-  readonly quorumAdvice?: string | undefined;
-  /** Cluster store with transparent encryption: callers read and write plaintext values. */
-  readonly store: Store;
-  /** Raw cluster store, whose values are encrypted. */
-  readonly sealed: Store;
-  /**
-   * Returns a revision of the cluster store that includes every write committed so far.
-   *
-   * @throws {StoreError} STORE_NO_QUORUM if etcd is unreachable or has no quorum
-   */
-  head(): Promise<number>;
-  /**
-   * Enters the leader election. The cluster store accepts this manager's writes only while this
-   * manager is the leader.
-   *
-   * @param value - Node ID and address to publish to the other managers after winning.
-   */
-  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
-  close(): Promise<void>;
-}
-
-/** Node ID and address of the leader. */
-export interface Leader {
-  readonly nodeId: string;
-  /** Address of the leader's manager port, as `host:port`. */
-  readonly address: string;
 }
 
 /**
@@ -417,14 +360,12 @@ export class ClusterStore {
   }
 
   async #openMembers(): Promise<ManagedEtcd> {
-    const { runDirectory, log, trust, addressOf, onLost } = this.#options;
-    const lost = (error: unknown): void => {
+    const onLost = (error: unknown): void => {
       this.#isLost = true;
-      onLost(error);
+      this.#options.onLost(error);
     };
-    const options = { runDirectory, log, trust, addressOf, onLost: lost };
     if (this.#members !== undefined) return this.#members;
-    this.#opening ??= ManagedEtcd.open(this.#files, options, this.#nodeId);
+    this.#opening ??= ManagedEtcd.open(this.#files, { ...this.#options, onLost }, this.#nodeId);
     try {
       this.#members = await this.#opening;
       return this.#members;
@@ -450,92 +391,5 @@ export class ClusterStore {
       ...options,
       quorumAdvice: QUORUM_ADVICE,
     });
-  }
-}
-
-/**
- * Returns the error text for a cluster without a leader, with advice for the operator if there is
- * any.
- */
-export function noLeader({ quorumAdvice }: ManagerState): string {
-  return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
-}
-
-/**
- * Opens a cluster store in a local SQLite file.
- *
- * @param isNew - True to create the file. Otherwise the file must exist.
- */
-export function fileState(
-  path: string,
-  stateKey: Uint8Array,
-  { log, isNew }: { readonly log: Log; readonly isNew: boolean },
-): ManagerState {
-  const sealed = SqliteStore.open({ path, log, mustExist: !isNew });
-  const store = new SealedStore(sealed, stateKey, new RecordFormats());
-  return {
-    isShared: false,
-    store,
-    sealed,
-    head: async () => 0, // This process is the only SQLite writer, so it has always seen the latest revision.
-    stand: (_, onChange) => {
-      const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
-      queueMicrotask(() => onChange(state));
-      return { state, takeOver: async () => true, resign: async () => {}, close: async () => {} };
-    },
-    close: () => store.close(),
-  };
-}
-
-/**
- * Opens a cluster store in etcd. Loads the etcd client on demand, because most hosts never need it.
- */
-async function etcdState(
-  settings: EtcdSettings,
-  stateKey: Uint8Array,
-  options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
-): Promise<ManagerState> {
-  const { log, baseRevision, quorumAdvice } = options;
-  const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
-    import('../../io/etcd/etcd-client.ts'),
-    import('../../io/store/etcd.ts'),
-    import('../../io/etcd/leadership.ts'),
-  ]);
-  const { endpoints, prefix, tls, credentials } = settings;
-  const client = await EtcdClient.open({
-    endpoints,
-    log,
-    quorumAdvice,
-    ...(tls === undefined ? {} : { tls }),
-    ...(credentials === undefined ? {} : { credentials }),
-  });
-  try {
-    const etcd = await EtcdStore.open({ client, prefix, log, baseRevision });
-    const store = new SealedStore(etcd, stateKey, new RecordFormats());
-    return {
-      isShared: true,
-      quorumAdvice,
-      store,
-      sealed: etcd,
-      head: () => etcd.head(),
-      stand: (value, onChange) =>
-        new Leadership({
-          client,
-          prefix,
-          log,
-          value: { ...value },
-          onChange: (state) => {
-            if (state.kind === 'leading') etcd.fence = state.term;
-            onChange(state);
-          },
-        }),
-      close: async () => {
-        await store.close();
-        client.close();
-      },
-    };
-  } catch (error) {
-    client.close();
-    throw error;
   }
 }

@@ -1,10 +1,10 @@
-import type { Log } from '../../core/capabilities.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { ConnectionPool } from '../../io/connection-pool.ts';
 import { UNAUTHORIZED } from '../../io/http-client.ts';
 import { forward, NotSentError } from '../../io/http-proxy.ts';
 import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
 import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import { within } from '../../io/system.ts';
 import { withoutVersion } from '../../manager/api/version-routing.ts';
 import type { Manager } from '../../manager/manager.ts';
 import {
@@ -13,8 +13,8 @@ import {
   type SessionBindings,
 } from '../../manager/session/session-api.ts';
 import { FENCED_HEADER } from '../../protocol/http/http-errors.ts';
-import type { ManagerState } from './cluster-store.ts';
 import type { LeaderElection } from './leader-election.ts';
+import type { ManagerState } from './store-connection.ts';
 
 /**
  * Maximum time that an API request waits for an elected leader. Exceeds the time needed to detect
@@ -49,7 +49,6 @@ export interface LeaderProxyDeps {
   readonly state: ManagerState;
   readonly election: LeaderElection;
   readonly trust: () => ManagerTrust;
-  readonly log: Log;
 }
 
 /**
@@ -208,17 +207,6 @@ export class LeaderProxy {
     };
     const answer = await forward(request, target, null).catch(() => undefined);
     return answer?.status === 503 ? undefined : answer;
-  }
-}
-
-/** Waits for a promise and returns its value, or returns undefined after `timeoutMs`. */
-async function within<T>(timeoutMs: number, result: Promise<T>): Promise<T | undefined> {
-  const { promise, resolve } = Promise.withResolvers<undefined>();
-  const timer = setTimeout(() => resolve(undefined), timeoutMs);
-  try {
-    return await Promise.race([result, promise]);
-  } finally {
-    clearTimeout(timer);
   }
 }
 

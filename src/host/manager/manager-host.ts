@@ -1,12 +1,13 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/net/ip.ts';
+import type { Scope } from '../../core/scope.ts';
 import { StoreError } from '../../core/store-error.ts';
 import { serveTls, type TlsServer } from '../../io/http-server.ts';
 import type { ManagerTrust } from '../../io/manager-client.ts';
 import { certificateMaker } from '../../io/pki/certificate-maker.ts';
 import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
 import { type Backup, readBackup } from '../../io/store/backup.ts';
-import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256 } from '../../io/system.ts';
+import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemScope } from '../../io/system.ts';
 import type { LeaderTerm, Manager, ManagerSnapshot } from '../../manager/manager.ts';
 import { type InitClusterOptions, initCluster } from '../../manager/objects/init-cluster.ts';
 import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
@@ -23,9 +24,7 @@ import type {
   JoinRequest,
   JoinResponse,
 } from '../../protocol/session-protocol.ts';
-import { ClusterStore, type ManagerState, noLeader } from './cluster-store.ts';
-import { PULSE_PATH, pulses } from './leader-election.ts';
-import { readBody } from './leader-proxy.ts';
+import { ClusterStore } from './cluster-store.ts';
 import {
   isDamage,
   ManagerFiles,
@@ -33,8 +32,11 @@ import {
   restoreAdvice,
   type StateSettings,
 } from './manager-files.ts';
-import { type ManagerHostOptions, ManagerLifecycle, RunningManager } from './manager-lifecycle.ts';
+import { ManagerLifecycle } from './manager-lifecycle.ts';
 import { ManagerRecovery, requireNoLeader } from './manager-recovery.ts';
+import { answerManager } from './peer-routes.ts';
+import { type ManagerHostOptions, RunningManager } from './running-manager.ts';
+import { type ManagerState, noLeader } from './store-connection.ts';
 import {
   backupFacts,
   type ManagerCondition,
@@ -47,7 +49,6 @@ import {
 const ENTRY_TIMEOUT_MS = 60_000;
 /** Timeout for a manager of a new or recovered cluster to become the leader. */
 const LEAD_TIMEOUT_MS = 30_000;
-const RECOVERY_PATH = '/weft/v1/recovery';
 
 /** Type, location and optional source backup of the store for a new cluster's state. */
 export interface StoreChoice {
@@ -77,6 +78,7 @@ export class ManagerHost {
   readonly #options: ManagerHostOptions;
   /** ID of this host's node. A new cluster assigns the ID before its first node joins. */
   readonly #nodeId: string;
+  readonly #scope: Scope;
   readonly #files: ManagerFiles;
   readonly #clusterStore: ClusterStore;
   readonly #maintenance: StoreMaintenance;
@@ -95,6 +97,7 @@ export class ManagerHost {
     const { log, runDirectory, trust, addressOf, invitation } = options;
     this.#options = options;
     this.#nodeId = nodeId;
+    this.#scope = systemScope(log);
     this.#files = new ManagerFiles(options.stateDirectory);
     this.#clusterStore = new ClusterStore(
       this.#files,
@@ -110,15 +113,15 @@ export class ManagerHost {
     );
     this.#lifecycle = new ManagerLifecycle({
       clusterStore: this.#clusterStore,
-      log,
+      scope: this.#scope,
       start: (state) => this.#start(state),
       onStarted: () => this.#stand(),
       adviceFor: async (error) => (isDamage(error) ? await restoreAdvice(this.#files) : undefined),
     });
     this.#maintenance = new StoreMaintenance(
+      this.#scope,
       this.#clusterStore,
       () => this.#lifecycle.running,
-      log,
     );
     this.recovery = new ManagerRecovery({
       options,
@@ -406,6 +409,11 @@ export class ManagerHost {
       : [...running.unknownNodeWarnings, ...nodeWarnings(running.manager.state)];
   }
 
+  /** Describes each loop whose last run has failed. */
+  get problems(): readonly string[] {
+    return [...this.#scope.problems, ...(this.#lifecycle.running?.manager.problems ?? [])];
+  }
+
   /** The part of {@link warnings} about interfaces that ports name, but that no node has. */
   get unknownInterfaces(): readonly string[] {
     const { running } = this.#lifecycle;
@@ -470,7 +478,6 @@ export class ManagerHost {
   async leave(keepsState = false): Promise<void> {
     const { rival } = this.recovery;
     this.#lifecycle.retire();
-    this.#maintenance.stop();
     if (rival !== undefined && !keepsState) return await this.#leaveOutdated(rival);
     await this.#lifecycle.running?.election?.resign();
     await this.#clusterStore.depart().catch((error: unknown) => {
@@ -499,7 +506,6 @@ export class ManagerHost {
    * immediately.
    */
   async close(): Promise<void> {
-    this.#maintenance.stop();
     await this.#lifecycle.close();
     await this.#server?.close();
     await this.recovery.settled();
@@ -593,45 +599,12 @@ export class ManagerHost {
   }
 
   async #session(request: Request, bindings: SessionBindings): Promise<Response> {
-    const { pathname } = new URL(request.url);
-    if (pathname === PULSE_PATH || (pathname === RECOVERY_PATH && request.method === 'POST')) {
-      const { peer } = bindings;
-      const isManager = peer.kind === 'node' && peer.identity.role === 'manager';
-      const isOurs = isManager && peer.identity.clusterId === this.#options.clusterId();
-      if (!isOurs)
-        return Response.json({ message: 'only managers may use this route' }, { status: 403 });
-      return pathname === PULSE_PATH
-        ? this.#pulse()
-        : await this.#receiveRecovery(peer.identity.nodeId, request);
-    }
+    const answer = answerManager(request, bindings.peer, this.#options, this.#lifecycle.running);
+    if (answer !== undefined) return await answer;
     // A manager that is locked or still joining refuses requests immediately, so that nodes try
     // another manager instead of waiting.
     if (this.#isLocked || this.#isEntering) return this.#refusal();
     const proxy = (await this.#lifecycle.waitUntilReady())?.proxy;
     return proxy === undefined ? this.#refusal() : await proxy.session(request, bindings);
-  }
-
-  /**
-   * Handles another manager's notice that the cluster was recovered. Works without the cluster
-   * store, because this manager may be locked or lack a quorum.
-   */
-  async #receiveRecovery(nodeId: string, request: Request): Promise<Response> {
-    const body = await readBody(request);
-    const text = body instanceof Uint8Array ? Buffer.from(body).toString() : '';
-    try {
-      this.#options.recovery()?.watch.receiveAnnouncement(nodeId, JSON.parse(text));
-      return new Response(null, { status: 204 });
-    } catch {
-      return Response.json({ message: 'expected a recovery in JSON' }, { status: 400 });
-    }
-  }
-
-  /** Serves the heartbeat stream by which other managers monitor the leader. */
-  #pulse(): Response {
-    const { election, manager } = this.#lifecycle.running ?? {};
-    if (election === undefined || manager?.isLeading !== true) {
-      return Response.json({ message: 'this manager does not lead' }, { status: 503 });
-    }
-    return new Response(pulses(election.term));
   }
 }

@@ -1,7 +1,7 @@
-import { setTimeout as delay } from 'node:timers/promises';
 import { formatHostPort } from '../../core/net/ip.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { ManagerTrust } from '../../io/manager-client.ts';
+import { within } from '../../io/system.ts';
 import {
   type Inventory,
   inventorySchema,
@@ -16,7 +16,8 @@ import { readSide, undoAdvice } from '../../node/session/recovery-watch.ts';
 import { describeRecovery, isBefore, type RecoveredSide } from '../../protocol/recovery.ts';
 import type { ClusterStore } from './cluster-store.ts';
 import type { ManagerFiles } from './manager-files.ts';
-import type { ManagerHostOptions, ManagerLifecycle } from './manager-lifecycle.ts';
+import type { ManagerLifecycle } from './manager-lifecycle.ts';
+import type { ManagerHostOptions } from './running-manager.ts';
 import { backupFacts } from './store-maintenance.ts';
 
 const INTERRUPTED =
@@ -266,8 +267,10 @@ export async function requireNoLeader(
     });
     return manager;
   });
-  const late = delay(ANSWER_TIMEOUT_MS, undefined, { ref: false });
-  const manager = await Promise.race([Promise.any(answers).catch(() => undefined), late]);
+  const manager = await within(
+    ANSWER_TIMEOUT_MS,
+    Promise.any(answers).catch(() => undefined),
+  );
   if (manager === undefined) return;
   throw new LocalApiError(
     409,

@@ -1,4 +1,4 @@
-import type { Log } from '../../core/capabilities.ts';
+import { type Loop, type LoopStep, type Scope } from '../../core/scope.ts';
 import {
   type ManagerStatus,
   managerAddress,
@@ -11,7 +11,7 @@ import type { ClusterState } from '../../manager/state/cluster-state.ts';
 import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
 import type { BackupFacts, ClusterStore } from './cluster-store.ts';
 import type { StateSettings } from './manager-files.ts';
-import type { RunningManager } from './manager-lifecycle.ts';
+import type { RunningManager } from './running-manager.ts';
 
 /**
  * Interval between maintenance runs on the etcd that weft manages, such as promoting learners and
@@ -64,19 +64,21 @@ export interface ManagerReport {
 export class StoreMaintenance {
   readonly #clusterStore: ClusterStore;
   readonly #running: () => RunningManager | undefined;
-  readonly #log: Log;
-  #timers: readonly NodeJS.Timeout[] = [];
-  #isMaintaining = false;
-  #isBackingUp = false;
+  readonly #loops: Readonly<Record<'members' | 'backups', Loop>>;
   #isBackupOverdue = false;
 
-  /**
-   * @param running - Returns this host's manager, or undefined while the cluster store is not open.
-   */
-  constructor(clusterStore: ClusterStore, running: () => RunningManager | undefined, log: Log) {
+  /** @param running - Returns this host's manager, or undefined while the store is not open. */
+  constructor(scope: Scope, clusterStore: ClusterStore, running: () => RunningManager | undefined) {
     this.#clusterStore = clusterStore;
     this.#running = running;
-    this.#log = log;
+    const loop = (what: string, intervalMs: number, step: LoopStep): Loop =>
+      scope.loop(what, step, [intervalMs, intervalMs], 'warn');
+    this.#loops = {
+      members: loop('maintain the members of etcd', MAINTENANCE_INTERVAL_MS, () =>
+        this.#maintain(),
+      ),
+      backups: loop('back up the cluster’s state', BACKUP_CHECK_INTERVAL_MS, () => this.#backUp()),
+    };
   }
 
   /** True from a failed automatic backup until the next successful one. */
@@ -84,53 +86,32 @@ export class StoreMaintenance {
     return this.#isBackupOverdue;
   }
 
-  /** Starts the timers for etcd maintenance and automatic backups, unless they already run. */
+  /** Call after each opening of the cluster store, because the loops rest while it is closed. */
   start(): void {
-    if (this.#timers.length > 0) return;
-    this.#timers = [
-      setInterval(() => void this.#maintain(), MAINTENANCE_INTERVAL_MS),
-      setInterval(() => void this.#backUp(), BACKUP_CHECK_INTERVAL_MS),
-    ];
-    void this.#backUp();
+    this.#loops.members.wake(MAINTENANCE_INTERVAL_MS);
+    this.#loops.backups.wake();
   }
 
-  stop(): void {
-    for (const timer of this.#timers) clearInterval(timer);
-    this.#timers = [];
-  }
-
-  async #maintain(): Promise<void> {
+  async #maintain(): Promise<number | undefined> {
     const running = this.#running();
-    if (running?.state.isShared !== true || this.#isMaintaining) return;
-    this.#isMaintaining = true;
-    try {
-      await this.#clusterStore.maintain(running.manager.isLeading);
-    } catch (error) {
-      this.#log.warn({ error: String(error) }, 'cannot maintain the members of etcd');
-    } finally {
-      this.#isMaintaining = false;
-    }
+    if (running?.state.isShared !== true) return undefined;
+    await this.#clusterStore.maintain(running.manager.isLeading);
+    return MAINTENANCE_INTERVAL_MS;
   }
 
-  /** Writes an automatic backup if one is due. Every manager keeps its own backups. */
-  async #backUp(): Promise<void> {
+  /** Writes a backup if one is due. An overlapping run would delete its unfinished file. */
+  async #backUp(): Promise<number | undefined> {
     const running = this.#running();
-    if (running === undefined || this.#isBackingUp) return;
-    const { manager, state } = running;
-    this.#isBackingUp = true; // A second run would delete the first one's unfinished file.
+    if (running === undefined) return undefined;
+    const { state } = running.manager;
     try {
-      await this.#clusterStore.backUpRegularly(
-        state,
-        manager.state.revision,
-        backupFacts(manager.state),
-      );
-      this.#isBackupOverdue = false;
+      await this.#clusterStore.backUpRegularly(running.state, state.revision, backupFacts(state));
     } catch (error) {
       this.#isBackupOverdue = true;
-      this.#log.warn({ error: String(error) }, 'cannot back up the cluster’s state');
-    } finally {
-      this.#isBackingUp = false;
+      throw error;
     }
+    this.#isBackupOverdue = false;
+    return BACKUP_CHECK_INTERVAL_MS;
   }
 }
 

@@ -1,5 +1,4 @@
 import { type Test, test } from 'tap';
-import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { LeaderProxy, type LeaderProxyDeps } from '../../../src/host/manager/leader-proxy.ts';
 import { FakeAgent } from '../../support/manager/manager-agent.ts';
 import { ManagerLab } from '../../support/manager/manager-lab.ts';
@@ -14,7 +13,6 @@ async function leader(t: Test, head: (lab: ManagerLab) => Promise<number>) {
     state: { isShared: true, head: () => head(lab) } as LeaderProxyDeps['state'],
     election: {} as LeaderProxyDeps['election'], // A leader forwards nothing.
     trust: () => t.fail('a leader must not forward requests') as never,
-    log: SILENT_LOG,
   });
   const ask = async (nodeId = node.id): Promise<number> => {
     const peer = { kind: 'node', identity: { ...node.identity, nodeId } } as const;

@@ -1,6 +1,7 @@
 import { test } from 'tap';
 import { SILENT_LOG } from '../../../src/core/capabilities.ts';
 import { ManagerLifecycle } from '../../../src/host/manager/manager-lifecycle.ts';
+import { systemScope } from '../../../src/io/system.ts';
 
 test('a recurring failure to open the cluster store is logged only once until the store opens successfully', async (t) => {
   const logged: string[] = [];
@@ -15,7 +16,7 @@ test('a recurring failure to open the cluster store is logged only once until th
       },
       close: async () => {},
     },
-    log: { ...SILENT_LOG, warn: note, error: note },
+    scope: systemScope({ ...SILENT_LOG, warn: note, error: note }),
     start: async () => running,
     onStarted: () => {},
     adviceFor: async () => undefined,

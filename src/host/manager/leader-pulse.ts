@@ -1,0 +1,93 @@
+// The leader's heartbeats let another manager take over long before its etcd lease expires.
+
+import type { Scope } from '../../core/scope.ts';
+import { HttpClient } from '../../io/http-client.ts';
+import { MANAGER_PORT, type ManagerTrust, splitHostPort } from '../../io/manager-client.ts';
+import { tlsClientOptions } from '../../io/pki/tls-options.ts';
+import type { Leader } from './store-connection.ts';
+
+/**
+ * Path of the leader's heartbeat stream. The leader sends one heartbeat byte every {@link PULSE_MS}
+ * until its term ends.
+ */
+export const PULSE_PATH = '/weft/v1/pulse';
+/** Interval between two heartbeats of the leader. */
+const PULSE_MS = 500;
+/**
+ * Timeout after which a silent leader counts as dead or partitioned. Equals three missed
+ * heartbeats.
+ */
+const SILENCE_MS = 1_500;
+/** Timeout for reconnecting to the leader after the heartbeat connection broke. */
+const RECONNECT_TIMEOUT_MS = 1_000;
+/** Delay between attempts to connect to an unreachable leader. */
+const RETRY_MS = 500;
+
+/** Returns the response body for {@link PULSE_PATH}: heartbeats until the term ends. */
+export function pulses(term: Scope): ReadableStream<Uint8Array> {
+  const beat = Uint8Array.of(0x0a);
+  return new ReadableStream({
+    start: (controller) => controller.enqueue(beat),
+    async pull(controller) {
+      await term.pause(PULSE_MS);
+      if (term.isClosed) controller.close();
+      else controller.enqueue(beat);
+    },
+  });
+}
+
+interface LeaderWatch {
+  readonly leader: Leader;
+  readonly trust: () => ManagerTrust;
+  /** Called on the first heartbeat of each connection. */
+  readonly onPulse: () => void;
+  /** Called while heartbeats are missing; `wasReachable` if some just came. Must not reject. */
+  readonly onSilent: (wasReachable: boolean) => Promise<void>;
+}
+
+/** Reconnects to the leader's heartbeat stream until `scope` closes. Never rejects. */
+export async function watchLeader(scope: Scope, watch: LeaderWatch): Promise<void> {
+  let wasReachable = false;
+  while (!scope.isClosed) {
+    const isReachable = await listen(
+      scope,
+      watch,
+      wasReachable ? RECONNECT_TIMEOUT_MS : SILENCE_MS,
+    );
+    if (scope.isClosed) return;
+    if (!isReachable) {
+      if (wasReachable) scope.log.warn({ ...watch.leader }, 'the leader has stopped responding');
+      await watch.onSilent(wasReachable);
+      await scope.pause(RETRY_MS);
+    }
+    wasReachable = isReachable;
+  }
+}
+
+/** Reads the leader's heartbeats until they stop. Returns true if at least one arrived. */
+async function listen(
+  scope: Scope,
+  { leader, trust, onPulse }: LeaderWatch,
+  firstMs: number,
+): Promise<boolean> {
+  const { host, port } = splitHostPort(leader.address, MANAGER_PORT);
+  const options = () => tlsClientOptions(trust());
+  const http = new HttpClient({ kind: 'tls', host, port, options }, { peerName: 'the leader' });
+  const silence = new AbortController();
+  let cancelTimeout = scope.after(firstMs, () => silence.abort());
+  let hasPulse = false;
+  try {
+    const signal = AbortSignal.any([scope.signal, silence.signal]);
+    for await (const _ of await http.stream('GET', PULSE_PATH, { signal })) {
+      if (!hasPulse && !scope.isClosed) onPulse();
+      hasPulse = true;
+      cancelTimeout();
+      cancelTimeout = scope.after(SILENCE_MS, () => silence.abort());
+    }
+  } catch {
+    // The kind of connection error does not matter, only whether a heartbeat arrived.
+  } finally {
+    cancelTimeout();
+  }
+  return hasPulse;
+}

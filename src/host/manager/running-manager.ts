@@ -1,0 +1,234 @@
+import type { Log } from '../../core/capabilities.ts';
+import type { EjectionLookup } from '../../core/ejection.ts';
+import { hostRoutes } from '../../io/host-facts.ts';
+import { packageVersion } from '../../io/package-version.ts';
+import type { TlsIdentity } from '../../io/pki/tls-identity.ts';
+import { IpCommand } from '../../io/routing/ip-command.ts';
+import { SYSTEM_CLOCK, SYSTEM_RANDOM, sha256, systemSchedule } from '../../io/system.ts';
+import { probeHost } from '../../io/tcp-checks.ts';
+import type { PortHolders } from '../../manager/api/api-context.ts';
+import type { HostFacts } from '../../manager/api/system-objects.ts';
+import { Manager } from '../../manager/manager.ts';
+import { managerAddress, managersOf } from '../../manager/objects/managers.ts';
+import type { TaskLogs } from '../../manager/session/log-stream.ts';
+import type { Invite } from '../../manager/session/session-api.ts';
+import { UNLOCK_KEY } from '../../manager/state/record-keys.ts';
+import type { RecoveryLosses } from '../../node/files/identity.ts';
+import { HOST_DEVICE } from '../../node/host-network/host-interface.ts';
+import { ownRecords } from '../../node/session/log-answers.ts';
+import type { RecoveryWatch } from '../../node/session/recovery-watch.ts';
+import type { CertificateMaker } from '../../pki/authority.ts';
+import type { AddressHolder } from '../../protocol/address-holders.ts';
+import { LeaderElection } from './leader-election.ts';
+import { LeaderProxy } from './leader-proxy.ts';
+import type { ManagerPeer } from './manager-files.ts';
+import { type Leader, type ManagerState, noLeader } from './store-connection.ts';
+
+/**
+ * Interface through which a manager learns of cluster recoveries, and records the changes that a
+ * recovery discarded.
+ */
+export interface HostRecovery {
+  readonly watch: RecoveryWatch;
+  /** Records tasks and changes that a cluster recovery discarded, for `weft status`. */
+  recordLosses(losses: RecoveryLosses): Promise<void>;
+}
+
+/** Settings and callbacks that a host provides to its manager. */
+export interface ManagerHostOptions {
+  readonly log: Log;
+  readonly hostname: string;
+  /** Returns the facts about this host for `docker info` and `docker version`. */
+  readonly hostFacts: () => HostFacts;
+  /** State directory of the agent. The manager uses a subdirectory. */
+  readonly stateDirectory: string;
+  /** Directory for sockets and other files that last until the next reboot. */
+  readonly runDirectory: string;
+  /** Address on which the manager listens for connections from nodes. */
+  readonly listen: { readonly host: string; readonly port: number };
+  /** Address at which nodes reach this manager. */
+  readonly advertiseAddress: string;
+  /** Returns the ID of this host's node, or undefined until the node has joined. */
+  readonly nodeId: () => string | undefined;
+  readonly clusterId: () => string | undefined;
+  /** Returns this host's current certificate, key and trusted CAs. */
+  readonly trust: () => TlsIdentity;
+  /** Returns the address that gossip reports for a live node. */
+  readonly addressOf: (nodeId: string) => string | undefined;
+  /**
+   * Asks the leader to admit this host as a manager. Retries until `signal` aborts or a timeout
+   * expires.
+   */
+  readonly invitation: (signal: AbortSignal) => Promise<unknown>;
+  /**
+   * Returns this host's tracker of cluster recoveries, or undefined until the host has joined a
+   * cluster.
+   */
+  readonly recovery: () => HostRecovery | undefined;
+  /**
+   * Called when the manager's status (leading, following, …) may have changed, for example after an
+   * election.
+   */
+  readonly onConditionChanged: () => void;
+  readonly taskLogs: TaskLogs;
+  readonly ejectionOf?: EjectionLookup;
+  /** Returns the holders of the floating addresses. */
+  readonly addressHolders?: () => readonly AddressHolder[];
+  /** Returns the names of the processes that listen on given ports of this host. */
+  readonly portHolders: PortHolders;
+}
+
+/**
+ * Callbacks through which a running manager reports changes of the manager list, the unlock key and
+ * the cluster store.
+ */
+export interface RunningManagerEvents {
+  /** Called with the IDs and addresses of all managers, at startup and after each change. */
+  readonly managers: (peers: readonly ManagerPeer[]) => void;
+  /** Called with the cluster's unlock key, or with undefined if autolock is off. */
+  readonly unlockKey: (key: string | undefined) => void;
+  /**
+   * Called when the watch on the cluster store has failed permanently. The store must then be
+   * reopened.
+   */
+  readonly lost: (error: unknown) => void;
+  readonly invite: Invite;
+}
+
+export interface RunningManagerOptions extends ManagerHostOptions {
+  readonly certificates: CertificateMaker;
+}
+
+/** Manager with an open cluster store. Acts as the leader, or forwards requests to the leader. */
+export class RunningManager {
+  readonly manager: Manager;
+  readonly state: ManagerState;
+  readonly #options: RunningManagerOptions;
+  readonly #events: RunningManagerEvents;
+  #election: LeaderElection | undefined;
+  #proxy: LeaderProxy | undefined;
+  #notified = '';
+
+  private constructor(
+    options: RunningManagerOptions,
+    state: ManagerState,
+    events: RunningManagerEvents,
+  ) {
+    const { log, nodeId, taskLogs, portHolders, hostname, certificates } = options;
+    const ip = new IpCommand();
+    this.state = state;
+    this.#options = options;
+    this.#events = events;
+    this.manager = new Manager(
+      {
+        store: state.store,
+        log,
+        sha256,
+        portHolders,
+        addressHolders: () => options.addressHolders?.() ?? [],
+        clock: SYSTEM_CLOCK,
+        random: SYSTEM_RANDOM,
+        schedule: systemSchedule,
+        probeHost,
+        certificates,
+        hostRoutes: () => hostRoutes(ip, HOST_DEVICE),
+        taskLogs: (taskId, logOptions) => {
+          const records = taskLogs(taskId, logOptions);
+          return records && ownRecords(records, hostname);
+        },
+        onStateLost: events.lost,
+        invite: events.invite,
+      },
+      {
+        version: packageVersion(),
+        host: options.hostFacts(),
+        nodeId,
+        leaderId: () => this.election?.leader?.nodeId,
+        isStateShared: () => state.isShared,
+        ejectionOf: options.ejectionOf,
+        warnings: () =>
+          this.election?.leader === undefined ? [noLeader(state)] : this.unknownNodeWarnings,
+      },
+    );
+  }
+
+  /**
+   * Loads the cluster state and starts watching it for changes.
+   *
+   * @throws {ManagerError} UNAVAILABLE if the store holds no cluster
+   */
+  static async start(
+    options: RunningManagerOptions,
+    state: ManagerState,
+    events: RunningManagerEvents,
+  ): Promise<RunningManager> {
+    const running = new RunningManager(options, state, events);
+    await running.manager.start();
+    running.#notify();
+    running.manager.state.subscribe(() => running.#notify());
+    return running;
+  }
+
+  /** Enters this manager into the leader election and starts serving API requests. */
+  stand(own: Leader): void {
+    const { trust, log, onConditionChanged: onChange } = this.#options;
+    const { manager, state } = this;
+    manager.follow(); // The first manager of a new cluster leads without an election. Give up that role before entering the election.
+    const election = new LeaderElection({ manager, state, trust, log, onChange }, own);
+    this.#election = election;
+    this.#proxy = new LeaderProxy({ manager, state, election, trust });
+  }
+
+  /**
+   * Warnings about live nodes that belonged to the cluster before its recovery but are missing from
+   * the recovered cluster state.
+   */
+  get unknownNodeWarnings(): readonly string[] {
+    const { recovery, addressOf } = this.#options;
+    return (recovery()?.watch.announcers ?? [])
+      .filter((nodeId) => this.manager.state.find('nodes', nodeId) === undefined)
+      .flatMap((nodeId) => addressOf(nodeId) ?? [])
+      .map(
+        (address) =>
+          `The host at ${address} is a node of the earlier cluster, and unknown to this one. ` +
+          'Run the command of "weft join-token worker" on it, or "weft leave"',
+      );
+  }
+
+  get election(): LeaderElection | undefined {
+    return this.#election;
+  }
+
+  /**
+   * Handler that serves API requests or forwards them to the leader. Undefined until this manager
+   * has entered the leader election.
+   */
+  get proxy(): LeaderProxy | undefined {
+    return this.#proxy;
+  }
+
+  /**
+   * Stops the manager and closes the cluster store. Another manager, if any, takes over
+   * immediately.
+   */
+  async close(): Promise<void> {
+    this.manager.stop();
+    this.#proxy?.close();
+    await this.#election?.close();
+    await this.state.close();
+  }
+
+  #notify(): void {
+    const { state } = this.manager;
+    const peers = managersOf(state).map((node) => ({
+      nodeId: node.id,
+      address: managerAddress(node),
+    }));
+    const unlockKey = state.get(UNLOCK_KEY);
+    const current = JSON.stringify([peers, unlockKey]);
+    if (current === this.#notified) return;
+    this.#notified = current;
+    this.#events.managers(peers);
+    this.#events.unlockKey(unlockKey);
+  }
+}

@@ -1,0 +1,133 @@
+import type { Log } from '../../core/capabilities.ts';
+import type { Store } from '../../core/store.ts';
+import type { Leadership, LeadershipState } from '../../io/etcd/leadership.ts';
+import { SealedStore } from '../../io/store/sealed.ts';
+import { SqliteStore } from '../../io/store/sqlite.ts';
+import { RecordFormats } from '../../manager/state/record-formats.ts';
+import type { EtcdSettings } from './manager-files.ts';
+
+/**
+ * Handle on one manager's participation in the leader election. A manager with a SQLite store is
+ * always the leader.
+ */
+export type Candidacy = Pick<Leadership, 'state' | 'takeOver' | 'resign' | 'close'>;
+
+/** Open connection of one manager to the cluster store. */
+export interface ManagerState {
+  /** True if managers on other hosts can use the cluster store, which is the case with etcd. */
+  readonly isShared: boolean;
+  /** Advice for the operator after a loss of quorum. Absent unless the store is managed etcd. */
+  readonly quorumAdvice?: string | undefined;
+  /** Cluster store with transparent encryption: callers read and write plaintext values. */
+  readonly store: Store;
+  /** Raw cluster store, whose values are encrypted. */
+  readonly sealed: Store;
+  /**
+   * Returns a revision of the cluster store that includes every write committed so far.
+   *
+   * @throws {StoreError} STORE_NO_QUORUM if etcd is unreachable or has no quorum
+   */
+  head(): Promise<number>;
+  /**
+   * Enters the leader election. The cluster store accepts this manager's writes only while this
+   * manager is the leader.
+   *
+   * @param value - Node ID and address to publish to the other managers after winning.
+   */
+  stand(value: Leader, onChange: (state: LeadershipState) => void): Candidacy;
+  close(): Promise<void>;
+}
+
+/** Node ID and address of the leader. */
+export interface Leader {
+  readonly nodeId: string;
+  /** Address of the leader's manager port, as `host:port`. */
+  readonly address: string;
+}
+
+/**
+ * Returns the error text for a cluster without a leader, with advice for the operator if there is
+ * any.
+ */
+export function noLeader({ quorumAdvice }: ManagerState): string {
+  return quorumAdvice === undefined ? 'no manager leads' : `no manager leads. ${quorumAdvice}`;
+}
+
+/**
+ * Opens a cluster store in a local SQLite file.
+ *
+ * @param isNew - True to create the file. Otherwise the file must exist.
+ */
+export function fileState(
+  path: string,
+  stateKey: Uint8Array,
+  { log, isNew }: { readonly log: Log; readonly isNew: boolean },
+): ManagerState {
+  const sealed = SqliteStore.open({ path, log, mustExist: !isNew });
+  const store = new SealedStore(sealed, stateKey, new RecordFormats());
+  return {
+    isShared: false,
+    store,
+    sealed,
+    head: async () => 0, // This process is the only SQLite writer, so it has always seen the latest revision.
+    stand: (_, onChange) => {
+      const state = { kind: 'leading', term: { key: '', revision: 0 } } as const;
+      queueMicrotask(() => onChange(state));
+      return { state, takeOver: async () => true, resign: async () => {}, close: async () => {} };
+    },
+    close: () => store.close(),
+  };
+}
+
+/**
+ * Opens a cluster store in etcd. Loads the etcd client on demand, because most hosts never need it.
+ */
+export async function etcdState(
+  settings: EtcdSettings,
+  stateKey: Uint8Array,
+  options: { readonly log: Log; readonly baseRevision: number; readonly quorumAdvice?: string },
+): Promise<ManagerState> {
+  const { log, baseRevision, quorumAdvice } = options;
+  const [{ EtcdClient }, { EtcdStore }, { Leadership }] = await Promise.all([
+    import('../../io/etcd/etcd-client.ts'),
+    import('../../io/store/etcd.ts'),
+    import('../../io/etcd/leadership.ts'),
+  ]);
+  const { endpoints, prefix, tls, credentials } = settings;
+  const client = await EtcdClient.open({
+    endpoints,
+    log,
+    quorumAdvice,
+    ...(tls === undefined ? {} : { tls }),
+    ...(credentials === undefined ? {} : { credentials }),
+  });
+  try {
+    const etcd = await EtcdStore.open({ client, prefix, log, baseRevision });
+    const store = new SealedStore(etcd, stateKey, new RecordFormats());
+    return {
+      isShared: true,
+      quorumAdvice,
+      store,
+      sealed: etcd,
+      head: () => etcd.head(),
+      stand: (value, onChange) =>
+        new Leadership({
+          client,
+          prefix,
+          log,
+          value: { ...value },
+          onChange: (state) => {
+            if (state.kind === 'leading') etcd.fence = state.term;
+            onChange(state);
+          },
+        }),
+      close: async () => {
+        await store.close();
+        client.close();
+      },
+    };
+  } catch (error) {
+    client.close();
+    throw error;
+  }
+}
