@@ -1,7 +1,7 @@
 import { isJob } from '../core/service-spec.ts';
 import type { StoreEvent } from '../core/store.ts';
 import { serviceStatus } from './api/service-object.ts';
-import { discoveredCounts } from './objects/discovered-counts.ts';
+import { discoveredCounts } from './objects/discovered-rules.ts';
 import type { ClusterState } from './state/cluster-state.ts';
 import type { ManagerContext } from './state/manager-context.ts';
 import { tableOfKey } from './state/record-keys.ts';

@@ -59,3 +59,15 @@ test('a failure of the store counts as a failed commit, and a refused change doe
   t.equal((await lab.post('/services/create', serviceSpec('db', 0))).status, 500);
   t.equal(lab.manager.failedCommits, 1);
 });
+
+test('a failing reconciliation is a problem until a pass succeeds', async (t) => {
+  const { lab } = await cluster(t, 1);
+  await lab.post('/services/create', serviceSpec('web', 1));
+  const failing = t.capture(lab.store, 'transact', () => Promise.reject(new Error('No space')));
+  await lab.time.advance(100);
+  t.same(lab.manager.problems, ['The job "reconcile the cluster" fails: No space']);
+  failing.restore();
+  await lab.time.advance(1_000);
+  t.same(lab.manager.problems, []);
+  t.equal((await lab.liveTasks('web')).length, 1);
+});

@@ -14,7 +14,7 @@ import {
 } from '../../core/service-spec.ts';
 import { timestamp } from '../../protocol/http/docker-json.ts';
 import { canaryCountOf, canaryShareOf, hasCanary } from '../objects/canary-updates.ts';
-import type { DiscoveredCount } from '../objects/discovered-counts.ts';
+import type { DiscoveredCount } from '../objects/discovered-rules.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import type { ServiceRecord, UpdateRecord } from '../state/records.ts';
 import { isLive } from '../state/task-states.ts';

@@ -10,7 +10,7 @@ import {
 import { malformed } from '../../protocol/http/manager-error.ts';
 import { parseFilters, passes, passesSwarmLabels } from '../../protocol/http/query-filters.ts';
 import { parseDockerBody } from '../../protocol/http/request-body.ts';
-import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-counts.ts';
+import { discoveredCounts, refuseIfDiscovered } from '../objects/discovered-rules.ts';
 import { nodePorts, wantsOwnAddresses } from '../objects/floating-index.ts';
 import { AUTOMATIC_PORT_MAX, AUTOMATIC_PORT_MIN, portName } from '../objects/port-allocation.ts';
 import type { RegistryAuthChange } from '../objects/registry-auths.ts';

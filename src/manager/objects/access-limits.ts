@@ -1,7 +1,12 @@
 // Queries for the traffic rules and port restrictions that are in effect.
 
 import { accessLabelsOf } from '../../core/options/access-labels.ts';
-import { restrictionFinder } from '../../core/options/port-restrictions.ts';
+import {
+  isGuestInterface,
+  isInterfaceName,
+  restrictionFinder,
+  storedRestrictions,
+} from '../../core/options/port-restrictions.ts';
 import {
   denyByDefaultOf,
   type ServiceRules,
@@ -51,4 +56,29 @@ export function findAccessLimit(view: StateView): string | undefined {
     (one) => one.isRemoved !== true && deniesByDefault(one),
   );
   return network && `network ${network.name}`;
+}
+
+/**
+ * Describes the values of `on` that match no interface. Returns nothing while a node's interfaces
+ * are unknown.
+ */
+export function unknownInterfaces(
+  view: StateView,
+  services: Iterable<ServiceRecord> = view.all('services'),
+): string[] {
+  const reports = [...view.all('nodes')]
+    .filter(({ hasLeft }) => hasLeft !== true)
+    .map(({ description }) => description.interfaces);
+  if (reports.includes(undefined)) return [];
+  const known = new Set(reports.flat());
+  return [...services].flatMap(({ spec, hasAccessLabels }) => {
+    if (hasAccessLabels !== true) return [];
+    const places = new Set([...storedRestrictions(spec).values()].flatMap(({ on }) => on));
+    return [...places]
+      .filter((name) => isInterfaceName(name) && !isGuestInterface(name) && !known.has(name))
+      .map((name) => {
+        const hint = name === 'localhost' ? '; for loopback, use on=lo' : '';
+        return `on=${name} of service ${spec.Name} admits no client, because no node has that interface${hint}`;
+      });
+  });
 }

@@ -1,10 +1,13 @@
+import type { Labels } from '../../core/docker-api.ts';
 import { hasSameAccess } from '../../core/options/access-labels.ts';
+import { PUBLISH_LABEL } from '../../core/options/port-restrictions.ts';
 import { runtimeOf } from '../../core/options/runtimes.ts';
+import { RULE_LABELS, serviceRulesOf } from '../../core/options/traffic-rules.ts';
 import { type PortConfig, replicasOf, type ServiceSpec } from '../../core/service-spec.ts';
-import { invalid } from '../../protocol/http/manager-error.ts';
+import { invalid, preconditionFailed } from '../../protocol/http/manager-error.ts';
+import type { DiscoveredContainer } from '../../protocol/session-protocol.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { ServiceRecord } from '../state/records.ts';
-import { findOverridingContainer } from './discovered-access.ts';
 
 /**
  * Checks whether a service created from container labels keeps that status after an update to
@@ -68,4 +71,92 @@ function networksOf({ TaskTemplate: { Networks = [] } }: ServiceSpec): string {
   return Networks.map(({ Target }) => Target)
     .sort()
     .join(' ');
+}
+
+/**
+ * Numbers of discovered containers in one service: containers that joined the service by their
+ * `weft.*` labels.
+ */
+export interface DiscoveredCount {
+  /** Number of containers that nodes have reported with this service's `weft.service` label. */
+  readonly all: number;
+  /**
+   * Number of the service's labeled containers that are on ready nodes and may receive new
+   * connections.
+   */
+  readonly serving: number;
+}
+
+/**
+ * Counts the containers that joined each service by their `weft.service` label, keyed by service
+ * name.
+ */
+export function discoveredCounts(view: StateView): ReadonlyMap<string, DiscoveredCount> {
+  const counts = new Map<string, DiscoveredCount>();
+  for (const { id, containers } of view.all('labelled')) {
+    const isReady = view.find('nodes', id)?.state === 'ready';
+    for (const { service, serves } of containers) {
+      const { all, serving } = counts.get(service) ?? { all: 0, serving: 0 };
+      counts.set(service, { all: all + 1, serving: serving + Number(isReady && serves) });
+    }
+  }
+  return counts;
+}
+
+/**
+ * Guards against removing a service that weft created from container labels. The next
+ * reconciliation would recreate the service with different addresses.
+ *
+ * @throws {ManagerError} PRECONDITION if containers with the service's label still exist
+ */
+export function refuseIfDiscovered(view: StateView, { labelled, spec }: ServiceRecord): void {
+  const name = spec.Name ?? '';
+  const count = labelled === undefined ? 0 : (discoveredCounts(view).get(name)?.all ?? 0);
+  if (count === 0) return;
+  throw preconditionFailed(
+    `service ${name} exists for ${count} container(s) with the label weft.service=${name}: remove them, or their nodes, first`,
+  );
+}
+
+/**
+ * Applies the access labels of containers to the labels of their service. The service keeps its
+ * labels while a container still requests them. Containers without access labels change nothing,
+ * so a service does not open when its labeled containers stop.
+ */
+export function withRequestedAccess(
+  labels: Labels,
+  containers: readonly DiscoveredContainer[],
+): Labels {
+  const choices = containers.flatMap(({ access }) => (access ? [applied(labels, access)] : []));
+  return choices.some((one) => hasSameAccess(one, labels)) ? labels : (choices[0] ?? labels);
+}
+
+/** Checks whether a service's labels have the access labels of a container. */
+export function hasRequestedAccess(
+  labels: Labels | undefined,
+  { access }: DiscoveredContainer,
+): boolean {
+  return access === undefined || hasSameAccess(applied(labels ?? {}, access), labels ?? {});
+}
+
+/** Finds a container whose labels would undo the access labels of a discovered service. */
+function findOverridingContainer(
+  view: StateView,
+  name: string,
+  labels: Labels = {},
+): DiscoveredContainer | undefined {
+  const containers = [...view.all('labelled')]
+    .flatMap((record) => record.containers)
+    .filter(({ service, access }) => service === name && access !== undefined);
+  return containers.some((one) => hasRequestedAccess(labels, one)) ? undefined : containers[0];
+}
+
+/** Replaces all rules if `access` has any, and the port restrictions if `access` has them. */
+function applied(labels: Labels, access: Labels): Labels {
+  const rules: readonly string[] = serviceRulesOf(access) ? Object.values(RULE_LABELS) : [];
+  const names = [...rules, ...(access[PUBLISH_LABEL] === undefined ? [] : [PUBLISH_LABEL])];
+  return Object.fromEntries([
+    ...Object.entries(labels).filter(([name]) => !names.includes(name)),
+    ...Object.entries(access).filter(([name]) => names.includes(name)),
+  ]);
 }

@@ -4,12 +4,11 @@ import { describeRecovery, type Recovery } from '../../protocol/recovery.ts';
 import { clusterOf } from '../state/cluster.ts';
 import type { StateView } from '../state/cluster-state.ts';
 import type { NodeRecord } from '../state/records.ts';
-import { findAccessLimit } from './access-limits.ts';
+import { findAccessLimit, unknownInterfaces } from './access-limits.ts';
 import { managerAddress } from './managers.ts';
 import { absenceCauseOf } from './node-absence.ts';
 import { hasFeature } from './node-features.ts';
 import { possibleRivals } from './recover-cluster.ts';
-import { unknownInterfaces } from './unknown-interfaces.ts';
 
 /**
  * Returns warnings about the nodes that need an operator's attention. Each warning names a fix or a cause.

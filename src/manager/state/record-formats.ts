@@ -1,8 +1,7 @@
 import { latestVersion, type Migration, migrate } from '../../core/migration.ts';
 import type { Json } from '../../core/store.ts';
-import { withHiddenPorts, withRevealedPorts } from './floating-records.ts';
+import { fromStored, toStored } from './f6d55af-records.ts';
 import { type TableName, tableOfKey } from './record-keys.ts';
-import { withApiSpelling, withStoredSpelling } from './stored-spelling.ts';
 
 /**
  * JSON property that holds the format version of a record in the cluster store. Version 1 has no
@@ -59,12 +58,4 @@ export class RecordFormats {
     const table = tableOfKey(key);
     return (table && this.#migrations[table]) ?? [];
   }
-}
-
-function fromStored(table: TableName | undefined, record: Json): Json {
-  return withApiSpelling(table, table === 'services' ? withRevealedPorts(record) : record);
-}
-
-function toStored(table: TableName | undefined, record: Json): Json {
-  return withStoredSpelling(table, table === 'services' ? withHiddenPorts(record) : record);
 }

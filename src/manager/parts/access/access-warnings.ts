@@ -14,9 +14,13 @@ import {
   type RuleList,
   type RuleSource,
 } from '../../../core/options/traffic-rules.ts';
-import { deniesByDefault, restrictionsOf, rulesOf } from '../../objects/access-limits.ts';
+import {
+  deniesByDefault,
+  restrictionsOf,
+  rulesOf,
+  unknownInterfaces,
+} from '../../objects/access-limits.ts';
 import { isSuccessor } from '../../objects/service-access.ts';
-import { unknownInterfaces } from '../../objects/unknown-interfaces.ts';
 import type { StateView } from '../../state/cluster-state.ts';
 import { nameKey } from '../../state/record-keys.ts';
 import type { ServiceRecord } from '../../state/records.ts';

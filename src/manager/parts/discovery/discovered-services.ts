@@ -7,7 +7,7 @@ import type {
   LabelRefusal,
   PortAssignment,
 } from '../../../protocol/session-protocol.ts';
-import { hasRequestedAccess, withRequestedAccess } from '../../objects/discovered-access.ts';
+import { hasRequestedAccess, withRequestedAccess } from '../../objects/discovered-rules.ts';
 import { nodeNetworkOf } from '../../objects/ingress-network.ts';
 import { visibleNetworks } from '../../objects/networks.ts';
 import { portName, portOwner } from '../../objects/port-allocation.ts';
