@@ -1,14 +1,14 @@
-import type { Command, Option } from 'commander';
 import type {
   AddressRequest,
   FloatingAddress,
   FloatingPool,
 } from '../../core/options/floating-addresses.ts';
-import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
+import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
 import {
-  addInspectOptions,
   type Column,
+  INSPECT_FORMAT,
   type InspectOptions,
   inspectEach,
   type ListOptions,
@@ -35,17 +35,27 @@ const POOL_COLUMNS: readonly Column[] = [
   ['CONSTRAINTS', 'Constraints'],
 ];
 
-const INTERFACE_OPTION = [
-  '--interface <name>',
-  "Announce on this interface (default: the one on the address's subnet)",
-  nonEmpty,
-] as const;
-
-interface CreateOptions {
-  readonly constraint: readonly string[];
-  readonly service?: string;
-  readonly interface?: string;
-}
+const PLACEMENT_FLAGS = [
+  repeatable(
+    '--constraint <expression>',
+    'Announce only from matching nodes, such as node.labels.edge==true',
+    nonEmpty,
+  ),
+  flag(
+    '--interface <name>',
+    "Announce on this interface (default: the one on the address's subnet)",
+    nonEmpty,
+  ),
+];
+const ADD_FLAGS = [
+  flag(
+    '--service <service>',
+    "Publish this service's ports at the address instead of on the nodes (default: the ports of all services without an address)",
+    nonEmpty,
+  ),
+  ...PLACEMENT_FLAGS,
+];
+type CreateOptions = Parsed<typeof ADD_FLAGS>;
 
 /** Defines `weft address` and its subcommands. */
 export function fillAddress(command: WeftCommand, cli: Cli): void {
@@ -54,13 +64,7 @@ export function fillAddress(command: WeftCommand, cli: Cli): void {
     .alias('create')
     .description('Add a floating address, which one live node at a time announces')
     .argument('<pool|address>', 'IPv4 or IPv6 address, or a pool to take one from', addressSource)
-    .option(
-      '--service <service>',
-      "Publish this service's ports at the address instead of on the nodes (default: the ports of all services without an address)",
-      nonEmpty,
-    )
-    .addOption(constraintOption())
-    .option(...INTERFACE_OPTION)
+    .addFlags(ADD_FLAGS)
     .action(async (source: string, { service, ...options }: CreateOptions) => {
       const { Address = '' } = await cli.client().addAddress({
         Address: source,
@@ -78,15 +82,14 @@ export function fillAddress(command: WeftCommand, cli: Cli): void {
   fillPool(command.command('pool').description('Manage pools of floating addresses'), cli);
 }
 
-function fillPool(command: Command, cli: Cli): void {
+function fillPool(command: WeftCommand, cli: Cli): void {
   command
     .command('add')
     .alias('create')
     .description('Add a pool, from which services get floating addresses')
     .argument('<name>', 'Name of the pool', nonEmpty)
     .argument('<range...>', 'Subnet such as 192.0.2.96/28, or range such as 192.0.2.10-192.0.2.19')
-    .addOption(constraintOption())
-    .option(...INTERFACE_OPTION)
+    .addFlags(PLACEMENT_FLAGS)
     .action(async (Name: string, Ranges: string[], options: CreateOptions) => {
       await cli.client().addAddressPool({ Name, Ranges, ...placementOf(options) });
       cli.terminal.write(`${Name}\n`);
@@ -106,11 +109,6 @@ function placementOf({
   return { Constraints: constraint, ...(name !== undefined && { Interface: name }) };
 }
 
-function constraintOption(): Option {
-  const description = 'Announce only from matching nodes, such as node.labels.edge==true';
-  return repeatable('--constraint <expression>', description, nonEmpty);
-}
-
 /** Addresses or pools, as `ls`, `inspect` and `rm` show them. */
 interface Listing<T> {
   readonly kind: 'address' | 'pool';
@@ -119,7 +117,7 @@ interface Listing<T> {
   readonly toRow: (object: T) => Row;
 }
 
-function addCommonCommands<T>(command: Command, cli: Cli, listing: Listing<T>): void {
+function addCommonCommands<T>(command: WeftCommand, cli: Cli, listing: Listing<T>): void {
   const { kind, plural, columns, toRow } = listing;
   const noun = kind === 'pool' ? 'Name' : 'Address';
   command
@@ -132,16 +130,16 @@ function addCommonCommands<T>(command: Command, cli: Cli, listing: Listing<T>): 
       const objects = await cli.client().floatingObjects<T>(kind);
       printList(cli.terminal, columns, objects.map(toRow), options);
     });
-  addInspectOptions(
-    command
-      .command('inspect')
-      .description(`Display detailed information on one or more ${plural}`)
-      .argument(`<${kind}...>`, noun),
-  ).action((references: string[], options: InspectOptions) =>
-    inspectEach(cli.terminal, references, options, {
-      read: (reference) => cli.client().floatingObject(kind, reference),
-    }),
-  );
+  command
+    .command('inspect')
+    .description(`Display detailed information on one or more ${plural}`)
+    .argument(`<${kind}...>`, noun)
+    .addFlags(INSPECT_FORMAT)
+    .action((references: string[], options: InspectOptions) =>
+      inspectEach(cli.terminal, references, options, {
+        read: (reference) => cli.client().floatingObject(kind, reference),
+      }),
+    );
   command
     .command('rm')
     .alias('remove')

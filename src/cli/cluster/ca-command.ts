@@ -4,39 +4,34 @@ import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
 import type { Node, Swarm } from '../common/docker-types.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { readPem } from '../common/input-file.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
-import { certExpiry, withSettings } from './cluster-settings.ts';
-import { externalCa } from './swarm-flags.ts';
+import { CERT_EXPIRY, EXTERNAL_CA, withSettings } from './cluster-settings.ts';
 
 /** Interval between polls of the nodes during a root CA rotation. */
 const POLL_MS = 250;
 
-interface CaOptions {
-  readonly rotate?: boolean;
-  readonly caCert?: string;
-  readonly caKey?: string;
-  /** Validity of node certificates in nanoseconds. */
-  readonly certExpiry?: number;
-  readonly detach?: boolean;
-  readonly quiet?: boolean;
-}
+const CA_FLAGS = [
+  flag('--rotate', 'Rotate the root CA and reissue the certificates of all nodes'),
+  flag(
+    '--ca-cert <file>',
+    'PEM file of the new root CA certificate (default: generate one)',
+    nonEmpty,
+  ),
+  flag('--ca-key <file>', 'PEM file of the new root CA key', nonEmpty),
+  CERT_EXPIRY,
+  EXTERNAL_CA,
+  flag('-q, --quiet', 'Suppress progress output'),
+  flag('-d, --detach', 'Exit immediately instead of waiting for the root rotation to converge'),
+];
+type CaOptions = Parsed<typeof CA_FLAGS>;
 
 /** Defines `weft ca`. */
 export function fillCa(command: WeftCommand, cli: Cli): void {
   command
-    .option('--rotate', 'Rotate the root CA and reissue the certificates of all nodes')
-    .option(
-      '--ca-cert <file>',
-      'PEM file of the new root CA certificate (default: generate one)',
-      nonEmpty,
-    )
-    .option('--ca-key <file>', 'PEM file of the new root CA key', nonEmpty)
-    .addOption(certExpiry())
-    .addOption(externalCa())
-    .option('-q, --quiet', 'Suppress progress output')
-    .option('-d, --detach', 'Exit immediately instead of waiting for the root rotation to converge')
+    .addFlags(CA_FLAGS)
     .action((options: CaOptions) =>
       options.rotate === true ? rotateRoot(cli, options) : showRoot(cli, options),
     );

@@ -1,10 +1,10 @@
-import { Argument, InvalidArgumentError, Option } from 'commander';
-import type { NodeAvailability, SwarmJoinRequest } from '../../core/docker-api.ts';
+import { Argument, InvalidArgumentError } from 'commander';
+import type { SwarmJoinRequest } from '../../core/docker-api.ts';
 import { formatHostPort } from '../../core/net/ip.ts';
-import { CLUSTER_SWITCHES } from '../../core/options/cluster-labels.ts';
 import { parseBoolean } from '../../core/options/host-config-values.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { choice, flag, type Parsed } from '../common/flags.ts';
 import {
   addressOrInterface,
   hostAndPort,
@@ -12,30 +12,63 @@ import {
   managerAddress,
   nonEmpty,
 } from '../common/values.ts';
-import { type ClusterSettings, certExpiry, settingFlag, withSettings } from './cluster-settings.ts';
-import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
+import {
+  AVAILABILITY,
+  CERT_EXPIRY,
+  type ClusterSettings,
+  SWARM_FLAGS,
+  SWITCH_FLAGS,
+  withSettings,
+} from './cluster-settings.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
-interface JoinOptions {
-  readonly token: string;
-  readonly advertiseAddr?: string;
-  readonly listenAddr?: string;
-  readonly dataPathAddr?: string;
-  readonly availability?: NodeAvailability;
-}
+export const ADVERTISE_ADDR = flag(
+  '--advertise-addr <ip|interface>',
+  "Address advertised to other nodes (default: the agent's --advertise-addr)",
+  addressOrInterface,
+);
+
+export const LISTEN_ADDR = flag(
+  '--listen-addr <host:port>',
+  "Address on which this node listens as a manager (default: the agent's --listen-addr)",
+  (text) => {
+    const lacksPort = !text.includes(':') && /\D/.test(text);
+    return lacksPort ? addressOrInterface(text) : hostAndPort(text);
+  },
+);
+
+export const DATA_PATH_ADDR = flag(
+  '--data-path-addr <ip|interface>',
+  'Address for VXLAN traffic; must be the advertised address',
+  addressOrInterface,
+);
+
+const JOIN_FLAGS = [
+  flag(
+    '--token <token>',
+    'Join token of the cluster, from "weft join-token"',
+    nonEmpty,
+  ).makeOptionMandatory(),
+  ADVERTISE_ADDR,
+  LISTEN_ADDR,
+  DATA_PATH_ADDR,
+  AVAILABILITY,
+];
+type JoinOptions = Parsed<typeof JOIN_FLAGS> & { readonly token: string };
+
+const AUTOLOCK = choice(
+  '--autolock [true|false]',
+  'Require an unlock key when a manager restarts',
+  ['true', 'false'],
+)
+  .argParser(trueOrFalse)
+  .preset('true');
 
 /** Defines `weft update`. */
 export function fillUpdate(command: WeftCommand, cli: Cli): void {
-  addSwarmFlags(command)
-    .addOption(
-      new Option('--autolock [true|false]', 'Require an unlock key when a manager restarts')
-        .choices(['true', 'false'])
-        .argParser(trueOrFalse)
-        .preset('true'),
-    )
-    .addOption(certExpiry())
-    .action((settings: ClusterSettings & SwarmFlags) => updateCluster(cli, settings));
-  for (const row of CLUSTER_SWITCHES) command.addOption(settingFlag(row));
+  command
+    .addFlags(SWARM_FLAGS, AUTOLOCK, CERT_EXPIRY, SWITCH_FLAGS)
+    .action((settings: ClusterSettings) => updateCluster(cli, settings));
 }
 
 function trueOrFalse(text: string): boolean {
@@ -44,7 +77,7 @@ function trueOrFalse(text: string): boolean {
   return value;
 }
 
-async function updateCluster(cli: Cli, settings: ClusterSettings & SwarmFlags): Promise<void> {
+async function updateCluster(cli: Cli, settings: ClusterSettings): Promise<void> {
   if (Object.keys(settings).length === 0) {
     throw usageError(
       'Cannot update the cluster: no flag was given, expected --autolock, --cert-expiry or --host-reach, for example',
@@ -52,10 +85,7 @@ async function updateCluster(cli: Cli, settings: ClusterSettings & SwarmFlags): 
   }
   const client = cli.client();
   const swarm = await client.swarm();
-  await client.updateSwarm(
-    swarm,
-    withSwarmFlags(withSettings(swarm.Spec ?? {}, settings), settings),
-  );
+  await client.updateSwarm(swarm, withSettings(swarm.Spec ?? {}, settings));
   cli.terminal.write('Cluster updated.\n');
   const wasLocked = swarm.Spec?.EncryptionConfig?.AutoLockManagers === true;
   if (settings.autolock === true && !wasLocked) {
@@ -67,15 +97,7 @@ async function updateCluster(cli: Cli, settings: ClusterSettings & SwarmFlags): 
 export function fillJoin(command: WeftCommand, cli: Cli): void {
   command
     .argument('<host:port>', `Address of a manager (default port: ${MANAGER_PORT})`, managerAddress)
-    .requiredOption(
-      '--token <token>',
-      'Join token of the cluster, from "weft join-token"',
-      nonEmpty,
-    )
-    .addOption(advertiseAddr())
-    .addOption(listenAddr())
-    .addOption(dataPathAddr())
-    .addOption(availability())
+    .addFlags(JOIN_FLAGS)
     .action((address: string, options: JoinOptions) => joinCluster(cli, address, options));
 }
 
@@ -92,44 +114,20 @@ export function fillLeave(command: WeftCommand, cli: Cli): void {
     });
 }
 
-interface TokenOptions {
-  readonly rotate?: boolean;
-  readonly quiet?: boolean;
-}
+const TOKEN_FLAGS = [
+  flag('--rotate', 'Replace the join token. Nodes in the cluster are not affected'),
+  flag('-q, --quiet', 'Only display the token'),
+];
+type TokenOptions = Parsed<typeof TOKEN_FLAGS>;
 
 /** Defines `weft join-token`. */
 export function fillJoinToken(command: WeftCommand, cli: Cli): void {
   command
     .addArgument(new Argument('<role>', 'Role of the new node').choices(['worker', 'manager']))
-    .option('--rotate', 'Replace the join token. Nodes in the cluster are not affected')
-    .option('-q, --quiet', 'Only display the token')
+    .addFlags(TOKEN_FLAGS)
     .action((role: 'worker' | 'manager', options: TokenOptions) =>
       showJoinToken(cli, role, options),
     );
-}
-
-export function advertiseAddr(): Option {
-  return new Option(
-    '--advertise-addr <ip|interface>',
-    "Address advertised to other nodes (default: the agent's --advertise-addr)",
-  ).argParser(addressOrInterface);
-}
-
-export function listenAddr(): Option {
-  return new Option(
-    '--listen-addr <host:port>',
-    "Address on which this node listens as a manager (default: the agent's --listen-addr)",
-  ).argParser((text) => {
-    const lacksPort = !text.includes(':') && /\D/.test(text);
-    return lacksPort ? addressOrInterface(text) : hostAndPort(text);
-  });
-}
-
-export function dataPathAddr(): Option {
-  return new Option(
-    '--data-path-addr <ip|interface>',
-    'Address for VXLAN traffic; must be the advertised address',
-  ).argParser(addressOrInterface);
 }
 
 async function joinCluster(cli: Cli, address: string, options: JoinOptions): Promise<void> {

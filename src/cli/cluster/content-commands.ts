@@ -1,22 +1,15 @@
-import { type Command, Option } from 'commander';
+import { Option } from 'commander';
 import { toBase64 } from '../../core/base64.ts';
 import type { ContentKind } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { refused } from '../common/cli-error.ts';
-import {
-  type Cli,
-  forEachTarget,
-  repeatable,
-  unsupported,
-  type WeftCommand,
-} from '../common/command.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { Content } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
+import { repeatable, unsupported } from '../common/flags.ts';
 import { readInputFile } from '../common/input-file.ts';
 import { label, nonEmpty, type Pair } from '../common/values.ts';
 import {
-  addListOptions,
-  addPrettyInspectOptions,
   age,
   type Column,
   capitalize,
@@ -24,6 +17,9 @@ import {
   type InspectOptions,
   inspectEach,
   labelFields,
+  listFormat,
+  ONLY_IDS,
+  PRETTY_FLAGS,
   printList,
   type Row,
 } from '../output/output.ts';
@@ -68,22 +64,25 @@ export function fillConfig(command: WeftCommand, cli: Cli): void {
   fill('config', command, cli);
 }
 
-function fill(kind: ContentKind, command: Command, cli: Cli): void {
+function fill(kind: ContentKind, command: WeftCommand, cli: Cli): void {
   addCreateCommand(kind, command, cli);
-  addListOptions(command.command('ls').alias('list').description(`List ${kind}s`))
-    .addOption(filterOption(['id', 'label', 'name', 'names']))
+  command
+    .command('ls')
+    .alias('list')
+    .description(`List ${kind}s`)
+    .addFlags(ONLY_IDS, listFormat(), filterOption(['id', 'label', 'name', 'names']))
     .action((options: FilteredListOptions) => listContents(kind, cli, options));
-  addPrettyInspectOptions(
-    command
-      .command('inspect')
-      .description(`Display detailed information on one or more ${kind}s`)
-      .argument(`<${kind}...>`, 'Name or ID'),
-  ).action((references: string[], options: InspectOptions) =>
-    inspectEach(cli.terminal, references, options, {
-      read: (reference) => cli.client().content(kind, reference),
-      toPretty: (content) => prettyContent(kind, content),
-    }),
-  );
+  command
+    .command('inspect')
+    .description(`Display detailed information on one or more ${kind}s`)
+    .argument(`<${kind}...>`, 'Name or ID')
+    .addFlags(PRETTY_FLAGS)
+    .action((references: string[], options: InspectOptions) =>
+      inspectEach(cli.terminal, references, options, {
+        read: (reference) => cli.client().content(kind, reference),
+        toPretty: (content) => prettyContent(kind, content),
+      }),
+    );
   command
     .command('rm')
     .alias('remove')
@@ -97,7 +96,7 @@ function fill(kind: ContentKind, command: Command, cli: Cli): void {
     );
 }
 
-function addCreateCommand(kind: ContentKind, command: Command, cli: Cli): void {
+function addCreateCommand(kind: ContentKind, command: WeftCommand, cli: Cli): void {
   const create = command
     .command('create')
     .description(`Create a ${kind} from a file or standard input`)

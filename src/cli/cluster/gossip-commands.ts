@@ -1,5 +1,11 @@
 import type { Cli, WeftCommand } from '../common/command.ts';
-import { addListOptions, type Column, type ListOptions, printList } from '../output/output.ts';
+import {
+  type Column,
+  type ListOptions,
+  listFormat,
+  ONLY_IDS,
+  printList,
+} from '../output/output.ts';
 import { fillGossipKey } from './gossip-key-commands.ts';
 
 const MEMBER_COLUMNS: readonly Column[] = [
@@ -14,11 +20,13 @@ const MEMBER_COLUMNS: readonly Column[] = [
 
 /** Defines `weft gossip` and its subcommands. */
 export function fillGossip(gossip: WeftCommand, cli: Cli): void {
-  addListOptions(
-    gossip.command('members').description('List the gossip members that this node knows'),
-  ).action((options: ListOptions) => listMembers(cli, options));
+  gossip
+    .command('members')
+    .description('List the gossip members that this node knows')
+    .addFlags(ONLY_IDS, listFormat())
+    .action((options: ListOptions) => listMembers(cli, options));
   const key = gossip.command('key').description('Manage gossip encryption keys');
-  fillGossipKey(key as WeftCommand, cli);
+  fillGossipKey(key, cli);
 }
 
 async function listMembers(cli: Cli, options: ListOptions): Promise<void> {

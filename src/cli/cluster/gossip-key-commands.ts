@@ -3,15 +3,10 @@ import type { AgentClient } from '../common/agent-client.ts';
 import type { GossipKeys } from '../common/api-types.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { gossipKey, nonEmpty } from '../common/values.ts';
-import {
-  addListOptions,
-  type Column,
-  type ListOptions,
-  printList,
-  type Row,
-} from '../output/output.ts';
+import { type Column, listFormat, ONLY_IDS, printList, type Row } from '../output/output.ts';
 
 /** Interval between polls of the agent while the CLI waits for a gossip key change. */
 const POLL_MS = 250;
@@ -24,18 +19,25 @@ const KEY_COLUMNS: readonly Column[] = [
 ];
 const SECRET_COLUMN: Column = ['KEY', 'Key'];
 
-interface KeyListOptions extends ListOptions {
-  readonly showKeys?: boolean;
-}
+const LIST_FLAGS = [
+  ONLY_IDS,
+  listFormat(),
+  flag('--show-keys', 'Also show the secret keys, in the format that serf agents use'),
+];
+type KeyListOptions = Parsed<typeof LIST_FLAGS>;
 
-interface ChangeOptions {
-  readonly detach?: boolean;
-}
+const CHANGE_FLAGS = [
+  flag('-d, --detach', 'Exit immediately instead of waiting for all nodes to confirm'),
+];
+type ChangeOptions = Parsed<typeof CHANGE_FLAGS>;
 
 /** Defines the subcommands of `weft gossip key`. */
 export function fillGossipKey(key: WeftCommand, cli: Cli): void {
-  addListOptions(key.command('list').alias('ls').description('List gossip encryption keys'))
-    .option('--show-keys', 'Also show the secret keys, in the format that serf agents use')
+  key
+    .command('list')
+    .alias('ls')
+    .description('List gossip encryption keys')
+    .addFlags(LIST_FLAGS)
     .action((options: KeyListOptions) => listKeys(cli, options));
   addChange(key, 'rotate', 'Replace the primary gossip key with a new random key').action(
     (options: ChangeOptions) => change(cli, options, (client) => client.rotateGossipKey()),
@@ -60,10 +62,7 @@ export function fillGossipKey(key: WeftCommand, cli: Cli): void {
 }
 
 function addChange(key: WeftCommand, name: string, description: string): WeftCommand {
-  const command = key.command(name) as WeftCommand;
-  command.description(description);
-  command.option('-d, --detach', 'Exit immediately instead of waiting for all nodes to confirm');
-  return command;
+  return key.command(name).description(description).addFlags(CHANGE_FLAGS);
 }
 
 async function listKeys(cli: Cli, options: KeyListOptions): Promise<void> {

@@ -1,9 +1,8 @@
-import { type Command, Option } from 'commander';
-import type { NodeAvailability } from '../../core/docker-api.ts';
-import { CLUSTER_SWITCHES } from '../../core/options/cluster-labels.ts';
+import type { Command } from 'commander';
 import type { InitRequest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
-import { type Cli, commaList, type WeftCommand } from '../common/command.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { choice, commaList, flag, type Parsed } from '../common/flags.ts';
 import { absolutePath, secretOf } from '../common/input-file.ts';
 import {
   gossipKey,
@@ -14,10 +13,15 @@ import {
   port,
   subnet,
 } from '../common/values.ts';
-import { advertiseAddr, dataPathAddr, joinCommand, listenAddr } from './cluster-commands.ts';
-import { type ClusterSettings, certExpiry, settingFlag, withSettings } from './cluster-settings.ts';
-import { addStateOptions, STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';
-import { addSwarmFlags, availability, type SwarmFlags, withSwarmFlags } from './swarm-flags.ts';
+import { ADVERTISE_ADDR, DATA_PATH_ADDR, joinCommand, LISTEN_ADDR } from './cluster-commands.ts';
+import {
+  AVAILABILITY,
+  CERT_EXPIRY,
+  SWARM_FLAGS,
+  SWITCH_FLAGS,
+  withSettings,
+} from './cluster-settings.ts';
+import { STATE_FLAGS, stateRequest } from './state-flags.ts';
 import { unlockAdvice } from './unlock-commands.ts';
 
 /**
@@ -26,90 +30,61 @@ import { unlockAdvice } from './unlock-commands.ts';
  */
 const SUBNET_PREFIX_MAX = 29;
 
-interface InitOptions extends StateOptions, ClusterSettings, SwarmFlags {
-  readonly advertiseAddr?: string;
-  readonly listenAddr?: string;
-  readonly availability?: NodeAvailability;
-  readonly dataPathAddr?: string;
-  readonly dataPathPort?: number;
-  readonly defaultAddrPool: readonly string[];
-  readonly defaultAddrPoolMaskLength?: number;
-  readonly gossipEncryption?: 'on' | 'off';
-  readonly gossipProfile?: string;
-  readonly gossipCompression?: 'on' | 'off';
-  readonly gossipLabel?: string;
-  readonly gossipKey?: string;
-  readonly gossipKeyRotation?: number;
-  readonly forceNewCluster?: boolean;
-  readonly restore?: string;
-  readonly unlockKey?: string;
-}
+const INIT_FLAGS = [
+  ADVERTISE_ADDR,
+  LISTEN_ADDR,
+  AVAILABILITY,
+  DATA_PATH_ADDR,
+  flag(
+    '--data-path-port <port>',
+    "UDP port for VXLAN traffic (default: the agent's --data-path-port, normally 4789)",
+    port,
+  ),
+  commaList(
+    '--default-addr-pool <cidr>',
+    'Address pool for the subnets of networks (default: 10.0.0.0/8 and a random prefix in fd00::/8)',
+    subnet,
+  ),
+  flag(
+    '--default-addr-pool-mask-length <bits>',
+    'Prefix length of IPv4 subnets from the pool; IPv6 subnets are always /64 (default: 24)',
+    integer(1, SUBNET_PREFIX_MAX),
+  ),
+  choice('--gossip-encryption <on|off>', 'Encrypt gossip traffic (default: on)', ['on', 'off']),
+  choice(
+    '--gossip-profile <profile>',
+    'Timing profile for gossip and failure detection (default: lan)',
+    ['lan', 'wan', 'local'],
+  ),
+  choice('--gossip-compression <on|off>', 'Compress gossip traffic (default: on)', ['on', 'off']),
+  flag(
+    '--gossip-label <text>',
+    'Label that every gossip packet must carry (default: none)',
+    gossipLabel,
+  ),
+  flag(
+    '--gossip-key <base64>',
+    'Initial gossip key of 16, 24 or 32 bytes, for sharing with serf agents (default: random)',
+  ),
+  flag(
+    '--gossip-key-rotation <duration>',
+    'Interval between gossip key rotations; 0 disables rotation (default: 12h)',
+    keyRotation,
+  ),
+  ...SWITCH_FLAGS,
+  flag('--autolock', 'Require an unlock key when a manager restarts'),
+  CERT_EXPIRY,
+  ...SWARM_FLAGS,
+  ...STATE_FLAGS,
+  flag('--restore <file>', 'Restore the cluster from this backup', nonEmpty),
+  flag('--unlock-key <key>', 'Passphrase or unlock key of the backup; "-" prompts for it'),
+  flag('--force-new-cluster', 'Recover from a lost quorum with this manager as the only one'),
+];
+type InitOptions = Parsed<typeof INIT_FLAGS>;
 
 /** Defines `weft init`. */
 export function fillInit(command: WeftCommand, cli: Cli): void {
-  command
-    .addOption(advertiseAddr())
-    .addOption(listenAddr())
-    .addOption(availability())
-    .addOption(dataPathAddr())
-    .option(
-      '--data-path-port <port>',
-      "UDP port for VXLAN traffic (default: the agent's --data-path-port, normally 4789)",
-      port,
-    )
-    .addOption(
-      commaList(
-        '--default-addr-pool <cidr>',
-        'Address pool for the subnets of networks (default: 10.0.0.0/8 and a random prefix in fd00::/8)',
-        subnet,
-      ),
-    )
-    .option(
-      '--default-addr-pool-mask-length <bits>',
-      'Prefix length of IPv4 subnets from the pool; IPv6 subnets are always /64 (default: 24)',
-      integer(1, SUBNET_PREFIX_MAX),
-    );
-  addGossipOptions(command);
-  for (const row of CLUSTER_SWITCHES) command.addOption(settingFlag(row));
-  command
-    .option('--autolock', 'Require an unlock key when a manager restarts')
-    .addOption(certExpiry());
-  addSwarmFlags(command);
-  addStateOptions(command)
-    .option('--restore <file>', 'Restore the cluster from this backup', nonEmpty)
-    .option('--unlock-key <key>', 'Passphrase or unlock key of the backup; "-" prompts for it')
-    .option('--force-new-cluster', 'Recover from a lost quorum with this manager as the only one')
-    .action((options: InitOptions) => initCluster(cli, command, options));
-}
-
-function addGossipOptions(command: Command): void {
-  command
-    .addOption(onOrOff('--gossip-encryption', 'Encrypt gossip traffic'))
-    .addOption(
-      new Option(
-        '--gossip-profile <profile>',
-        'Timing profile for gossip and failure detection (default: lan)',
-      ).choices(['lan', 'wan', 'local']),
-    )
-    .addOption(onOrOff('--gossip-compression', 'Compress gossip traffic'))
-    .option(
-      '--gossip-label <text>',
-      'Label that every gossip packet must carry (default: none)',
-      gossipLabel,
-    )
-    .option(
-      '--gossip-key <base64>',
-      'Initial gossip key of 16, 24 or 32 bytes, for sharing with serf agents (default: random)',
-    )
-    .option(
-      '--gossip-key-rotation <duration>',
-      'Interval between gossip key rotations; 0 disables rotation (default: 12h)',
-      keyRotation,
-    );
-}
-
-function onOrOff(flag: string, description: string): Option {
-  return new Option(`${flag} <on|off>`, `${description} (default: on)`).choices(['on', 'off']);
+  command.addFlags(INIT_FLAGS).action((options: InitOptions) => initCluster(cli, command, options));
 }
 
 async function initCluster(cli: Cli, command: Command, options: InitOptions): Promise<void> {
@@ -140,23 +115,27 @@ function checkFlags(command: Command, { restore, forceNewCluster, unlockKey }: I
     .filter((option) => command.getOptionValueSource(option.attributeName()) === 'cli')
     .filter((option) => command.getOptionValue(option.attributeName()) !== false)
     .map(({ long }) => long ?? '');
-  const refuseOthers = (flag: string, allowed: readonly string[], owner: string): void => {
-    const other = given.find((name) => name !== flag && !allowed.includes(name));
+  const refuseOthers = (mode: string, allowed: readonly string[], owner: string): void => {
+    const other = given.find((name) => name !== mode && !allowed.includes(name));
     if (other === undefined) return;
-    throw usageError(`Cannot use ${other} with ${flag}: the cluster keeps ${owner} settings`);
+    throw usageError(`Cannot use ${other} with ${mode}: the cluster keeps ${owner} settings`);
   };
   if (forceNewCluster === true && restore === undefined)
     refuseOthers('--force-new-cluster', [], 'its');
   if (restore !== undefined) {
     const own = ['--unlock-key', '--advertise-addr', '--listen-addr', '--force-new-cluster'];
-    refuseOthers('--restore', [...own, ...STATE_FLAGS], "the backup's");
+    refuseOthers(
+      '--restore',
+      [...own, ...STATE_FLAGS.map(({ long = '' }) => long)],
+      "the backup's",
+    );
   } else if (unlockKey !== undefined) {
     throw usageError('Cannot use --unlock-key without --restore: expected a backup to decrypt');
   }
 }
 
 async function initRequest({ terminal }: Cli, options: InitOptions): Promise<InitRequest> {
-  const spec = withSwarmFlags(withSettings({}, options), options);
+  const spec = withSettings({}, options);
   const gossip = gossipRequest(options);
   const state = await stateRequest(terminal, options);
   const { restore, unlockKey } = options;

@@ -1,4 +1,3 @@
-import type { Command } from 'commander';
 import type { IpamConfig, NetworkCreateRequest } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { ipCidrContains, isIpv6Cidr, parseIpCidr } from '../../core/net/cidr.ts';
@@ -6,31 +5,26 @@ import { parseIp } from '../../core/net/ip.ts';
 import { DENY_BY_DEFAULT_OPTION } from '../../core/options/traffic-rules.ts';
 import { isNotFound } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
-import {
-  type Cli,
-  commaList,
-  forEachTarget,
-  repeatable,
-  type WeftCommand,
-} from '../common/command.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { Network } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
+import { commaList, flag, type Parsed, repeatable } from '../common/flags.ts';
 import { ipAddress, label, nonEmpty, type Pair, pair, subnet } from '../common/values.ts';
 import {
-  addInspectOptions,
-  addListOptions,
   type Column,
-  type FilteredListOptions,
+  INSPECT_FORMAT,
   type InspectOptions,
   inspectEach,
   labelFields,
+  listFormat,
+  ONLY_IDS,
   printList,
   type Row,
   shortId,
 } from '../output/output.ts';
 import { waitForServices } from '../service/service-progress.ts';
-import { addRuleWaitFlags, type WaitFlags } from '../service/wait-flags.ts';
+import { RULE_WAIT_FLAGS, type WaitFlags } from '../service/wait-flags.ts';
 
 const NETWORK_COLUMNS: readonly Column[] = [
   ['NETWORK ID', 'ID'],
@@ -40,54 +34,82 @@ const NETWORK_COLUMNS: readonly Column[] = [
 ];
 const RAW_FIELDS = { network_id: 'ID', name: 'Name', driver: 'Driver', scope: 'Scope' };
 
-interface DefaultFlags {
-  readonly denyByDefault?: boolean;
-  readonly trial?: boolean;
-}
+const DEFAULT_FLAGS = [
+  flag('--deny-by-default', 'Refuse the flows that no traffic rule allows'),
+  flag('--trial', 'With --deny-by-default, only count those flows'),
+];
+type DefaultFlags = Parsed<typeof DEFAULT_FLAGS>;
 
-interface CreateOptions extends DefaultFlags {
-  readonly driver: string;
-  readonly scope?: string;
-  readonly ipamDriver: string;
-  readonly ipamOpt: readonly Pair[];
-  readonly configOnly?: boolean;
-  readonly configFrom?: string;
-  readonly ipv4?: boolean;
-  readonly ipv6?: boolean;
-  readonly subnet: readonly string[];
-  readonly gateway: readonly string[];
-  readonly ipRange: readonly string[];
-  readonly auxAddress: readonly Pair[];
-  readonly attachable?: boolean;
-  readonly internal?: boolean;
-  readonly ingress?: boolean;
-  readonly label: readonly Pair[];
-  readonly opt: readonly Pair[];
-}
+const CREATE_FLAGS = [
+  flag('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay'),
+  flag('--ipv6', 'Enable IPv6 in addition to IPv4'),
+  commaList(
+    '--subnet <cidr>',
+    'Subnet in CIDR format, one per address family (default: allocated from the address pool)',
+    subnet,
+  ),
+  commaList(
+    '--gateway <ip>',
+    'IPv4 or IPv6 gateway for a subnet (default: its first address)',
+    ipAddress,
+  ),
+  commaList('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
+  repeatable('--aux-address <name=ip>', 'Reserved address that weft does not assign', auxAddress),
+  flag('--attachable', 'Allow standalone containers to attach'),
+  flag('--internal', 'Restrict external access to the network'),
+  flag('--ingress', 'Create the routing-mesh network'),
+  repeatable('--label <name=value>', 'Set a label on the network', label),
+  repeatable(
+    '-o, --opt <name=value>',
+    'Set a driver-specific option, such as encrypted or weft.multicast=true',
+    label,
+  ),
+  ...DEFAULT_FLAGS,
+];
 
-interface NetworkListOptions extends FilteredListOptions {
-  readonly trunc: boolean;
-}
+/**
+ * Flags that matter only for networks of the Docker Engine, such as `--driver bridge`. For an
+ * overlay, the manager accepts only their defaults.
+ */
+const ENGINE_FLAGS = [
+  flag('--ipv4', 'Enable IPv4 (default: true)'),
+  flag('--scope <scope>', 'Scope of the network', nonEmpty),
+  flag('--ipam-driver <driver>', 'Driver that manages the addresses', nonEmpty, 'default'),
+  repeatable('--ipam-opt <name=value>', 'Set an option of the IPAM driver', label),
+  flag('--config-only', 'Create a network that only holds a configuration'),
+  flag('--config-from <network>', 'Copy the configuration of this network', nonEmpty),
+];
+type CreateOptions = Parsed<typeof CREATE_FLAGS | typeof ENGINE_FLAGS>;
 
-interface PruneOptions {
-  readonly filter: readonly Pair[];
-  readonly force?: boolean;
-}
+const LIST_FLAGS = [
+  ONLY_IDS,
+  listFormat(RAW_FIELDS),
+  filterOption(['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']),
+  flag('--no-trunc', 'Do not truncate IDs'),
+];
+type NetworkListOptions = Parsed<typeof LIST_FLAGS>;
+
+const PRUNE_FLAGS = [
+  filterOption(['label', 'label!', 'until'], '--filter <key=value>'),
+  flag('-f, --force', 'Do not prompt for confirmation'),
+];
+type PruneOptions = Parsed<typeof PRUNE_FLAGS>;
 
 /** Defines `weft network` and its subcommands. */
 export function fillNetwork(network: WeftCommand, cli: Cli): void {
   addCreateCommand(network, cli);
   addUpdateCommand(network, cli);
-  addListOptions(network.command('ls').alias('list').description('List networks'), RAW_FIELDS)
-    .addOption(filterOption(['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']))
-    .option('--no-trunc', 'Do not truncate IDs')
+  network
+    .command('ls')
+    .alias('list')
+    .description('List networks')
+    .addFlags(LIST_FLAGS)
     .action((options: NetworkListOptions) => listNetworks(cli, options));
-  addInspectOptions(
-    network
-      .command('inspect')
-      .description('Display detailed information on one or more networks')
-      .argument('<network...>', 'Name or ID'),
-  )
+  network
+    .command('inspect')
+    .description('Display detailed information on one or more networks')
+    .argument('<network...>', 'Name or ID')
+    .addFlags(INSPECT_FORMAT)
     .option('-v, --verbose', 'Include the services and tasks of the network')
     .action((references: string[], options: InspectOptions & { readonly verbose?: boolean }) =>
       inspectEach(cli.terminal, references, options, {
@@ -113,8 +135,7 @@ export function fillNetwork(network: WeftCommand, cli: Cli): void {
   network
     .command('prune')
     .description('Remove all unused networks')
-    .addOption(filterOption(['label', 'label!', 'until'], '--filter <key=value>'))
-    .option('-f, --force', 'Do not prompt for confirmation')
+    .addFlags(PRUNE_FLAGS)
     .action((options: PruneOptions) => pruneNetworks(cli, options));
 }
 
@@ -132,82 +153,42 @@ async function pruneNetworks({ client, terminal }: Cli, options: PruneOptions): 
   if (names.length > 0) terminal.write(`Deleted Networks:\n${names.join('\n')}\n\n`);
 }
 
-function addCreateCommand(network: Command, cli: Cli): void {
-  const create = network
+function addCreateCommand(network: WeftCommand, cli: Cli): void {
+  network
     .command('create')
     .description('Create a network')
     .argument('<name>', 'Name of the network', nonEmpty)
-    .option('-d, --driver <driver>', 'Driver to manage the network', nonEmpty, 'overlay')
-    .option('--ipv6', 'Enable IPv6 in addition to IPv4')
-    .addOption(
-      commaList(
-        '--subnet <cidr>',
-        'Subnet in CIDR format, one per address family (default: allocated from the address pool)',
-        subnet,
-      ),
-    )
-    .addOption(
-      commaList(
-        '--gateway <ip>',
-        'IPv4 or IPv6 gateway for a subnet (default: its first address)',
-        ipAddress,
-      ),
-    )
-    .addOption(
-      commaList('--ip-range <cidr>', 'Allocate addresses from this sub-range of a subnet', subnet),
-    )
-    .addOption(
-      repeatable(
-        '--aux-address <name=ip>',
-        'Reserved address that weft does not assign',
-        auxAddress,
-      ),
-    )
-    .option('--attachable', 'Allow standalone containers to attach')
-    .option('--internal', 'Restrict external access to the network')
-    .option('--ingress', 'Create the routing-mesh network')
-    .addOption(repeatable('--label <name=value>', 'Set a label on the network', label))
-    .addOption(
-      repeatable(
-        '-o, --opt <name=value>',
-        'Set a driver-specific option, such as encrypted or weft.multicast=true',
-        label,
-      ),
-    );
-  addEngineOptions(addDefaultFlags(create)).action(async (name: string, options: CreateOptions) => {
-    const { Id: id, Warning: warning } = await cli
-      .client()
-      .createNetwork(toNetworkRequest(name, options));
-    if (warning) cli.terminal.writeError(`Warning: ${warning}\n`);
-    cli.terminal.write(`${id ?? ''}\n`);
-  });
+    .addFlags(CREATE_FLAGS)
+    .optionsGroup("Options for networks of this host's Docker Engine:")
+    .addFlags(ENGINE_FLAGS)
+    .action(async (name: string, options: CreateOptions) => {
+      const { Id: id, Warning: warning } = await cli
+        .client()
+        .createNetwork(toNetworkRequest(name, options));
+      if (warning) cli.terminal.writeError(`Warning: ${warning}\n`);
+      cli.terminal.write(`${id ?? ''}\n`);
+    });
 }
 
-function addUpdateCommand(network: Command, cli: Cli): void {
-  const update = network
+function addUpdateCommand(network: WeftCommand, cli: Cli): void {
+  network
     .command('update')
     .description('Change whether a network denies by default')
-    .argument('<network>', 'Name or ID');
-  addRuleWaitFlags(addDefaultFlags(update));
-  update.action(async (reference: string, options: DefaultFlags & WaitFlags) => {
-    const value = defaultOf(options);
-    if (value === undefined) {
-      throw usageError('No change given: expected --deny-by-default or --deny-by-default=false');
-    }
-    const client = cli.client();
-    await client.updateNetwork(reference, value);
-    cli.terminal.write(`${reference}\n`);
-    if (options.detach === true) return;
-    const { Id: id = reference } = await client.network(reference);
-    const target = { id, only: 'rules', isNetwork: true } as const;
-    await waitForServices(client, cli.terminal, [target], options);
-  });
-}
-
-function addDefaultFlags(command: Command): Command {
-  return command
-    .option('--deny-by-default', 'Refuse the flows that no traffic rule allows')
-    .option('--trial', 'With --deny-by-default, only count those flows');
+    .argument('<network>', 'Name or ID')
+    .addFlags(DEFAULT_FLAGS, RULE_WAIT_FLAGS)
+    .action(async (reference: string, options: DefaultFlags & WaitFlags) => {
+      const value = defaultOf(options);
+      if (value === undefined) {
+        throw usageError('No change given: expected --deny-by-default or --deny-by-default=false');
+      }
+      const client = cli.client();
+      await client.updateNetwork(reference, value);
+      cli.terminal.write(`${reference}\n`);
+      if (options.detach === true) return;
+      const { Id: id = reference } = await client.network(reference);
+      const target = { id, only: 'rules', isNetwork: true } as const;
+      await waitForServices(client, cli.terminal, [target], options);
+    });
 }
 
 /** Returns the value of the option `weft.deny-by-default`, or undefined if no flag sets it. */
@@ -215,21 +196,6 @@ function defaultOf({ denyByDefault, trial }: DefaultFlags): string | undefined {
   if (trial !== true) return denyByDefault?.toString();
   if (denyByDefault === true) return 'trial';
   throw usageError('Cannot use --trial alone: expected --deny-by-default with it');
-}
-
-/**
- * Adds the flags that matter only for networks of the Docker Engine, such as `--driver bridge`. For
- * an overlay, the manager accepts only their defaults.
- */
-function addEngineOptions(create: Command): Command {
-  return create
-    .optionsGroup("Options for networks of this host's Docker Engine:")
-    .option('--ipv4', 'Enable IPv4 (default: true)')
-    .option('--scope <scope>', 'Scope of the network', nonEmpty)
-    .option('--ipam-driver <driver>', 'Driver that manages the addresses', nonEmpty, 'default')
-    .addOption(repeatable('--ipam-opt <name=value>', 'Set an option of the IPAM driver', label))
-    .option('--config-only', 'Create a network that only holds a configuration')
-    .option('--config-from <network>', 'Copy the configuration of this network', nonEmpty);
 }
 
 function auxAddress(text: string): Pair {

@@ -1,41 +1,36 @@
-import { type Command, Option } from 'commander';
-import type { NodeAvailability, NodeRole, TlsInfo } from '../../core/docker-api.ts';
+import type { TlsInfo } from '../../core/docker-api.ts';
 import { compareNames } from '../../core/natural-order.ts';
 import { HttpError } from '../../io/http-client.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
-import {
-  type Cli,
-  forEachTarget,
-  repeatable,
-  type WeftCommand,
-  withFound,
-} from '../common/command.ts';
+import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Node, NodeSpec, SystemInfo } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
+import { choice, type Parsed, repeatable } from '../common/flags.ts';
 import { label, nonEmpty, type Pair } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
 import {
-  addListOptions,
-  addPrettyInspectOptions,
   type Column,
   capitalize,
   type FilteredListOptions,
   type InspectOptions,
   inspectEach,
+  listFormat,
+  ONLY_IDS,
+  PRETTY_FLAGS,
   printList,
   type Row,
 } from '../output/output.ts';
 import { prettyNode } from '../output/pretty-objects.ts';
 import {
-  addTaskListOptions,
   printTasks,
   readTasks,
   resolveSelf,
+  TASK_LIST_FLAGS,
   type TaskListOptions,
 } from '../service/task-table.ts';
+import { AVAILABILITY } from './cluster-settings.ts';
 import { warnAboutLabels } from './label-warnings.ts';
-import { availability } from './swarm-flags.ts';
 
 const NODE_COLUMNS: readonly Column[] = [
   // In `node ls`, an asterisk follows this node's ID. The other IDs are padded to the same width.
@@ -54,35 +49,45 @@ const RAW_FIELDS = {
   manager_status: 'ManagerStatus',
 };
 
-interface UpdateOptions {
-  readonly availability?: NodeAvailability;
-  readonly role?: NodeRole;
-  readonly labelAdd: readonly Pair[];
-  readonly labelRm: readonly string[];
-}
+const UPDATE_FLAGS = [
+  AVAILABILITY,
+  choice('--role <role>', 'Role of the node', ['worker', 'manager']),
+  repeatable('--label-add <name=value>', 'Add or update a node label', label),
+  repeatable('--label-rm <name>', 'Remove a node label', nonEmpty),
+];
+type UpdateOptions = Parsed<typeof UPDATE_FLAGS>;
 
 /** Defines `weft node` and its subcommands. */
 export function fillNode(node: WeftCommand, cli: Cli): void {
-  addListOptions(node.command('ls').alias('list').description('List nodes'), RAW_FIELDS)
-    .addOption(filterOption(['id', 'label', 'membership', 'name', 'node.label', 'role']))
+  node
+    .command('ls')
+    .alias('list')
+    .description('List nodes')
+    .addFlags(
+      ONLY_IDS,
+      listFormat(RAW_FIELDS),
+      filterOption(['id', 'label', 'membership', 'name', 'node.label', 'role']),
+    )
     .action((options: FilteredListOptions) => listNodes(cli, options));
-  addPrettyInspectOptions(
-    node
-      .command('inspect')
-      .description('Display detailed information on one or more nodes')
-      .argument('<node...>', 'Hostname or ID, or "self" for this node'),
-  ).action((references: string[], options: InspectOptions) =>
-    inspectEach(cli.terminal, references, options, {
-      read: (reference) => readNode(cli.client(), reference),
-      toPretty: prettyNode,
-    }),
-  );
-  addTaskListOptions(
-    node
-      .command('ps')
-      .description('List tasks running on one or more nodes')
-      .argument('[node...]', 'Hostname or ID (default: this node)'),
-  ).action((references: string[], options: TaskListOptions) => listTasks(cli, references, options));
+  node
+    .command('inspect')
+    .description('Display detailed information on one or more nodes')
+    .argument('<node...>', 'Hostname or ID, or "self" for this node')
+    .addFlags(PRETTY_FLAGS)
+    .action((references: string[], options: InspectOptions) =>
+      inspectEach(cli.terminal, references, options, {
+        read: (reference) => readNode(cli.client(), reference),
+        toPretty: prettyNode,
+      }),
+    );
+  node
+    .command('ps')
+    .description('List tasks running on one or more nodes')
+    .argument('[node...]', 'Hostname or ID (default: this node)')
+    .addFlags(TASK_LIST_FLAGS)
+    .action((references: string[], options: TaskListOptions) =>
+      listTasks(cli, references, options),
+    );
   node
     .command('rm')
     .alias('remove')
@@ -105,7 +110,7 @@ export function fillNode(node: WeftCommand, cli: Cli): void {
 }
 
 function addRoleCommand(
-  node: Command,
+  node: WeftCommand,
   cli: Cli,
   name: 'promote' | 'demote',
   role: 'manager' | 'worker',
@@ -132,15 +137,12 @@ function addRoleCommand(
     );
 }
 
-function addUpdateCommand(node: Command, cli: Cli): void {
+function addUpdateCommand(node: WeftCommand, cli: Cli): void {
   node
     .command('update')
     .description('Update a node')
     .argument('<node>', 'Hostname or ID, or "self" for this node')
-    .addOption(availability())
-    .addOption(new Option('--role <role>', 'Role of the node').choices(['worker', 'manager']))
-    .addOption(repeatable('--label-add <name=value>', 'Add or update a node label', label))
-    .addOption(repeatable('--label-rm <name>', 'Remove a node label', nonEmpty))
+    .addFlags(UPDATE_FLAGS)
     .action(async (reference: string, options: UpdateOptions) => {
       const client = cli.client();
       const current = await readNode(client, reference);

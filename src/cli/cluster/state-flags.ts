@@ -1,58 +1,35 @@
-import { type Command, InvalidArgumentError } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import type { StateRequest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
-import { repeatable } from '../common/command.ts';
+import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { askFor, readPem } from '../common/input-file.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
 
-/** Parsed `--ha` and `--etcd` flags, which select where the cluster state is stored. */
-export interface StateOptions {
-  readonly ha?: boolean;
-  readonly etcd: readonly string[];
-  readonly etcdPrefix?: string;
-  readonly etcdCacert?: string;
-  readonly etcdCert?: string;
-  readonly etcdKey?: string;
-  readonly etcdUser?: string;
-}
-
-/** Names of the flags that select the cluster store. */
-export const STATE_FLAGS: readonly string[] = [
-  ...['--ha', '--etcd', '--etcd-prefix', '--etcd-cacert', '--etcd-cert', '--etcd-key'],
-  '--etcd-user',
+/** Flags that select where the cluster state is stored. */
+export const STATE_FLAGS = [
+  flag(
+    '--ha',
+    'Store the cluster state in an etcd cluster that weft runs; allows several managers',
+  ),
+  repeatable(
+    '--etcd <url>',
+    'Store the cluster state in this external etcd; allows several managers',
+    endpoint,
+  ),
+  flag('--etcd-prefix <text>', "Prefix of the cluster's keys in etcd (default: weft/)", nonEmpty),
+  flag(
+    '--etcd-cacert <file>',
+    "CA certificate that verifies etcd's certificate (default: the system's CAs)",
+  ),
+  flag('--etcd-cert <file>', 'Client certificate for etcd'),
+  flag('--etcd-key <file>', 'Private key of the client certificate for etcd'),
+  flag(
+    '--etcd-user <name[:password]>',
+    'User for etcd authentication; prompts for the password if omitted',
+  ),
 ];
-
-/** Adds the flags that select the cluster store to a command. */
-export function addStateOptions(command: Command): Command {
-  return command
-    .option(
-      '--ha',
-      'Store the cluster state in an etcd cluster that weft runs; allows several managers',
-    )
-    .addOption(
-      repeatable(
-        '--etcd <url>',
-        'Store the cluster state in this external etcd; allows several managers',
-        endpoint,
-      ),
-    )
-    .option(
-      '--etcd-prefix <text>',
-      "Prefix of the cluster's keys in etcd (default: weft/)",
-      nonEmpty,
-    )
-    .option(
-      '--etcd-cacert <file>',
-      "CA certificate that verifies etcd's certificate (default: the system's CAs)",
-    )
-    .option('--etcd-cert <file>', 'Client certificate for etcd')
-    .option('--etcd-key <file>', 'Private key of the client certificate for etcd')
-    .option(
-      '--etcd-user <name[:password]>',
-      'User for etcd authentication; prompts for the password if omitted',
-    );
-}
+export type StateOptions = Parsed<typeof STATE_FLAGS>;
 
 function endpoint(text: string): string {
   if (/^https?:\/\/[^/]+$/.test(text)) return text;

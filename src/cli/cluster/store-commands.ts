@@ -6,7 +6,7 @@ import { absolutePath, secretOf } from '../common/input-file.ts';
 import { nonEmpty } from '../common/values.ts';
 import { capitalize, printObjects } from '../output/output.ts';
 import { formatPairs, formatTable } from '../output/table.ts';
-import { addStateOptions, type StateOptions, stateRequest } from './state-flags.ts';
+import { STATE_FLAGS, type StateOptions, stateRequest } from './state-flags.ts';
 
 /** Description of each kind of cluster store, keyed by the kind's name in the API. */
 const KINDS: Readonly<Record<string, string>> = {
@@ -26,21 +26,23 @@ export function fillStore(store: WeftCommand, cli: Cli): void {
       if (format === 'json') await printObjects(cli.terminal, [status], 'json');
       else cli.terminal.write(formatStore(status));
     });
-  addStateOptions(
-    store
-      .command('migrate')
-      .description('Move the cluster state to etcd while the cluster keeps running'),
-  ).action(async (options: StateOptions) => {
-    const state = await stateRequest(cli.terminal, options);
-    if (state === undefined) {
-      throw usageError('Cannot move the state: no destination was given, expected --ha or --etcd');
-    }
-    await cli.client().migrateStore(state);
-    cli.terminal.write(
-      "The cluster's state was moved.\n\n" +
-        'To add a manager to this cluster, run "weft join-token manager" and follow the instructions.\n',
-    );
-  });
+  store
+    .command('migrate')
+    .description('Move the cluster state to etcd while the cluster keeps running')
+    .addFlags(STATE_FLAGS)
+    .action(async (options: StateOptions) => {
+      const state = await stateRequest(cli.terminal, options);
+      if (state === undefined) {
+        throw usageError(
+          'Cannot move the state: no destination was given, expected --ha or --etcd',
+        );
+      }
+      await cli.client().migrateStore(state);
+      cli.terminal.write(
+        "The cluster's state was moved.\n\n" +
+          'To add a manager to this cluster, run "weft join-token manager" and follow the instructions.\n',
+      );
+    });
   store
     .command('backup')
     .description("Back up the cluster state to a file on the agent's host")

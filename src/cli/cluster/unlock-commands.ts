@@ -1,5 +1,6 @@
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { askFor } from '../common/input-file.ts';
 
 /** Defines `weft unlock`. */
@@ -18,17 +19,15 @@ export function fillUnlock(command: WeftCommand, cli: Cli): void {
   });
 }
 
-interface UnlockKeyOptions {
-  readonly rotate?: boolean;
-  readonly quiet?: boolean;
-}
+const KEY_FLAGS = [
+  flag('--rotate', 'Rotate the unlock key'),
+  flag('-q, --quiet', 'Only display the key'),
+];
+type UnlockKeyOptions = Parsed<typeof KEY_FLAGS>;
 
 /** Defines `weft unlock-key`. */
 export function fillUnlockKey(command: WeftCommand, cli: Cli): void {
-  command
-    .option('--rotate', 'Rotate the unlock key')
-    .option('-q, --quiet', 'Only display the key')
-    .action((options: UnlockKeyOptions) => showUnlockKey(cli, options));
+  command.addFlags(KEY_FLAGS).action((options: UnlockKeyOptions) => showUnlockKey(cli, options));
 }
 
 async function showUnlockKey(cli: Cli, { rotate, quiet }: UnlockKeyOptions): Promise<void> {

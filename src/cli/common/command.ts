@@ -1,10 +1,9 @@
-import { Command, Help, Option, type ParseOptionsResult } from 'commander';
+import { Command, Help, type Option, type ParseOptionsResult } from 'commander';
 import { parseBoolean } from '../../core/options/host-config-values.ts';
 import type { AgentClient } from './agent-client.ts';
-import { CliError, isExpected, refused } from './cli-error.ts';
+import { CliError, isExpected } from './cli-error.ts';
 import { isBoolean, readWords, type Word } from './flag-words.ts';
 import type { Terminal } from './terminal.ts';
-import { collect, type Parse } from './values.ts';
 
 /** Context that every CLI command receives: the terminal and access to the agent's API. */
 export interface Cli {
@@ -60,6 +59,11 @@ export class WeftCommand extends Command {
   override passThroughOptions(isOn = true): this {
     this.#isPassingThrough = isOn;
     return super.passThroughOptions(isOn);
+  }
+
+  addFlags(...flags: readonly (Option | readonly Option[])[]): this {
+    for (const option of flags.flat()) this.addOption(option);
+    return this;
   }
 
   /** Splits the words after the command's name into flags and arguments. */
@@ -148,27 +152,6 @@ class WeftHelp extends Help {
 export function fullName(command: Command): string {
   const parent = command.parent === null ? '' : `${fullName(command.parent)} `;
   return parent + command.name();
-}
-
-/** Creates a flag of Docker that weft lacks. The help omits the flag, and its use gives `reason`. */
-export function unsupported(flags: string, reason: string): Option {
-  const option = new Option(flags).hideHelp();
-  return option.argParser(() => {
-    throw refused(`Cannot use ${option.long}: ${reason}`);
-  });
-}
-
-/** Creates a repeatable flag whose value may also be a list with commas. */
-export function commaList<T>(flags: string, description: string, parse: Parse<T>): Option {
-  return repeatable(flags, description, parse).argParser((text, previous: readonly T[]) => [
-    ...previous,
-    ...text.split(',').map((item) => parse(item)),
-  ]);
-}
-
-/** Creates a flag that the user can repeat. The values are collected in a list. */
-export function repeatable<T>(flags: string, description: string, parse: Parse<T>): Option {
-  return new Option(flags, `${description} (repeatable)`).argParser(collect(parse)).default([]);
 }
 
 /**

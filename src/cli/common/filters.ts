@@ -1,5 +1,6 @@
-import { InvalidArgumentError, type Option } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import { SuggestingOption } from './flag-words.ts';
+import type { Flag } from './flags.ts';
 import { collect, type Pair, type Parse, pair } from './values.ts';
 
 /**
@@ -13,7 +14,10 @@ export type Filters = Readonly<Record<string, readonly string[]>>;
  *
  * @param keys - Filter keys that the command's API request supports.
  */
-export function filterOption(keys: readonly string[], flags = '-f, --filter <key=value>'): Option {
+export function filterOption(
+  keys: readonly string[],
+  flags = '-f, --filter <key=value>',
+): Flag<'filter', readonly Pair[]> {
   const description = `Filter by ${keys.slice(0, -1).join(', ')} or ${keys.at(-1)} (repeatable)`;
   const starts = keys.map((key) => `${key}=`);
   return new SuggestingOption(flags, description, starts)

@@ -6,6 +6,7 @@ import { replaceFile } from '../../io/replace-file.ts';
 import type { FailedTaskList } from '../common/api-types.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { duration, integer, nonEmpty } from '../common/values.ts';
 import { age, listFormat, printRecords, shortId } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
@@ -17,22 +18,25 @@ const SNAPLEN_MAX = 262_144;
 /** Maximum value of `--since`. */
 const SINCE_MS_MAX = 600_000;
 
-interface CaptureOptions {
-  readonly peer?: string;
-  readonly task?: string;
-  readonly service?: string;
-  readonly node?: string;
-  readonly snaplen?: number;
-  readonly count?: number;
-  /** Duration of the packet capture in nanoseconds. */
-  readonly duration?: number;
-  /** Age of the oldest recorded packet in nanoseconds. */
-  readonly since?: number;
-  readonly failed?: string;
-  readonly listFailed?: true;
-  readonly output?: string;
-  readonly format?: string;
-}
+const CAPTURE_FLAGS = [
+  flag('--peer <node|address>', 'Capture only frames to or from this node', nonEmpty),
+  flag('--task <task>', 'Capture only frames that this task sends or receives', nonEmpty),
+  flag(
+    '-s, --snaplen <bytes>',
+    'Capture at most this many bytes of each frame',
+    integer(SNAPLEN_MIN, SNAPLEN_MAX),
+  ),
+  flag('-c, --count <n>', 'Stop after this many frames', integer(1)),
+  flag('--duration <time>', 'Stop after this time, such as 30s', duration),
+  flag('--since <time>', 'Fetch the recorded headers of all nodes, such as 60s', duration),
+  flag('--service <service>', 'With --since: only packets of this service', nonEmpty),
+  flag('--node <node>', 'With --since: only packets that this node has recorded', nonEmpty),
+  flag('--failed <task>', 'Fetch the headers that are kept for a failed task', nonEmpty),
+  flag('--list-failed', 'List the failed tasks whose headers are kept'),
+  flag('-w, --output <file>', 'Write to this file instead of standard output', nonEmpty),
+  listFormat(),
+];
+type CaptureOptions = Parsed<typeof CAPTURE_FLAGS>;
 
 /** Options that each way of using the command accepts. All but `live` are options themselves. */
 const MODES: Readonly<Record<string, readonly string[]>> = {
@@ -53,22 +57,7 @@ Examples:
 export function fillCapture(command: WeftCommand, cli: Cli): void {
   command
     .argument('[network]', 'Network name or ID; optional with --since')
-    .option('--peer <node|address>', 'Capture only frames to or from this node', nonEmpty)
-    .option('--task <task>', 'Capture only frames that this task sends or receives', nonEmpty)
-    .option(
-      '-s, --snaplen <bytes>',
-      'Capture at most this many bytes of each frame',
-      integer(SNAPLEN_MIN, SNAPLEN_MAX),
-    )
-    .option('-c, --count <n>', 'Stop after this many frames', integer(1))
-    .option('--duration <time>', 'Stop after this time, such as 30s', duration)
-    .option('--since <time>', 'Fetch the recorded headers of all nodes, such as 60s', duration)
-    .option('--service <service>', 'With --since: only packets of this service', nonEmpty)
-    .option('--node <node>', 'With --since: only packets that this node has recorded', nonEmpty)
-    .option('--failed <task>', 'Fetch the headers that are kept for a failed task', nonEmpty)
-    .option('--list-failed', 'List the failed tasks whose headers are kept')
-    .option('-w, --output <file>', 'Write to this file instead of standard output', nonEmpty)
-    .addOption(listFormat())
+    .addFlags(CAPTURE_FLAGS)
     .addHelpText('after', HELP)
     .action(async (network: string | undefined, options: CaptureOptions) => {
       checkOptions({ ...options, network });

@@ -5,6 +5,7 @@ import { HttpError } from '../../io/http-client.ts';
 import type { DoctorFinding, DoctorReport } from '../../protocol/doctor-report.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
 import { formatOption, SHORT_FORMAT } from '../output/format-flag.ts';
 import { printObjects } from '../output/output.ts';
@@ -14,20 +15,18 @@ const EXIT_CODES = { fault: 2, warning: 3 } as const;
 /** Maximum number of names in a line of the summary. */
 const NAMES_MAX = 5;
 
-interface DoctorOptions {
-  readonly node?: string;
-  readonly allPairs?: boolean;
-  readonly manager?: string;
-  readonly format?: string;
-}
+const DOCTOR_FLAGS = [
+  flag('--node <node>', 'Test only this node and its paths to all other nodes', nonEmpty),
+  flag('--all-pairs', 'Test every pair of nodes, even in a cluster of more than 33 nodes'),
+  flag('--manager <host:port>', 'Before a join, test the connection to this manager', nonEmpty),
+  formatOption(['json'], 'json', SHORT_FORMAT),
+];
+type DoctorOptions = Parsed<typeof DOCTOR_FLAGS>;
 
 /** Defines `weft doctor`. */
 export function fillDoctor(command: WeftCommand, cli: Cli): void {
   command
-    .option('--node <node>', 'Test only this node and its paths to all other nodes', nonEmpty)
-    .option('--all-pairs', 'Test every pair of nodes, even in a cluster of more than 33 nodes')
-    .option('--manager <host:port>', 'Before a join, test the connection to this manager', nonEmpty)
-    .addOption(formatOption(['json'], 'json', SHORT_FORMAT))
+    .addFlags(DOCTOR_FLAGS)
     .addHelpText('after', '\nExit code: 0 no finding, 2 a fault, 3 only warnings, 1 error')
     .action((options: DoctorOptions) => runDoctor(cli, options));
 }

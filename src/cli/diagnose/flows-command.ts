@@ -3,6 +3,7 @@ import { shortDuration } from '../../core/durations.ts';
 import type { EjectedBackend } from '../../core/ejection.ts';
 import type { Flow, FlowTraffic } from '../common/api-types.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { integer, nonEmpty } from '../common/values.ts';
 import { describeEjection } from '../output/ejection-text.ts';
 import { binarySize } from '../output/go-values.ts';
@@ -30,24 +31,20 @@ Examples:
   weft flows --from web --to db --since 10m --format json
 `;
 
-interface FlowsOptions extends RecordFlags {
-  readonly network?: string;
-  readonly task?: string;
-  readonly service?: string;
-  readonly limit: number;
-  readonly format?: string;
-  readonly json?: boolean;
-}
+const FLOWS_FLAGS = [
+  flag('--network <network>', 'Show only flows on this network', nonEmpty),
+  flag('--task <task>', 'Show only flows from or to this task', nonEmpty),
+  flag('--service <service>', 'Show only flows to this service', nonEmpty),
+  flag('-n, --limit <n>', 'Maximum number of flows to show', integer(1), LIMIT_DEFAULT),
+  listFormat(),
+  flag('--json', 'Same as --format json'),
+];
+type FlowsOptions = Parsed<typeof FLOWS_FLAGS> & RecordFlags;
 
 /** Defines `weft flows`. */
 export function fillFlows(command: WeftCommand, cli: Cli): void {
   command
-    .option('--network <network>', 'Show only flows on this network', nonEmpty)
-    .option('--task <task>', 'Show only flows from or to this task', nonEmpty)
-    .option('--service <service>', 'Show only flows to this service', nonEmpty)
-    .option('-n, --limit <n>', 'Maximum number of flows to show', integer(1), LIMIT_DEFAULT)
-    .addOption(listFormat())
-    .option('--json', 'Same as --format json')
+    .addFlags(FLOWS_FLAGS)
     .addHelpText('after', HELP)
     .action(({ json, ...given }: FlowsOptions) => {
       const options = json === true ? { ...given, format: 'json' } : given;

@@ -10,6 +10,7 @@ import {
 } from '../../core/trace-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { duration, nonEmpty, PORT_MAX } from '../common/values.ts';
 import { listFormat, printRecords } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
@@ -20,13 +21,13 @@ const NOT_ANSWERED = 2;
 const DESTINATION =
   /^(?:\[(?<literal>[^\]]+)\]|(?<name>[^:/]+))(?::(?<port>\d{1,5})(?:\/(?<protocol>tcp|udp))?|:ping)?$/;
 
-interface TraceOptions {
-  readonly network?: string;
-  readonly ipv6?: boolean;
-  /** Timeout of the reply in milliseconds. */
-  readonly timeout?: number;
-  readonly format?: string;
-}
+const TRACE_FLAGS = [
+  flag('--network <network>', 'Network to use (default: the first that both share)', nonEmpty),
+  flag('-6, --ipv6', 'Use IPv6'),
+  flag('--timeout <duration>', 'Time to wait for the reply (default: 2s)', replyTimeoutMs),
+  listFormat(),
+];
+type TraceOptions = Parsed<typeof TRACE_FLAGS>;
 
 /** Defines `weft trace`. */
 export function fillTrace(command: WeftCommand, cli: Cli): void {
@@ -37,10 +38,7 @@ export function fillTrace(command: WeftCommand, cli: Cli): void {
       nonEmpty,
     )
     .argument('<destination>', 'Service, task or address, as db:5432, db:53/udp, or db for a ping')
-    .option('--network <network>', 'Network to use (default: the first that both share)', nonEmpty)
-    .option('-6, --ipv6', 'Use IPv6')
-    .option('--timeout <duration>', 'Time to wait for the reply (default: 2s)', replyTimeoutMs)
-    .addOption(listFormat())
+    .addFlags(TRACE_FLAGS)
     .addHelpText('after', '\nExit code: 0 answered, 2 any other outcome, 1 error')
     .action(async (source: string, destination: string, options: TraceOptions) => {
       const { network, ipv6, timeout: timeoutMs, format } = options;

@@ -2,8 +2,9 @@ import { Option } from 'commander';
 import type { AgentOptions } from '../../agent-options.ts';
 import { CONFIG_PATH_DEFAULT, RUN_DIRECTORY_DEFAULT } from '../common/agent-paths.ts';
 import { refused } from '../common/cli-error.ts';
-import { type Cli, commaList, repeatable, WeftCommand } from '../common/command.ts';
+import { type Cli, WeftCommand } from '../common/command.ts';
 import { SuggestingOption } from '../common/flag-words.ts';
+import { commaList, repeatable } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { managerAddress, nonEmpty, pair, subnet } from '../common/values.ts';
 

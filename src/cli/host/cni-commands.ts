@@ -13,42 +13,47 @@ import { pluginFiles } from '../../io/cni-install/plugin-files.ts';
 import { PLUGIN_NAME } from '../../io/cni-install/plugin-list.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { nonEmpty } from '../common/values.ts';
 
-interface Places {
-  readonly binDir: string;
-  readonly chain?: string;
-}
+const BIN_DIR = flag(
+  '--bin-dir <path>',
+  "Directory of the runtime's plugins",
+  nonEmpty,
+  '/opt/cni/bin',
+);
 
-interface InstallOptions extends Places {
-  readonly socket?: string;
-  readonly watch?: boolean;
-}
+const INSTALL_FLAGS = [
+  BIN_DIR,
+  flag(
+    '--chain <path>',
+    'Append weft-cni to the first network configuration in this directory, such as /etc/cni/net.d',
+    nonEmpty,
+  ),
+  flag('--socket <path>', "Agent's socket on the host, for the entry of --chain", nonEmpty),
+  flag('--watch', 'Keep running, and restore the entry of --chain whenever it is missing'),
+];
+type InstallOptions = Parsed<typeof INSTALL_FLAGS>;
 
-interface UninstallOptions extends Places {
-  readonly keepPlugin?: boolean;
-}
+const UNINSTALL_FLAGS = [
+  BIN_DIR,
+  flag('--chain <path>', 'Remove weft-cni from the configurations in this directory', nonEmpty),
+  flag('--keep-plugin', 'Remove only the entry of --chain'),
+];
+type UninstallOptions = Parsed<typeof UNINSTALL_FLAGS>;
 
 /** Defines `weft cni` and its subcommands. */
 export function fillCni(cni: WeftCommand, { terminal }: Cli): void {
-  const define = (name: string, description: string) =>
-    cni
-      .command(name)
-      .description(description)
-      .option('--bin-dir <path>', "Directory of the runtime's plugins", nonEmpty, '/opt/cni/bin');
-  define('install', 'Install a copy of weft-cni that needs no Node on the host')
-    .option(
-      '--chain <path>',
-      'Append weft-cni to the first network configuration in this directory, such as /etc/cni/net.d',
-      nonEmpty,
-    )
-    .option('--socket <path>', "Agent's socket on the host, for the entry of --chain", nonEmpty)
-    .option('--watch', 'Keep running, and restore the entry of --chain whenever it is missing')
+  cni
+    .command('install')
+    .description('Install a copy of weft-cni that needs no Node on the host')
+    .addFlags(INSTALL_FLAGS)
     .action((options: InstallOptions) => install(terminal, options).catch(rethrow('install')));
-  define('uninstall', 'Remove the copy of weft-cni')
-    .option('--chain <path>', 'Remove weft-cni from the configurations in this directory', nonEmpty)
-    .option('--keep-plugin', 'Remove only the entry of --chain')
+  cni
+    .command('uninstall')
+    .description('Remove the copy of weft-cni')
+    .addFlags(UNINSTALL_FLAGS)
     .action((options: UninstallOptions) =>
       uninstall(terminal, options).catch(rethrow('uninstall')),
     );
@@ -106,10 +111,10 @@ async function uninstall(terminal: Terminal, options: UninstallOptions): Promise
 }
 
 /** Refuses flags that have no effect without `--chain`. */
-function requireChain({ chain }: Places, flags: Readonly<Record<string, unknown>>): void {
-  const flag = Object.keys(flags).find((name) => flags[name]);
-  if (chain === undefined && flag !== undefined) {
-    throw usageError(`Cannot use ${flag} alone: expected --chain as well`);
+function requireChain({ chain }: InstallOptions, flags: Readonly<Record<string, unknown>>): void {
+  const given = Object.keys(flags).find((name) => flags[name]);
+  if (chain === undefined && given !== undefined) {
+    throw usageError(`Cannot use ${given} alone: expected --chain as well`);
   }
 }
 

@@ -1,17 +1,22 @@
-import { Option } from 'commander';
 import type { NameAnswer, NamesReport } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { nonEmpty, parseHostAndPort } from '../common/values.ts';
 import { formatTable } from '../output/table.ts';
 
 const TYPES = ['A', 'AAAA', 'PTR', 'SRV', 'CNAME', 'NS', 'SOA', 'TXT'];
 
-interface DnsFlags {
-  readonly network?: string;
-  readonly type?: string;
-  readonly json?: boolean;
-}
+const DNS_FLAGS = [
+  flag(
+    '--network <network>',
+    "Query the DNS server of this network (default: the agent's DNS server for this host)",
+    nonEmpty,
+  ),
+  flag('--type <type>', `Record type: ${TYPES.join(', ')}`, recordType),
+  flag('--json', 'Print one JSON object per response'),
+];
+type DnsFlags = Parsed<typeof DNS_FLAGS>;
 
 /** Defines `weft dns`. */
 export function fillDns(command: WeftCommand, cli: Cli): void {
@@ -20,15 +25,7 @@ export function fillDns(command: WeftCommand, cli: Cli): void {
       '[query]',
       'Name to resolve, or IP address for a reverse lookup; omit it to show the DNS setup for this host',
     )
-    .option(
-      '--network <network>',
-      "Query the DNS server of this network (default: the agent's DNS server for this host)",
-      nonEmpty,
-    )
-    .addOption(
-      new Option('--type <type>', `Record type: ${TYPES.join(', ')}`).argParser(recordType),
-    )
-    .option('--json', 'Print one JSON object per response')
+    .addFlags(DNS_FLAGS)
     .action(async (query: string | undefined, flags: DnsFlags) => {
       if (query !== undefined) await showAnswers(cli, query, flags);
       else await showGuide(cli, flags);

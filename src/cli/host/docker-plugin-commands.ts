@@ -2,47 +2,37 @@ import { createPlugin, pluginConfig } from '../../io/docker/managed-plugin.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
 
-interface PluginOptions {
-  readonly dockerPluginSocket: string;
-}
+const SOCKET = flag(
+  '--docker-plugin-socket <path>',
+  "Path of the agent's plugin socket, as the Docker Engine sees it",
+  nonEmpty,
+  '/run/docker/plugins/weft.sock',
+);
 
-interface CreateOptions extends PluginOptions {
-  readonly engineSocket: string;
-  readonly name: string;
-}
+const CREATE_FLAGS = [
+  flag('--engine-socket <path>', 'Socket of the Docker Engine', nonEmpty, '/var/run/docker.sock'),
+  flag('--name <name>', 'Name of the driver in Docker', nonEmpty, 'weft'),
+  SOCKET,
+];
+type CreateOptions = Parsed<typeof CREATE_FLAGS>;
 
 /** Defines `weft docker-plugin` and its subcommands. */
 export function fillDockerPlugin(plugin: WeftCommand, cli: Cli): void {
-  addSocketOption(
-    plugin
-      .command('create')
-      .description("Create the plugin in this host's Docker Engine")
-      .option(
-        '--engine-socket <path>',
-        'Socket of the Docker Engine',
-        nonEmpty,
-        '/var/run/docker.sock',
-      )
-      .option('--name <name>', 'Name of the driver in Docker', nonEmpty, 'weft'),
-  ).action((options: CreateOptions) => create(cli, options));
-  addSocketOption(
-    plugin
-      .command('print')
-      .description("Print the plugin's config.json without creating the plugin"),
-  ).action(({ dockerPluginSocket }: PluginOptions) => {
-    cli.terminal.write(`${JSON.stringify(pluginConfig(dockerPluginSocket), null, 2)}\n`);
-  });
-}
-
-function addSocketOption(command: WeftCommand): WeftCommand {
-  return command.option(
-    '--docker-plugin-socket <path>',
-    "Path of the agent's plugin socket, as the Docker Engine sees it",
-    nonEmpty,
-    '/run/docker/plugins/weft.sock',
-  );
+  plugin
+    .command('create')
+    .description("Create the plugin in this host's Docker Engine")
+    .addFlags(CREATE_FLAGS)
+    .action((options: CreateOptions) => create(cli, options));
+  plugin
+    .command('print')
+    .description("Print the plugin's config.json without creating the plugin")
+    .addFlags(SOCKET)
+    .action(({ dockerPluginSocket }: Parsed<[typeof SOCKET]>) => {
+      cli.terminal.write(`${JSON.stringify(pluginConfig(dockerPluginSocket), null, 2)}\n`);
+    });
 }
 
 async function create(cli: Cli, options: CreateOptions): Promise<void> {

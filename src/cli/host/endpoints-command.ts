@@ -1,17 +1,22 @@
 import type { Endpoint, EndpointDigest } from '../common/api-types.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
 import { listFormat, printRecords, shortId } from '../output/output.ts';
 import { formatTable } from '../output/table.ts';
 
-interface EndpointsOptions {
-  readonly network?: string;
-  readonly service?: string;
-  readonly node?: string;
-  readonly digest?: boolean;
-  readonly format?: string;
-}
+const ENDPOINTS_FLAGS = [
+  flag('--network <network>', 'Show only endpoints on this network', nonEmpty),
+  flag('--service <service>', 'Show only endpoints of this service', nonEmpty),
+  flag('--node <node>', 'Show only endpoints on this node', nonEmpty),
+  flag(
+    '--digest',
+    'Show one digest per network; nodes that know the same endpoints show the same digests',
+  ),
+  listFormat(),
+];
+type EndpointsOptions = Parsed<typeof ENDPOINTS_FLAGS>;
 
 /** Text in the NETWORK column of `weft endpoints --digest` for the row that covers all networks. */
 const ALL = '(all)';
@@ -19,14 +24,7 @@ const ALL = '(all)';
 /** Defines `weft endpoints`. */
 export function fillEndpoints(command: WeftCommand, cli: Cli): void {
   command
-    .option('--network <network>', 'Show only endpoints on this network', nonEmpty)
-    .option('--service <service>', 'Show only endpoints of this service', nonEmpty)
-    .option('--node <node>', 'Show only endpoints on this node', nonEmpty)
-    .option(
-      '--digest',
-      'Show one digest per network; nodes that know the same endpoints show the same digests',
-    )
-    .addOption(listFormat())
+    .addFlags(ENDPOINTS_FLAGS)
     .action((options: EndpointsOptions) => showEndpoints(cli, options));
 }
 

@@ -1,4 +1,4 @@
-import { InvalidArgumentError, type Option } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import type { Labels } from '../../core/docker-api.ts';
 import { DOCKER_FUNCTIONS, type TemplateFunctions } from '../../core/go-template/functions.ts';
 import { TemplateError } from '../../core/go-template/syntax.ts';
@@ -7,6 +7,7 @@ import type { Json } from '../../core/store.ts';
 import { readApiDocument } from '../../io/api-document.ts';
 import { usageError } from '../common/cli-error.ts';
 import { SuggestingOption } from '../common/flag-words.ts';
+import type { Flag } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { formatTable } from './table.ts';
 
@@ -45,7 +46,7 @@ export function formatOption(
   words: readonly string[],
   description: string,
   flags = '--format <format>',
-): Option {
+): Flag<'format', string | undefined> {
   const expected = `expected ${words.join(', ')}, or a Go template such as '{{.ID}}'`;
   const help = `Output format: ${description}, or a Go template`;
   return new SuggestingOption(flags, help, words).argParser((text) => {

@@ -1,9 +1,9 @@
-import type { Command, Option } from 'commander';
 import type { Labels } from '../../core/docker-api.ts';
 import { humanDuration } from '../../core/durations.ts';
 import { sortedEntries } from '../../core/go-template/format.ts';
 import { usageError } from '../common/cli-error.ts';
 import { forEachTarget } from '../common/command.ts';
+import { type Flag, flag } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
 import type { Pair } from '../common/values.ts';
 import {
@@ -140,13 +140,10 @@ export async function printRecords<T>(
 /** Labels of the lines of `--format raw`, and the row fields that the lines show. */
 export type RawFields = Readonly<Record<string, string>>;
 
-/** Adds `--quiet` and `--format` to a command that prints a list. */
-export function addListOptions(command: Command, raw?: RawFields): Command {
-  return command.option('-q, --quiet', 'Only display IDs').addOption(listFormat(raw));
-}
+export const ONLY_IDS = flag('-q, --quiet', 'Only display IDs');
 
 /** Creates the `--format` flag of a command that prints a list. `raw` becomes a Go template. */
-export function listFormat(raw?: RawFields): Option {
+export function listFormat(raw?: RawFields): Flag<'format', string | undefined> {
   const description = 'table, json (one object per line)';
   if (raw === undefined) return formatOption(['table', 'json'], description);
   const option = formatOption(['table', 'json', 'raw'], `${description}, raw (one field per line)`);
@@ -155,17 +152,12 @@ export function listFormat(raw?: RawFields): Option {
   return option.argParser((text) => parseArg?.(text === 'raw' ? lines.join('') : text, ''));
 }
 
-/** Adds `--format` to an `inspect` command. */
-export function addInspectOptions(command: Command): Command {
-  return command.addOption(formatOption(['json'], 'json (one object per line)', SHORT_FORMAT));
-}
+export const INSPECT_FORMAT = formatOption(['json'], 'json (one object per line)', SHORT_FORMAT);
 
-/** Adds `--format` and `--pretty` to an `inspect` command. */
-export function addPrettyInspectOptions(command: Command): Command {
-  return command
-    .addOption(formatOption(['json', 'pretty'], 'json (one object per line), pretty', SHORT_FORMAT))
-    .option('--pretty', 'Print the information in a human-friendly format');
-}
+export const PRETTY_FLAGS = [
+  formatOption(['json', 'pretty'], 'json (one object per line), pretty', SHORT_FORMAT),
+  flag('--pretty', 'Print the information in a human-friendly format'),
+];
 
 /** Returns the fields of a row that `{{.Labels}}` and `{{.Label "name"}}` read. */
 export function labelFields(labels: Labels | undefined): Row {

@@ -1,4 +1,3 @@
-import type { Command } from 'commander';
 import { PREDEFINED_NETWORKS } from '../../core/engine-networks.ts';
 import { withGoType } from '../../core/go-template/go-types.ts';
 import { compareNames } from '../../core/natural-order.ts';
@@ -6,14 +5,15 @@ import { percentOf } from '../../core/phrases.ts';
 import { type Cli, forEachTarget, type WeftCommand, withFound } from '../common/command.ts';
 import type { Service, ServiceStatus, Task } from '../common/docker-types.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import {
-  addListOptions,
-  addPrettyInspectOptions,
   type Column,
-  type FilteredListOptions,
   type InspectOptions,
   inspectEach,
   type ListOptions,
+  listFormat,
+  ONLY_IDS,
+  PRETTY_FLAGS,
   printList,
   type RawFields,
   type Row,
@@ -28,10 +28,10 @@ import { addCreateCommand } from './service-create.ts';
 import { addLogsCommand } from './service-logs.ts';
 import { addUpdateCommands } from './service-update.ts';
 import {
-  addTaskListOptions,
   imageOf,
   printTasks,
   readTasks,
+  TASK_LIST_FLAGS,
   type TaskListOptions,
 } from './task-table.ts';
 
@@ -56,22 +56,26 @@ export const SERVICE_RAW_FIELDS: RawFields = {
 /** Filter keys of `service ls` and `stack services`. */
 export const SERVICE_FILTERS: readonly string[] = ['id', 'label', 'mode', 'name'];
 
-interface ServiceListOptions extends FilteredListOptions {
-  readonly trunc: boolean;
-}
+const LIST_FLAGS = [
+  ONLY_IDS,
+  listFormat(SERVICE_RAW_FIELDS),
+  filterOption(SERVICE_FILTERS),
+  flag('--no-trunc', 'Do not truncate IDs and image digests'),
+];
+type ServiceListOptions = Parsed<typeof LIST_FLAGS>;
 
 /** Defines `weft service` and its subcommands. */
 export function fillService(service: WeftCommand, cli: Cli): void {
   addCreateCommand(service, cli);
   addListCommands(service, cli);
-  addPrettyInspectOptions(
-    service
-      .command('inspect')
-      .description('Display detailed information on one or more services')
-      .argument('<service...>', 'Name or ID'),
-  ).action((references: string[], options: InspectOptions) =>
-    inspectServices(cli, references, options),
-  );
+  service
+    .command('inspect')
+    .description('Display detailed information on one or more services')
+    .argument('<service...>', 'Name or ID')
+    .addFlags(PRETTY_FLAGS)
+    .action((references: string[], options: InspectOptions) =>
+      inspectServices(cli, references, options),
+    );
   addUpdateCommands(service, cli);
   addLogsCommand(service, cli);
   service
@@ -87,20 +91,21 @@ export function fillService(service: WeftCommand, cli: Cli): void {
     );
 }
 
-function addListCommands(service: Command, cli: Cli): void {
-  addListOptions(
-    service.command('ls').alias('list').description('List services'),
-    SERVICE_RAW_FIELDS,
-  )
-    .addOption(filterOption(SERVICE_FILTERS))
-    .option('--no-trunc', 'Do not truncate IDs and image digests')
+function addListCommands(service: WeftCommand, cli: Cli): void {
+  service
+    .command('ls')
+    .alias('list')
+    .description('List services')
+    .addFlags(LIST_FLAGS)
     .action((options: ServiceListOptions) => listServices(cli, options));
-  addTaskListOptions(
-    service
-      .command('ps')
-      .description('List the tasks of one or more services')
-      .argument('<service...>', 'Name or ID'),
-  ).action((references: string[], options: TaskListOptions) => listTasks(cli, references, options));
+  service
+    .command('ps')
+    .description('List the tasks of one or more services')
+    .argument('<service...>', 'Name or ID')
+    .addFlags(TASK_LIST_FLAGS)
+    .action((references: string[], options: TaskListOptions) =>
+      listTasks(cli, references, options),
+    );
 }
 
 async function inspectServices(

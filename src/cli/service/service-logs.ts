@@ -1,50 +1,38 @@
-import type { Command } from 'commander';
 import { escapeControls } from '../../core/control-characters.ts';
 import { type AgentClient, isNotFound } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
-import type { Cli } from '../common/command.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
 import type { Task } from '../common/docker-types.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { pastTime, toEpochMs } from '../common/past-time.ts';
 import { integer } from '../common/values.ts';
 import { shortId } from '../output/output.ts';
 import { type Names, readNames, taskName } from './task-table.ts';
 
-interface LogsOptions {
-  readonly follow?: boolean;
-  readonly tail: string;
-  readonly since?: string;
-  readonly timestamps?: boolean;
-  readonly taskIds: boolean;
-  readonly resolve: boolean;
-  readonly trunc: boolean;
-  readonly details?: boolean;
-  readonly raw?: boolean;
-}
+const LOGS_FLAGS = [
+  flag('-f, --follow', 'Follow the log output'),
+  flag('-n, --tail <n>', "Number of lines to show from the end of each task's log", tail, 'all'),
+  flag(
+    '--since <time>',
+    'Show logs since a timestamp (such as 2026-01-31T12:00:00Z) or a relative time (such as 10m)',
+    pastTime,
+  ),
+  flag('--details', 'Show the attributes of each line, such as labels from the log driver'),
+  flag('-t, --timestamps', 'Show timestamps'),
+  flag('--no-task-ids', 'Do not include task IDs in the output'),
+  flag('--no-resolve', 'Do not map IDs to names'),
+  flag('--no-trunc', 'Do not truncate IDs'),
+  flag('--raw', 'Do not prefix lines with the task and node'),
+];
+type LogsOptions = Parsed<typeof LOGS_FLAGS>;
 
 /** Defines `weft service logs`. */
-export function addLogsCommand(service: Command, cli: Cli): void {
+export function addLogsCommand(service: WeftCommand, cli: Cli): void {
   service
     .command('logs')
     .description('Fetch the logs of a service or task')
     .argument('<service|task>', 'Name or ID')
-    .option('-f, --follow', 'Follow the log output')
-    .option(
-      '-n, --tail <n>',
-      "Number of lines to show from the end of each task's log",
-      tail,
-      'all',
-    )
-    .option(
-      '--since <time>',
-      'Show logs since a timestamp (such as 2026-01-31T12:00:00Z) or a relative time (such as 10m)',
-      pastTime,
-    )
-    .option('--details', 'Show the attributes of each line, such as labels from the log driver')
-    .option('-t, --timestamps', 'Show timestamps')
-    .option('--no-task-ids', 'Do not include task IDs in the output')
-    .option('--no-resolve', 'Do not map IDs to names')
-    .option('--no-trunc', 'Do not truncate IDs')
-    .option('--raw', 'Do not prefix lines with the task and node')
+    .addFlags(LOGS_FLAGS)
     .action((reference: string, options: LogsOptions) => showLogs(cli, reference, options));
 }
 

@@ -1,52 +1,44 @@
 import type { Command } from 'commander';
 import { NO_POLICY } from '../../core/options/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
-import { type Cli, forEachTarget, repeatable } from '../common/command.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
+import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { integer, nonEmpty } from '../common/values.ts';
 import { changeSpec } from '../common/version-conflicts.ts';
-import { type FileFlag, fileFlag, withFiles } from '../spec/file-flags.ts';
-import { addHostChangeFlags, type HostFlags, withHostOptions } from '../spec/host-flags.ts';
-import {
-  addImageFlags,
-  type ImageFlags,
-  ImageResolver,
-  toImageOptions,
-} from '../spec/image-resolver.ts';
-import { type NetworkFlag, networkFlag, withNetworks } from '../spec/network-flags.ts';
-import { addRuleChangeFlags, type RuleFlags, withRules } from '../spec/rule-flags.ts';
-import { addChangeFlags, type ChangeFlags, changeServiceSpec } from '../spec/service-changes.ts';
+import { fileFlag, withFiles } from '../spec/file-flags.ts';
+import { HOST_CHANGE_FLAGS, withHostOptions } from '../spec/host-flags.ts';
+import { IMAGE_FLAGS, ImageResolver, toImageOptions } from '../spec/image-resolver.ts';
+import { networkFlag, withNetworks } from '../spec/network-flags.ts';
+import { RULE_CHANGE_FLAGS, withRules } from '../spec/rule-flags.ts';
+import { CHANGE_FLAGS, type ChangeFlags, changeServiceSpec } from '../spec/service-changes.ts';
 import { withReplicas } from '../spec/service-mode.ts';
 import { refuseRunningCanary } from './canary-progress.ts';
 import { refuseAutoscaled } from './scaling-display.ts';
 import { type WaitTarget, waitForService, waitForServices } from './service-progress.ts';
-import { addWaitFlags, type WaitFlags } from './wait-flags.ts';
+import { WAIT_FLAGS, type WaitFlags } from './wait-flags.ts';
 
-/** Parsed flags of `service update` that refer to networks, secrets and configs. */
-interface ReferenceFlags {
-  readonly networkAdd: readonly NetworkFlag[];
-  readonly networkRm: readonly string[];
-  readonly secretAdd: readonly FileFlag[];
-  readonly secretRm: readonly string[];
-  readonly configAdd: readonly FileFlag[];
-  readonly configRm: readonly string[];
-}
-
-interface UpdateOptions
-  extends ChangeFlags,
-    ReferenceFlags,
-    HostFlags,
-    ImageFlags,
-    RuleFlags,
-    WaitFlags {
-  readonly rollback?: boolean;
-  readonly continue?: boolean;
-}
+const UPDATE_FLAGS = [
+  repeatable('--network-add <network>', 'Attach the service to a network', networkFlag),
+  repeatable('--network-rm <network>', 'Detach the service from a network', nonEmpty),
+  repeatable('--secret-add <secret>', 'Add a secret to the tasks', fileFlag),
+  repeatable('--secret-rm <secret>', 'Remove a secret from the tasks', nonEmpty),
+  repeatable('--config-add <config>', 'Add a config to the tasks', fileFlag),
+  repeatable('--config-rm <config>', 'Remove a config from the tasks', nonEmpty),
+  flag('--rollback', 'Revert the service to its previous spec'),
+  flag('--continue', 'End the canary of an update, and replace the old tasks'),
+  ...CHANGE_FLAGS,
+  ...HOST_CHANGE_FLAGS,
+  ...RULE_CHANGE_FLAGS,
+  ...IMAGE_FLAGS,
+  ...WAIT_FLAGS,
+];
+type UpdateOptions = Parsed<typeof UPDATE_FLAGS> & ChangeFlags;
 
 /** Defines `weft service update`, `weft service scale` and `weft service rollback`. */
-export function addUpdateCommands(service: Command, cli: Cli): void {
+export function addUpdateCommands(service: WeftCommand, cli: Cli): void {
   addUpdateCommand(service, cli);
-  const scale = service
+  service
     .command('scale')
     .description('Scale one or more replicated services')
     .argument(
@@ -54,36 +46,22 @@ export function addUpdateCommands(service: Command, cli: Cli): void {
       'Service name or ID, and number of tasks, such as web=3',
       collectScales,
     )
+    .addFlags(WAIT_FLAGS)
     .action((scales: readonly Scale[], options: WaitFlags) => scaleServices(cli, scales, options));
-  addWaitFlags(scale);
-  const rollback = service
+  service
     .command('rollback')
     .description('Revert a service to its previous spec')
     .argument('<service>', 'Name or ID')
+    .addFlags(WAIT_FLAGS)
     .action((reference: string, options: WaitFlags) => rollBack(cli, reference, options));
-  addWaitFlags(rollback);
 }
 
-function addUpdateCommand(service: Command, cli: Cli): void {
+function addUpdateCommand(service: WeftCommand, cli: Cli): void {
   const update = service
     .command('update')
     .description('Update a service')
     .argument('<service>', 'Name or ID')
-    .addOption(
-      repeatable('--network-add <network>', 'Attach the service to a network', networkFlag),
-    )
-    .addOption(repeatable('--network-rm <network>', 'Detach the service from a network', nonEmpty))
-    .addOption(repeatable('--secret-add <secret>', 'Add a secret to the tasks', fileFlag))
-    .addOption(repeatable('--secret-rm <secret>', 'Remove a secret from the tasks', nonEmpty))
-    .addOption(repeatable('--config-add <config>', 'Add a config to the tasks', fileFlag))
-    .addOption(repeatable('--config-rm <config>', 'Remove a config from the tasks', nonEmpty))
-    .option('--rollback', 'Revert the service to its previous spec')
-    .option('--continue', 'End the canary of an update, and replace the old tasks');
-  addChangeFlags(update);
-  addHostChangeFlags(update);
-  addRuleChangeFlags(update);
-  addImageFlags(update);
-  addWaitFlags(update);
+    .addFlags(UPDATE_FLAGS);
   update.action(async (reference: string, options: UpdateOptions) => {
     if (options.rollback === true) {
       refuseOtherFlags(update, 'rollback');
@@ -116,14 +94,14 @@ async function updateService(cli: Cli, reference: string, options: UpdateOptions
   await waitForService(cli.client(), terminal, id, options);
 }
 
-function refuseOtherFlags(update: Command, flag: 'rollback' | 'continue'): void {
+function refuseOtherFlags(update: Command, name: 'rollback' | 'continue'): void {
   const other = update.options.find(
     (option) =>
-      ![flag, 'detach', 'quiet', 'waitTimeout'].includes(option.attributeName()) &&
+      ![name, 'detach', 'quiet', 'waitTimeout'].includes(option.attributeName()) &&
       update.getOptionValueSource(option.attributeName()) === 'cli',
   );
   if (other !== undefined) {
-    throw usageError(`Cannot use ${other.long} with --${flag}: expected one or the other`);
+    throw usageError(`Cannot use ${other.long} with --${name}: expected one or the other`);
   }
 }
 
@@ -187,7 +165,7 @@ async function changeService(
 async function withReferences(
   cli: Cli,
   spec: ServiceSpec,
-  flags: ReferenceFlags & HostFlags,
+  flags: UpdateOptions,
 ): Promise<ServiceSpec> {
   const client = cli.client();
   const template = await withNetworks(

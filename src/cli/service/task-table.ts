@@ -1,19 +1,19 @@
-import type { Command } from 'commander';
 import { compareNames } from '../../core/natural-order.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused } from '../common/cli-error.ts';
 import type { Cli } from '../common/command.ts';
 import type { Service, Task } from '../common/docker-types.ts';
 import { type Filters, filterOption } from '../common/filters.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { normalizeImage, withoutDigest } from '../common/image-reference.ts';
 import { describeEjection } from '../output/ejection-text.ts';
 import { isTable } from '../output/format-flag.ts';
 import {
-  addListOptions,
   age,
   type Column,
   capitalize,
-  type FilteredListOptions,
+  listFormat,
+  ONLY_IDS,
   printList,
   type Row,
   shortId,
@@ -46,20 +46,14 @@ const RAW_FIELDS = {
 
 const TASK_FILTERS = ['desired-state', 'id', 'label', 'name', 'node', 'service'];
 
-/** Flags of `service ps`, `node ps` and `stack ps`. */
-export interface TaskListOptions extends FilteredListOptions {
-  readonly trunc: boolean;
-  /** True to show the names of nodes and services, false to show their IDs (`--no-resolve`). */
-  readonly resolve: boolean;
-}
-
-/** Adds the flags of {@link TaskListOptions} to a command. */
-export function addTaskListOptions(command: Command): Command {
-  return addListOptions(command, RAW_FIELDS)
-    .addOption(filterOption(TASK_FILTERS))
-    .option('--no-resolve', 'Do not map IDs to names')
-    .option('--no-trunc', 'Do not truncate IDs and image digests');
-}
+export const TASK_LIST_FLAGS = [
+  ONLY_IDS,
+  listFormat(RAW_FIELDS),
+  filterOption(TASK_FILTERS),
+  flag('--no-resolve', 'Do not map IDs to names'),
+  flag('--no-trunc', 'Do not truncate IDs and image digests'),
+];
+export type TaskListOptions = Parsed<typeof TASK_LIST_FLAGS>;
 
 /** Lists the tasks that match `filters`. The filter `node=self` selects the agent's node. */
 export async function readTasks(client: AgentClient, filters: Filters): Promise<Task[]> {

@@ -1,36 +1,36 @@
 /** Flags for the floating addresses of a service, which the service's label stores. */
 
-import type { Command } from 'commander';
 import {
   ADDRESS_LABEL,
+  ADDRESS_OPTION,
   parseAddressSource,
   parseAddressSources,
 } from '../../core/options/floating-addresses.ts';
 import { refused } from '../common/cli-error.ts';
-import { commaList } from '../common/command.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
+import { commaList, type Parsed } from '../common/flags.ts';
 import { rangeChecked } from '../common/values.ts';
 
-/** Parsed flags for floating addresses. Each value is an address or the name of a pool. */
-export interface AddressFlags {
-  readonly address?: readonly string[];
-  readonly addressAdd?: readonly string[];
-  readonly addressRm?: readonly string[];
-}
+export const ADDRESS_FLAG = commaList(ADDRESS_OPTION.flag, ADDRESS_OPTION.help, addressSource);
+
+export const ADDRESS_CHANGE_FLAGS = [
+  ADDRESS_FLAG,
+  commaList(
+    '--address-add <pool|address>',
+    'Add a floating address, or one from a pool',
+    addressSource,
+  ),
+  commaList(
+    '--address-rm <pool|address>',
+    'Remove a floating address, or the one from a pool',
+    addressSource,
+  ),
+];
+type AddressFlags = Partial<Parsed<typeof ADDRESS_CHANGE_FLAGS>>;
 
 /** Parses an address or the name of a pool. */
 export function addressSource(text: string): string {
   return rangeChecked(() => parseAddressSource(text), 'whole');
-}
-
-/** Adds the flags for floating addresses. */
-export function addAddressFlags(command: Command, kind: 'create' | 'update'): void {
-  const add = (flag: string, description: string) =>
-    command.addOption(commaList(`${flag} <pool|address>`, description, addressSource));
-  add('--address', 'Publish the ports only at this floating address, or at one from this pool');
-  if (kind === 'create') return;
-  add('--address-add', 'Add a floating address, or one from a pool');
-  add('--address-rm', 'Remove a floating address, or the one from a pool');
 }
 
 /**

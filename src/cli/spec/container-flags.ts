@@ -1,61 +1,35 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { InvalidArgumentError, Option } from 'commander';
 import { usageError } from '../common/cli-error.ts';
-import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec, TaskSpec } from '../common/docker-types.ts';
-import { duration, label, nonEmpty, type Pair } from '../common/values.ts';
+import { type Flag, flag, type Parsed, repeatable } from '../common/flags.ts';
+import { duration, label, nonEmpty } from '../common/values.ts';
 import { splitWords } from '../common/words.ts';
 
-/** Parsed container flags that `service create` and `service update` share. */
-export interface ContainerFlags {
-  readonly user?: string;
-  readonly workdir?: string;
-  readonly hostname?: string;
-  readonly entrypoint?: readonly string[];
-  readonly stopSignal?: string;
-  /** Time between the stop signal and SIGKILL, in nanoseconds. */
-  readonly stopGracePeriod?: number;
-  readonly init?: boolean;
-  readonly readOnly?: boolean;
-  readonly tty?: boolean;
-  readonly oomScoreAdj?: number;
-  readonly capAdd?: readonly string[];
-  readonly capDrop?: readonly string[];
-  readonly logDriver?: string;
-  readonly logOpt?: readonly Pair[];
-}
-
-/**
- * Adds the container flags that `service create` and `service update` share. An empty string
- * selects a setting's default.
- */
-export function addContainerFlags(command: Command): void {
-  command
-    .option('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])')
-    .option('-w, --workdir <directory>', 'Working directory of the tasks')
-    .option('--hostname <name>', 'Hostname of the tasks')
-    .option(
-      '--entrypoint <command line>',
-      'Overwrite the default ENTRYPOINT of the image',
-      splitWords,
-    )
-    .option('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)')
-    .option(
-      '--stop-grace-period <duration>',
-      'Time between the stop signal and SIGKILL (default: 10s)',
-      duration,
-    )
-    .option('--init', 'Run an init process that forwards signals and reaps processes')
-    .option('--read-only', "Mount the container's root filesystem as read only")
-    .option('-t, --tty', 'Allocate a pseudo-TTY')
-    .option('--oom-score-adj <n>', "Tune the container's OOM preferences (-1000 to 1000)", oomScore)
-    .addOption(repeatable('--cap-add <capability>', 'Add a Linux capability', nonEmpty))
-    .addOption(repeatable('--cap-drop <capability>', 'Drop a Linux capability', nonEmpty))
-    .option('--log-driver <driver>', 'Logging driver for the service')
-    .addOption(repeatable('--log-opt <name=value>', 'Logging driver option', label))
-    .addOption(windowsOnly('--isolation <mode>'))
-    .addOption(windowsOnly('--credential-spec <spec>'));
-}
+/** Flags of both `service create` and `service update`. An empty value selects the default. */
+export const CONTAINER_FLAGS = [
+  flag('-u, --user <user>', 'Username or UID (format: <name|uid>[:<group|gid>])'),
+  flag('-w, --workdir <directory>', 'Working directory of the tasks'),
+  flag('--hostname <name>', 'Hostname of the tasks'),
+  flag('--entrypoint <command line>', 'Overwrite the default ENTRYPOINT of the image', splitWords),
+  flag('--stop-signal <signal>', 'Signal to stop a task (default: SIGTERM)'),
+  flag(
+    '--stop-grace-period <duration>',
+    'Time between the stop signal and SIGKILL (default: 10s)',
+    duration,
+  ),
+  flag('--init', 'Run an init process that forwards signals and reaps processes'),
+  flag('--read-only', "Mount the container's root filesystem as read only"),
+  flag('-t, --tty', 'Allocate a pseudo-TTY'),
+  flag('--oom-score-adj <n>', "Tune the container's OOM preferences (-1000 to 1000)", oomScore),
+  repeatable('--cap-add <capability>', 'Add a Linux capability', nonEmpty),
+  repeatable('--cap-drop <capability>', 'Drop a Linux capability', nonEmpty),
+  flag('--log-driver <driver>', 'Logging driver for the service'),
+  repeatable('--log-opt <name=value>', 'Logging driver option', label),
+  windowsOnly('--isolation <mode>'),
+  windowsOnly('--credential-spec <spec>'),
+];
+export type ContainerFlags = Parsed<typeof CONTAINER_FLAGS>;
 
 function oomScore(text: string): number {
   const score = /^-?\d{1,4}$/.test(text) ? Number(text) : Number.NaN;
@@ -67,7 +41,7 @@ function oomScore(text: string): number {
  * Creates a hidden flag for a Windows-only Docker option. The flag accepts only `default` or an
  * empty value.
  */
-function windowsOnly(flags: string): Option {
+function windowsOnly(flags: string): Flag {
   return new Option(flags).hideHelp().argParser((text) => {
     if (text === '' || text === 'default') return text;
     throw new InvalidArgumentError(
@@ -81,7 +55,7 @@ function windowsOnly(flags: string): Option {
  * `--entrypoint`.
  */
 export function withContainerFlags(container: ContainerSpec, flags: ContainerFlags): ContainerSpec {
-  const { capAdd = [], capDrop = [] } = flags;
+  const { capAdd, capDrop } = flags;
   return {
     ...container,
     ...definedFields({
@@ -106,7 +80,7 @@ export function withContainerFlags(container: ContainerSpec, flags: ContainerFla
  * @throws {CliError} if `--log-opt` is given without `--log-driver`
  */
 export function withLogDriver(template: TaskSpec, flags: ContainerFlags): TaskSpec {
-  const { logDriver: name, logOpt: options = [] } = flags;
+  const { logDriver: name, logOpt: options } = flags;
   if (!name) {
     if (options.length === 0) return template;
     throw usageError('Cannot use --log-opt alone: expected --log-driver, too');

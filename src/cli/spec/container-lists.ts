@@ -1,10 +1,10 @@
 import { resolve } from 'node:path';
-import { type Command, InvalidArgumentError } from 'commander';
+import { InvalidArgumentError, type Option } from 'commander';
 import type { Mount, Ulimit } from '../../core/container-spec.ts';
 import { parseUlimit } from '../../core/options/host-config-values.ts';
-import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';
+import { type Flag, repeatable } from '../common/flags.ts';
 import { ipAddress, label, nonEmpty, type Pair, type Parse, pair } from '../common/values.ts';
 import { hostValue } from './host-flags.ts';
 import { mountFlag } from './mount-flag.ts';
@@ -115,28 +115,20 @@ const LIST_FLAGS: { readonly [Name in ListName]: ListFlag<Lists[Name]> } = {
   },
 };
 
-/** Adds the repeatable container flags, such as `--mount`, to `service create`. */
-export function addListFlags(create: Command): void {
-  for (const list of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
-    const { flag, value, parse } = list;
-    create.addOption(repeatable(`--${flag} <${value}>`, `Add a ${withExample(list)}`, parse));
-  }
-}
+const LISTS = Object.values<ListFlag<unknown>>(LIST_FLAGS);
 
-/**
- * Adds the flags that edit a container spec's lists, such as `--mount-add` and `--mount-rm`, to
- * `service update`.
- */
-export function addListChangeFlags(update: Command): void {
-  for (const list of Object.values<ListFlag<unknown>>(LIST_FLAGS)) {
-    const { flag, value, noun, parse, key } = list;
-    update
-      .addOption(
-        repeatable(`--${flag}-add <${value}>`, `Add or update a ${withExample(list)}`, parse),
-      )
-      .addOption(repeatable(`--${flag}-rm <${key}>`, `Remove a ${noun}`, nonEmpty));
-  }
-}
+export const CONTAINER_LIST_FLAGS: readonly Flag[] = LISTS.map(
+  (list): Option =>
+    repeatable(`--${list.flag} <${list.value}>`, `Add a ${withExample(list)}`, list.parse),
+);
+
+export const CONTAINER_LIST_CHANGE_FLAGS: readonly Flag[] = LISTS.flatMap((list): Option[] => {
+  const { flag: name, value, noun, parse, key } = list;
+  return [
+    repeatable(`--${name}-add <${value}>`, `Add or update a ${withExample(list)}`, parse),
+    repeatable(`--${name}-rm <${key}>`, `Remove a ${noun}`, nonEmpty),
+  ];
+});
 
 function withExample({ noun, example }: ListFlag<unknown>): string {
   return example === undefined ? noun : `${noun}, such as ${example}`;

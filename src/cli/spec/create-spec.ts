@@ -1,45 +1,17 @@
 import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
-import type { Pair } from '../common/values.ts';
-import { type AddressFlags, withAddresses } from './address-flags.ts';
-import { type ContainerFlags, withContainerFlags, withLogDriver } from './container-flags.ts';
-import { type ContainerListFlags, withContainerLists } from './container-lists.ts';
+import { withAddresses } from './address-flags.ts';
+import { withContainerFlags, withLogDriver } from './container-flags.ts';
+import { withContainerLists } from './container-lists.ts';
+import type { CreateFlags } from './create-flags.ts';
 import { changeEnvironment } from './environment-flags.ts';
-import { type HealthFlags, withHealth } from './health-flags.ts';
-import { type PolicyFlags, withPolicies } from './policy-flags.ts';
-import { joinPorts, type PortFlag, restrictionLabel, withoutRestriction } from './publish-flags.ts';
-import { type ResourceFlags, withResources } from './resource-flags.ts';
-import { type RestartFlags, type RolloutFlags, withRestart, withRollout } from './rollout-flags.ts';
-import { type ModeFlags, toMode } from './service-mode.ts';
-
-/** Parsed flags of `service create`. Durations are in nanoseconds. */
-export interface CreateFlags
-  extends ModeFlags,
-    AddressFlags,
-    PolicyFlags,
-    ResourceFlags,
-    ContainerFlags,
-    ContainerListFlags,
-    HealthFlags,
-    RestartFlags,
-    RolloutFlags {
-  readonly name?: string;
-  /**
-   * Published ports, with one inner list per `--publish` flag. A port range yields several ports.
-   */
-  readonly publish: readonly (readonly PortFlag[])[];
-  readonly env: readonly string[];
-  readonly label: readonly Pair[];
-  readonly constraint: readonly string[];
-  /**
-   * Node or engine labels from `--placement-pref`. The scheduler spreads the tasks over the values
-   * of these labels.
-   */
-  readonly placementPref: readonly string[];
-  readonly runtime?: 'process' | 'docker';
-  readonly endpointMode?: 'vip' | 'dnsrr';
-}
+import { withHealth } from './health-flags.ts';
+import { withPolicies } from './policy-flags.ts';
+import { joinPorts, restrictionLabel, withoutRestriction } from './publish-flags.ts';
+import { withResources } from './resource-flags.ts';
+import { withRestart, withRollout } from './rollout-flags.ts';
+import { toMode } from './service-mode.ts';
 
 /** Inputs other than flags that the CLI needs to build a service spec. */
 export interface SpecContext {

@@ -1,55 +1,39 @@
-import type { Command } from 'commander';
 import type { HealthConfig } from '../../core/container-spec.ts';
 import { usageError } from '../common/cli-error.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { duration, integer } from '../common/values.ts';
 
-/** Parsed health check flags. Durations are in nanoseconds. */
-export interface HealthFlags {
-  readonly healthCmd?: string;
-  readonly healthInterval?: number;
-  readonly healthTimeout?: number;
-  readonly healthRetries?: number;
-  readonly healthStartPeriod?: number;
-  readonly healthStartInterval?: number;
-  /**
-   * False if `--no-healthcheck` is set. The flag parser (commander) drops the `no-` prefix from the
-   * field name.
-   */
-  readonly healthcheck?: boolean;
-}
-
-/** Adds the health check flags to a command. */
-export function addHealthFlags(command: Command): void {
-  command
-    .option(
-      '--health-cmd <command line>',
-      "Command to run to check health; '' uses the image's command",
-    )
-    .option('--health-interval <duration>', 'Time between health checks (default: 30s)', duration)
-    .option(
-      '--health-timeout <duration>',
-      'Maximum time to allow one check to run (default: 30s)',
-      duration,
-    )
-    .option(
-      '--health-retries <n>',
-      'Consecutive failures after which a task is unhealthy (default: 3)',
-      integer(0),
-    )
-    .option(
-      '--health-start-period <duration>',
-      'Start period during which failed checks do not count (default: 0s)',
-      duration,
-    )
-    .option(
-      '--health-start-interval <duration>',
-      'Time between health checks during the start period (default: 5s)',
-      duration,
-    )
-    .option('--no-healthcheck', 'Disable any container-specified HEALTHCHECK');
-}
+export const HEALTH_FLAGS = [
+  flag(
+    '--health-cmd <command line>',
+    "Command to run to check health; '' uses the image's command",
+  ),
+  flag('--health-interval <duration>', 'Time between health checks (default: 30s)', duration),
+  flag(
+    '--health-timeout <duration>',
+    'Maximum time to allow one check to run (default: 30s)',
+    duration,
+  ),
+  flag(
+    '--health-retries <n>',
+    'Consecutive failures after which a task is unhealthy (default: 3)',
+    integer(0),
+  ),
+  flag(
+    '--health-start-period <duration>',
+    'Start period during which failed checks do not count (default: 0s)',
+    duration,
+  ),
+  flag(
+    '--health-start-interval <duration>',
+    'Time between health checks during the start period (default: 5s)',
+    duration,
+  ),
+  flag('--no-healthcheck', 'Disable any container-specified HEALTHCHECK'),
+];
+export type HealthFlags = Parsed<typeof HEALTH_FLAGS>;
 
 /**
  * Returns a container spec with the health check flags applied.

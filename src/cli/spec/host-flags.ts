@@ -1,4 +1,4 @@
-import { type Command, InvalidArgumentError } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
 import {
   formatHostConfig,
@@ -8,7 +8,6 @@ import {
 } from '../../core/options/host-config-labels.ts';
 import {
   type Device,
-  type GpuRequest,
   HostConfigError,
   parseDevice,
   parseGpus,
@@ -18,58 +17,46 @@ import {
   seccompOption,
 } from '../../core/options/host-config-values.ts';
 import { refused } from '../common/cli-error.ts';
-import { type Cli, repeatable } from '../common/command.ts';
+import type { Cli } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec } from '../common/docker-types.ts';
+import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { readInputFile } from '../common/input-file.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { bytes, nonEmpty, type Parse } from '../common/values.ts';
 
-/** Parsed flags for the host options of containers, which a service stores as container labels. */
-export interface HostFlags {
-  readonly privileged?: boolean;
-  readonly shmSize?: number;
-  /** Requests of each `--gpus` flag. The value `none` has no request. */
-  readonly gpus: readonly (readonly GpuRequest[])[];
-  readonly device?: readonly Device[];
-  readonly deviceAdd?: readonly Device[];
-  readonly deviceRm?: readonly Device[];
-  readonly securityOpt?: readonly string[];
-  readonly securityOptAdd?: readonly string[];
-  readonly securityOptRm?: readonly string[];
-}
-
 /** Maximum size of a seccomp profile. Docker's default profile has 14 kB. */
 const PROFILE_BYTES_MAX = 1024 * 1024;
 
-/** Adds the flags for host options to `service create`. */
-export function addHostFlags(create: Command): void {
-  addCommonFlags(create);
-  create
-    .addOption(repeatable('--device <device>', 'Add a host device, such as /dev/fuse', device))
-    .addOption(repeatable('--security-opt <option>', 'Set a security option', securityOption));
-}
+const device = hostValue(parseDevice);
+const gpuRequests = hostValue((text) => (text === 'none' ? [] : [parseGpus(text)]));
+const securityOption = hostValue((text) =>
+  seccompFileOf(text) === undefined ? parseSecurityOption(text) : text,
+);
 
-/** Adds the flags for host options to `service update`. */
-export function addHostChangeFlags(update: Command): void {
-  addCommonFlags(update);
-  update
-    .addOption(repeatable('--device-add <device>', 'Add or update a host device', device))
-    .addOption(repeatable('--device-rm <device>', 'Remove a host device by its path', device))
-    .addOption(
-      repeatable('--security-opt-add <option>', 'Add or update a security option', securityOption),
-    )
-    .addOption(
-      repeatable('--security-opt-rm <name[=value]>', 'Remove a security option', nonEmpty),
-    );
-}
+const { privileged, shmSizeBytes, gpus, devices: deviceList, securityOpt: security } = HOST_OPTIONS;
+const SHARED_FLAGS = [
+  flag(privileged.flag, privileged.help),
+  flag(shmSizeBytes.flag, shmSizeBytes.help, bytes),
+  repeatable(gpus.flag, gpus.help, gpuRequests),
+];
 
-function addCommonFlags(command: Command): void {
-  command
-    .option('--privileged', 'Give the containers all capabilities and all devices of the host')
-    .option('--shm-size <bytes>', "Size of /dev/shm, such as 1g (0 for the engine's size)", bytes)
-    .addOption(repeatable('--gpus <request>', 'GPUs of a task: all, 2, device=0 or none', gpus));
-}
+export const HOST_FLAGS = [
+  ...SHARED_FLAGS,
+  repeatable(deviceList.flag, deviceList.help, device),
+  repeatable(security.flag, security.help, securityOption),
+];
+
+export const HOST_CHANGE_FLAGS = [
+  ...SHARED_FLAGS,
+  repeatable('--device-add <device>', 'Add or update a host device', device),
+  repeatable('--device-rm <device>', 'Remove a host device by its path', device),
+  repeatable('--security-opt-add <option>', 'Add or update a security option', securityOption),
+  repeatable('--security-opt-rm <name[=value]>', 'Remove a security option', nonEmpty),
+];
+
+type HostFlags = Parsed<typeof SHARED_FLAGS> &
+  Partial<Parsed<typeof HOST_FLAGS | typeof HOST_CHANGE_FLAGS>>;
 
 /** Converts a parser of host options to a parser of flags. */
 export function hostValue<T>(parse: Parse<T>): Parse<T> {
@@ -82,12 +69,6 @@ export function hostValue<T>(parse: Parse<T>): Parse<T> {
     }
   };
 }
-
-const device = hostValue(parseDevice);
-const gpus = hostValue((text) => (text === 'none' ? [] : [parseGpus(text)]));
-const securityOption = hostValue((text) =>
-  seccompFileOf(text) === undefined ? parseSecurityOption(text) : text,
-);
 
 /**
  * Returns a container spec with the flags for host options applied. The labels of other host

@@ -1,9 +1,9 @@
-import type { Command } from 'commander';
 import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
 import { HttpError } from '../../io/http-client.ts';
 import { IMAGE_LABEL } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import type { DistributionInspect, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import { flag, type Parsed } from '../common/flags.ts';
 import { isImageId, normalizeImage, registryOf, withoutDigest } from '../common/image-reference.ts';
 import type { Terminal } from '../common/terminal.ts';
 import { readRegistryAuth } from './registry-auth.ts';
@@ -29,22 +29,11 @@ export interface ImageOptions {
   readonly resolveImage?: ResolveMode | undefined;
 }
 
-/** Flags of the commands that set the image of one service. */
-export interface ImageFlags {
-  readonly withRegistryAuth?: boolean;
-  /** False with `--no-resolve-image`. */
-  readonly resolveImage?: boolean;
-}
-
-/** Adds `--with-registry-auth` and `--no-resolve-image` to a command. */
-export function addImageFlags(command: Command): void {
-  command
-    .option(
-      '--with-registry-auth',
-      'Send the registry credentials from "docker login" to the nodes',
-    )
-    .option('--no-resolve-image', "Do not ask the registry for the image's digest and platforms");
-}
+export const IMAGE_FLAGS = [
+  flag('--with-registry-auth', 'Send the registry credentials from "docker login" to the nodes'),
+  flag('--no-resolve-image', "Do not ask the registry for the image's digest and platforms"),
+];
+export type ImageFlags = Parsed<typeof IMAGE_FLAGS>;
 
 /** Converts the flags of {@link addImageFlags} to the options of an {@link ImageResolver}. */
 export function toImageOptions({ withRegistryAuth, resolveImage }: ImageFlags): ImageOptions {

@@ -1,6 +1,6 @@
 /** Flags for the policies of a service, which the service's labels store. */
 
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { InvalidArgumentError, Option } from 'commander';
 import {
   NO_POLICY,
   POLICIES,
@@ -11,7 +11,7 @@ import {
 } from '../../core/options/service-policies.ts';
 import { usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
-import { flagText, helpOf } from '../common/option-flags.ts';
+import { type Flag, flag, helpOf, labelText } from '../common/flags.ts';
 import { integer } from '../common/values.ts';
 
 /** Parsed flags for policies, as far as code names them. */
@@ -21,20 +21,19 @@ export interface PolicyFlags {
   readonly canary?: string;
 }
 
-/** Adds the flags for policies, except `--replicas`. */
-export function addPolicyFlags(command: Command, kind: 'create' | 'update'): void {
-  for (const row of POLICY_ROWS) {
-    if (row === POLICIES.replicas) continue;
-    const option = new Option(row.flag, row.help);
-    if (option.required) {
-      option.description = kind === 'create' ? helpOf(row) : `${row.help}; none resets`;
-      option.argParser((text, previous?: string) =>
-        checked(row, row === POLICIES.weights && previous ? `${previous},${text}` : text),
-      );
-    }
-    command.addOption(option);
-  }
-  command.option('--no-rebalance', "Move no tasks, whatever the cluster's setting is");
+/** Returns the flags for policies, except `--replicas`. */
+export function policyFlags(kind: 'create' | 'update'): Flag[] {
+  const flags = POLICY_ROWS.filter((row) => row !== POLICIES.replicas).map((row) => {
+    if (!row.flag.includes('<')) return flag(row.flag, row.help);
+    const help = kind === 'create' ? helpOf(row) : `${row.help}; none resets`;
+    return flag(row.flag, help, (text, previous: string | undefined) =>
+      checked(row, row === POLICIES.weights && previous ? `${previous},${text}` : text),
+    );
+  });
+  return [
+    ...flags,
+    new Option('--no-rebalance', "Move no tasks, whatever the cluster's setting is"),
+  ];
 }
 
 /** Parses the flag `--replicas`: a number, or a range for autoscaling. */
@@ -56,14 +55,14 @@ function checked(row: Policy, text: string): string {
 export function withPolicies(spec: ServiceSpec, flags: PolicyFlags): ServiceSpec {
   const labels = new Map(Object.entries(spec.Labels ?? {}));
   for (const row of POLICY_ROWS) {
-    const text = flagText(row, flags);
+    const text = labelText(row, flags);
     if (text === NO_POLICY) labels.delete(row.label);
     else if (text !== undefined) labels.set(row.label, text);
   }
   if (typeof flags.replicas === 'number') labels.delete(POLICIES.replicas.label);
   const Labels = Object.fromEntries(labels);
   for (const { row, hint } of unusedPolicies(Labels)) {
-    if (flagText(row, flags) === undefined) continue;
+    if (labelText(row, flags) === undefined) continue;
     throw usageError(`Cannot use --${row.name} alone: expected ${hint} with it`);
   }
   return { ...spec, Labels };

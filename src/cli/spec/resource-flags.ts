@@ -1,72 +1,52 @@
-import { type Command, InvalidArgumentError } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import { refused } from '../common/cli-error.ts';
-import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type {
   GenericResourceSpec,
   ResourceRequirements,
   TaskSpec,
 } from '../common/docker-types.ts';
+import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { bytes, cpus, integer, nonEmpty } from '../common/values.ts';
 
 type Limits = Required<NonNullable<ResourceRequirements['Limits']>>;
 type Reservations = Required<NonNullable<ResourceRequirements['Reservations']>>;
 
-/** Parsed flags for the resource limits and reservations of tasks. */
-export interface ResourceFlags {
-  /** CPU limit in billionths of a CPU. */
-  readonly limitCpu?: number;
-  readonly limitMemory?: number;
-  readonly limitPids?: number;
-  readonly reserveCpu?: number;
-  readonly reserveMemory?: number;
-  /** Swap limit in bytes, or -1 for no limit. */
-  readonly memorySwap?: number;
-  /** Swappiness from 0 to 100, or -1 for the host's setting. */
-  readonly memorySwappiness?: number;
-  /** Generic resources that `service create` reserves. */
-  readonly genericResource?: readonly GenericResourceSpec[];
-  /** Generic resources that `service update` adds. */
-  readonly genericResourceAdd?: readonly GenericResourceSpec[];
-  /** Kinds of the generic resources that `service update` removes. */
-  readonly genericResourceRm?: readonly string[];
-}
+/** Limits and reservations. A value of 0 means none. */
+const SHARED_FLAGS = [
+  flag('--limit-cpu <number>', 'CPU limit of a task, such as 0.5', processors),
+  flag('--limit-memory <bytes>', 'Memory limit of a task, such as 512m', bytes),
+  flag('--limit-pids <n>', 'Maximum number of processes in a task (0 for unlimited)', integer(0)),
+  flag('--reserve-cpu <number>', 'CPU reservation of a task', processors),
+  flag('--reserve-memory <bytes>', 'Memory reservation of a task', bytes),
+  flag('--memory-swap <bytes>', 'Swap limit of a task (-1 for unlimited)', swapBytes),
+  flag(
+    '--memory-swappiness <n>',
+    "Tune memory swappiness (0 to 100, or -1 for the host's setting)",
+    swappiness,
+  ),
+];
 
-/** Adds the flags for resource limits and reservations to a command. A value of 0 means none. */
-export function addResourceFlags(command: Command): void {
-  command
-    .option('--limit-cpu <number>', 'CPU limit of a task, such as 0.5', processors)
-    .option('--limit-memory <bytes>', 'Memory limit of a task, such as 512m', bytes)
-    .option(
-      '--limit-pids <n>',
-      'Maximum number of processes in a task (0 for unlimited)',
-      integer(0),
-    )
-    .option('--reserve-cpu <number>', 'CPU reservation of a task', processors)
-    .option('--reserve-memory <bytes>', 'Memory reservation of a task', bytes)
-    .option('--memory-swap <bytes>', 'Swap limit of a task (-1 for unlimited)', swapBytes)
-    .option(
-      '--memory-swappiness <n>',
-      "Tune memory swappiness (0 to 100, or -1 for the host's setting)",
-      swappiness,
-    );
-}
+export const RESOURCE_FLAGS = [
+  ...SHARED_FLAGS,
+  repeatable(
+    '--generic-resource <kind=n>',
+    'Generic resources reserved for a task, such as gpu=2',
+    genericResource,
+  ),
+];
 
-/** Adds the resource flags to `service update`. */
-export function addResourceChangeFlags(command: Command): void {
-  addResourceFlags(command);
-  command
-    .addOption(
-      repeatable(
-        '--generic-resource-add <kind=n>',
-        'Add or update a generic resource reservation',
-        genericResource,
-      ),
-    )
-    .addOption(
-      repeatable('--generic-resource-rm <kind>', 'Remove a generic resource reservation', nonEmpty),
-    );
-}
+export const RESOURCE_CHANGE_FLAGS = [
+  ...SHARED_FLAGS,
+  repeatable(
+    '--generic-resource-add <kind=n>',
+    'Add or update a generic resource reservation',
+    genericResource,
+  ),
+  repeatable('--generic-resource-rm <kind>', 'Remove a generic resource reservation', nonEmpty),
+];
+
+type ResourceFlags = Partial<Parsed<typeof RESOURCE_FLAGS | typeof RESOURCE_CHANGE_FLAGS>>;
 
 function processors(text: string): number {
   return /^0+(\.0*)?$/.test(text) ? 0 : cpus(text);
@@ -78,17 +58,6 @@ function swapBytes(text: string): number {
 
 function swappiness(text: string): number {
   return text === '-1' ? -1 : integer(0, 100)(text);
-}
-
-/** Adds `--generic-resource` to `service create`. */
-export function addGenericResourceFlag(command: Command): void {
-  command.addOption(
-    repeatable(
-      '--generic-resource <kind=n>',
-      'Generic resources reserved for a task, such as gpu=2',
-      genericResource,
-    ),
-  );
 }
 
 function genericResource(text: string): GenericResourceSpec {

@@ -1,7 +1,8 @@
-import { type Command, Option } from 'commander';
+import { Option } from 'commander';
 import type { RestartPolicy, UpdateConfig } from '../../core/service-spec.ts';
 import { definedFields, type Undefinable } from '../common/defined-fields.ts';
 import type { ServiceSpec, TaskSpec } from '../common/docker-types.ts';
+import { choice, type Flag, flag, type Parsed } from '../common/flags.ts';
 import { duration, integer, ratio } from '../common/values.ts';
 
 /**
@@ -32,47 +33,40 @@ const DEFAULTS: UpdateConfig = {
   Order: 'stop-first',
 };
 
-/** Adds the flags of the update policy and the rollback policy to a command. */
-export function addRolloutFlags(command: Command): void {
-  addPolicyFlags(command, 'update', 'an update', ['pause', 'continue', 'rollback']);
-  addPolicyFlags(command, 'rollback', 'a rollback', ['pause', 'continue']);
-}
+export const ROLLOUT_FLAGS: readonly Flag[] = [
+  ...policyFlags('update', 'an update', ['pause', 'continue', 'rollback']),
+  ...policyFlags('rollback', 'a rollback', ['pause', 'continue']),
+];
 
-function addPolicyFlags(
-  command: Command,
-  kind: RolloutKind,
-  noun: string,
-  actions: readonly string[],
-): void {
-  command
-    .option(
+function policyFlags(kind: RolloutKind, noun: string, actions: readonly string[]): Option[] {
+  return [
+    flag(
       `--${kind}-parallelism <n>`,
       `Maximum number of tasks that ${noun} replaces simultaneously; 0 for all (default: 1)`,
       integer(0),
-    )
-    .option(`--${kind}-delay <duration>`, `Delay between task ${kind}s (default: 0s)`, duration)
-    .option(
+    ),
+    flag(`--${kind}-delay <duration>`, `Delay between task ${kind}s (default: 0s)`, duration),
+    flag(
       `--${kind}-monitor <duration>`,
       `Duration after each task ${kind} to monitor for failure (default: 5s)`,
       duration,
-    )
-    .option(
+    ),
+    flag(
       `--${kind}-max-failure-ratio <ratio>`,
       `Failure rate to tolerate during ${noun}, from 0 to 1 (default: 0)`,
       ratio,
-    )
-    .addOption(
-      new Option(
-        `--${kind}-failure-action <action>`,
-        `Action on ${kind} failure (default: pause)`,
-      ).choices(actions),
-    )
-    .addOption(
-      new Option(
-        `--${kind}-order <order>`,
-        `Order in which ${noun} stops the old task and starts the new task (default: stop-first)`,
-      ).choices(['stop-first', 'start-first']),
-    );
+    ),
+    choice(
+      `--${kind}-failure-action <action>`,
+      `Action on ${kind} failure (default: pause)`,
+      actions,
+    ),
+    choice(
+      `--${kind}-order <order>`,
+      `Order in which ${noun} stops the old task and starts the new task (default: stop-first)`,
+      ['stop-first', 'start-first'],
+    ),
+  ];
 }
 
 /** Returns a service spec with the update and rollback flags applied. */
@@ -108,41 +102,31 @@ function policyOf(
   return given && { ...(current ?? DEFAULTS), ...given };
 }
 
-/** Parsed flags of the restart policy. Durations are in nanoseconds. */
-export interface RestartFlags {
-  readonly restartCondition?: Required<RestartPolicy>['Condition'];
-  readonly restartDelay?: number;
-  readonly restartMaxAttempts?: number;
-  readonly restartWindow?: number;
-}
+export const RESTART_FLAGS = [
+  choice(
+    '--restart-condition <condition>',
+    'Restart a task when this condition is met (default: any)',
+    ['none', 'on-failure', 'any'],
+  ),
+  flag('--restart-delay <duration>', 'Delay between restart attempts (default: 5s)', duration),
+  flag(
+    '--restart-max-attempts <n>',
+    'Maximum number of restarts before giving up (default: unlimited)',
+    integer(0),
+  ),
+  flag(
+    '--restart-window <duration>',
+    'Window in which restarts count toward --restart-max-attempts',
+    duration,
+  ),
+];
+export type RestartFlags = Parsed<typeof RESTART_FLAGS>;
 
 /**
  * Default restart policy, which supplies the fields that the flags leave unset (swarmkit
  * `api/defaults/service.go`).
  */
 const RESTART_DEFAULTS: RestartPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 };
-
-/** Adds the flags of the restart policy. */
-export function addRestartFlags(command: Command): void {
-  command
-    .addOption(
-      new Option(
-        '--restart-condition <condition>',
-        'Restart a task when this condition is met (default: any)',
-      ).choices(['none', 'on-failure', 'any']),
-    )
-    .option('--restart-delay <duration>', 'Delay between restart attempts (default: 5s)', duration)
-    .option(
-      '--restart-max-attempts <n>',
-      'Maximum number of restarts before giving up (default: unlimited)',
-      integer(0),
-    )
-    .option(
-      '--restart-window <duration>',
-      'Window in which restarts count toward --restart-max-attempts',
-      duration,
-    );
-}
 
 /** Returns a task spec with the restart flags applied. */
 export function withRestart(template: TaskSpec, flags: RestartFlags): TaskSpec {

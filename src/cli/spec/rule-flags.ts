@@ -1,7 +1,6 @@
 /** Flags for the traffic rules of a service, which the service's labels store. */
 
-import { type Command, Option } from 'commander';
-import { INSTEAD_OF_EMPTY, readRules } from '../../core/options/access-labels.ts';
+import { INSTEAD_OF_EMPTY, RULE_OPTIONS, readRules } from '../../core/options/access-labels.ts';
 import {
   formatRule,
   formatRules,
@@ -14,6 +13,7 @@ import { NAMESPACE_LABEL, scopedName } from '../../stack/namespace.ts';
 import type { AgentClient } from '../common/agent-client.ts';
 import { refused, usageError } from '../common/cli-error.ts';
 import type { ServiceSpec } from '../common/docker-types.ts';
+import { type Flag, flag, type NameOf, type Parsed } from '../common/flags.ts';
 import { type Pair, rangeChecked } from '../common/values.ts';
 
 /** List of rules, with its flag, its label and the label of its trial. */
@@ -41,12 +41,25 @@ const LISTS: readonly List[] = [
 
 type Rules = readonly TrafficRule[];
 
-/** Parsed flags for rules. Each list is absent unless its flag is given. */
-export interface RuleFlags extends Partial<Record<`${List['name']}${'' | 'Add' | 'Rm'}`, Rules>> {
-  readonly trial?: boolean;
-  readonly trialEnforce?: boolean;
-  readonly trialDiscard?: boolean;
-}
+export const RULE_FLAGS = [
+  rulesFlag(RULE_OPTIONS.allowFrom.flag, RULE_OPTIONS.allowFrom.help),
+  rulesFlag(RULE_OPTIONS.denyFrom.flag, RULE_OPTIONS.denyFrom.help),
+  flag('--trial', 'Only count the flows that the given rules would refuse'),
+];
+
+export const RULE_CHANGE_FLAGS = [
+  ...RULE_FLAGS,
+  rulesFlag('--allow-from-add <service|rule>', 'Add rules to the allowed clients'),
+  rulesFlag('--allow-from-rm <service|rule>', 'Remove rules from the allowed clients'),
+  rulesFlag('--deny-from-add <service|rule>', 'Add rules to the refused clients'),
+  rulesFlag('--deny-from-rm <service|rule>', 'Remove rules from the refused clients'),
+  flag('--trial-enforce', 'Enforce the rules that are on trial').conflicts([
+    'trial',
+    'trialDiscard',
+  ]),
+  flag('--trial-discard', 'Discard the rules that are on trial').conflicts('trial'),
+];
+type RuleFlags = Parsed<typeof RULE_CHANGE_FLAGS>;
 
 /** Flags for rules, with the labels of the same command. */
 interface AccessFlags extends RuleFlags {
@@ -58,41 +71,11 @@ interface AccessFlags extends RuleFlags {
 
 const NONE: TrafficRule = { source: { kind: 'none' } };
 
-/** Adds the flags for rules to `service create`. */
-export function addRuleFlags(command: Command): void {
-  command
-    .addOption(
-      rulesOption(
-        '--allow-from',
-        'Accept only these clients, such as web,traefik:80,10.8.0.0/16,outside',
-      ),
-    )
-    .addOption(rulesOption('--deny-from', 'Refuse these clients, such as web:22,network:guests'))
-    .option('--trial', 'Only count the flows that the given rules would refuse');
-}
-
-/** Adds the flags for rules to `service update`. */
-export function addRuleChangeFlags(update: Command): void {
-  addRuleFlags(update);
-  update
-    .addOption(rulesOption('--allow-from-add', 'Add rules to the allowed clients'))
-    .addOption(rulesOption('--allow-from-rm', 'Remove rules from the allowed clients'))
-    .addOption(rulesOption('--deny-from-add', 'Add rules to the refused clients'))
-    .addOption(rulesOption('--deny-from-rm', 'Remove rules from the refused clients'))
-    .addOption(
-      new Option('--trial-enforce', 'Enforce the rules that are on trial').conflicts([
-        'trial',
-        'trialDiscard',
-      ]),
-    )
-    .addOption(
-      new Option('--trial-discard', 'Discard the rules that are on trial').conflicts('trial'),
-    );
-}
-
-function rulesOption(flag: string, description: string): Option {
-  return new Option(`${flag} <service|rule>`, `${description} (repeatable)`).argParser(
-    (text, previous: Rules = []) =>
+function rulesFlag<S extends string>(syntax: S, help: string): Flag<NameOf<S>, Rules | undefined> {
+  return flag(
+    syntax,
+    `${help} (repeatable)`,
+    (text, previous: Rules = []): Rules =>
       rangeChecked(() => readRules(formatRules(previous), text), 'whole'),
   );
 }
@@ -138,13 +121,17 @@ export async function withRules(
 }
 
 /** Refuses an empty value, as after an unset variable, unless the value can remove stored rules. */
-function refuseEmptyList({ name, flag, label }: List, flags: AccessFlags, spec: ServiceSpec): void {
+function refuseEmptyList(
+  { name, flag: long, label }: List,
+  flags: AccessFlags,
+  spec: ServiceSpec,
+): void {
   const isNew = flags.label !== undefined;
   const isOpen = name === 'allowFrom' && serviceRulesOf(spec.Labels) === undefined;
   const isAdding = flags[`${name}Add`]?.length === 0 && spec.Labels?.[label] === undefined;
   if (!isAdding && !(flags[name]?.length === 0 && (isNew || isOpen))) return;
   throw usageError(
-    `Cannot use ${flag}${isAdding ? '-add' : ''} "": the value is empty, expected ${INSTEAD_OF_EMPTY[label]}`,
+    `Cannot use ${long}${isAdding ? '-add' : ''} "": the value is empty, expected ${INSTEAD_OF_EMPTY[label]}`,
   );
 }
 
@@ -168,18 +155,18 @@ type Resolve = (rule: TrafficRule) => TrafficRule;
 
 function changeList(
   stored: string,
-  { name, flag }: List,
+  { name, flag: long }: List,
   flags: RuleFlags,
   resolve: Resolve,
 ): string {
-  const before = flags[name]?.map(resolve) ?? storedRules(stored, flag);
+  const before = flags[name]?.map(resolve) ?? storedRules(stored, long);
   const keyOf = (rule: TrafficRule): string => formatRule(resolve(rule));
   const rules = new Map(before.map((rule) => [keyOf(rule), rule]));
   for (const rule of flags[`${name}Rm`] ?? []) {
     if (rules.delete(keyOf(rule))) continue;
     const expected =
       before.length === 0 ? 'the list is empty' : `expected one of ${formatRules(before)}`;
-    throw refused(`Cannot use ${flag}-rm ${formatRule(rule)}: ${expected}`);
+    throw refused(`Cannot use ${long}-rm ${formatRule(rule)}: ${expected}`);
   }
   const added = flags[`${name}Add`] ?? [];
   if (added.length > 0) rules.delete(formatRule(NONE));
@@ -189,12 +176,12 @@ function changeList(
   return formatRules(isEmptied ? [NONE] : [...rules.values()]);
 }
 
-function storedRules(text: string, flag: string): Rules {
+function storedRules(text: string, long: string): Rules {
   try {
     return parseRules(text);
   } catch (error) {
     throw refused(
-      `Cannot change the stored rules ${JSON.stringify(text)}: they are invalid, expected ${flag} to replace them`,
+      `Cannot change the stored rules ${JSON.stringify(text)}: they are invalid, expected ${long} to replace them`,
       { cause: error },
     );
   }

@@ -1,148 +1,102 @@
-import { type Command, Option } from 'commander';
+import { Option } from 'commander';
 import { incremented } from '../../core/int64.ts';
 import { RUNTIME_LABEL } from '../../core/options/runtimes.ts';
 import { refused } from '../common/cli-error.ts';
-import { repeatable } from '../common/command.ts';
 import { definedFields } from '../common/defined-fields.ts';
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../common/docker-types.ts';
-import { constraint, integer, label, nonEmpty, type Pair, spread } from '../common/values.ts';
+import { choice, flag, type Parsed, repeatable } from '../common/flags.ts';
+import { constraint, integer, label, nonEmpty, spread } from '../common/values.ts';
 import { splitWords } from '../common/words.ts';
-import { type AddressFlags, addAddressFlags, withAddresses } from './address-flags.ts';
+import { ADDRESS_CHANGE_FLAGS, withAddresses } from './address-flags.ts';
+import { CONTAINER_FLAGS, withContainerFlags, withLogDriver } from './container-flags.ts';
 import {
-  addContainerFlags,
-  type ContainerFlags,
-  withContainerFlags,
-  withLogDriver,
-} from './container-flags.ts';
-import {
-  addListChangeFlags,
+  CONTAINER_LIST_CHANGE_FLAGS,
   type ContainerListFlags,
   withContainerLists,
 } from './container-lists.ts';
 import type { SpecContext } from './create-spec.ts';
 import { changeEnvironment } from './environment-flags.ts';
-import { addHealthFlags, type HealthFlags, withHealth } from './health-flags.ts';
-import { addPolicyFlags, type PolicyFlags, replicasOrRange, withPolicies } from './policy-flags.ts';
+import { HEALTH_FLAGS, withHealth } from './health-flags.ts';
+import { type PolicyFlags, policyFlags, replicasOrRange, withPolicies } from './policy-flags.ts';
 import {
   changePorts,
   joinPorts,
-  type PortFlag,
-  type PortRemoval,
   publishedPorts,
   removedPorts,
   restrictionLabel,
   withoutRestriction,
 } from './publish-flags.ts';
-import { addResourceChangeFlags, type ResourceFlags, withResources } from './resource-flags.ts';
+import { RESOURCE_CHANGE_FLAGS, withResources } from './resource-flags.ts';
 import {
-  addRestartFlags,
-  addRolloutFlags,
-  type RestartFlags,
+  RESTART_FLAGS,
+  ROLLOUT_FLAGS,
   type RolloutFlags,
   withRestart,
   withRollout,
 } from './rollout-flags.ts';
 import { withReplicas } from './service-mode.ts';
 
-/** Parsed flags of `service update`, except the flags that name networks, secrets or configs. */
-export interface ChangeFlags
-  extends ContainerFlags,
-    ContainerListFlags,
-    ResourceFlags,
-    HealthFlags,
-    AddressFlags,
-    PolicyFlags,
-    RestartFlags,
-    RolloutFlags {
-  readonly maxConcurrent?: number;
-  readonly image?: string;
-  readonly args?: readonly string[];
-  readonly envAdd: readonly string[];
-  readonly envRm: readonly string[];
-  readonly labelAdd: readonly Pair[];
-  readonly labelRm: readonly string[];
-  readonly constraintAdd: readonly string[];
-  readonly constraintRm: readonly string[];
-  readonly placementPrefAdd: readonly string[];
-  readonly placementPrefRm: readonly string[];
-  readonly replicasMaxPerNode?: number;
-  readonly endpointMode?: 'vip' | 'dnsrr';
-  readonly publishAdd: readonly (readonly PortFlag[])[];
-  readonly publishRm: readonly PortRemoval[];
-  readonly force?: boolean;
-}
+/** Flags of `service update` that change the spec without a look at other objects. */
+export const CHANGE_FLAGS = [
+  flag(
+    '--replicas <n>',
+    'Number of tasks, or a range for autoscaling, such as 0..10',
+    replicasOrRange,
+  ),
+  flag('--max-concurrent <n>', 'Number of job tasks to run concurrently', integer(1)),
+  flag('--image <image>', 'Service image tag', nonEmpty),
+  flag(
+    '--args <command line>',
+    "Replace the command's arguments, such as '-m http.server 80'",
+    splitWords,
+  ),
+  repeatable('--env-add <name=value>', 'Add or update an environment variable', nonEmpty),
+  repeatable('--env-rm <name>', 'Remove an environment variable', nonEmpty),
+  repeatable('--label-add <name=value>', 'Add or update a service label', label),
+  repeatable('--label-rm <name>', 'Remove a service label', nonEmpty),
+  repeatable('--constraint-add <expression>', 'Add a placement constraint', constraint),
+  repeatable('--constraint-rm <expression>', 'Remove a placement constraint', nonEmpty),
+  repeatable('--placement-pref-add <preference>', 'Add a placement preference', spread),
+  repeatable('--placement-pref-rm <preference>', 'Remove a placement preference', spread),
+  flag(
+    '--replicas-max-per-node <n>',
+    'Maximum number of tasks per node (0 for unlimited)',
+    integer(0),
+  ),
+  repeatable(
+    '--publish-add <port>',
+    'Add or update a published port; from=any lifts its restriction',
+    publishedPorts,
+  ),
+  repeatable(
+    '--publish-rm <target port>',
+    'Remove a published port by its target port, such as 80, 53/udp or 8080:80',
+    removedPorts,
+  ),
+  choice(
+    '--endpoint-mode <mode>',
+    'Resolve the service name to a virtual IP, or to the tasks if the mode is "dnsrr"',
+    ['vip', 'dnsrr'],
+  ),
+  ...CONTAINER_FLAGS,
+  ...CONTAINER_LIST_CHANGE_FLAGS,
+  ...RESTART_FLAGS,
+  ...RESOURCE_CHANGE_FLAGS,
+  ...HEALTH_FLAGS,
+  ...ROLLOUT_FLAGS,
+  ...policyFlags('update'),
+  ...ADDRESS_CHANGE_FLAGS,
+  flag('--force', 'Replace the tasks even if no changes require it'),
+].map(withoutDefault);
+export type ChangeFlags = Parsed<typeof CHANGE_FLAGS> &
+  ContainerListFlags &
+  PolicyFlags &
+  RolloutFlags;
 
-/** Adds the flags of `service update`, except the flags that name networks, secrets or configs. */
-export function addChangeFlags(update: Command): void {
-  update
-    .option(
-      '--replicas <n>',
-      'Number of tasks, or a range for autoscaling, such as 0..10',
-      replicasOrRange,
-    )
-    .option('--max-concurrent <n>', 'Number of job tasks to run concurrently', integer(1))
-    .option('--image <image>', 'Service image tag', nonEmpty)
-    .option(
-      '--args <command line>',
-      "Replace the command's arguments, such as '-m http.server 80'",
-      splitWords,
-    )
-    .addOption(
-      repeatable('--env-add <name=value>', 'Add or update an environment variable', nonEmpty),
-    )
-    .addOption(repeatable('--env-rm <name>', 'Remove an environment variable', nonEmpty))
-    .addOption(repeatable('--label-add <name=value>', 'Add or update a service label', label))
-    .addOption(repeatable('--label-rm <name>', 'Remove a service label', nonEmpty))
-    .addOption(
-      repeatable('--constraint-add <expression>', 'Add a placement constraint', constraint),
-    )
-    .addOption(
-      repeatable('--constraint-rm <expression>', 'Remove a placement constraint', nonEmpty),
-    )
-    .addOption(
-      repeatable('--placement-pref-add <preference>', 'Add a placement preference', spread),
-    )
-    .addOption(
-      repeatable('--placement-pref-rm <preference>', 'Remove a placement preference', spread),
-    )
-    .option(
-      '--replicas-max-per-node <n>',
-      'Maximum number of tasks per node (0 for unlimited)',
-      integer(0),
-    )
-    .addOption(
-      repeatable(
-        '--publish-add <port>',
-        'Add or update a published port; from=any lifts its restriction',
-        publishedPorts,
-      ),
-    )
-    .addOption(
-      repeatable(
-        '--publish-rm <target port>',
-        'Remove a published port by its target port, such as 80, 53/udp or 8080:80',
-        removedPorts,
-      ),
-    )
-    .addOption(
-      new Option(
-        '--endpoint-mode <mode>',
-        'Resolve the service name to a virtual IP, or to the tasks if the mode is "dnsrr"',
-      ).choices(['vip', 'dnsrr']),
-    );
-  addContainerFlags(update);
-  addListChangeFlags(update);
-  addRestartFlags(update);
-  addResourceChangeFlags(update);
-  addHealthFlags(update);
-  addRolloutFlags(update);
-  addPolicyFlags(update, 'update');
-  addAddressFlags(update, 'update');
-  update.option('--force', 'Replace the tasks even if no changes require it');
-  // An omitted flag keeps the service's value, so the defaults of `service create` do not apply.
-  for (const option of update.options) {
-    option.description = option.description.replace(/ \(default: [^)]*\)/, '');
-  }
+/** Copies a flag without the default in its help, because an omitted flag keeps the service's value. */
+function withoutDefault<T extends Option>(option: T): T {
+  const description = option.description.replace(/ \(default: [^)]*\)/, '');
+  return Object.assign(new Option(option.flags), option, { description });
 }
 
 /**

@@ -8,7 +8,7 @@ export type ServiceMode = (typeof SERVICE_MODES)[number];
 
 /** Parsed flags of `service create` that determine the service's mode. */
 export interface ModeFlags {
-  readonly mode: ServiceMode;
+  readonly mode?: ServiceMode;
   /** Number of tasks, or a range such as `0..10`. */
   readonly replicas?: number | string;
   readonly maxConcurrent?: number;
@@ -49,7 +49,7 @@ export function replicasOf(spec: ServiceSpec | undefined): number {
  * @throws {CliError} if the flags contradict each other
  */
 export function toMode(flags: ModeFlags): NonNullable<ServiceSpec['Mode']> {
-  const { mode, replicas, maxConcurrent } = flags;
+  const { mode = 'replicated', replicas, maxConcurrent } = flags;
   if (mode.startsWith('global')) {
     for (const [flag, value] of [
       ['--replicas', replicas],

@@ -5,17 +5,29 @@ import { isStackName } from '../../stack/namespace.ts';
 import { importSwarm, STEPS_FILE } from '../../swarm-import/swarm-import.ts';
 import { type SwarmService, type SwarmState, stackOf } from '../../swarm-import/swarm-objects.ts';
 import { refused, usageError } from '../common/cli-error.ts';
-import { type Cli, repeatable, type WeftCommand } from '../common/command.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
+import { flag, type Parsed, repeatable } from '../common/flags.ts';
 import { nonEmpty } from '../common/values.ts';
 import { readSwarm } from './swarm-reader.ts';
 
-interface ImportFlags {
-  readonly engineSocket: string;
-  readonly output: string;
-  readonly stack: readonly string[];
-  readonly service: readonly string[];
-  readonly defaultStack: string;
-}
+const IMPORT_FLAGS = [
+  flag(
+    '--engine-socket <path>',
+    "Socket of the Docker Engine of one of the Swarm's managers",
+    nonEmpty,
+    '/var/run/docker.sock',
+  ),
+  flag('-o, --output <dir>', 'New directory for the files', nonEmpty, 'swarm-import'),
+  repeatable('--stack <name>', 'Import only this stack', nonEmpty),
+  repeatable('--service <name>', 'Import only this service', nonEmpty),
+  flag(
+    '--default-stack <name>',
+    'Stack for the services that belong to no stack',
+    nonEmpty,
+    'standalone',
+  ),
+];
+type ImportFlags = Parsed<typeof IMPORT_FLAGS>;
 
 const HELP = `
 Run this command on a manager of the Swarm. It needs no agent, and changes nothing in the Swarm.
@@ -27,21 +39,7 @@ export function fillImport(command: WeftCommand, cli: Cli): void {
   command
     .command('swarm')
     .description("Write stack files and migration steps for a Docker Swarm's services")
-    .option(
-      '--engine-socket <path>',
-      "Socket of the Docker Engine of one of the Swarm's managers",
-      nonEmpty,
-      '/var/run/docker.sock',
-    )
-    .option('-o, --output <dir>', 'New directory for the files', nonEmpty, 'swarm-import')
-    .addOption(repeatable('--stack <name>', 'Import only this stack', nonEmpty))
-    .addOption(repeatable('--service <name>', 'Import only this service', nonEmpty))
-    .option(
-      '--default-stack <name>',
-      'Stack for the services that belong to no stack',
-      nonEmpty,
-      'standalone',
-    )
+    .addFlags(IMPORT_FLAGS)
     .addHelpText('after', HELP)
     .action((flags: ImportFlags) => run(cli, flags));
 }

@@ -1,27 +1,37 @@
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { InvalidArgumentError } from 'commander';
 import { PRIVILEGED_SERVICES_LABEL } from '../../core/options/cluster-labels.ts';
 import { isStackName } from '../../stack/namespace.ts';
 import { planStack } from '../../stack/stack-plan.ts';
 import { writeYaml } from '../../stack/write-yaml.ts';
-import { type Cli, forEachTarget, repeatable, type WeftCommand } from '../common/command.ts';
-import { nonEmpty } from '../common/values.ts';
+import { type Cli, forEachTarget, type WeftCommand } from '../common/command.ts';
+import { choice, flag, type Parsed } from '../common/flags.ts';
 import { type WaitTarget, waitForServices } from '../service/service-progress.ts';
-import { addWaitFlags, type WaitFlags } from '../service/wait-flags.ts';
-import { type ImageOptions, ImageResolver, RESOLVE_MODES } from '../spec/image-resolver.ts';
+import { WAIT_FLAGS } from '../service/wait-flags.ts';
+import { ImageResolver, RESOLVE_MODES } from '../spec/image-resolver.ts';
 import { StackDeployment } from './stack-deploy.ts';
-import { type FileFlags, readStackFiles, showWarnings } from './stack-files.ts';
+import { FILE_FLAGS, type FileFlags, readStackFiles, showWarnings } from './stack-files.ts';
 import { addStackLists } from './stack-lists.ts';
 import { removeStack } from './stack-remove.ts';
 
-interface DeployOptions extends FileFlags, ImageOptions, WaitFlags {
-  readonly prune?: boolean;
-}
+const DEPLOY_FLAGS = [
+  ...FILE_FLAGS,
+  flag('--prune', 'Remove services that are no longer in the Compose files'),
+  choice(
+    '--resolve-image <when>',
+    'Query the registry for the digests and platforms of images',
+    RESOLVE_MODES,
+  ),
+  flag('--with-registry-auth', 'Send registry credentials to the nodes'),
+  ...WAIT_FLAGS,
+];
+type DeployOptions = Parsed<typeof DEPLOY_FLAGS>;
 
 /** Defines `weft stack` and its subcommands. */
 export function fillStack(stack: WeftCommand, cli: Cli): void {
-  addFileFlags(
-    stack.command('config').description('Print the merged Compose files with variables resolved'),
-  )
+  stack
+    .command('config')
+    .description('Print the merged Compose files with variables resolved')
+    .addFlags(FILE_FLAGS)
     .option('--skip-interpolation', 'Leave variables unresolved')
     .action(async (options: FileFlags) => {
       const project = await readStackFiles(cli.terminal, options, undefined);
@@ -43,44 +53,14 @@ export function fillStack(stack: WeftCommand, cli: Cli): void {
     );
 }
 
-function addDeployCommand(stack: Command, cli: Cli): void {
-  const deploy = stack
+function addDeployCommand(stack: WeftCommand, cli: Cli): void {
+  stack
     .command('deploy')
     .alias('up')
     .description('Deploy a new stack or update an existing stack')
-    .argument('<stack>', 'Name of the stack', stackName);
-  addFileFlags(deploy)
-    .option('--prune', 'Remove services that are no longer in the Compose files')
-    .addOption(
-      new Option(
-        '--resolve-image <when>',
-        'Query the registry for the digests and platforms of images',
-      ).choices(RESOLVE_MODES),
-    )
-    .option('--with-registry-auth', 'Send registry credentials to the nodes')
+    .argument('<stack>', 'Name of the stack', stackName)
+    .addFlags(DEPLOY_FLAGS)
     .action((name: string, options: DeployOptions) => deployStack(cli, name, options));
-  addWaitFlags(deploy);
-}
-
-function addFileFlags(command: Command): Command {
-  return command
-    .addOption(
-      repeatable(
-        '-c, --compose-file <file>',
-        'Path to a Compose file, or "-" for standard input (default: compose.yaml and compose.override.yaml)',
-        nonEmpty,
-      ),
-    )
-    .addOption(
-      repeatable('--env-file <file>', 'Read variables from this file instead of .env', nonEmpty),
-    )
-    .addOption(
-      repeatable(
-        '--profile <name>',
-        'Compose profile to enable (default: $COMPOSE_PROFILES)',
-        nonEmpty,
-      ),
-    );
 }
 
 function stackName(text: string): string {

@@ -2,15 +2,24 @@ import { resolvePath } from '../../stack/file-path.ts';
 import { type Project, readProject } from '../../stack/project.ts';
 import { formatProblem, type Problem } from '../../stack/stack-error.ts';
 import { refused, usageError } from '../common/cli-error.ts';
+import { type Parsed, repeatable } from '../common/flags.ts';
 import type { Terminal } from '../common/terminal.ts';
+import { nonEmpty } from '../common/values.ts';
 
-/** Parsed flags that select a stack's Compose files, env files and Compose profiles. */
-export interface FileFlags {
-  readonly composeFile: readonly string[];
-  readonly envFile: readonly string[];
-  readonly profile: readonly string[];
-  readonly skipInterpolation?: boolean;
-}
+export const FILE_FLAGS = [
+  repeatable(
+    '-c, --compose-file <file>',
+    'Path to a Compose file, or "-" for standard input (default: compose.yaml and compose.override.yaml)',
+    nonEmpty,
+  ),
+  repeatable('--env-file <file>', 'Read variables from this file instead of .env', nonEmpty),
+  repeatable(
+    '--profile <name>',
+    'Compose profile to enable (default: $COMPOSE_PROFILES)',
+    nonEmpty,
+  ),
+];
+export type FileFlags = Parsed<typeof FILE_FLAGS> & { readonly skipInterpolation?: boolean };
 
 /** Maximum size of each file that a stack reads, including the files of secrets and configs. */
 const FILE_BYTES_MAX = 4 * 1024 * 1024;

@@ -1,23 +1,22 @@
-import type { Command } from 'commander';
 import { compareNames } from '../../core/natural-order.ts';
 import { NAMESPACE_LABEL } from '../../stack/namespace.ts';
 import { refused } from '../common/cli-error.ts';
-import type { Cli } from '../common/command.ts';
+import type { Cli, WeftCommand } from '../common/command.ts';
 import { filterOption, toFilters } from '../common/filters.ts';
 import type { Pair, Parse } from '../common/values.ts';
 import {
-  addListOptions,
   type Column,
   type FilteredListOptions,
   type ListOptions,
   listFormat,
+  ONLY_IDS,
   printList,
 } from '../output/output.ts';
 import { SERVICE_FILTERS, SERVICE_RAW_FIELDS, showServices } from '../service/service-commands.ts';
 import {
-  addTaskListOptions,
   printTasks,
   readTasks,
+  TASK_LIST_FLAGS,
   type TaskListOptions,
 } from '../service/task-table.ts';
 
@@ -28,27 +27,24 @@ const STACK_COLUMNS: readonly Column[] = [
 ];
 
 /** Defines `weft stack ls`, `weft stack ps` and `weft stack services`. */
-export function addStackLists(stack: Command, cli: Cli, stackName: Parse<string>): void {
+export function addStackLists(stack: WeftCommand, cli: Cli, stackName: Parse<string>): void {
   stack
     .command('ls')
     .alias('list')
     .description('List stacks')
     .addOption(listFormat())
     .action((options: ListOptions) => listStacks(cli, options));
-  addTaskListOptions(
-    stack
-      .command('ps')
-      .description('List the tasks in the stack')
-      .argument('<stack>', 'Name of the stack', stackName),
-  ).action((name: string, options: TaskListOptions) => listTasks(cli, name, options));
-  addListOptions(
-    stack
-      .command('services')
-      .description('List the services in the stack')
-      .argument('<stack>', 'Name of the stack', stackName),
-    SERVICE_RAW_FIELDS,
-  )
-    .addOption(filterOption(SERVICE_FILTERS))
+  stack
+    .command('ps')
+    .description('List the tasks in the stack')
+    .argument('<stack>', 'Name of the stack', stackName)
+    .addFlags(TASK_LIST_FLAGS)
+    .action((name: string, options: TaskListOptions) => listTasks(cli, name, options));
+  stack
+    .command('services')
+    .description('List the services in the stack')
+    .argument('<stack>', 'Name of the stack', stackName)
+    .addFlags(ONLY_IDS, listFormat(SERVICE_RAW_FIELDS), filterOption(SERVICE_FILTERS))
     .action((name: string, options: FilteredListOptions) => listServices(cli, name, options));
 }
 
